@@ -32,11 +32,16 @@ extern const char *const rp_quota_resource_names[RP_QUOTA_RESOURCE_COUNT];
 /** The limit of a resource that the quota does not name. */
 #define RP_QUOTA_UNLIMITED INT64_MAX
 
+/** The places in which the outcomes of tasks take space. */
+enum rp_medium { RP_MEDIUM_MEMORY, RP_MEDIUM_DISK, RP_MEDIUM_COUNT };
+
 struct rp_quota_usage {
 	int64_t used[RP_QUOTA_RESOURCE_COUNT];	    /**< Only accessed atomically. */
 	uint64_t refusals[RP_QUOTA_RESOURCE_COUNT]; /**< Only accessed atomically. */
 	/** The part of `memory_bytes` that the queues' clients take. Only accessed atomically. */
 	int64_t client_bytes;
+	/** The space that the outcomes of tasks take. Only accessed atomically. */
+	uint64_t outcome_bytes[RP_MEDIUM_COUNT];
 	/** The records have used up their share of the key store. Only accessed atomically. */
 	bool has_too_many_records;
 	uint32_t references; /**< The definitions that point here. */

@@ -17,6 +17,9 @@
 #include <durable/replica/remote.h>
 #include <durable/replica/serve.h>
 
+/* A tenant's outcomes may always take this fraction of the disk's overdraft. */
+#define SPARE_DIVISOR 16
+
 static bool is_at_queue_limit(const struct rp_durable *d)
 {
 	return d->queue_count >= d->settings.queues_max;
@@ -124,18 +127,25 @@ static enum rp_qstatus admit(
 	return serve_admit(s, bytes, memory_bytes, use);
 }
 
-static bool has_space(const struct state *s, uint64_t bytes)
+/* Implements journal_ops.space. Results may use a quarter of the disk's reserve. */
+static struct journal_space describe_space(const struct state *s)
 {
 	const struct durable_queue *dq = s->queue->durable;
-	const struct copy_size size = {.disk_bytes = bytes};
+	const struct store *store = store_of(dq);
+	const struct disk *disk = &store->disk;
+	uint64_t overdraft_bytes = disk->reserve_bytes / 4;
+	struct journal_space space = {
+		.disk_bytes = __atomic_load_n(&s->qs->config.budget->disk_bytes, __ATOMIC_RELAXED),
+		.spare_bytes = overdraft_bytes / SPARE_DIVISOR,
+		.refusal = dq->leader->refusals[MEMORY_PROGRESS],
+	};
 
-	/* A follower is full. */
-	if (dq->leader->refusals[MEMORY_PROGRESS] != RP_Q_OK)
-		return false;
 	if (!dq->copy->on_disk)
-		return true;
-	return account_refusal(store_of(dq), dq->q, /* on_disk= */ true, size, MEMORY_PROGRESS) ==
-	       RP_Q_OK;
+		return space;
+	space.disk_bytes += disk_space_bytes(store);
+	if (disk->free_bytes + overdraft_bytes < disk->reserve_bytes)
+		space.refusal = RP_Q_DISK_FULL;
+	return space;
 }
 
 static void sync_record(const struct rp_queues *qs, const struct queue *q)
@@ -218,7 +228,7 @@ const struct journal_ops durable_journal_ops = {
 	.send = serve_send,
 	.deliver = serve_deliver,
 	.admit = admit,
-	.has_space = has_space,
+	.space = describe_space,
 	.prepare = serve_prepare,
 	.append = serve_append,
 	.settle = serve_settle,

@@ -178,6 +178,8 @@ enum rp_queue_command {
 	 * message a result is an ack, and an error dead-letters or parks the message. A result that
 	 * is too large fails its task, and the command still succeeds. The command may be late, as
 	 * an ack may. RP_Q_NOT_FOUND means that the message has left the queue.
+	 * After RP_Q_OUTCOMES_FULL, a worker with `names_deliveries` still has the task and repeats
+	 * the command. Any other worker has lost the attempt.
 	 */
 	RP_QUEUE_FINISH = 131,
 	/**

@@ -48,12 +48,19 @@ bool rp_attributes_take(struct rp_attributes *a, struct rp_span *rest)
 	return priority_read(a, h->priority);
 }
 
+static bool task_keep_is_valid(const struct rp_task_header *h)
+{
+	if (h->keep_ms == 0)
+		return h->state == RP_TASK_WAITING;
+	return h->keep_ms >= RP_TASK_KEEP_MS_MIN && h->keep_ms <= RP_TASK_KEEP_MS_MAX;
+}
+
 static bool task_header_is_valid(const struct rp_task_header *h)
 {
 	if (h->attempts == 0 ||
 		(size_t)(h->code_bytes & ~RP_TASK_HAS_INPUT) > RP_TASK_CODE_BYTES_MAX)
 		return false;
-	if (h->keep_ms < RP_TASK_KEEP_MS_MIN || h->keep_ms > RP_TASK_KEEP_MS_MAX)
+	if (!task_keep_is_valid(h))
 		return false;
 	if (h->state == RP_TASK_WAITING)
 		return h->last_attempt == 0 && h->code_bytes == 0;

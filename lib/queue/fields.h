@@ -88,7 +88,8 @@ struct RP_PACKED rp_task_header {
 struct rp_task_fields {
 	uint16_t attempts;  /**< The limit on failed deliveries. At least 1 in a task. */
 	uint32_t max_bytes; /**< The size limit of the result. */
-	uint64_t keep_ms;   /**< From RP_TASK_KEEP_MS_MIN to RP_TASK_KEEP_MS_MAX. */
+	/** From RP_TASK_KEEP_MS_MIN to _MAX. In an unfinished task, 0 selects the defaults. */
+	uint64_t keep_ms;
 	uint64_t submitter; /**< See rp_task_user(). */
 
 	/* Only an outcome has the fields below. Its value is the result, or the error's reason. */

@@ -25,7 +25,7 @@
 #include <queue/base/stats.h>
 #include <queue/relay/subscriber.h>
 #include <queue/schedule/requeue.h>
-#include <queue/schedule/reservation.h>
+#include <queue/schedule/outcome_space.h>
 #include <queue/schedule/trace.h>
 
 /* The number of queues or log descriptors that one page may examine. */
@@ -65,6 +65,7 @@ static struct state *state_of(const struct queue *q)
 /* ---- Why a message waits ---- */
 
 static const char lacks_consumer[] = "no capable consumer", lacks_slot[] = "free slot";
+static const char lacks_space[] = "space for outcome";
 
 static const struct entry *entry_at(const struct log_ref *r)
 {
@@ -136,8 +137,8 @@ static const char *wait_cause(const struct state *s, const struct log_ref *r)
 	/* At a high rate, the next delivery is usually due already, and waits for its timer. */
 	if (s->policy->rate_limit && s->rate_ns + RATE_SLACK_NS / 2 > s->qs->now_ns)
 		return "rate limit";
-	if (log_desc(r)->is_task && !reservation_fits_task(s, r))
-		return "space for outcome";
+	if (log_desc(r)->is_task && !outcome_space_admits_tasks(s))
+		return lacks_space;
 	return lacks_slot;
 }
 
@@ -346,6 +347,9 @@ static void describe_state(struct state *s, struct rp_queue_info *info)
 	}
 	info->unmatched = info->waits_for == lacks_consumer;
 	info->saturated = is_saturated(s, info);
+	info->refuses_tasks = rp_queue_has_tasks(info) && !outcome_space_admits_tasks(s);
+	if (info->refuses_tasks)
+		info->waits_for = lacks_space;
 }
 
 /*

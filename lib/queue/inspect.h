@@ -34,13 +34,6 @@ static inline bool rp_queue_has_tasks(const struct rp_queue_info *info)
 	return false;
 }
 
-/** Returns the number of a queue's kept outcomes. Any thread may call this function. */
-static inline uint32_t rp_queue_kept_outcomes(const struct rp_queue_info *info)
-{
-	return info->tasks[RP_TASK_SUCCEEDED] + info->tasks[RP_TASK_FAILED] +
-	       info->tasks[RP_TASK_CANCELLED];
-}
-
 typedef void rp_queue_info_fn(void *ctx, const struct rp_queue_info *info);
 
 /** Calls `fn` for a page of queues. Returns the next page's cursor, or 0 after the last page. */

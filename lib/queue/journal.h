@@ -29,6 +29,14 @@ enum fetch {
 	FETCH_SCAN,	/**< All later messages will follow, and each is needed only briefly. */
 };
 
+/** The result of journal_ops.space(). */
+struct journal_space {
+	uint64_t disk_bytes;  /**< The disk space that this node's queues use or can still use. */
+	uint64_t spare_bytes; /**< The outcomes that a tenant may have even on a full disk. */
+	/** Why this node's disk or a follower cannot take even MEMORY_PROGRESS, or RP_Q_OK. */
+	enum rp_qstatus refusal;
+};
+
 struct journal_ops {
 	/**
 	 * Routes as ownership_route() does, and may make the queue durable.
@@ -72,9 +80,8 @@ struct journal_ops {
 	 */
 	enum rp_qstatus (*admit)(
 		struct state *s, uint64_t bytes, uint64_t memory_bytes, enum memory_use use);
-	/** Returns true if the copies have space for outcomes of `bytes` bytes beyond the reserved.
-	 */
-	bool (*has_space)(const struct state *s, uint64_t bytes);
+	/** Describes the space that the copies have for the outcomes of tasks. */
+	struct journal_space (*space)(const struct state *s);
 	/** Works on the checksum of an admitted batch. Returns RP_Q_OK or RP_Q_STALL. */
 	enum rp_qstatus (*prepare)(struct state *s, struct rp_span batch);
 	/** Records new messages, which are about to enter the log. */

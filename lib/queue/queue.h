@@ -26,6 +26,7 @@
 #include <base/util/buffer.h>
 #include <base/util/hash.h>
 #include <catalog/inherit.h>
+#include <catalog/quota.h>
 #include <model/client.h>
 #include <model/name_hash.h>
 #include <model/record.h>
@@ -53,13 +54,20 @@ struct rp_queue_user_table {
 	struct rp_queue_user_usage places[RP_QUEUE_USER_PLACES];
 };
 
+/** The outcomes of tasks in a node's memory or on its disk. Shards update the fields atomically. */
+struct rp_queue_outcome_usage {
+	uint64_t bytes;
+	int32_t tenants[64]; /**< The tenants with outcomes, by the binary logarithm of the size. */
+};
+
 /** The message memory of a node, which all its shards share. Shards update `used` atomically. */
 struct rp_queue_budget {
 	uint64_t limit_bytes;
 	uint64_t used_bytes;
-	uint64_t index_bytes;	/**< The part of `used_bytes` that indexes the messages on disk. */
-	uint64_t outcome_bytes; /**< The part of `used_bytes` that running tasks have reserved. */
+	uint64_t index_bytes; /**< The part of `used_bytes` that indexes the messages on disk. */
+	uint64_t disk_bytes;  /**< The disk space of all copies. */
 	uint64_t promised_disk_bytes; /**< The disk space that the open refills have yet to fill. */
+	struct rp_queue_outcome_usage outcomes[RP_MEDIUM_COUNT];
 };
 
 /** The limits of a queue that has none. The numbers can be multiplied by 10 in 64 bits. */
@@ -567,13 +575,18 @@ struct rp_queue_info {
 				     */
 	uint32_t group_count; /**< The named message groups with a ready or unacked message. */
 	bool paused;
-	const char *waits_for; /**< As in rp_queue_message_info, for the oldest ready message. */
-	uint64_t silent_ns;    /**< The largest rp_queue_consumer_info.silent_ns. */
-	uint32_t slots_free;   /**< The messages or jobs that the consumers could take now. */
-	bool saturated; /**< A ready message has waited for a second, and lacks a free slot. */
-	bool unmatched; /**< No consumer accepts the oldest ready message. */
-	bool has_jobs;	/**< The queue has had a job on this node. */
-	bool failing;	/**< At least three of the recent jobs, and a tenth, have failed. */
+	/**
+	 * As in rp_queue_message_info, for the oldest ready message. Always "space for outcome"
+	 * with `refuses_tasks`.
+	 */
+	const char *waits_for;
+	bool refuses_tasks;  /**< Outcomes take too much of the quota or of the node. */
+	uint64_t silent_ns;  /**< The largest rp_queue_consumer_info.silent_ns. */
+	uint32_t slots_free; /**< The messages or jobs that the consumers could take now. */
+	bool saturated;	     /**< A ready message has waited for a second, and lacks a free slot. */
+	bool unmatched;	     /**< No consumer accepts the oldest ready message. */
+	bool has_jobs;	     /**< The queue has had a job on this node. */
+	bool failing;	     /**< At least three of the recent jobs, and a tenth, have failed. */
 	struct rp_queue_recent recent;
 	/** The tasks in each state. The finished ones are kept outcomes, which are no messages. */
 	uint32_t tasks[RP_TASK_STATE_COUNT];

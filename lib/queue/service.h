@@ -309,7 +309,7 @@ struct rp_task_ref {
  *
  * @param fields The attributes, the headers and the task part, within the limits of
  *   queue/fields.h. The caller sets `task.max_bytes`, which is at most limits.message_bytes. The
- *   function sets the submitter, and the defaults for `attempts` and `keep_ms` if those are 0.
+ *   function sets the submitter, and the default for `attempts` if that field is 0.
  * @param buffer NULL, or the buffer of `value`; see rp_queue_request.buffer.
  * @return 0, or -EAGAIN for backpressure.
  */

@@ -38,8 +38,6 @@ int rp_service_submit_task(struct rp_service *service, struct rp_operation *op,
 
 	if (fields->task.attempts == 0)
 		fields->task.attempts = RP_TASK_ATTEMPTS_DEFAULT;
-	if (fields->task.keep_ms == 0)
-		fields->task.keep_ms = RP_TASK_KEEP_MS_DEFAULT;
 	fields->task.submitter = start.caller;
 
 	fields_bytes = rp_fields_size(fields);

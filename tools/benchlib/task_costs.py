@@ -21,6 +21,8 @@ RESULT = bytes(256)
 ID_BYTES = 16
 BATCH = 1000
 STATUS_BATCH = 256
+DEFAULT_MEMORY_BYTES = 512 * MIB
+DEFAULT_KEEP_S = 3600
 
 
 def id_of(number):
@@ -30,8 +32,9 @@ def id_of(number):
 class Client(nats_wire.Client):
     """Sends requests and commands in batches, because an SDK would take minutes for a million tasks."""
 
-    def __init__(self, node):
+    def __init__(self, node, result=RESULT):
         super().__init__(node.nats)
+        self.result = result
         self.reply = f'_INBOX.{self.inbox()}'.encode()
 
     def next_message(self):
@@ -52,7 +55,7 @@ class Client(nats_wire.Client):
                 raise common.Failed(f'a request about a task got the reply {payload!r}')
 
     def submit(self, numbers):
-        blocks = [b'NATS/1.0\r\nRingpost-Task-Id: %s\r\nRingpost-Max-Bytes: %d\r\n\r\n' % (id_of(number), len(RESULT))
+        blocks = [b'NATS/1.0\r\nRingpost-Task-Id: %s\r\nRingpost-Max-Bytes: %d\r\n\r\n' % (id_of(number), len(self.result))
                   for number in numbers]
         start = b'HPUB $RP.TASK.SUBMIT.%s %s %d %d\r\n' % (QUEUE.encode(), self.reply, len(blocks[0]), len(blocks[0]))
         self.send(b''.join([start + block + b'\r\n' for block in blocks]))
@@ -72,7 +75,7 @@ class Client(nats_wire.Client):
         while len(commands) < count:
             words = self.next_message()[0].split(b'.')
             if words[3] == b'task':
-                commands.append(b'PUB $RP.C.1.result.%s %d\r\n%s\r\n' % (words[4], len(RESULT), RESULT))
+                commands.append(b'PUB $RP.C.1.result.%s %d\r\n%s\r\n' % (words[4], len(self.result), self.result))
         self.send(b''.join(commands))
 
 
@@ -104,6 +107,34 @@ def node_with_outcomes(count):
         run_tasks(node, range(1, count))
         backlog_costs.restart(c, QUEUE)
         yield node, (backlog_costs.resident_bytes(node) - before) / count - ID_BYTES
+
+
+def outcomes_that_fit(durability, memory_bytes):
+    """Runs tasks with results of 1 KiB until the node refuses tasks, and returns the number of their outcomes."""
+    with bulk.make_cluster(1, memory_bytes) as c:
+        c.wait_ready()
+        node = c.nodes[0]
+        node.define(QUEUE, durability=durability)
+        with contextlib.closing(Client(node, bytes(1024))) as submitter, contextlib.closing(Client(node, bytes(1024))) as worker:
+            worker.become_worker()
+            for first in range(0, memory_bytes // ID_BYTES, BATCH):
+                submitter.submit(range(first, first + BATCH))
+                replies = [submitter.next_message()[1] for _ in range(BATCH)]
+                refusals = [reply for reply in replies if b'"created":true' not in reply]
+                if refusals and b'kept outcomes' in refusals[0]:
+                    return first
+                if refusals:
+                    raise common.Failed(f'task {first} or a later one got the reply {refusals[0]!r}')
+                worker.complete(BATCH)
+                # A late result could keep an accepted task of the next batch from starting.
+                submitter.send(nats_wire.frame(f'$RP.TASK.RESULT.{QUEUE}', id_of(first + BATCH - 1), submitter.reply.decode()))
+                submitter.expect_replies(1, b'succeeded')
+    raise common.Failed('the node has never refused a task')
+
+
+def measure_sustained(args, found):
+    memory_bytes = 16 * MIB if args.smoke else DEFAULT_MEMORY_BYTES
+    found.add('sustained', {name: outcomes_that_fit(name, memory_bytes) / DEFAULT_KEEP_S for name in ('memory', 'disk')})
 
 
 def status_cost(node, count, seconds):

@@ -25,11 +25,13 @@ WORKERS = 4
 START_S = 2
 SYSTEMS = ('ringpost', 'celery')
 DURABLE = ('replicated', 'disk')
-PARTS = [*SYSTEMS, 'outcomes', 'durable']
+PARTS = [*SYSTEMS, 'outcomes', 'sustained', 'durable']
 SUMMARY = [
     Figure('tasks a second, blocking calls / Celery', 'ringpost', 'blocking_rate', 'celery'),
     Figure('tasks a second, client for asyncio / Celery, which only blocks', 'ringpost', 'rate', 'celery'),
     Figure('median time from submission to result / Celery', 'ringpost', 'ms', 'celery'),
+    *(Figure(f'tasks a second that the default limits sustain for good, results of 1 KiB, {name} queue', 'sustained', name)
+      for name in ('memory', 'disk')),
     Figure('bytes of memory for a kept outcome, besides its id', 'outcomes', 'memory'),
     Figure('round trip of `status()` with a million tasks / a thousand', 'million', 'us', 'thousand'),
     Figure('CPU time of `status()` with a million tasks / a thousand', 'million', 'cpu_us', 'thousand'),
@@ -120,8 +122,9 @@ def page_lines(args, found):
              '', '## Kept outcomes', '', task_costs.__doc__.split('\n\n')[1].strip(), '',
              '| tasks | round trip of a request for the state, µs | CPU time of the daemon, µs |', '|---|---|---|',
              *(f'| a {name} | {found.cell(name, "us")} | {found.cell(name, "cpu_us")} |' for name in ('thousand', 'million')),
+             '', 'The sustained rate is the number of outcomes at which a node refuses tasks, divided by the default `keep`.',
              '', '## Plain messages', '',
-             'These are the rates of [`tools/bench durable`](durable.md). The baseline is a build from before tasks.', '',
+             'These are the rates of [`tools/bench durable`](durable.md). The baseline is an earlier release.', '',
              '| queue | 64-byte messages per second | baseline | 1 KiB messages per second | baseline |', '|---|---|---|---|---|']
     for name in DURABLE:
         cells = [found.cell(prefix + name, figure) for figure in durable.SIZES for prefix in ('', 'baseline-')]
@@ -133,7 +136,7 @@ def page_lines(args, found):
 
 def add_arguments(parser):
     results.add_arguments(parser, PARTS, seconds=2)
-    parser.add_argument('--baseline', metavar='DIR', help='a release build folder from before tasks, for the part `durable`')
+    parser.add_argument('--baseline', metavar='DIR', help='the build folder of an earlier release, for the part `durable`')
 
 
 def run(args):
@@ -152,6 +155,8 @@ def run(args):
         found.add(system, one_run(args, system))
     if 'outcomes' in parts:
         task_costs.measure(args, found)
+    if 'sustained' in parts:
+        task_costs.measure_sustained(args, found)
     if 'durable' in parts and args.baseline:
         measure_durable(args, found)
     return found.finish('tasks', 'Tasks', page_lines(args, found), SUMMARY, facts)

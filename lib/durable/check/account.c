@@ -52,9 +52,7 @@ static void check_account(struct check *c, const struct copy *copy)
 	CHECK(c, (copy->queue != NULL) == (copy->member.tenant != NULL),
 		"exactly the copies with a queue have a tenant");
 	CHECK(c, copy->queue || account->reserved_bytes == 0, "only a queue has a reserve");
-	CHECK(c,
-		account->promised_disk_bytes <=
-			account->promised.disk_bytes + account->outcome_bytes,
+	CHECK(c, account->promised_disk_bytes <= account->promised.disk_bytes,
 		"a copy keeps no more disk space free than it has been promised");
 	check_charge_to(c, copy_memory(copy));
 	c->memory_bytes +=

@@ -441,6 +441,9 @@ bool follower_on_frame(struct durable_queue *dq, uint64_t node, enum durable_fra
 	if (type == DURABLE_LIST)
 		return on_list(dq, rest);
 	account_set_takeover(dq->copy, frame->bytes);
+	queue_charge_outcomes(store_of(dq)->qs, dq->q,
+		(uint64_t)frame->outcome_kib[RP_MEDIUM_MEMORY] << 10,
+		(uint64_t)frame->outcome_kib[RP_MEDIUM_DISK] << 10);
 	return on_changes(dq, rest, frame->flags & FLAG_MORE);
 }
 

@@ -67,7 +67,11 @@ struct RP_PACKED frame_durable {
 	 * DURABLE_STATUS: the sender's place_pressure().
 	 */
 	uint64_t bytes;
-	struct position position;
+	union RP_PACKED {
+		struct position position;
+		/** In DURABLE_CHANGES: the size of the outcomes of tasks. */
+		uint32_t outcome_kib[RP_MEDIUM_COUNT];
+	};
 	uint32_t epoch;
 	uint8_t flags;
 	/** An enum rp_qstatus for each enum memory_use: why a follower takes no new messages. */

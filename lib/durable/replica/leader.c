@@ -34,7 +34,7 @@
 #include <queue/log/dedup.h>
 #include <queue/schedule/backlog.h>
 #include <queue/schedule/marks.h>
-#include <queue/schedule/reservation.h>
+#include <queue/schedule/outcome_space.h>
 
 /* A handover waits for the open commands for at most this long. */
 #define QUIESCE_NS RP_NS_PER_S
@@ -543,7 +543,7 @@ void leader_step(struct durable_queue *dq)
 	target = copy_set_target(dq);
 	if (leader->service == SERVICE_SERVING) {
 		account_measure_state(dq->copy);
-		account_reserve_outcomes(dq->copy, reservation_disk_bytes(leader->state));
+		outcome_space_update(leader->state);
 	}
 	commit_flush(dq);
 	/* No follower and no file may get a log that lacks marks. */

@@ -369,9 +369,17 @@ static void count_sent(const struct durable_queue *dq, struct remote_copy *remot
 static struct frame_durable announce(
 	const struct durable_queue *dq, struct remote_copy *remote, uint8_t flags)
 {
-	remote->announced_bytes = dq->copy->account.takeover_bytes;
-	return (struct frame_durable){
-		.session = remote->session, .bytes = remote->announced_bytes, .flags = flags};
+	struct frame_durable frame = {.session = remote->session,
+		.bytes = dq->copy->account.takeover_bytes,
+		.flags = flags};
+
+	remote->announced_bytes = frame.bytes;
+	for (unsigned medium = 0; medium < RP_MEDIUM_COUNT; medium++) {
+		uint64_t kib = dq->q->roles->outcome_bytes[medium] >> 10;
+
+		frame.outcome_kib[medium] = (uint32_t)RP_MIN(kib, (uint64_t)UINT32_MAX);
+	}
+	return frame;
 }
 
 void remotes_announce_state(struct durable_queue *dq)

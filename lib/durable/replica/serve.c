@@ -527,7 +527,6 @@ static void free_state(struct durable_queue *dq)
 	dq->copy->logs[SPACE_MESSAGES] = &dq->copy->own_logs[SPACE_MESSAGES];
 	/* The copy compacts the log itself again. */
 	dq->copy->sweep_ns = now_of(dq);
-	account_reserve_outcomes(dq->copy, 0);
 	dq->leader->state = NULL;
 }
 

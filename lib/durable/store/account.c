@@ -237,10 +237,13 @@ void account_update(struct copy *copy)
 	present_bytes = RP_MIN(state_bytes(copy), account->takeover_bytes);
 	if (account_has_promise(account))
 		lack = account_lack(copy, account->promised);
-	lack.disk_bytes += account->outcome_bytes;
 	set_reserve(copy, account->takeover_bytes - present_bytes + lack.memory_bytes);
 	set_promised_disk(copy, lack.disk_bytes);
 	queue_charge_disk(copy->queue, disk_bytes(copy) + lack.disk_bytes);
+	/* No dispatcher announces the end of the outcomes in a copy that has been discarded. */
+	if (copy_message_count(copy) == 0 &&
+		copy->queue->roles->outcome_bytes[RP_MEDIUM_MEMORY] > 0)
+		queue_charge_outcomes(copy->store->qs, copy->queue, 0, 0);
 
 	window_join(copy);
 	window_set_disk_messages(copy, copy->on_disk ? copy_message_count(copy) : 0);
@@ -257,25 +260,18 @@ void account_promise(struct copy *copy, struct copy_size size)
 	account_update(copy);
 }
 
-void account_reserve_outcomes(struct copy *copy, uint64_t bytes)
-{
-	if (bytes == copy->account.outcome_bytes)
-		return;
-	copy->account.outcome_bytes = bytes;
-	account_update(copy);
-}
-
 void account_set_queue(struct copy *copy, struct queue *q)
 {
 	int64_t bytes;
 
 	copy->account.promised = (struct copy_size){0};
-	copy->account.outcome_bytes = 0;
 	set_promised_disk(copy, 0);
 	set_reserve(copy, 0);
 	window_leave(copy);
-	if (copy->queue)
+	if (copy->queue) {
 		queue_charge_disk(copy->queue, 0);
+		queue_charge_outcomes(copy->store->qs, copy->queue, 0, 0);
+	}
 	bytes = (int64_t)own_bytes(copy);
 	memory_charge(copy_memory(copy), -bytes);
 	copy->queue = q;

@@ -34,7 +34,6 @@ struct copy_size {
 struct copy_account {
 	struct copy_size promised;    /**< Zero unless the copy is being refilled. */
 	uint64_t promised_disk_bytes; /**< The copy's part of the node's counter of that name. */
-	uint64_t outcome_bytes;	      /**< At a dispatcher, the disk space for the running tasks. */
 	uint64_t takeover_bytes;      /**< The size of the state at the queue's last dispatcher. */
 	uint64_t reserved_bytes;
 	/** The copy's part of disk.filling and of disk.writing, apart from shared buffers. */
@@ -99,9 +98,6 @@ bool account_is_short_of_disk(const struct copy *copy);
 
 /** Updates the reserve, the quota's disk space and the windows. The copy may have no queue. */
 void account_update(struct copy *copy);
-
-/** Keeps `bytes` of the disk and of the quota free for the outcomes of the running tasks. */
-void account_reserve_outcomes(struct copy *copy, uint64_t bytes);
 
 /** Takes the present size of the state as `takeover_bytes`, at a dispatcher that serves. */
 void account_measure_state(struct copy *copy);

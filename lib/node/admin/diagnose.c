@@ -338,8 +338,6 @@ static void advise_delivery(struct finding *x, const struct rp_engine_view_row *
 		REMEDY(x, "raise rate_limit");
 	else if (waits_for(q, "group limit"))
 		REMEDY(x, "raise group_limit");
-	else if (waits_for(q, "space for outcome"))
-		REMEDY(x, "make space for the outcomes of tasks");
 	else if (q->unmatched && q->consumers_local + q->consumers_remote > 0)
 		REMEDY(x, "start a %s with a suitable filter and capabilities", noun);
 	else
@@ -441,22 +439,14 @@ static struct finding *report_full(
 	struct findings *all, const struct rp_engine_view_row *row, bool full)
 {
 	const struct rp_queue_info *q = &row->queue;
-	uint64_t outcomes = rp_queue_kept_outcomes(q);
-	bool by_bytes = (q->depth + outcomes) * 10 < q->depth_max * 9ull;
-	uint64_t backlog = by_bytes ? q->bytes : q->depth;
-	uint64_t kept = by_bytes ? q->kept_bytes : outcomes;
+	bool by_bytes = q->depth * 10ull < q->depth_max * 9ull;
 	struct finding *x = report(all, full, "queue_full",
-		"queue \"%s\" %s: it has %" PRIu64 " of %" PRIu64 " %s%s", ESCAPED(row->name),
-		full ? "is full and refuses puts" : "is nearly full", backlog + kept,
-		by_bytes ? q->bytes_max : q->depth_max, by_bytes ? "bytes" : "messages",
-		kept > backlog ? ", mostly the kept outcomes of tasks" : "");
+		"queue \"%s\" %s: it has %" PRIu64 " of %" PRIu64 " %s", ESCAPED(row->name),
+		full ? "is full and refuses puts" : "is nearly full",
+		by_bytes ? q->bytes : q->depth, by_bytes ? q->bytes_max : q->depth_max,
+		by_bytes ? "bytes" : "messages");
 
-	if (kept > backlog) {
-		REMEDY(x,
-			"submit tasks with a shorter keep, raise depth_max or bytes_max in the queue's "
-			"definition, or remove the outcomes with `ringpostctl queue purge %s --outcomes`",
-			shell_word(row->name));
-	} else if (q->unacked > q->depth / 2) {
+	if (q->unacked > q->depth / 2) {
 		/* Neither a purge nor a further consumer takes a message that is in flight. */
 		REMEDY(x,
 			"raise depth_max or bytes_max in the queue's definition, or make the consumers "
@@ -495,6 +485,16 @@ static void report_queue(struct findings *all, struct rp_ranking_row *row)
 
 	if (full || row->score == RP_QUEUE_PROBLEM_NEARLY_FULL) {
 		x = report_full(all, &row->row, full);
+	} else if (row->score == RP_QUEUE_PROBLEM_OUTCOMES) {
+		x = report(all, true, "outcomes_full",
+			"queue \"%s\" accepts and starts no tasks, because kept outcomes take too much "
+			"of its quota or of the node; the queue's own outcomes have %" PRIu64
+			" bytes",
+			name, q->kept_bytes);
+		REMEDY(x,
+			"set keep_max_ms in the queue's definition, raise the quota or the node's space, "
+			"or remove the outcomes with `ringpostctl queue purge %s --outcomes`",
+			word);
 	} else if (row->score == RP_QUEUE_PROBLEM_FAILING) {
 		x = report_failing(all, &row->row);
 	} else if (row->score == RP_QUEUE_PROBLEM_SATURATED) {

@@ -84,10 +84,10 @@ static enum rp_queue_problem problem_of(const struct step *s, const struct rp_qu
 	bool unattended = q->consumers_local + q->consumers_remote == 0;
 	/* A queue that drops its oldest messages is meant to be full. */
 	bool refuses = q->counters.outcomes[RP_QUEUE_OVERFLOWED] == 0;
-	/* The kept outcomes of tasks count towards the limits. */
-	uint64_t depth = (uint64_t)q->depth + rp_queue_kept_outcomes(q);
-	uint64_t bytes = q->bytes + q->kept_bytes;
+	uint64_t depth = q->depth, bytes = q->bytes;
 
+	if (q->refuses_tasks)
+		return RP_QUEUE_PROBLEM_OUTCOMES;
 	if (depth == 0)
 		return q->failing ? RP_QUEUE_PROBLEM_FAILING : RP_QUEUE_PROBLEM_NONE;
 	/* The bytes never reach their limit exactly, so a refusal shows that the queue is full. */
@@ -98,8 +98,6 @@ static enum rp_queue_problem problem_of(const struct step *s, const struct rp_qu
 		return RP_QUEUE_PROBLEM_FAILING;
 	if (refuses && (depth * 10 >= q->depth_max * 9ull || bytes * 10 >= q->bytes_max * 9))
 		return RP_QUEUE_PROBLEM_NEARLY_FULL;
-	if (q->depth == 0)
-		return RP_QUEUE_PROBLEM_NONE;
 	if (q->oldest_deliveries >= POISON_DELIVERIES)
 		return RP_QUEUE_PROBLEM_POISON;
 	if (q->parked > 0)

@@ -54,6 +54,7 @@ enum rp_queue_problem {
 	RP_QUEUE_PROBLEM_NEARLY_FULL,  /**< The queue has reached nine tenths of a limit. */
 	RP_QUEUE_PROBLEM_FAILING,      /**< See rp_queue_info.failing. */
 	RP_QUEUE_PROBLEM_FULL,
+	RP_QUEUE_PROBLEM_OUTCOMES, /**< See rp_queue_info.refuses_tasks. */
 };
 
 /** A handler may take this long to notice that its job was revoked. */

@@ -320,17 +320,52 @@ struct queue *directory_open(struct rp_queues *qs, struct rp_span name, uint32_t
 	return q;
 }
 
+static void charge_outcomes(
+	struct rp_queues *qs, struct queue *q, enum rp_medium medium, uint64_t bytes)
+{
+	struct rp_queue_outcome_usage *node = &qs->config.budget->outcomes[medium];
+	const struct rp_quota *quota = queue_quota(q);
+	uint64_t before = q->roles->outcome_bytes[medium];
+	uint64_t change = bytes - before; /* A decrease wraps. */
+	uint64_t after;
+
+	if (change == 0)
+		return;
+	q->roles->outcome_bytes[medium] = bytes;
+	__atomic_fetch_add(&node->bytes, change, __ATOMIC_RELAXED);
+	/* Without a quota, the queue is a tenant by itself. */
+	if (quota)
+		before = __atomic_fetch_add(
+			&quota->usage->outcome_bytes[medium], change, __ATOMIC_RELAXED);
+	after = before + change;
+	if (after > 0)
+		__atomic_fetch_add(&node->tenants[tenant_size_class(after)], 1, __ATOMIC_RELAXED);
+	if (before > 0)
+		__atomic_fetch_sub(&node->tenants[tenant_size_class(before)], 1, __ATOMIC_RELAXED);
+}
+
+RP_NOINLINE void queue_charge_outcomes(
+	struct rp_queues *qs, struct queue *q, uint64_t memory_bytes, uint64_t disk_bytes)
+{
+	charge_outcomes(qs, q, RP_MEDIUM_MEMORY, memory_bytes);
+	charge_outcomes(qs, q, RP_MEDIUM_DISK, disk_bytes);
+}
+
 /* Moves a queue's accounts to a tenant that has counted the queue, or to none. */
 static void set_tenant(struct rp_queues *qs, struct roles *r, struct tenant *tenant)
 {
+	uint64_t outcome_memory_bytes = r->outcome_bytes[RP_MEDIUM_MEMORY];
+	uint64_t outcome_disk_bytes = r->outcome_bytes[RP_MEDIUM_DISK];
 	uint64_t disk_bytes = r->disk_bytes;
 
 	queue_charge_disk(r->queue, 0);
+	queue_charge_outcomes(qs, r->queue, 0, 0);
 	memory_set_sum(&r->memory, tenant_sum(tenant));
 	memory_set_sum(&r->client_memory, tenant_client_sum(tenant));
 	tenant_close(&qs->tenants, r->tenant);
 	r->tenant = tenant;
 	queue_charge_disk(r->queue, disk_bytes);
+	queue_charge_outcomes(qs, r->queue, outcome_memory_bytes, outcome_disk_bytes);
 	if (tenant)
 		tenant_report(tenant);
 }

@@ -139,6 +139,7 @@ struct roles {
 	struct merged_policy *merged; /**< Holds that result once a definition has applied. */
 	uint32_t policy_version;
 	uint64_t disk_bytes; /**< The disk space of this node's copy, which the quota includes. */
+	uint64_t outcome_bytes[RP_MEDIUM_COUNT]; /**< See queue_charge_outcomes(). */
 
 	/** queue.durable is set, but no record exists yet, so the rules of a memory queue apply. */
 	bool awaits_record;
@@ -529,9 +530,19 @@ static inline const struct rp_quota *queue_quota(const struct queue *q)
 /** Sets the disk space that a queue with roles takes from the quota. */
 static inline void queue_charge_disk(struct queue *q, uint64_t bytes)
 {
-	rp_quota_add(queue_quota(q), RP_QUOTA_disk_bytes, (int64_t)(bytes - q->roles->disk_bytes));
+	struct rp_queue_budget *budget = q->roles->memory.allocator->budget;
+	int64_t change = (int64_t)(bytes - q->roles->disk_bytes);
+
+	if (change == 0)
+		return;
+	rp_quota_add(queue_quota(q), RP_QUOTA_disk_bytes, change);
+	__atomic_fetch_add(&budget->disk_bytes, change, __ATOMIC_RELAXED);
 	q->roles->disk_bytes = bytes;
 }
+
+/** Sets the size of a queue's outcomes on this node, which the tenant and the node add up. */
+void queue_charge_outcomes(
+	struct rp_queues *qs, struct queue *q, uint64_t memory_bytes, uint64_t disk_bytes);
 
 /** Returns the memory of a queue with roles on this node, including that of its clients. */
 static inline uint64_t queue_memory_bytes(const struct queue *q)

@@ -82,6 +82,12 @@ static inline uint64_t tenant_used_bytes(const struct tenant *t)
 	return t->sum.used_bytes + t->client_sum.used_bytes;
 }
 
+/** Returns the index into rp_queue_outcome_usage.tenants for a size above 0. */
+static inline unsigned tenant_size_class(uint64_t bytes)
+{
+	return 63 - (unsigned)__builtin_clzll(bytes);
+}
+
 /** Brings the node's counters up to date with a tenant's sums. */
 void tenant_report(struct tenant *t);
 

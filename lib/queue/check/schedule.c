@@ -1017,6 +1017,8 @@ static void check_ready_list(struct check *c, const struct state *s, const struc
 
 	CHECK_EQUAL(c, "a ready list counts its messages", l->count,
 		tally_of(c, l, TALLY_LIST)->messages);
+	if (l->is_blocked)
+		ranks = &s->ready.blocked;
 	if (l->awaits_trial) {
 		CHECK(c, l->has_suspects && l->count > 0, "only suspects await a trial");
 		ranks = &s->ready.suspects;
@@ -1079,6 +1081,7 @@ static void check_ready(struct check *c, const struct state *s)
 	CHECK_EQUAL(c, "the trees of ranks have exactly the ranked lists", ranked,
 		check_tree(c, ready->due.root, /* before= */ NULL, "due") +
 			check_tree(c, ready->suspects.root, /* before= */ NULL, "suspects") +
+			check_tree(c, ready->blocked.root, /* before= */ NULL, "blocked") +
 			check_tree(c, ready->starved.root, /* before= */ NULL, "starved"));
 }
 
@@ -1234,12 +1237,6 @@ void check_schedule(struct check *c, const struct state *s, uint64_t restored_id
 
 /* ---- Progress ---- */
 
-/* Returns true if a task has been waiting for the space of its outcome in the queue's last step. */
-static bool task_lacks_space(const struct state *s)
-{
-	return s->tasks && s->tasks->lacks_space;
-}
-
 /* Returns true if a queue has a reason to deliver nothing now, whatever its consumers can take. */
 static bool deliveries_may_wait(const struct state *s)
 {
@@ -1254,9 +1251,6 @@ static bool deliveries_may_wait(const struct state *s)
 	/* The next message may be on its way from the disk, and must not be overtaken. */
 	if (s->backlog.log.pager)
 		return true;
-	/* A timer retries a task that has lacked the space for its outcome. */
-	if (task_lacks_space(s) && rp_wheel_armed(&r->timer.node))
-		return true;
 	/* A timer retries whatever has lacked memory. */
 	if (s->backlog.entries[ENTRY_ASSIGNED] >= DELIVERIES_MIN && rp_wheel_armed(&r->timer.node))
 		return true;
@@ -1268,6 +1262,9 @@ static bool list_is_deliverable(const struct state *s, const struct ready_list *
 {
 	struct rp_meta needs;
 
+	/* A timer retries the tasks that wait for outcomes to leave. */
+	if (l->is_blocked && rp_wheel_armed(&s->queue->roles->timer.node))
+		return false;
 	/* The list is starved of memory, is not linked yet, or waits for a delay, a review or a
 	 * trial. */
 	if (l->starved || l->awaits_trial || !rp_list_empty(&l->work))

@@ -5,7 +5,6 @@
 #include <queue/check/check_priv.h>
 #include <queue/relay/relay_priv.h>
 #include <queue/schedule/outcome.h>
-#include <queue/schedule/reservation.h>
 #include <queue/state.h>
 
 void task_inventory(struct check *c, const struct state *s)
@@ -15,7 +14,7 @@ void task_inventory(struct check *c, const struct state *s)
 	if (!table)
 		return;
 	check_add_block(c, table, sizeof(*table));
-	c->memory_bytes += table->item_bytes + table->charged_bytes;
+	c->memory_bytes += table->item_bytes;
 	foreach_checked (error, c, &table->errors, struct task_error, link)
 		check_add_block(c, error, sizeof(*error) + error->bytes);
 	foreach_checked (revocation, c, &table->revocations, struct task_revocation, link)
@@ -25,7 +24,7 @@ void task_inventory(struct check *c, const struct state *s)
 /* The tasks and outcomes of a log. */
 struct task_counts {
 	uint64_t states[RP_TASK_STATE_COUNT];
-	uint64_t items, item_bytes, errors, kept_bytes, promised_bytes;
+	uint64_t items, item_bytes, errors, kept_bytes, kept_value_bytes;
 };
 
 /* Checks the order of the heap of expiries, and notes the outcomes that will expire in time. */
@@ -59,6 +58,7 @@ static void check_outcome(
 	CHECK(c, tally_find(c, log_desc(r), TALLY_KEPT_DESC),
 		"every outcome will expire: message %" PRIu64, log_id(r));
 	counts->kept_bytes += log_size(r, 1);
+	counts->kept_value_bytes += log_summary(r).value.length;
 	if (!task_item_at(s, r)) {
 		CHECK(c, log_desc(r)->until_ns <= s->qs->now_ns,
 			"an outcome can be found until it expires: message %" PRIu64, log_id(r));
@@ -89,8 +89,6 @@ static void check_unfinished(
 	counts->item_bytes += TASK_BYTES;
 	if (task->error)
 		counts->errors++;
-	if (state == RP_TASK_RUNNING)
-		counts->promised_bytes += OUTCOME_BYTES_MAX + task->max_bytes;
 }
 
 /* Checks that no other item has the key of a task or an outcome. Equal hashes imply equal keys. */
@@ -146,8 +144,7 @@ void check_tasks(struct check *c, const struct state *s, uint64_t restored_id)
 	CHECK_EQUAL(c, counted, table->item_bytes, counts.item_bytes);
 	CHECK_EQUAL(c, counted, check_list(c, &table->errors, "errors"), counts.errors);
 	CHECK_EQUAL(c, counted, b->kept_bytes, counts.kept_bytes);
-	CHECK_EQUAL(c, "exactly the running tasks have space for their outcomes",
-		table->promised_bytes, counts.promised_bytes);
+	CHECK_EQUAL(c, counted, b->kept_value_bytes, counts.kept_value_bytes);
 }
 
 /* Adds the waiters of a list to the shard's sums, and returns their number. */

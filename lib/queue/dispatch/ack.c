@@ -22,6 +22,7 @@
 #include <queue/dispatch/scan.h>
 #include <queue/journal.h>
 #include <queue/schedule/orphan.h>
+#include <queue/schedule/outcome_space.h>
 #include <queue/schedule/requeue.h>
 #include <queue/schedule/trace.h>
 #include <queue/slice.h>
@@ -566,7 +567,7 @@ enum rp_qstatus ack_execute(struct state *s, uint64_t node, const struct rp_queu
 /* The error that a consumer reports. The code concerns only a task. */
 struct error {
 	struct rp_span code, reason;
-	bool is_final; /* The error ends a task, whose outcome has reserved space. */
+	bool is_final; /* The error ends a task, whose outcome keeps the reason. */
 };
 
 /* Reads the error of a command from the rest of its body. */
@@ -945,7 +946,7 @@ static enum rp_qstatus finish_with_error(
 	return RP_Q_OK;
 }
 
-/* Returns true if a result has been interrupted by backpressure. No refusal applies to a result. */
+/* Returns true if a result has been interrupted by backpressure. */
 static bool result_must_wait(struct state *s, size_t bytes)
 {
 	enum rp_qstatus status;
@@ -958,9 +959,40 @@ static bool result_must_wait(struct state *s, size_t bytes)
 	return status == RP_Q_STALL;
 }
 
-static enum rp_qstatus finish_task(
-	struct state *s, const struct log_ref *r, struct rp_span result, bool is_fault)
+/*
+ * Handles a result for which there is no space. A worker with a session sends the result again, so
+ * the refusal counts as progress. Any other worker loses the attempt.
+ */
+static RP_COLD void refuse_result(
+	struct state *s, const struct log_ref *r, const struct rp_queue_message_ref *sender)
 {
+	const struct rp_span error =
+		rp_span_of("OVERLOADED\nthe kept outcomes of tasks left no space for the result");
+	const struct run *run = message_run(r);
+	const struct consumer *c = run ? run->consumer : consumer_find(s, sender->consumer);
+	struct rp_queue_message_ref ref = *sender;
+	enum rp_queue_command type = RP_QUEUE_EXTEND;
+
+	/* The delivery of an absent worker ends by itself. */
+	if (!c || c->state == CONSUMER_CLOSED)
+		return;
+	ref.flags &= RP_QUEUE_ANY_CONSUMER;
+	ref.delay_ms = 0;
+	if (!c->settings.names_deliveries) {
+		type = RP_QUEUE_RETRY;
+		ref.flags |= RP_QUEUE_ERROR;
+		ref.delay_ms = RP_QUEUE_RETRY_DEFAULT;
+	}
+	if (run)
+		execute_unacked(s, r, type, &ref, error);
+	else if (message_is_orphan(r))
+		execute_orphaned(s, r, type, &ref, error);
+}
+
+static enum rp_qstatus finish_task(struct state *s, const struct log_ref *r,
+	const struct rp_queue_message_ref *ref, struct rp_span result)
+{
+	bool is_fault = ref->flags & RP_QUEUE_FAULT;
 	bool is_interrupted;
 
 	if (result.length > task_at(s, r)->max_bytes) {
@@ -973,6 +1005,11 @@ static enum rp_qstatus finish_task(
 	is_interrupted = result_must_wait(s, result.length);
 	if (is_interrupted)
 		return RP_Q_STALL;
+	/* An empty result, like an ack, takes less space than its task. */
+	if (result.length > 0 && !outcome_space_admits_results(s)) {
+		refuse_result(s, r, ref);
+		return RP_Q_OUTCOMES_FULL;
+	}
 	if (is_fault || s->consumers.has_faults)
 		record_ack(r, 1, is_fault);
 	release_acked(entry_if_any(r), is_fault);
@@ -1006,7 +1043,7 @@ RP_NOINLINE enum rp_qstatus ack_execute_finish(struct state *s, uint64_t node, s
 		return finish_with_error(
 			s, &r, error_of(RP_QUEUE_FINISH, ref->flags, body), is_fault);
 	if (log_desc(&r)->is_task)
-		return finish_task(s, &r, body, is_fault);
+		return finish_task(s, &r, ref, body);
 	ack_from(s, &ack, ref->id, /* limit= */ 1);
 	return RP_Q_OK;
 }

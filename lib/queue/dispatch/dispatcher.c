@@ -38,6 +38,7 @@
 #include <queue/schedule/marks.h>
 #include <queue/schedule/orphan.h>
 #include <queue/schedule/requeue.h>
+#include <queue/schedule/outcome_space.h>
 #include <queue/schedule/reservation.h>
 #include <queue/schedule/send.h>
 #include <queue/warm.h>
@@ -1005,8 +1006,11 @@ void dispatcher_step(struct state *s)
 		work_allow(qs);
 		backlog_expire(s);
 	}
-	if (s->backlog.kept > 0)
+	if (s->backlog.kept > 0) {
 		backlog_expire_outcomes(s);
+		/* The log may have moved to disk, or an earlier state may have ended the charge. */
+		outcome_space_update(s);
+	}
 	is_dispatched = consumers_dispatch(s);
 	if (reservation_spare(&s->backlog) > RESERVATION_SPARE_MAX && is_dispatched)
 		reservation_set(s, s->backlog.assigned);

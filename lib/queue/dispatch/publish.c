@@ -24,7 +24,7 @@
 #include <queue/journal.h>
 #include <queue/relay/removal.h>
 #include <queue/schedule/group_depth.h>
-#include <queue/schedule/reservation.h>
+#include <queue/schedule/outcome_space.h>
 #include <queue/schedule/trace.h>
 
 /* The flags that a client may set on a plain message and on a job. */
@@ -37,8 +37,6 @@
 /* The work of enqueueing one message on the slow path. */
 #define ENQUEUE_WORK 16
 #define GROUP_CHECK_WORK 8
-/* About the memory of an outcome on disk. */
-#define KEPT_MEMORY_BYTES 128
 
 /* ---- The limits of the queue and of the node ---- */
 
@@ -50,7 +48,6 @@ struct admission {
 	enum memory_use use;
 	bool may_interrupt;	/* The work budget may interrupt the dropping of old messages. */
 	bool is_task;		/* No old message is dropped for a task. */
-	bool has_jobs;		/* See counted_outcomes(). */
 	bool is_charged;	/* The memory quota on this node already pays for the messages. */
 	uint64_t dropped_bytes; /* The memory that the command has freed before an interruption. */
 };
@@ -61,26 +58,9 @@ static uint64_t admission_memory_bytes(const struct admission *a)
 	return a->bytes + a->count * sizeof(struct log_desc) + a->state_bytes;
 }
 
-/* The number and the size of some messages, as counted against the queue's limits. */
-struct limit_use {
-	uint64_t count, bytes;
-};
-
-/*
- * Returns the kept outcomes that count against new messages. Jobs ignore the outcomes, because one
- * client's old results would otherwise leave the workers idle until those results expire.
- */
-static struct limit_use counted_outcomes(const struct state *s, const struct admission *a)
-{
-	if (a->has_jobs)
-		return (struct limit_use){0};
-	return (struct limit_use){s->backlog.kept, s->backlog.kept_bytes};
-}
-
 /* Returns the status for the queue's limit that new messages would exceed, or RP_Q_OK. */
 static enum rp_qstatus check_queue_limits(const struct state *s, const struct admission *a)
 {
-	const struct limit_use outcomes = counted_outcomes(s, a);
 	const struct backlog *b = &s->backlog;
 	/*
 	 * Messages that wait for the dead-letter queue do not count towards the depth, up to
@@ -89,12 +69,10 @@ static enum rp_qstatus check_queue_limits(const struct state *s, const struct ad
 	uint32_t discarding = RP_MIN(b->entries[ENTRY_DISCARDING], (uint32_t)DISCARDING_MAX);
 	uint64_t depth = backlog_depth(s) - discarding;
 	uint64_t bytes = b->log.bytes - b->kept_bytes - b->discarding_bytes;
-	uint64_t limit_bytes = state_bytes_limit(s);
 
-	if (depth + outcomes.count + a->count > state_depth_limit(s))
+	if (depth + a->count > state_depth_limit(s))
 		return RP_Q_QUEUE_DEPTH;
-	bytes += reservation_outcome_bytes(s, limit_bytes);
-	if (bytes + outcomes.bytes + a->bytes > limit_bytes)
+	if (bytes + a->bytes > state_bytes_limit(s))
 		return RP_Q_QUEUE_BYTES;
 	return RP_Q_OK;
 }
@@ -117,11 +95,8 @@ static bool drops_for(const struct rp_queue_policy *policy, enum rp_qstatus refu
 static bool drop_can_help(const struct state *s, const struct admission *a, enum rp_qstatus refusal,
 	uint64_t needed_bytes)
 {
-	const struct limit_use outcomes = counted_outcomes(s, a);
-
-	/* The messages would not even fit into a queue that has only its outcomes. */
-	if (a->count + outcomes.count > state_depth_limit(s) ||
-		a->bytes + outcomes.bytes > state_bytes_limit(s))
+	/* The messages would not even fit into an empty queue. */
+	if (a->count > state_depth_limit(s) || a->bytes > state_bytes_limit(s))
 		return false;
 	if (a->is_task)
 		return false;
@@ -173,7 +148,8 @@ static RP_NOINLINE enum rp_qstatus admit_near_limit(struct state *s, struct admi
 				s, &(struct command_progress){.dropped_bytes = a.dropped_bytes});
 			return RP_Q_STALL;
 		}
-		freed_bytes = backlog_drop_oldest(s, /* needs_depth= */ status == RP_Q_QUEUE_DEPTH);
+		freed_bytes =
+			backlog_drop_oldest(s, /* needs_memory= */ status == RP_Q_QUEUE_BUFFERS);
 		if (freed_bytes == 0)
 			return status;
 		a.dropped_bytes += freed_bytes;
@@ -197,9 +173,6 @@ static bool fits_easily(const struct state *s, uint32_t count, uint64_t bytes)
 
 	if ((uint64_t)log->live + count > state_depth_limit(s) || log->bytes + bytes > bytes_max)
 		return false;
-	/* Running tasks may have reserved a part of the limit. */
-	if (s->tasks && s->tasks->reserved_bytes > 0)
-		return false;
 	return memory_fits_node(
 		s->memory, bytes + count * sizeof(struct log_desc), MEMORY_NEW_WORK);
 }
@@ -215,8 +188,8 @@ static enum rp_qstatus admit(struct state *s, struct admission a)
 	return admit_near_limit(s, a);
 }
 
-/* Counts a refused publish under its reason, if that reason has a counter. */
-static void count_refusal(struct state *s, enum rp_qstatus status)
+/* Counts a refused publish under its reason, if that reason has a counter. Returns `status`. */
+static RP_COLD enum rp_qstatus refuse(struct state *s, enum rp_qstatus status)
 {
 	if (status == RP_Q_TOO_LARGE)
 		STATE_COUNT(s, refused_too_large, 1);
@@ -224,7 +197,7 @@ static void count_refusal(struct state *s, enum rp_qstatus status)
 		STATE_COUNT(s, refused_depth, 1);
 	else if (status == RP_Q_QUEUE_BYTES)
 		STATE_COUNT(s, refused_bytes, 1);
-	else if (status == RP_Q_QUEUE_BUFFERS)
+	else if (status == RP_Q_QUEUE_BUFFERS || status == RP_Q_OUTCOMES_FULL)
 		STATE_COUNT(s, refused_memory, 1);
 	else if (rp_qstatus_is_quota(status))
 		STATE_COUNT(s, refused_quota, 1);
@@ -232,36 +205,7 @@ static void count_refusal(struct state *s, enum rp_qstatus status)
 		STATE_COUNT(s, refused_no_consumer, 1);
 	else if (status == RP_Q_DEADLINE)
 		STATE_COUNT(s, refused_deadline, 1);
-}
-
-/* Returns true if the kept outcomes of tasks take much of the limit that has caused a refusal. */
-static bool outcomes_are_to_blame(const struct state *s, enum rp_qstatus refusal, bool has_jobs)
-{
-	const struct backlog *b = &s->backlog;
-	const struct rp_quota *quota = s->policy->quota;
-	uint64_t memory_bytes =
-		(uint64_t)b->kept * KEPT_MEMORY_BYTES + (b->log.pager ? 0 : b->kept_bytes);
-
-	if (b->kept == 0)
-		return false;
-	if (refusal == RP_Q_QUEUE_DEPTH)
-		return !has_jobs && b->kept >= backlog_depth(s);
-	if (refusal == RP_Q_QUEUE_BYTES)
-		return !has_jobs && b->kept_bytes >= b->log.bytes / 2;
-	if (refusal == RP_Q_QUEUE_BUFFERS)
-		return memory_bytes >= memory_budget_bytes(s->memory) / 2;
-	if (refusal == RP_Q_QUOTA_MEMORY && quota)
-		return memory_bytes >= (uint64_t)quota->limits[RP_QUOTA_memory_bytes] / 2;
-	if (refusal == RP_Q_QUOTA_DISK && quota)
-		return b->kept_bytes >= (uint64_t)quota->limits[RP_QUOTA_disk_bytes] / 2;
-	return false;
-}
-
-/* Counts a refused publish, and returns the status that names the real cause. */
-static RP_COLD enum rp_qstatus refuse(struct state *s, enum rp_qstatus status, bool has_jobs)
-{
-	count_refusal(s, status);
-	return outcomes_are_to_blame(s, status, has_jobs) ? RP_Q_OUTCOMES_FULL : status;
+	return status;
 }
 
 /* Counts a publish that lib/durable has refused, or interrupts a publish that has to wait. */
@@ -269,7 +213,7 @@ static void on_journal_refusal(struct state *s, enum rp_qstatus status)
 {
 	if (status == RP_Q_STALL)
 		progress_await_read(s, NULL);
-	else if (status != RP_Q_QUEUE_BUFFERS) /* count_refusal() counts a lack of memory. */
+	else if (status != RP_Q_QUEUE_BUFFERS) /* refuse() counts a lack of memory. */
 		STATE_COUNT(s, refused_durable, 1);
 }
 
@@ -669,7 +613,6 @@ static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publis
 		.state_bytes = is_slow ? state_bytes_of(s, summary, new_count, batch.length) : 0,
 		.use = is_dead_letter ? MEMORY_PROGRESS : MEMORY_NEW_WORK,
 		.may_interrupt = true,
-		.has_jobs = summary->flags & RP_MESSAGE_JOB,
 		.dropped_bytes = dropped_bytes};
 	/* A queue that is durable, or about to be, also needs the consent of lib/durable. */
 	if (s->asks_journal) {
@@ -705,7 +648,7 @@ enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_qu
 	is_slow = needs_slow_path(s, head, &summary);
 	status = admit_batch(s, head, batch, &summary, is_slow, age_ns, dropped_bytes);
 	if (status != RP_Q_OK)
-		return refuse(s, status, /* has_jobs= */ summary.flags & RP_MESSAGE_JOB);
+		return refuse(s, status);
 
 	result->first_id = s->queue->next_id;
 	result->flags = head->flags & RP_QUEUE_PUBLISH_WANT_IDS ? FRAME_RESULT_IDS : 0;
@@ -797,6 +740,8 @@ static enum rp_qstatus admit_task(struct state *s, const struct rp_message *m, s
 		return RP_Q_TOO_LARGE;
 	if (s->policy->fail_fast && rp_list_empty(&s->consumers.all))
 		return RP_Q_NO_CONSUMER;
+	if (!outcome_space_admits_tasks(s))
+		return RP_Q_OUTCOMES_FULL;
 	if (s->policy->group_depth_max)
 		status = admit_groups(s, bytes, /* flags= */ 0, /* dropped_bytes= */ 0);
 	if (status == RP_Q_OK && s->asks_journal)
@@ -823,7 +768,7 @@ RP_NOINLINE enum rp_qstatus publish_task(struct state *s, uint64_t node, struct 
 	}
 	status = admit_task(s, &m, body);
 	if (status != RP_Q_OK)
-		return refuse(s, status, /* has_jobs= */ false);
+		return refuse(s, status);
 
 	result->first_id = s->queue->next_id;
 	enqueue_message(s, &m, body, /* flags= */ 0, s->qs->now_ns - age_ns);

@@ -279,8 +279,7 @@ enum rp_qstatus publisher_admit(
 		return RP_Q_OK;
 	if (settles_delivery(type) && fits_beside_reservations(q, body_bytes))
 		return RP_Q_OK;
-	/* The queue has reserved the space for a task's result, and takes such results one by one.
-	 */
+	/* The dispatcher decides about a task's result, and gets such results one by one. */
 	if (type == RP_QUEUE_FINISH && count == 0 && !memory_is_overdrawn(memory))
 		return RP_Q_OK;
 	if (count > 0)

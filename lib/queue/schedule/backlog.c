@@ -28,6 +28,7 @@
 #include <queue/journal.h>
 #include <queue/schedule/message_group.h>
 #include <queue/schedule/outcome.h>
+#include <queue/schedule/outcome_space.h>
 #include <queue/schedule/pool.h>
 #include <queue/schedule/ready.h>
 #include <queue/schedule/reservation.h>
@@ -510,14 +511,10 @@ static void count_task(struct state *s, enum rp_task_state state, int sign)
 	s->tasks->counts[state] += sign;
 }
 
-/* Works as count_task() for the state of a task's entry. A running task has a reservation. */
+/* Works as count_task() for the state of a task's entry. */
 static RP_NOINLINE void entry_count_task(const struct entry *e, int sign)
 {
-	enum rp_task_state state = entry_task_state(e);
-
-	count_task(e->owner, state, sign);
-	if (state == RP_TASK_RUNNING)
-		reservation_count_outcome(e->owner, e->task, sign);
+	count_task(e->owner, entry_task_state(e), sign);
 }
 
 /* Takes an entry off the lists and out of the counts of its present state. */
@@ -983,6 +980,8 @@ static void keep_until(struct state *s, const struct log_ref *r, uint64_t until_
 	if (log_desc(r)->state != DESC_KEPT) {
 		b->kept++;
 		b->kept_bytes += log_size(r, 1);
+		b->kept_value_bytes += log_summary(r).value.length;
+		outcome_space_update(s);
 	}
 	log_keep(r, until_ns);
 	heap_push(s, &b->expiries, (struct delay){until_ns, log_id(r)});
@@ -1549,6 +1548,8 @@ static void remove_outcome(struct state *s, const struct log_ref *r)
 	task_table_remove_outcome(s, r);
 	b->kept--;
 	b->kept_bytes -= log_size(r, 1);
+	b->kept_value_bytes -= log_summary(r).value.length;
+	outcome_space_update(s);
 	/* Only stale elements remain in the heap. */
 	if (b->kept == 0)
 		vector_free(s->memory, &b->expiries);
@@ -1614,7 +1615,7 @@ static RP_NOINLINE void end_task(struct state *s, const struct log_ref *r,
 	else
 		STATE_COUNT(s, tasks_cancelled, 1);
 	outcome_free(s, &outcome);
-	/* A delivery may be waiting for the task's reservation, and a transfer for the outcome. */
+	/* A delivery may be waiting for the task's slot, and a transfer for the outcome. */
 	queue_wake(s->qs, s->queue);
 }
 
@@ -1750,7 +1751,7 @@ RP_NOINLINE void backlog_discard(
 }
 
 /* Makes space in a full queue. A parked message goes first, because no consumer would get it. */
-uint64_t backlog_drop_oldest(struct state *s, bool needs_depth)
+uint64_t backlog_drop_oldest(struct state *s, bool needs_memory)
 {
 	uint64_t id = oldest_ready(s);
 	struct log_ref r;
@@ -1764,9 +1765,10 @@ uint64_t backlog_drop_oldest(struct state *s, bool needs_depth)
 		return 0;
 	bytes = log_size(&r, 1) + sizeof(struct log_desc);
 	if (log_desc(&r)->is_task) {
-		if (needs_depth || bytes <= OUTCOME_BYTES_MAX)
+		/* The outcome keeps the task's input, so only the backlog shrinks. */
+		if (needs_memory)
 			return 0;
-		bytes -= OUTCOME_BYTES_MAX;
+		bytes = 1;
 	}
 	backlog_discard(s, &r, RP_QUEUE_OVERFLOWED);
 	return bytes;
@@ -1957,8 +1959,12 @@ static void count_end_of_log(struct state *s, enum rp_queue_outcome outcome)
 	STATE_COUNT(s, outcomes[outcome], backlog_depth(s));
 	s->qs->message_count -= backlog_depth(s);
 	s->qs->message_bytes -= b->log.bytes - b->kept_bytes;
-	b->kept = 0;
-	b->kept_bytes = 0;
+	if (b->kept > 0) {
+		b->kept = 0;
+		b->kept_bytes = 0;
+		b->kept_value_bytes = 0;
+		outcome_space_update(s);
+	}
 	b->assigned = 0;
 	reservation_set(s, 0);
 }

@@ -163,6 +163,7 @@ struct backlog {
 	uint64_t served_ns;	    /**< The time since which a durable queue's state serves. */
 	uint32_t kept;		    /**< The number of outcomes, which are in state DESC_KEPT. */
 	uint64_t kept_bytes;	    /**< Their encoded size. */
+	uint64_t kept_value_bytes;  /**< The part of that size which a pager keeps on disk. */
 	struct vector expiries;	    /**< A heap of struct delay with the ends of the outcomes. */
 	struct log *lender;	    /**< Receives the log when the state ends, or is NULL. */
 	struct log *returned;	    /**< The lender, until marks_detach() has ended, or NULL. */
@@ -467,12 +468,11 @@ void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_out
 
 /**
  * Discards the oldest parked message, or else the oldest ready or delayed message or job. Returns
- * the memory that this frees, or 0 if there is no such message, or if that message is a task whose
- * outcome would take the freed space.
+ * the memory that this frees, but at least 1, or 0 if no message was discarded.
  *
- * @param needs_depth The queue has too many messages, and not too many bytes.
+ * @param needs_memory The node lacks memory, which discarding a task would not free.
  */
-uint64_t backlog_drop_oldest(struct state *s, bool needs_depth);
+uint64_t backlog_drop_oldest(struct state *s, bool needs_memory);
 
 /**
  * Discards the expired ready and parked messages within the work budget, and schedules the next

@@ -35,6 +35,7 @@
 #include <queue/schedule/rate.h>
 #include <queue/schedule/ready.h>
 #include <queue/schedule/requeue.h>
+#include <queue/schedule/outcome_space.h>
 #include <queue/schedule/reservation.h>
 #include <queue/schedule/send.h>
 #include <queue/schedule/shed.h>
@@ -457,6 +458,11 @@ static void deliver_from_list(
 	consumer_update_credit(c);
 }
 
+static bool is_blocked_task(const struct state *s, const struct log_ref *r)
+{
+	return log_desc(r)->is_task && !outcome_space_admits_tasks(s);
+}
+
 /* An expired message may wait for the dead-letter queue, and must not block the others. */
 static void skip_expired(struct state *s, struct ready_list *list, const struct log_ref *r)
 {
@@ -485,6 +491,10 @@ static bool set_aside_undeliverable(
 		ready_add(s, r, /* needs= */ NULL);
 		return true;
 	}
+	if (is_blocked_task(s, r)) {
+		ready_block(s, list);
+		return true;
+	}
 	if (!has_timer && backlog_is_early(s, desc)) {
 		backlog_wake_after_delay(s, desc);
 		ready_postpone(s, list);
@@ -495,8 +505,7 @@ static bool set_aside_undeliverable(
 
 /*
  * Delivers the message `r` of a list to a consumer with credit, or removes an obstacle to the next
- * attempt. Returns false while the message is being read, or waits for the memory of its run or
- * the space of its outcome.
+ * attempt. Returns false while the message is being read, or waits for the memory of its run.
  */
 static bool serve_consumer(struct consumer *c, struct ready_list *list, const struct log_ref *r)
 {
@@ -517,12 +526,6 @@ static bool serve_consumer(struct consumer *c, struct ready_list *list, const st
 
 		if (is_shed)
 			return true;
-	}
-	if (desc->is_task) {
-		bool fits = reservation_admit_task(s, r);
-
-		if (!fits)
-			return false;
 	}
 	/* A message that already has an entry needs only the memory for the run. */
 	if (desc->state == DESC_ENTRY) {
@@ -771,6 +774,10 @@ static RP_COLD enum dispatch_result dispatch_trial(struct state *s)
 		return rp_list_empty(&s->pools.woken) ? DISPATCH_DONE : DISPATCH_CONTINUE;
 	if (!ready_head(s, list, &r))
 		return DISPATCH_CONTINUE;
+	if (is_blocked_task(s, &r)) {
+		ready_block(s, list);
+		return DISPATCH_CONTINUE;
+	}
 	ready_confirm(s, list, &r);
 	/* A new rank has made the list due, but the list has had its turn already. */
 	ready_await_trial(s, list);
@@ -819,6 +826,14 @@ static enum dispatch_result dispatch_once(struct state *s, uint64_t matched_id)
 	if (s->rate_ns > s->qs->now_ns) {
 		queue_wake_by(s->qs, s->queue, s->rate_ns);
 		return DISPATCH_DONE;
+	}
+	if (s->ready.blocked.root) {
+		if (outcome_space_admits_tasks(s)) {
+			ready_unblock(s);
+			return DISPATCH_CONTINUE;
+		}
+		/* Any queue on any shard may free the space. */
+		queue_wake_by(s->qs, s->queue, s->qs->now_ns + READY_RETRY_NS);
 	}
 	if (s->ready.suspects.root) {
 		enum dispatch_result result = dispatch_trial(s);

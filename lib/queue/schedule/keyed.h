@@ -31,7 +31,8 @@ enum keyed_type {
 /** The start of every key. Each type gives the counts its own meaning. */
 struct key_head {
 	const struct state *owner;
-	uint8_t type; /**< An enum keyed_type. */
+	uint8_t type : 7; /**< An enum keyed_type. */
+	uint8_t has_tasks : 1;
 	uint8_t level : 7;
 	uint8_t has_suspects : 1;
 	uint16_t text_bytes;

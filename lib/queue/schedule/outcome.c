@@ -15,6 +15,17 @@ struct ending {
 	struct rp_span code, value;
 };
 
+/* Returns how long an outcome is kept. `keep_ms` is the submitter's choice, or 0. */
+static uint64_t keep_ms_of(const struct state *s, enum rp_task_state state, uint64_t keep_ms)
+{
+	if (keep_ms == 0)
+		keep_ms = state == RP_TASK_SUCCEEDED ? RP_TASK_SUCCESS_KEEP_MS
+						     : RP_TASK_FAILURE_KEEP_MS;
+	if (s->policy->keep_max_ms)
+		keep_ms = RP_MIN(keep_ms, s->policy->keep_max_ms);
+	return RP_MAX(keep_ms, RP_TASK_KEEP_MS_MIN);
+}
+
 static struct ending ending_with(enum rp_process_code code, const char *reason)
 {
 	return (struct ending){
@@ -81,6 +92,7 @@ struct new_outcome outcome_encode(struct state *s, const struct log_ref *r,
 	struct rp_fields fields = {.task = task_fields(r)};
 	uint8_t *out;
 
+	fields.task.keep_ms = keep_ms_of(s, ending.state, fields.task.keep_ms);
 	fields.task.state = ending.state;
 	fields.task.code = ending.code;
 	fields.task.last_attempt = (uint16_t)RP_MIN(attempt, (uint32_t)UINT16_MAX);

@@ -8,9 +8,6 @@
 
 #include <queue/schedule/task_table.h>
 
-/** The most space that an outcome takes besides a result: its key, its error and its index. */
-#define OUTCOME_BYTES_MAX 1024u
-
 /** An encoded outcome, or the task that replaces an outcome, that is not in the log yet. */
 struct new_outcome {
 	enum rp_task_state state;

@@ -259,6 +259,8 @@ static struct ready_list *list_open(struct state *s, const struct rp_message *m,
 	head->level = (uint8_t)(e ? level : LEVEL_COUNT + level);
 	/* No other message must wait behind a suspect, which needs a consumer of its own. */
 	head->has_suspects = e && entry_is_suspect(e);
+	/* Other messages pass the tasks that may not start; see outcome_space.h. */
+	head->has_tasks = rp_flags_have_task(m->flags);
 
 	list = keyed_open(s, sizeof(*list), &created);
 	if (!created)
@@ -345,7 +347,10 @@ void ready_deactivate(struct state *s, struct ready_list *list)
 
 	if (list->awaits_trial)
 		tree = &s->ready.suspects;
+	if (list->is_blocked)
+		tree = &s->ready.blocked;
 	ranks_remove(tree, &list->rank);
+	list->is_blocked = false;
 	list->starved = false;
 	list->awaits_trial = false;
 }
@@ -364,9 +369,17 @@ void ready_starve(struct state *s, struct ready_list *list)
 	list->starved = true;
 }
 
-void ready_retry_starved(struct state *s)
+void ready_block(struct state *s, struct ready_list *list)
 {
-	struct rank *best = ranks_best(s, s->ready.ungrouped, &s->ready.starved, LEVEL_JOB);
+	ready_deactivate(s, list);
+	ranks_insert(&s->ready.blocked, &list->rank);
+	list->is_blocked = true;
+}
+
+/* Makes the best list of a tree due again. */
+static void reactivate_best(struct state *s, struct ranks *tree)
+{
+	struct rank *best = ranks_best(s, s->ready.ungrouped, tree, LEVEL_JOB);
 	struct ready_list *list;
 
 	RP_ASSERT(best);
@@ -374,6 +387,16 @@ void ready_retry_starved(struct state *s)
 	ready_deactivate(s, list);
 	ready_activate(s, list);
 	work_spend(s->qs, 1);
+}
+
+void ready_retry_starved(struct state *s)
+{
+	reactivate_best(s, &s->ready.starved);
+}
+
+void ready_unblock(struct state *s)
+{
+	reactivate_best(s, &s->ready.blocked);
 }
 
 void ready_postpone(struct state *s, struct ready_list *list)

@@ -5,10 +5,10 @@
  * The ready lists, and the choice of the next message and of its consumer.
  *
  * A ready message is on one list, together with the messages that have the same level, the same
- * message group, the same filters, the same needs and the same rejectors. Suspects (trial.h) have
- * lists of their own. An *edge* connects a list to each pool that may take the list's messages. The
- * lists that have a message and an active edge are *due*, and the due list with the best rank is
- * served first.
+ * message group, the same filters, the same needs and the same rejectors. Suspects (trial.h) and
+ * tasks have lists of their own. An *edge* connects a list to each pool that may take the list's
+ * messages. The lists that have a message and an active edge are *due*, and the due list with the
+ * best rank is served first.
  *
  * A list that finds a pool without credit makes the edge wait at the pool, and does not look at the
  * pool again. A pool that gains credit reactivates only its best waiting edge. Before a delivery,
@@ -43,7 +43,7 @@ struct state;
 /** Ready messages of one level and one message group that the same consumers may take. */
 struct ready_list {
 	struct keyed keyed;
-	struct rank rank;	 /**< A place in ready.due, .starved or .suspects, or in none. */
+	struct rank rank;	 /**< A place in one of the trees of struct ready, or in none. */
 	struct rp_list active;	 /**< The edges to the pools that may have credit. */
 	struct rp_list inactive; /**< The other edges. */
 	uint32_t rejector_bytes; /**< The size of the rejectors' uuids, which end the key. */
@@ -64,6 +64,7 @@ struct ready_list {
 	bool starved;		 /**< `rank` is in ready.starved. */
 	bool has_suspects;	 /**< The messages are suspects. */
 	bool awaits_trial;	 /**< `rank` is in ready.suspects. */
+	bool is_blocked;	 /**< `rank` is in ready.blocked. */
 	uint32_t prune_position; /**< The position in `ids` that was last checked for a stale id. */
 };
 
@@ -102,6 +103,7 @@ struct ready {
 	struct rp_list postponed; /**< The lists that wait for the policy's delay. */
 	struct ranks starved;	  /**< The lists whose first deliveries wait for memory, by rank. */
 	struct ranks suspects;	  /**< The lists of suspects that have had their turn, by rank. */
+	struct ranks blocked;	  /**< The lists of tasks that wait for outcomes to leave. */
 	struct ready_list log;	  /**< Stands for the plain messages of a queue without filters. */
 	struct rp_list rejected;  /**< The lists with rejectors that need no review. */
 	struct rp_list all;	  /**< All lists, oldest first. */
@@ -165,7 +167,7 @@ void ready_announce(struct state *s, struct ready_list *list, uint64_t id, uint6
 /** Makes a list due if the list has an active edge. */
 void ready_activate(struct state *s, struct ready_list *list);
 
-/** Makes sure that a list is not due, is not starved, and awaits no trial. */
+/** Makes sure that a list is not due, starved or blocked, and awaits no trial. */
 void ready_deactivate(struct state *s, struct ready_list *list);
 
 /** Keeps a list of plain messages from being due until ready_resume(). */
@@ -176,6 +178,12 @@ void ready_starve(struct state *s, struct ready_list *list);
 
 /** Keeps a list of suspects from being due, until trial.c has found a consumer for the list. */
 void ready_await_trial(struct state *s, struct ready_list *list);
+
+/** Keeps a list of tasks from being due, because outcomes take too much space. */
+void ready_block(struct state *s, struct ready_list *list);
+
+/** Makes one of the blocked lists due again. There must be such a list. */
+void ready_unblock(struct state *s);
 
 /** Makes the best of the starved lists due again. There must be such a list. */
 void ready_retry_starved(struct state *s);

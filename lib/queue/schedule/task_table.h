@@ -67,10 +67,6 @@ struct task_table {
 	size_t freed_chains; /**< The progress of task_table_fini(). */
 	/** The backlog keeps these counts. Every unfinished task is in one of the first three. */
 	uint32_t counts[RP_TASK_STATE_COUNT];
-	/** The space for the outcomes of the running tasks; see reservation.h. */
-	uint64_t promised_bytes, reserved_bytes, charged_bytes;
-	bool lacks_space; /**< The last task that was to be delivered has had to wait for that
-			     space. */
 };
 
 /** Returns the task part of a task or an outcome. The code is valid as long as the position. */

@@ -180,7 +180,8 @@ func WithAttempts(attempts int) TaskOption {
 	return attribute("Attempts", strconv.Itoa(attempts), checkRange("the number of attempts", attempts, 1, attemptsMax))
 }
 
-// WithKeep sets how long the queue keeps a task's outcome and id. The time is from 1 s to 366 days, and by default a day.
+// WithKeep sets how long the queue keeps a task's outcome and id. The time is from 1 s to 366 days. By default, a
+// success is kept for an hour and any other outcome for a day.
 func WithKeep(keep time.Duration) TaskOption {
 	var err error
 	if keep < time.Second || keep > keepMax {

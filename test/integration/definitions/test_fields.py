@@ -307,6 +307,16 @@ def job_ttl_max_ms(t):
     assert HOUR_MS / 8 < job.left_ms <= HOUR_MS / 4
 
 
+@field(keep_max_ms=1000)
+def keep_max_ms(t):
+    def ask(verb):
+        return t.nats.take(t.nats.start(f"$RP.TASK.{verb}.{t.queue}", "a", {"Ringpost-Task-Id": "a"} if verb == "SUBMIT" else None))
+
+    wait_until("the task is known", lambda: b"created" in ask("SUBMIT").data)
+    assert b"cancelled" in ask("CANCEL").data
+    wait_until("the outcome has expired", lambda: b"cancelled" not in ask("STATUS").data)
+
+
 @field(wait_max_ms=50)
 def wait_max_ms(t):
     replies = t.replies()

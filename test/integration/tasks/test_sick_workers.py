@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Workers that are broken, crash, hang or overreach must not cost the tasks of others."""
-from harness.common import MIB, wait_until
+from harness.common import wait_until
 from harness.nats_wire import connect, make_cluster
 from integration.nats.job_clients import worker
 from integration.tasks.test_nats import ask, error_of, status, submit
@@ -46,20 +46,6 @@ def test_a_graceful_stop_uses_no_attempt(start):
         leaving = task_worker(node)
         assert next_task(leaving)[1] == "a"
         leaving.command("close")
-
-
-def test_the_reservations_of_hung_workers_leave_memory_for_other_queues(start):
-    node, = start(make_cluster(limits={"queue_memory_bytes": 128 * MIB})).nodes
-    client, hung = connect(node.nats), []
-    for queue in ("q0", "q1", "q2", "q3", "q4"):
-        hung.append(task_worker(node, slots=130, queue=queue))
-        for number in range(130):
-            assert not error_of(submit(client, str(number), queue=queue))
-        for _ in range(16):
-            next_task(hung[-1])
-
-    for number in range(20):
-        assert not error_of(submit(client, str(number), bytes(MIB)))
 
 
 def test_a_task_that_no_worker_has_had_cannot_be_completed(start):

@@ -58,7 +58,7 @@ def test_jobs():
 def test_tasks():
     need("redis-server")
     pytest.importorskip("celery")
-    page = bench("tasks", "--only", "ringpost,celery,outcomes")
+    page = bench("tasks", "--only", "ringpost,celery,outcomes,sustained")
     assert page.count("/ Celery |") == 2
     assert page.count("/ a thousand |") == 2
     assert "for a kept outcome" in page

@@ -226,6 +226,8 @@ void outcomes_on_offer_result(
 
 	if (!t)
 		return;
+	if (result->status == RP_Q_OUTCOMES_FULL && offer.bytes > 0 && !offer.fails)
+		return;
 	EXPECT(!lacks_space(result->status) && result->status != RP_Q_TOO_LARGE,
 		"G10: the result of task %u is refused with %s", m->number,
 		sim_status_name(result->status));

@@ -68,6 +68,7 @@ static void draw_cluster(struct scenario *s)
 	if (!s->has_changes && s->seed % 4 != 0) {
 		o->quota_key = QUOTA_KEY;
 		o->quota_value = quotas[s->seed % 11 % RP_ARRAY_SIZE(quotas)];
+		sscanf(o->quota_value, "%*[^:]:%" SCNu64, &s->quota_bytes);
 	}
 	/* The placement has to choose among unequal nodes. */
 	o->tight_nodes = s->seed % 7 < 3 ? (unsigned)(s->seed / 7) : 0;

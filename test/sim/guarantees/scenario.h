@@ -57,7 +57,8 @@ extern struct scenario {
 	struct sim *sim; /**< Set by world_create(). */
 
 	struct sim_options options;
-	unsigned founders; /**< The number of nodes at the start. */
+	uint64_t quota_bytes; /**< The limit of the quota on memory or disk space, or 0. */
+	unsigned founders;    /**< The number of nodes at the start. */
 	/** The durability of the durable queues. RP_QUEUE_MEMORY means a cluster without Raft. */
 	enum rp_queue_durability durability;
 	unsigned copies; /**< The policy `copies` of those queues, or 0 for the default. */

@@ -14,6 +14,8 @@
 #define BURST_CLIENTS_MAX (CLIENTS_PER_TASK * MESSAGES_MAX)
 /* The operator waits this long for the last tasks, which may need the space of the outcomes. */
 #define PURGE_AFTER_NS (15 * SEC)
+/* No outcome takes more memory besides its encoding. */
+#define OUTCOME_INDEX_BYTES 128
 
 enum role {
 	ROLE_SUBMITTER,
@@ -280,11 +282,35 @@ static uint32_t kept_outcomes(unsigned node, const struct queue *q)
 	       info.tasks[RP_TASK_CANCELLED];
 }
 
+/* Returns true if the outcomes are large enough for any of the limits to stop a task. */
+static bool outcomes_may_stop_tasks(void)
+{
+	const struct sim_options *o = &scenario.options;
+	uint64_t memory_bytes = o->tight_nodes ? o->tight_memory_bytes : o->memory_bytes;
+	uint64_t bytes = 0;
+
+	for (unsigned i = 0; i < scenario.queue_count * NODES_MAX; i++) {
+		const struct queue *q = &scenario.queues[i / NODES_MAX];
+		uint64_t count = kept_outcomes(i % NODES_MAX, q);
+		struct rp_queue_info info = {0};
+
+		if (count > 0)
+			rp_queue_info(world_engine(i % NODES_MAX, q), span_of(q->name), &info);
+		bytes += info.kept_bytes + count * OUTCOME_INDEX_BYTES;
+	}
+	if (scenario.quota_bytes > 0 && bytes > scenario.quota_bytes / 4)
+		return true;
+	return bytes > memory_bytes / 64;
+}
+
+/* Every task must end without the operator, even if waiting tasks have filled the quota. */
 static bool may_purge(void)
 {
 	if (tasks.last_read < tasks.task_count || tasks.active[ROLE_LAST_READER] > 0)
 		return false;
-	return tasks.active[ROLE_LAST_WAITER] == 0 || now_ns() >= tasks.purge_ns;
+	if (tasks.active[ROLE_LAST_WAITER] == 0)
+		return true;
+	return now_ns() >= tasks.purge_ns && outcomes_may_stop_tasks();
 }
 
 void tasks_wind_down(void)

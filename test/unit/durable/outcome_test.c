@@ -1119,36 +1119,7 @@ static void a_queue_full_of_waiting_tasks_runs_them_all(void **state)
 	assert_int_equal(info().tasks[RP_TASK_SUCCEEDED], count);
 }
 
-static void deliveries_wait_for_the_space_of_their_outcomes(void **state)
-{
-	const struct rp_queue_purge outcomes = {0, UINT64_MAX, RP_QUEUE_REMOVE_OUTCOMES};
-
-	policy.bytes_max = 1000000;
-	reload();
-	fields.task.max_bytes = 100000;
-	submit_range(0, 20);
-	start_worker(";prefetch=100");
-	assert_int_equal(delivered_count, 4);
-	assert_string_equal(info().waits_for, "space for outcome");
-
-	for (unsigned i = 0; i < delivered_count; i++) {
-		const struct rp_queue_message_ref ref = {{WORKER}, delivered[i]};
-
-		assert_int_equal(command(RP_QUEUE_FINISH, span_of(&ref, sizeof(ref)),
-					 span_of(large, 100000)),
-			RP_Q_OK);
-		cluster_run(c, 200 * MS);
-	}
-	assert_in_range(info().kept_bytes, policy.bytes_max, policy.bytes_max * 4 / 3);
-	assert_int_equal(submit("more"), RP_Q_OUTCOMES_FULL);
-
-	assert_int_equal(
-		command(RP_QUEUE_PURGE, span_of(&outcomes, sizeof(outcomes)), text("")), RP_Q_OK);
-	cluster_run(c, SEC);
-	assert_int_equal(info().tasks[RP_TASK_RUNNING], 4);
-}
-
-static void the_default_limits_let_hundreds_of_tasks_run(void **state)
+static void the_default_limits_let_every_slot_run_a_task(void **state)
 {
 	const struct rp_queue_limits limits = {
 		1536u << 10, RP_QUEUE_DEPTH_UNLIMITED, 256u << 20, 32u << 20, RESUME_NS, 100 * SEC};
@@ -1156,28 +1127,40 @@ static void the_default_limits_let_hundreds_of_tasks_run(void **state)
 	for (unsigned i = 0; i < c->node_count; i++)
 		rp_queues_set_limits(cluster_engine(c, i, "q"), &limits);
 	fields.task.max_bytes = limits.value_bytes_max;
-	submit_range(0, 500);
+	submit_range(0, 600);
 	start_worker(";prefetch=1000");
-	assert_int_equal(info().tasks[RP_TASK_RUNNING], 500);
+	assert_int_equal(info().tasks[RP_TASK_RUNNING], 600);
 	assert_int_equal(submit("more"), RP_Q_OK);
 }
 
-static void outcomes_count_towards_the_depth_and_are_never_dropped(void **state)
+static void only_unfinished_tasks_count_towards_the_depth(void **state)
 {
 	policy.depth_max = 3;
 	policy.drop_oldest = true;
 	reload();
 	submit_range(0, 3);
 	assert_int_equal(submit("more"), RP_Q_QUEUE_DEPTH);
-	last.is_done = false;
-	cluster_publish(c, home, "q", &(struct rp_message){.key = text("m")}, on_result, &last);
-	assert_int_equal(await(&last), RP_Q_QUEUE_DEPTH);
 	assert_int_equal(info().tasks[RP_TASK_WAITING], 3);
 
 	acks_at_once = true;
 	start_worker("");
-	assert_int_equal(submit("more"), RP_Q_OUTCOMES_FULL);
 	assert_int_equal(info().tasks[RP_TASK_SUCCEEDED], 3);
+	assert_int_equal(submit("more"), RP_Q_OK);
+}
+
+static void by_default_a_success_is_kept_for_an_hour_and_a_failure_for_longer(void **state)
+{
+	fields.task.keep_ms = 0;
+	submit_range(0, 2);
+	start_worker(";prefetch=1");
+	assert_int_equal(complete(span_of(large, LARGE_BYTES + 1)), RP_Q_OK);
+	cluster_run(c, SEC);
+	assert_int_equal(complete(text("result")), RP_Q_OK);
+	cluster_run(c, 3590 * SEC);
+	assert_int_equal(get(id_of(1)), RP_Q_OK);
+	cluster_run(c, 20 * SEC);
+	assert_int_equal(get(id_of(1)), RP_Q_NOT_FOUND);
+	assert_task(id_of(0), RP_TASK_FAILED, 1, "TOO_LARGE");
 }
 
 static void a_message_displaces_a_large_task_under_drop_oldest(void **state)
@@ -1270,9 +1253,9 @@ int main(int argc, char **argv)
 		ONCE(a_restore_keeps_the_first_outcome_of_each_id, on_disk),
 		ONCE(a_restore_refuses_tasks_that_no_backup_has, on_disk),
 		ON_BOTH(a_queue_full_of_waiting_tasks_runs_them_all),
-		ON_BOTH(deliveries_wait_for_the_space_of_their_outcomes),
-		ON_BOTH(the_default_limits_let_hundreds_of_tasks_run),
-		ONCE(outcomes_count_towards_the_depth_and_are_never_dropped, in_memory),
+		ON_BOTH(the_default_limits_let_every_slot_run_a_task),
+		ONCE(only_unfinished_tasks_count_towards_the_depth, in_memory),
+		ONCE(by_default_a_success_is_kept_for_an_hour_and_a_failure_for_longer, in_memory),
 		ONCE(a_message_displaces_a_large_task_under_drop_oldest, in_memory),
 		ONCE(an_outcome_on_disk_takes_at_most_150_bytes_besides_its_id, NULL),
 	};

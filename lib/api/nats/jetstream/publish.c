@@ -159,8 +159,6 @@ static void describe_refusal(
 			rp_qstatus_text(status));
 	else if (status == RP_Q_QUEUE_BYTES || status == RP_Q_QUEUE_BUFFERS)
 		nats_fail(error, ERROR_FULL, "maximum bytes exceeded: %s", rp_qstatus_text(status));
-	else if (status == RP_Q_OUTCOMES_FULL)
-		nats_fail(error, ERROR_FULL, "%s", rp_qstatus_text(status));
 	else if (status == RP_Q_TOO_LARGE)
 		nats_fail(error, 400, 10054, "message size exceeds maximum allowed");
 	else if (status == RP_Q_UNREACHABLE)

@@ -36,6 +36,9 @@
 #define LINGERING_BYTES_MAX (64u << 10)
 #define REOPEN_NS (100 * RP_NS_PER_MS)
 #define PROGRESS_RETRY_NS (250 * RP_NS_PER_MS)
+/* A result without space is sent again after one progress report for each of these many bytes. */
+#define HELD_BYTES_PER_REPORT (64u << 10)
+#define HELD_REPORTS_MAX 16u
 /* No ability that the node knows has a longer name. */
 #define ABILITY_BYTES_MAX 32
 /* The `count` of a command that ends a job or settles a message. */
@@ -96,9 +99,10 @@ struct command {
 	uint64_t id;
 	uint64_t count; /* The job's number of chunks after the command, or COUNT_END. */
 	uint32_t body_bytes;
-	bool is_query;	  /* The command has no chunks, and waits until the job has credit. */
-	bool is_question; /* The command is in worker.questions. */
-	uint32_t attempt; /* The delivery that a question concerns, or 0 if unknown. */
+	bool is_query;	      /* The command has no chunks, and waits until the job has credit. */
+	bool is_question;     /* The command is in worker.questions. */
+	uint8_t reports_left; /* For a result without space: the progress reports until `resend`. */
+	uint32_t attempt;     /* The delivery that a question concerns, or 0 if unknown. */
 	struct rp_hmap_node by_id;
 };
 
@@ -292,11 +296,69 @@ static RP_COLD void on_returned(struct rp_operation *op, const struct rp_queue_r
 	command_free(c);
 }
 
+/* Returns a command for the message `id`. The connection also pays for `body_bytes`. */
+static RP_INLINE struct command *command_new(
+	struct worker *w, uint64_t id, uint64_t count, size_t body_bytes)
+{
+	struct command *c = rp_slab_alloc(&w->session.conn->nats->jobs.slab, sizeof(*c));
+
+	*c = (struct command){.op.done = on_result,
+		.worker = w,
+		.id = id,
+		.count = count,
+		.body_bytes = (uint32_t)body_bytes};
+	rp_list_push_back(&w->commands, &c->link);
+	nats_charge(w->session.conn, (int64_t)(sizeof(*c) + body_bytes));
+	w->session.conn->jobs.command_bytes += body_bytes;
+	w->session.conn->nats->budget -= JOB_COMMAND_COST;
+	return c;
+}
+
+/* Makes a later tick submit a command as a progress report. */
+static void progress_defer(struct command *c)
+{
+	rp_list_remove(&c->link);
+	rp_list_push_back(&c->worker->failed_progress, &c->link);
+	job_session_tick_in(&c->worker->session, PROGRESS_RETRY_NS);
+}
+
+static void on_held_progress(struct rp_operation *op, const struct rp_queue_result *result)
+{
+	struct command *c = RP_CONTAINER_OF(op, struct command, op);
+
+	c->reports_left--;
+	if (c->reports_left > 0 && result->status == RP_Q_OK)
+		progress_defer(c);
+	else
+		on_result(op, &(struct rp_queue_result){.status = RP_Q_OUTCOMES_FULL});
+}
+
+/*
+ * Delays the `resend` for a large result without space, which would otherwise arrive ten times a
+ * second for up to a day. The node reports the worker's progress meanwhile.
+ */
+static RP_COLD void hold_result(struct command *refused)
+{
+	struct command *c =
+		command_new(refused->worker, refused->id, COUNT_END, /* body_bytes= */ 0);
+
+	c->op.done = on_held_progress;
+	c->reports_left =
+		(uint8_t)RP_MIN(refused->body_bytes / HELD_BYTES_PER_REPORT, HELD_REPORTS_MAX);
+	progress_defer(c);
+	command_free(refused);
+}
+
 /* Handles the result of `result` or `fail`. */
 static void on_finished(struct rp_operation *op, const struct rp_queue_result *result)
 {
+	struct command *c = RP_CONTAINER_OF(op, struct command, op);
 	struct rp_queue_result own = *result;
 
+	if (own.status == RP_Q_OUTCOMES_FULL && c->body_bytes >= HELD_BYTES_PER_REPORT) {
+		hold_result(c);
+		return;
+	}
 	/* The message has ended already, perhaps by an earlier copy of the command. */
 	if (own.status == RP_Q_NOT_FOUND)
 		own.status = RP_Q_OK;
@@ -318,7 +380,6 @@ static void on_retried(struct rp_operation *op, const struct rp_queue_result *re
 static void on_progress(struct rp_operation *op, const struct rp_queue_result *result)
 {
 	struct command *c = RP_CONTAINER_OF(op, struct command, op);
-	struct worker *w = c->worker;
 
 	if (result->status == RP_Q_OK) {
 		command_free(c);
@@ -326,9 +387,7 @@ static void on_progress(struct rp_operation *op, const struct rp_queue_result *r
 		report_result(c, result);
 		command_free(c);
 	} else {
-		rp_list_remove(&c->link);
-		rp_list_push_back(&w->failed_progress, &c->link);
-		job_session_tick_in(&w->session, PROGRESS_RETRY_NS);
+		progress_defer(c);
 	}
 }
 
@@ -366,24 +425,6 @@ static RP_NOINLINE void questions_overtake(struct worker *w, const struct rp_que
 		if (c && c->attempt < d->deliveries)
 			command_abandon(c);
 	}
-}
-
-/* Returns a command for the message `id`. The connection also pays for `body_bytes`. */
-static RP_INLINE struct command *command_new(
-	struct worker *w, uint64_t id, uint64_t count, size_t body_bytes)
-{
-	struct command *c = rp_slab_alloc(&w->session.conn->nats->jobs.slab, sizeof(*c));
-
-	*c = (struct command){.op.done = on_result,
-		.worker = w,
-		.id = id,
-		.count = count,
-		.body_bytes = (uint32_t)body_bytes};
-	rp_list_push_back(&w->commands, &c->link);
-	nats_charge(w->session.conn, (int64_t)(sizeof(*c) + body_bytes));
-	w->session.conn->jobs.command_bytes += body_bytes;
-	w->session.conn->nats->budget -= JOB_COMMAND_COST;
-	return c;
 }
 
 /* Submits chunks. Returns 0, -EAGAIN, or RP_SERVICE_DONE if response->result has been filled. */

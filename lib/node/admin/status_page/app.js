@@ -45,11 +45,9 @@ function charts(points, arrivals) {
 		chart("Wait before delivery", points, [["Mean", "wait_ns", "blue"]], duration, duration, 200e3));
 }
 
-// Returns the used share of a queue's limits, towards which the kept outcomes of tasks count.
+// Returns the share of a queue's limits that its backlog uses.
 function fillOf(q) {
-	const {succeeded = 0, failed = 0, cancelled = 0, kept_bytes = 0} = q.tasks ?? {};
-	const depth = q.messages + succeeded + failed + cancelled;
-	return q.depth_max ? Math.max(depth / q.depth_max, (q.bytes + kept_bytes) / q.bytes_max) : 0;
+	return q.depth_max ? Math.max(q.messages / q.depth_max, q.bytes / q.bytes_max) : 0;
 }
 
 const keyed = q => q.affinity_hits + q.affinity_misses;
@@ -58,6 +56,8 @@ const failedShare = q => q.recent_failures / q.recent_jobs;
 function queueState(q) {
 	if (fillOf(q) >= 1)
 		return pill("full", "red");
+	if (q.waits_for === "space for outcome")
+		return pill("outcomes full", "red");
 	if (q.failing)
 		return pill("failing");
 	if (fillOf(q) >= 0.9)

@@ -210,9 +210,9 @@ class BlockingClient:
         runner.run(runner.client.publish(queue, data, key=key, headers=headers, priority=priority, delay=delay,
                                          group=group, affinity=affinity, timeout=timeout))
 
-    def submit(self, queue: str, data: Bytes = b"", *, id: str | None = None, attempts: int | None = None, keep: float = 86400,
-               max_bytes: int | None = None, headers: Mapping[str, str] | None = None, priority: int | None = None,
-               delay: float = 0, group: str | None = None, affinity: str | None = None,
+    def submit(self, queue: str, data: Bytes = b"", *, id: str | None = None, attempts: int | None = None,
+               keep: float | None = None, max_bytes: int | None = None, headers: Mapping[str, str] | None = None,
+               priority: int | None = None, delay: float = 0, group: str | None = None, affinity: str | None = None,
                timeout: float = 30) -> "BlockingTask":
         """Submits a task, and returns when the queue has the task. See Client.submit()."""
         runner = self._own_runner()

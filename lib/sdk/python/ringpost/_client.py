@@ -159,7 +159,7 @@ class Client:
             await asyncio.sleep(_PUBLISH_RETRY_S)
 
     async def submit(self, queue: str, data: Bytes = b"", *, id: str | None = None, attempts: int | None = None,
-                     keep: float = 86400, max_bytes: int | None = None, headers: Mapping[str, str] | None = None,
+                     keep: float | None = None, max_bytes: int | None = None, headers: Mapping[str, str] | None = None,
                      priority: int | None = None, delay: float = 0, group: str | None = None,
                      affinity: str | None = None, timeout: float = 30) -> Task:
         """Submits a task, and returns when the queue has the task. Any process can then fetch the result by the id.
@@ -171,6 +171,7 @@ class Client:
                 returns the existing task and ignores the other arguments.
             attempts: The number of failed attempts after which the task fails. The node's default is 12.
             keep: The seconds for which the queue keeps the outcome, from 1 second to 366 days.
+                By default, a success is kept for an hour and any other outcome for a day.
             max_bytes: The size limit of the result. The default and the maximum is limits.message_bytes.
             headers, priority, delay, group, affinity: As for stream().
             timeout: The seconds for which the client repeats the submission during a failure of the nodes.

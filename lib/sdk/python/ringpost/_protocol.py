@@ -270,12 +270,14 @@ def message_headers(headers: Mapping[str, str] | None, priority: int | None, del
     return result
 
 
-def task_headers(result: dict[str, str], id: str, attempts: int | None, keep: float, max_bytes: int | None) -> dict[str, str]:
+def task_headers(result: dict[str, str], id: str, attempts: int | None, keep: float | None,
+                 max_bytes: int | None) -> dict[str, str]:
     """Adds the attributes that only a task has to a result of message_headers(), and returns that result."""
     result["Ringpost-Task-Id"] = check_attribute("id", id)
     if attempts is not None:
         result["Ringpost-Attempts"] = str(check_integer("attempts", attempts, 1, _ATTEMPTS))
-    result["Ringpost-Keep-Ms"] = str(math.ceil(check_seconds("keep", keep, 1, _KEEP_S) * 1000))
+    if keep is not None:
+        result["Ringpost-Keep-Ms"] = str(math.ceil(check_seconds("keep", keep, 1, _KEEP_S) * 1000))
     if max_bytes is not None:
         result["Ringpost-Max-Bytes"] = str(check_integer("max_bytes", max_bytes, 1, _UINT32_MAX))
     return result

@@ -1,0 +1,28 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Limits the space that the outcomes of tasks take from a quota and from a node, in memory and on
+ * disk. Nothing is reserved for a running task.
+ *
+ * 1. While outcomes take more than half of a limit, no task is accepted or started.
+ * 2. From three quarters on, no result is stored either.
+ * 3. Results may overdraw a limit that messages have filled. Tasks and results both stop when that
+ *    overdraft is used up.
+ *
+ * A node applies these rules only to the tenants (base/tenant.h) with the most outcomes. No rule
+ * stops a tenant without outcomes, and every outcome expires, so every task ends.
+ *
+ * Only the shard's thread may call these functions.
+ */
+
+#include <queue/state.h>
+
+/** Charges the present size of a dispatcher's outcomes to the tenant and to the node. */
+void outcome_space_update(struct state *s);
+
+/** Returns true if the queue may accept and start tasks. */
+bool outcome_space_admits_tasks(const struct state *s);
+
+/** Returns true if the queue may store a further result. */
+bool outcome_space_admits_results(const struct state *s);
