@@ -198,6 +198,7 @@ static void run_phases(void)
 		if (!await_health())
 			return;
 	}
+	tasks_fill_quota();
 	clients_set_load(false);
 	if (await_quiet() && await_health()) {
 		/* Once a second, a shard checks the space on its disk and frees its spare buffers.

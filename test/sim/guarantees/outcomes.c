@@ -148,6 +148,7 @@ void outcomes_on_submitted(struct message *m, const struct sim_result *result)
 	bool is_new = result->status == RP_Q_OK && result->count == 0;
 
 	counts.tasks_refused += lacks_space(result->status);
+	counts.tasks_over_quota += rp_qstatus_is_quota(result->status);
 	counts.tasks_known += result->status == RP_Q_OK && !is_new;
 	if (checker_is_remembered(m)) {
 		EXPECT(!is_new || !t->is_created, "G10: task %u was created twice", m->number);

@@ -122,6 +122,7 @@ extern struct scenario {
 	X(tasks_refused, "tasks refused for lack of space")                     \
 	X(tasks_retried, "failed tasks that were retried")                      \
 	X(tasks_forgotten, "outcomes that were forgotten")                      \
+	X(tasks_over_quota, "tasks refused by a full quota")                    \
 	X(tasks_denied, "requests for the task of another user")                \
 	X(outcomes_reread, "outcomes that were read again after a failover")    \
 	X(outcomes_expired, "outcomes that expired")                            \

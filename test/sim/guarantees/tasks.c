@@ -16,6 +16,7 @@
 #define PURGE_AFTER_NS (15 * SEC)
 /* No outcome takes more memory besides its encoding. */
 #define OUTCOME_INDEX_BYTES 128
+#define FILLING_TASKS 24
 
 enum role {
 	ROLE_SUBMITTER,
@@ -258,6 +259,25 @@ void tasks_submit(struct message *m, unsigned node)
 		start_soon(ROLE_FORGETTER, m);
 	if (one_in(15))
 		start_soon(ROLE_STRANGER, m);
+}
+
+void tasks_fill_quota(void)
+{
+	int node = world_serving_node(world_random_node());
+
+	if (scenario.quota_bytes == 0 || node < 0)
+		return;
+	for (unsigned i = 0; i < scenario.queue_count * FILLING_TASKS; i++) {
+		const struct queue *q = &scenario.queues[i / FILLING_TASKS];
+		uint32_t bytes = (uint32_t)(scenario.quota_bytes * 3 / 2 / FILLING_TASKS);
+		struct message *m;
+
+		if (!q->has_tasks)
+			continue;
+		m = checker_new_message(q, bytes, QUEUES_MAX * NODES_MAX);
+		if (m)
+			tasks_submit(m, (unsigned)node);
+	}
 }
 
 void tasks_burst(void)

@@ -20,6 +20,9 @@ void tasks_submit(struct message *m, unsigned node);
 /** Reads a few tasks soon, so that the next fault finds requests in progress. */
 void tasks_burst(void);
 
+/** Submits more tasks at once than the quota takes, if there is a quota. */
+void tasks_fill_quota(void);
+
 /**
  * Takes the next step towards empty queues, and must be called repeatedly while there is no load.
  * Every task gets a last reader, which waits for the outcome. The operator then frees the outcomes.
