@@ -142,8 +142,9 @@ static struct journal_space describe_space(const struct state *s)
 
 	if (!dq->copy->on_disk)
 		return space;
-	space.disk_bytes += disk_space_bytes(store);
-	if (disk->free_bytes + overdraft_bytes < disk->reserve_bytes)
+	/* A disk whose size is unknown has the largest free space, and the sum must not wrap. */
+	space.disk_bytes += RP_MIN(disk_space_bytes(store), UINT64_MAX / 2);
+	if (disk->free_bytes < disk->reserve_bytes - overdraft_bytes)
 		space.refusal = RP_Q_DISK_FULL;
 	return space;
 }

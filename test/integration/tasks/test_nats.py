@@ -83,16 +83,16 @@ def test_a_blank_error_does_not_look_like_a_success(start):
         assert outcome(reader, start_wait(reader, id_)) == expected
 
 
-@pytest.mark.parametrize("limits", [{}, {"depth_max": 3}], ids=["default_limits", "depth_max"])
-def test_a_queue_that_is_full_of_outcomes_still_runs_jobs(start, limits):
+def test_outcomes_fill_no_backlog_and_stop_no_job(start):
     node, = start(make_cluster()).nodes
-    node.etcdctl("put", "/ringpost/queues/q", json.dumps(limits))
+    node.etcdctl("put", "/ringpost/queues/q", json.dumps({"depth_max": 3}))
     client, w = connect(node.nats), Worker(node.nats, "q")
     for number in range(300):
         if refusal := error_of(submit(client, str(number))):
             break
         w.reply(w.job(), bytes(MIB))
-    assert refusal == "OVERLOADED"
+        ask(client, "RESULT", str(number))
+    assert (number, refusal) == (256, "OVERLOADED")
 
     sid = client.start("$RP.JOB.q", bytes(MIB))
     w.reply(w.job(), b"done")

@@ -868,7 +868,8 @@ void cluster_crash(struct cluster *c, unsigned node)
 	catalog_free(n->catalog);
 	n->catalog = NULL;
 	RP_ASSERT(n->budget.used_bytes == 0);
-	RP_ASSERT(n->budget.outcome_bytes == 0);
+	RP_ASSERT(n->budget.outcomes[RP_MEDIUM_MEMORY].bytes == 0);
+	RP_ASSERT(n->budget.outcomes[RP_MEDIUM_DISK].bytes == 0 && n->budget.disk_bytes == 0);
 	n->up = n->frozen = false;
 	memset(n->records, 0, sizeof(n->records));
 	memset(n->reachable, 0, sizeof(n->reachable));
