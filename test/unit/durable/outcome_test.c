@@ -452,7 +452,7 @@ static void a_late_result_completes_a_task_that_waits_again(void **state)
 	assert_int_equal(submit("a"), RP_Q_OK);
 	cluster_run(c, 100 * MS);
 	stop_worker(RP_QUEUE_CLOSE_CRASHED);
-	assert_task("a", RP_TASK_WAITING, 1, "WORKER_LOST");
+	assert_task("a", RP_TASK_DELAYED, 1, "WORKER_LOST");
 	assert_int_equal(complete(text("late")), RP_Q_OK);
 	assert_task("a", RP_TASK_SUCCEEDED, 1, "");
 }
