@@ -957,6 +957,9 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct s
 		checker_on_ack_result(a->message, result, is_current(a));
 		outcomes_on_offer_result(a->message, a->offer, result);
 	}
+	/* A result without space costs a worker without a session its attempt. */
+	if (status == RP_Q_OUTCOMES_FULL && !strstr(a->consumer->settings, "names_deliveries"))
+		checker_on_requeue(a->message, a->consumer->number);
 	/* A task is never parked. */
 	if (a->step == ACTION_PARK && status == RP_Q_OK && a->message->attempts == 0) {
 		checker_on_parked(a->message);

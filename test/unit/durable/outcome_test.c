@@ -1119,6 +1119,33 @@ static void a_queue_full_of_waiting_tasks_runs_them_all(void **state)
 	assert_int_equal(info().tasks[RP_TASK_SUCCEEDED], count);
 }
 
+static void a_result_without_space_counts_as_progress_until_outcomes_expire(void **state)
+{
+	const unsigned count = 100;
+	unsigned refusals = 0;
+
+	prepare(1, RP_QUEUE_MEMORY);
+	c->memory_bytes = (uint64_t)count * LARGE_BYTES;
+	policy.ack_timeout_ns = 5 * SEC;
+	policy.keep_max_ms = 30000;
+	start_all();
+	submit_range(0, count);
+	start_worker(";names_deliveries;prefetch=100");
+	for (unsigned second = 0; second < 40; second++) {
+		for (unsigned i = 0; i < count; i++) {
+			const struct rp_queue_message_ref ref = {{WORKER}, delivered[i]};
+
+			command(RP_QUEUE_FINISH, span_of(&ref, sizeof(ref)),
+				span_of(large, LARGE_BYTES));
+			refusals += last.status == RP_Q_OUTCOMES_FULL;
+		}
+		cluster_run(c, SEC);
+	}
+	assert_true(refusals > 0);
+	assert_int_equal(info().counters.ack_timeouts, 0);
+	assert_int_equal(info().counters.tasks_succeeded, count);
+}
+
 static void the_default_limits_let_every_slot_run_a_task(void **state)
 {
 	const struct rp_queue_limits limits = {
@@ -1254,6 +1281,7 @@ int main(int argc, char **argv)
 		ONCE(a_restore_refuses_tasks_that_no_backup_has, on_disk),
 		ON_BOTH(a_queue_full_of_waiting_tasks_runs_them_all),
 		ON_BOTH(the_default_limits_let_every_slot_run_a_task),
+		ONCE(a_result_without_space_counts_as_progress_until_outcomes_expire, NULL),
 		ONCE(only_unfinished_tasks_count_towards_the_depth, in_memory),
 		ONCE(by_default_a_success_is_kept_for_an_hour_and_a_failure_for_longer, in_memory),
 		ONCE(a_message_displaces_a_large_task_under_drop_oldest, in_memory),
