@@ -310,7 +310,8 @@ def job_ttl_max_ms(t):
 @field(keep_max_ms=1000)
 def keep_max_ms(t):
     def ask(verb):
-        return t.nats.take(t.nats.start(f"$RP.TASK.{verb}.{t.queue}", "a", {"Ringpost-Task-Id": "a"} if verb == "SUBMIT" else None))
+        headers = {"Ringpost-Task-Id": "a"} if verb == "SUBMIT" else None
+        return t.nats.take(t.nats.start(f"$RP.TASK.{verb}.{t.queue}", "a", headers))
 
     wait_until("the task is known", lambda: b"created" in ask("SUBMIT").data)
     assert b"cancelled" in ask("CANCEL").data
