@@ -178,8 +178,23 @@ enum rp_queue_command {
 	 * message a result is an ack, and an error dead-letters or parks the message. A result that
 	 * is too large fails its task, and the command still succeeds. The command may be late, as
 	 * an ack may. RP_Q_NOT_FOUND means that the message has left the queue.
+	 * After RP_Q_OUTCOMES_FULL, a worker with `names_deliveries` still has the task and repeats
+	 * the command. Any other worker has lost the attempt.
 	 */
 	RP_QUEUE_FINISH = 131,
+	/**
+	 * Replaces a failure with its task, which waits with fresh attempts. No limit refuses that
+	 * task. The body and the result are those of RP_QUEUE_TASK_CANCEL. The result's `count` is
+	 * 0 if the task is unchanged.
+	 */
+	RP_QUEUE_TASK_RETRY = 132,
+	/** Works as RP_QUEUE_TASK_RETRY, but reports an outcome and then removes that outcome. */
+	RP_QUEUE_TASK_FORGET = 133,
+	/**
+	 * Lists a page of the tasks of all submitters. Body: struct rp_task_listing. The result's
+	 * data is the body for the next page, and the rows for rp_task_row_take().
+	 */
+	RP_QUEUE_TASK_LIST = 134,
 };
 
 /**
@@ -285,6 +300,11 @@ struct RP_PACKED rp_queue_range {
 /** The dispatcher keeps this much of the reason for a reject or a retry. */
 #define RP_QUEUE_REASON_BYTES_MAX ((size_t)256)
 
+/** The `delay_ms` of a retry that names no delay: the backoff for a task, and otherwise 1 s. */
+#define RP_QUEUE_RETRY_DEFAULT UINT32_MAX
+/** A longer delay that a client names is cut to this one. */
+#define RP_QUEUE_RETRY_MS_MAX (UINT32_MAX - 1)
+
 struct RP_PACKED rp_queue_message_ref {
 	uint8_t consumer[RP_UUID_BYTES];
 	uint64_t id;
@@ -352,8 +372,8 @@ enum rp_queue_purge_act {
 	RP_QUEUE_REMOVE_ANY,
 	RP_QUEUE_REMOVE_PARKED,
 	RP_QUEUE_REQUEUE_PARKED,
-	RP_QUEUE_REMOVE_OUTCOMES, /**< Only the kept outcomes of tasks, which no other act removes.
-				   */
+	RP_QUEUE_REMOVE_OUTCOMES, /**< Only the kept outcomes of tasks. */
+	RP_QUEUE_RETRY_FAILED,	  /**< Applies RP_QUEUE_TASK_RETRY to the failed tasks. */
 };
 
 struct RP_PACKED rp_queue_purge {
@@ -387,7 +407,7 @@ struct RP_PACKED rp_queue_exported {
 	uint64_t bytes;			 /**< The encoded size of all messages in the queue. */
 	uint32_t count;			 /**< The number of messages in the page. */
 	uint8_t durability;		 /**< An enum rp_queue_durability. */
-	uint8_t has_outcomes;		 /**< 1 if the queue keeps an outcome of a task. */
+	uint8_t has_tasks;		 /**< 1 if the queue may have tasks or outcomes. */
 	char dead_letter[UINT8_MAX + 1]; /**< The queue's dead-letter queue, or "". */
 };
 

@@ -38,8 +38,6 @@ int rp_service_submit_task(struct rp_service *service, struct rp_operation *op,
 
 	if (fields->task.attempts == 0)
 		fields->task.attempts = RP_TASK_ATTEMPTS_DEFAULT;
-	if (fields->task.keep_ms == 0)
-		fields->task.keep_ms = RP_TASK_KEEP_MS_DEFAULT;
 	fields->task.submitter = start.caller;
 
 	fields_bytes = rp_fields_size(fields);
@@ -86,10 +84,10 @@ void rp_service_end_wait(
 	service->channel->follow_up(service->channel, &request, SPAN_OF(head), task->id);
 }
 
-int rp_service_cancel_task(
-	struct rp_service *service, struct rp_operation *op, const struct rp_task_ref *task)
+int rp_service_change_task(struct rp_service *service, struct rp_operation *op,
+	const struct rp_task_ref *task, enum rp_queue_command type)
 {
-	struct rp_queue_request request = request_for(RP_QUEUE_TASK_CANCEL, task->queue);
+	struct rp_queue_request request = request_for(type, task->queue);
 	const struct rp_task_request head = task_request_of(task);
 
 	return rp_service_submit(service, op, &request, SPAN_OF(head), task->id);

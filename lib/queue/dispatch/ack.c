@@ -22,6 +22,7 @@
 #include <queue/dispatch/scan.h>
 #include <queue/journal.h>
 #include <queue/schedule/orphan.h>
+#include <queue/schedule/outcome_space.h>
 #include <queue/schedule/requeue.h>
 #include <queue/schedule/trace.h>
 #include <queue/slice.h>
@@ -566,7 +567,7 @@ enum rp_qstatus ack_execute(struct state *s, uint64_t node, const struct rp_queu
 /* The error that a consumer reports. The code concerns only a task. */
 struct error {
 	struct rp_span code, reason;
-	bool is_final; /* The error ends a task, whose outcome has reserved space. */
+	bool is_final; /* The error ends a task, whose outcome keeps the reason. */
 };
 
 /* Reads the error of a command from the rest of its body. */
@@ -595,6 +596,14 @@ static void entry_keep_error(struct entry *e, struct error error)
 	task_set_error(e->owner, e->task, error.code, error.reason);
 }
 
+/* Returns the delay for the `delay_ms` of RP_QUEUE_RETRY. */
+static uint64_t retry_delay_ns(const struct entry *e, uint32_t delay_ms)
+{
+	if (delay_ms != RP_QUEUE_RETRY_DEFAULT)
+		return delay_ms * RP_NS_PER_MS;
+	return entry_task(e) ? task_backoff_ns(e) : RP_NS_PER_S;
+}
+
 /* Returns true if the node has the memory to give a retried message its entry. */
 static bool retry_fits(const struct state *s)
 {
@@ -621,9 +630,10 @@ static enum rp_qstatus await_summary(struct state *s, const struct log_ref *r)
  * other retry does, and therefore gets an entry with a delivery.
  */
 static enum rp_qstatus retry_late(
-	struct state *s, const struct log_ref *r, uint64_t delay_ns, struct error error)
+	struct state *s, const struct log_ref *r, uint32_t delay_ms, struct error error)
 {
 	enum rp_qstatus status;
+	uint64_t delay_ns;
 	struct entry *e;
 
 	if (log_desc(r)->state != DESC_ENTRY && !retry_fits(s))
@@ -636,6 +646,7 @@ static enum rp_qstatus retry_late(
 	if (entry_task(e))
 		entry_keep_error(e, error);
 	entry_seek_group(e);
+	delay_ns = retry_delay_ns(e, delay_ms);
 	entry_ready_at(e, s->qs->now_ns + group_retry_ns(e->group, e->deliveries, delay_ns));
 	entry_record(e);
 	if (s->backlog.log.pager)
@@ -664,10 +675,10 @@ static void extend_late(struct state *s, const struct log_ref *r)
  * retry of a parked message, succeed without effect.
  */
 static enum rp_qstatus execute_late(struct state *s, const struct log_ref *r,
-	enum rp_queue_command type, uint64_t delay_ns, struct error error)
+	enum rp_queue_command type, uint32_t delay_ms, struct error error)
 {
 	if (type == RP_QUEUE_RETRY && !message_is_parked(r))
-		return retry_late(s, r, delay_ns, error);
+		return retry_late(s, r, delay_ms, error);
 	if (type == RP_QUEUE_DISCARD) {
 		struct entry *e = backlog_entry(s, r);
 
@@ -762,7 +773,7 @@ static void nack(struct entry *e, enum rp_queue_command type,
 		(const char *)e->reason.data, e->run ? e->run->consumer : NULL, e->deliveries, 0);
 	if (type == RP_QUEUE_RETRY) {
 		STATE_COUNT(s, retries, 1);
-		fail_delivery(e, FAILURE_RETRY, ref->delay_ms * RP_NS_PER_MS, is_fault);
+		fail_delivery(e, FAILURE_RETRY, retry_delay_ns(e, ref->delay_ms), is_fault);
 		return;
 	}
 	STATE_COUNT(s, rejects, 1);
@@ -773,7 +784,7 @@ static void nack(struct entry *e, enum rp_queue_command type,
 	/* The client may ask for parking as a substitute for a missing dead-letter queue. */
 	must_park = (ref->flags & RP_QUEUE_MAY_PARK) && e->kind == ENTRY_PLAIN &&
 		    !has_dead_letter_queue(s);
-	fail_delivery(e, must_park ? FAILURE_PARK : FAILURE_REJECT, 0, is_fault);
+	fail_delivery(e, must_park ? FAILURE_PARK : FAILURE_REJECT, task_backoff_ns(e), is_fault);
 }
 
 /*
@@ -885,14 +896,21 @@ RP_NOINLINE enum rp_qstatus ack_execute_for_message(
 			return RP_Q_NOT_FOUND;
 		return get_message(s, &r, ref->flags, slice);
 	}
+	/* The result may confirm a task's failure, whose outcome contains the input. */
+	if (is_found && log_desc(&r)->is_task &&
+		(type == RP_QUEUE_DISCARD || type == RP_QUEUE_REJECT)) {
+		enum rp_qstatus status = await_message(s, &r);
+
+		if (status != RP_Q_OK)
+			return status;
+	}
 	if (is_found && message_run(&r))
 		return execute_unacked(s, &r, type, ref, body);
 	if (is_found && message_is_orphan(&r))
 		return execute_orphaned(s, &r, type, ref, body);
 	/* No consumer of this dispatcher has the message. */
 	if (is_found && (ref->flags & RP_QUEUE_LATE) && accepts_late_ack(s, &r))
-		return execute_late(s, &r, type, ref->delay_ms * RP_NS_PER_MS,
-			error_of(type, ref->flags, body));
+		return execute_late(s, &r, type, ref->delay_ms, error_of(type, ref->flags, body));
 	if (may_be_elsewhere(s, id, consumer_find(s, ref->consumer), node))
 		return RP_Q_NO_DISPATCHER;
 	return RP_Q_NOT_FOUND;
@@ -911,7 +929,8 @@ static enum rp_qstatus finish_with_error(
 	/* The command is a repetition, or is late for a message that has failed too often. */
 	if (message_is_parked(r))
 		return RP_Q_OK;
-	status = await_summary(s, r);
+	/* The result confirms a task's outcome, which contains the input. */
+	status = log_desc(r)->is_task ? await_message(s, r) : await_summary(s, r);
 	if (status != RP_Q_OK)
 		return status;
 	e = backlog_entry(s, r);
@@ -927,7 +946,7 @@ static enum rp_qstatus finish_with_error(
 	return RP_Q_OK;
 }
 
-/* Returns true if a result has been interrupted by backpressure. No refusal applies to a result. */
+/* Returns true if a result has been interrupted by backpressure. */
 static bool result_must_wait(struct state *s, size_t bytes)
 {
 	enum rp_qstatus status;
@@ -940,9 +959,40 @@ static bool result_must_wait(struct state *s, size_t bytes)
 	return status == RP_Q_STALL;
 }
 
-static enum rp_qstatus finish_task(
-	struct state *s, const struct log_ref *r, struct rp_span result, bool is_fault)
+/*
+ * Handles a result for which there is no space. A worker with a session sends the result again, so
+ * the refusal counts as progress. Any other worker loses the attempt.
+ */
+static RP_COLD void refuse_result(
+	struct state *s, const struct log_ref *r, const struct rp_queue_message_ref *sender)
 {
+	const struct rp_span error =
+		rp_span_of("OVERLOADED\nthe kept outcomes of tasks left no space for the result");
+	const struct run *run = message_run(r);
+	const struct consumer *c = run ? run->consumer : consumer_find(s, sender->consumer);
+	struct rp_queue_message_ref ref = *sender;
+	enum rp_queue_command type = RP_QUEUE_EXTEND;
+
+	/* The delivery of an absent worker ends by itself. */
+	if (!c || c->state == CONSUMER_CLOSED)
+		return;
+	ref.flags &= RP_QUEUE_ANY_CONSUMER;
+	ref.delay_ms = 0;
+	if (!c->settings.names_deliveries) {
+		type = RP_QUEUE_RETRY;
+		ref.flags |= RP_QUEUE_ERROR;
+		ref.delay_ms = RP_QUEUE_RETRY_DEFAULT;
+	}
+	if (run)
+		execute_unacked(s, r, type, &ref, error);
+	else if (message_is_orphan(r))
+		execute_orphaned(s, r, type, &ref, error);
+}
+
+static enum rp_qstatus finish_task(struct state *s, const struct log_ref *r,
+	const struct rp_queue_message_ref *ref, struct rp_span result)
+{
+	bool is_fault = ref->flags & RP_QUEUE_FAULT;
 	bool is_interrupted;
 
 	if (result.length > task_at(s, r)->max_bytes) {
@@ -955,6 +1005,11 @@ static enum rp_qstatus finish_task(
 	is_interrupted = result_must_wait(s, result.length);
 	if (is_interrupted)
 		return RP_Q_STALL;
+	/* An empty result, like an ack, takes less space than its task. */
+	if (result.length > 0 && !outcome_space_admits_results(s)) {
+		refuse_result(s, r, ref);
+		return RP_Q_OUTCOMES_FULL;
+	}
 	if (is_fault || s->consumers.has_faults)
 		record_ack(r, 1, is_fault);
 	release_acked(entry_if_any(r), is_fault);
@@ -988,7 +1043,7 @@ RP_NOINLINE enum rp_qstatus ack_execute_finish(struct state *s, uint64_t node, s
 		return finish_with_error(
 			s, &r, error_of(RP_QUEUE_FINISH, ref->flags, body), is_fault);
 	if (log_desc(&r)->is_task)
-		return finish_task(s, &r, body, is_fault);
+		return finish_task(s, &r, ref, body);
 	ack_from(s, &ack, ref->id, /* limit= */ 1);
 	return RP_Q_OK;
 }

@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * The commands that read and cancel a task by its id. Both answer with a report (queue/task.h).
+ * The commands that read and change known tasks. All answer with reports (queue/task.h).
  * Only the shard's thread may call these functions.
  */
 
@@ -16,3 +16,14 @@ enum rp_qstatus task_execute_get(struct state *s, uint64_t node, struct rp_span 
 
 /** Executes RP_QUEUE_TASK_CANCEL, and appends the report to rp_queues.found. */
 enum rp_qstatus task_execute_cancel(struct state *s, struct rp_span body);
+
+/** Executes RP_QUEUE_TASK_RETRY, and appends the report to rp_queues.found. */
+enum rp_qstatus task_execute_retry(
+	struct state *s, struct rp_span body, struct frame_result *result);
+
+/** Executes RP_QUEUE_TASK_FORGET, and appends the report to rp_queues.found. */
+enum rp_qstatus task_execute_forget(
+	struct state *s, struct rp_span body, struct frame_result *result);
+
+/** Executes RP_QUEUE_TASK_LIST, and appends the page to rp_queues.found. */
+enum rp_qstatus task_execute_list(struct state *s, struct rp_span body);

@@ -28,6 +28,7 @@
 #include <queue/journal.h>
 #include <queue/schedule/message_group.h>
 #include <queue/schedule/outcome.h>
+#include <queue/schedule/outcome_space.h>
 #include <queue/schedule/pool.h>
 #include <queue/schedule/ready.h>
 #include <queue/schedule/reservation.h>
@@ -510,14 +511,10 @@ static void count_task(struct state *s, enum rp_task_state state, int sign)
 	s->tasks->counts[state] += sign;
 }
 
-/* Works as count_task() for the state of a task's entry. A running task has a reservation. */
+/* Works as count_task() for the state of a task's entry. */
 static RP_NOINLINE void entry_count_task(const struct entry *e, int sign)
 {
-	enum rp_task_state state = entry_task_state(e);
-
-	count_task(e->owner, state, sign);
-	if (state == RP_TASK_RUNNING)
-		reservation_count_outcome(e->owner, e->task, sign);
+	count_task(e->owner, entry_task_state(e), sign);
 }
 
 /* Takes an entry off the lists and out of the counts of its present state. */
@@ -983,6 +980,8 @@ static void keep_until(struct state *s, const struct log_ref *r, uint64_t until_
 	if (log_desc(r)->state != DESC_KEPT) {
 		b->kept++;
 		b->kept_bytes += log_size(r, 1);
+		b->kept_value_bytes += log_summary(r).value.length;
+		outcome_space_update(s);
 	}
 	log_keep(r, until_ns);
 	heap_push(s, &b->expiries, (struct delay){until_ns, log_id(r)});
@@ -1345,7 +1344,7 @@ void entry_park(struct entry *e)
 	struct log_ref r = entry_ref(e);
 
 	if (entry_task(e)) {
-		backlog_remove(s, &r, RP_QUEUE_REJECTED);
+		backlog_discard(s, &r, RP_QUEUE_REJECTED);
 		return;
 	}
 	STATE_COUNT(s, parkings, 1);
@@ -1549,6 +1548,8 @@ static void remove_outcome(struct state *s, const struct log_ref *r)
 	task_table_remove_outcome(s, r);
 	b->kept--;
 	b->kept_bytes -= log_size(r, 1);
+	b->kept_value_bytes -= log_summary(r).value.length;
+	outcome_space_update(s);
 	/* Only stale elements remain in the heap. */
 	if (b->kept == 0)
 		vector_free(s->memory, &b->expiries);
@@ -1614,13 +1615,38 @@ static RP_NOINLINE void end_task(struct state *s, const struct log_ref *r,
 	else
 		STATE_COUNT(s, tasks_cancelled, 1);
 	outcome_free(s, &outcome);
-	/* A delivery may be waiting for the task's reservation, and a transfer for the outcome. */
+	/* A delivery may be waiting for the task's slot, and a transfer for the outcome. */
 	queue_wake(s->qs, s->queue);
 }
 
 void backlog_complete_task(struct state *s, const struct log_ref *r, struct rp_span result)
 {
 	end_task(s, r, RP_QUEUE_ACKED, result);
+}
+
+bool backlog_retry_task(struct state *s, const struct log_ref *r)
+{
+	struct allocator *allocator = &s->qs->allocator;
+	struct rp_buffer *input = allocator->input;
+	const struct rp_span task = outcome_task(r);
+	struct new_outcome copy;
+	struct log_ref added;
+	uint64_t id;
+
+	if (task.length == 0)
+		return false;
+	copy = outcome_copy_task(s, task);
+	remove_outcome(s, r);
+
+	id = s->queue->next_id++;
+	allocator->input = copy.buffer;
+	backlog_append(s, id, copy.bytes, 1, s->qs->now_ns);
+	allocator->input = input;
+	outcome_free(s, &copy);
+	log_find(&s->backlog.log, id, &added);
+	backlog_schedule(s, &added);
+	queue_wake(s->qs, s->queue);
+	return true;
 }
 
 RP_NOINLINE void backlog_expire_outcomes(struct state *s)
@@ -1677,6 +1703,21 @@ static bool is_republished(const struct state *s, enum rp_queue_outcome outcome)
 	return has_dead_letter_queue(s);
 }
 
+/* Removes a task. A failure waits for dispatcher_start_calls() if the input is only on disk. */
+static void discard_task(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome)
+{
+	struct entry *e;
+
+	if (r->segment->data || !outcome_needs_input(outcome)) {
+		backlog_remove(s, r, outcome);
+		return;
+	}
+	e = backlog_entry(s, r);
+	e->outcome = (uint8_t)outcome;
+	entry_set_state(e, ENTRY_DISCARDING);
+	queue_wake(s->qs, s->queue);
+}
+
 RP_NOINLINE void backlog_discard(
 	struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome)
 {
@@ -1684,8 +1725,13 @@ RP_NOINLINE void backlog_discard(
 	bool has_reply = e && e->has_reply;
 
 	work_spend(s->qs, e ? ENTRY_DISCARD_WORK : 1);
-	/* No other queue has to be told. A task has its outcome in place of a dead letter. */
-	if (log_desc(r)->is_task || (!has_reply && !is_republished(s, outcome))) {
+	/* A task has its outcome in place of a dead letter. */
+	if (log_desc(r)->is_task) {
+		discard_task(s, r, outcome);
+		return;
+	}
+	/* No other queue has to be told. */
+	if (!has_reply && !is_republished(s, outcome)) {
 		backlog_remove(s, r, outcome);
 		return;
 	}
@@ -1705,7 +1751,7 @@ RP_NOINLINE void backlog_discard(
 }
 
 /* Makes space in a full queue. A parked message goes first, because no consumer would get it. */
-uint64_t backlog_drop_oldest(struct state *s, bool needs_depth)
+uint64_t backlog_drop_oldest(struct state *s, bool needs_memory)
 {
 	uint64_t id = oldest_ready(s);
 	struct log_ref r;
@@ -1719,9 +1765,10 @@ uint64_t backlog_drop_oldest(struct state *s, bool needs_depth)
 		return 0;
 	bytes = log_size(&r, 1) + sizeof(struct log_desc);
 	if (log_desc(&r)->is_task) {
-		if (needs_depth || bytes <= OUTCOME_BYTES_MAX)
+		/* The outcome keeps the task's input, so only the backlog shrinks. */
+		if (needs_memory)
 			return 0;
-		bytes -= OUTCOME_BYTES_MAX;
+		bytes = 1;
 	}
 	backlog_discard(s, &r, RP_QUEUE_OVERFLOWED);
 	return bytes;
@@ -1912,8 +1959,12 @@ static void count_end_of_log(struct state *s, enum rp_queue_outcome outcome)
 	STATE_COUNT(s, outcomes[outcome], backlog_depth(s));
 	s->qs->message_count -= backlog_depth(s);
 	s->qs->message_bytes -= b->log.bytes - b->kept_bytes;
-	b->kept = 0;
-	b->kept_bytes = 0;
+	if (b->kept > 0) {
+		b->kept = 0;
+		b->kept_bytes = 0;
+		b->kept_value_bytes = 0;
+		outcome_space_update(s);
+	}
 	b->assigned = 0;
 	reservation_set(s, 0);
 }

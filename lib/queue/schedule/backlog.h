@@ -163,6 +163,7 @@ struct backlog {
 	uint64_t served_ns;	    /**< The time since which a durable queue's state serves. */
 	uint32_t kept;		    /**< The number of outcomes, which are in state DESC_KEPT. */
 	uint64_t kept_bytes;	    /**< Their encoded size. */
+	uint64_t kept_value_bytes;  /**< The part of that size which a pager keeps on disk. */
 	struct vector expiries;	    /**< A heap of struct delay with the ends of the outcomes. */
 	struct log *lender;	    /**< Receives the log when the state ends, or is NULL. */
 	struct log *returned;	    /**< The lender, until marks_detach() has ended, or NULL. */
@@ -444,6 +445,12 @@ void backlog_remove_entry(struct entry *e, const struct log_ref *r, enum rp_queu
  */
 void backlog_remove(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome);
 
+/**
+ * Replaces an outcome that is in memory with the task in it, under a new message id. A durable
+ * queue commits both changes in one batch. Returns false if the outcome contains no task.
+ */
+bool backlog_retry_task(struct state *s, const struct log_ref *r);
+
 /** Works as backlog_remove() for a task that has succeeded with a result. */
 void backlog_complete_task(struct state *s, const struct log_ref *r, struct rp_span result);
 
@@ -461,12 +468,11 @@ void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_out
 
 /**
  * Discards the oldest parked message, or else the oldest ready or delayed message or job. Returns
- * the memory that this frees, or 0 if there is no such message, or if that message is a task whose
- * outcome would take the freed space.
+ * the memory that this frees, but at least 1, or 0 if no message was discarded.
  *
- * @param needs_depth The queue has too many messages, and not too many bytes.
+ * @param needs_memory The node lacks memory, which discarding a task would not free.
  */
-uint64_t backlog_drop_oldest(struct state *s, bool needs_depth);
+uint64_t backlog_drop_oldest(struct state *s, bool needs_memory);
 
 /**
  * Discards the expired ready and parked messages within the work budget, and schedules the next

@@ -30,6 +30,8 @@ struct state;
 
 /** The prefetch that applies if neither the consumer nor the policy sets one. */
 #define PREFETCH_DEFAULT 256
+/** A worker that could not reach the dispatcher has this long to report its progress afterwards. */
+#define REPORT_GRACE_NS RP_NS_PER_S
 
 /** The reasons for which a consumer loses a message without an ack. */
 enum failure {
@@ -100,6 +102,7 @@ struct consumer {
 	uint32_t unacked;    /**< The plain messages and jobs that the consumer has. */
 	uint32_t jobs;	     /**< The jobs among them. */
 	uint32_t responded;  /**< The jobs among those that no longer take a slot. */
+	uint32_t tasks;	     /**< The tasks among the unacked messages. */
 	uint64_t unwritten_bytes;  /**< The used part of CONSUMER_WINDOW_BYTES. */
 	uint64_t deliveries, acks; /**< Counted since the consumer came to this dispatcher. */
 	uint64_t recalled_ns;	   /**< The time of the last recall. */
@@ -115,6 +118,7 @@ struct consumer {
 	uint64_t attach_event;
 	/** The first event that a departed client cannot have got, or UINT64_MAX. */
 	uint64_t unseen_event;
+	uint64_t grace_until_ns; /**< No ack timeout passes before this time. */
 };
 
 struct consumers {
@@ -241,7 +245,7 @@ void subscription_send_ended(
 /** Sends FRAME_ENDED to a consumer's subscriber, if the consumer has a subscriber. */
 void consumer_send_ended(struct consumer *c, enum rp_queue_end reason);
 
-/** Returns true if a consumer is a worker with a job, or the requester of an inbox with a job. */
+/** Returns true for a worker with a job or a task, and for the requester of an inbox with a job. */
 bool consumer_has_jobs(const struct consumer *c);
 
 /** Ends the subscription of a consumer for which a drain waits, once its jobs have ended. */

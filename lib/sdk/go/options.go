@@ -175,12 +175,13 @@ func WithID(id string) TaskOption {
 	return attribute(idAttribute, id, cmp.Or(checkName("task id", id), checkAttribute("task id", id)))
 }
 
-// WithAttempts sets the number of failed attempts after which a task fails. The default is 3.
+// WithAttempts sets the number of failed attempts after which a task fails. The default is 12.
 func WithAttempts(attempts int) TaskOption {
 	return attribute("Attempts", strconv.Itoa(attempts), checkRange("the number of attempts", attempts, 1, attemptsMax))
 }
 
-// WithKeep sets how long the queue keeps a task's outcome and id. The time is from 1 s to 366 days, and by default a day.
+// WithKeep sets how long the queue keeps a task's outcome and id. The time is from 1 s to 366 days. By default, a
+// success is kept for an hour and any other outcome for a day.
 func WithKeep(keep time.Duration) TaskOption {
 	var err error
 	if keep < time.Second || keep > keepMax {
@@ -206,6 +207,18 @@ func WithSlotsFrom(slots *Slots) WorkOption {
 			return errorf(CodeInvalidArgument, "the slots of WithSlotsFrom must not be nil")
 		}
 		w.wantedSlots = slots
+		return nil
+	}
+}
+
+// WithExitIfStuck calls [os.Exit] with status 1 once handlers that have timed out or were cancelled have held all slots
+// for the given time. A supervisor can then restart the process.
+func WithExitIfStuck(after time.Duration) WorkOption {
+	return func(w *worker) error {
+		if after <= 0 {
+			return errorf(CodeInvalidArgument, "the time of WithExitIfStuck must be positive")
+		}
+		w.stuckMax = after
 		return nil
 	}
 }

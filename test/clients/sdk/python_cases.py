@@ -411,6 +411,28 @@ async def failure_of(task):
     return caught.value
 
 
+async def test_a_caller_retries_and_forgets_a_task(rp, queue):
+    errors = [ringpost.Fail("BROKEN", "try later")]
+
+    async def handle(job):
+        if errors:
+            raise errors.pop()
+        return job.data
+
+    task = await rp.submit(queue, b"first", id="a")
+    assert task.created
+    assert not await task.forget()
+    assert not (await rp.submit(queue, b"ignored", id="a")).created
+    async with working(rp, queue, handle):
+        await reaches(task, "failed")
+        assert (await task.retry()).state != "failed"
+        assert await task.result() == b"first"
+        assert (await task.retry()).state == "succeeded"
+        assert [await task.forget(), await task.forget()] == [True, True]
+        assert (await rp.submit(queue, b"second", id="a")).created
+        assert await task.result() == b"second"
+
+
 async def test_the_life_of_a_task(rp, queue):
     id, release, jobs = "a.b c%\u00e9", asyncio.Event(), []
 
@@ -444,14 +466,19 @@ async def test_the_handler_controls_the_retries_of_a_task(rp, queue):
               b"late": ringpost.Fail("DEADLINE_EXCEEDED"), b"rejected": ringpost.Fail("REJECTED")}
 
     async def handle(job):
+        if job.data == b"text":
+            return "not bytes"
+        if job.data == b"nested":
+            await rp.task(queue, "unknown").status()
         raise errors[job.data]
 
     async with working(rp, queue, handle):
         for data, attempts, attempt, code, reason in (
-                (b"soon", 3, 3, "WORKER_ERROR", "the handler has asked for a retry"), (b"bad", 3, 1, "BAD_INPUT", "empty"),
-                (b"own", 2, 2, "NO.DISK", "full"), (b"bug", 1, 1, "WORKER_ERROR", "oops"),
+                (b"soon", None, 12, "WORKER_ERROR", "the handler has asked for a retry"),
+                (b"bad", 3, 1, "BAD_INPUT", "empty"), (b"text", 3, 1, "WORKER_ERROR", None),
+                (b"own", 2, 1, "NO.DISK", "full"), (b"bug", 1, 1, "WORKER_ERROR", "ValueError: oops"),
                 (b"unavailable", 3, 1, "UNAVAILABLE", None), (b"late", 3, 1, "DEADLINE_EXCEEDED", None),
-                (b"rejected", 3, 1, "REJECTED", None)):
+                (b"rejected", 3, 1, "REJECTED", None), (b"nested", 2, 2, "WORKER_ERROR", None)):
             task = await rp.submit(queue, data, attempts=attempts)
             failure, status = pickle.loads(pickle.dumps(await failure_of(task))), await task.status()
             assert (failure.code, failure.task_id) == (code, task.id)
@@ -541,6 +568,18 @@ async def test_a_submission_without_a_reply(rp, queue):
     async with working(rp, queue, lambda job: runs.append(job.key)):
         await second.result(WAIT_S)
     assert runs == [first.id, second.id]
+
+
+async def test_a_chunk_of_a_task_is_progress(rp, queue):
+    def handle(job):
+        while proxy.seen[UP].count(b".progress.") < 2:
+            time.sleep(0.01)
+            yield b"."
+
+    with Proxy(URL.removeprefix("nats://")) as proxy:
+        async with ringpost.connect(proxy.url) as client, working(client, queue, handle):
+            task = await rp.submit(queue)
+            assert await task.result(WAIT_S)
 
 
 async def test_a_stopping_worker_reports_progress_and_finishes_its_task(rp, queue):

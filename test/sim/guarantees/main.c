@@ -18,6 +18,7 @@
  *   definitions.c changes the definitions, and passes them to the nodes
  *   requesters.c  plays the requesters that have an inbox
  *   workers.c     keeps the slots and the sicknesses of workers
+ *   holdings.c    reads which tasks a dispatcher has assigned to a worker
  *   clients.c     plays the producers, the consumers, the workers and the other requesters
  *   mixed.c       plays clients that mix all features on the same queues
  *   newcomers.c   runs the nodes with an empty data directory, and allows only one cluster
@@ -57,6 +58,8 @@
 #define POLL_NS (50 * MS)
 /* The time within which the cluster must recover. A rejected message can wait for a minute. */
 #define PATIENCE_NS (120 * SEC)
+/* A task can wait for two minutes after each attempt, and a worker may fail several in a row. */
+#define WORK_PATIENCE_NS (600 * SEC)
 /* The longest ejection ends within this time. */
 #define EJECTION_NS (330 * SEC)
 /* Without any other fault, a sick pool runs for up to this time before each round. */
@@ -117,6 +120,7 @@ static bool await_health(void)
 	NOTE("the cluster is healthy");
 	clients_set_divided(false);
 	checker_on_health();
+	clients_check_holdings();
 	outcomes_check_copies();
 	return true;
 }
@@ -130,6 +134,7 @@ static bool await_quiet(void)
 		uint64_t left;
 
 		definitions_lift_limits();
+		clients_check_holdings();
 		clients_unpark_all();
 		tasks_wind_down();
 		run_for(POLL_NS);
@@ -137,7 +142,7 @@ static bool await_quiet(void)
 		if (left < least) {
 			least = left;
 			progress_ns = now_ns();
-		} else if (now_ns() - progress_ns >= PATIENCE_NS) {
+		} else if (now_ns() - progress_ns >= WORK_PATIENCE_NS) {
 			checker_fail("G8: the nodes keep %" PRIu64
 				     " messages, commands, transfers or jobs",
 				left);
@@ -193,6 +198,7 @@ static void run_phases(void)
 		if (!await_health())
 			return;
 	}
+	tasks_fill_quota();
 	clients_set_load(false);
 	if (await_quiet() && await_health()) {
 		/* Once a second, a shard checks the space on its disk and frees its spare buffers.

@@ -57,7 +57,8 @@ extern struct scenario {
 	struct sim *sim; /**< Set by world_create(). */
 
 	struct sim_options options;
-	unsigned founders; /**< The number of nodes at the start. */
+	uint64_t quota_bytes; /**< The limit of the quota on memory or disk space, or 0. */
+	unsigned founders;    /**< The number of nodes at the start. */
 	/** The durability of the durable queues. RP_QUEUE_MEMORY means a cluster without Raft. */
 	enum rp_queue_durability durability;
 	unsigned copies; /**< The policy `copies` of those queues, or 0 for the default. */
@@ -109,6 +110,7 @@ extern struct scenario {
 	X(retries_kept, "retries whose time outlasted a failover")              \
 	X(last_deliveries, "last permitted deliveries of durable queues")       \
 	X(progress_reports, "progress reports")                                 \
+	X(named_deliveries, "deliveries named after a roll call")               \
 	X(ack_timeouts, "ack timeouts")                                         \
 	X(tasks_succeeded, "tasks that succeeded")                              \
 	X(tasks_failed, "tasks that their worker failed")                       \
@@ -118,6 +120,9 @@ extern struct scenario {
 	X(tasks_shed, "tasks that a policy failed")                             \
 	X(tasks_known, "submissions of a known id")                             \
 	X(tasks_refused, "tasks refused for lack of space")                     \
+	X(tasks_retried, "failed tasks that were retried")                      \
+	X(tasks_forgotten, "outcomes that were forgotten")                      \
+	X(tasks_over_quota, "tasks refused by a full quota")                    \
 	X(tasks_denied, "requests for the task of another user")                \
 	X(outcomes_reread, "outcomes that were read again after a failover")    \
 	X(outcomes_expired, "outcomes that expired")                            \

@@ -14,11 +14,16 @@
 #define BURST_CLIENTS_MAX (CLIENTS_PER_TASK * MESSAGES_MAX)
 /* The operator waits this long for the last tasks, which may need the space of the outcomes. */
 #define PURGE_AFTER_NS (15 * SEC)
+/* No outcome takes more memory besides its encoding. */
+#define OUTCOME_INDEX_BYTES 128
+#define FILLING_TASKS 24
 
 enum role {
 	ROLE_SUBMITTER,
 	ROLE_READER,
 	ROLE_CANCELLER,
+	ROLE_RETRIER, /* A waiter that has seen a failure. */
+	ROLE_FORGETTER,
 	ROLE_STRANGER,
 	ROLE_WAITER,	  /* Waits until the task has ended. */
 	ROLE_LAST_READER, /* Reads the task after the faults, and then waits as a last waiter. */
@@ -63,14 +68,28 @@ static void finish(struct client *c)
 	tasks.active[c->role]--;
 }
 
+static enum rp_queue_command draw_command(enum role role)
+{
+	static const enum rp_queue_command all[] = {
+		RP_QUEUE_TASK_GET, RP_QUEUE_TASK_CANCEL, RP_QUEUE_TASK_RETRY, RP_QUEUE_TASK_FORGET};
+
+	if (role == ROLE_STRANGER)
+		return all[random_below(RP_ARRAY_SIZE(all))];
+	if (role == ROLE_CANCELLER)
+		return RP_QUEUE_TASK_CANCEL;
+	if (role == ROLE_RETRIER)
+		return RP_QUEUE_TASK_RETRY;
+	return role == ROLE_FORGETTER ? RP_QUEUE_TASK_FORGET : RP_QUEUE_TASK_GET;
+}
+
 static void draw_reading(struct client *c, unsigned node)
 {
 	struct reading *r = &c->reading;
 
 	*r = (struct reading){.node = node, .asked_ns = now_ns()};
 	r->is_stranger = c->role == ROLE_STRANGER;
-	r->cancels = c->role == ROLE_CANCELLER || (r->is_stranger && one_in(2));
-	r->wants_result = !r->cancels && (is_last(c) || !one_in(4));
+	r->type = draw_command(c->role);
+	r->wants_result = r->type == RP_QUEUE_TASK_GET && (is_last(c) || !one_in(4));
 	if (c->role == ROLE_WAITER || c->role == ROLE_LAST_WAITER)
 		r->wait_ms = one_in(3) ? 1 + (uint32_t)random_below(2000) : RP_TASK_WAIT_MS_MAX;
 }
@@ -88,7 +107,7 @@ static void ask_at(struct client *c, unsigned node)
 		checker_on_put(m, node);
 	} else {
 		draw_reading(c, node);
-		request.type = c->reading.cancels ? RP_QUEUE_TASK_CANCEL : RP_QUEUE_TASK_GET;
+		request.type = c->reading.type;
 		request.wait_ms = c->reading.wait_ms;
 		request.wants = c->reading.wants_result ? RP_TASK_WANT_RESULT : 0;
 		request.reads_all = c->role != ROLE_STRANGER && one_in(4);
@@ -166,6 +185,7 @@ static void on_answered(void *ctx, uint64_t token, const struct sim_result *resu
 {
 	struct client *c = (struct client *)(uintptr_t)token;
 	enum rp_qstatus status = result->status;
+	bool has_failed = status == RP_Q_OK && result->report.state == RP_TASK_FAILED;
 	bool is_unfinished = status == RP_Q_OK && !rp_task_is_finished(result->report.state);
 
 	tasks.open_requests--;
@@ -174,6 +194,13 @@ static void on_answered(void *ctx, uint64_t token, const struct sim_result *resu
 		return;
 	}
 	outcomes_on_answer(c->message, &c->reading, result);
+	if (has_failed && c->role == ROLE_WAITER && one_in(3)) {
+		set_role(c, ROLE_RETRIER);
+		after(random_delay_ns(), ask, c);
+		return;
+	}
+	if (is_unfinished && c->role == ROLE_RETRIER)
+		set_role(c, ROLE_WAITER);
 	if (is_unfinished && c->role == ROLE_LAST_READER)
 		set_role(c, ROLE_LAST_WAITER);
 	if (status != RP_Q_OK && status != RP_Q_NOT_FOUND && status != RP_Q_DENIED)
@@ -227,8 +254,30 @@ void tasks_submit(struct message *m, unsigned node)
 		start_soon(ROLE_WAITER, m);
 	if (one_in(6))
 		start_soon(ROLE_CANCELLER, m);
+	/* No submitter repeats such a task, and so creates a second one. */
+	if (submitter->fields.keep_ms != LONG_KEEP_MS && one_in(3))
+		start_soon(ROLE_FORGETTER, m);
 	if (one_in(15))
 		start_soon(ROLE_STRANGER, m);
+}
+
+void tasks_fill_quota(void)
+{
+	int node = world_serving_node(world_random_node());
+
+	if (scenario.quota_bytes == 0 || node < 0)
+		return;
+	for (unsigned i = 0; i < scenario.queue_count * FILLING_TASKS; i++) {
+		const struct queue *q = &scenario.queues[i / FILLING_TASKS];
+		uint32_t bytes = (uint32_t)(scenario.quota_bytes * 3 / 2 / FILLING_TASKS);
+		struct message *m;
+
+		if (!q->has_tasks)
+			continue;
+		m = checker_new_message(q, bytes, QUEUES_MAX * NODES_MAX);
+		if (m)
+			tasks_submit(m, (unsigned)node);
+	}
 }
 
 void tasks_burst(void)
@@ -253,11 +302,35 @@ static uint32_t kept_outcomes(unsigned node, const struct queue *q)
 	       info.tasks[RP_TASK_CANCELLED];
 }
 
+/* Returns true if the outcomes are large enough for any of the limits to stop a task. */
+static bool outcomes_may_stop_tasks(void)
+{
+	const struct sim_options *o = &scenario.options;
+	uint64_t memory_bytes = o->tight_nodes ? o->tight_memory_bytes : o->memory_bytes;
+	uint64_t bytes = 0;
+
+	for (unsigned i = 0; i < scenario.queue_count * NODES_MAX; i++) {
+		const struct queue *q = &scenario.queues[i / NODES_MAX];
+		uint64_t count = kept_outcomes(i % NODES_MAX, q);
+		struct rp_queue_info info = {0};
+
+		if (count > 0)
+			rp_queue_info(world_engine(i % NODES_MAX, q), span_of(q->name), &info);
+		bytes += info.kept_bytes + count * OUTCOME_INDEX_BYTES;
+	}
+	if (scenario.quota_bytes > 0 && bytes > scenario.quota_bytes / 4)
+		return true;
+	return bytes > memory_bytes / 64;
+}
+
+/* Every task must end without the operator, even if waiting tasks have filled the quota. */
 static bool may_purge(void)
 {
 	if (tasks.last_read < tasks.task_count || tasks.active[ROLE_LAST_READER] > 0)
 		return false;
-	return tasks.active[ROLE_LAST_WAITER] == 0 || now_ns() >= tasks.purge_ns;
+	if (tasks.active[ROLE_LAST_WAITER] == 0)
+		return true;
+	return now_ns() >= tasks.purge_ns && outcomes_may_stop_tasks();
 }
 
 void tasks_wind_down(void)

@@ -39,6 +39,7 @@ OUTCOME_CASES = {
 }
 # The seeds that last exposed the rare faults are tried first. An outdated seed only costs time.
 LIKELY_SEEDS = {
+    "a worker adopts the deliveries that it has not named": 116,
     "a follower reports changes before their sync": 991,
     "a commit ignores the new set while a swap is open": 1007,
     "a copy outside the set takes over": 183,
@@ -103,6 +104,8 @@ MUTATIONS = [
      "bool has_gap = number > reply->chunk_count;", "bool has_gap = false;\nnumber = RP_MIN(number, reply->chunk_count);"),
     ("G9", "a resumed requester skips a chunk", "service/requester.c",
      "job->next_number = chunk_count;", "job->next_number = chunk_count + (chunk_count > 0);"),
+    ("presence", "a worker adopts the deliveries that it has not named", "queue/schedule/orphan.c",
+     "orphan_claim(c, e, from);", "if (c->settings.names_deliveries) orphan_adopt(c, e); else orphan_claim(c, e, from);"),
     ("G8", "a resume does not resend the lost deliveries", "queue/schedule/attach.c",
      "c->resend = first_run_from(c, from);", ""),
     ("G1", "a subscription does not attach again after a reset, so messages never arrive", "queue/relay/subscriber.c",
@@ -228,7 +231,7 @@ MUTATIONS = [
     ("G10", "an outcome lacks the worker's result", "queue/schedule/outcome.c",
      "{.state = RP_TASK_SUCCEEDED, .value = result};", "{.state = RP_TASK_SUCCEEDED};"),
     ("G10", "a stranger may read a task", "queue/dispatch/task_report.c",
-     "task_is_visible(r, request) ? RP_Q_OK : RP_Q_DENIED;", "RP_Q_OK;"),
+     "!task_is_visible(r, request)", "false"),
     ("G11", "a failover forgets the time of a retry", "queue/schedule/marks.c",
      "if (!is_delivery && until_ns <= s->qs->now_ns) {", "if (!is_delivery) {"),
     ("G11", "a last permitted delivery is sent before it is recorded", "queue/schedule/marks.c",

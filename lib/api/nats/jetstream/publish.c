@@ -159,8 +159,6 @@ static void describe_refusal(
 			rp_qstatus_text(status));
 	else if (status == RP_Q_QUEUE_BYTES || status == RP_Q_QUEUE_BUFFERS)
 		nats_fail(error, ERROR_FULL, "maximum bytes exceeded: %s", rp_qstatus_text(status));
-	else if (status == RP_Q_OUTCOMES_FULL)
-		nats_fail(error, ERROR_FULL, "%s", rp_qstatus_text(status));
 	else if (status == RP_Q_TOO_LARGE)
 		nats_fail(error, 400, 10054, "message size exceeds maximum allowed");
 	else if (status == RP_Q_UNREACHABLE)
@@ -741,7 +739,7 @@ static uint32_t nak_delay_ms(struct rp_span argument)
 	json = nats_json_parse(argument, NAK_ARGUMENT_BYTES_MAX);
 	delay_ms = (nats_positive(json, "delay") + RP_NS_PER_MS - 1) / RP_NS_PER_MS;
 	json_decref(json);
-	return (uint32_t)RP_MIN(delay_ms, UINT32_MAX);
+	return (uint32_t)RP_MIN(delay_ms, RP_QUEUE_RETRY_MS_MAX);
 }
 
 /*

@@ -158,8 +158,8 @@ class Client:
                 raise error
             await asyncio.sleep(_PUBLISH_RETRY_S)
 
-    async def submit(self, queue: str, data: Bytes = b"", *, id: str | None = None, attempts: int = 3,
-                     keep: float = 86400, max_bytes: int | None = None, headers: Mapping[str, str] | None = None,
+    async def submit(self, queue: str, data: Bytes = b"", *, id: str | None = None, attempts: int | None = None,
+                     keep: float | None = None, max_bytes: int | None = None, headers: Mapping[str, str] | None = None,
                      priority: int | None = None, delay: float = 0, group: str | None = None,
                      affinity: str | None = None, timeout: float = 30) -> Task:
         """Submits a task, and returns when the queue has the task. Any process can then fetch the result by the id.
@@ -169,8 +169,9 @@ class Client:
             data: The task's body.
             id: 1 to 255 bytes without a slash. The default is random. While the queue knows an id, submitting that id
                 returns the existing task and ignores the other arguments.
-            attempts: The number of failed attempts after which the task fails.
+            attempts: The number of failed attempts after which the task fails. The node's default is 12.
             keep: The seconds for which the queue keeps the outcome, from 1 second to 366 days.
+                By default, a success is kept for an hour and any other outcome for a day.
             max_bytes: The size limit of the result. The default and the maximum is limits.message_bytes.
             headers, priority, delay, group, affinity: As for stream().
             timeout: The seconds for which the client repeats the submission during a failure of the nodes.
@@ -182,7 +183,9 @@ class Client:
         task = self.task(queue, secrets.token_hex(16) if id is None else id)
         attributes = _protocol.message_headers(headers, priority, delay, group, affinity)
         attributes = _protocol.task_headers(attributes, task.id, attempts, keep, max_bytes)
-        await task._submit(_protocol.check_bytes("data", data), attributes, timeout)
+        is_new = await task._submit(_protocol.check_bytes("data", data), attributes, timeout)
+        # Only this call can have submitted a random id.
+        task.created = is_new or id is None
         return task
 
     def task(self, queue: str, id: str) -> Task:
@@ -190,7 +193,8 @@ class Client:
         return Task(self._connection, _protocol.check_name("queue", queue), _protocol.check_name("id", id))
 
     async def work(self, queue: str, handler: Handler, *, slots: int | Slots = 1,
-                   capabilities: str | Iterable[str] = (), name: str | None = None) -> None:
+                   capabilities: str | Iterable[str] = (), name: str | None = None,
+                   exit_if_stuck: float | None = None) -> None:
         """Runs `handler` for each job, task and plain message of a queue, until SIGTERM, SIGINT or stop().
 
         The worker then finishes its jobs and returns. Cancelling the task cancels the handlers instead.
@@ -198,7 +202,7 @@ class Client:
         Args:
             queue: The name of the queue.
             handler: Takes a Job, and yields chunks or returns one, as bytes. Blocking functions and generators
-                run in threads. A JobError fails the job with its code, and any other exception with WORKER_ERROR.
+                run in threads. A JobError fails a job or task with its code, and other exceptions give WORKER_ERROR.
                 Reject, before the first chunk, passes the job to another worker.
                 Returning completes a task, with the joined chunks as its result, or acks a plain message.
                 Retry chooses the time of their next attempt, and Fail ends them for good. After any other exception,
@@ -207,13 +211,15 @@ class Client:
                 The handler of a cancelled job keeps its slot until the handler has ended.
             capabilities: What this worker offers to jobs with `need`.
             name: What operators see, in 1 to 63 visible ASCII characters without a semicolon. The default is HOST:PID.
+            exit_if_stuck: Ends the process with status 1 and without cleanup, once handlers that have timed out or were
+                cancelled have held all slots for this many seconds. A supervisor can then restart the process.
 
         Raises:
             JobError: The nodes have refused the worker or its login, for example with the code PERMISSION_DENIED.
             SystemExit: A handler has called sys.exit(). The worker has finished its other jobs.
             RuntimeError: Python cannot start a thread for a blocking handler.
         """
-        worker = self._add_worker(queue, handler, slots, capabilities, name)
+        worker = self._add_worker(queue, handler, slots, capabilities, name, exit_if_stuck)
         with stop_on_signal(self.stop):
             await self._run_worker(worker)
 
@@ -223,10 +229,13 @@ class Client:
             requester.connection.loop.call_soon_threadsafe(self._stop_workers)
 
     def _add_worker(self, queue: str, handler: Handler, slots: int | Slots, capabilities: str | Iterable[str],
-                    name: str | None) -> Worker:
+                    name: str | None, exit_if_stuck: float | None) -> Worker:
         _check_handler(handler)
+        if exit_if_stuck is not None:
+            _protocol.check_seconds("exit_if_stuck", exit_if_stuck)
         worker = Worker(self._connection(), _protocol.check_name("queue", queue), handler, check_slots(slots),
-                        _protocol.check_capabilities("capabilities", capabilities), _protocol.check_worker_name(name))
+                        _protocol.check_capabilities("capabilities", capabilities), _protocol.check_worker_name(name),
+                        exit_if_stuck)
         self._workers.add(worker)
         return worker
 

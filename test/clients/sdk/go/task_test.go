@@ -77,6 +77,35 @@ func TestAnotherClientFetchesTheResult(t *testing.T) {
 	expect(t, err, ringpost.CodeNotFound, "")
 }
 
+func TestACallerRetriesAndForgetsATask(t *testing.T) {
+	client, id := connect(t, os.Getenv("RP_NATS")), ringpost.WithID("a")
+	task := submit(t, client, t.Name(), "first", id)
+	forget := func(want bool) {
+		t.Helper()
+		if isFree, err := task.Forget(t.Context()); err != nil || isFree != want {
+			t.Fatalf("Forget gives %v, %v", isFree, err)
+		}
+	}
+	forget(false)
+	if repeated := submit(t, client, t.Name(), "ignored", id); !task.Created || repeated.Created {
+		t.Errorf("Created is %v, and then %v", task.Created, repeated.Created)
+	}
+	var calls atomic.Int32
+	serve(t, client, t.Name(), func(_ context.Context, job *ringpost.Job) ([]byte, error) {
+		if calls.Add(1) == 1 {
+			return nil, ringpost.Fail("BROKEN", "try later")
+		}
+		return job.Data, nil
+	})
+	awaitState(t, task, ringpost.TaskFailed, 1)
+	_, err := task.Retry(t.Context())
+	must(t, err)
+	expectResult(t, task, "first")
+	forget(true)
+	forget(true)
+	expectResult(t, submit(t, client, t.Name(), "second", id), "second")
+}
+
 func TestWrongArgumentsOfTasks(t *testing.T) {
 	client, ctx := connect(t, os.Getenv("RP_NATS")), t.Context()
 	for _, option := range []ringpost.TaskOption{
@@ -105,6 +134,10 @@ func TestTheHandlerDecidesHowATaskEnds(t *testing.T) {
 			return nil, ringpost.Retry(time.Hour, "rate limit")
 		case "code":
 			return nil, &ringpost.JobError{Code: "NO.GPU", Reason: "none left"}
+		case "retryable":
+			return nil, &ringpost.JobError{Code: "NO.GPU", Reason: "busy", Retryable: true}
+		case "nested":
+			return client.Task(t.Name(), "unknown").Result(t.Context())
 		case "large":
 			_ = job.Send(make([]byte, 60))
 			return make([]byte, 41), nil
@@ -117,7 +150,8 @@ func TestTheHandlerDecidesHowATaskEnds(t *testing.T) {
 		attempt            int
 	}{
 		{"fail", "BAD_INPUT", "wrapped: empty", 1}, {"late", ringpost.CodeDeadlineExceeded, "too late", 1},
-		{"retry", ringpost.CodeWorkerError, "again", 2}, {"code", "NO.GPU", "none left", 2},
+		{"retry", ringpost.CodeWorkerError, "again", 2}, {"code", "NO.GPU", "none left", 1},
+		{"retryable", "NO.GPU", "busy", 2}, {"nested", ringpost.CodeWorkerError, "NOT_FOUND", 2},
 		{"large", ringpost.CodeTooLarge, "100 bytes", 1}, {"error", ringpost.CodeWorkerError, "broken", 2},
 	} {
 		task := submit(t, client, t.Name(), want.data, ringpost.WithAttempts(2), ringpost.WithMaxBytes(100))
@@ -190,6 +224,18 @@ func TestProgressExtendsTheAckTimeout(t *testing.T) {
 		return job.Data, ctx.Err()
 	})
 	expectResult(t, submit(t, client, "timed-progress", "done", ringpost.WithAttempts(20)), "done")
+}
+
+func TestAChunkIsProgress(t *testing.T) {
+	p := newProxy(t)
+	client := connect(t, p.url)
+	serve(t, client, t.Name(), func(_ context.Context, job *ringpost.Job) ([]byte, error) {
+		return nil, job.Send(job.Data)
+	})
+	expectResult(t, submit(t, client, t.Name(), "done"), "done")
+	if !p.hasReported.Load() {
+		t.Error("the worker has reported no progress")
+	}
 }
 
 func TestAResumeTakesARunningTaskOver(t *testing.T) {
@@ -303,5 +349,5 @@ func TestANodeWithoutTasksGivesAClearError(t *testing.T) {
 	defer listener.Close()
 	go answerAsVersion03(listener)
 	_, err = connect(t, listener.Addr().String()).Submit(t.Context(), t.Name(), nil)
-	expect(t, err, ringpost.CodeInvalidArgument, "the node has no tasks; upgrade")
+	expect(t, err, ringpost.CodeInvalidArgument, "upgrade the cluster")
 }

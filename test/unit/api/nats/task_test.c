@@ -81,7 +81,8 @@ static void the_reply_of_a_plain_worker_is_the_result(void **state)
 	inbox = start_wait(c, "a", MINUTE_MS);
 	w = subscribe_worker();
 	task = expect(w, "w", "a");
-	assert_string_equal(task->headers, "NATS/1.0\r\nTrace: 1\r\n\r\n");
+	assert_string_equal(task->headers,
+		"NATS/1.0\r\nRingpost-Task-Id: a\r\nRingpost-Task-Attempt: 1\r\nTrace: 1\r\n\r\n");
 	assert_json(status(c, "a"), "{'state':'running','attempt':1}");
 	expect_nothing(c);
 
@@ -90,6 +91,29 @@ static void the_reply_of_a_plain_worker_is_the_result(void **state)
 	assert_result(result(connect_client(), "a"), "done", "1");
 	assert_json(submit(c, "a", ""), "{'created':false}");
 	expect_nothing(w);
+}
+
+static void a_plain_worker_keeps_its_slot_for_ten_ack_timeouts(void **state)
+{
+	struct client *c = connect_client();
+	const struct message *first, *second;
+	struct client *w;
+
+	rig_set_policy(&(struct rp_queue_policy){.match = "q", .ack_timeout_ns = RP_NS_PER_S / 2});
+	w = subscribe_worker();
+	submit(c, "a", "");
+	first = take(w, "w");
+	pass_ms(4900);
+	expect_nothing(w);
+	pass_ms(200);
+	second = take(w, "w");
+	assert_header(second, "Ringpost-Task-Attempt", "2");
+
+	publish(w, first->reply, "", "Nats-Service-Error: late\r\n");
+	publish(w, first->reply, "late");
+	assert_json(status(c, "a"), "{'state':'running','attempt':2}");
+	publish(w, second->reply, "done");
+	assert_result(result(c, "a"), "done", "2");
 }
 
 static void a_task_without_an_id_gets_a_random_one(void **state)
@@ -392,6 +416,39 @@ static void a_worker_without_the_ability_sees_a_message(void **state)
 	assert_result(result(c, "a"), "", "1");
 }
 
+static void the_default_attempts_outlast_five_minutes(void **state)
+{
+	static const unsigned longest_s[] = {1, 2, 4, 8, 16, 32, 64, 120, 120, 120, 120};
+	struct client *c = connect_client();
+	struct client *w = open_worker("'tasks'", 0);
+
+	submit(c, "a", "");
+	for (size_t i = 0; i < RP_ARRAY_SIZE(longest_s); i++) {
+		const char *id = expect_delivery(w, "task.*").id;
+
+		command(w, text(i % 2 ? "reject.%s" : "retry.%s.backoff", id), "down");
+		pass_ms(longest_s[i] * 500 - 10);
+		assert_json(status(c, "a"), "{'state':'delayed'}");
+		expect(w, "e", "* end");
+		pass_ms(longest_s[i] * 500 + 20);
+	}
+	command(w, text("retry.%s.backoff", expect_delivery(w, "task.*").id), "down");
+	assert_json(status(c, "a"), "{'state':'failed','attempt':12}");
+}
+
+static void an_ack_timeout_has_the_backoff_too(void **state)
+{
+	struct client *c = connect_client();
+
+	rig_set_policy(&(struct rp_queue_policy){.match = "q", .ack_timeout_ns = RP_NS_PER_S});
+	open_worker("'tasks'", 0);
+	submit(c, "a", "Ringpost-Attempts: 2\r\n");
+	pass_ms(1400);
+	assert_json(status(c, "a"), "{'state':'delayed','attempt':1}");
+	pass_ms(2000);
+	assert_json(status(c, "a"), "{'state':'failed','attempt':2}");
+}
+
 static void a_resent_retry_uses_no_second_attempt(void **state)
 {
 	struct client *c = connect_client();
@@ -454,6 +511,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		DIALOGUE(the_reply_of_a_plain_worker_is_the_result),
+		DIALOGUE(a_plain_worker_keeps_its_slot_for_ten_ack_timeouts),
 		DIALOGUE(a_task_without_an_id_gets_a_random_one),
 		DIALOGUE(error_replies_use_up_the_attempts),
 		DIALOGUE(an_invalid_request_is_refused),
@@ -468,6 +526,8 @@ int main(void)
 		DIALOGUE(a_session_gives_results_and_failures),
 		DIALOGUE(a_plain_message_that_fails_for_good_is_parked),
 		DIALOGUE(a_worker_without_the_ability_sees_a_message),
+		DIALOGUE(the_default_attempts_outlast_five_minutes),
+		DIALOGUE(an_ack_timeout_has_the_backoff_too),
 		DIALOGUE(a_resent_retry_uses_no_second_attempt),
 		DIALOGUE(progress_extends_the_ack_timeout_until_a_cancellation),
 		DIALOGUE(the_node_repeats_a_progress_report_that_has_failed),
