@@ -1,10 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Long tasks at workers that use a stock NATS client: slots, late replies, retries and drains."""
 import json
+import time
 
 import pytest
 
+from harness import durable
 from harness.common import wait_until
+from harness.members import SmallCluster
 from harness.nats_wire import connect, frame, make_cluster
 from integration.nats.job_clients import Worker, headers_of, outcome
 from integration.tasks.test_nats import ask, start_wait, status, submit
@@ -86,3 +89,26 @@ def test_a_drain_waits_for_a_task(start, replies_elsewhere):
     here.ctl("drain")
     assert result(client, "a") == b"once"
     assert status(client, "a")["attempt"] == 1
+
+
+def test_replies_during_a_failover_count(start):
+    """A lost reply would leave its task with the worker for the whole ack timeout."""
+    cluster = start(SmallCluster())
+    cluster.nodes[0].define("q", durability="disk", ack_timeout_ms=1800000)
+    submit(connect(cluster.nodes[0].nats), "a")
+    old = durable.dispatcher(cluster, "q")
+    other = cluster.others(old)[0]
+    client, moved = connect(other.nats), Worker(old.nats, "q")
+    first = moved.job()
+    submit(client, "b")
+    staying = Worker(other.nats, "q")
+    second = staying.job()
+    # The dispatcher records a delivery within a second, and a later confirmation shows that the copies have the record.
+    time.sleep(1.5)
+    submit(client, "later")
+
+    cluster.kill(old)
+    client.send(frame(first.reply, b"moved"))
+    staying.reply(second, b"stayed")
+    durable.dispatcher(cluster, "q")
+    assert [result(client, "a"), result(client, "b")] == [b"moved", b"stayed"]
