@@ -51,14 +51,6 @@ class _Handoff(Generic[T]):
         """Passes the coroutine to the event loop."""
         self._loop.call_soon_threadsafe(self._create_task, coroutine)
 
-    def retry(self, timeout: float = 30) -> TaskStatus:
-        """Runs a failed task again, and returns the new state. See Task.retry()."""
-        return self._run(Task.retry, timeout)
-
-    def forget(self, timeout: float = 30) -> bool:
-        """Deletes the task's outcome, and returns True if the id is now free. See Task.forget()."""
-        return self._run(Task.forget, timeout)
-
     def result(self) -> T:
         """Waits for the coroutine, and returns its result or raises its exception."""
         self._unfinished.acquire()
@@ -279,6 +271,14 @@ class BlockingTask:
     def cancel(self, timeout: float = 30) -> TaskStatus:
         """Cancels the task unless it has finished, and returns the final state. See Task.cancel()."""
         return self._run(Task.cancel, timeout)
+
+    def retry(self, timeout: float = 30) -> TaskStatus:
+        """Runs a failed task again, and returns the new state. See Task.retry()."""
+        return self._run(Task.retry, timeout)
+
+    def forget(self, timeout: float = 30) -> bool:
+        """Deletes the task's outcome, and returns True if the id is now free. See Task.forget()."""
+        return self._run(Task.forget, timeout)
 
     def result(self, timeout: float | None = None) -> bytes:
         """Waits until the task has finished, and returns its result. See Task.result()."""
