@@ -889,6 +889,7 @@ def test_a_child_process_gets_its_own_connection(blocking, queue):
         try:
             assert (task.result(WAIT_S), blocking.task(queue, "child").result(WAIT_S)) == (b"parent", b"child")
             assert list(stream) == [b"job"]
+            assert (task.created, task.retry().state, task.forget()) == (True, "succeeded", True)
         finally:
             blocking.stop()
 

@@ -110,5 +110,5 @@ def test_replies_during_a_failover_count(start):
     cluster.kill(old)
     client.send(frame(first.reply, b"moved"))
     staying.reply(second, b"stayed")
-    durable.dispatcher(cluster, "q")
+    durable.wait_state(cluster, "q", "degraded")
     assert [result(client, "a"), result(client, "b")] == [b"moved", b"stayed"]
