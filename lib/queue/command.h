@@ -248,6 +248,11 @@ struct RP_PACKED rp_queue_publish {
 #define RP_QUEUE_WITHOUT_VALUE 0x10
 /** For RP_QUEUE_DISCARD: the response of the job is incomplete, so the job fails. */
 #define RP_QUEUE_RESPONSE_LOST 0x20
+/**
+ * For RP_QUEUE_FINISH, and for _RETRY with RP_QUEUE_OF_ATTEMPT: the worker never learns of a
+ * failure, so its node repeats the command while a durable queue fails over.
+ */
+#define RP_QUEUE_REPEAT 0x20
 /** For RP_QUEUE_REJECT: a queue without a dead-letter queue parks a plain message. */
 #define RP_QUEUE_MAY_PARK 0x40
 /**

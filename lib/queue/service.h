@@ -277,7 +277,8 @@ struct rp_verdict {
 	struct rp_span queue;
 	const uint8_t *uuid; /**< The consumer, or NULL for whichever consumer has the message. */
 	uint64_t message_id;
-	bool is_fault; /**< See RP_QUEUE_FAULT. */
+	bool is_fault;	  /**< See RP_QUEUE_FAULT. */
+	bool must_repeat; /**< See RP_QUEUE_REPEAT. */
 	uint32_t delay_ms;
 	uint32_t attempt; /**< For a retry: 0, or the failed delivery; see RP_QUEUE_OF_ATTEMPT. */
 	/** For a failure or a retry. Long texts are cut, and an empty code means WORKER_ERROR. */

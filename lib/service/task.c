@@ -149,6 +149,8 @@ int rp_service_report(
 		head.ref.flags |= RP_QUEUE_ANY_CONSUMER;
 	if (v->is_fault)
 		head.ref.flags |= RP_QUEUE_FAULT;
+	if (v->must_repeat)
+		head.ref.flags |= RP_QUEUE_REPEAT;
 	if (v->kind == RP_VERDICT_RETRY && v->attempt > 0) {
 		head.ref.flags |= RP_QUEUE_OF_ATTEMPT;
 		used_head = SPAN_OF(head);

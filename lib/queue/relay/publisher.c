@@ -24,6 +24,8 @@
 #define IDLE_NS RP_NS_PER_S
 #define BACKOFF_NS_MIN (100 * RP_NS_PER_US)
 #define BACKOFF_NS_MAX (50 * RP_NS_PER_MS)
+/* A command with RP_QUEUE_REPEAT is repeated up to this age. */
+#define REPEAT_NS (30 * RP_NS_PER_S)
 /* A command that returns messages waits while this many commands are unanswered. */
 #define READ_WINDOW 4
 /* A queue can have so many waiting commands, each up to this size, without an admission. */
@@ -414,6 +416,31 @@ static void note_failed_ack(struct queue *q, const struct command *c)
 	rp_span_write(out, ranges);
 }
 
+/* Returns true if a failed command is to be sent again in the next session. */
+static bool must_repeat(const struct rp_queues *qs, const struct queue *q, const struct command *c)
+{
+	struct rp_span body = body_of(c);
+	const struct rp_queue_message_ref *ref = span_take(&body, sizeof(*ref));
+
+	if (c->type != RP_QUEUE_FINISH && c->type != RP_QUEUE_RETRY)
+		return false;
+	if (!q->durable || !ref || !(ref->flags & RP_QUEUE_REPEAT))
+		return false;
+	return c->age_ns + qs->now_ns - c->submitted_ns < REPEAT_NS;
+}
+
+/* Puts a failed command behind the others, and lets the publisher back off. */
+static void repeat_later(struct rp_queues *qs, struct queue *q, struct command *c)
+{
+	struct publisher *p = q->roles->publisher;
+
+	c->age_ns += qs->now_ns - c->submitted_ns;
+	c->was_sent = false;
+	command_push(qs, p, c);
+	p->send_after_ns = qs->now_ns + BACKOFF_NS_MAX;
+	queue_wake_by(qs, q, p->send_after_ns);
+}
+
 /*
  * Ends the session, and fails the first `count` commands with `status`. Every outstanding command
  * fails too, with an unknown outcome, because no other session may repeat such a command. If the
@@ -439,6 +466,10 @@ static RP_COLD void fail_commands(
 		/* The queue has no dispatcher. What that means depends on the command. */
 		if (result.status == RP_Q_NOT_FOUND)
 			result.status = vacant_status(qs, c);
+		if (result.status != RP_Q_NOT_FOUND && must_repeat(qs, q, c)) {
+			repeat_later(qs, q, c);
+			continue;
+		}
 		if (result.status != RP_Q_NOT_FOUND)
 			COUNT(qs, q, commands_unavailable, 1);
 		note_failed_ack(q, c);

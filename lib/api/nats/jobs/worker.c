@@ -1703,6 +1703,7 @@ static int submit_reply_verdict(
 		verdict.buffer = reply->message->buffer;
 	}
 	verdict.attempt = reply->attempt;
+	verdict.must_repeat = reply->attempt > 0;
 	if (reply->retry.kind == JOB_RETRY_NEVER)
 		verdict.kind = RP_VERDICT_FAILURE;
 	if (reply->retry.kind == JOB_RETRY_AFTER_DELAY)
