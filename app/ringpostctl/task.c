@@ -584,6 +584,10 @@ static int input_print(const struct request *r, const Ringpost__V1__TaskReply *m
 		return act_refuse(r, "only unfinished and failed tasks keep their input");
 	if (m->input.len > 0)
 		fwrite(m->input.data, 1, m->input.len, stdout);
+	else if (task_is(r->task, "failed"))
+		fprintf(stderr,
+			"ringpostctl: task \"%s\" has an empty input, or failed under version 0.4, which kept none\n",
+			ESCAPED(r->id));
 	return 0;
 }
 

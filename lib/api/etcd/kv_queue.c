@@ -25,8 +25,6 @@
 
 #include "kv_priv.h"
 
-/** The delay of a retry that names none. */
-
 /*
  * Removes `word` from the front of `value`, together with the colon after the word. Returns false,
  * and changes nothing, unless the word is the whole value or is followed by a colon.

@@ -491,9 +491,12 @@ static void report_queue(struct findings *all, struct rp_ranking_row *row)
 			"of its quota or of the node; the queue's own outcomes have %" PRIu64
 			" bytes",
 			name, q->kept_bytes);
-		REMEDY(x,
-			"set keep_max_ms in the queue's definition, raise the quota or the node's space, "
-			"or remove the outcomes with `ringpostctl queue purge %s --outcomes`",
+		REMEDY(x, "raise the quota or the node's space, ");
+		if (q->tasks[RP_TASK_FAILED] > 0)
+			remedy_append(x, "run `ringpostctl task retry --all %s`, ", word);
+		remedy_append(x,
+			"or delete all results and the inputs of failed tasks with `ringpostctl queue "
+			"purge %s --outcomes`; keep_max_ms limits later outcomes",
 			word);
 	} else if (row->score == RP_QUEUE_PROBLEM_FAILING) {
 		x = report_failing(all, &row->row);
