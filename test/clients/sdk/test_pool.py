@@ -179,7 +179,7 @@ def a_rejected_message_goes_to_another_worker(p):
     picky.wait("start", message)
     other.add_slot()
     other.wait("end", message)
-    assert verbs(picky) == ["reject"]
+    assert verbs(picky) == ["progress", "reject"]
 
 
 def faults_are_marked(p):

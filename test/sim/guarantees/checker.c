@@ -9,6 +9,7 @@
 #include <queue/inspect.h>
 
 #include "checker.h"
+#include "tasks.h"
 #include "world.h"
 
 /* Once the cluster is healthy, every timeout that a failure has started ends within this time. */
@@ -729,6 +730,12 @@ static void check_group(const struct message *m)
 	counts.group_failures += limit == 1 && is_durable(m) && !is_strict(m);
 }
 
+/* Returns true if `m` may overtake a task that waits for outcomes to leave. */
+static bool may_pass_task(const struct message *task, const struct message *m)
+{
+	return task->attempts > 0 && m->attempts == 0 && tasks_may_lack_space();
+}
+
 /* A consumer group with a pending_max of 1 gets its messages in order. */
 static void check_pending_order(const struct message *m)
 {
@@ -737,7 +744,7 @@ static void check_pending_order(const struct message *m)
 	FOR_MESSAGES (other) {
 		if (other == m || other->queue != m->queue || other->may_leave)
 			continue;
-		EXPECT(!must_precede(other, m),
+		EXPECT(!must_precede(other, m) || may_pass_task(other, m),
 			"G4: message %u has overtaken message %u despite pending_max", m->number,
 			other->number);
 	}

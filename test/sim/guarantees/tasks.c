@@ -302,8 +302,7 @@ static uint32_t kept_outcomes(unsigned node, const struct queue *q)
 	       info.tasks[RP_TASK_CANCELLED];
 }
 
-/* Returns true if the outcomes are large enough for any of the limits to stop a task. */
-static bool outcomes_may_stop_tasks(void)
+bool tasks_may_lack_space(void)
 {
 	const struct sim_options *o = &scenario.options;
 	uint64_t memory_bytes = o->tight_nodes ? o->tight_memory_bytes : o->memory_bytes;
@@ -330,7 +329,7 @@ static bool may_purge(void)
 		return false;
 	if (tasks.active[ROLE_LAST_WAITER] == 0)
 		return true;
-	return now_ns() >= tasks.purge_ns && outcomes_may_stop_tasks();
+	return now_ns() >= tasks.purge_ns && tasks_may_lack_space();
 }
 
 void tasks_wind_down(void)

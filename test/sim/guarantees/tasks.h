@@ -20,6 +20,9 @@ void tasks_submit(struct message *m, unsigned node);
 /** Reads a few tasks soon, so that the next fault finds requests in progress. */
 void tasks_burst(void);
 
+/** Returns true if the outcomes are large enough for any of the limits to stop a task. */
+bool tasks_may_lack_space(void);
+
 /** Submits more tasks at once than the quota takes, if there is a quota. */
 void tasks_fill_quota(void);
 

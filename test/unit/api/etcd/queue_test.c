@@ -173,9 +173,10 @@ static void test_retry(void **state)
 		const char *value;
 		uint32_t delay_ms;
 		size_t reason_length;
-	} rows[] = {{"retry", 1000, 0}, {"retry:0", 0, 0}, {"retry:250:busy", 250, 4},
-		{"retry:busy", 1000, 4}, {"retry:503 from db", 1000, 11},
-		{"retry:4294967295", UINT32_MAX, 0}};
+	} rows[] = {{"retry", RP_QUEUE_RETRY_DEFAULT, 0}, {"retry:0", 0, 0},
+		{"retry:250:busy", 250, 4}, {"retry:busy", RP_QUEUE_RETRY_DEFAULT, 4},
+		{"retry:503 from db", RP_QUEUE_RETRY_DEFAULT, 11},
+		{"retry:4294967295", RP_QUEUE_RETRY_MS_MAX, 0}};
 	struct rig *r = *state;
 
 	bind_one(r);
