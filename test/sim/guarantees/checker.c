@@ -27,6 +27,7 @@
 
 static struct checker {
 	unsigned violations;
+	uint64_t last_chunk_ns; /* When a requester last received a chunk or the end of a job. */
 	uint64_t calm_since_ns; /* The end of the last recovery. May lie in the future. */
 	uint64_t reset_ns;
 	uint64_t lost_ns;			  /* When a consumer was last lost. */
@@ -1102,6 +1103,7 @@ void checker_on_chunk(const struct sim_delivery *d)
 		checker_fail("G7: a requester has received a chunk of a job that was never put");
 		return;
 	}
+	checker.last_chunk_ns = now_ns();
 	NOTE("message %u: chunk %u arrives%s %.*s", m->number, d->number,
 		d->is_final ? ", final" : "", (int)d->code.length, d->code.data ?: (uint8_t *)"");
 	/* A requester without an inbox takes the first final event, and ignores later events. */
@@ -1296,6 +1298,9 @@ void checker_check_idle(void)
 	char why[400];
 
 	run_for(12 * SEC);
+	/* A job that a crash has lost ends only at its deadline, so the idle time begins there. */
+	while (now_ns() < checker.last_chunk_ns + 12 * SEC)
+		run_for(SEC);
 	/* The last writes of a node that has failed may have reached only some of its peers. */
 	if (checker.calm_since_ns != 0 && !stores_are_equal(why, sizeof(why)))
 		run_for(ANTI_ENTROPY_NS);
