@@ -274,6 +274,7 @@ struct rp_queue_ops {
 	 * Tells a client that a message has been revoked. An id of 0 only advances the client's
 	 * revision, as a progress notification does, unless the event has a key. Such a *roll call*
 	 * asks a worker with `names_deliveries` to name the message whose 8-byte id is the key.
+	 * The listener of a basic worker returns that message if the worker lacks it.
 	 * Returns as deliver() does.
 	 */
 	int (*revoke)(void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key);

@@ -151,9 +151,12 @@ int rp_service_report(
 		head.ref.flags |= RP_QUEUE_FAULT;
 	if (v->must_repeat)
 		head.ref.flags |= RP_QUEUE_REPEAT;
-	if (v->kind == RP_VERDICT_RETRY && v->attempt > 0) {
+	if (v->attempt > 0) {
 		head.ref.flags |= RP_QUEUE_OF_ATTEMPT;
-		used_head = SPAN_OF(head);
+		if (v->kind == RP_VERDICT_RETRY)
+			used_head = SPAN_OF(head);
+		else
+			head.ref.delay_ms = v->attempt;
 	}
 	if (v->kind == RP_VERDICT_RESULT) {
 		rest = v->result;

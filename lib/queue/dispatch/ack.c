@@ -1039,6 +1039,8 @@ RP_NOINLINE enum rp_qstatus ack_execute_finish(struct state *s, uint64_t node, s
 		STATE_COUNT(s, acks_refused, 1);
 		return RP_Q_NOT_HOLDER;
 	}
+	if ((ref->flags & RP_QUEUE_OF_ATTEMPT) && message_deliveries(&r) > ref->delay_ms)
+		return RP_Q_EXISTS;
 	if (ref->flags & RP_QUEUE_ERROR)
 		return finish_with_error(
 			s, &r, error_of(RP_QUEUE_FINISH, ref->flags, body), is_fault);

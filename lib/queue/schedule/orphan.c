@@ -187,7 +187,14 @@ static void orphan_claim(struct consumer *c, struct entry *e, uint64_t from)
 
 	if (!has_no_events && orphan_is_unseen(e, from)) {
 		orphan_fail(e, FAILURE_UNDELIVERED, 0);
-	} else if (c->settings.names_deliveries) {
+		return;
+	}
+	/* The listener of a basic worker returns a task that the worker has never got. */
+	if (c->settings.basic && entry_task(e)) {
+		consumer_call_roll(c, e->id);
+		consumer_update_credit(c);
+	}
+	if (c->settings.names_deliveries) {
 		if (has_no_events)
 			orphan_expire(e);
 		else

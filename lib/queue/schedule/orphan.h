@@ -15,6 +15,7 @@
  *
  * A worker with the setting `names_deliveries` adopts only by a command, for which a roll call asks
  * when the consumer resumes. Its orphans wait for the resume time, whatever the ack timeout is.
+ * A basic worker adopts as usual, but its listener gets a roll call for each task.
  *
  * Only the shard's thread may call these functions.
  */

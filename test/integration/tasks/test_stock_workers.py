@@ -6,10 +6,12 @@ import time
 import pytest
 
 from harness import durable
-from harness.common import wait_until
+from harness.common import MIB, wait_until
+from harness.faults import frozen
 from harness.members import SmallCluster
 from harness.nats_wire import connect, frame, make_cluster
 from integration.nats.job_clients import Worker, headers_of, outcome
+from integration.nats.test_raft import make_raft_cluster
 from integration.tasks.test_nats import ask, start_wait, status, submit
 
 
@@ -60,6 +62,71 @@ def test_a_late_result_counts(node):
     w.reply(task, b"late")
     assert result(client, "slow") == b"late"
     assert w.job().data == b"next"
+
+
+@pytest.mark.parametrize("headers", [None, {"Ringpost-Retry": "never"}])
+def test_a_reply_to_an_earlier_attempt_is_ignored(node, headers):
+    client, w = connect(node.nats), Worker(node.nats, "q")
+    submit(client, "a")
+    first = w.job()
+    w.reply(first, headers={"Ringpost-Retry": 0})
+    second = w.job()
+    w.reply(second, headers={"Ringpost-Retry": 3600000})
+    wait_until("the task is delayed", lambda: status(client, "a")["state"] == "delayed")
+    w.reply(first, b"stale", headers)
+    w.reply(second, b"fresh")
+    assert result(client, "a") == b"fresh"
+
+
+def failover_nodes(start, slots):
+    """Returns the dispatcher and another node of a durable queue with the task "first"."""
+    cluster = start(make_raft_cluster(3))
+    cluster.nodes[0].define("q", durability="disk", ack_timeout_ms=3600000, prefetch=slots)
+    submit(connect(cluster.nodes[0].nats), "first")
+    dispatcher = durable.dispatcher(cluster, "q")
+    return dispatcher, cluster.others(dispatcher)[0]
+
+
+def test_replies_and_running_tasks_survive_a_failover(start):
+    dispatcher, survivor = failover_nodes(start, slots=4)
+    client, w = connect(survivor.nats), Worker(survivor.nats, "q")
+    for id_ in ("large", "bad", "slow"):
+        submit(client, id_)
+    first, large, bad, slow = [w.job() for _ in range(4)]
+    submit(client, "next", b"next")
+    # A status makes the dispatcher record the delivery.
+    assert {status(client, id_)["state"] for id_ in ("first", "large", "bad", "slow")} == {"running"}
+    with frozen(dispatcher.process):
+        w.reply(first, b"small")
+        w.reply(large, b"x" * MIB)
+        w.reply(bad, headers={"Ringpost-Retry": "never", "Nats-Service-Error-Code": 400, "Nats-Service-Error": "why"})
+        w.flush()
+        dispatcher.kill()
+    assert w.job().data == b"next"
+    w.reply(slow, b"slow")
+    assert [result(client, id_) for id_ in ("first", "large", "slow")] == [b"small", b"x" * MIB, b"slow"]
+    assert outcome(client, start_wait(client, "bad")) == "400: why"
+    w.flush()
+    assert not w.mail["w"]
+
+
+def test_deliveries_that_a_failover_loses_come_again(start):
+    dispatcher, survivor = failover_nodes(start, slots=9)
+    client, w = connect(dispatcher.nats), Worker(survivor.nats, "q")
+    w.job()
+    missing = set("abcdefgh")
+    with frozen(survivor.process):
+        # These deliveries exceed the buffers of the link.
+        for id_ in missing:
+            submit(client, id_, bytes(MIB))
+        for id_ in ("first", *missing):
+            status(client, id_)
+        dispatcher.kill()
+    for _ in range(len(missing)):
+        task = w.job()
+        missing.discard(headers_of(task)["Ringpost-Task-Id"])
+        w.reply(task)
+    assert not missing
 
 
 def test_a_reply_decides_about_the_retry(node):

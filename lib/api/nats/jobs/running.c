@@ -73,14 +73,6 @@ struct running_task *running_oldest(const struct running_tasks *r)
 	return first_of(&r->assigned);
 }
 
-void running_set_outdated(struct running_tasks *r, struct running_task *t)
-{
-	if (t->is_revoked)
-		return;
-	rp_list_remove(&t->link);
-	rp_list_push_front(&r->assigned, &t->link);
-}
-
 /*
  * Makes space for the delivery of the message `id`. The table misses the end of a delivery if the
  * reply goes to another shard, or if a dispatcher crashes, and would then grow without a limit.
@@ -97,8 +89,12 @@ static void remove_outdated(struct running_tasks *r, uint64_t id)
 	if (assigned_count < r->slots)
 		return;
 	r->slots = RP_MAX(policy_of(r).prefetch, 1u);
-	if (assigned_count >= r->slots)
-		running_remove(r, running_oldest(r));
+	if (assigned_count < r->slots)
+		return;
+	/* Among several tasks, the oldest need not be the one that has ended. */
+	if (assigned_count > 1)
+		r->may_lack_tasks = true;
+	running_remove(r, running_oldest(r));
 }
 
 void running_add(struct running_tasks *r, uint64_t id, uint32_t attempt)

@@ -30,7 +30,8 @@ struct running_tasks {
 	struct rp_hmap by_id;
 	struct rp_list assigned, revoked; /**< The oldest task is the first. */
 	uint32_t revoked_count;
-	uint32_t slots; /**< The worker's slots when the queue's policy was last read. */
+	uint32_t slots;	     /**< The worker's slots when the queue's policy was last read. */
+	bool may_lack_tasks; /**< A task that was removed to make space may still be running. */
 };
 
 /** Prepares an empty table. `queue` is borrowed until running_free(). */
@@ -44,9 +45,6 @@ void running_add(struct running_tasks *r, uint64_t id, uint32_t attempt);
 
 /** Removes and frees a task. */
 void running_remove(struct running_tasks *r, struct running_task *t);
-
-/** Makes an assigned task the one that running_add() removes if every slot is taken. */
-void running_set_outdated(struct running_tasks *r, struct running_task *t);
 
 /** Returns an attempt of the task with the message id `id`, or NULL. */
 struct running_task *running_find(const struct running_tasks *r, uint64_t id, uint32_t attempt);

@@ -14,6 +14,8 @@
  *   the queue as a part of the subscription's settings.
  * - open question: a retry or a progress report without a result. A redelivery of the message can
  *   overtake that result, which must then not seem to concern the new delivery.
+ * - kept reply: a basic worker's reply to a task, which the listener repeats until the queue has
+ *   decided. It is an open question that no delivery overtakes.
  * - tick: the run of a session's timer, outside the callbacks of the service.
  * - open batch: consecutive chunks of one job that the parser has read and not submitted yet.
  */
@@ -35,7 +37,7 @@
 #define END_LINGER_NS (100 * RP_NS_PER_MS)
 #define LINGERING_BYTES_MAX (64u << 10)
 #define REOPEN_NS (100 * RP_NS_PER_MS)
-#define PROGRESS_RETRY_NS (250 * RP_NS_PER_MS)
+#define REPEAT_NS (250 * RP_NS_PER_MS)
 /* A result without space is sent again after one progress report for each of these many bytes. */
 #define HELD_BYTES_PER_REPORT (64u << 10)
 #define HELD_REPORTS_MAX 16u
@@ -61,7 +63,7 @@ struct worker {
 	struct job_session session;
 	struct rp_subscriber subscriber;
 	struct rp_list commands;
-	struct rp_list failed_progress;	 /* The progress reports that the next tick repeats. */
+	struct rp_list deferred;	 /* The commands that the next tick repeats. */
 	struct rp_hmap questions;	 /* The newest open question for each message, by the id. */
 	bool takes_tasks;		 /* The worker has the ability `tasks`, or is basic. */
 	struct rp_bytebuf confirmations; /* The payload of the next event `confirmed`. */
@@ -91,6 +93,12 @@ struct worker {
 	uint8_t text[]; /* The queue's name, and the address. */
 };
 
+struct kept_reply {
+	struct rp_verdict verdict; /* Has a reference to its buffer. */
+	bool is_late;		   /* The reply counts in worker.late_replies. */
+	uint8_t text[];		   /* The code, the reason, and a result without a buffer. */
+};
+
 /* Chunks, or a command that settles a message, that wait for their result. */
 struct command {
 	struct rp_operation op;
@@ -104,6 +112,7 @@ struct command {
 	uint8_t reports_left; /* For a result without space: the progress reports until `resend`. */
 	uint32_t attempt;     /* The delivery that a question concerns, or 0 if unknown. */
 	struct rp_hmap_node by_id;
+	struct rp_buffer *reply; /* Contains a struct kept_reply, or is NULL. */
 };
 
 static const struct rp_subscriber_ops subscriber_ops;
@@ -210,10 +219,27 @@ static void send_queue_event(struct worker *w, uint64_t event, uint64_t id, stru
 
 /* ---- Commands ---- */
 
+static struct kept_reply *kept_reply_of(const struct command *c)
+{
+	return (struct kept_reply *)c->reply->data;
+}
+
+static RP_NOINLINE void kept_reply_free(struct command *c)
+{
+	const struct kept_reply *kept = kept_reply_of(c);
+
+	if (kept->is_late)
+		c->worker->late_replies--;
+	rp_buffer_put(kept->verdict.buffer);
+	rp_buffer_put(c->reply);
+}
+
 static void command_free(struct command *c)
 {
 	struct rp_nats_conn *conn = c->worker->session.conn;
 
+	if (c->reply)
+		kept_reply_free(c);
 	if (c->is_question)
 		rp_hmap_remove(&c->worker->questions, &c->by_id);
 	rp_list_remove(&c->link);
@@ -314,12 +340,12 @@ static RP_INLINE struct command *command_new(
 	return c;
 }
 
-/* Makes a later tick submit a command as a progress report. */
-static void progress_defer(struct command *c)
+/* Makes a later tick submit a command's kept reply, or else a progress report. */
+static void command_defer(struct command *c)
 {
 	rp_list_remove(&c->link);
-	rp_list_push_back(&c->worker->failed_progress, &c->link);
-	job_session_tick_in(&c->worker->session, PROGRESS_RETRY_NS);
+	rp_list_push_back(&c->worker->deferred, &c->link);
+	job_session_tick_in(&c->worker->session, REPEAT_NS);
 }
 
 static void on_held_progress(struct rp_operation *op, const struct rp_queue_result *result)
@@ -328,7 +354,7 @@ static void on_held_progress(struct rp_operation *op, const struct rp_queue_resu
 
 	c->reports_left--;
 	if (c->reports_left > 0 && result->status == RP_Q_OK)
-		progress_defer(c);
+		command_defer(c);
 	else
 		on_result(op, &(struct rp_queue_result){.status = RP_Q_OUTCOMES_FULL});
 }
@@ -345,7 +371,7 @@ static RP_COLD void hold_result(struct command *refused)
 	c->op.done = on_held_progress;
 	c->reports_left =
 		(uint8_t)RP_MIN(refused->body_bytes / HELD_BYTES_PER_REPORT, HELD_REPORTS_MAX);
-	progress_defer(c);
+	command_defer(c);
 	command_free(refused);
 }
 
@@ -387,7 +413,7 @@ static void on_progress(struct rp_operation *op, const struct rp_queue_result *r
 		report_result(c, result);
 		command_free(c);
 	} else {
-		progress_defer(c);
+		command_defer(c);
 	}
 }
 
@@ -422,7 +448,7 @@ static RP_NOINLINE void questions_overtake(struct worker *w, const struct rp_que
 	for (uint32_t i = 0; i < d->count; i++) {
 		struct command *c = question_find(w, d->first_id + i);
 
-		if (c && c->attempt < d->deliveries)
+		if (c && !c->reply && c->attempt < d->deliveries)
 			command_abandon(c);
 	}
 }
@@ -493,24 +519,37 @@ static void submit_verdict(struct command *c, struct rp_verdict *verdict)
 		refuse_for_now(c);
 }
 
-/* Submits the progress reports again that have failed for now, within the budget. */
-static void progress_repeat(struct worker *w)
+static void submit_kept_reply(struct command *c)
+{
+	struct rp_verdict verdict = kept_reply_of(c)->verdict;
+	/* The result may free the command while the service still uses the bytes. */
+	struct rp_buffer *bytes = rp_buffer_get(verdict.buffer ? verdict.buffer : c->reply);
+
+	submit_verdict(c, &verdict);
+	rp_buffer_put(bytes);
+}
+
+/* Submits the commands again that have failed for now, within the budget. */
+static void commands_repeat(struct worker *w)
 {
 	struct rp_nats *nats = w->session.conn->nats;
 	struct rp_list due;
 
-	nats_work_take(&due, &w->failed_progress);
+	nats_work_take(&due, &w->deferred);
 	while (nats->budget > 0 && !rp_list_empty(&due)) {
 		struct rp_list *link = rp_list_pop_front(&due);
+		struct command *c = rp_list_entry(link, struct command, link);
 
 		nats->budget -= JOB_COMMAND_COST;
 		rp_list_push_back(&w->commands, link);
-		submit_verdict(rp_list_entry(link, struct command, link),
-			&(struct rp_verdict){.kind = RP_VERDICT_PROGRESS});
+		if (c->reply)
+			submit_kept_reply(c);
+		else
+			submit_verdict(c, &(struct rp_verdict){.kind = RP_VERDICT_PROGRESS});
 	}
-	nats_work_put_back(&due, &w->failed_progress);
-	if (!rp_list_empty(&w->failed_progress))
-		job_session_tick_in(&w->session, PROGRESS_RETRY_NS);
+	nats_work_put_back(&due, &w->deferred);
+	if (!rp_list_empty(&w->deferred))
+		job_session_tick_in(&w->session, REPEAT_NS);
 }
 
 static void chunk_append(
@@ -591,23 +630,23 @@ static struct rp_span basic_headers(
 }
 
 /*
- * Returns a message to its queue, without counting the delivery, because a basic worker
- * unsubscribed while the message was on its way. The caller is a callback of the service, so the
- * command is deferred.
+ * Returns a message that a basic worker has not got to its queue, without counting the delivery.
+ * The caller is a callback of the service, so the command is deferred.
+ *
+ * @param unseen Nothing, or a struct rp_queue_unseen.
  */
-static void give_back(struct worker *w, uint64_t id)
+static void give_back(struct worker *w, uint64_t id, struct rp_span unseen)
 {
 	struct rp_queue_message_ref ref = {.id = id, .flags = RP_QUEUE_UNSEEN};
 	struct rp_nats *nats = w->session.conn->nats;
 	bool was_in_callback = nats_callback_begin(nats);
 
 	memcpy(ref.consumer, w->subscriber.uuid, RP_UUID_BYTES);
-	/* A job that the service remembered would keep the worker and a drain waiting. */
-	w->subscriber.holds_jobs = false;
 	nats_submit(w->session.conn, &(struct nats_command){.type = RP_QUEUE_RETRY,
 					     .queue = w->subscriber.name,
 					     .hash = w->subscriber.hash,
-					     .head = SPAN_OF(ref)});
+					     .head = SPAN_OF(ref),
+					     .rest = unseen});
 	nats_callback_end(nats, was_in_callback);
 }
 
@@ -741,14 +780,31 @@ static uint32_t on_deliver(
 	for (uint32_t i = 0; !is_reply_stream && i < d->count; i++) {
 		const struct rp_message m = rp_batch_take(&batch);
 
-		if (w->unsubscribed)
-			give_back(w, d->first_id + i);
-		else
+		if (w->unsubscribed) {
+			/* A remembered job would keep the worker and a drain waiting. */
+			w->subscriber.holds_jobs = false;
+			give_back(w, d->first_id + i, SPAN(""));
+		} else {
 			deliver(w, d, i, &m);
+		}
 	}
 	/* This tells the queue that the client may have seen the messages. */
 	rp_subscriber_written(sub, rp_queue_last_event(d));
 	return d->count;
+}
+
+/* Returns the task of a roll call if its delivery to a basic worker was lost in a failover. */
+static void answer_roll_call(struct worker *w, uint64_t event, struct rp_span key)
+{
+	/* No delivery has this event, so the command cannot undo a later one. */
+	const struct rp_queue_unseen unseen = {.event = event};
+	uint64_t id;
+
+	memcpy(&id, key.data, sizeof(id));
+	if (w->running.may_lack_tasks || running_find_assigned(&w->running, id))
+		return;
+	if (!question_find(w, id))
+		give_back(w, id, SPAN_OF(unseen));
 }
 
 /* Answers a revocation with a report, in the place of a basic worker, which cannot be told. */
@@ -771,6 +827,8 @@ static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, st
 		return false;
 	if (!job_session_is_basic(&w->session))
 		send_queue_event(w, event, id, key);
+	else if (id == 0 && key.length == sizeof(id))
+		answer_roll_call(w, event, key);
 	else
 		revoke_basic(w, event, id);
 	return true;
@@ -827,6 +885,8 @@ static bool has_jobs(const struct job_session *s)
 	const struct worker *w = (const struct worker *)s;
 
 	if (!rp_list_empty(&w->commands) || w->running.by_id.count > 0)
+		return true;
+	if (job_session_is_basic(s) && !rp_list_empty(&w->deferred))
 		return true;
 	/*
 	 * The service keeps a job whose reply went to another node, but no job outlives its
@@ -903,7 +963,7 @@ static void on_tick(struct job_session *s)
 	confirmations_flush(w);
 	if (job_session_is_ending(s))
 		return;
-	progress_repeat(w);
+	commands_repeat(w);
 	if (w->has_stopped)
 		check_oldest_task(w);
 	if (job_session_is_basic(s))
@@ -943,7 +1003,7 @@ static void on_close(struct job_session *s, enum rp_queue_close how)
 	/* The jobs that are on their way to an idle basic worker may go to another worker. */
 	if (job_session_is_basic(s) && is_idle(w))
 		how = RP_QUEUE_CLOSE_LEFT;
-	rp_list_splice_back(&w->commands, &w->failed_progress);
+	rp_list_splice_back(&w->commands, &w->deferred);
 	while (!rp_list_empty(&w->commands))
 		command_abandon(rp_list_entry(w->commands.next, struct command, link));
 	rp_hmap_free(&w->questions);
@@ -994,7 +1054,7 @@ static struct worker *worker_new(struct rp_nats_conn *conn, uint64_t key, struct
 	w->questions.secret = &conn->nats->config.node->hash_key;
 	running_init(&w->running, conn, w->subscriber.name);
 	rp_list_init(&w->commands);
-	rp_list_init(&w->failed_progress);
+	rp_list_init(&w->deferred);
 	conn->jobs.worker_count++;
 	nats_conn_check_in(conn, JOB_WORKER_PING_NS);
 	return w;
@@ -1684,9 +1744,8 @@ static int submit_response(struct rp_nats *nats, const struct basic_reply *reply
 	return rc;
 }
 
-/* Submits the result of a task, or the error of a task or a plain message. */
-static int submit_reply_verdict(
-	struct rp_service *service, struct rp_operation *op, const struct basic_reply *reply)
+/* Returns the result of a task, or the error of a task or a plain message. */
+static struct rp_verdict verdict_of(const struct basic_reply *reply)
 {
 	struct rp_verdict verdict = {
 		.queue = reply->queue, .uuid = reply->ref.consumer, .message_id = reply->ref.id};
@@ -1711,56 +1770,93 @@ static int submit_reply_verdict(
 	/* A worker that decides about the task is not broken. */
 	if (reply->retry.kind != JOB_RETRY_DEFAULT)
 		verdict.is_fault = false;
+	return verdict;
+}
+
+static int submit_reply_verdict(
+	struct rp_service *service, struct rp_operation *op, const struct basic_reply *reply)
+{
+	const struct rp_verdict verdict = verdict_of(reply);
+
 	return rp_service_report(service, op, &verdict);
 }
 
-/*
- * Frees the slot of a revoked task. An earlier report could overtake the reply, and the worker
- * would then get the task again that it has just completed.
- */
-static void on_late_reply_done(struct rp_operation *op, const struct rp_queue_result *result)
+/* Handles the result of a kept reply. */
+static void on_task_reply_done(struct rp_operation *op, const struct rp_queue_result *result)
 {
 	struct command *c = RP_CONTAINER_OF(op, struct command, op);
+	enum rp_qstatus status = result->status;
+	bool has_attempt_ended =
+		status == RP_Q_OK || status == RP_Q_EXISTS || status == RP_Q_OUTCOMES_FULL;
 
-	c->worker->late_replies--;
-	job_session_tick_in(&c->worker->session, 0);
-	command_free(c);
+	if (!has_attempt_ended && !is_permanent(status)) {
+		command_defer(c);
+		return;
+	}
+	/*
+	 * The tick frees the slot of a revoked task. An earlier report could overtake the reply,
+	 * and the worker would then get the task again that it has just completed.
+	 */
+	if (kept_reply_of(c)->is_late)
+		job_session_tick_in(&c->worker->session, 0);
+	on_result(op, result);
 }
 
-/* Works as submit_reply() for a task of a worker on this shard. */
-static bool submit_task_reply(struct worker *w, const struct basic_reply *reply)
+/* Copies a span to `out` and makes the span point there. Returns the address after the copy. */
+static uint8_t *span_move(uint8_t *out, struct rp_span *span)
+{
+	uint8_t *end = span->length > 0 ? rp_span_write(out, *span) : out;
+
+	span->data = out;
+	return end;
+}
+
+/* Returns a command that keeps a verdict, for which the connection pays. */
+static struct command *kept_reply_new(struct worker *w, struct rp_verdict v, bool is_late)
+{
+	size_t bytes = sizeof(struct kept_reply) + v.code.length + v.reason.length;
+	struct command *c = command_new(w, v.message_id, COUNT_END, bytes + v.result.length);
+	struct kept_reply *kept;
+	uint8_t *p;
+
+	c->op.done = on_task_reply_done;
+	c->attempt = v.attempt;
+	c->reply = rp_buffer_new(/* pool= */ NULL, v.buffer ? bytes : bytes + v.result.length);
+	kept = kept_reply_of(c);
+	p = span_move(kept->text, &v.code);
+	p = span_move(p, &v.reason);
+	if (v.buffer)
+		rp_buffer_get(v.buffer);
+	else
+		span_move(p, &v.result);
+	kept->verdict = v;
+	kept->is_late = is_late;
+	if (is_late)
+		w->late_replies++;
+	return c;
+}
+
+/* Keeps and submits the reply to a task of a worker on this shard. */
+static void submit_task_reply(struct worker *w, const struct basic_reply *reply)
 {
 	struct running_task *t = running_find(&w->running, reply->ref.id, reply->attempt);
 	const struct running_task *assigned = running_find_assigned(&w->running, reply->ref.id);
+	const struct command *pending = question_find(w, reply->ref.id);
 	bool is_replaced = assigned && assigned->attempt != reply->attempt;
+	bool is_answered = pending && pending->attempt > reply->attempt;
 	bool is_late = t && t->is_revoked;
 	struct command *c;
-	int rc;
 
-	/* The queue would take the reply for that of the attempt in the worker's other slot. */
-	if (is_replaced) {
-		if (t)
-			running_remove(&w->running, t);
-		job_session_tick_in(&w->session, 0);
-		return true;
-	}
-	c = command_new(w, reply->ref.id, COUNT_END, reply->message->payload.length);
-	if (is_late) {
-		c->op.done = on_late_reply_done;
-		w->late_replies++;
-	}
-	/* The submission may cause the next delivery, which must not displace another task. */
-	if (t)
-		running_set_outdated(&w->running, t);
-	rc = submit_reply_verdict(w->session.conn->nats->config.service, &c->op, reply);
-	if (rc != 0) {
-		refuse_for_now(c);
-		return false;
-	}
-	t = running_find(&w->running, reply->ref.id, reply->attempt);
 	if (t)
 		running_remove(&w->running, t);
-	return true;
+	/* This reply or the pending one is dropped, which may free a slot. */
+	if (is_replaced || pending)
+		job_session_tick_in(&w->session, 0);
+	if (is_replaced || is_answered)
+		return;
+	c = kept_reply_new(w, verdict_of(reply), is_late);
+	question_open(c);
+	submit_kept_reply(c);
 }
 
 /* Submits the reply of a basic worker. Returns false if the reply has to wait. */
@@ -1849,7 +1945,9 @@ bool job_worker_reply(struct rp_nats_conn *conn, struct rp_span address, enum jo
 	reply.retry = (struct job_retry){JOB_RETRY_DEFAULT};
 	reply.has_failed = job_reply_read_error(
 		nats, m->headers, &reply.error, kind == JOB_KIND_TASK ? &reply.retry : NULL);
-	if (reply.worker && kind == JOB_KIND_TASK)
-		return submit_task_reply(reply.worker, &reply);
+	if (reply.worker && kind == JOB_KIND_TASK) {
+		submit_task_reply(reply.worker, &reply);
+		return true;
+	}
 	return submit_reply(conn, &reply, kind);
 }
