@@ -242,7 +242,7 @@ struct RP_PACKED rp_queue_publish {
 /**
  * For RP_QUEUE_RETRY: a struct rp_queue_attempt precedes the reason. The command fails with
  * RP_Q_EXISTS if the message has been delivered again since, so a client may repeat the command.
- * For RP_QUEUE_FINISH: the same, but the attempt is in `delay_ms`, which version 0.4.0 ignores.
+ * For RP_QUEUE_FINISH: the same, but the attempt is in `delay_ms`.
  */
 #define RP_QUEUE_OF_ATTEMPT 0x02
 /** For RP_QUEUE_GET: the result has the message's key and fields, but an empty value. */

@@ -71,7 +71,7 @@ def add_arguments(parser):
     parser.add_argument('steps', nargs='*', metavar='STEP', help='run these steps, even if they are done: ' + ', '.join(STEPS))
     parser.add_argument('--restart', action='store_true', help='forget which steps are done')
     parser.add_argument('--nats-server', metavar='PATH', default='nats-server', help='the nats-server to compare with')
-    parser.add_argument('--baseline', metavar='DIR', help='a release build folder from before tasks, for the step `tasks`')
+    parser.add_argument('--baseline', metavar='DIR', help='the build folder of an earlier release, for the step `tasks`')
     parser.add_argument('--build', metavar='DIR', help='use this complete build folder instead of building a release')
     parser.add_argument('--folder', type=Path, default=ROOT / 'docs/results', metavar='DIR',
                         help='the folder of the results (default docs/results)')
@@ -88,7 +88,7 @@ def run(args):
     done = set(progress.read_text(encoding='ascii').split())
     names = args.steps or [name for name in STEPS if name not in done]
     if 'tasks' in names and not args.baseline:
-        raise common.Failed('the step `tasks` compares with a release build from before tasks; name its folder with --baseline')
+        raise common.Failed('the step `tasks` compares with an earlier release; name its folder with --baseline')
 
     lines, has_failed = ['| step | seconds | outcome |', '|---|---|---|'], False
     for name in names:
