@@ -42,7 +42,7 @@ struct answer {
 static struct cluster *const c = &world;
 static struct rp_queue_policy policy;
 static struct answer last;
-static uint8_t large[LARGE_BYTES];
+static uint8_t large[LARGE_BYTES + 1];
 
 /* The next submissions use these settings. */
 static struct rp_fields fields;
