@@ -22,9 +22,10 @@ import (
 type frontDoor struct {
 	queues           map[string]bool
 	models           []model
+	paths            pathList          // that are routed by model
 	keys             *watched[keyring] // nil if anybody may send requests
 	origins          *origins
-	timeout, waitMax time.Duration // The timeout is 0 by default.
+	timeout, waitMax time.Duration // Both are 0 by default.
 	memory, backlogs *memory       // for requests, and for the responses that clients have not read
 	monitor          *monitor
 	accessLog        slog.Handler // nil if the log is off
@@ -97,17 +98,21 @@ func (x *exchange) route(target string) error {
 	if rest, ok := strings.CutPrefix(target, "/jobs/"); ok {
 		return x.routeToWorker(rest)
 	}
-	if strings.HasPrefix(target, "/v1/") {
-		return x.routeByModel(target)
-	}
 	if rest, ok := strings.CutPrefix(target, tasksPath); ok {
 		return x.routeToTask(rest)
+	}
+	if path := x.request.URL.Path; path == modelsPath || strings.HasPrefix(path, modelsPath+"/") {
+		return x.serveModels(strings.TrimPrefix(path[len(modelsPath):], "/"))
+	}
+	path, _, _ := strings.Cut(target, "?")
+	if len(x.door.models) > 0 && x.door.paths.allows(path) {
+		return x.routeByModel(target)
 	}
 	if target == "/metrics" {
 		return refuse(http.StatusNotFound, codeNotFound, "the metrics have their own address; set one with --metrics")
 	}
 	return refuse(http.StatusNotFound, codeNotFound,
-		"the path %.100q is unknown; use /q/QUEUE/PATH, /jobs/QUEUE, /v1/PATH or /healthz", x.request.URL.Path)
+		"the path %.100q is unknown; use /q/QUEUE/PATH or /jobs/QUEUE, or open the path with --model and --path", path)
 }
 
 // routeToServer handles /q/QUEUE/PATH.

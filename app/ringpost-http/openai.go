@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// This file routes the requests of OpenAI's API by their model. The body is only read, and reaches the server unchanged.
+// This file routes requests by their model, as in OpenAI's API. The body is only read, and reaches the server unchanged.
 
 package main
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -67,22 +68,15 @@ func errUnknownModel(name string) error {
 	return refuse(http.StatusNotFound, codeNotFound, "the model %.100q is unknown; GET %s lists the models, which --model sets", name, modelsPath)
 }
 
-// routeByModel handles the paths under /v1/.
+// routeByModel handles the paths of --path.
 func (x *exchange) routeByModel(target string) error {
-	path := x.request.URL.Path
-	if path == modelsPath || strings.HasPrefix(path, modelsPath+"/") {
-		return x.serveModels(strings.TrimPrefix(path[len(modelsPath):], "/"))
-	}
-	if mayLeavePrefix(path) {
-		return refuse(http.StatusBadRequest, ringpost.CodeInvalidArgument, "a path under /v1/ must not contain two dots in a row")
-	}
 	job, err := x.readRelayed(target, "")
 	if err != nil {
 		return err
 	}
-	name, err := modelOf(x.request.Header, job.body)
+	name, err := modelOf(x.request.Header, job.body, x.impliedModel())
 	if err != nil {
-		return refuse(http.StatusBadRequest, ringpost.CodeInvalidArgument, "%v; a request under /v1/ needs one model, in JSON or in a form", err)
+		return refuse(http.StatusBadRequest, ringpost.CodeInvalidArgument, "%v; this path needs one model, in JSON or in a form", err)
 	}
 	if namesOtherModel(x.request.URL.RawQuery, name) {
 		return refuse(http.StatusBadRequest, ringpost.CodeInvalidArgument, "the query and the body name different models")
@@ -97,9 +91,14 @@ func (x *exchange) routeByModel(target string) error {
 	return x.relay(job)
 }
 
-// mayLeavePrefix reports whether a server could resolve a decoded path to one outside /v1/. Some servers decode twice.
-func mayLeavePrefix(path string) bool {
-	return strings.Contains(strings.ReplaceAll(strings.ToLower(path), "%2e", "."), "..")
+// impliedModel returns the model of a request whose body names none, or "". The key plays no part, so that a client does
+// not break when its key gains a queue.
+func (x *exchange) impliedModel() string {
+	name := x.request.URL.Query().Get(modelMember)
+	if name == "" && len(x.door.models) == 1 {
+		return x.door.models[0].name
+	}
+	return name
 }
 
 // serveModels describes one model, or lists the models that the key may use if the name is empty.
@@ -125,38 +124,56 @@ func (x *exchange) serveModels(name string) error {
 	return nil
 }
 
-// modelOf returns the model that a body names. Servers differ in which of two models they take, and in whether they
-// ignore the case of a name or the content type, so a body with several candidates or readings is refused.
-func modelOf(header http.Header, body []byte) (string, error) {
+// modelOf returns the model that a body names, or else the implied one. Servers differ in which of two models they take, and
+// in whether they ignore the case of a name or the content type, so a body with several candidates or readings is refused.
+func modelOf(header http.Header, body []byte, implied string) (string, error) {
 	if encoding := header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
 		return "", errors.New("the body is compressed")
 	}
 	if len(header["Content-Type"]) > 1 {
 		return "", errors.New("the request has several content types")
 	}
-	if strings.Contains(strings.ToLower(header.Get("Content-Type")), "boundary*") {
+	contentType := strings.ToLower(header.Get("Content-Type"))
+	if strings.Contains(contentType, "boundary*") {
 		return "", errors.New("the form's boundary is encoded")
 	}
-	// Any other type counts as JSON, because curl sends JSON as a form by default.
+	// Any other type may be JSON, because curl sends JSON as a form by default.
 	mediaType, parameters, _ := mime.ParseMediaType(header.Get("Content-Type"))
 	var names []string
 	var err error
-	if mediaType == "multipart/form-data" {
+	switch {
+	case mediaType == "multipart/form-data":
 		names, err = modelsInForm(body, parameters["boundary"])
-	} else {
+	case strings.Contains(contentType, "multipart"):
+		err = errors.New("the content type is not a valid multipart/form-data")
+	case mayBeJSON(body):
 		names, err = modelsInJSON(body)
 	}
 	if err != nil {
 		return "", err
 	}
-	if len(names) != 1 {
+	if len(names) > 1 {
 		return "", fmt.Errorf("the body names %d models", len(names))
 	}
-	isQuery := strings.Contains(strings.ToLower(header.Get("Content-Type")), "urlencoded")
-	if isQuery && namesOtherModel(string(body), names[0]) {
+	name := cmp.Or(append(names, implied)...)
+	if name == "" {
+		return "", errors.New("the request names no model")
+	}
+	if strings.Contains(contentType, "urlencoded") && namesOtherModel(string(body), name) {
 		return "", errors.New("the body names another model if it is read as a form")
 	}
-	return names[0], nil
+	return name, nil
+}
+
+// mayBeJSON reports whether a lenient server could find a JSON object in a body. Such a server skips a byte order mark or a
+// comment, and detects UTF-16.
+func mayBeJSON(body []byte) bool {
+	for _, b := range body {
+		if b > ' ' && b <= '~' {
+			return b == '{' || b == '[' || b == '/'
+		}
+	}
+	return false
 }
 
 // namesOtherModel reports whether a query, or a form in the same syntax, has a model besides the given one.

@@ -28,11 +28,11 @@ var modelsOfJSON = map[string]string{
 
 func TestTheModelInJSON(t *testing.T) {
 	for body, want := range modelsOfJSON {
-		got, err := modelOf(http.Header{"Content-Type": {"application/x-www-form-urlencoded"}}, []byte(body))
+		got, err := modelOf(http.Header{"Content-Type": {"application/x-www-form-urlencoded"}}, []byte(body), "")
 		expectEqual(t, body, []any{got, err != nil}, []any{want, want == ""})
 	}
 	for _, header := range []http.Header{{"Content-Encoding": {"gzip"}}, {"Content-Type": {"application/json", "text/plain"}}} {
-		if _, err := modelOf(header, []byte(`{"model":"a"}`)); err == nil {
+		if _, err := modelOf(header, []byte(`{"model":"a"}`), ""); err == nil {
 			t.Errorf("the header %v is accepted", header)
 		}
 	}
@@ -51,7 +51,7 @@ func TestTheModelInAForm(t *testing.T) {
 		part("file", "a") + "--b--":                                         "",
 		part("model", "a"):                                                  "",
 	} {
-		got, err := modelOf(http.Header{"Content-Type": {"Multipart/Form-Data; boundary=b"}}, []byte(body))
+		got, err := modelOf(http.Header{"Content-Type": {"Multipart/Form-Data; boundary=b"}}, []byte(body), "")
 		expectEqual(t, body, []any{got, err != nil}, []any{want, want == ""})
 	}
 }
@@ -67,10 +67,14 @@ func TestModelsAreParsed(t *testing.T) {
 	}
 }
 
-func TestAPathCannotLeaveItsPrefix(t *testing.T) {
-	for path, want := range map[string]bool{"/v1/a.b/c": false, "/v1/100%": false, "/v1/../a": true, "/v1/%2e%2E/a": true,
-		"/v1/.%2e/a/%zz": true} {
-		expectEqual(t, path, mayLeavePrefix(path), want)
+func TestTheImpliedModelHidesNoOther(t *testing.T) {
+	for body, want := range map[string]string{``: "a", `{}`: "a", `{"model":null}`: "a", `RIFF{`: "a", `x=1`: "a", `{"model":"b"}`: "b",
+		`model=b`: "", `{"model":"b"}x`: "", `{"model":"b","x":NaN}`: "", "\ufeff{}": "", "\x00{\x00}": "", `/**/{}`: ""} {
+		got, _ := modelOf(http.Header{"Content-Type": {"application/x-www-form-urlencoded"}}, []byte(body), "a")
+		expectEqual(t, body, got, want)
+	}
+	if _, err := modelOf(http.Header{"Content-Type": {"multipart/form-data; boundary=a; boundary=b"}}, []byte("--b"), "a"); err == nil {
+		t.Error("a form with two boundaries is accepted")
 	}
 }
 
@@ -81,7 +85,7 @@ func FuzzModel(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var decoded struct{ Model string }
-		if name, err := modelOf(http.Header{}, body); err == nil && json.Unmarshal(body, &decoded) == nil {
+		if name, err := modelOf(http.Header{}, body, ""); err == nil && json.Unmarshal(body, &decoded) == nil {
 			expectEqual(t, "the model", name, decoded.Model)
 		}
 	})

@@ -37,6 +37,7 @@ const (
 type serveCommand struct {
 	listen            string
 	queues, models    []string
+	paths             []string
 	keysFile          string
 	certFile, keyFile string
 	origins           []string
@@ -56,7 +57,7 @@ Accepts HTTP requests, and submits them as jobs. Any number of these front doors
 
   /q/QUEUE/PATH      reaches an HTTP server behind 'ringpost-http work QUEUE'
   POST /jobs/QUEUE   runs a plain job on an SDK worker
-  /v1/...            reaches an OpenAI server, in the queue of the request's model
+  /v1/... (--path)   reaches a model server, in the queue of the request's model
   /healthz, /readyz  tell whether this process lives, and whether it reaches a node
 
 With 'Prefer: respond-async', a request becomes a task, and gets a URL under /tasks/ at once.
@@ -67,7 +68,9 @@ func (c *serveCommand) addFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&c.listen, "listen", "localhost:8000", "the `ADDRESS` for clients; :8000 means all interfaces")
 	flags.StringArrayVar(&c.queues, "queue", nil, "serve this `QUEUE` under /q/ and /jobs/; can be repeated")
 	flags.StringArrayVar(&c.models, "model", nil,
-		"serve this `MODEL` under /v1/, from the queue of the same name or as MODEL=QUEUE; can be repeated")
+		"serve this `MODEL` from the queue of the same name, or as MODEL=QUEUE; can be repeated")
+	flags.StringArrayVar(&c.paths, "path", nil, "route only this `PATH` or /PREFIX/* by model; can be repeated; "+
+		"'default' stands for the default list, which has the inference paths of OpenAI, vLLM, llama.cpp and Ollama")
 	flags.StringVar(&c.keysFile, "keys", "", "require an API key from this `FILE`, which is reloaded when it changes")
 	flags.StringVar(&c.certFile, "tls-cert", "", "serve HTTPS with the certificate in this `FILE`, which is reloaded too")
 	flags.StringVar(&c.keyFile, "tls-key", "", "the `FILE` with the private key of --tls-cert")
@@ -75,7 +78,7 @@ func (c *serveCommand) addFlags(flags *pflag.FlagSet) {
 		"let the web pages of this `ORIGIN` send requests, such as https://app.example.com; can be repeated")
 	flags.DurationVar(&c.timeout, "timeout", 0,
 		"the longest `TIME` for a request with its response (default 10m, and the queue's job_ttl_ms under /jobs/)")
-	flags.DurationVar(&c.waitMax, "wait", 30*time.Second, "the longest `TIME` that a request waits for a slot of an HTTP server")
+	flags.DurationVar(&c.waitMax, "wait", 0, "the longest `TIME` that a request waits for a slot of an HTTP server (default: until its deadline)")
 	flags.Int64Var(&c.memoryMiB, "memory-mib", 1024, "the `MiB` for requests, each of which takes 64 KiB and its body")
 	flags.BoolVar(&c.hasAccessLog, "access-log", true, "write a line of JSON for each request to standard output")
 	c.monitor.addFlags(flags)
@@ -89,11 +92,13 @@ func (c *serveCommand) check(arguments []string) error {
 			arguments[0])
 	case len(c.queues) == 0 && len(c.models) == 0:
 		return errors.New("serve needs at least one --queue or --model")
+	case len(c.paths) > 0 && len(c.models) == 0:
+		return errors.New("--path needs --model; --queue opens every path of its servers")
 	case (c.certFile == "") != (c.keyFile == ""):
 		return errors.New("--tls-cert and --tls-key need each other")
 	case c.timeout < 0:
 		return fmt.Errorf("--timeout is %v, but must be positive", c.timeout)
-	case c.waitMax < time.Millisecond || c.waitMax > waitLimit:
+	case c.waitMax != 0 && c.waitMax < time.Millisecond, c.waitMax > waitLimit:
 		return fmt.Errorf("--wait is %v, but must be from 1ms to %v", c.waitMax, waitLimit)
 	case c.memoryMiB < memoryMiBMin || c.memoryMiB > memoryMiBMax:
 		return fmt.Errorf("--memory-mib is %d, but must be from %d to %d", c.memoryMiB, memoryMiBMin, memoryMiBMax)
@@ -107,6 +112,9 @@ func (c *serveCommand) check(arguments []string) error {
 	}
 	var err error
 	if c.door.models, err = parseModels(c.models); err != nil {
+		return err
+	}
+	if c.door.paths, err = parsePaths(c.paths); err != nil {
 		return err
 	}
 	if c.door.origins, err = parseOrigins(c.origins); err != nil {

@@ -179,13 +179,25 @@ func (x *exchange) readRelayed(target, pathPrefix string) (*submission, error) {
 }
 
 // relay answers with the response of an HTTP server, or with the URL of a task.
-//
-// Only the queue knows that a request has not run, so the queue ends a long wait. The timer here ends the silence that
-// follows if the relay has frozen or the queue is lost.
 func (x *exchange) relay(job *submission) error {
 	if job.isTask {
 		return x.submitTask(relayedTask, job)
 	}
+	if x.door.waitMax > 0 {
+		return x.relayWithinWait(job)
+	}
+	response := relayedResponse{exchange: x}
+	if err := x.stream(x.request.Context(), job, response.add); err != nil {
+		return err
+	}
+	return response.checkComplete()
+}
+
+// relayWithinWait applies --wait.
+//
+// Only the queue knows that a request has not run, so the queue ends a long wait. The timer here ends the silence that
+// follows if the relay has frozen or the queue is lost.
+func (x *exchange) relayWithinWait(job *submission) error {
 	ctx, cancel := context.WithCancelCause(x.request.Context())
 	defer cancel(nil)
 	waitTimer := time.AfterFunc(x.door.waitMax+waitMargin, func() { cancel(errNoNews) })

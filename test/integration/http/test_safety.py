@@ -187,7 +187,7 @@ def test_a_request_hides_no_other_request_or_model(rig):
         assert fetch(door, "/q/q/ignored", Script(UNREAD, whole(status)).fields, body, method).status == status
         assert fetch(door, "/q/q/next").result == OK
     assert server.targets() == ["/ignored", "/next"] * 4
-    assert [fetch(door, f"/v1/a?model={name}", body='{"model": "q"}').status for name in ("q", "other")] == [200, 400]
+    assert [fetch(door, f"/v1/completions?model={name}", body='{"model": "q"}').status for name in ("q", "other")] == [200, 400]
 
 
 def dial(door, data=b"", seconds=WAIT_S):

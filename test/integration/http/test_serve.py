@@ -105,14 +105,39 @@ def test_the_model_selects_the_queue(rig, tmp_path):
 
     for target, body, status in [
             ("/v1/completions", '{"model": "q"}', 404), ("/v1/completions", '{"model": "large"}', 404),
-            ("/v1/models/q", None, 404), ("/v1/completions", "{}", 400), ("/v1/files", None, 400), ("/v1/models", "{}", 405),
+            ("/v1/models/q", None, 404), ("/v1/completions", "{}", 400), ("/v1/files", None, 404), ("/v1/models", "{}", 405),
             ("/v1/completions", '{"model": "small", "model": "org/large:7b"}', 400),
-            ("/v1/../admin", '{"model": "small"}', 400), ("/v1/%2e%2e/admin", '{"model": "small"}', 400),
-            # A model opens only /v1/ of its servers, and no other queue exists for the clients.
+            # A model opens only some paths of its servers, and no other queue exists for the clients.
             ("/q/small/admin", None, 404), ("/jobs/small", "", 404), ("/q/other/", None, 404), ("/", None, 404)]:
         reply = fetch(door, target, body=body)
         assert reply.error[0] == status and reply.message, (target, body)
     assert len(small.requests()) == len(large.requests()) == 1
+
+
+def test_a_model_opens_only_the_listed_paths(rig):
+    server, door = rig.server(), rig.door("--model=q")
+    allowed = ["/tokenize", "/rerank?a=/..", "/api/chat"]
+    for target in allowed:
+        assert fetch(door, target, body='{"model": "q"}').result == OK
+    for target in ("/v1/load_lora_adapter", "/v1/responses/1", "/sleep", "/slots/0", "/props", "/models/unload", "/api/delete",
+                   "/api/pull", "/tokenize/../sleep", "/sleep/../tokenize", "/api%2fchat", "/tokenize;/../sleep", "//tokenize"):
+        assert fetch(door, target, body='{"model": "q"}').error == (404, "NOT_FOUND"), target
+    assert server.targets() == allowed
+
+    own, both = rig.door("--model=q", "--path=/a/*"), rig.door("--model=q", "--path=default", "--path=/b")
+    targets = ("/a/1", "/a/%2e%2e/b", "/b", "/tokenize")
+    assert [fetch(own, target).status for target in targets] == [200, 404, 404, 404]
+    assert [fetch(both, target).status for target in targets] == [404, 404, 200, 200]
+
+
+def test_the_only_model_needs_no_name(rig):
+    server, door = rig.server(), rig.door("--model=q")
+    assert fetch(door, "/tokenize", body='{"content": "a"}').result == OK
+    assert curl("-F", "file=a", f"{door.url}/v1/audio/transcriptions") == b"ok"
+    # The server may have further models.
+    for query, body, status in [("", '{"model": "b"}', 404), ("", '{"model": "b"} x', 400), ("?model=b", "{}", 404)]:
+        assert fetch(door, f"/api/chat{query}", body=body).status == status
+    assert len(server.requests()) == 2
 
 
 def expect_retry(reply, status, code):
