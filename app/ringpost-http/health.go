@@ -3,7 +3,7 @@
 // This file offers the slots of `work` while its server is healthy.
 //
 // A server is healthy from a successful check until a check fails or is late, or until a request loses its connection. A
-// late check is not given up, because a server with one thread answers as soon as its current request has ended.
+// server whose slots are all busy may have no thread left for a check, so a check's time runs only while a slot is free.
 
 package main
 
@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"sync"
 	"time"
@@ -31,7 +32,10 @@ const (
 	warningPause = 3 * time.Second
 )
 
-var errNotChecked = errors.New("the server has not been checked yet")
+var (
+	errNotChecked = errors.New("the server has not been checked yet")
+	errLate       = fmt.Errorf("the health check has had no answer for %v", checkLateAfter)
+)
 
 // health is the state of a server. Any goroutine may call the methods.
 type health struct {
@@ -47,6 +51,10 @@ type health struct {
 	failures uint64 // of requests; a check that began before the latest failure proves nothing
 	warning  string // the cause that was logged last
 	warnedAt time.Time
+
+	active    int       // the requests at the server
+	withheld  int       // the slots of requests that have outlived their handlers
+	fullUntil time.Time // when all slots were last busy
 }
 
 func newHealth(s *server, path, queue string, slotCount int) *health {
@@ -71,6 +79,44 @@ func (h *health) noteFailure(cause error) {
 	notify(h.hasFailed)
 }
 
+// addActive counts a request that begins (1) or ends (-1) at the server.
+func (h *health) addActive(change int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.active >= h.slotCount {
+		h.fullUntil = time.Now()
+	}
+	h.active += change
+	jobsActive.WithLabelValues(h.queue).Set(float64(h.active))
+}
+
+// freeFor returns for how long the server has had a free slot without interruption.
+func (h *health) freeFor() time.Duration {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.active >= h.slotCount {
+		return 0
+	}
+	return time.Since(h.fullUntil)
+}
+
+// addWithheld takes a slot out of the offer (1), or puts the slot back (-1).
+func (h *health) addWithheld(change int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.withheld += change
+	h.offer()
+}
+
+// offer needs the lock.
+func (h *health) offer() {
+	count := 0
+	if h.cause == nil {
+		count = h.slotCount - h.withheld
+	}
+	_ = h.slots.Set(count) // The call fails only for a number that the options have refused.
+}
+
 // set needs the lock.
 func (h *health) set(cause error) {
 	previous := h.cause
@@ -80,12 +126,10 @@ func (h *health) set(cause error) {
 		return
 	}
 	serverHealthy.WithLabelValues(h.queue).Set(numberOf(cause == nil))
-	// Set fails only for a number that the options have refused.
+	h.offer()
 	if cause == nil {
-		_ = h.slots.Set(h.slotCount)
 		slog.Info("the server is healthy; offering its slots")
 	} else {
-		_ = h.slots.Set(0)
 		h.warning, h.warnedAt = cause.Error(), time.Now()
 		slog.Warn("the server is not healthy; taking no jobs until a check succeeds; if the server runs, check --to and --health",
 			"server", h.server.url, "cause", cause)
@@ -119,15 +163,19 @@ func (h *health) check(ctx context.Context) {
 	failuresBefore := h.failures
 	h.mu.Unlock()
 
+	probing, cancel := context.WithCancel(ctx)
+	defer cancel()
 	result := make(chan error, 1)
-	go func() { result <- h.probe(ctx) }()
-	var cause error
-	select {
-	case cause = <-result:
-	case <-time.After(checkLateAfter):
-		h.noteFailure(fmt.Errorf("the health check has had no answer for %v", checkLateAfter))
+	go func() { result <- h.probe(probing) }()
+	cause := h.await(result, checkLateAfter)
+	if cause == errLate {
+		h.noteFailure(cause)
 		failuresBefore++
-		cause = <-result
+		cause = h.await(result, checkTimeout)
+	}
+	// A busy server can also be late in accepting the connection, or in the TLS handshake.
+	if failure, ok := errors.AsType[net.Error](cause); ok && failure.Timeout() && h.freeFor() < checkLateAfter {
+		return
 	}
 
 	h.mu.Lock()
@@ -137,10 +185,19 @@ func (h *health) check(ctx context.Context) {
 	}
 }
 
-// probe uses a new connection, which also shows that the server still listens.
+// await returns the result of a probe, or errLate once the server has had a free slot for the time `limit`.
+func (h *health) await(result <-chan error, limit time.Duration) error {
+	for left := limit; left > 0; left = limit - h.freeFor() {
+		select {
+		case cause := <-result:
+			return cause
+		case <-time.After(left):
+		}
+	}
+	return errLate
+}
+
 func (h *health) probe(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
-	defer cancel()
 	conn, err := h.server.dial(ctx)
 	if err != nil {
 		return err
@@ -154,8 +211,7 @@ func (h *health) probe(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	request.Close = true
-	response, err := conn.RoundTrip(request)
+	response, err := conn.send(request)
 	if err != nil {
 		return fmt.Errorf("GET %s: %w", h.path, err)
 	}

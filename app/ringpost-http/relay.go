@@ -6,6 +6,9 @@
 // reached the server, and every failure ends the job. ringpost.WithAtMostOnce extends that rule to a crash of this process.
 //
 // A task runs at least once instead. Any complete response is its result, and the queue retries a task that has got none.
+//
+// A request has its slot until its connection has ended, even if the job has ended long before. The SDK reports the slot of
+// a running handler as taken, also after a reconnection, and waits for that handler when the process stops.
 
 package main
 
@@ -38,19 +41,17 @@ const (
 var pieces = sync.Pool{New: func() any { return new([pieceBytes]byte) }}
 
 type relay struct {
-	queue, name string
-	client      *ringpost.Client
-	server      *server
-	health      *health
-	patience    patience
-	running     context.Context // ends when the process begins to stop
+	queue, name  string
+	client       *ringpost.Client
+	server       *server
+	health       *health
+	patience     patience
+	abortOnClose bool
+	attempts     sync.WaitGroup // of tasks
 }
 
 // handle is the ringpost.Handler of `work`.
 func (r *relay) handle(ctx context.Context, job *ringpost.Job) ([]byte, error) {
-	active := jobsActive.WithLabelValues(r.queue)
-	active.Inc()
-	defer active.Dec()
 	run := r.run
 	if job.IsTask {
 		run = r.runTask
@@ -88,13 +89,38 @@ func (r *relay) runTask(ctx context.Context, job *ringpost.Job) (status int, res
 			job.Progress()
 		}
 	}()
-	status, result, err = r.run(ctx, job)
+	status, result, err = r.runUntilDeadline(ctx, job)
 	if errors.Is(err, context.DeadlineExceeded) {
 		// The client can choose the deadline, so this error must not count as a fault.
 		err = &ringpost.JobError{Code: ringpost.CodeDeadlineExceeded, Retryable: true,
 			Reason: fmt.Sprintf("the HTTP server has not answered within %v; check the server, or raise Ringpost-Timeout-Ms or --timeout", timeout)}
 	}
 	return status, result, err
+}
+
+// runUntilDeadline is like run, but returns at the deadline, so that another server can get the task's next attempt. The
+// slot is then withheld until the request has ended.
+func (r *relay) runUntilDeadline(ctx context.Context, job *ringpost.Job) (int, []byte, error) {
+	var status int
+	var result []byte
+	var err error
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		status, result, err = r.run(ctx, job)
+	}()
+	deadline, _ := ctx.Deadline()
+	select {
+	case <-ended:
+		return status, result, err
+	case <-time.After(time.Until(deadline)):
+	}
+	r.health.addWithheld(1)
+	r.attempts.Go(func() {
+		<-ended
+		r.health.addWithheld(-1)
+	})
+	return 0, nil, context.DeadlineExceeded
 }
 
 // run returns the server's status, and the last chunk or a task's result. The reasons of its errors reach the client, so
@@ -109,7 +135,7 @@ func (r *relay) run(ctx context.Context, job *ringpost.Job) (status int, last []
 		return 0, nil, ringpost.Fail(ringpost.CodeInvalidArgument,
 			fmt.Sprintf("the workers of queue %q are HTTP servers; send the request to /q/QUEUE/PATH of ringpost-http", r.queue))
 	}
-	// The end of ctx must not close the connection; see server.abandon.
+	// The end of ctx must not close the connection; see serverConn.abandon.
 	request, err := r.server.newRequest(context.Background(), head, body)
 	if err != nil {
 		return 0, nil, ringpost.Fail(ringpost.CodeInvalidArgument, err.Error())
@@ -121,32 +147,26 @@ func (r *relay) run(ctx context.Context, job *ringpost.Job) (status int, last []
 			Reason: fmt.Sprintf("queue %q is overloaded, and its clients leave before their responses; try again later", r.queue)}
 	}
 
-	conn, err := r.server.connect(ctx)
+	r.health.addActive(1)
+	defer r.health.addActive(-1)
+	conn, err := r.server.dial(ctx)
 	if err != nil {
 		return 0, nil, r.notConnected(ctx, err)
 	}
+	defer conn.Close()
+	defer conn.endSilence()
 
 	stopWatching := context.AfterFunc(ctx, func() {
 		r.patience.noteDeparture(head.group, job.Waited, time.Since(deliveredAt))
-		r.server.abandon(r.running, conn)
+		conn.abandon(r.abortOnClose, relayTimeout)
 	})
-	status, last, err = r.exchange(ctx, job, conn.ClientConn, request)
+	status, last, err = r.exchange(ctx, job, conn, request)
 	hasStayed := stopWatching()
 	if !hasStayed {
-		conn.Close()
 		return 0, nil, ctx.Err()
 	}
 	if !job.IsTask {
 		r.patience.noteStay(head.group)
-	}
-	// A server that refuses a request may have left the body unread.
-	mayBeUnread := len(body) > 0 && status >= http.StatusMultipleChoices
-	isReusable := err == nil && !request.Close && !mayBeUnread
-	// A late health check may be waiting for the server's only thread, which an open connection would occupy.
-	if isReusable && r.health.problem() == nil {
-		r.server.keep(conn)
-	} else {
-		conn.Close()
 	}
 	return status, last, err
 }
@@ -172,14 +192,14 @@ func (r *relay) broken(ctx context.Context, job *ringpost.Job, cause error) erro
 }
 
 // exchange sends the request, and streams or collects the response.
-func (r *relay) exchange(ctx context.Context, job *ringpost.Job, conn *http.ClientConn, request *http.Request) (int, []byte, error) {
+func (r *relay) exchange(ctx context.Context, job *ringpost.Job, conn *serverConn, request *http.Request) (int, []byte, error) {
 	// An error means that the job has ended, which also ends ctx.
 	announcement := time.AfterFunc(startedAfter, func() {
 		if !job.IsTask {
 			_ = job.Send([]byte{chunkStarted})
 		}
 	})
-	response, err := conn.RoundTrip(request)
+	response, err := conn.send(request)
 	announcement.Stop()
 	if err != nil {
 		return 0, nil, r.broken(ctx, job, err)
@@ -201,6 +221,8 @@ func (r *relay) exchange(ctx context.Context, job *ringpost.Job, conn *http.Clie
 		return response.StatusCode, head, nil
 	}
 	if err := job.Send(head); err != nil {
+		// The job has ended, but the server works at least until its body begins.
+		_, _ = io.CopyN(io.Discard, response.Body, 1)
 		return 0, nil, err
 	}
 	last, err := r.streamBody(ctx, job, response)

@@ -24,13 +24,15 @@ const (
 )
 
 type workCommand struct {
-	queue      string
-	to         string
-	slots      int
-	healthPath string
-	name       string
-	monitor    monitor
-	cluster    clusterOptions
+	queue        string
+	to           string
+	slots        int
+	healthPath   string
+	headerFile   string
+	abortOnClose bool
+	name         string
+	monitor      monitor
+	cluster      clusterOptions
 
 	server *server
 }
@@ -48,6 +50,10 @@ func (c *workCommand) addFlags(flags *pflag.FlagSet) {
 	flags.IntVar(&c.slots, "slots", 1, "the most requests that the server gets at a time, as a `NUMBER`")
 	flags.StringVar(&c.healthPath, "health", "",
 		"the `PATH` that gives a 2xx status while the server is healthy (default: a server is healthy while it accepts connections)")
+	flags.StringVar(&c.headerFile, "header-file", "",
+		"add the headers in this `FILE`, such as 'Authorization: Bearer KEY', to each request and health check")
+	flags.BoolVar(&c.abortOnClose, "abort-on-close", false,
+		"pass a client's close on before the response has begun; only for a server that then stops its work, such as llama.cpp")
 	flags.StringVar(&c.name, "name", "", "the `NAME` by which operators see this worker (default HOST:PID)")
 	c.monitor.addFlags(flags)
 	c.cluster.addFlags(flags)
@@ -103,6 +109,13 @@ func parseServerURL(text string) (*url.URL, error) {
 }
 
 func (c *workCommand) run(ctx context.Context) error {
+	if c.headerFile != "" {
+		header, err := watch(ctx, parseHeaderFile, c.headerFile)
+		if err != nil {
+			return fmt.Errorf("--header-file: %w", err)
+		}
+		c.server.header = header
+	}
 	health := newHealth(c.server, c.healthPath, c.queue, c.slots)
 	c.monitor.checkServer = health.problem
 	if err := c.monitor.start(ctx); err != nil {
@@ -118,7 +131,8 @@ func (c *workCommand) run(ctx context.Context) error {
 	c.monitor.client.Store(client)
 
 	slog.Info("relaying", "queue", c.queue, "to", c.to, "slots", c.slots, "name", c.name)
-	r := &relay{queue: c.queue, name: c.name, client: client, server: c.server, health: health, running: ctx}
+	r := &relay{queue: c.queue, name: c.name, client: client, server: c.server, health: health, abortOnClose: c.abortOnClose}
+	defer r.attempts.Wait()
 	return client.Work(ctx, c.queue, r.handle,
 		ringpost.WithSlotsFrom(&health.slots), ringpost.WithName(c.name), ringpost.WithAtMostOnce())
 }
