@@ -48,7 +48,7 @@ var (
 
 // These metrics belong to both commands.
 var (
-	reloadFailed    = gauge("reload_failed", "1 while a file of keys or a certificate cannot be reloaded", "file")
+	reloadFailed    = gauge("reload_failed", "1 while a changed file cannot be reloaded", "file")
 	logLinesDropped = counter("log_lines_dropped_total", "Log lines that were dropped because their reader was slow").WithLabelValues()
 )
 

@@ -3,8 +3,9 @@
 
     backend.py FOLDER PORT threads|single [CERTIFICATE KEY]
 
-The path /health fails while the file FOLDER/sick exists. Any other request appends lines of JSON to FOLDER/events, and
-runs the script in FOLDER/script, or else in the file that the field X-Script names. A script is a JSON list of steps:
+The path /health fails while the file FOLDER/sick exists, and /health?locked also without the field X-Key.
+Any other request appends lines of JSON to FOLDER/events, and runs the script in FOLDER/script, or else in the file that
+the field X-Script names. A script is a JSON list of steps:
 
     ["send", TEXT]   sends bytes, given as Latin-1
     ["gate"]         waits for the file SCRIPT.N, where N counts the gates, or until the client leaves
@@ -40,7 +41,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def __getattr__(self, name):
         if not name.startswith("do_"):
             raise AttributeError(name)
-        return self.answer_health if self.path == "/health" else self.answer
+        return self.answer_health if self.path in ("/health", "/health?locked") else self.answer
 
     def record(self, event, **members):
         # The attribute `path` has lost any second slash at its beginning.
@@ -50,6 +51,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
     def answer_health(self):
         status = 503 if os.path.exists(f"{self.server.folder}/sick") else 200
+        if self.path == "/health?locked" and not self.headers["X-Key"]:
+            status = 401
         self.wfile.write(b"HTTP/1.1 %d Health\r\nContent-Length: 0\r\n\r\n" % status)
 
     def read_body(self):

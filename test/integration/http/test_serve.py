@@ -185,7 +185,7 @@ def check_deadline(server, door, name, *steps):
 
 
 def test_a_deadline_gives_504(rig):
-    server, door, hasty = rig.server(), rig.door(), rig.door("--timeout=100ms", "--queue=nobody")
+    server, door, hasty = rig.server("--abort-on-close"), rig.door(), rig.door("--timeout=100ms", "--queue=nobody")
     assert check_deadline(server, door, "silent", GATE, whole()).status == 504
     with pytest.raises(http.client.IncompleteRead):
         check_deadline(server, door, "begun", STREAM, GATE, LAST_CHUNK).read()
@@ -227,7 +227,7 @@ def test_each_outcome_of_a_job_has_a_status(rig):
 
 
 def test_a_front_door_without_a_node(rig):
-    server, door = rig.server(), rig.door()
+    server, door = rig.server("--abort-on-close"), rig.door()
     orphan = rig.enter(FrontDoor(rig.program, f"127.0.0.1:{free_port()}", "--queue=q").unready())
     orphan.wait_log("listening")
     orphan.wait_log("check that ringpostd listens there")

@@ -116,7 +116,7 @@ def test_a_task_outlives_its_relay_and_can_be_cancelled(rig):
     url = submit(door, "/q/q/slow", Script(GATE, whole()).fields)
     first.wait_request("/slow")
     first.relay.kill()
-    second = rig.server()
+    second = rig.server("--abort-on-close")
     second.wait_request("/slow")
     waiting = Call(door, url, WAIT)
     assert state(fetch(door, url, method="DELETE")) == (200, "cancelled", 2)

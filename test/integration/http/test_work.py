@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The command `work`: its slots, its server's health, cancellations, and the one host that it calls."""
 import concurrent.futures
+import pathlib
 import socket
 import time
 
@@ -9,8 +10,8 @@ from harness.common import WAIT_S, wait_until
 from harness.http_proxy import Relay
 from harness.nats_wire import Client
 from harness.ports import free_port
-from integration.http.rig import (DEAF, GATE, LAST_CHUNK, OK, STREAM, Backend, Call, Script, chunk, fetch, read_until,
-                                  start_curl, tls_options, whole)
+from integration.http.rig import (CLOSE, DEAF, GATE, LAST_CHUNK, OK, STREAM, Backend, Call, Script, chunk, fetch, read_until,
+                                  replace_file, start_curl, tls_options, whole)
 from integration.nats.job_clients import call
 
 pytestmark = DOWNLOADS
@@ -71,18 +72,46 @@ def test_slots_are_offered_only_while_the_server_is_healthy(rig, freeze):
 
 
 def test_a_server_with_one_thread(rig):
-    """Such a server answers no health check during a request, or while an idle connection occupies its thread."""
+    """Such a server answers no health check during a request."""
     server, door = rig.server("--health=/health", kind="single"), rig.door()
     held = Script(GATE, whole())
     first = Call(door, "/q/q/first", held.fields)
     server.wait_request("/first")
     later = [Call(door, "/q/q/later") for _ in range(3)]
-    wait_until("the health check is late", lambda: not server.relay.is_ready())
+    time.sleep(3.5)  # A check begins within 1 s, and would be late after 2 s.
+    assert server.relay.is_ready() and rig.worker(server.name)["state"] == "full"
     held.open()
     assert [c.reply().result for c in (first, *later)] == [OK] * 4
-    # The relay must give up its idle connection, or nobody else would reach the server.
-    assert fetch(server, "/direct").result == OK
-    assert fetch(door, "/q/q/").result == OK
+
+
+def test_each_request_has_its_own_connection_which_leaves_no_port_taken(rig):
+    server, door = rig.server("--health=/health"), rig.door()
+    closes_late = Script(STREAM + chunk(b"ok") + LAST_CHUNK, GATE, CLOSE)
+    assert [fetch(door, "/q/q/", closes_late.fields).result for _ in range(10)] == [OK] * 10
+    sockets = [line.split() for line in pathlib.Path("/proc/net/tcp").read_text().splitlines()]
+    time_wait = "06"
+    assert [f"0100007F:{server.port:04X}", time_wait] not in [columns[2:4] for columns in sockets]
+
+
+def test_headers_from_a_file(rig, tmp_path):
+    def seen_keys():
+        assert fetch(door, "/q/q/", {"X-Key": "forged", "x_key": "forged"}).result == OK
+        return [value for name, value in server.requests()[-1].fields if "key" in name.lower()]
+
+    path = tmp_path / "headers"
+    path.write_text("x-key: secret-1\r\n\n")
+    server, door = rig.server(f"--header-file={path}", "--health=/health?locked"), rig.door()
+    assert seen_keys() == ["secret-1"]
+    assert fetch(door, "/q/q/", method="TRACE").error == (400, "INVALID_ARGUMENT")
+    replace_file(path, "X-Key: secret-2")
+    wait_until("the relay sends the new key", lambda: seen_keys() == ["secret-2"])
+    replace_file(path, "secret-3")
+    server.relay.wait_log("line 1 is not a header")
+    assert seen_keys() == ["secret-2"]
+    assert server.relay.stop() == 0
+    server.relay.start()
+    assert server.relay.process.wait(WAIT_S) != 0
+    assert "secret-" not in server.relay.log_text()
 
 
 def test_5xx_counts_towards_ejection_and_4xx_does_not(rig):
@@ -140,7 +169,7 @@ def test_a_refused_connection_passes_the_job_on_and_counts_towards_ejection(rig)
 
 
 def test_a_client_that_leaves_cancels_its_request(rig, ca):
-    server, door = rig.server(), rig.door()
+    server, door = rig.server("--abort-on-close"), rig.door()
     silent = Call(door, "/q/q/silent", Script(GATE, whole()).fields, b"body")
     server.wait_request("/silent")
     queued = Call(door, "/q/q/queued")
@@ -172,8 +201,54 @@ def test_a_client_that_leaves_cancels_its_request(rig, ca):
     door.wait_metric("requests_total", 3, error="CLIENT_GONE")
 
 
-def test_a_cancelled_request_keeps_its_slot_while_the_server_runs_it(rig):
-    server, door = rig.server(), rig.door()
+def test_an_unwanted_request_keeps_its_slot_until_its_body_begins(rig):
+    def check_slots_are_taken():
+        waiting = Call(door, "/q/q/later")
+        job, = rig.wait_jobs(1)
+        assert (job["attempt"], len(server.requests()), server.left) == (0, 2, [])
+        return waiting
+
+    server, door = rig.server("--slots=2"), rig.door()
+    silent, begun = Script(GATE, whole()), Script(STREAM, GATE, chunk(b"first"), GATE, LAST_CHUNK)
+    leaving = Call(door, "/q/q/begun", begun.fields)
+    server.wait_request("/begun")
+    leaving.close()
+    hasty = {"Ringpost-Timeout-Ms": "500", **silent.fields}
+    wait_until("a deadline passes at the server", lambda: fetch(door, "/q/q/silent", hasty) and "/silent" in server.targets())
+    rig.wait_jobs(0)
+    check_slots_are_taken().close()
+
+    rig.node.kill()
+    rig.node.start()
+    wait_until("the new node knows the worker", lambda: rig.worker(server.name))
+    door.wait_ready()
+    later = check_slots_are_taken()
+    begun.open()
+    server.wait_left("/begun")
+    assert later.reply().result == OK
+
+    server.relay.process.terminate()
+    wait_until("the worker has left", lambda: server.name not in str(rig.ask("consumers", "q")))
+    assert server.relay.metric("relay_jobs_active") == 1
+    silent.open()
+    assert server.relay.process.wait(WAIT_S) == 0
+
+
+def test_a_task_leaves_a_hung_server_whose_slot_stays_taken(rig):
+    hung, door, held = rig.server(), rig.door(), Script(GATE, whole())
+    hung.answer_all(held)
+    url = fetch(door, "/q/q/task", {"Prefer": "respond-async", "Ringpost-Timeout-Ms": "2000"}).fields["Location"]
+    hung.wait_request("/task")
+    rig.server()
+    assert fetch(door, url, {"Prefer": "wait=60"}).result == OK
+    rig.wait_state(hung, "not ready")
+    assert (hung.targets(), hung.left) == (["/task"], [])
+    (hung.dir / "script.0").touch()
+    rig.wait_state(hung, "ready")
+
+
+def test_a_server_that_ignores_an_abort_keeps_its_slot(rig):
+    server, door = rig.server("--abort-on-close"), rig.door()
     held = Script(DEAF, whole())
     abandoned = Call(door, "/q/q/abandoned", held.fields)
     server.wait_request("/abandoned")
@@ -188,7 +263,7 @@ def test_a_cancelled_request_keeps_its_slot_while_the_server_runs_it(rig):
 
 
 def test_a_relay_refuses_the_requests_whose_clients_would_leave(rig):
-    server, door = rig.server(), rig.door("--wait=5m")
+    server, door = rig.server("--abort-on-close"), rig.door("--wait=5m")
     held, calls, began = Script(GATE, whole()), {}, time.monotonic()
     for target in ("/first", "/0", "/1", "/2", "/3", "/late"):
         calls[target] = Call(door, f"/q/q{target}", held.fields)
@@ -220,7 +295,7 @@ def check_forged_jobs(rig, server, other):
 
     assert submit("POST", f"//{other.address}/", f"Host: {other.address}", "Content-Length: 5", "Transfer-Encoding: chunked",
                   "Connection: Upgrade", "Upgrade: h2c").startswith(b"HRPHTTP/1 200 ")
-    assert server.requests()[0].fields == [["Host", server.address], ["Content-Length", "0"]]
+    assert server.requests()[0].fields == [["Host", server.address], ["Connection", "close"], ["Content-Length", "0"]]
 
 
 def test_no_request_reaches_another_host(rig):

@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"net"
+	"net/http"
+	"net/url"
+	"testing"
+	"time"
+)
+
+func TestAnAbandonedRequestEndsAtTheLimit(t *testing.T) {
+	hung, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer hung.Close()
+	s := newServer(&url.URL{Scheme: "http", Host: hung.Addr().String()})
+	request, err := s.newRequest(t.Context(), &requestHead{method: http.MethodGet, target: "/", header: http.Header{}}, nil)
+	must(t, err)
+	conn, err := s.dial(t.Context())
+	must(t, err)
+	const limit = 50 * time.Millisecond
+	began := time.Now()
+	go conn.abandon(false, limit)
+	_, err = conn.send(request)
+	expectEqual(t, "the request fails", err != nil, true)
+	expectEqual(t, "the limit has passed", time.Since(began) >= limit, true)
+}
