@@ -37,6 +37,7 @@ type exchange struct {
 	key         *apiKey
 	queue       string
 	charged     int64 // bytes of the front door's memory
+	upload      upload
 	hasReadBody bool
 
 	taskNames []string           // the values of Idempotency-Key

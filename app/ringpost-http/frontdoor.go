@@ -18,7 +18,7 @@ import (
 	"ringpost"
 )
 
-// A frontDoor is the handler of `serve`. No field changes after the first request.
+// A frontDoor is the handler of `serve`. No setting changes after the first request.
 type frontDoor struct {
 	queues           map[string]bool
 	models           []model
@@ -27,6 +27,7 @@ type frontDoor struct {
 	origins          *origins
 	timeout, waitMax time.Duration // Both are 0 by default.
 	memory, backlogs *memory       // for requests, and for the responses that clients have not read
+	resends          pacer
 	monitor          *monitor
 	accessLog        slog.Handler // nil if the log is off
 }
@@ -66,7 +67,8 @@ func (x *exchange) serve() error {
 
 	conn := connectionOf(x.request)
 	defer func() { x.door.memory.give(x.key.Name, x.charged) }()
-	if err := x.charge(max(x.door.memory.requestCost, int64(headCopies*conn.headBytes)), shareOfKey); err != nil {
+	defer x.endTurn()
+	if err := x.charge(max(x.door.memory.requestCost, int64(headCopies*conn.headBytes))); err != nil {
 		return err
 	}
 	endBacklog := x.chargeBacklog(conn.socket)
@@ -128,7 +130,7 @@ func (x *exchange) routeToServer(rest string) error {
 	if err != nil {
 		return err
 	}
-	return x.relay(job)
+	return x.offer(job, x.relay)
 }
 
 // routeToWorker handles /jobs/QUEUE.
@@ -148,7 +150,7 @@ func (x *exchange) routeToWorker(rest string) error {
 	if err != nil {
 		return err
 	}
-	return x.runPlain(job)
+	return x.offer(job, x.runPlain)
 }
 
 // cutSegment splits a target before its first slash or question mark.

@@ -4,11 +4,13 @@
 //
 // A job's data is one message, so the front door reads a whole body before it submits the job. Memory is charged as the
 // bytes arrive. The share of an API key may grow only while that share is below the free memory. One key therefore gets
-// at most half of the memory, and a key with a small share always finds space.
+// at most half of the memory, and a key with a small share always finds space. A large body that finds none waits; see
+// uploads.go.
 
 package main
 
 import (
+	"container/list"
 	"errors"
 	"io"
 	"net/http"
@@ -26,11 +28,6 @@ const (
 	headCopies = 4
 	// backlogBytes is about what the SDK keeps of a response before the worker has paused.
 	backlogBytes = 1 << 20
-	// A key can get one part in shareOfKey of the memory.
-	shareOfKey = 2
-	// Large bodies get less, because they also wait in a queue, which takes 256 MiB from all keys together by default.
-	shareOfLargeBodies = 8
-	largeBodyBytes     = 32 << 10
 	// firstBodyBytes is the first size of a body's buffer, which then doubles.
 	firstBodyBytes = 16 << 10
 	// A body has headerTimeout, and one further second for each of these amounts that has arrived.
@@ -42,24 +39,28 @@ type memory struct {
 	// requestCost is above requestBytes if descriptors are scarcer than memory, so that the keys share those as well.
 	requestCost int64
 	isShared    bool // by several keys
+	total       int64
 
-	mu   sync.Mutex
-	free int64
-	used map[string]int64 // by the name of the key
+	mu      sync.Mutex
+	free    int64
+	used    map[string]int64 // by the name of the key
+	inTurns map[string]int64 // by the name of the key; not part of used
+	waiting list.List        // of *turn, the oldest first
 }
 
 func newMemory(bytes int64, connectionLimit int, isShared bool) *memory {
-	return &memory{requestCost: bytes / int64(connectionLimit), isShared: isShared, free: bytes, used: map[string]int64{}}
+	return &memory{requestCost: bytes / int64(connectionLimit), isShared: isShared, total: bytes, free: bytes,
+		used: map[string]int64{}, inTurns: map[string]int64{}}
 }
 
 // take charges an owner, and reports whether the bytes fit.
-func (m *memory) take(owner string, bytes, share int64) bool {
+func (m *memory) take(owner string, bytes int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if bytes > m.free {
 		return false
 	}
-	if m.isShared && m.used[owner]*(share-1) >= m.free {
+	if m.isShared && m.used[owner] >= m.free {
 		return false
 	}
 	m.free -= bytes
@@ -75,11 +76,12 @@ func (m *memory) give(owner string, bytes int64) {
 	if m.used[owner] == 0 {
 		delete(m.used, owner)
 	}
+	m.grantTurns()
 }
 
 // charge takes memory until the end of the exchange.
-func (x *exchange) charge(bytes, share int64) error {
-	if !x.door.memory.take(x.key.Name, bytes, share) {
+func (x *exchange) charge(bytes int64) error {
+	if !x.door.memory.take(x.key.Name, bytes) {
 		return refuse(http.StatusTooManyRequests, ringpost.CodeOverloaded,
 			"the front door has too many requests of this client; try again later, or raise its --memory-mib")
 	}
@@ -93,7 +95,7 @@ func (x *exchange) chargeBacklog(s *socket) (end func()) {
 	isCharged := false
 	s.setMayWait(func() bool {
 		if !isCharged {
-			isCharged = x.door.backlogs.take(x.key.Name, backlogBytes, shareOfKey)
+			isCharged = x.door.backlogs.take(x.key.Name, backlogBytes)
 		}
 		return isCharged
 	})
@@ -106,10 +108,14 @@ func (x *exchange) chargeBacklog(s *socket) (end func()) {
 }
 
 // readBody returns the prefix, followed by the request's body. The body may have up to `limit` bytes.
-func (x *exchange) readBody(prefix []byte, limit int) ([]byte, error) {
+func (x *exchange) readBody(job *submission, prefix []byte, limit int) ([]byte, error) {
 	declared := x.request.ContentLength // -1 if unknown
+	remedy := "limits.message_bytes on the nodes"
+	if own := x.door.memory.bodyBytesMax(); own < int64(limit) {
+		limit, remedy = int(own), "the front door's --memory-mib"
+	}
 	if limit < 0 || declared > int64(limit) {
-		return nil, errBodyTooLarge(limit)
+		return nil, errBodyTooLarge(limit, remedy)
 	}
 	if declared == 0 {
 		return prefix, nil
@@ -124,25 +130,28 @@ func (x *exchange) readBody(prefix []byte, limit int) ([]byte, error) {
 	for {
 		if len(data) == cap(data) {
 			capacity := min(max(2*len(data), len(data)+firstBodyBytes), capacityMax)
-			share := int64(shareOfKey)
-			if len(data)-len(prefix) >= largeBodyBytes {
-				share = shareOfLargeBodies
+			var err error
+			if len(data)-len(prefix) < largeBodyBytes {
+				err = x.charge(int64(capacity - len(data)))
+			} else {
+				err = x.chargeLarge(job, int64(len(data)), int64(capacity), int64(capacityMax))
 			}
-			if err := x.charge(int64(capacity-len(data)), share); err != nil {
+			if err != nil {
 				return nil, err
 			}
 			data = append(make([]byte, 0, capacity), data...)
 		}
 		earned := time.Duration(len(data)-len(prefix)) * time.Second / bodyBytesPerSecondMin
 		// A failure means that the connection is closed, which the read reports.
-		_ = x.controller.SetReadDeadline(startedAt.Add(headerTimeout + earned))
+		_ = x.controller.SetReadDeadline(startedAt.Add(headerTimeout + earned + x.upload.waited))
 		n, err := x.request.Body.Read(data[len(data):cap(data)])
 		data = data[:len(data)+n]
 		switch {
 		case len(data)-len(prefix) > limit:
-			return nil, errBodyTooLarge(limit)
+			return nil, errBodyTooLarge(limit, remedy)
 		case err == io.EOF:
 			x.hasReadBody = true
+			x.shortenTurn(int64(capacityMax - cap(data)))
 			return data, nil
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			return nil, refuse(http.StatusRequestTimeout, codeTooSlow,
@@ -153,8 +162,7 @@ func (x *exchange) readBody(prefix []byte, limit int) ([]byte, error) {
 	}
 }
 
-func errBodyTooLarge(limit int) error {
+func errBodyTooLarge(limit int, remedy string) error {
 	return refuse(http.StatusRequestEntityTooLarge, ringpost.CodeTooLarge,
-		"the body of this request may have at most %d bytes; send less, or raise limits.message_bytes and max_request_bytes on the nodes",
-		max(limit, 0))
+		"the body of this request may have at most %d bytes; send less, or raise %s", max(limit, 0), remedy)
 }

@@ -6,7 +6,7 @@ import "testing"
 
 // fill takes single bytes until the account refuses, and returns their number.
 func fill(m *memory, owner string) (bytes int64) {
-	for m.take(owner, 1, shareOfKey) {
+	for m.take(owner, 1) {
 		bytes++
 	}
 	return bytes
@@ -22,12 +22,32 @@ func TestEachKeyLeavesMemoryForTheNext(t *testing.T) {
 	expectEqual(t, "the account", m, newMemory(64, 8, true))
 }
 
-func TestLargeBodiesGetASmallerShare(t *testing.T) {
-	m := newMemory(64, 8, true)
-	for m.take("a", 1, shareOfLargeBodies) {
+func TestLargeBodiesLeaveSpaceForSmallerOnes(t *testing.T) {
+	m := newMemory(1024, 8, false)
+	for m.takeLarge("a", 8, 8) {
 	}
-	expectEqual(t, "the share of large bodies", m.used["a"], int64(8))
-	expectEqual(t, "the rest of the key's share", fill(m, "a"), int64(24))
+	expectEqual(t, "the share of large bodies", m.used["a"], int64(104))
+	expectEqual(t, "a smaller body", m.takeLarge("a", 1, 1), true)
+}
+
+func TestTurnsComeInOrderForEachKey(t *testing.T) {
+	m := newMemory(1024, 8, true)
+	turns := []*turn{m.askTurn("a", 64), m.askTurn("a", 64), m.askTurn("a", 64), m.askTurn("a", 1), m.askTurn("b", 64)}
+	granted := func() (all []bool) {
+		for _, turn := range turns {
+			all = append(all, turn.place == nil)
+		}
+		return all
+	}
+	expectEqual(t, "the first turns", granted(), []bool{true, false, false, false, true})
+	m.giveTurn(turns[1], 64)
+	m.giveTurn(turns[0], 64)
+	turns = turns[2:]
+	expectEqual(t, "the next turns", granted(), []bool{true, false, true})
+	for _, turn := range turns {
+		m.giveTurn(turn, turn.bytes)
+	}
+	expectEqual(t, "the free memory", m.free, m.total)
 }
 
 func TestAKeyHasFewUnreadResponses(t *testing.T) {
@@ -58,6 +78,6 @@ func TestAKeyHasFewUnreadResponses(t *testing.T) {
 
 func TestWithoutKeysAllMemoryIsUsed(t *testing.T) {
 	m := newMemory(64, 8, false)
-	expectEqual(t, "more than all", m.take("", 65, shareOfKey), false)
+	expectEqual(t, "more than all", m.take("", 65), false)
 	expectEqual(t, "the share", fill(m, ""), int64(64))
 }

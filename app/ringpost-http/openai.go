@@ -88,7 +88,7 @@ func (x *exchange) routeByModel(target string) error {
 	if err := x.selectQueue(selected.queue); err != nil {
 		return err
 	}
-	return x.relay(job)
+	return x.offer(job, x.relay)
 }
 
 // impliedModel returns the model of a request whose body names none, or "". The key plays no part, so that a client does

@@ -56,7 +56,7 @@ func (x *exchange) readData(job *submission, prefix []byte, headerBytes int) err
 		return err
 	}
 	limit := client.MaxBytes() - attributeBytesMax - headerBytes - len(prefix)
-	job.data, err = x.readBody(prefix, limit)
+	job.data, err = x.readBody(job, prefix, limit)
 	if err != nil {
 		return err
 	}

@@ -216,7 +216,7 @@ func (x *exchange) fetchResult(task *ringpost.Task) ([]byte, error) {
 func (x *exchange) writeResult(kind taskKind, result []byte) error {
 	// The cost of a request covers a small result.
 	if len(result) > largeBodyBytes {
-		if err := x.charge(int64(len(result)), shareOfKey); err != nil {
+		if err := x.charge(int64(len(result))); err != nil {
 			return err
 		}
 	}

@@ -5,7 +5,7 @@ import re
 from lint import tree
 
 # Options that other code reads through a function of lib/node/conf.
-THROUGH = {"initial_advertise_peer_urls": "rp_conf_peers", "max_request_bytes": "rp_conf_message_bytes",
+THROUGH = {"initial_advertise_peer_urls": "rp_conf_peers",
            "cpus": "rp_conf_resolve", "memory_mib": "rp_conf_resolve", "control_cpu": "rp_conf_resolve",
            "hugepages": "rp_conf_resolve", "idle": "rp_conf_resolve", "transport": "rp_conf_resolve",
            "listen_peer_urls": "rp_conf_peer_listener",

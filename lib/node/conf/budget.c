@@ -29,6 +29,9 @@
 /* A budget for connections holds this many of the largest messages, since buffers double. */
 #define CONNECTION_MESSAGES_MIN 8
 #define QUEUE_MESSAGES_MIN 2
+/* The range of the default of limits.message_bytes. The maximum is 8 MiB and an HTTP head. */
+#define DEFAULT_MESSAGE_BYTES_MIN (3 * MIB / 2)
+#define DEFAULT_MESSAGE_BYTES_MAX (8 * MIB + (128u << 10))
 /* No derived budget is smaller. */
 #define BUDGET_BYTES_MIN (16 * MIB)
 #define STORE_BYTES_MIN (4 * MIB)
@@ -64,7 +67,8 @@ uint64_t rp_conf_framed_request_bytes(const struct rp_conf *conf)
 
 static uint64_t client_memory_bytes_min(const struct rp_conf *conf)
 {
-	return CONNECTION_MESSAGES_MIN * rp_conf_framed_request_bytes(conf);
+	return CONNECTION_MESSAGES_MIN *
+	       RP_MAX(rp_conf_framed_request_bytes(conf), conf->limits.message_bytes);
 }
 
 uint64_t rp_conf_client_memory_bytes(const struct rp_conf *conf)
@@ -74,12 +78,62 @@ uint64_t rp_conf_client_memory_bytes(const struct rp_conf *conf)
 
 static uint64_t nats_shard_memory_bytes_min(const struct rp_conf *conf)
 {
-	return CONNECTION_MESSAGES_MIN * rp_conf_message_bytes(conf);
+	return CONNECTION_MESSAGES_MIN * conf->limits.message_bytes;
 }
 
 uint64_t rp_conf_nats_shard_memory_bytes(const struct rp_conf *conf, unsigned shards)
 {
 	return RP_MAX(conf->nats.memory_bytes / shards, nats_shard_memory_bytes_min(conf));
+}
+
+/* ---- the largest message ---- */
+
+static bool is_message_bytes_set(const struct rp_conf *conf)
+{
+	const struct conf_at option = {.entry = conf_find("limits", "message_bytes")};
+
+	return conf_origin(conf, option)->kind != CONF_FROM_DEFAULT;
+}
+
+/* Returns the size of the messages for which the budgets grow if necessary. */
+static uint64_t required_message_bytes(const struct rp_conf *conf)
+{
+	if (is_message_bytes_set(conf))
+		return conf->limits.message_bytes;
+	return RP_MIN(DEFAULT_MESSAGE_BYTES_MIN, conf->max_request_bytes);
+}
+
+uint64_t rp_conf_shm_message_bytes(const struct rp_conf *conf)
+{
+	return required_message_bytes(conf);
+}
+
+void conf_derive_message_bytes(struct rp_conf *conf)
+{
+	unsigned shards = RP_MAX(conf->memory->fit.shards, 1u);
+	uint64_t budget_bytes =
+		RP_MIN(conf->limits.queue_memory_bytes, conf->limits.client_memory_bytes);
+	uint64_t bytes = DEFAULT_MESSAGE_BYTES_MAX;
+
+	if (is_message_bytes_set(conf))
+		return;
+	if (conf->nats.listen[0] != '\0')
+		budget_bytes = RP_MIN(budget_bytes, conf->nats.memory_bytes / shards);
+	bytes = RP_MIN(bytes, budget_bytes / CONNECTION_MESSAGES_MIN);
+	bytes = RP_MIN(bytes, conf->limits.queue_bytes / QUEUE_MESSAGES_MIN);
+	conf->limits.message_bytes = RP_MAX(bytes, required_message_bytes(conf));
+}
+
+void conf_lower_message_bytes(
+	struct rp_conf *conf, const char *obstacle, struct rp_conf_report *report)
+{
+	if (conf->limits.message_bytes <= conf->max_request_bytes)
+		return;
+	conf_report_add(report, RP_CONF_WARNING, (struct conf_place){"", 0, 0},
+		"limits.message_bytes",
+		"%" PRIu64 " bytes do not fit, so the node allows only %" PRIu64 "; raise %s",
+		conf->limits.message_bytes, conf->max_request_bytes, obstacle);
+	conf->limits.message_bytes = conf->max_request_bytes;
 }
 
 /* ---- the formula ---- */
@@ -132,7 +186,7 @@ static double store_unit_cost(const struct rp_conf *conf)
 static void list_budgets(const struct rp_conf *conf, struct budget all[BUDGET_COUNT])
 {
 	const double with_waste = 1.25, with_working_memory = 2;
-	uint64_t message_bytes = rp_conf_message_bytes(conf);
+	uint64_t message_bytes = required_message_bytes(conf);
 	size_t shm_client_bytes = shm_file_bytes(shm_request_ring_bytes(message_bytes));
 	bool has_shm = conf->shm.socket[0] != '\0';
 
@@ -340,6 +394,23 @@ static uint64_t fixed_bytes_of(const struct rp_conf *conf, const struct rp_conf_
 	return bytes;
 }
 
+/* Sets limits.message_bytes to the size from which the budgets are derived. */
+static void require_message_bytes(struct rp_conf *conf, struct rp_conf_report *report)
+{
+	struct budget all[BUDGET_COUNT];
+	struct rp_conf smallest;
+
+	conf->limits.message_bytes = required_message_bytes(conf);
+	if (conf->memory->fit.limit_bytes == 0)
+		return;
+	smallest = *conf;
+	list_budgets(&smallest, all);
+	mark_defaults(&smallest, all);
+	set_level(&smallest, all, 0);
+	if (bound_of(&smallest, all) > conf->memory->fit.limit_bytes)
+		conf_lower_message_bytes(conf, "the memory limit of the node's cgroup", report);
+}
+
 bool rp_conf_budgets_fit(struct rp_conf *conf, const struct rp_conf_host *host,
 	const struct rp_conf_plan *plan, struct rp_conf_report *report)
 {
@@ -351,13 +422,16 @@ bool rp_conf_budgets_fit(struct rp_conf *conf, const struct rp_conf_host *host,
 		.fixed_bytes = fixed_bytes_of(conf, plan),
 		.shards = plan->shards_count,
 	};
+	require_message_bytes(conf, report);
 	list_budgets(conf, all);
 	if (fit->limit_bytes == 0) {
+		conf_derive_message_bytes(conf);
 		check_host(conf, all, host->memory_total_bytes, report);
 		return true;
 	}
 	mark_defaults(conf, all);
 	fit->level = derive(conf, all, fit->limit_bytes);
+	conf_derive_message_bytes(conf);
 	return check_limit(conf, all, report);
 }
 
@@ -365,21 +439,24 @@ void rp_conf_budgets_refit(
 	const struct rp_conf *running, struct rp_conf *next, struct rp_conf_report *report)
 {
 	struct budget all[BUDGET_COUNT];
-	uint64_t queue_memory_bytes;
+	uint64_t queue_memory_bytes = next->limits.queue_memory_bytes;
+	bool has_limit = running->memory->fit.limit_bytes > 0;
 
 	next->memory->fit = running->memory->fit;
-	if (next->memory->fit.limit_bytes == 0)
-		return;
+	require_message_bytes(next, report);
 	list_budgets(next, all);
-	mark_defaults(next, all);
 	/* The message memory cannot change before a restart, so the running value counts. */
-	queue_memory_bytes = next->limits.queue_memory_bytes;
-	all[BUDGET_QUEUES].is_derived = false;
 	next->limits.queue_memory_bytes = running->limits.queue_memory_bytes;
-	/* With a higher level than at the start, an unchanged file would change the budgets. */
-	derive(next, all, running->memory->fit.level);
-	check_limit(next, all, report);
-	if (is_set(next, &all[BUDGET_QUEUES]))
+	if (has_limit) {
+		mark_defaults(next, all);
+		all[BUDGET_QUEUES].is_derived = false;
+		/* With a higher level than at the start, an unchanged file would change the
+		 * budgets. */
+		derive(next, all, running->memory->fit.level);
+		check_limit(next, all, report);
+	}
+	conf_derive_message_bytes(next);
+	if (!has_limit || is_set(next, &all[BUDGET_QUEUES]))
 		next->limits.queue_memory_bytes = queue_memory_bytes;
 }
 
@@ -405,4 +482,5 @@ void rp_conf_budgets_print(const struct rp_conf *conf, FILE *out)
 			path, is_size ? mib_of(value) : value, is_size ? " MiB" : "",
 			mib_of(cost_of(conf, b)));
 	}
+	fprintf(out, "largest message %" PRIu64 " KiB\n", conf->limits.message_bytes >> 10);
 }

@@ -53,5 +53,11 @@ uint64_t rp_conf_client_memory_bytes(const struct rp_conf *conf);
 /** Returns one shard's part of nats.memory_bytes, raised so that the largest message fits. */
 uint64_t rp_conf_nats_shard_memory_bytes(const struct rp_conf *conf, unsigned shards);
 
+/**
+ * Returns the largest value that a libringpost client can send. Each client has a ring for such a
+ * value, so the rings grow only if the operator sets limits.message_bytes.
+ */
+uint64_t rp_conf_shm_message_bytes(const struct rp_conf *conf);
+
 /** Returns the size of the largest request of the etcd API, including the framing. */
 uint64_t rp_conf_framed_request_bytes(const struct rp_conf *conf);

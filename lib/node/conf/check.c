@@ -877,13 +877,46 @@ static void ignore_force_in_file(const struct checker *c)
 	c->conf->force_new_cluster = false;
 }
 
+static uint64_t stored_message_bytes(const struct rp_conf *conf)
+{
+	return conf->limits.message_bytes +
+	       RP_MIN(conf->limits.message_bytes, MESSAGE_EXTRA_BYTES_MAX);
+}
+
+void conf_fit_message_bytes(struct rp_conf *conf, struct rp_conf_report *report)
+{
+	conf_derive_message_bytes(conf);
+	if (stored_message_bytes(conf) > conf->limits.queue_bytes)
+		conf_lower_message_bytes(conf, "limits.queue_bytes", report);
+	if (conf->limits.message_bytes > conf->limits.queue_memory_bytes / 2)
+		conf_lower_message_bytes(conf, "limits.queue_memory_bytes", report);
+}
+
+static void check_message_bytes(const struct checker *c)
+{
+	struct rp_conf *conf = c->conf;
+	/* A durable publish is charged twice until its commit, and the node keeps a reserve. */
+	uint64_t durable_bytes = 3 * conf->limits.message_bytes;
+
+	if (stored_message_bytes(conf) > conf->limits.queue_bytes)
+		report_option(c, RP_CONF_ERROR, at_option("limits", "queue_bytes"),
+			"%llu bytes, expected at least %llu bytes for one message with its key and headers; raise the option, or lower limits.message_bytes",
+			(unsigned long long)conf->limits.queue_bytes,
+			(unsigned long long)stored_message_bytes(conf));
+	if (conf->limits.message_bytes > conf->limits.queue_memory_bytes / 2)
+		report_option(c, RP_CONF_ERROR, at_option("limits", "queue_memory_bytes"),
+			"%llu bytes, expected at least the size of two messages, %llu bytes",
+			(unsigned long long)conf->limits.queue_memory_bytes,
+			2 * (unsigned long long)conf->limits.message_bytes);
+	else if (conf->data_dir[0] != '\0' && durable_bytes > conf->limits.queue_memory_bytes)
+		report_option(c, RP_CONF_WARNING, at_option("limits", "queue_memory_bytes"),
+			"a durable queue may refuse the largest messages; raise the option to the size of three messages, %llu bytes, or lower limits.message_bytes",
+			(unsigned long long)durable_bytes);
+}
+
 void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 {
 	const struct checker c = {conf, report};
-	uint64_t stored_bytes = rp_conf_message_bytes(conf) +
-				RP_MIN(rp_conf_message_bytes(conf), MESSAGE_EXTRA_BYTES_MAX);
-	/* A durable publish is charged twice until its commit, and the node keeps a reserve. */
-	uint64_t durable_bytes = 3 * (uint64_t)rp_conf_message_bytes(conf);
 	uint8_t uuid[RP_UUID_BYTES];
 
 	if (rp_conf_uuid_parse(conf->node, uuid) == 0 && rp_conf_uuid_id(uuid) == 0)
@@ -910,20 +943,7 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 	check_auth(&c);
 	check_nats(&c);
 	check_store(&c);
-	if (stored_bytes > conf->limits.queue_bytes)
-		report_option(&c, RP_CONF_ERROR, at_option("limits", "queue_bytes"),
-			"%llu bytes, expected at least %llu bytes for one message with its key and headers; raise the option, or lower limits.message_bytes",
-			(unsigned long long)conf->limits.queue_bytes,
-			(unsigned long long)stored_bytes);
-	if (rp_conf_message_bytes(conf) > conf->limits.queue_memory_bytes / 2)
-		report_option(&c, RP_CONF_ERROR, at_option("limits", "queue_memory_bytes"),
-			"%llu bytes, expected at least the size of two messages, %llu bytes",
-			(unsigned long long)conf->limits.queue_memory_bytes,
-			2 * (unsigned long long)rp_conf_message_bytes(conf));
-	else if (conf->data_dir[0] != '\0' && durable_bytes > conf->limits.queue_memory_bytes)
-		report_option(&c, RP_CONF_WARNING, at_option("limits", "queue_memory_bytes"),
-			"a durable queue may refuse the largest messages; raise the option to the size of three messages, %llu bytes, or lower limits.message_bytes",
-			(unsigned long long)durable_bytes);
+	check_message_bytes(&c);
 	if (conf->keepalive.timeout_s != 0 &&
 		conf->keepalive.timeout_s < conf->keepalive.idle_s + 2)
 		report_option(&c, RP_CONF_ERROR, at_option("keepalive", "timeout_s"),

@@ -335,15 +335,6 @@ unsigned rp_conf_keep_fixed(const struct rp_conf *running, struct rp_conf *next,
 	struct rp_conf_report *report, struct rp_conf_changes *changes);
 
 /**
- * Returns the maximum size of a queue message: the smaller of limits.message_bytes and
- * max_request_bytes.
- */
-static inline uint64_t rp_conf_message_bytes(const struct rp_conf *conf)
-{
-	return RP_MIN(conf->limits.message_bytes, conf->max_request_bytes);
-}
-
-/**
  * Parses a UUID of 32 hexadecimal digits, with or without hyphens.
  *
  * @return 0 or -EINVAL.

@@ -397,5 +397,23 @@ void conf_flag_name(struct conf_at at, char *text, size_t size);
  */
 void conf_derive_defaults(struct rp_conf *conf, bool embedded);
 
+/**
+ * Sets limits.message_bytes, unless the operator has, to the largest size that the budgets hold
+ * without growing.
+ */
+void conf_derive_message_bytes(struct rp_conf *conf);
+
+/**
+ * Lowers a limits.message_bytes that does not fit to max_request_bytes, with a warning. Version 0.4
+ * always used the smaller option, so its configurations can have such a value.
+ *
+ * @param obstacle The limit that the operator has to raise.
+ */
+void conf_lower_message_bytes(
+	struct rp_conf *conf, const char *obstacle, struct rp_conf_report *report);
+
+/** Fits limits.message_bytes to the other options. Call this function once, before conf_check(). */
+void conf_fit_message_bytes(struct rp_conf *conf, struct rp_conf_report *report);
+
 /** Validates the relations between options, and adds errors and warnings to the report. */
 void conf_check(struct rp_conf *conf, struct rp_conf_report *report);

@@ -303,6 +303,7 @@ static int load(const char *file, const void *text, size_t length,
 	conf_flags_apply(&l, source->argc, source->argv);
 	report_ignored_options(&l);
 	conf_derive_defaults(conf, source->embedded);
+	conf_fit_message_bytes(conf, report);
 	conf_check(conf, report);
 	if (conf->memory->out_of_memory) {
 		report->exit_code = RP_EXIT_CONF;

@@ -557,7 +557,7 @@ static void fill_engine(struct rp_node *n, uint32_t shard, struct rp_engine_conf
 			.budget = &n->budget,
 			.users = &n->users,
 			.buffers = n->buffers[shard],
-			.limits = {.value_bytes_max = (uint32_t)rp_conf_message_bytes(c),
+			.limits = {.value_bytes_max = (uint32_t)c->limits.message_bytes,
 				.depth_max = c->limits.queue_depth ?: RP_QUEUE_DEPTH_UNLIMITED,
 				.bytes_max = c->limits.queue_bytes,
 				.replay_bytes = c->limits.replay_bytes / n->shards,

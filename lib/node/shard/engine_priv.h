@@ -228,13 +228,13 @@ int engine_client_call(void *ctx, const struct rp_queue_request *request, const 
 /* ---- stream_ops.c ---- */
 
 /**
- * Returns the limit for the stream buffers of one peer. A transaction can return 128 values in one
- * frame, and a buffer has up to a quarter of spare capacity.
+ * Returns the limit for the stream buffers of one peer. Large records wait at half of the limit,
+ * and the other half is for the records that are sent unasked.
  */
 static inline uint64_t engine_peer_buffer_bytes(uint32_t value_bytes_max)
 {
 	return RP_MIN(
-		RP_MAX(value_bytes_max * 170ull, 256ull << 20), 3ull * RP_QUEUE_FRAME_BYTES_MAX);
+		RP_MAX(value_bytes_max * 30ull, 256ull << 20), 3ull * RP_QUEUE_FRAME_BYTES_MAX);
 }
 
 /** Creates e->streams. Returns 0, -EINVAL or -ENOMEM. */

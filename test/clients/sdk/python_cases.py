@@ -111,7 +111,7 @@ async def test_faulty_handlers(rp, queue):
             (lambda _: "text", "WORKER_ERROR", "must be bytes"), (lambda _: iter([1]), "WORKER_ERROR", "must be bytes"),
             (lambda _: next(iter(())), "WORKER_ERROR", "StopIteration"), (cancelled, "WORKER_ERROR", "CancelledError"),
             (invalid_code, "WORKER_ERROR", "two words: why"), (long_text, "WORKER_ERROR", "\u20ac" * 1365),
-            (unprintable, "WORKER_ERROR", "Unprintable"), (lambda _: iter([bytes(2 << 20)]), "TOO_LARGE", "smaller chunks")):
+            (unprintable, "WORKER_ERROR", "Unprintable"), (lambda _: iter([bytes(9 << 20)]), "TOO_LARGE", "smaller chunks")):
         async with working(rp, queue, handler):
             with pytest.raises(ringpost.JobError) as caught:
                 await rp.call(queue)
@@ -120,7 +120,7 @@ async def test_faulty_handlers(rp, queue):
 
 
 async def test_a_result_has_no_size_limit(rp, queue):
-    data = os.urandom(5 << 20)
+    data = os.urandom(17 << 20)
     async with working(rp, queue, lambda job: data[:int(job.data)]):
         limit = rp._requester.connection.max_payload
         for size in (limit, limit + 1, len(data)):
@@ -130,7 +130,7 @@ async def test_a_result_has_no_size_limit(rp, queue):
 async def test_the_code_of_a_nested_call_is_not_the_code_of_the_job(rp, queue):
     async def nested(job):
         if job.data == b"publish":
-            await rp.publish("nobody", bytes(2 << 20))
+            await rp.publish("nobody", bytes(9 << 20))
         await rp.call("nobody", fail_fast=True)
 
     async with working(rp, queue, nested):

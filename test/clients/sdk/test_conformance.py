@@ -80,7 +80,7 @@ def sizes(p):
     job = p.start("echo", f"size={MIB}")
     p.requester.expect(job, [body(job, "echo", MIB)])
     p.check(f"chunks:2:0:0 chunks:3:{MIB}:0 chunks:1:1:0 chunks:1:0:0", chunks(0, 0, MIB, MIB, MIB, 1, 0))
-    p.requester.expect(p.start("echo", f"size={2 * MIB}"), [], "error", "TOO_LARGE")
+    p.requester.expect(p.start("echo", f"size={9 * MIB}"), [], "error", "TOO_LARGE")
 
 
 def headers(p):

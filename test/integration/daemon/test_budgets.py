@@ -3,6 +3,8 @@
 
 A test may not be allowed to create a cgroup, so plain files stand in for the limit.
 """
+import re
+
 import pytest
 
 from harness import build
@@ -44,6 +46,20 @@ def test_budget_beyond_the_limit_is_refused():
     refusal = run(build.program("ringpostd"), "--limits-queue-memory-bytes=1GiB", "--dry-run", status=EXIT_HOST)
     assert "limits.queue_memory_bytes" in refusal.stderr
     assert "the memory limit of its cgroup is 1024 MiB" in refusal.stderr
+
+
+@pytest.mark.parametrize("limit_mib, flags, least_kib, most_kib", [
+    (4096, [], 8320, 8320),
+    (4096, ["--limits-message-bytes=33MiB"], 33792, 33792),
+    (4096, ["--limits-queue-bytes=4MiB"], 2048, 2048),
+    (4096, ["--limits-queue-bytes=4MiB", "--limits-message-bytes=33MiB"], 1536, 1536),
+    (512, [], 1536, 4096),
+    (512, ["--limits-message-bytes=33MiB"], 1536, 1536)])
+def test_largest_message_follows_the_budgets(limit_mib, flags, least_kib, most_kib):
+    sh(f"cd /sys/fs/cgroup; echo {limit_mib * MIB} | tee memory.max memory/memory.limit_in_bytes")
+    plan = run(build.program("ringpostd"), "--nats-listen=127.0.0.1:4222", *flags, "--dry-run")
+    assert least_kib <= int(re.search(r"largest message (\d+) KiB", plan.stdout)[1]) <= most_kib
+    assert ("do not fit" in plan.stderr) == (most_kib == 1536)
 
 
 def test_doctor_reports_a_member_whose_store_can_outgrow_its_budget(start):

@@ -64,7 +64,7 @@ def test_background_tasks(tmp_path, preload):
             assert name in request("PUT", name)
             wait_until(f"task {name} has its result", lambda: request("GET", name) == name.upper() + "\n")
 
-    (tmp_path / "large").write_bytes(bytes(2 << 20))
+    (tmp_path / "large").write_bytes(bytes(9 << 20))
     assert status("large", "-T", tmp_path / "large") == "413"
     assert status("x" * 256) == "400"
     if preload:  # The outage takes the view's whole timeout, so one variant is enough.

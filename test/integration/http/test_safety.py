@@ -290,18 +290,3 @@ def test_neither_strangers_nor_one_key_lock_a_client_out(rig, tmp_path):
     assert {call.reply().result for call in calls} == {OK}
     assert fetch(door, "/q/q/", key("alice")).result == OK
     assert "too many open files" not in door.log_text()
-
-
-def test_bodies_share_a_bounded_memory(rig):
-    server, door = rig.server(), rig.door("--memory-mib=16")
-    held, body = Script(GATE, whole()), bytes(1_400_000)
-    calls = []
-    for count in range(1, 12):
-        calls.append(Call(door, "/q/q/", held.fields, body))
-        rig.wait_jobs(count)
-    assert fetch(door, "/q/q/", body=body).error == (429, "OVERLOADED")
-    for call in calls:
-        call.close()
-    door.wait_metric("requests_active", 0)
-    assert fetch(door, "/q/q/", body=body).result == OK
-    assert server.requests()[-1].body == body

@@ -20,7 +20,7 @@ from integration.nats.job_clients import worker
 
 pytestmark = DOWNLOADS
 
-MESSAGE_BYTES = 3 << 19  # the default of limits.message_bytes
+MESSAGE_BYTES = 8320 << 10  # the default of limits.message_bytes
 
 
 def test_the_default_addresses(enter, program, start, tmp_path):
@@ -255,10 +255,10 @@ def test_a_body_above_the_limit_gets_413(rig, tmp_path):
     (tmp_path / "large").write_bytes(bytes(MESSAGE_BYTES + 1))
     for target, *options in [("/q/q/",), ("/jobs/q",), ("/v1/completions",), ("/q/q/", "-H", "Transfer-Encoding: chunked")]:
         output = curl("-w", "%{http_code}", "--data-binary", f"@{tmp_path}/large", *options, door.url + target)
-        assert output.endswith(b"413") and b"raise limits.message_bytes and max_request_bytes" in output, output
+        assert output.endswith(b"413") and b"raise limits.message_bytes" in output, output
 
     # This client reads only after it has sent everything.
-    reply = fetch(door, "/q/q/", body=bytes(8 * MESSAGE_BYTES))
+    reply = fetch(door, "/q/q/", body=bytes(2 * MESSAGE_BYTES))
     assert reply.error == (413, "TOO_LARGE")
     limit = int(re.search(r"at most (\d+) bytes", fetch(door, "/q/q/", body=bytes(MESSAGE_BYTES)).message)[1])
     assert MESSAGE_BYTES - 2048 < limit and fetch(door, "/q/q/", body=bytes(limit + 1)).status == 413
@@ -267,7 +267,7 @@ def test_a_body_above_the_limit_gets_413(rig, tmp_path):
 
     # The remedy works.
     rig.node.stop()
-    rig.node.extra.update(limits={"message_bytes": 2 * MESSAGE_BYTES}, max_request_bytes=2 * MESSAGE_BYTES)
+    rig.node.extra.update(limits={"message_bytes": 2 * MESSAGE_BYTES})
     rig.node.start()
     wait_until("the large body passes", lambda: curl("--data-binary", f"@{tmp_path}/large", f"{door.url}/q/q/") == b"ok")
     assert len(server.requests()[-1].body) == MESSAGE_BYTES + 1

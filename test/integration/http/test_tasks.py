@@ -99,7 +99,7 @@ def test_every_route_and_kind_of_response(rig):
 def test_only_a_request_without_a_response_is_retried(rig):
     server, door = rig.server("--slots=4"), rig.door()
     urls = [submit(door, "/q/q/error", Script(whole(500, b"oops")).fields),
-            submit(door, "/q/q/large", Script(whole(200, b"x" * (2 << 20))).fields),
+            submit(door, "/q/q/large", Script(whole(200, b"x" * (9 << 20))).fields),
             submit(door, "/q/q/broken", Script(head(200, "Content-Length: 9"), CLOSE).fields),
             submit(door, "/q/q/hanging", {"Ringpost-Timeout-Ms": "200", **Script(GATE, whole()).fields})]
     error, large, broken, hanging = (outcome(door, url) for url in urls)

@@ -8,6 +8,8 @@ A setup has words that are joined by "-":
   tls                   The links use TLS.
   disk                  The nodes have a data_dir, and the queues are on disk.
   tight                 The budgets of memory have the least values that the configuration check accepts.
+  replicated            As disk, but the copies are in memory.
+  alone                 max_request_bytes has its default.
   scaled                The limits are 20 MiB, which still exceeds the tight budgets, in place of their maximum.
 
 All clients are at the first node, and all dispatchers are at the last node, so each message crosses the link twice.
@@ -31,7 +33,8 @@ from harness.ports import free_port
 JOB_TIMEOUT = {"Ringpost-Timeout-Ms": 600000}
 SETUPS = ["kernel", "port-tls-tight-scaled"]
 LONG_SETUPS = ["port-tls-tight", "local-tight", "kernel-tls", "port", "kernel-fallback",
-               "local-disk-tight", "kernel-disk-tight", "kernel-tls-disk", "port-disk", "port-tls-disk"]
+               "local-disk-tight", "kernel-disk-tight", "kernel-tls-disk", "port-disk", "port-tls-disk",
+               "port-alone", "kernel-fallback-alone", "kernel-disk-alone", "kernel-replicated-alone"]
 
 
 def documented_maximum(option):
@@ -47,10 +50,12 @@ class Largest:
         self.request_bytes = 32 * MIB if "disk" in setup else documented_maximum("max_request_bytes")
         if "scaled" in setup:
             self.request_bytes = 20 * MIB
+        self.body = large_paths.pattern(min(documented_maximum("message_bytes"), self.request_bytes))
+        if "alone" in setup:
+            self.request_bytes, self.body = 3 * MIB // 2, large_paths.pattern(documented_maximum("message_bytes"))
         self.storage = "file" if "disk" in setup else "memory"
         # An etcd request also holds the key, and the JSON around a job's data.
         self.etcd_bytes = self.request_bytes - 1024
-        self.body = large_paths.pattern(min(documented_maximum("message_bytes"), self.request_bytes))
         self.for_etcd, self.for_base64 = self.body[:self.etcd_bytes], self.body[:self.etcd_bytes // 4 * 3]
 
 
@@ -72,8 +77,8 @@ def make_cluster(setup, largest, ca):
                               "client_memory_bytes": 16 * MIB}
         options["deliver"]["window_kib"] = 64
         shm["backlog_bytes"], nats["memory_bytes"] = MIB, 16 * MIB
-    if "disk" in setup:
-        options |= {"queues": {"policies": [{"match": "*", "durability": "disk"}]},
+    if durabilities := setup & {"disk", "replicated"}:
+        options |= {"queues": {"policies": [{"match": "*", "durability": durabilities.pop()}]},
                     "election_timeout": 5000, "heartbeat_interval": 100}
         cluster = RaftCluster(count, options, "https" if "tls" in setup else "http")
     else:
@@ -109,7 +114,7 @@ def etcd_message(node, far, largest):
     kv = consumer.take()
     same(kv.value, value)
     assert client.delete(kv.key) == 1
-    assert etcd.status_of(client.put, "/q/etcd/p/k", largest.body + b"x") == "INVALID_ARGUMENT"
+    assert etcd.status_of(client.put, "/q/etcd/p/k", value + bytes(1025)) == "INVALID_ARGUMENT"
 
 
 def etcd_key(node, far, largest):

@@ -121,11 +121,11 @@ def large_requests_and_replies(a, b):
         b.answer(b.pop("msgbus.large"))
         assert a.pop(ret)["dat"] == data
     assert a.node.stat("port_tx_bytes") > sent + 3 * len(data)
-    assert "limits.message_bytes" in a.pop(a.send("large", b, dat=2 * data))["err"]
+    assert "limits.message_bytes" in a.pop(a.send("large", b, dat=7 * data))["err"]
     # This request exceeds the bytes that may wait for Redis, and must not block the requests behind it.
     assert "limits.message_bytes" in a.pop(a.send("large", b, dat=14 * data))["err"]
     ret = a.send("large", b)
-    b.answer(b.pop("msgbus.large"), dat=2 * data)
+    b.answer(b.pop("msgbus.large"), dat=7 * data)
     assert "limits.message_bytes" in a.pop(ret)["err"]
 
 

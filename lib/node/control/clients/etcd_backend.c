@@ -191,7 +191,7 @@ static uint32_t backend_message_bytes(void *ctx)
 {
 	struct control_etcd_backend *b = ctx;
 
-	return rp_conf_message_bytes(b->env->conf);
+	return b->env->conf->limits.message_bytes;
 }
 
 static bool backend_is_job(void *ctx, struct rp_span queue, bool has_reply_queue)

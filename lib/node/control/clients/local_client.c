@@ -500,7 +500,7 @@ static void host_send(void *ctx, struct rp_span queue, struct rp_span key, struc
 		finish(x, RP_GRPC_INVALID_ARGUMENT,
 			"queue key: the message key must have 1 to 255 bytes and no slash", 0);
 	else if (value.length >
-		 rp_conf_message_bytes(x->owner->env->conf) + RP_LETTER_HEAD_BYTES_MAX)
+		 x->owner->env->conf->limits.message_bytes + RP_LETTER_HEAD_BYTES_MAX)
 		finish(x, RP_GRPC_INVALID_ARGUMENT, rp_qstatus_text(RP_Q_TOO_LARGE), 0);
 	else if (x->owner->raft->kv &&
 		 !rp_catalog_find(control_catalog_current(x->owner->catalog), queue))

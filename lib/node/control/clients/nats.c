@@ -544,7 +544,7 @@ static void update(void *ctx)
 	s.wall_offset_ns = n->env->config.clock->wall_offset_ns / 1000000 * 1000000;
 	s.memory_bytes = rp_conf_nats_shard_memory_bytes(conf, n->serving_count);
 	s.ping_interval_ns = ping_interval_s(conf) * RP_NS_PER_S;
-	s.payload_bytes_max = (uint32_t)rp_conf_message_bytes(conf);
+	s.payload_bytes_max = (uint32_t)conf->limits.message_bytes;
 	s.connections_max = limit.connections;
 	s.connections_bound = limit.bound;
 	s.connections_per_address_max = conf->nats.connections_per_address;

@@ -42,7 +42,7 @@ static struct rp_rmb_limits limits_of(const struct rp_conf *c)
 	return (struct rp_rmb_limits){.timeout_ms = c->store.timeout_ms,
 		.commands_max = c->store.commands_max,
 		.cache_entries = c->store.cache_entries,
-		.message_bytes = rp_conf_message_bytes(c)};
+		.message_bytes = c->limits.message_bytes};
 }
 
 void control_rmb_ready(struct control_rmb *rmb)

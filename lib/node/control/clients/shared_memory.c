@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include <api/shm/shm.h>
+#include <node/conf/budget.h>
 #include <node/control/clients/shared_memory.h>
 #include <node/metrics/metrics.h>
 #include <node/shard/shard.h>
@@ -84,7 +85,7 @@ static struct rp_shm_limits limits_of(const struct rp_conf *c)
 		.connections = c->shm.connections,
 		.user_connections = c->shm.user_connections,
 		.backlog_bytes = c->shm.backlog_bytes,
-		.value_bytes_max = (uint32_t)rp_conf_message_bytes(c),
+		.value_bytes_max = (uint32_t)rp_conf_shm_message_bytes(c),
 	};
 }
 

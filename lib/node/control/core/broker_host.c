@@ -194,7 +194,7 @@ static int broker_init(void *ctx, struct control_error *error)
 		.transport_ktcp = host->env->config.transport_ktcp,
 		.shards = host->env->config.self.shards,
 		.pool = host->env->config.pool,
-		.message_bytes = rp_conf_message_bytes(c),
+		.message_bytes = c->limits.message_bytes,
 		.kv = {.initial_revision = (int64_t)c->kv.initial_revision,
 			.quota_bytes = c->quota_backend_bytes,
 			.txn_ops_max = c->max_txn_ops},

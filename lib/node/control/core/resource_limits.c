@@ -15,7 +15,7 @@ struct control_limits {
 void control_limits_update_shards(struct control_limits *l, const struct rp_conf *c)
 {
 	struct rp_broker_limits limits = {
-		.message_bytes = (uint32_t)rp_conf_message_bytes(c),
+		.message_bytes = (uint32_t)c->limits.message_bytes,
 		.queue_depth = c->limits.queue_depth ?: RP_QUEUE_DEPTH_UNLIMITED,
 		.queue_bytes = c->limits.queue_bytes,
 		.replay_bytes = c->limits.replay_bytes,

@@ -353,11 +353,11 @@ func TestPanicsAndUnseenErrorsAreLogged(t *testing.T) {
 }
 
 func TestAResultHasNoSizeLimit(t *testing.T) {
-	client, data := connect(t, os.Getenv("RP_NATS")), bytes.Repeat([]byte("pizza"), 1<<20)
+	client, data := connect(t, os.Getenv("RP_NATS")), bytes.Repeat([]byte("pizza"), 4<<20)
 	serve(t, client, t.Name(), func(_ context.Context, job *ringpost.Job) ([]byte, error) {
 		return data[:number(string(job.Data))], nil
 	})
-	const limit = 3 << 19 // the default of limits.message_bytes
+	const limit = 8320 << 10 // the default of limits.message_bytes
 	for _, size := range []int{limit, limit + 1, len(data)} {
 		response, err := client.Call(t.Context(), t.Name(), fmt.Append(nil, size))
 		if !bytes.Equal(response, data[:size]) {

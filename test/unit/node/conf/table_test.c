@@ -129,8 +129,7 @@ static void test_defaults(void **state)
 	assert_int_equal(conf_a.links.listen, 7400);
 	assert_int_equal(conf_a.links.dead_after_ms, 3000);
 	assert_int_equal(conf_a.limits.queue_bytes, 256 << 20);
-	assert_int_equal(conf_a.limits.message_bytes, 1572864);
-	assert_int_equal(rp_conf_message_bytes(&conf_a), 1572864);
+	assert_int_equal(conf_a.limits.message_bytes, 8320 << 10);
 	assert_int_equal(conf_a.dpdk.memory_mib, RP_CONF_AUTO_U32);
 	assert_true(conf_a.kv.initial_revision == RP_CONF_AUTO_U64);
 	assert_int_equal(conf_a.listen_client_urls.count, 1);
