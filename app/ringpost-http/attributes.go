@@ -24,12 +24,13 @@ const (
 
 // A submission is a job or a task that is ready for its queue.
 type submission struct {
-	data    []byte
-	body    []byte // the request's, which is the end of the data
-	options []ringpost.HeaderOption
-	group   groupDigest
-	timeout time.Duration // 0 if the queue's policy applies
-	isTask  bool
+	data     []byte
+	body     []byte // the request's, which is the end of the data
+	options  []ringpost.HeaderOption
+	group    groupDigest
+	timeout  time.Duration // 0 if the queue's policy applies
+	deadline time.Time     // set when the job is first submitted
+	isTask   bool
 }
 
 // takeAttributes removes the Ringpost- fields and the preference for a task from the request. The SDK validates the values

@@ -3,13 +3,16 @@
 // This file keeps an overloaded pool from working for clients that are about to leave.
 //
 // HTTP does not tell how long a client waits. A queue that outgrows that time starts each request just before its client
-// leaves, and then finishes none. When most clients of a group leave in that way, the relay refuses for a while the
-// group's requests that have waited half as long. Those requests have not run, and the others have time to finish.
+// leaves, and then finishes none. When most clients of a class leave in that way, the relay refuses for a while the
+// requests of that class that have waited half as long. Those requests have not run, and the others have time to finish.
 
 package main
 
 import (
+	"cmp"
 	"math"
+	"math/bits"
+	"strconv"
 	"sync"
 	"time"
 )
@@ -28,45 +31,64 @@ const (
 // A groupDigest stands for the message groups with the same hash, which bounds the relay's memory.
 type groupDigest uint8
 
+// timeoutScales covers the timeouts up to several hours.
+const timeoutScales = 16
+
+// A clientClass has the clients of one group that announce similar timeouts, so that hasty clients do not get patient ones
+// refused.
+type clientClass struct {
+	group groupDigest
+	scale int // the number of bits in the timeout's seconds, or 0 if the timeout is unknown
+}
+
+// classOf uses the fields in which the clients of OpenAI and Anthropic announce their timeouts.
+func classOf(head *requestHead) clientClass {
+	text := cmp.Or(head.header.Get("X-Stainless-Read-Timeout"), head.header.Get("X-Stainless-Timeout"))
+	seconds, _ := strconv.ParseFloat(text, 64)
+	return clientClass{head.group, min(bits.Len(uint(math.Ceil(seconds))), timeoutScales-1)}
+}
+
 // patience is what a relay knows about its clients. Any goroutine may call the methods.
 type patience struct {
-	mu     sync.Mutex
-	groups [math.MaxUint8 + 1]struct {
+	mu      sync.Mutex
+	classes [math.MaxUint8 + 1][timeoutScales]struct {
 		departures int
 		waitMax    time.Duration
-		endsAt     time.Time // of waitMax
+		leftAfter  time.Duration // A client that has waited for longer is more patient than the one that caused the limit.
+		endsAt     time.Time     // of waitMax
 	}
 }
 
 // isExhausted reports whether a request has waited so long that its client would probably leave before the end.
-func (p *patience) isExhausted(group groupDigest, waited time.Duration) bool {
+func (p *patience) isExhausted(class clientClass, waited time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	g := &p.groups[group]
-	return waited > g.waitMax && time.Now().Before(g.endsAt)
+	c := &p.classes[class.group][class.scale]
+	return waited > c.waitMax && waited <= c.leftAfter && time.Now().Before(c.endsAt)
 }
 
-// noteStay records a request whose client has stayed until the end.
-func (p *patience) noteStay(group groupDigest) {
+// noteStay records a request whose client has stayed until the first byte of the body.
+func (p *patience) noteStay(class clientClass) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	g := &p.groups[group]
-	g.departures = max(g.departures-1, 0)
+	c := &p.classes[class.group][class.scale]
+	c.departures = max(c.departures-1, 0)
 }
 
-// noteDeparture records a request whose client has left while the request ran.
-func (p *patience) noteDeparture(group groupDigest, waited, ran time.Duration) {
+// noteDeparture records a request whose client has left between the start and the first byte of the body.
+func (p *patience) noteDeparture(class clientClass, waited, ran time.Duration) {
 	isDueToWait := waited+ran >= patienceMin && ran <= runPerWaitMax*waited
 	if !isDueToWait {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	g := &p.groups[group]
-	g.departures++
-	if g.departures == departuresMax {
-		g.departures = 0
-		g.waitMax = waited / 2
-		g.endsAt = time.Now().Add(limitLifetimes * g.waitMax)
+	c := &p.classes[class.group][class.scale]
+	c.departures++
+	if c.departures == departuresMax {
+		c.departures = 0
+		c.waitMax = waited / 2
+		c.leftAfter = waited + ran
+		c.endsAt = time.Now().Add(limitLifetimes * c.waitMax)
 	}
 }

@@ -46,6 +46,7 @@ type relay struct {
 	server       *server
 	health       *health
 	patience     patience
+	sheds        bool
 	abortOnClose bool
 	attempts     sync.WaitGroup // of tasks
 }
@@ -141,8 +142,9 @@ func (r *relay) run(ctx context.Context, job *ringpost.Job) (status int, last []
 		return 0, nil, ringpost.Fail(ringpost.CodeInvalidArgument, err.Error())
 	}
 
-	// A task has the wait 0, so it is never refused here, and its cancellation is no departure.
-	if r.patience.isExhausted(head.group, job.Waited) {
+	// A task has the wait 0, so it is never refused here.
+	class := classOf(head)
+	if r.sheds && r.patience.isExhausted(class, job.Waited) {
 		return 0, nil, &ringpost.JobError{Code: ringpost.CodeOverloaded,
 			Reason: fmt.Sprintf("queue %q is overloaded, and its clients leave before their responses; try again later", r.queue)}
 	}
@@ -157,7 +159,14 @@ func (r *relay) run(ctx context.Context, job *ringpost.Job) (status int, last []
 	defer conn.endSilence()
 
 	stopWatching := context.AfterFunc(ctx, func() {
-		r.patience.noteDeparture(head.group, job.Waited, time.Since(deliveredAt))
+		switch {
+		case job.IsTask, ctx.Err() == context.DeadlineExceeded:
+			// No client has left, and the queue itself sheds by deadlines.
+		case conn.silence.Err() == nil:
+			r.patience.noteDeparture(class, job.Waited, time.Since(deliveredAt))
+		default:
+			r.patience.noteStay(class)
+		}
 		conn.abandon(r.abortOnClose, relayTimeout)
 	})
 	status, last, err = r.exchange(ctx, job, conn, request)
@@ -166,7 +175,7 @@ func (r *relay) run(ctx context.Context, job *ringpost.Job) (status int, last []
 		return 0, nil, ctx.Err()
 	}
 	if !job.IsTask {
-		r.patience.noteStay(head.group)
+		r.patience.noteStay(class)
 	}
 	return status, last, err
 }

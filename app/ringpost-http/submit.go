@@ -24,6 +24,8 @@ const (
 	// waitMargin lets the news of a request that was started or shed at the end of its wait reach the front door.
 	// It exceeds startedAfter.
 	waitMargin = 5 * time.Second
+	// resubmitPause bounds the rate of a request that every worker rejects.
+	resubmitPause = 200 * time.Millisecond
 	// fieldBytesMax bounds the chunk of a head or of trailers. A server's fields can grow when `work` encodes them.
 	fieldBytesMax = 2 * responseHeaderBytesMax
 )
@@ -70,8 +72,11 @@ func (x *exchange) stream(ctx context.Context, job *submission, deliver func(chu
 		options = append(options, option)
 	}
 	if job.timeout > 0 {
+		if job.deadline.IsZero() {
+			job.deadline = time.Now().Add(job.timeout)
+		}
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, job.timeout)
+		ctx, cancel = context.WithDeadline(ctx, job.deadline)
 		defer cancel()
 	}
 	ctx, release := x.untilRevoked(ctx)
@@ -187,10 +192,17 @@ func (x *exchange) relay(job *submission) error {
 		return x.relayWithinWait(job)
 	}
 	response := relayedResponse{exchange: x}
-	if err := x.stream(x.request.Context(), job, response.add); err != nil {
-		return err
+	for {
+		err := x.stream(x.request.Context(), job, response.add)
+		if err == nil {
+			return response.checkComplete()
+		}
+		if x.status != 0 || failureOf(err).code != ringpost.CodeRejected {
+			return err
+		}
+		// No server has accepted a connection, so the request has not run, and can wait for a server to return.
+		time.Sleep(resubmitPause)
 	}
-	return response.checkComplete()
 }
 
 // relayWithinWait applies --wait.

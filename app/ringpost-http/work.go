@@ -27,6 +27,7 @@ type workCommand struct {
 	queue        string
 	to           string
 	slots        int
+	sheds        bool
 	healthPath   string
 	headerFile   string
 	abortOnClose bool
@@ -54,6 +55,8 @@ func (c *workCommand) addFlags(flags *pflag.FlagSet) {
 		"add the headers in this `FILE`, such as 'Authorization: Bearer KEY', to each request and health check")
 	flags.BoolVar(&c.abortOnClose, "abort-on-close", false,
 		"pass a client's close on before the response has begun; only for a server that then stops its work, such as llama.cpp")
+	flags.BoolVar(&c.sheds, "shed", true,
+		"give 429 after a long wait while most clients leave before their responses; --shed=false turns that off")
 	flags.StringVar(&c.name, "name", "", "the `NAME` by which operators see this worker (default HOST:PID)")
 	c.monitor.addFlags(flags)
 	c.cluster.addFlags(flags)
@@ -131,7 +134,7 @@ func (c *workCommand) run(ctx context.Context) error {
 	c.monitor.client.Store(client)
 
 	slog.Info("relaying", "queue", c.queue, "to", c.to, "slots", c.slots, "name", c.name)
-	r := &relay{queue: c.queue, name: c.name, client: client, server: c.server, health: health, abortOnClose: c.abortOnClose}
+	r := &relay{queue: c.queue, name: c.name, client: client, server: c.server, health: health, sheds: c.sheds, abortOnClose: c.abortOnClose}
 	defer r.attempts.Wait()
 	return client.Work(ctx, c.queue, r.handle,
 		ringpost.WithSlotsFrom(&health.slots), ringpost.WithName(c.name), ringpost.WithAtMostOnce())

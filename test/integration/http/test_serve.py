@@ -3,6 +3,7 @@
 import http.client
 import json
 import re
+import time
 import zlib
 
 import psutil
@@ -174,6 +175,18 @@ def test_overload_gives_429_or_503(rig):
     assert server.targets() == ["/busy"]
 
 
+@pytest.mark.long
+def test_a_request_waits_through_a_cold_start(rig):
+    loading, door = rig.server("--health=/health"), rig.door("--queue=later")
+    (loading.dir / "sick").touch()
+    rig.wait_state(loading, "not ready")
+    calls = [Call(door, f"/q/{queue}/", body=b"body") for queue in ("q", "later")]
+    time.sleep(40)  # This exceeds the default deadline of a job, and the timeouts of a connection.
+    (loading.dir / "sick").unlink()
+    rig.server(queue="later")
+    assert [call.reply().result for call in calls] == [OK, OK]
+
+
 def check_deadline(server, door, name, *steps):
     """Returns the outcome of a request whose deadline has passed at the server. A slow machine needs a later deadline."""
     for timeout_ms in (300, 2000, 20000):
@@ -211,7 +224,12 @@ def test_each_outcome_of_a_job_has_a_status(rig):
             reply = answer("error.ID.0", f"{code}\nthe reason", target)
             assert (reply.error, reply.message) == ((status, code), "the reason")
             assert ("Retry-After" in reply.fields) == (status in (429, 503))
-    expect_retry(answer("reject.ID", "not here"), 503, "REJECTED")
+    expect_retry(answer("reject.ID", "not here", "/jobs/q"), 503, "REJECTED")
+    # The only relay rejects a request when its server has just begun to restart.
+    waiting = Call(door, "/q/q/")
+    w.command(f"reject.{w.job()[0]}", "no connection")
+    w.command(f"final.{w.job()[0]}.0.1", b"HRPHTTP/1 204 0 w\r\n\r\n")
+    assert waiting.reply().status == 204
 
     # Any worker of the queue can write these bytes.
     for data in (b"", b"hello", b"Bbody", b"T\r\n", b"S", b"HRPHTTP/1 101 0 w\r\n\r\n",

@@ -262,22 +262,43 @@ def test_a_server_that_ignores_an_abort_keeps_its_slot(rig):
     assert [request.running for request in server.requests()] == [1, 1]
 
 
-def test_a_relay_refuses_the_requests_whose_clients_would_leave(rig):
-    server, door = rig.server("--abort-on-close"), rig.door("--wait=5m")
-    held, calls, began = Script(GATE, whole()), {}, time.monotonic()
-    for target in ("/first", "/0", "/1", "/2", "/3", "/late"):
-        calls[target] = Call(door, f"/q/q{target}", held.fields)
+def reply_after_departures(rig, read_body=False):
+    """Five clients leave after a long wait. Returns the reply to a request that has waited behind them."""
+    door, calls, began = rig.door(), [], time.monotonic()
+    script = Script(STREAM, *[chunk(b"first")] * read_body, GATE, LAST_CHUNK)
+    for number in range(5):
+        calls.append(Call(door, f"/q/q/{number}", script.fields))
         rig.wait_jobs(len(calls))
-    # The relay ignores the clients that leave within a second. The last request must wait half as long as the others.
-    time.sleep(2 + time.monotonic() - began)
-    late = calls.pop("/late")
-    for target, leaving in calls.items():
-        server.wait_request(target)
+    # The last request must wait less than the others, but more than half as long.
+    time.sleep(1 + time.monotonic() - began)
+    late = Call(door, "/q/q/late")
+    rig.wait_jobs(len(calls) + 1)
+    time.sleep(time.monotonic() - began)
+    for leaving in calls:
+        response = leaving.getresponse()
+        if read_body:
+            read_until(response, b"first")
         leaving.close()
     reply = late.reply()
-    assert (reply.error, reply.fields["Retry-After"]) == ((429, "OVERLOADED"), "1")
     assert fetch(door, "/q/q/fresh").result == OK
+    return reply
+
+
+def test_a_relay_refuses_the_requests_whose_clients_would_leave(rig):
+    server = rig.server("--abort-on-close")
+    reply = reply_after_departures(rig)
+    assert (reply.error, reply.fields["Retry-After"]) == ((429, "OVERLOADED"), "1")
     assert "/late" not in server.targets()
+
+
+def test_clients_that_stop_their_streams_get_nobody_refused(rig):
+    rig.server()
+    assert reply_after_departures(rig, read_body=True).result == OK
+
+
+def test_the_shedding_can_be_turned_off(rig):
+    rig.server("--abort-on-close", "--shed=false")
+    assert reply_after_departures(rig).result == OK
 
 
 def check_forged_jobs(rig, server, other):
