@@ -207,8 +207,8 @@ func TestWrongArgumentsSendNothing(t *testing.T) {
 	}
 	expect(t, client.Work(ctx, "q", nil), ringpost.CodeInvalidArgument, "handler")
 	expect(t, client.Publish(ctx, "q", nil, ringpost.WithKey("a/b")), ringpost.CodeInvalidArgument, "message key")
-	expect(t, client.Publish(ctx, "q", make([]byte, 2<<20)), ringpost.CodeTooLarge, "")
-	_, err := client.Call(ctx, "q", make([]byte, 2<<20))
+	expect(t, client.Publish(ctx, "q", make([]byte, 9<<20)), ringpost.CodeTooLarge, "")
+	_, err := client.Call(ctx, "q", make([]byte, 9<<20))
 	expect(t, err, ringpost.CodeTooLarge, "")
 	short, cancelShort := context.WithTimeout(ctx, time.Hour)
 	defer cancelShort()
@@ -302,7 +302,7 @@ func TestFailingHandlers(t *testing.T) {
 		case "verbose":
 			return nil, errors.New(strings.Repeat("é", 5000))
 		case "ignore":
-			_ = job.Send(make([]byte, 2<<20))
+			_ = job.Send(make([]byte, 9<<20))
 		}
 		return job.Data, nil
 	})
@@ -426,7 +426,7 @@ func TestFailedJobKeepsItsSlotUntilItsHandlerReturns(t *testing.T) {
 	client, release := connect(t, os.Getenv("RP_NATS")), make(chan struct{})
 	defer close(release)
 	serve(t, client, t.Name(), func(_ context.Context, job *ringpost.Job) ([]byte, error) {
-		_ = job.Send(make([]byte, 2<<20))
+		_ = job.Send(make([]byte, 9<<20))
 		<-release
 		return nil, nil
 	})
