@@ -242,7 +242,7 @@ static bool has_many_failures(uint64_t history)
 	return recent_failures > RECENT_RESULTS / 2;
 }
 
-static RP_COLD void record_failure(struct consumer *c)
+static RP_COLD void record_failure(struct consumer *c, enum delivery_result result)
 {
 	struct health *h = &c->health;
 
@@ -253,6 +253,11 @@ static RP_COLD void record_failure(struct consumer *c)
 	pool_health_update(c);
 	if (!h->is_failing)
 		return;
+	/* Only a fault is the usual result of bad input. */
+	if (result != DELIVERY_FAULT)
+		h->blame = BLAME_PROVEN;
+	if (h->state == HEALTH_PROBING && h->blame == BLAME_SUSPECTED)
+		h->blame = BLAME_PROVEN;
 	/* The deliveries of an excluded worker do not prolong its exclusion. */
 	if (health_is_excluded(h))
 		return;
@@ -272,6 +277,7 @@ static RP_COLD void recover(struct consumer *c)
 	if (health_is_excluded(h))
 		return;
 	h->holds = 0;
+	h->blame = BLAME_UNKNOWN;
 	if (h->state == HEALTH_PROBING)
 		health_set_state(c, HEALTH_HEALTHY);
 	else
@@ -288,6 +294,18 @@ static void record_proper_results(struct consumer *c, uint32_t count)
 		recover(c);
 }
 
+/* Schedules the probe that decides on a held worker, and lets the next held worker be judged. */
+static void suspect(struct consumer *c)
+{
+	struct health *h = &c->health;
+
+	if (h->blame == BLAME_UNKNOWN) {
+		h->blame = BLAME_SUSPECTED;
+		h->until_ns = c->owner->qs->now_ns + HOLD_NS;
+	}
+	pool_health_update(c);
+}
+
 /* Decides on the first held worker of a team, whose member `peer` has just succeeded. */
 static RP_COLD void judge_held(const struct consumer *peer)
 {
@@ -300,10 +318,12 @@ static RP_COLD void judge_held(const struct consumer *peer)
 	if (health_is_excluded(&peer->health))
 		return;
 	/* Where all workers fail now and then, each has a series of failures by chance. */
-	if (own_failures >= OUTLIER_FACTOR * peer_failures + OUTLIER_MARGIN)
+	if (own_failures < OUTLIER_FACTOR * peer_failures + OUTLIER_MARGIN)
+		health_set_state(c, HEALTH_PROBING);
+	else if (c->health.blame == BLAME_PROVEN)
 		eject(c);
 	else
-		health_set_state(c, HEALTH_PROBING);
+		suspect(c);
 }
 
 static void record_successes(struct consumer *c, uint32_t count)
@@ -353,14 +373,14 @@ static RP_COLD void record_unsuccessful(
 		break;
 	case DELIVERY_FAULT:
 		c->owner->consumers.has_faults = true;
-		record_failure(c);
+		record_failure(c, result);
 		break;
 	case DELIVERY_REJECTED:
-		record_failure(c);
+		record_failure(c, result);
 		break;
 	case DELIVERY_TIMED_OUT:
 		if (is_timeout_of_worker(c, run))
-			record_failure(c);
+			record_failure(c, result);
 		break;
 	case DELIVERY_SUCCEEDED:
 	case DELIVERY_ABANDONED:

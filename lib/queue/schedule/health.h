@@ -17,6 +17,10 @@
  *      |               |  v                                                           |
  *      +--succeeds-- PROBING <------------------ the ejection time ends --------------+
  *
+ * A few bad jobs all reach the same worker if the others are busy. Faults therefore eject a worker
+ * only if it also fails a probe after that success. The hold continues until the probe, so that
+ * the other workers meet the rest of the bad jobs.
+ *
  * Held and ejected workers are *excluded*: they keep their deliveries, and get no message that a
  * sound worker could take. The limits in pool_health.h decide whether a worker may be excluded, and
  * return it to HEALTHY early. An excluded worker whose pool has no sound member is a *last resort*
@@ -54,6 +58,13 @@ enum health_state {
 	HEALTH_STATE_COUNT
 };
 
+/** How far a worker's failures since its last recovery are known to be its own. */
+enum health_blame {
+	BLAME_UNKNOWN,
+	BLAME_SUSPECTED, /**< Another worker has succeeded, so the next probe decides. */
+	BLAME_PROVEN,
+};
+
 /** The times for which the completed jobs and tasks of one worker have run. */
 struct worker_times {
 	uint64_t count;
@@ -69,6 +80,7 @@ struct health {
 	uint8_t role;	    /**< An enum pool_role, which pool_health.c keeps. */
 	uint8_t holds;	    /**< The holds since the last success or ejection. */
 	uint8_t multiplier; /**< The last ejection time, in units of the base ejection time. */
+	uint8_t blame;	    /**< An enum health_blame. */
 	bool is_failing;
 	/** A bit for each recent result that was a failure, the latest lowest. */
 	uint64_t history;

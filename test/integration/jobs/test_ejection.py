@@ -53,7 +53,7 @@ def test_a_failing_worker_is_ejected(start):
     assert all(outcome(requester, sid).startswith("WORKER_ERROR") for sid in backlog[:5])
     healthy.reply(running, b"done")
     assert outcome(requester, first) == b"done"
-    # After a stall of 2 s, a probe has preceded the success. The next hold lasts twice as long.
+    # The worker must also fail a probe, or several after a stall.
     failures = 5
     while not is_ejected_soon(a, "gpu3:<b>"):
         fail_job(sick)

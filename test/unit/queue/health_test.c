@@ -260,10 +260,10 @@ static void test_a_burst_waits_for_the_first_success(void **state)
 	cluster_run(c, SEC);
 	assert_string_equal(row(0).state, "held");
 	assert_int_equal(ejections(), 0);
-	cluster_run(c, 20 * SEC);
+	cluster_run(c, 40 * SEC);
 	assert_string_equal(row(0).state, "ejected");
-	/* Five failures, three jobs in the other slots, and the probes after 2, 6 and 14 s. */
-	assert_in_range(failed, 5, 11);
+	/* Five failures, three jobs in the other slots, and the probes after 2, 6, 14 and 22 s. */
+	assert_in_range(failed, 5, 12);
 	cluster_run(c, 200 * SEC);
 }
 
@@ -286,10 +286,13 @@ static void test_the_ejection_time_grows_and_decays(void **state)
 {
 	add_pair("m", 10 * MS);
 	submit(10, 100 * MS, SEC);
+	assert_string_equal(row(0).state, "held");
+	assert_int_equal(seconds_to_next_delivery(), 2);
+	submit(1, 100 * MS, SEC);
 	assert_string_equal(row(0).state, "ejected");
 	assert_string_equal(row(0).label, "sick");
 	assert_true(row(0).worker.is_ejected);
-	assert_int_equal(row(0).worker.failures, 5);
+	assert_int_equal(row(0).worker.failures, 6);
 	assert_int_equal(seconds_to_next_delivery(), 10);
 	assert_int_equal(seconds_to_next_delivery(), 20);
 	workers[0].script = "s";
@@ -300,6 +303,7 @@ static void test_the_ejection_time_grows_and_decays(void **state)
 	submit(100, SEC, SEC);
 	workers[0].script = "m";
 	submit(11, 100 * MS, SEC);
+	assert_int_equal(seconds_to_next_delivery(), 2);
 	assert_int_equal(seconds_to_next_delivery(), 10);
 }
 
@@ -323,7 +327,7 @@ static void test_at_most_half_of_a_pool_is_ejected(void **state)
 
 	for (unsigned i = 0; i < 5; i++)
 		add_worker(i, i < 4 ? "e" : "s", 10 * MS, ";prefetch=4");
-	submit(60, 50 * MS, SEC);
+	submit(160, 50 * MS, SEC);
 	for (unsigned i = 0; i < 5; i++)
 		ejected += row(i).worker.is_ejected;
 	assert_int_equal(ejected, 2);
@@ -364,7 +368,7 @@ static void test_an_ejected_worker_gets_only_the_jobs_that_no_other_can_run(void
 	add_worker(0, "e", 10 * MS, ";prefetch=4;cap=gpu,tpu");
 	add_worker(1, "s", 10 * MS, ";prefetch=1;cap=gpu");
 	add_worker(2, "s", 10 * MS, ";prefetch=4");
-	submit(40, 50 * MS, SEC);
+	submit(80, 50 * MS, SEC);
 	assert_string_equal(row(0).state, "ejected");
 
 	workers[0] = (struct worker){"h"};
@@ -384,7 +388,7 @@ static void test_an_ejected_worker_gets_only_the_jobs_that_no_other_can_run(void
 static void test_an_ejected_worker_returns_when_the_healthy_one_leaves(void **state)
 {
 	add_pair("e", 10 * MS);
-	submit(12, 50 * MS, SEC);
+	submit(60, 50 * MS, SEC);
 	/* A worker that only attaches again has not left. */
 	cluster_subscribe(c, 0, "q", 2, 2, 0, ";prefetch=5");
 	cluster_run(c, 100 * MS);
@@ -411,6 +415,22 @@ static void test_a_series_of_failures_by_chance_ejects_nobody(void **state)
 	add_worker(0, "essessessesseeeee", 10 * MS, ";prefetch=4");
 	add_worker(1, "ess", 10 * MS, ";prefetch=4");
 	submit(300, 50 * MS, SEC);
+	assert_int_equal(ejections(), 0);
+}
+
+static void test_bad_jobs_that_reach_the_only_free_worker_eject_nobody(void **state)
+{
+	add_worker(1, "s", 3 * SEC, ";prefetch=1");
+	submit(1, 10 * MS, 60 * SEC);
+	/* Two bad inputs are tried three times each. The sixth attempt is a probe. */
+	add_worker(0, "m", 10 * MS, ";prefetch=1");
+	submit(6, 10 * MS, 60 * SEC);
+	cluster_run(c, 3 * SEC);
+	assert_int_equal(row(0).worker.failures, 6);
+
+	workers[0].script = "s";
+	submit(10, 300 * MS, 60 * SEC);
+	assert_string_equal(row(0).state, "ready");
 	assert_int_equal(ejections(), 0);
 }
 
@@ -463,9 +483,9 @@ static void test_plain_messages_count_only_if_marked(void **state)
 	publish(20, 50 * MS);
 	assert_int_equal(row(0).worker.failures, 0);
 	workers[0].script = "m";
-	publish(20, 50 * MS);
+	publish(60, 50 * MS);
 	assert_string_equal(row(0).state, "ejected");
-	assert_int_equal(row(0).worker.failures, 5);
+	assert_int_equal(row(0).worker.failures, 6);
 
 	cluster_run(c, 10 * SEC);
 	workers[0] = (struct worker){"s", SEC};
@@ -560,6 +580,7 @@ int main(void)
 		TEST(test_an_ejected_worker_returns_when_the_healthy_one_leaves),
 		TEST(test_nobody_is_ejected_when_everybody_fails),
 		TEST(test_a_series_of_failures_by_chance_ejects_nobody),
+		TEST(test_bad_jobs_that_reach_the_only_free_worker_eject_nobody),
 		TEST(test_requesters_cannot_eject_a_worker),
 		TEST(test_a_cancellation_at_the_deadline_is_a_timeout),
 		TEST(test_plain_messages_count_only_if_marked),
