@@ -77,7 +77,7 @@ struct state {
 	struct shares *shares;		       /**< NULL while no job has met a named group. */
 	uint64_t rate_ns; /**< rate_limit forbids a delivery before this time. See rate.h. */
 	struct shedding shedding;
-	struct group_depths *group_depths; /**< NULL until group_depth_max has applied. */
+	struct group_depths *group_depths; /**< NULL until a group's limit has applied. */
 	struct task_table *tasks;	   /**< NULL until the queue has had a task. */
 	struct dedup dedup;
 	struct rp_list calls; /**< The open calls to other queues. */

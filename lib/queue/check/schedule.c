@@ -1131,6 +1131,7 @@ static void check_group_depths(struct check *c, const struct state *s)
 	const char *invariant = "a group's depth counts its live messages";
 	const struct group_depths *depths = s->group_depths;
 	struct log log = s->backlog.log;
+	uint64_t message_bytes = 0, group_bytes = 0;
 	struct log_ref r;
 
 	foreach_checked (depth, c, &depths->all, struct group_depth, link)
@@ -1148,12 +1149,15 @@ static void check_group_depths(struct check *c, const struct state *s)
 		CHECK(c, n, "%s: message %" PRIu64 " is not counted", invariant, log_id(&r));
 		tally_of(c, RP_CONTAINER_OF(n, struct group_depth, by_digest), TALLY_GROUP_DEPTH)
 			->messages++;
+		message_bytes += log_size(&r, 1);
 	}
 	foreach_checked (depth, c, &depths->all, struct group_depth, link) {
 		CHECK(c, depth->count > 0, "a group's depth ends with its last message");
 		CHECK_EQUAL(c, invariant, depth->count,
 			tally_of(c, depth, TALLY_GROUP_DEPTH)->messages);
+		group_bytes += depth->bytes;
 	}
+	CHECK_EQUAL(c, invariant, group_bytes, message_bytes);
 }
 
 static void check_run_times(struct check *c, const struct state *s)

@@ -37,6 +37,8 @@
 /* The work of enqueueing one message on the slow path. */
 #define ENQUEUE_WORK 16
 #define GROUP_CHECK_WORK 8
+/* A named group leaves this fraction of its own size free below the default limits. */
+#define GROUP_HEADROOM_DIVISOR 3
 
 /* ---- The limits of the queue and of the node ---- */
 
@@ -363,45 +365,100 @@ static uint64_t group_entered(const struct state *s, const struct rp_message *m,
 	return is_duplicate ? 0 : rp_schedule_of(m).group_digest;
 }
 
-/* Returns true if no group would exceed group_depth_max with the messages of a checked batch. */
-static bool groups_have_space(struct state *s, struct rp_span batch, uint8_t flags)
+/*
+ * Checks that a batch leaves the headroom of a group free, which is a fraction of the group's own
+ * size. The largest group is thus refused first. The limits that a policy sets stay exact.
+ * Returns RP_Q_OK, or the status of the default limit that is too near.
+ */
+static enum rp_qstatus check_headroom(const struct state *s, const struct admission *batch,
+	uint32_t group_count, uint64_t group_bytes)
 {
-	bool has_space = true;
+	struct admission a = {.count = batch->count, .bytes = batch->bytes};
+	enum rp_qstatus status;
+
+	/* A queue that drops old messages always has space for another group. */
+	if (s->policy->drop_oldest)
+		return RP_Q_OK;
+	if (!s->policy->depth_max)
+		a.count += group_count / GROUP_HEADROOM_DIVISOR;
+	if (!s->policy->bytes_max)
+		a.bytes += group_bytes / GROUP_HEADROOM_DIVISOR;
+	status = check_queue_limits(s, &a);
+	if (status != RP_Q_OK || s->policy->bytes_max || s->backlog.log.pager)
+		return status;
+	/* The memory of a small or busy node ends before the queue's limit. */
+	if (!memory_fits_node(s->memory, a.bytes, MEMORY_NEW_WORK))
+		return RP_Q_QUEUE_BUFFERS;
+	return RP_Q_OK;
+}
+
+/* Returns true if a batch might be refused for one of its groups, so that groups need counting. */
+static bool may_refuse_group(const struct state *s, const struct admission *batch)
+{
+	const struct log *log = &s->backlog.log;
+
+	if (s->policy->group_depth_max)
+		return true;
+	/* The queue's limits do not apply to chunks and duplicates. */
+	if (batch->count == 0)
+		return false;
+	/* No group is larger than the queue. */
+	return check_headroom(s, batch, log->live + batch->count, log->bytes + batch->bytes) !=
+	       RP_Q_OK;
+}
+
+/* Decides whether a group may have the size that a message of a batch has given the group. */
+static enum rp_qstatus check_group(
+	const struct state *s, const struct group_depth *group, const struct admission *batch)
+{
+	if (s->policy->group_depth_max && group->count > s->policy->group_depth_max)
+		return RP_Q_GROUP_DEPTH;
+	/* The headroom is there for a group's first message. A dead letter is no new work. */
+	if (group->count == 1 || batch->use == MEMORY_PROGRESS)
+		return RP_Q_OK;
+	return check_headroom(s, batch, group->count, group->bytes);
+}
+
+/* Returns the first refusal of a group of a checked batch, or RP_Q_OK. */
+static enum rp_qstatus check_groups(
+	struct state *s, struct rp_span batch, uint8_t flags, const struct admission *a)
+{
+	enum rp_qstatus status = RP_Q_OK;
 
 	/* A batch can have several messages of one group, so all are counted on trial. */
 	for (struct rp_span rest = batch; rest.length > 0;) {
 		struct rp_message m = rp_batch_take(&rest);
 		uint64_t digest = group_entered(s, &m, flags);
-		uint32_t depth = digest ? group_depth_add(s, digest) : 0;
+		const struct group_depth *group;
 
-		if (depth > s->policy->group_depth_max)
-			has_space = false;
+		if (!digest)
+			continue;
+		group = group_depth_add(s, digest, rp_message_size(&m));
+		if (status == RP_Q_OK)
+			status = check_group(s, group, a);
 	}
 	for (struct rp_span rest = batch; rest.length > 0;) {
 		struct rp_message m = rp_batch_take(&rest);
 		uint64_t digest = group_entered(s, &m, flags);
 
 		if (digest)
-			group_depth_subtract(s, digest);
+			group_depth_subtract(s, digest, rp_message_size(&m));
 		work_spend(s->qs, GROUP_CHECK_WORK);
 	}
-	return has_space;
+	return status;
 }
 
-/*
- * Applies group_depth_max to a checked batch. RP_Q_STALL means an interrupted command, which has
- * freed `dropped_bytes` of memory so far.
- */
+/* Applies the limits of groups to a checked batch. RP_Q_STALL means an interrupted command. */
 static RP_COLD enum rp_qstatus admit_groups(
-	struct state *s, struct rp_span batch, uint8_t flags, uint64_t dropped_bytes)
+	struct state *s, struct rp_span batch, uint8_t flags, struct admission a)
 {
 	enum rp_qstatus status = group_depths_catch_up(s);
 
 	if (status == RP_Q_STALL)
-		progress_save(s, &(struct command_progress){.dropped_bytes = dropped_bytes});
+		progress_save(s, &(struct command_progress){.dropped_bytes = a.dropped_bytes});
 	if (status != RP_Q_OK)
 		return status;
-	return groups_have_space(s, batch, flags) ? RP_Q_OK : RP_Q_GROUP_DEPTH;
+	return check_groups(s, batch, flags, &a);
 }
 
 /* Parks a new message for RP_QUEUE_PUBLISH_PARKED. The value of its first header is the reason. */
@@ -598,12 +655,6 @@ static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publis
 		status = admit_each(s, batch, head->flags, age_ns, &new_count);
 		if (status != RP_Q_OK)
 			return status;
-		/* This check comes before any drop, so a full group never displaces other groups.
-		 */
-		if (s->policy->group_depth_max && (summary->flags & RP_MESSAGE_ATTRIBUTES))
-			status = admit_groups(s, batch, head->flags, dropped_bytes);
-		if (status != RP_Q_OK)
-			return status;
 	}
 	if (has_oversized_value(s, head, summary))
 		return RP_Q_TOO_LARGE;
@@ -614,6 +665,13 @@ static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publis
 		.use = is_dead_letter ? MEMORY_PROGRESS : MEMORY_NEW_WORK,
 		.may_interrupt = true,
 		.dropped_bytes = dropped_bytes};
+	/* This check comes before any drop, so a full group never displaces other groups. */
+	if (is_slow && (summary->flags & RP_MESSAGE_ATTRIBUTES) &&
+		may_refuse_group(s, &admission)) {
+		status = admit_groups(s, batch, head->flags, admission);
+		if (status != RP_Q_OK)
+			return status;
+	}
 	/* A queue that is durable, or about to be, also needs the consent of lib/durable. */
 	if (s->asks_journal) {
 		status = journal_reserve(s, batch, &admission);
@@ -742,8 +800,8 @@ static enum rp_qstatus admit_task(struct state *s, const struct rp_message *m, s
 		return RP_Q_NO_CONSUMER;
 	if (!outcome_space_admits_tasks(s))
 		return RP_Q_OUTCOMES_FULL;
-	if (s->policy->group_depth_max)
-		status = admit_groups(s, bytes, /* flags= */ 0, /* dropped_bytes= */ 0);
+	if (may_refuse_group(s, &admission))
+		status = admit_groups(s, bytes, /* flags= */ 0, admission);
 	if (status == RP_Q_OK && s->asks_journal)
 		status = journal_reserve(s, bytes, &admission);
 	return status == RP_Q_OK ? admit(s, admission) : status;

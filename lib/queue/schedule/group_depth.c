@@ -24,21 +24,22 @@ static void group_depth_free(struct state *s, struct group_depth *depth)
 	memory_free(s->memory, depth, sizeof(*depth));
 }
 
-uint32_t group_depth_add(struct state *s, uint64_t digest)
+const struct group_depth *group_depth_add(struct state *s, uint64_t digest, uint64_t bytes)
 {
 	struct group_depth *depth = group_depth_find(s, digest);
 
 	if (!depth) {
 		depth = memory_alloc(s->memory, sizeof(*depth));
-		depth->count = 0;
+		*depth = (struct group_depth){0};
 		rp_hmap_add(&s->group_depths->by_digest, &depth->by_digest, digest);
 		rp_list_push_back(&s->group_depths->all, &depth->link);
 	}
 	depth->count++;
-	return depth->count;
+	depth->bytes += bytes;
+	return depth;
 }
 
-void group_depth_subtract(struct state *s, uint64_t digest)
+void group_depth_subtract(struct state *s, uint64_t digest, uint64_t bytes)
 {
 	struct group_depth *depth = group_depth_find(s, digest);
 
@@ -46,6 +47,7 @@ void group_depth_subtract(struct state *s, uint64_t digest)
 	if (!depth)
 		return;
 	depth->count--;
+	depth->bytes -= RP_MIN(bytes, depth->bytes);
 	if (depth->count == 0)
 		group_depth_free(s, depth);
 }
@@ -99,7 +101,7 @@ enum rp_qstatus group_depths_catch_up(struct state *s)
 		if (digest) {
 			if (!can_count(s, digest))
 				return RP_Q_QUEUE_BUFFERS;
-			group_depth_add(s, digest);
+			group_depth_add(s, digest, log_size(&r, 1));
 		}
 		depths->counted_id = log_id(&r) + 1;
 		visited++;
@@ -117,7 +119,7 @@ RP_COLD void group_depths_on_settle(struct state *s, const struct log_ref *r, ui
 			return;
 		digest = live_digest(&at);
 		if (digest)
-			group_depth_subtract(s, digest);
+			group_depth_subtract(s, digest, log_size(&at, 1));
 	}
 }
 

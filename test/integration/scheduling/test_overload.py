@@ -6,8 +6,9 @@ import time
 import pytest
 
 from harness import bulk
+from harness.cluster import Cluster
 from harness.common import KIB, MIB, wait_until
-from harness.nats_wire import Client
+from harness.nats_wire import Client, with_listeners
 from integration.nats.job_clients import Worker, call, headers_of, outcome
 
 HOUR_MS = 3600000
@@ -65,6 +66,17 @@ def test_job_ttl_max_ms(node, durability):
 
     node.define("brief", durability=durability, job_ttl_max_ms=50)
     assert call(requester, "$RP.JOB.brief", headers=timeout(HOUR_MS)).startswith("DEADLINE_EXCEEDED")
+
+
+@pytest.mark.parametrize("limits", [{"queue_bytes": 4 * MIB}, {"queue_depth": 40}, {"queue_memory_bytes": 8 * MIB}], ids=str)
+def test_the_largest_group_is_refused_first(start, limits):
+    node, = start(with_listeners(Cluster(nodes=1, config={"limits": limits}))).nodes
+    data = bytes(100 * KIB)
+    assert 0 < len(refusals(node, 100, data, {"Ringpost-Group": "large"})) < 75
+    assert not refusals(node, 5, data, {"Ringpost-Group": "small"})
+    assert call(Client(node.nats), "$RP.JOB.q", data, {"Ringpost-Group": "large"}).startswith("OVERLOADED")
+    node.ctl("queue", "purge", "q")
+    assert not refusals(node, 25, data, {"Ringpost-Group": "large"})
 
 
 def test_group_depth_max_counts_the_messages_on_disk_after_a_restart(start):
