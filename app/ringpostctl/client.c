@@ -123,6 +123,28 @@ static uint64_t admission_timeout_ns(const struct client *c)
 	return outage_is_patient(&c->outage, c->endpoint_count) ? PATIENT_TIMEOUT_NS : TIMEOUT_NS;
 }
 
+/* Makes a call that fails only after `timeout_ns` in which no request or response has advanced. */
+static void call_while_advancing(struct client *c, const char *path,
+	const ProtobufCMessage *request, uint64_t timeout_ns, struct response *a)
+{
+	struct rp_grpc_client_call *call = call_start(c, path, request, RP_NEVER, on_response, a);
+	uint64_t start_ns = rp_loop_clock_ns();
+
+	while (!a->done) {
+		uint64_t end_ns =
+			RP_MAX(start_ns, rp_grpc_channel_progress_ns(c->channel)) + timeout_ns;
+		uint64_t now_ns = rp_loop_clock_ns();
+
+		if (now_ns >= end_ns) {
+			rp_grpc_client_call_cancel(call);
+			on_response(
+				a, RP_GRPC_DEADLINE_EXCEEDED, "context deadline exceeded", NULL, 0);
+			return;
+		}
+		rp_loop_run_once(c->loop, end_ns - now_ns);
+	}
+}
+
 /* Makes a call and waits for the response, without printing anything. */
 static void call_once(struct client *c, const char *path, const ProtobufCMessage *request,
 	uint64_t default_timeout_ns, struct response *a)
@@ -130,6 +152,11 @@ static void call_once(struct client *c, const char *path, const ProtobufCMessage
 	uint64_t timeout_ns = c->options->command_timeout_ns ?: c->timeout_ns ?: default_timeout_ns;
 
 	*a = (struct response){0};
+	/* These calls carry bodies and results, which take long on a slow network. */
+	if (!c->options->command_timeout_ns && strstr(path, "/etcdserverpb.KV/")) {
+		call_while_advancing(c, path, request, timeout_ns, a);
+		return;
+	}
 	/* The loop time is stale if the command has waited for standard input. */
 	call_start(c, path, request, rp_loop_clock_ns() + timeout_ns, on_response, a);
 	while (!a->done && rp_loop_run_once(c->loop, TIMEOUT_NS) >= 0)

@@ -8,7 +8,9 @@
  * in bursts.
  *
  * Each side sends a PING with its current time every heartbeat_ns, and the other side echoes the
- * time in a PONG. The link is dead when the latest answered PING is older than dead_after_ns.
+ * time in a PONG. Both can wait behind a window of data, so any frame counts as an answer: the link
+ * is dead after dead_after_ns without a frame. A part of a frame does not count, because a damaged
+ * length could otherwise keep a useless link alive.
  *
  * The handshake and the heartbeats are small, so they pass a switch whose MTU is too low. A new
  * link therefore begins with a probe: enough PINGs in one write to fill a packet. All but the last
@@ -63,7 +65,7 @@ void link_line_up(struct link_line *line, uint64_t now_ns)
 
 	RP_ASSERT(line->conn && line->conn->state == LINK_PROVEN);
 	line->conn->state = LINK_UP;
-	line->answered_ns = line->ping_at_ns = now_ns;
+	line->answered_ns = line->heard_ns = line->ping_at_ns = now_ns;
 	link_arm_timer(l, now_ns);
 	link_line_mark(line);
 	RP_LOG(RP_LOG_LINK, RP_LOG_DEBUG, "link %u to node %s is up over %s", line->link,
@@ -84,6 +86,7 @@ static bool heartbeat_frame(
 {
 	struct rp_links *l = line->peer->links;
 
+	line->heard_ns = now_ns;
 	if (h->type == RP_FRAME_PING) {
 		/* Answer only the newest PING at the next flush, so a flood cannot grow a queue. */
 		l->counters.pings_received += line->conn->state == LINK_UP;
@@ -229,6 +232,7 @@ static void burst_deliver(struct link_conn *c, struct line_burst *b, uint64_t no
 
 	consumed(c, b->bytes, now_ns);
 	l->counters.frames_received += b->count;
+	c->line->heard_ns = now_ns;
 	c->line->frames_received += b->count;
 	if (unlikely(link_is_monitor(c->line->link)))
 		l->on_monitor_frames(c, b->frames, b->count, now_ns);
@@ -534,7 +538,7 @@ static void heartbeat(struct link_line *line, uint64_t now_ns)
 	struct rp_links *l = line->peer->links;
 	struct link_conn *c = line->conn;
 
-	if (now_ns >= line->answered_ns + l->config.dead_after_ns) {
+	if (now_ns >= line->heard_ns + l->config.dead_after_ns) {
 		link_owner_lost(c, RP_LINK_DOWN_DEAD, now_ns);
 		return;
 	}
@@ -544,7 +548,7 @@ static void heartbeat(struct link_line *line, uint64_t now_ns)
 		link_line_mark(line);
 		link_owner_check_path(c, now_ns);
 	}
-	link_arm_timer(l, RP_MIN(line->ping_at_ns, line->answered_ns + l->config.dead_after_ns));
+	link_arm_timer(l, RP_MIN(line->ping_at_ns, line->heard_ns + l->config.dead_after_ns));
 	if (c->rx_starved) {
 		link_conn_enter(c);
 		link_line_receive(c, now_ns);

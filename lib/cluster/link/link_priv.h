@@ -195,6 +195,7 @@ struct link_line {
 	 * of that PING, and the send time of the latest PING.
 	 */
 	uint64_t ping_at_ns, answered_ns, rtt_ns, last_ping_ns;
+	uint64_t heard_ns; /**< When the latest complete frame arrived. */
 	bool ping_due, pong_due, pinged;
 	uint64_t pong_value;
 

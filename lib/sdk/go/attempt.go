@@ -10,13 +10,13 @@ package ringpost
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"math"
 	"net"
-	"os"
 	"sync/atomic"
 	"time"
 
@@ -29,7 +29,8 @@ const loginTimeout = 12 * time.Second
 // A connection is one connection of nats.go, which never reconnects.
 type connection struct {
 	*nats.Conn
-	node node
+	node   node
+	socket *socket // nil with nats.InProcessServer
 	// These channels get a signal when the node begins to drain, and when the connection ends.
 	draining, lost chan struct{}
 	usesRaft       bool
@@ -56,8 +57,10 @@ type socket struct {
 	// detach keeps the socket open beyond the attempt's context, and reports whether the socket is still open.
 	detach    func() bool
 	isGreeted bool
-	greeting  []byte // the input until the end of its first line
-	failure   error  // why the login has failed, as far as the plain bytes show
+	greeting  []byte      // the input until the end of its first line
+	failure   error       // why the login has failed, as far as the plain bytes show
+	hasInput  atomic.Bool // A read has ended since the last check of the silence.
+	spool     spool
 }
 
 // connect connects to a node and logs in.
@@ -66,6 +69,7 @@ func (a *attempt) connect(n node) (*connection, error) {
 		leaderLost: make(chan struct{}, 1)}
 	options := *a.options
 	options.Url, options.CustomDialer = n.url.String(), a
+	options.MaxPingsOut = math.MaxInt // watchSilence applies the limit.
 	if n.tlsName != "" {
 		options.TLSConfig = withServerName(options.TLSConfig, n.tlsName)
 	}
@@ -87,8 +91,11 @@ func (a *attempt) connect(n node) (*connection, error) {
 		conn.Close()
 		return nil, a.ctx.Err()
 	}
-	c.Conn = conn
+	c.Conn, c.socket = conn, a.socket
 	if a.socket != nil {
+		if interval := conn.Opts.PingInterval; interval > 0 {
+			c.watchSilence(interval, cmp.Or(a.options.MaxPingsOut, nats.DefaultMaxPingOut), 0)
+		}
 		hasLeader, usesRaft := leaderIn(a.socket.greeting)
 		c.usesRaft = usesRaft
 		c.setLeader(hasLeader || !usesRaft)
@@ -144,6 +151,7 @@ func (a *attempt) SkipTLSHandshake() bool {
 
 func (s *socket) Read(buffer []byte) (int, error) {
 	n, err := s.Conn.Read(buffer)
+	s.hasInput.Store(true)
 	if s.attempt.isOver.Load() {
 		return n, err
 	}
@@ -160,16 +168,6 @@ func (s *socket) Read(buffer []byte) (int, error) {
 		s.failure = errorOfNode(text)
 	} else if err != nil {
 		s.failure = err
-	}
-	return n, err
-}
-
-// Write closes the socket after a timeout. nats.go would otherwise let each further write to a frozen node wait for its
-// own timeout, and would send no ping meanwhile.
-func (s *socket) Write(data []byte) (int, error) {
-	n, err := s.Conn.Write(data)
-	if errors.Is(err, os.ErrDeadlineExceeded) {
-		s.Conn.Close()
 	}
 	return n, err
 }

@@ -44,7 +44,7 @@ type Client struct {
 
 	// mu guards the remaining fields, and all sessions and jobs. Nothing blocks on the network while mu is locked.
 	mu         sync.Mutex
-	conn       *nats.Conn
+	conn       *connection
 	state      connectionState
 	outage     outage
 	maxPayload int
@@ -139,7 +139,7 @@ func (c *Client) adopt(conn *connection) {
 	maxPayload := int(conn.MaxPayload())
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.conn, c.maxPayload = conn.Conn, maxPayload
+	c.conn, c.maxPayload = conn, maxPayload
 	c.setState(online)
 }
 

@@ -178,7 +178,7 @@ func (c *Client) write() {
 				msg.Reply = c.replyPrefix + strconv.FormatUint(m.query, 10)
 			}
 			// A command fails only with its connection, and the session then resumes. With the error below, nothing was sent.
-			if conn.PublishMsg(&msg) == nats.ErrReconnectBufExceeded && m.query != 0 {
+			if conn.publish(&msg) == nats.ErrReconnectBufExceeded && m.query != 0 {
 				c.mu.Lock()
 				c.failQuery(m.query, errNoNode())
 				c.mu.Unlock()

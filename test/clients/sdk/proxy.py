@@ -5,6 +5,7 @@ import contextlib
 import select
 import socket
 import threading
+import time
 
 UP, DOWN = "to the node", "to the client"
 WAIT_S = 60
@@ -25,6 +26,7 @@ class Proxy:
         self.trap = None
         self.seen = {UP: bytearray(), DOWN: bytearray()}
         self.held = set()
+        self.bytes_per_s = None
         # A word that neither side receives, because the proxy turns it into upper case.
         self.hidden = b""
         threading.Thread(target=self._accept, daemon=True).start()
@@ -107,6 +109,8 @@ class Proxy:
                         self._cut()
                     elif self.budgets:
                         self.budgets[0] -= len(data)
+                if self.bytes_per_s:
+                    time.sleep(len(data) / self.bytes_per_s)
                 sink.sendall(data.replace(self.hidden, self.hidden.upper()))
                 tail = data[-3:]
         with contextlib.suppress(OSError):

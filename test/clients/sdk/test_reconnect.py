@@ -115,6 +115,31 @@ def test_a_client_leaves_a_frozen_node_for_an_announced_one(enter, start, freeze
         wait_until("the client has moved", lambda: other.stat("nats_connections") == 1)
 
 
+def test_large_messages_cross_a_slow_link_on_one_connection(enter, node):
+    """Each transfer takes 7 s, and the pings or their answers wait behind it. All transfers run at once."""
+    size, proxies, jobs = 1_400_000, [], []
+    for name in ("python", "go"):
+        sdk = DRIVERS[name]()
+        enter(Worker(sdk, node.nats, name, slots=2))
+        for steps, request_size, response in [("chunks:1:1:0", size, chunks(1)), (f"chunks:1:{size}:0", 100, chunks(size))]:
+            proxy = enter(Proxy(node.nats))
+            proxy.hidden, proxy.bytes_per_s = b"connect_urls", size / 7
+            requester = enter(Requester(sdk, proxy.url))
+            jobs.append((requester, requester.start(name, steps, f"size={request_size}", "timeout=60000"), response))
+            proxies.append(proxy)
+    for requester, job, response in jobs:
+        requester.expect(job, response)
+    assert [proxy.seen[UP].count(b"CONNECT {") for proxy in proxies] == [1, 1, 1, 1]
+
+
+def test_ringpostctl_sends_a_large_job_over_a_slow_link(enter, node):
+    proxy = enter(Proxy(node.client))
+    proxy.bytes_per_s = 200_000
+    enter(Worker(DRIVERS["python"](), node.nats, "q"))
+    command = node.ctl_command("run", "q", endpoints=proxy.url.removeprefix("nats://"))
+    assert subprocess.check_output(command, input=b"job chunks:1:1:0\n".ljust(1_400_000), timeout=WAIT_S).strip() == b"0"
+
+
 def test_a_worker_cancels_a_job_that_was_lost_with_its_node(enter, node, sdk):
     """The handler sends no chunk, whose refusal would reveal the loss."""
     worker, requester = enter(Worker(sdk, node.nats, "q")), enter(Requester(sdk, node.nats))

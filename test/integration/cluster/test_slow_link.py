@@ -9,7 +9,9 @@ import pytest
 
 from harness.common import need, run, skip, wait_until
 from harness.namespaces import NamespaceCluster
+from harness.nats_wire import Client, with_listeners
 from integration.cluster.keys import value
+from integration.nats.job_clients import Worker, outcome
 
 
 @pytest.fixture
@@ -41,6 +43,27 @@ def test_write(nodes):
     sender, receiver = nodes
     slow_down(sender)
     wait_large(receiver, put_large(sender))
+
+
+def test_job(start):
+    """The heartbeats of the link wait behind the job."""
+    need("tc")
+    cluster = start(with_listeners(NamespaceCluster(nodes=2)))
+    cluster.enter_hub()
+    sender, receiver = cluster.nodes
+    with cluster.spaces[0].inside():
+        requester = Client(sender.nats)
+    data = os.urandom(1_000_000)
+    job = requester.start("$RP.JOB.q", data, {"Ringpost-Timeout-Ms": 120000})
+    sender.wait_stat("queue_enqueued", 1)
+    slow_down(sender)
+    with cluster.spaces[1].inside():
+        worker = Worker(receiver.nats, "q")
+    delivery = worker.job()
+    assert delivery.data == data
+    worker.reply(delivery, b"done")
+    assert outcome(requester, job) == b"done"
+    assert "[link] warning" not in sender.log_text()
 
 
 @pytest.mark.long

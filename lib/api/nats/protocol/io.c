@@ -655,6 +655,8 @@ void nats_conn_read(struct rp_nats_conn *conn)
 		result = read_and_parse(conn);
 	}
 	nats_set_paused(conn, result == PARSE_PAUSED);
+	nats_liveness_parsed(
+		conn, conn->state == CONN_OPEN && rp_bytebuf_used(&protocol->input) > 0);
 	if (result == PARSE_PAUSED) {
 		if (protocol->readable && awaits_only_login(conn))
 			watch_login(conn);

@@ -76,6 +76,23 @@ static void schedule_check(struct rp_nats_conn *conn)
 		nats_conn_check_in(conn, RP_MAX(first_ns - silence->total_ns, TICK_NS));
 }
 
+static void give_sign_of_life(struct rp_nats_conn *conn)
+{
+	struct nats_conn_protocol *protocol = &conn->protocol;
+	uint64_t now_ns = conn->nats->now_ns;
+
+	/* A client whose bytes no longer arrive should notice that, and reconnect. */
+	if (protocol->silence.total_ns >= NATS_SIGN_INTERVAL_NS * 2)
+		protocol->sign_due_ns = 0;
+	if (protocol->sign_due_ns == 0)
+		return;
+	if (now_ns >= protocol->sign_due_ns) {
+		protocol->sign_due_ns = now_ns + NATS_SIGN_INTERVAL_NS;
+		nats_send(conn, SPAN("PING\r\n"));
+	}
+	nats_conn_check_in(conn, protocol->sign_due_ns - now_ns);
+}
+
 bool nats_liveness_check(struct rp_nats_conn *conn)
 {
 	struct nats_silence *silence = &conn->protocol.silence;
@@ -92,6 +109,7 @@ bool nats_liveness_check(struct rp_nats_conn *conn)
 	}
 	if (silence->total_ns >= WORKER_SILENCE_NS && conn->jobs.worker_count > 0)
 		nats_jobs_set_silent(conn, /* is_silent= */ true);
+	give_sign_of_life(conn);
 	schedule_check(conn);
 	return true;
 }

@@ -75,6 +75,8 @@ struct nats_conn_protocol {
 
 	/* liveness.c */
 	struct nats_silence silence;
+	/** While an operation is unfinished, the time of the next sign of life. Otherwise 0. */
+	uint64_t sign_due_ns;
 	uint64_t used_ns; /**< The time of the last read or write. */
 
 	/* parser.c and large.c */

@@ -21,7 +21,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
 from nats.aio.client import Client as Nats
-from nats.errors import SecureConnWantedError, StaleConnectionError
+from nats.errors import SecureConnWantedError
 
 from ._backoff import Backoff, probe_pauses
 from ._probe import Address, find_leader, is_ip, look_up
@@ -46,11 +46,8 @@ _CLOSE_S = 1
 _DETOUR_S = 2
 # After an election, the client's node may report the leader this much later than another node.
 _ELECTION_SKEW_S = 1
-# A connection ends after this many unanswered pings, which are a second apart. On a slow network a ping can wait
-# longer behind one large message, so the limit doubles whenever a young connection ends in that way.
-_PINGS_MIN = 3
-_PINGS_MAX = 48
-_YOUNG_S = 60
+# A connection ends after this many pings, which are a second apart, without any input.
+_PINGS_MAX = 3
 
 _sockets: weakref.WeakSet["Socket"] = weakref.WeakSet()
 
@@ -88,7 +85,6 @@ class Socket(Nats):
         self.draining = False
         # The event is set while the node reports that it has no Raft leader.
         self.leaderless = asyncio.Event()
-        self.created_at = time.monotonic()
         _sockets.add(self)
 
     def descriptor(self) -> int:
@@ -103,7 +99,13 @@ class Socket(Nats):
         writer = getattr(self._transport, "_io_writer", None)
         if writer is None or writer.transport.is_closing():
             return None
-        return Wire(writer.transport, on_messages, self._fail)
+
+        def on_read(messages: list[Message]) -> None:
+            # Any input answers the pings, because a PING or its PONG can wait behind a large message.
+            self._pings_outstanding = 0
+            on_messages(messages)
+
+        return Wire(writer.transport, on_read, self._fail)
 
     def abandon(self) -> None:
         """Marks the connection as ended."""
@@ -115,7 +117,7 @@ class Socket(Nats):
         port = self.address[1]
         await self.connect(
             f"nats://[{ip}]:{port}" if ":" in ip else f"nats://{ip}:{port}", allow_reconnect=False,
-            connect_timeout=_CONNECT_S, ping_interval=1, skip_subject_validation=True,
+            connect_timeout=_CONNECT_S, ping_interval=1, max_outstanding_pings=_PINGS_MAX, skip_subject_validation=True,
             error_cb=self._on_error, closed_cb=self._on_closed, lame_duck_mode_cb=self._on_draining, **options)
         # nats-py starts TLS without telling asyncio's reader, so asyncio would log a warning when the node closes.
         writer = getattr(self._transport, "_io_writer", None)
@@ -202,7 +204,6 @@ class Dialer:
         # The nodes that the cluster has announced, each with the name that its certificate must have.
         self._announced: dict[Address, str] = {}
         self._previous: Address | None = None
-        self._pings = _PINGS_MIN
 
     def copy(self) -> "Dialer":
         """Returns a dialer with the same nodes and credentials, for another event loop."""
@@ -211,13 +212,8 @@ class Dialer:
         other._previous = None
         return other
 
-    def learn(self, ended: Socket) -> None:
-        """Takes over what a connection has found out about the cluster and the network."""
-        self._learn_nodes(ended)
-        slow = isinstance(ended.last_error, StaleConnectionError) and time.monotonic() - ended.created_at < _YOUNG_S
-        self._pings = min(2 * self._pings, _PINGS_MAX) if slow else _PINGS_MIN
-
-    def _learn_nodes(self, socket: Socket) -> None:
+    def learn(self, socket: Socket) -> None:
+        """Takes over what a connection has found out about the cluster."""
         self._previous = socket.address
         name = self._announced.get(socket.address, socket.address[0])
         peers = [(url.hostname or "", url.port or 4222) for url in socket.discovered_servers]
@@ -298,7 +294,7 @@ class Dialer:
         return None
 
     async def _find_leader(self, current: Socket) -> Address | None:
-        self._learn_nodes(current)
+        self.learn(current)
         # The address of `current` gets a probe too, because that address may belong to a load balancer.
         return await find_leader(self._addresses())
 
@@ -347,7 +343,7 @@ class Dialer:
     async def _open_ip(self, socket: Socket, ip: str) -> Socket:
         try:
             await socket.open(ip, tls_hostname=self._announced.get(socket.address, socket.address[0]),
-                              max_outstanding_pings=self._pings, token=self._token, **self._options)
+                              token=self._token, **self._options)
             if not socket.is_connected:
                 raise ConnectionError("the node closed the connection during the login")
         except BaseException:
