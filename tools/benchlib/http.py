@@ -5,6 +5,9 @@ The pool has 16 HTTP servers. Ringpost consists of one node with the default set
 process for each server. Each request goes to a random front end, over a connection that is kept alive.
 """
 import contextlib
+import os
+import re
+import shutil
 import tempfile
 import typing
 import urllib.request
@@ -12,9 +15,10 @@ from pathlib import Path
 
 from harness.common import wait_until
 from harness.ports import free_port
+from harness.real_servers import trial
+from harness.real_servers.scenarios import SCENARIOS
 
 from . import ROOT, common, results, systems
-from .results import Figure
 
 SERVERS, FRONTS = 16, 4
 SERVICE_S, UTILIZATION = 0.02, 0.8
@@ -73,10 +77,11 @@ POOL_ROWS = {'most': 'most requests at one server', 'p50': 'median latency, ms',
 
 CPU = ("The CPU time covers all of a system's processes, and Ringpost is compared with one HAProxy. A small request has about "
        '100 bytes each way. A stream gets an event of about 200 bytes every 10 to 20 ms, as from a language model. A lone '
-       "event wakes three of Ringpost's processes, against one HAProxy.")
+       "event wakes three of Ringpost's processes, against one HAProxy. The relay opens a connection for each request.")
 
-SUMMARY = [Figure('p99 latency through four front ends / four HAProxies', 'pool-ringpost', 'p99', 'pool-haproxies'),
-           Figure('p99 latency through four front ends / one HAProxy', 'pool-ringpost', 'p99', 'pool-haproxy')]
+REAL = ('The table has the percentage of calls that succeed, with the openai client and, unless named, uvicorn. '
+        '`test/harness/real_servers` has the scenarios and the configurations. Overload lasts 30 s, and the relay has '
+        '`--abort-on-close` where servers notice a close.')
 
 
 def wait_for_url(url):
@@ -149,8 +154,48 @@ def measure(args, found, loads):
                     found.add(f'{name}-{system}', results.json_of(words, seconds + 300))
 
 
+def find_llama_cpp():
+    """Puts llama-server on the PATH, as tools/check does."""
+    script = '. "$0" && conda_install llama-server llama.cpp >&2 && echo "$PATH"'
+    os.environ['PATH'] = common.sh('bash', '-c', script, str(ROOT / 'tools/common.sh')).strip()
+    if not shutil.which('llama-server'):
+        raise common.Failed('llama-server is not installed; install llama.cpp or micromamba, or omit `llama` with --only')
+
+
+def measure_scenarios(args, found, names):
+    for seed in range(args.runs):
+        found.wait_until_quiet()
+        for (name, proxy), (outcomes, most) in trial.compare(args.program, names, seed=seed, haproxy=args.haproxy).items():
+            calls = outcomes.total()
+            found.add(f'{name}-{proxy}', {'calls': calls, 'percent': 100 * outcomes['ok'] / calls, 'most': most, **outcomes})
+
+
+def describe_scenarios(found, names):
+    def cell(name, proxy):
+        excess = max(found.values[f'{name}-{proxy}']['most']) - SCENARIOS[name].slots
+        percents = found.values[f'{name}-{proxy}']['percent']
+        text = found.cell(f'{name}-{proxy}', 'percent') if len(set(percents)) > 1 else results.number(percents[0])
+        return f'{text}, **{excess} above the slots**' if excess > 0 else text
+
+    def row(name):
+        calls = results.number(found.median(f'{name}-ringpost', 'calls'))
+        return f'| {SCENARIOS[name].text} | {calls} | {" | ".join(cell(name, proxy) for proxy in trial.PROXIES)} |'
+
+    return ['', '## Real servers', '', REAL, '', '| | calls | Ringpost | HAProxy | HAProxy with `abortonclose` |',
+            '|---' * 5 + '|', *map(row, names)]
+
+
+def scenario_versions(names):
+    script = 'import importlib.metadata, sys; print(importlib.metadata.version(sys.argv[1]))'
+    versions = [(name, common.output_of(trial.python(), '-c', script, name)) for name in ('openai', 'uvicorn', 'gunicorn')]
+    if 'llama' in names:
+        output = common.output_of('sh', '-c', 'llama-server --version 2>&1')
+        versions += [('llama.cpp', version) for version in re.findall(r'^version: (.+)', output, re.M)]
+    return versions
+
+
 def describe_pool(found):
-    return ['', '## The pool', '', POOL, '', f'| | {" | ".join(SYSTEMS.values())} |', '|---' * (1 + len(SYSTEMS)) + '|',
+    return ['', POOL, '', f'| | {" | ".join(SYSTEMS.values())} |', '|---' * (1 + len(SYSTEMS)) + '|',
             *(f'| {text} | {" | ".join(found.cell(f"pool-{system}", figure) for system in SYSTEMS)} |'
               for figure, text in POOL_ROWS.items())]
 
@@ -181,7 +226,7 @@ def build_program(folder):
 
 
 def add_arguments(parser):
-    results.add_arguments(parser, list(LOADS), seconds=15)
+    results.add_arguments(parser, [*SCENARIOS, *LOADS], seconds=15)
     parser.add_argument('--haproxy', metavar='PROGRAM', default='haproxy', help='the HAProxy to compare with')
     parser.add_argument('--program', metavar='FILE', help='use this ringpost-http instead of building one')
 
@@ -190,13 +235,21 @@ def run(args):
     common.require_programs({'etcdctl': 'etcd-client', args.haproxy: 'haproxy'})
     found = results.prepare(args)
     args.program = args.program or build_program(args.build / 'bench-http')
-    args.httpload = common.build_go('httpload', args.build)
+    scenarios = [name for name in SCENARIOS if name in (args.only or SCENARIOS)]
     loads = [name for name in LOADS if name in (args.only or LOADS)]
-    measure(args, found, loads)
-
-    lines = [__doc__.split('\n\n')[1].strip(), '', PEER]
-    if 'pool' in loads:
-        lines += describe_pool(found)
-    lines += describe_cpu(found, loads)
-    version = common.output_of(args.haproxy, '-v').splitlines()[0].split(' - ')[0]
-    return found.finish('http', 'HTTP servers behind Ringpost', lines, SUMMARY, [('haproxy', version)])
+    lines = []
+    versions = [('haproxy', common.output_of(args.haproxy, '-v').splitlines()[0].split(' - ')[0])]
+    if 'llama' in scenarios:
+        find_llama_cpp()
+    if scenarios:
+        measure_scenarios(args, found, scenarios)
+        lines += describe_scenarios(found, scenarios)
+        versions += scenario_versions(scenarios)
+    if loads:
+        args.httpload = common.build_go('httpload', args.build)
+        measure(args, found, loads)
+        lines += ['', '## The pool', '', __doc__.split('\n\n')[1].strip(), '', PEER]
+        if 'pool' in loads:
+            lines += describe_pool(found)
+        lines += describe_cpu(found, loads)
+    return found.finish('http', 'HTTP servers behind Ringpost', lines, facts=versions)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Measures the pages of docs/results anew, and draws the chart. This takes about 35 minutes on an idle machine with two CPUs.
+"""Measures the pages of docs/results anew, and draws the chart. This takes about 40 minutes on an idle machine with two CPUs.
 
 A step that fails leaves its page as it was, and the other steps still run. The same command then continues with the steps
 that have not finished. Other tools write nics.md and soak.md, and `tools/bench goodput` gives the figures of tcp_links.md.

@@ -84,8 +84,9 @@ def test_pool(tmp_path):
 @pytest.mark.downloads
 def test_http():
     need("haproxy")
-    page = bench("http", "--only", "pool,lone-streams", "--program", http_proxy.program())
+    page = bench("http", "--only", "audio,pool,lone-streams", "--program", http_proxy.program())
     assert "| most requests at one server | 1 |" in page
+    assert "| one minute of audio | 1 | 100 | 100 | 100 |" in page
 
 
 @pytest.mark.long
