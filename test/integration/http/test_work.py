@@ -10,8 +10,8 @@ from harness.common import WAIT_S, wait_until
 from harness.http_proxy import Relay
 from harness.nats_wire import Client
 from harness.ports import free_port
-from integration.http.rig import (CLOSE, DEAF, GATE, LAST_CHUNK, OK, STREAM, Backend, Call, Script, chunk, fetch, read_until,
-                                  replace_file, start_curl, tls_options, whole)
+from integration.http.rig import (CLOSE, DEAF, GATE, LAST_CHUNK, OK, STREAM, Backend, Call, Script, chunk, fetch,
+                                  read_until, replace_file, start_curl, tls_options, whole)
 from integration.nats.job_clients import call
 
 pytestmark = DOWNLOADS
