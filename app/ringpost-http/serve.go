@@ -172,6 +172,7 @@ func (c *serveCommand) run(ctx context.Context) error {
 	}
 	defer client.Close()
 	c.monitor.client.Store(client)
+	go c.door.watchOutages()
 	slog.Info("ready")
 
 	select {

@@ -21,6 +21,9 @@ const (
 	// A request waits this long for a connection to a node, which covers the restart of a node.
 	nodePatience     = 5 * time.Second
 	nodePollInterval = 20 * time.Millisecond
+	// A submitted request ends after this long without a node, which exceeds the default time to resume a session.
+	outageMax          = 10 * time.Second
+	outagePollInterval = 250 * time.Millisecond
 	// waitMargin lets the news of a request that was started or shed at the end of its wait reach the front door.
 	// It exceeds startedAfter.
 	waitMargin = 5 * time.Second
@@ -36,6 +39,25 @@ var plainFields = []string{"content-type", "content-encoding", "traceparent", "t
 	"b3", "x-b3-traceid", "x-b3-spanid", "x-b3-parentspanid", "x-b3-sampled", "x-b3-flags"}
 
 var errNoNews = errors.New("neither the queue nor a relay has answered")
+
+var errOutage = refuse(http.StatusBadGateway, ringpost.CodeOutcomeUnknown,
+	"the front door has reached no Ringpost node for %v, and the request may have run; check that ringpostd runs", outageMax)
+
+// watchOutages ends the submitted requests whenever no node has been reachable for outageMax. It never returns.
+func (d *frontDoor) watchOutages() {
+	var outage time.Duration
+	for range time.Tick(outagePollInterval) {
+		outage += outagePollInterval
+		if d.monitor.isConnected() {
+			outage = 0
+		}
+		if outage >= outageMax {
+			for _, cancel := range d.submitted.Range {
+				cancel.(context.CancelCauseFunc)(errOutage)
+			}
+		}
+	}
+}
 
 // awaitNode returns the client once it is connected.
 func (x *exchange) awaitNode() (*ringpost.Client, error) {
@@ -81,6 +103,10 @@ func (x *exchange) stream(ctx context.Context, job *submission, deliver func(chu
 	}
 	ctx, release := x.untilRevoked(ctx)
 	defer release()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	x.door.submitted.Store(x, cancel)
+	defer x.door.submitted.Delete(x)
 	active := requestsActive.WithLabelValues(x.queue)
 	active.Inc()
 	defer active.Dec()
@@ -89,8 +115,8 @@ func (x *exchange) stream(ctx context.Context, job *submission, deliver func(chu
 		if err != nil && x.request.Context().Err() != nil {
 			return errClientGone
 		}
-		if context.Cause(ctx) == errRevoked {
-			return errRevoked
+		if cause := context.Cause(ctx); cause == errRevoked || cause == errOutage {
+			return cause
 		}
 		// The SDK's reason for its own deadline names neither the queue nor a remedy.
 		if errors.Is(err, context.DeadlineExceeded) && ctx.Err() != nil {

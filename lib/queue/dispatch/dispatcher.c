@@ -908,6 +908,8 @@ void dispatcher_on_call_done(struct rp_queues *qs, uint64_t token, enum rp_qstat
 	if (s) {
 		if (call->reply)
 			reply_on_call_done(call->reply, status);
+		else if (call->request.type == RP_QUEUE_JOB_PROBE)
+			reply_on_sought(s, call, status);
 		else
 			on_entry_call_done(s, call, status);
 		if (!call->reply || reply_needs_step(s))

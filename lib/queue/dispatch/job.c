@@ -343,6 +343,8 @@ RP_NOINLINE enum rp_qstatus job_execute(struct state *s, enum rp_queue_command t
 		job_settle(s, key, ref, body);
 		return RP_Q_OK;
 	}
+	if (type == RP_QUEUE_JOB_PROBE && ref->attempt == PROBE_SEEKS_JOB)
+		return backlog_find_job(s, key, ref->job_id) ? RP_Q_OK : RP_Q_NOT_FOUND;
 	if (type == RP_QUEUE_JOB_PAUSE) {
 		bool is_own_job = note_throttled(s, key, ref->job_id);
 

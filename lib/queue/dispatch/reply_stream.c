@@ -5,7 +5,7 @@
  *
  * - Every reply stream is on replies.all. It is in replies.by_key unless it is superseded.
  * - A finished reply stream is on rp_queues.finished, and any other is in replies.running.
- * - Only a settling reply stream has a call. Its timer is not armed while that call is open.
+ * - A call points only to a settling reply stream, whose timer is not armed meanwhile.
  *
  * Terms (lib/queue/state.h defines the general ones):
  * - live reply stream: one whose job has not ended.
@@ -49,6 +49,11 @@
 #define CHUNK_ROUTE_WORK 2
 /* A worker that keeps to its window leaves less than this unwritten, besides one chunk. */
 #define WINDOWED_BYTES_MAX (4 * RP_CHUNK_CREDIT_BYTES)
+/*
+ * A job is lost after this many misses, which are dead_after_ns apart. That time outlasts a
+ * submission that is still on its way, and a short partition.
+ */
+#define MISSES_MAX 5
 
 /* The states that may follow each state. A new reply stream is open. */
 static const bool reply_transitions[REPLY_STATE_COUNT][REPLY_STATE_COUNT] = {
@@ -129,6 +134,17 @@ static struct reply_stream *find_predecessor(
 	return reply_find(s, key, s->queue->is_inbox ? job_id : 0);
 }
 
+/* Arms a live reply stream's timer for the deadline, and in a cluster for reply_seek_job(). */
+static void reply_arm(struct reply_stream *reply, uint64_t seek_after_ns)
+{
+	struct rp_queues *qs = reply->owner->qs;
+	uint64_t at_ns = reply->until_ns + DEADLINE_GRACE_NS;
+
+	if (qs->peer_count > 0 || reply->is_sought)
+		at_ns = RP_MIN(at_ns, qs->now_ns + seek_after_ns);
+	queue_timer_set(qs, &reply->timer, at_ns);
+}
+
 struct reply_stream *reply_new(struct state *s, uint64_t job_id, struct rp_span key,
 	struct rp_span queue, uint64_t left_ns)
 {
@@ -156,7 +172,7 @@ struct reply_stream *reply_new(struct state *s, uint64_t job_id, struct rp_span 
 	rp_list_push_back(&s->replies.all, &reply->link);
 	rp_hmap_add(&s->replies.by_key, &reply->by_key, reply_hash(s, key, job_id));
 	queue_timer_init(&reply->timer, TIMER_REPLY);
-	queue_timer_set(s->qs, &reply->timer, reply->until_ns + DEADLINE_GRACE_NS);
+	reply_arm(reply, s->qs->config.dead_after_ns);
 	return reply;
 }
 
@@ -545,12 +561,58 @@ static RP_NOINLINE void reply_fail(struct reply_stream *reply, enum rp_queue_out
 }
 
 /*
- * The timer's meaning depends on the state. For a live job, the deadline and its grace period have
- * passed.
+ * Asks the job's queue whether it still has a live job, and fails a job that is lost. The questions
+ * begin only while a node is missing or has just returned, so a healthy cluster sends none.
  */
+static RP_COLD void reply_seek_job(struct reply_stream *reply)
+{
+	const struct rp_queue_job_ref ref = {.job_id = reply->job_id, .attempt = PROBE_SEEKS_JOB};
+	struct state *s = reply->owner;
+
+	if (reply->miss_count == MISSES_MAX) {
+		add_final_chunk(reply, RP_QUEUE_WORKER_LOST,
+			rp_span_of("the node with the job's queue has crashed or is cut off; "
+				   "submit the job again, or make the queue durable"));
+		reply_settle(reply);
+		return;
+	}
+	if (s->qs->split_left_ns > 0)
+		reply->is_sought = true;
+	reply_arm(reply, s->qs->config.dead_after_ns);
+	/* No call starts shortly before a transfer. */
+	if (!reply->is_sought || s->phase != PHASE_SERVING)
+		return;
+	if (calls_may_open(s))
+		call_about_job(s, RP_QUEUE_JOB_PROBE, reply_job_queue(reply), ref, reply_key(reply),
+			(struct rp_span){0});
+	else /* A random delay spreads the jobs that were submitted together. */
+		reply_arm(reply, 1 + rp_rand_below(&s->qs->rand, s->qs->config.dead_after_ns));
+}
+
+RP_COLD void reply_on_sought(struct state *s, const struct call *call, enum rp_qstatus status)
+{
+	const struct rp_queue_job_ref *ref = (const void *)call->body;
+	const struct rp_span key = {call->body + sizeof(*ref), ref->key_bytes};
+	struct reply_stream *reply = reply_find(s, key, ref->job_id);
+
+	if (!reply_is_live(reply))
+		return;
+	if (status == RP_Q_OK) {
+		reply->is_sought = false;
+		reply->miss_count = 0;
+	} else if (status == RP_Q_NOT_FOUND && reply->miss_count < MISSES_MAX) {
+		reply->miss_count++;
+	}
+}
+
+/* The timer's meaning depends on the state. */
 void reply_on_timer(struct reply_stream *reply)
 {
-	if (reply_is_live(reply))
+	bool is_overdue = reply->owner->qs->now_ns >= reply->until_ns + DEADLINE_GRACE_NS;
+
+	if (reply_is_live(reply) && !is_overdue)
+		reply_seek_job(reply);
+	else if (reply_is_live(reply))
 		reply_fail(reply, RP_QUEUE_DEADLINE);
 	else if (reply->state == REPLY_SETTLING)
 		reply_settle(reply); /* The last call has failed, or could not start. */
@@ -743,6 +805,7 @@ static void reply_advance(
 	reply->chunk_count += count;
 	/* reply_report_progress() tells the job's queue that the worker is alive. */
 	reply->progressed = true;
+	reply->miss_count = 0;
 	reply_set_state(reply, REPLY_STREAMING);
 	if (last_flags & RP_MESSAGE_FINAL) {
 		reply->outcome = fails_job ? RP_QUEUE_FAILED : RP_QUEUE_COMPLETED;
@@ -1044,7 +1107,7 @@ static RP_COLD void reply_shorten(struct reply_stream *reply, uint64_t left_us)
 	uint64_t left_ns = RP_MIN(left_us, (uint64_t)RP_PROCESS_LEFT_US_MAX) * RP_NS_PER_US;
 
 	reply->until_ns = RP_MIN(reply->until_ns, qs->now_ns + left_ns);
-	queue_timer_set(qs, &reply->timer, reply->until_ns + DEADLINE_GRACE_NS);
+	reply_arm(reply, qs->config.dead_after_ns);
 }
 
 /*

@@ -20,6 +20,11 @@
 
 /** The reply queue fails a job this long after the deadline, if the job's queue has not done so. */
 #define DEADLINE_GRACE_NS (3 * RP_NS_PER_S)
+/**
+ * With this `attempt`, RP_QUEUE_JOB_PROBE goes to the job's queue, which answers RP_Q_NOT_FOUND if
+ * it lacks the job. An older node answers RP_Q_OK.
+ */
+#define PROBE_SEEKS_JOB 1
 
 /* ---- All reply streams of a state ---- */
 
@@ -98,6 +103,9 @@ void reply_settle(struct reply_stream *reply);
 
 /** Handles the result of the call that settles the job. The reply stream may be freed. */
 void reply_on_call_done(struct reply_stream *reply, enum rp_qstatus status);
+
+/** Handles the result of a call with PROBE_SEEKS_JOB, whose reply stream may be gone. */
+void reply_on_sought(struct state *s, const struct call *call, enum rp_qstatus status);
 
 /* ---- Commands ---- */
 

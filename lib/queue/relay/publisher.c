@@ -466,6 +466,10 @@ static RP_COLD void fail_commands(
 		/* The queue has no dispatcher. What that means depends on the command. */
 		if (result.status == RP_Q_NOT_FOUND)
 			result.status = vacant_status(qs, c);
+		/* Only the jobs of a durable queue outlive their dispatcher. */
+		if (c->type == RP_QUEUE_JOB_PROBE && result.status == RP_Q_NO_DISPATCHER &&
+			!q->durable)
+			result.status = RP_Q_NOT_FOUND;
 		if (result.status != RP_Q_NOT_FOUND && must_repeat(qs, q, c)) {
 			repeat_later(qs, q, c);
 			continue;

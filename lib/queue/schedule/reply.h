@@ -36,6 +36,8 @@ struct reply_stream {
 	bool progressed;    /**< A chunk has arrived since the last RP_QUEUE_JOB_CHECK. */
 	bool was_throttled; /**< The job's queue has been told that the worker had to wait. */
 	bool is_fault;	    /**< The final chunk is the worker's fault. A transfer forgets this. */
+	bool is_sought;	    /**< The job's queue has been asked, and has not confirmed the job. */
+	uint8_t miss_count; /**< The answers that the job is gone, since its last sign of life. */
 	uint64_t opened_ns; /**< The time of the submission, or 0 after a transfer. */
 	uint64_t first_chunk_ns; /**< The time at which the first chunk arrived, or 0. */
 	uint64_t job_id;

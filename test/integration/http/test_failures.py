@@ -99,6 +99,38 @@ def test_no_request_fails_while_all_nodes_and_relays_restart(enter, program, sta
     assert max(request.running for server in servers for request in server.requests()) <= 3
 
 
+def test_a_crashed_dispatcher_fails_only_its_own_requests(enter, program, start):
+    rig = Rig(enter, program, start(with_listeners(Cluster(nodes=3, resume_ms=None))))
+    own, victim, survivor = rig.cluster.nodes
+    wait_announced(rig.cluster)
+    # The relay of "q" fails over and revives its queue, whereas "unserved" gets no new dispatcher.
+    server = rig.server("--slots=1", node=victim)
+    for node, queue in (victim, "unserved"), (survivor, "kept"):
+        node.etcdctl("put", f"/q/{queue}/p/claim", '{"v":1,"ttl_ms":1000,"reply_to":"nobody"}')
+        own.wait_dispatcher(queue)
+        rig.wait_jobs(0, queue)
+    door = rig.door("--queue=unserved", "--queue=kept")
+    kept = Call(door, "/q/kept/")
+    lost = [Call(door, f"/q/{queue}/", Script(GATE, whole()).fields) for queue in ("q", "q", "unserved")]
+    server.wait_request("/")
+    rig.wait_jobs(2)
+    rig.wait_jobs(1, "unserved")
+
+    victim.kill()
+    assert [call.reply().error for call in lost] == [(502, "WORKER_LOST")] * 3
+    rig.server(queue="kept")
+    assert kept.reply().result == OK
+
+
+def test_requests_end_while_a_lone_node_stays_down(rig):
+    server, door = rig.server("--slots=1"), rig.door()
+    calls = [Call(door, "/q/q/", Script(GATE, whole()).fields) for _ in range(2)]
+    server.wait_request("/")
+    rig.wait_jobs(2)
+    rig.node.kill()
+    assert [call.reply().error for call in calls] == [(502, "OUTCOME_UNKNOWN")] * 2
+
+
 def test_killing_a_server_fails_only_its_running_requests(rig):
     # A dying server closes its sockets one by one, and can meanwhile pass a check that only connects.
     victim, door = rig.server("--slots=2", "--health=/health"), rig.door()
