@@ -69,7 +69,7 @@ build_tests = get_option('tests') and not meson.is_subproject()
 dep_dpdk = dependency('libdpdk', version: '>= 22.11')
 # Later versions of DPDK include all intrinsics in other ways as well.
 if dep_dpdk.version().version_compare('< 23')
-	dep_dpdk = declare_dependency(dependencies: dep_dpdk, include_directories: include_directories('compat'))
+	dep_dpdk = declare_dependency(dependencies: dep_dpdk, include_directories: include_directories('lib/compat'))
 endif
 dep_nghttp2 = dependency('libnghttp2')
 dep_protobuf_c = dependency('libprotobuf-c')
@@ -114,11 +114,12 @@ lib_folders = [
 	'model', 'catalog', 'client',
 	'net/ip', 'net/tcp', 'net/port', 'net/ktcp',
 	'kv/mvcc', 'kv/snapshot',
-	'cluster/link', 'cluster/stream', 'cluster/membership', 'cluster/broadcast', 'cluster/raft', 'cluster/storage',
+	'cluster/link', 'cluster/deliver', 'cluster/membership', 'cluster/broadcast', 'cluster/raft', 'cluster/storage',
 	'queue', 'service', 'durable',
 	'api/http', 'api/grpc', 'api/gateway', 'api/rpc', 'api/auth', 'api/etcd', 'api/peer', 'api/services', 'api/nats', 'api/shm',
 	'connector/rmb', 'connector/sink', 'connector/clickhouse', 'connector/postgres',
-	'node/conf', 'node/ring', 'node/shard', 'node/broker', 'node/bridge', 'node/metrics', 'node/admin', 'node/control', 'node/embed',
+	'dataplane/ring', 'dataplane/shard',
+	'node/conf', 'node/queue_proxy', 'node/raft_adapter', 'node/metrics', 'node/admin', 'node/control', 'node/startup', 'node/embed',
 ]
 foreach f : lib_folders
 	subdir('lib' / f)
@@ -148,7 +149,10 @@ subdir('tools/load')
 subdir('test/unit/api/rig')
 subdir('test/unit/api/shm/rig')
 foreach f : lib_folders
-	subdir('test/unit' / f)
+	# The embedding API needs a whole node, so test/integration tests it.
+	if f != 'node/embed'
+		subdir('test/unit' / f)
+	endif
 endforeach
 foreach f : ['sim', 'model', 'fuzz', 'tcp/script', 'tcp/packetdrill', 'integration', 'clients', 'nic', 'lint']
 	if fs.exists('test' / f / 'meson.build')

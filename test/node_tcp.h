@@ -7,7 +7,7 @@
 #include <stdlib.h>
 
 #include <node/conf/conf.h>
-#include <node/embed/node_tcp.h>
+#include <node/startup/node_tcp.h>
 
 /**
  * Returns what a node gives its TCP stack when its configuration file has one port and the YAML

@@ -14,7 +14,7 @@
 #include <net/port/quiesce.h>
 #include <net/port/port.h>
 #include <net/tcp/tcp.h>
-#include <node/ring/clock.h>
+#include <dataplane/ring/clock.h>
 
 #include "ports.h"
 

@@ -2,8 +2,8 @@
 
 /*
  * ringpostd, the Ringpost daemon. The program loads the configuration, sets up logging, and runs
- * one node (node/embed/node.h) until a signal stops the node. Flags such as --check, --dump-config
- * and --dry-run print a result instead.
+ * one node (node/startup/node.h) until a signal stops the node. Flags such as --check,
+ * --dump-config and --dry-run print a result instead.
  */
 
 #include <signal.h>
@@ -16,7 +16,7 @@
 #include <base/util/journald.h>
 #include <base/util/log.h>
 #include <node/conf/conf.h>
-#include <node/embed/node.h>
+#include <node/startup/node.h>
 
 #include "systemd.h"
 

@@ -10,7 +10,7 @@
 #include <stdint.h>
 
 #include <base/loop/loop.h>
-#include <node/embed/node.h>
+#include <node/startup/node.h>
 
 /** The state of the notifications. Zero the struct before its first use. */
 struct systemd {

@@ -2,8 +2,8 @@
 #pragma once
 
 /*
- * The interface between a shard's NATS listener and the shard engine, which carries the listener's
- * records to the other shards and nodes. Both sides run on the shard's thread.
+ * The interface between a shard's NATS listener and the shard datapath, which carries the
+ * listener's records to the other shards and nodes. Both sides run on the shard's thread.
  */
 
 #include <stdlib.h>
@@ -61,8 +61,8 @@ struct rp_nats_mesh {
 		struct rp_buffer *buffer, struct rp_span rest);
 };
 
-/** The functions of api/nats/nats.h through which the engine reaches a NATS listener. */
-struct rp_engine_nats_ops {
+/** The functions of api/nats/nats.h through which the datapath reaches a NATS listener. */
+struct rp_datapath_nats_ops {
 	void (*catalog)(struct rp_nats *nats, const struct rp_catalog *catalog);
 	void (*block)(struct rp_nats *nats, struct rp_nats_block *block);
 	bool (*frame)(struct rp_nats *nats, uint64_t node, struct rp_span frame,

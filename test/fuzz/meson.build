@@ -15,7 +15,7 @@ fuzz_targets = {
 	'nats': [dep_nats_rig],
 	'net': [dep_ip],
 	'message_log': [durable_sim_disk],
-	'node_record': [dep_broker],
+	'node_record': [dep_queue_proxy],
 	'port': [dep_port],
 	'queue_frame': [dep_queue_check],
 	'repl': [dep_broadcast],
@@ -23,7 +23,7 @@ fuzz_targets = {
 	'route_record': [dep_model],
 	'shard': [dep_shard, dep_tcp_support],
 	'shm_ring': [dep_shm_rig],
-	'stream': [dep_stream],
+	'stream': [dep_deliver],
 	'tcp': [dep_tcp_support],
 }
 

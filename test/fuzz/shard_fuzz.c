@@ -2,7 +2,7 @@
 
 /*
  * Fuzzes an assembled shard from the wire, with small tables, failing allocations, and a snapshot
- * after every frame. test/unit/node/shard/lan.h describes the network and the checks.
+ * after every frame. test/unit/dataplane/shard/lan.h describes the network and the checks.
  *
  * The first byte of the input selects the settings. A series of operations follows. Each has a
  * byte for its kind, the number of a host, an argument, and sometimes further bytes.
@@ -11,7 +11,7 @@
 #include <base/util/bytes.h>
 #include <base/util/log.h>
 
-#include "../unit/node/shard/lan.h"
+#include "../unit/dataplane/shard/lan.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

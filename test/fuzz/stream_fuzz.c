@@ -13,7 +13,7 @@
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <base/util/mbuf.h>
-#include <cluster/stream/stream.h>
+#include <cluster/deliver/stream.h>
 
 #include "../eal.h"
 

@@ -125,7 +125,7 @@ def test_paths_are_short():
 
 def test_docs_are_short():
     # The folders are named, because a build folder or a virtual environment in the tree has Markdown files too.
-    below = tree.files("*.md", under=["app", "compat", "docs", "drivers-config", "lib", "proto", "tools"])
+    below = tree.files("*.md", under=["app", "docs", "drivers-config", "lib", "proto", "tools"])
     pages = [path for path in [*tree.ROOT.glob("*.md"), *below]
              if path.name != "CHANGELOG.md" and "node_modules" not in path.parts]
     total = sum(words(path) for path in pages)

@@ -8,7 +8,7 @@ from harness.common import run, skip
 from lint import tree
 
 
-@pytest.mark.parametrize("folders", [["lib"], ["app", "compat", "test", "tools/load"]], ids=["lib", "others"])
+@pytest.mark.parametrize("folders", [["lib"], ["app", "test", "tools/load"]], ids=["lib", "others"])
 def test_clang_format(folders):
     program = shutil.which("clang-format-14") or shutil.which("clang-format")
     if not program or " version 14." not in run(program, "--version").stdout:

@@ -12,7 +12,7 @@ def test_headers_compile_alone(tmp_path):
              "-Wall", "-Wextra", "-Wno-unused-parameter", "-Wno-missing-field-initializers", "-Werror",
              *run("pkg-config", "--cflags", "libdpdk").stdout.split()]
     if run("pkg-config", "--max-version=22.99", "libdpdk", status=None).returncode == 0:
-        flags.append(f"-I{tree.ROOT}/compat")
+        flags.append(f"-I{tree.ROOT}/lib/compat")
     sources = []
     for header in tree.files("*.h", under=["lib"]):
         sources.append(tmp_path / (re.sub(r"\W", "_", tree.name(header)) + ".c"))

@@ -141,7 +141,7 @@ static unsigned shard_of(const struct sim_node *n, const char *queue)
 /* Prepares a call of a shard's service. The shard runs afterwards. */
 static struct rp_service *enter(struct sim_node *n, unsigned shard)
 {
-	rp_engine_set_now(n->shards[shard].engine, n->sim->now_ns);
+	rp_datapath_set_now(n->shards[shard].datapath, n->sim->now_ns);
 	sim_wake_shard(n, shard, n->sim->now_ns + RP_NS_PER_US);
 	return n->clients.services[shard];
 }
@@ -519,7 +519,7 @@ static void note_response(struct sim_node *n, const struct request *r)
 	unsigned shard = rp_hash_pick(job.hash, n->options.shards);
 
 	enter(n, shard);
-	rp_queue_note_response(rp_engine_queues(n->shards[shard].engine), &job, n->sim->now_ns);
+	rp_queue_note_response(rp_datapath_queues(n->shards[shard].datapath), &job, n->sim->now_ns);
 }
 
 static void submit_requests(struct sim_node *n)
@@ -1121,7 +1121,7 @@ void sim_clients_start(struct sim_node *n)
 	rp_list_init(&c->consumers);
 	rp_list_init(&c->connections);
 	for (unsigned i = 0; i < n->options.shards; i++)
-		c->services[i] = rp_engine_service(n->shards[i].engine);
+		c->services[i] = rp_datapath_service(n->shards[i].datapath);
 }
 
 void sim_clients_run(struct sim_node *n)

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * A simulated node. This file configures the real broker and shard engines, and implements their
- * callbacks. A ring message or gRPC call becomes a delayed event.
+ * A simulated node. This file configures the real queue proxy and shard datapaths, and implements
+ * their callbacks. A ring message or gRPC call becomes a delayed event.
  */
 
 #include <errno.h>
@@ -30,9 +30,9 @@ uint64_t sim_node_id(unsigned node)
 	return 1000 + node;
 }
 
-struct rp_broker_limits sim_limits(const struct sim *s)
+struct rp_queue_proxy_limits sim_limits(const struct sim *s)
 {
-	return (struct rp_broker_limits){
+	return (struct rp_queue_proxy_limits){
 		.message_bytes = s->options.message_bytes_max,
 		.queue_depth = 65536,
 		.queue_bytes = 256 << 20,
@@ -53,7 +53,7 @@ void sim_apply_zone_rules(struct sim_node *n)
 
 	for (unsigned i = 0; i < n->sim->options.nodes; i++)
 		any |= n->isolated[i];
-	rp_broker_policy_changed(n->control, any ? rp_policy_create(&config) : NULL);
+	rp_queue_proxy_policy_changed(n->control, any ? rp_policy_create(&config) : NULL);
 	sim_wake_control(n, n->sim->now_ns);
 }
 
@@ -71,7 +71,7 @@ static int shard_post(void *ctx, unsigned to, const struct rp_ring_msg *m)
 	struct sim_node *n = c->node;
 	bool reserve = !is_new_work(m->type);
 
-	if (to == RP_ENGINE_CONTROL) {
+	if (to == RP_DATAPATH_CONTROL) {
 		if (!reserve && n->to_control[c->shard] >= RING_SLOTS - RING_RESERVE)
 			return -EAGAIN;
 		n->to_control[c->shard]++;
@@ -99,7 +99,7 @@ static void shard_random(void *ctx, void *out, size_t length)
 		p[i] = (uint8_t)rp_rand_u64(&c->node->sim->rand);
 }
 
-static const struct rp_engine_ops engine_ops = {.post = shard_post, .random = shard_random};
+static const struct rp_datapath_ops datapath_ops = {.post = shard_post, .random = shard_random};
 
 static uint32_t control_tokens(void *ctx, unsigned shard, enum rp_ring_msg_type type)
 {
@@ -122,7 +122,7 @@ static int control_post(void *ctx, unsigned shard, const struct rp_ring_msg *m)
 				     .type = EVENT_RING,
 				     .node = n->index,
 				     .shard = shard,
-				     .from = RP_ENGINE_CONTROL,
+				     .from = RP_DATAPATH_CONTROL,
 				     .m = *m});
 	return 0;
 }
@@ -280,7 +280,7 @@ static void control_unary_answer(void *ctx, uint64_t token, bool failed)
 	RP_ASSERT(!"an answer to a call that nobody made");
 }
 
-/* ---- events of the broker ---- */
+/* ---- events of the queue proxy ---- */
 
 static void control_write_done(void *ctx, uint64_t token, const struct rp_kv_result *result)
 {
@@ -308,7 +308,7 @@ static void control_stopped(void *ctx, unsigned shard, uint32_t phase)
 					     .token = phase});
 }
 
-static const struct rp_broker_ops control_ops = {
+static const struct rp_queue_proxy_ops control_ops = {
 	.tokens = control_tokens,
 	.post = control_post,
 	.peer_call = control_peer_call,
@@ -414,7 +414,7 @@ static void shard_new(struct sim_node *n, unsigned shard)
 	static const uint8_t secret[32] = "thirty-two bytes of a secret...";
 	const struct sim_options *o = &n->options;
 	uint64_t boot = 77 + n->index + 100 * n->incarnation;
-	struct rp_engine_config c = {
+	struct rp_datapath_config c = {
 		.shard = shard,
 		.shards = o->shards,
 		.link_shard = o->shards > 1 ? 1 : 0,
@@ -469,13 +469,14 @@ static void shard_new(struct sim_node *n, unsigned shard)
 	}
 	n->sim->shard_ctx[n->index][shard] = (struct shard_ctx){n, shard};
 	n->shards[shard].wake_ns = RP_NEVER;
-	n->shards[shard].engine = rp_engine_create(
-		&c, &engine_ops, &n->sim->shard_ctx[n->index][shard], n->sim->now_ns);
-	RP_ASSERT(n->shards[shard].engine != NULL);
-	rp_engine_set_wall_offset(n->shards[shard].engine, ((int64_t)WALL_US + n->skew_us) * 1000);
+	n->shards[shard].datapath = rp_datapath_create(
+		&c, &datapath_ops, &n->sim->shard_ctx[n->index][shard], n->sim->now_ns);
+	RP_ASSERT(n->shards[shard].datapath != NULL);
+	rp_datapath_set_wall_offset(
+		n->shards[shard].datapath, ((int64_t)WALL_US + n->skew_us) * 1000);
 	if (n->sim->hooks.shard_started)
 		n->sim->hooks.shard_started(
-			n->index, shard, o->shards, rp_engine_queues(n->shards[shard].engine));
+			n->index, shard, o->shards, rp_datapath_queues(n->shards[shard].datapath));
 	sim_wake_shard(n, shard, n->sim->now_ns);
 }
 
@@ -493,7 +494,7 @@ void sim_node_new(struct sim *s, unsigned index)
 {
 	struct sim_node *n = &s->nodes[index];
 	unsigned buffers = s->options.buffers ? s->options.buffers : 16383;
-	struct rp_broker_config c = {
+	struct rp_queue_proxy_config c = {
 		.transport_tcp = true,
 		.kv = {.initial_revision = 1},
 		.cluster_uuid = "a cluster's uuid",
@@ -532,12 +533,12 @@ void sim_node_new(struct sim *s, unsigned index)
 			  &n->place, rp_place_key_default, 64, stack_shards(&n->options)) == 0);
 	c.pool = n->queue_pool;
 	c.repl.seed = rp_rand_u64(&s->rand);
-	n->control = rp_broker_create(&c, &control_ops, n);
+	n->control = rp_queue_proxy_create(&c, &control_ops, n);
 	RP_ASSERT(n->control != NULL);
 	rp_catalog_set_policies(&n->catalog, n->options.policies, n->options.policy_count);
 	if (n->options.quota_key)
 		add_quota(n);
-	rp_catalog_feed_init(&n->feed, &(struct rp_catalog_feed_config){.broker = n->control,
+	rp_catalog_feed_init(&n->feed, &(struct rp_catalog_feed_config){.queue_proxy = n->control,
 					       .catalog = &n->catalog,
 					       .shard_count = n->options.shards});
 	for (unsigned i = 0; i < n->options.shards; i++)
@@ -550,7 +551,7 @@ void sim_peer_add(struct sim_node *n, unsigned other)
 	char address[64];
 
 	snprintf(address, sizeof(address), "http://10.0.0.%u:2379", other + 1);
-	n->peers[other] = rp_broker_peer_add(n->control, address, sim_now_of(n));
+	n->peers[other] = rp_queue_proxy_peer_add(n->control, address, sim_now_of(n));
 }
 
 void sim_node_start(struct sim_node *n)
@@ -561,7 +562,7 @@ void sim_node_start(struct sim_node *n)
 		if (p != n->index && n->sim->nodes[p].id != 0)
 			sim_peer_add(n, p);
 	}
-	rp_broker_start(n->control, sim_now_of(n));
+	rp_queue_proxy_start(n->control, sim_now_of(n));
 	rp_catalog_feed_publish(&n->feed, sim_now_of(n));
 	sim_apply_zone_rules(n);
 	sim_wake_control(n, n->sim->now_ns);
@@ -577,12 +578,13 @@ void sim_node_free(struct sim_node *n)
 		sim_call_respond(n, w->caller, -1, (struct rp_span){0}, w->token, true);
 		free(w);
 	}
-	/* This is the daemon's order: the durable queues, the broker, and then the engines. */
+	/* This is the daemon's order: the durable queues, the queue proxy, and then the datapaths.
+	 */
 	for (unsigned k = 0; n->sim->hooks.shard_crashing && k < n->options.shards; k++)
 		n->sim->hooks.shard_crashing(n->index, k);
-	rp_broker_destroy(n->control);
+	rp_queue_proxy_destroy(n->control);
 	for (unsigned k = 0; k < n->options.shards; k++)
-		rp_engine_destroy(n->shards[k].engine);
+		rp_datapath_destroy(n->shards[k].datapath);
 	rp_catalog_feed_fini(&n->feed);
 	rp_catalog_fini(&n->catalog);
 	RP_ASSERT(n->budget.used_bytes == 0);

@@ -155,13 +155,13 @@ static const char *check_node(const struct sim_node *n)
 	const struct rp_queues *shards[RP_ARRAY_SIZE(n->shards)];
 
 	for (unsigned i = 0; i < n->options.shards; i++)
-		shards[i] = rp_engine_queues(n->shards[i].engine);
+		shards[i] = rp_datapath_queues(n->shards[i].datapath);
 	return rp_queues_check_node(shards, n->options.shards);
 }
 
 static void check_invariants(struct sim_node *n, unsigned shard)
 {
-	const struct rp_queues *qs = rp_engine_queues(n->shards[shard].engine);
+	const struct rp_queues *qs = rp_datapath_queues(n->shards[shard].datapath);
 	struct sim *s = n->sim;
 	const char *report;
 	struct check c;
@@ -182,35 +182,35 @@ static void check_invariants(struct sim_node *n, unsigned shard)
 /* Runs one loop iteration of a shard and schedules the next iteration. */
 static void run_shard(struct sim_node *n, unsigned shard)
 {
-	struct rp_engine *e = n->shards[shard].engine;
+	struct rp_datapath *e = n->shards[shard].datapath;
 	struct rte_mbuf *out[BURST];
 	uint64_t begin = sim_cycles_now(n);
 	unsigned got;
-	bool busy = rp_engine_poll(e, n->sim->now_ns);
+	bool busy = rp_datapath_poll(e, n->sim->now_ns);
 	uint64_t due_ns =
 		n->sim->hooks.shard_polled ? n->sim->hooks.shard_polled(n->index, shard) : RP_NEVER;
 
 	sim_add_cycles(&n->shards[shard].cycles, begin);
 	check_invariants(n, shard);
 
-	if (rp_engine_tcp(e, 0) && (n->sim->options.stacks != SIM_STACKS_REDIRECT ||
-					   shard == sim_link_shard(&n->options))) {
+	if (rp_datapath_tcp(e, 0) && (n->sim->options.stacks != SIM_STACKS_REDIRECT ||
+					     shard == sim_link_shard(&n->options))) {
 		for (unsigned port = 0; port < n->options.ports; port += got == 0) {
 			begin = sim_cycles_now(n);
-			got = rp_engine_tx(e, port, out, BURST);
+			got = rp_datapath_tx(e, port, out, BURST);
 			sim_add_cycles(&n->shards[shard].cycles, begin);
 			for (unsigned i = 0; i < got; i++)
 				transmit(n, port, out[i]);
 		}
 	}
 	/* An iteration takes at least a microsecond, so time advances even for a busy shard. */
-	due_ns = busy ? 0 : RP_MIN(due_ns, rp_engine_next_deadline(e));
+	due_ns = busy ? 0 : RP_MIN(due_ns, rp_datapath_next_deadline(e));
 	sim_wake_shard(n, shard, RP_MAX(due_ns, n->sim->now_ns + 1000 + n->slow_ns));
 }
 
 static void run_control(struct sim_node *n)
 {
-	uint64_t at_ns = rp_broker_run(n->control, sim_now_of(n));
+	uint64_t at_ns = rp_queue_proxy_run(n->control, sim_now_of(n));
 
 	sim_wake_control(n, RP_MAX(at_ns, n->sim->now_ns + 1000 + n->slow_ns));
 }
@@ -219,17 +219,17 @@ static void on_ring(struct sim_node *n, const struct event *e)
 {
 	uint64_t begin = sim_cycles_now(n);
 
-	if (e->shard == RP_ENGINE_CONTROL) {
+	if (e->shard == RP_DATAPATH_CONTROL) {
 		n->to_control[e->from]--;
-		rp_broker_on_message(n->control, e->from, &e->m, sim_now_of(n));
+		rp_queue_proxy_on_message(n->control, e->from, &e->m, sim_now_of(n));
 		sim_wake_control(n, n->sim->now_ns);
 		return;
 	}
-	if (e->from == RP_ENGINE_CONTROL)
+	if (e->from == RP_DATAPATH_CONTROL)
 		n->to_shard[e->shard]--;
 	else
 		n->between_shards[e->from][e->shard]--;
-	rp_engine_on_message(n->shards[e->shard].engine, e->from, &e->m, n->sim->now_ns);
+	rp_datapath_on_message(n->shards[e->shard].datapath, e->from, &e->m, n->sim->now_ns);
 	sim_add_cycles(&n->shards[e->shard].cycles, begin);
 	sim_wake_shard(n, e->shard, n->sim->now_ns);
 }
@@ -245,7 +245,7 @@ static void on_request(struct sim_node *n, const struct event *e)
 		return;
 	}
 	if (e->kind >= 0) {
-		rc = rp_broker_on_request(n->control, from, (enum rp_repl_kind)e->kind, bytes,
+		rc = rp_queue_proxy_on_request(n->control, from, (enum rp_repl_kind)e->kind, bytes,
 			&answer, sim_now_of(n));
 		sim_call_respond(n, e->peer, e->kind, answer, e->token, rc != 0);
 	} else {
@@ -255,7 +255,7 @@ static void on_request(struct sim_node *n, const struct event *e)
 		*w = (struct fallback_call){
 			.id = ++n->fallback_call_id_last, .token = e->token, .caller = e->peer};
 		rp_list_push_back(&n->fallback_calls, &w->node);
-		if (rp_broker_fallback_receive(n->control, from, bytes, w->id) != 0) {
+		if (rp_queue_proxy_fallback_receive(n->control, from, bytes, w->id) != 0) {
 			rp_list_unlink(&w->node);
 			free(w);
 			sim_call_respond(n, e->peer, -1, answer, e->token, true);
@@ -269,9 +269,9 @@ static void on_response(struct sim_node *n, const struct event *e)
 	struct rp_span answer = {e->bytes, e->length};
 
 	if (e->kind >= 0)
-		rp_broker_peer_result(n->control, e->token, e->failed, answer, sim_now_of(n));
+		rp_queue_proxy_peer_result(n->control, e->token, e->failed, answer, sim_now_of(n));
 	else
-		rp_broker_fallback_result(n->control, e->token, e->failed);
+		rp_queue_proxy_fallback_result(n->control, e->token, e->failed);
 	sim_wake_control(n, n->sim->now_ns);
 }
 
@@ -290,14 +290,14 @@ static void on_dialed(struct sim_node *n, const struct event *e)
 		return; /* The peer was removed during the dial. */
 	if (is_disconnected(n->sim, n->index, e->peer)) {
 		/*
-		 * The third argument tells the broker that the peer is absent, and not merely
+		 * The third argument tells the queue proxy that the peer is absent, and not merely
 		 * unreachable.
 		 */
-		rp_broker_peer_failed(
+		rp_queue_proxy_peer_failed(
 			n->control, n->peers[e->peer], n->sim->nodes[e->peer].down, sim_now_of(n));
 	} else {
 		n->peer_open[e->peer] = true;
-		if (rp_broker_peer_connected(n->control, n->peers[e->peer],
+		if (rp_queue_proxy_peer_connected(n->control, n->peers[e->peer],
 			    n->sim->nodes[e->peer].id, uuid, sim_now_of(n)) != 0)
 			n->peer_open[e->peer] = false;
 	}
@@ -372,7 +372,7 @@ static void stop_phase_begin(struct sim_node *n, enum rp_ring_stop_phase phase)
 
 	n->stop_phase = phase;
 	n->shards_stopped = 0;
-	rp_broker_stop(n->control, phase);
+	rp_queue_proxy_stop(n->control, phase);
 	sim_schedule(n->sim, (struct event){.at_ns = n->sim->now_ns + timeout_ms * RP_NS_PER_MS,
 				     .type = EVENT_STOP,
 				     .node = n->index,
@@ -421,7 +421,7 @@ static void dispatch(struct sim *s, struct event *e)
 
 		uint64_t begin = sim_cycles_now(n);
 
-		rp_engine_rx(n->shards[shard].engine, e->port, &e->frame, 1, s->now_ns);
+		rp_datapath_rx(n->shards[shard].datapath, e->port, &e->frame, 1, s->now_ns);
 		sim_add_cycles(&n->shards[shard].cycles, begin);
 		sim_wake_shard(n, shard, s->now_ns);
 		break;
@@ -529,7 +529,7 @@ void sim_crash(struct sim *s, unsigned node)
 			continue;
 		o->peer_open[node] = false;
 		/* The kernel of the crashed node resets the gRPC connections. */
-		rp_broker_peer_failed(o->control, o->peers[node], true, sim_now_of(o));
+		rp_queue_proxy_peer_failed(o->control, o->peers[node], true, sim_now_of(o));
 		sim_wake_control(o, s->now_ns);
 	}
 }
@@ -555,7 +555,7 @@ bool sim_is_serving(const struct sim *s, unsigned node)
 
 	return !n->down && n->frozen_until_ns <= s->now_ns && !n->limits.draining &&
 	       n->stop_phase == RP_RING_STOP_NONE &&
-	       rp_repl_state_of(rp_broker_repl(n->control), n->id) == RP_REPL_ONLINE;
+	       rp_repl_state_of(rp_queue_proxy_repl(n->control), n->id) == RP_REPL_ONLINE;
 }
 
 bool sim_is_frozen(const struct sim *s, unsigned node)
@@ -608,7 +608,7 @@ void sim_claim(struct sim *s, unsigned node, struct rp_span queue, uint32_t epoc
 		.bytes = rp_ring_bytes_join(&queue, 1),
 		.claimed = {epoch}};
 
-	rp_broker_on_message(n->control, 0, &m, sim_now_of(n));
+	rp_queue_proxy_on_message(n->control, 0, &m, sim_now_of(n));
 	sim_wake_control(n, s->now_ns);
 }
 
@@ -617,7 +617,8 @@ void sim_reset_links(struct sim *s, unsigned node, unsigned other)
 	struct sim_node *n = &s->nodes[node];
 	unsigned lead = sim_link_shard(&n->options);
 
-	rp_links_violation(rp_engine_links(n->shards[lead].engine), s->nodes[other].id, s->now_ns);
+	rp_links_violation(
+		rp_datapath_links(n->shards[lead].datapath), s->nodes[other].id, s->now_ns);
 	sim_wake_shard(n, lead, s->now_ns);
 }
 
@@ -628,7 +629,7 @@ void sim_reset_streams(struct sim *s, unsigned node, unsigned other)
 	uint64_t id = s->nodes[other].id;
 
 	for (unsigned k = 0; k < n->options.shards; k++) {
-		struct rp_streams *ss = rp_engine_streams(n->shards[k].engine);
+		struct rp_streams *ss = rp_datapath_streams(n->shards[k].datapath);
 		struct rp_stream_info info;
 		bool on_link = false;
 
@@ -637,7 +638,7 @@ void sim_reset_streams(struct sim *s, unsigned node, unsigned other)
 				   info.path == RP_STREAM_PATH_LINK;
 		if (!on_link)
 			continue;
-		rp_engine_set_now(n->shards[k].engine, s->now_ns);
+		rp_datapath_set_now(n->shards[k].datapath, s->now_ns);
 		rp_streams_set_path(ss, id, RP_STREAM_PATH_FALLBACK, s->now_ns);
 		rp_streams_set_path(ss, id, RP_STREAM_PATH_LINK, s->now_ns);
 		sim_wake_shard(n, k, s->now_ns);
@@ -650,7 +651,8 @@ void sim_set_skew(struct sim *s, unsigned node, int64_t skew_us)
 
 	n->skew_us = skew_us;
 	for (unsigned k = 0; !n->down && k < n->options.shards; k++)
-		rp_engine_set_wall_offset(n->shards[k].engine, ((int64_t)WALL_US + skew_us) * 1000);
+		rp_datapath_set_wall_offset(
+			n->shards[k].datapath, ((int64_t)WALL_US + skew_us) * 1000);
 }
 
 void sim_set_slow(struct sim *s, unsigned node, uint64_t slow_ns)
@@ -664,11 +666,11 @@ static void apply_limits(struct sim_node *n)
 {
 	if (n->down)
 		return;
-	rp_broker_set_limits(n->control, &n->limits);
+	rp_queue_proxy_set_limits(n->control, &n->limits);
 	sim_wake_control(n, n->sim->now_ns);
 }
 
-void sim_set_limits(struct sim *s, unsigned node, const struct rp_broker_limits *limits)
+void sim_set_limits(struct sim *s, unsigned node, const struct rp_queue_proxy_limits *limits)
 {
 	struct sim_node *n = &s->nodes[node];
 	bool draining = n->limits.draining;
@@ -685,7 +687,7 @@ void sim_drain(struct sim *s, unsigned node, bool on)
 	n->limits.draining = on;
 	apply_limits(n);
 	if (!n->down)
-		rp_broker_set_draining(n->control, on, sim_now_of(n));
+		rp_queue_proxy_set_draining(n->control, on, sim_now_of(n));
 }
 
 void sim_set_zone_isolated(struct sim *s, unsigned node, unsigned other, bool isolated)
@@ -706,7 +708,7 @@ void sim_set_peer(struct sim *s, unsigned node, unsigned other, bool is_peer)
 	if (is_peer) {
 		sim_peer_add(n, other);
 	} else {
-		rp_broker_peer_remove(n->control, n->peers[other], sim_now_of(n));
+		rp_queue_proxy_peer_remove(n->control, n->peers[other], sim_now_of(n));
 		n->peers[other] = RP_REPL_NO_PEER;
 		n->peer_open[other] = false;
 	}
@@ -738,8 +740,10 @@ bool sim_stores_equal(struct sim *s, unsigned a, unsigned b, char *why, size_t s
 	for (;;) {
 		bool more[2];
 
-		more[0] = next_live(rp_broker_kv(s->nodes[a].control), &r[0], at[0], &length[0]);
-		more[1] = next_live(rp_broker_kv(s->nodes[b].control), &r[1], at[1], &length[1]);
+		more[0] =
+			next_live(rp_queue_proxy_kv(s->nodes[a].control), &r[0], at[0], &length[0]);
+		more[1] =
+			next_live(rp_queue_proxy_kv(s->nodes[b].control), &r[1], at[1], &length[1]);
 		if (!more[0] && !more[1])
 			return true;
 		if (more[0] && more[1] && r[0].key.length == r[1].key.length &&
@@ -775,12 +779,12 @@ void sim_port_loss(struct sim *s, unsigned node, unsigned port, double sent, dou
 	s->nodes[node].loss_received[port] = received;
 }
 
-struct rp_broker *sim_broker(struct sim *s, unsigned node)
+struct rp_queue_proxy *sim_queue_proxy(struct sim *s, unsigned node)
 {
 	return s->nodes[node].control;
 }
 
-struct rp_repl_now sim_broker_wake(struct sim *s, unsigned node)
+struct rp_repl_now sim_queue_proxy_wake(struct sim *s, unsigned node)
 {
 	sim_wake_control(&s->nodes[node], s->now_ns);
 	return sim_now_of(&s->nodes[node]);
@@ -801,9 +805,9 @@ unsigned sim_shards(const struct sim *s, unsigned node)
 	return s->nodes[node].options.shards;
 }
 
-struct rp_engine *sim_engine(struct sim *s, unsigned node, unsigned shard)
+struct rp_datapath *sim_datapath(struct sim *s, unsigned node, unsigned shard)
 {
-	return s->nodes[node].shards[shard].engine;
+	return s->nodes[node].shards[shard].datapath;
 }
 
 const char *sim_status_name(enum rp_qstatus status)
@@ -835,7 +839,8 @@ unsigned sim_bundles(const struct sim *s, unsigned node)
 {
 	const struct sim_node *n = &s->nodes[node];
 
-	return rp_links_up_count(rp_engine_links(n->shards[sim_link_shard(&n->options)].engine));
+	return rp_links_up_count(
+		rp_datapath_links(n->shards[sim_link_shard(&n->options)].datapath));
 }
 
 bool sim_knows_peers(struct sim *s, unsigned node)
@@ -846,7 +851,7 @@ bool sim_knows_peers(struct sim *s, unsigned node)
 	for (const struct sim_node *p = s->nodes; p < s->nodes + s->options.nodes; p++) {
 		if (p->id == 0 || p->down)
 			continue;
-		if (rp_repl_state_of(rp_broker_repl(n->control), p->id) != RP_REPL_ONLINE)
+		if (rp_repl_state_of(rp_queue_proxy_repl(n->control), p->id) != RP_REPL_ONLINE)
 			return false;
 		peers += p != n;
 	}

@@ -4,10 +4,10 @@
 /*
  * A deterministic simulator that runs a whole cluster in one thread.
  *
- * Each simulated node consists of the real broker and the real shard engines, including TCP, links,
- * streams, queues and replication. The simulator replaces the clock, the rings, the network between
- * the ports, and the gRPC calls between the control threads. All randomness derives from one seed,
- * so a failing seed can be replayed exactly.
+ * Each simulated node consists of the real queue proxy and the real shard datapaths, including TCP,
+ * links, streams, queues and replication. The simulator replaces the clock, the rings, the network
+ * between the ports, and the gRPC calls between the control threads. All randomness derives from
+ * one seed, so a failing seed can be replayed exactly.
  *
  * A scenario calls sim_eal_start() and sim_create(), acts as the clients through sim_put(),
  * sim_consumer_open() and struct sim_hooks, and advances time with sim_run_until(). Finally,
@@ -23,9 +23,9 @@
 #include <base/util/impair.h>
 #include <base/util/list.h>
 #include <model/inbox.h>
-#include <node/broker/broker.h>
-#include <node/broker/catalog_feed.h>
-#include <node/shard/engine.h>
+#include <node/queue_proxy/queue_proxy.h>
+#include <node/queue_proxy/catalog_feed.h>
+#include <dataplane/shard/datapath.h>
 #include <queue/check/pace.h>
 #include <queue/service.h>
 #include <queue/task.h>
@@ -175,11 +175,11 @@ struct sim_hooks {
 
 	/* The next four hooks let a scenario add a module to the shards. */
 
-	/** A shard has a new engine, which has not run yet. */
+	/** A shard has a new datapath, which has not run yet. */
 	void (*shard_started)(unsigned node, unsigned shard, unsigned shards, struct rp_queues *qs);
 	/** Follows each poll of a shard, and returns the time by which the shard must run again. */
 	uint64_t (*shard_polled)(unsigned node, unsigned shard);
-	/** A shard's engine is about to be destroyed. */
+	/** A shard's datapath is about to be destroyed. */
 	void (*shard_crashing)(unsigned node, unsigned shard);
 	/** Checks the module's invariants; see check_layer_fn. */
 	void (*check_layer)(struct check *c);
@@ -444,7 +444,8 @@ void sim_reset_links(struct sim *s, unsigned node, unsigned other);
 /** Resets the streams on the links from a running node to another node, which stays reachable. */
 void sim_reset_streams(struct sim *s, unsigned node, unsigned other);
 
-/** Gives a node's broker a claim to a queue, as if the node's first shard had made the claim. */
+/** Gives a node's queue proxy a claim to a queue, as if the node's first shard had made the claim.
+ */
 void sim_claim(struct sim *s, unsigned node, struct rp_span queue, uint32_t epoch);
 
 /** Sets the error of a node's wall clock, in microseconds. */
@@ -456,10 +457,10 @@ void sim_set_slow(struct sim *s, unsigned node, uint64_t slow_ns);
 /* ---- operator actions ---- */
 
 /** Changes a node's limits, as a reload does. The field `draining` is ignored. */
-void sim_set_limits(struct sim *s, unsigned node, const struct rp_broker_limits *limits);
+void sim_set_limits(struct sim *s, unsigned node, const struct rp_queue_proxy_limits *limits);
 
 /** Returns the limits with which every node starts. */
-struct rp_broker_limits sim_limits(const struct sim *s);
+struct rp_queue_proxy_limits sim_limits(const struct sim *s);
 
 /** Starts or cancels a drain. A draining node transfers its queues and refuses new consumers. */
 void sim_drain(struct sim *s, unsigned node, bool on);
@@ -479,15 +480,16 @@ void sim_set_peer(struct sim *s, unsigned node, unsigned other, bool is_peer);
 bool sim_stores_equal(struct sim *s, unsigned a, unsigned b, char *why, size_t size);
 
 /**
- * Returns the real TSC cycles that a shard's engine has used, excluding the simulator's overhead.
+ * Returns the real TSC cycles that a shard's datapath has used, excluding the simulator's overhead.
  */
 uint64_t sim_cycles(const struct sim *s, unsigned node, unsigned shard);
 
-/** Returns the broker of a running node. A crash invalidates the pointer. */
-struct rp_broker *sim_broker(struct sim *s, unsigned node);
+/** Returns the queue proxy of a running node. A crash invalidates the pointer. */
+struct rp_queue_proxy *sim_queue_proxy(struct sim *s, unsigned node);
 
-/** Schedules a run of a node's broker, and returns the node's time for a call of the broker. */
-struct rp_repl_now sim_broker_wake(struct sim *s, unsigned node);
+/** Schedules a run of a node's queue proxy, and returns the node's time for a call of the queue
+ * proxy. */
+struct rp_repl_now sim_queue_proxy_wake(struct sim *s, unsigned node);
 
 /**
  * Returns the feed of a running node, whose catalog has the policies of sim_options.
@@ -500,8 +502,8 @@ struct rp_catalog_feed *sim_catalog_feed(
 /** Returns the number of shards of a node. */
 unsigned sim_shards(const struct sim *s, unsigned node);
 
-/** Returns the engine of a shard of a running node. A crash invalidates the pointer. */
-struct rp_engine *sim_engine(struct sim *s, unsigned node, unsigned shard);
+/** Returns the datapath of a shard of a running node. A crash invalidates the pointer. */
+struct rp_datapath *sim_datapath(struct sim *s, unsigned node, unsigned shard);
 
 /** Returns the static name of a status, such as "NOT_FOUND", or "?" for an unknown value. */
 const char *sim_status_name(enum rp_qstatus status);

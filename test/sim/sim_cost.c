@@ -82,7 +82,7 @@ static void settle(struct run *r)
 
 static const struct rp_stream_counters *streams_of(struct run *r, unsigned node)
 {
-	return rp_streams_counters(rp_engine_streams(sim_engine(r->sim, node, 0)));
+	return rp_streams_counters(rp_datapath_streams(sim_datapath(r->sim, node, 0)));
 }
 
 /* Returns the number of bytes that all nodes have sent to each other. */

@@ -39,7 +39,8 @@ struct run {
 	uint32_t expected[QUEUES]; /* The next message number of each queue. */
 	uint64_t cycles[2][SHARDS];
 	/*
-	 * Pending acks. A timer sends each ack, because a delivery hook must not call the broker.
+	 * Pending acks. A timer sends each ack, because a delivery hook must not call the queue
+	 * proxy.
 	 */
 	struct {
 		uint64_t idx;

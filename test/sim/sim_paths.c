@@ -42,7 +42,7 @@ static struct {
 	uint64_t seed;
 	bool putting;
 	uint32_t put, confirmed, expected[QUEUES];
-	/* A timer sends each ack, because a delivery hook must not call the broker. */
+	/* A timer sends each ack, because a delivery hook must not call the queue proxy. */
 	struct {
 		uint64_t id;
 		unsigned queue;
@@ -114,7 +114,7 @@ static struct rp_link_info bundle_of(unsigned node)
 	struct rp_link_info info = {0};
 
 	rp_links_info(
-		rp_engine_links(sim_engine(run.sim, node, lead)), sim_node_id(1 - node), &info);
+		rp_datapath_links(sim_datapath(run.sim, node, lead)), sim_node_id(1 - node), &info);
 	return info;
 }
 
@@ -137,7 +137,7 @@ static struct rp_stream_counters streams(void)
 	for (unsigned node = 0; node < 2; node++) {
 		for (unsigned s = 0; s < sim_shards(run.sim, node); s++) {
 			const struct rp_stream_counters *c = rp_streams_counters(
-				rp_engine_streams(sim_engine(run.sim, node, s)));
+				rp_datapath_streams(sim_datapath(run.sim, node, s)));
 
 			sum.fallback_sent_bytes += c->fallback_sent_bytes;
 			sum.fallbacks += c->fallbacks;

@@ -81,7 +81,7 @@ static struct rp_dispatcher_record record(
 	struct rp_kv_record k;
 
 	text[0] = '\0';
-	if (rp_kv_record_get(rp_broker_kv(sim_broker(r->sim, node)),
+	if (rp_kv_record_get(rp_queue_proxy_kv(sim_queue_proxy(r->sim, node)),
 		    (struct rp_span){key, (size_t)length}, &k) &&
 		!k.deleted) {
 		memcpy(text, k.value.data, k.value.length);
@@ -111,16 +111,16 @@ static bool is_at(struct run *r, const char *queue, unsigned node, bool pinned)
 /* Appends a field to a record, as a newer version of the server might. */
 static void add_future_field(struct run *r, unsigned node, const char *key)
 {
-	struct rp_broker *c = sim_broker(r->sim, node);
+	struct rp_queue_proxy *c = sim_queue_proxy(r->sim, node);
 	struct rp_kv_op op = {.type = RP_KV_OP_PUT, .put = {.key = span_of(key)}};
 	char text[RP_RECORD_BYTES_MAX];
 	struct rp_kv_record old;
 
-	RP_ASSERT(rp_kv_record_get(rp_broker_kv(c), op.put.key, &old));
+	RP_ASSERT(rp_kv_record_get(rp_queue_proxy_kv(c), op.put.key, &old));
 	snprintf(text, sizeof(text), "%.*s;future=kept", (int)old.value.length, old.value.data);
 	op.put.value = span_of(text);
-	CHECK(r, rp_broker_propose(c, &(struct rp_kv_txn){.success = &op, .success_count = 1}, 1,
-			 now_of(r)) == 0);
+	CHECK(r, rp_queue_proxy_propose(c, &(struct rp_kv_txn){.success = &op, .success_count = 1},
+			 1, now_of(r)) == 0);
 	wait(r, SEC / 10);
 }
 
@@ -144,9 +144,9 @@ static uint64_t consumer(
 
 static void queue_link(struct run *r, unsigned node, const char *request, const char *reply)
 {
-	CHECK(r, rp_broker_queue_link(sim_broker(r->sim, node), span_of(request), span_of(reply),
-			 now_of(r)) == 0);
-	/* The direct call did not wake the broker, so wait for its next periodic run. */
+	CHECK(r, rp_queue_proxy_queue_link(sim_queue_proxy(r->sim, node), span_of(request),
+			 span_of(reply), now_of(r)) == 0);
+	/* The direct call did not wake the queue proxy, so wait for its next periodic run. */
 	wait(r, 2 * SEC);
 }
 

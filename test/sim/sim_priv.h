@@ -5,8 +5,8 @@
  * The internal state of the simulator.
  *
  * events.c has the clock and the event queue. node.c builds a node and implements the callbacks of
- * its broker and engines, mostly by scheduling events. sim.c executes the events and implements the
- * functions of sim.h, except for those of the clients, which are in client.c.
+ * its queue proxy and datapaths, mostly by scheduling events. sim.c executes the events and
+ * implements the functions of sim.h, except for those of the clients, which are in client.c.
  */
 
 #include <base/util/list.h>
@@ -69,9 +69,10 @@ struct heap {
 	size_t count, size;
 };
 
-/** A shard's engine, the time of its next iteration, and the cycles that the engine has used. */
+/** A shard's datapath, the time of its next iteration, and the cycles that the datapath has used.
+ */
 struct sim_shard {
-	struct rp_engine *engine;
+	struct rp_datapath *datapath;
 	uint64_t wake_ns;
 	uint64_t cycles;
 };
@@ -106,7 +107,7 @@ struct sim_node {
 	uint32_t incarnation; /* The number of crashes so far. */
 	int64_t skew_us;      /* The error of the wall clock. */
 	uint64_t slow_ns;     /* Extra delay of every frame, call and iteration. */
-	struct rp_broker *control;
+	struct rp_queue_proxy *control;
 	struct rp_catalog catalog;
 	struct rp_catalog_feed feed;
 	uint64_t control_wake_ns;
@@ -125,13 +126,13 @@ struct sim_node {
 	rp_repl_peer_id peers[SIM_NODES_MAX];
 	bool peer_open[SIM_NODES_MAX];
 	bool isolated[SIM_NODES_MAX]; /* The nodes that the zone rules exclude. */
-	struct rp_broker_limits limits;
+	struct rp_queue_proxy_limits limits;
 	struct sim_clients clients;
 	struct rp_list fallback_calls;
 	uint64_t fallback_call_id_last;
 };
 
-/** The context of a shard engine's callbacks. */
+/** The context of a shard datapath's callbacks. */
 struct shard_ctx {
 	struct sim_node *node;
 	unsigned shard;
@@ -174,25 +175,27 @@ void sim_events_free(struct sim *s);
 /** Schedules an iteration of a shard, unless an iteration is already due by `at_ns`. */
 void sim_wake_shard(struct sim_node *n, unsigned shard, uint64_t at_ns);
 
-/** Schedules a run of the node's broker, unless a run is already due by `at_ns`. */
+/** Schedules a run of the node's queue proxy, unless a run is already due by `at_ns`. */
 void sim_wake_control(struct sim_node *n, uint64_t at_ns);
 
 /* Returns the index of the shard that leads a node's bundles. */
 unsigned sim_link_shard(const struct sim_options *o);
 
-/** Creates the broker and the shard engines of a node, for the first start or after a crash. */
+/** Creates the queue proxy and the shard datapaths of a node, for the first start or after a crash.
+ */
 void sim_node_new(struct sim *s, unsigned index);
 
-/** Adds another node as a configured peer, which the broker then dials. */
+/** Adds another node as a configured peer, which the queue proxy then dials. */
 void sim_peer_add(struct sim_node *n, unsigned other);
 
-/** Adds all other nodes as peers and starts the broker. */
+/** Adds all other nodes as peers and starts the queue proxy. */
 void sim_node_start(struct sim_node *n);
 
-/** Passes the broker the zone rules that correspond to n->isolated. */
+/** Passes the queue proxy the zone rules that correspond to n->isolated. */
 void sim_apply_zone_rules(struct sim_node *n);
 
-/** Destroys the node's broker and engines, and fails the gRPC calls that wait at the node. */
+/** Destroys the node's queue proxy and datapaths, and fails the gRPC calls that wait at the node.
+ */
 void sim_node_free(struct sim_node *n);
 
 /** Schedules the response to a gRPC call that node `caller` made to `n`. The bytes are copied. */
@@ -211,7 +214,7 @@ void sim_add_cycles(uint64_t *cycles, uint64_t begin);
 /** Returns the cycle counter, or 0 if the scenario does not count cycles. */
 uint64_t sim_cycles_now(const struct sim_node *n);
 
-/** Connects the client protocol to the new engines of a node. */
+/** Connects the client protocol to the new datapaths of a node. */
 void sim_clients_start(struct sim_node *n);
 
 /** Passes the clients' requests to the shards, and the results and events to the scenario. */

@@ -49,8 +49,8 @@ static void write_record(unsigned node, const uint8_t uuid[RP_UUID_BYTES], const
 	const char *message;
 
 	rp_route_key_parse(&parsed, key.data, key.length);
-	RP_ASSERT(rp_broker_record_write(
-			  sim_broker(sim, node), &parsed, value, 0, false, 1, &message, now) == 0);
+	RP_ASSERT(rp_queue_proxy_record_write(sim_queue_proxy(sim, node), &parsed, value, 0, false,
+			  1, &message, now) == 0);
 	run_for(SEC);
 }
 
@@ -59,7 +59,7 @@ static bool has_settings(unsigned node, const uint8_t uuid[RP_UUID_BYTES])
 	struct rp_consumer_record r;
 	struct rp_kv_record stored;
 
-	if (!rp_kv_record_get(rp_broker_kv(sim_broker(sim, node)), key_of(uuid), &stored))
+	if (!rp_kv_record_get(rp_queue_proxy_kv(sim_queue_proxy(sim, node)), key_of(uuid), &stored))
 		return false;
 	rp_route_consumer_parse(&r, stored.value.data, stored.value.length);
 	return r.settings.prefetch == 7;
@@ -80,7 +80,7 @@ static uint64_t recorded_node(unsigned node, const uint8_t uuid[RP_UUID_BYTES])
 	struct rp_kv_record stored = {0};
 	struct rp_consumer_record r;
 
-	rp_kv_record_get(rp_broker_kv(sim_broker(sim, node)), key_of(uuid), &stored);
+	rp_kv_record_get(rp_queue_proxy_kv(sim_queue_proxy(sim, node)), key_of(uuid), &stored);
 	rp_route_consumer_parse(&r, stored.value.data, stored.value.length);
 	return r.node;
 }
@@ -129,12 +129,12 @@ static void check_cleanup_ends_no_consumer(void)
 static void check_beaten_claim_is_answered(void)
 {
 	const struct rp_span name = {(const uint8_t *)"jobs", 4};
-	struct rp_broker *broker = sim_broker(sim, 1);
-	uint64_t before = rp_broker_counters(broker)->records_published;
+	struct rp_queue_proxy *queue_proxy = sim_queue_proxy(sim, 1);
+	uint64_t before = rp_queue_proxy_counters(queue_proxy)->records_published;
 
 	sim_claim(sim, 1, name, 1);
 	run_for(RP_NS_PER_MS);
-	RP_ASSERT(rp_broker_counters(broker)->records_published == before + 1);
+	RP_ASSERT(rp_queue_proxy_counters(queue_proxy)->records_published == before + 1);
 }
 
 int main(void)

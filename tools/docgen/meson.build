@@ -36,6 +36,6 @@ test('docs/metrics', find_program('same.py'),
 
 # docs/reference/wire-protocol-example.md is a capture of two nodes that run in one process.
 protocol_capture = executable('protocol_capture', 'protocol_capture.c',
-	include_directories: include_directories('../../test/unit/cluster/link'), dependencies: [dep_stream, dep_queue, dep_test])
+	include_directories: include_directories('../../test/unit/cluster/link'), dependencies: [dep_deliver, dep_queue, dep_test])
 test('docs/wire-protocol-example', find_program('same.py'),
 	args: [files('../../docs/reference/wire-protocol-example.md'), protocol_capture], suite: 'lint', timeout: 600)

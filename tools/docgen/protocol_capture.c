@@ -11,7 +11,7 @@
 #include <base/util/bytes.h>
 #include <base/util/log.h>
 #include <cluster/link/link.h>
-#include <cluster/stream/stream.h>
+#include <cluster/deliver/stream.h>
 #include <queue/base/frame.h>
 #include <queue/queue.h>
 

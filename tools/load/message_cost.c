@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
  * Measures the engine-only CPU cost of a message. The producer and the consumer call the shard
- * engine directly (queue/service.h), so no client connection is included. One thread alternately
- * polls two engines, which are joined by a pair of net_ring ports.
+ * datapath directly (queue/service.h), so no client connection is included. One thread alternately
+ * polls two datapaths, which are joined by a pair of net_ring ports.
  *
  *   message_cost deliver [MESSAGES [QUEUES]]  64-byte messages to the other node, 256 in flight
  *   message_cost rr [REQUESTS]                a request and a reply through two queues
@@ -26,7 +26,7 @@
 #include <base/util/log.h>
 #include <base/util/rand.h>
 #include <net/port/port.h>
-#include <node/shard/engine.h>
+#include <dataplane/shard/datapath.h>
 #include <queue/service.h>
 
 #include "../../test/eal.h"
@@ -52,7 +52,7 @@ struct queue {
 	struct rp_subscriber consumer;
 };
 
-/** A delivery that the consumer has yet to ack, because a callback must not call the engine. */
+/** A delivery that the consumer has yet to ack, because a callback must not call the datapath. */
 struct delivery {
 	struct queue *queue;
 	uint64_t last_event;
@@ -61,7 +61,7 @@ struct delivery {
 
 struct node {
 	uint64_t id;
-	struct rp_engine *engine;
+	struct rp_datapath *datapath;
 	struct rp_service *service;
 	struct rp_queue_budget budget;
 	struct rp_port_queue *port;
@@ -92,7 +92,7 @@ static uint64_t clock_ns(void)
 	return (uint64_t)ts.tv_sec * RP_NS_PER_S + (uint64_t)ts.tv_nsec;
 }
 
-/* ---- The engine's callbacks ---- */
+/* ---- The datapath's callbacks ---- */
 
 /* Stands in for the control thread, which needs to do nothing here. */
 static int on_post(void *ctx, unsigned to, const struct rp_ring_msg *message)
@@ -156,7 +156,7 @@ static void submit(struct node *n, enum rp_queue_command type, const struct queu
 
 	if (unanswered == OPERATIONS_MAX ||
 		rp_service_submit(n->service, operations[unanswered++], &request, head, rest) != 0)
-		die("the engine applied backpressure");
+		die("the datapath applied backpressure");
 }
 
 static void publish(struct node *n, const struct queue *q, uint32_t count)
@@ -217,16 +217,17 @@ static void poll_node(struct node *n)
 	now_ns = steps ? now_ns + RP_NS_PER_US : clock_ns();
 	count = n->port ? rp_port_rx(n->port, burst, BURST, now_ns) : 0;
 	if (count > 0)
-		rp_engine_rx(n->engine, 0, burst, count, now_ns);
-	rp_engine_poll_in(n->engine, now_ns);
+		rp_datapath_rx(n->datapath, 0, burst, count, now_ns);
+	rp_datapath_poll_in(n->datapath, now_ns);
 	consume(n);
 	if (n == &nodes[0])
 		produce(n);
-	rp_engine_poll_out(n->engine, now_ns);
+	rp_datapath_poll_out(n->datapath, now_ns);
 	if (!n->port)
 		return;
 	do {
-		count = rp_engine_tx(n->engine, 0, burst, RP_MIN(rp_port_tx_space(n->port), BURST));
+		count = rp_datapath_tx(
+			n->datapath, 0, burst, RP_MIN(rp_port_tx_space(n->port), BURST));
 		rp_port_tx_burst(n->port, burst, count, now_ns);
 	} while (count == BURST);
 	rp_port_tx_flush(n->port, now_ns);
@@ -254,8 +255,8 @@ static bool all_are_settled(void)
 
 static bool links_are_up(void)
 {
-	return rp_links_up_count(rp_engine_links(nodes[0].engine)) > 0 &&
-	       rp_links_up_count(rp_engine_links(nodes[1].engine)) > 0;
+	return rp_links_up_count(rp_datapath_links(nodes[0].datapath)) > 0 &&
+	       rp_links_up_count(rp_datapath_links(nodes[1].datapath)) > 0;
 }
 
 /* Returns true when each node dispatches the queues that the node consumes. */
@@ -263,8 +264,8 @@ static bool queues_are_placed(void)
 {
 	struct rp_queues_totals first, last;
 
-	rp_queues_totals(rp_engine_queues(nodes[0].engine), &first);
-	rp_queues_totals(rp_engine_queues(nodes[node_count - 1].engine), &last);
+	rp_queues_totals(rp_datapath_queues(nodes[0].datapath), &first);
+	rp_queues_totals(rp_datapath_queues(nodes[node_count - 1].datapath), &last);
 	return first.consumers >= 1 && last.consumers >= queue_count;
 }
 
@@ -282,7 +283,7 @@ static struct rte_mempool *pool(const char *name, unsigned i, uint32_t count, ui
 	return p;
 }
 
-static void add_port(struct node *n, struct rp_port *port, struct rp_engine_config *c)
+static void add_port(struct node *n, struct rp_port *port, struct rp_datapath_config *c)
 {
 	unsigned i = (unsigned)(n - nodes);
 	struct rte_mempool *data = pool("data", i, MBUFS, 2048),
@@ -326,13 +327,13 @@ static void add_port(struct node *n, struct rp_port *port, struct rp_engine_conf
 
 static void make_node(unsigned i, struct rp_port *port)
 {
-	static const struct rp_engine_ops engine_ops = {.post = on_post, .random = on_random};
-	static struct rp_engine_config c;
+	static const struct rp_datapath_ops datapath_ops = {.post = on_post, .random = on_random};
+	static struct rp_datapath_config c;
 	struct node *n = &nodes[i];
 
 	n->id = i + 1;
 	n->budget.limit_bytes = 512u << 20;
-	c = (struct rp_engine_config){
+	c = (struct rp_datapath_config){
 		.shards = 1,
 		.streams = {.window_bytes = 1u << 20, .dead_after_ns = 60 * RP_NS_PER_S},
 		.queue = {.node = n->id,
@@ -354,12 +355,12 @@ static void make_node(unsigned i, struct rp_port *port)
 		add_port(n, port, &c);
 	else
 		c.streams.pool = pool("data", i, 255, 2048);
-	n->engine = rp_engine_create(&c, &engine_ops, n, now_ns);
-	if (!n->engine)
-		die("cannot create an engine");
-	n->service = rp_engine_service(n->engine);
+	n->datapath = rp_datapath_create(&c, &datapath_ops, n, now_ns);
+	if (!n->datapath)
+		die("cannot create a datapath");
+	n->service = rp_datapath_service(n->datapath);
 	for (uint64_t id = 1; id <= node_count; id++)
-		rp_engine_on_message(n->engine, RP_ENGINE_CONTROL,
+		rp_datapath_on_message(n->datapath, RP_DATAPATH_CONTROL,
 			&(struct rp_ring_msg){
 				.type = RP_RING_MSG_SET_NODE, .set_node = {id, RP_NODE_ONLINE}},
 			now_ns);
@@ -382,7 +383,7 @@ static void make_pair(void)
 			&(struct rp_ring_set_peer){.node = 2 - i, .shards = 1}, &address, 1, "");
 
 		make_node(i, ports[i]);
-		rp_engine_on_message(nodes[i].engine, RP_ENGINE_CONTROL, &m, now_ns);
+		rp_datapath_on_message(nodes[i].datapath, RP_DATAPATH_CONTROL, &m, now_ns);
 	}
 	poll_until(links_are_up);
 }
@@ -468,10 +469,10 @@ int main(int argc, char **argv)
 	for (unsigned i = 0; i < node_count; i++) {
 		struct rp_queues_totals totals;
 
-		rp_queues_totals(rp_engine_queues(nodes[i].engine), &totals);
+		rp_queues_totals(rp_datapath_queues(nodes[i].datapath), &totals);
 		if (totals.messages > 0)
 			die("messages remain in the queues");
-		rp_engine_destroy(nodes[i].engine);
+		rp_datapath_destroy(nodes[i].datapath);
 	}
 	return 0;
 }

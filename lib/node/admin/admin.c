@@ -52,7 +52,7 @@ int rp_admin_create(const struct rp_admin_config *config, struct rp_admin **out)
 	admin->ctx = config->ctx;
 	admin->conf = config->conf;
 	admin->loop = config->loop;
-	admin->broker = config->broker;
+	admin->queue_proxy = config->queue_proxy;
 	admin->snapshots = config->snapshots;
 	admin->trusted_listener = -1;
 	rp_list_init(&admin->clears);

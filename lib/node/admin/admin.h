@@ -5,9 +5,9 @@
  * The Admin service (proto/ringpost/v1/admin.proto), which `ringpostctl` calls to inspect and
  * operate a node.
  *
- * The service reads the broker, the shards' snapshots and the ports directly. For everything that
- * belongs to the control thread's own components, such as drain, reload and health, the service
- * calls struct rp_admin_ops. All functions and callbacks run on the control thread.
+ * The service reads the queue proxy, the shards' snapshots and the ports directly. For everything
+ * that belongs to the control thread's own components, such as drain, reload and health, the
+ * service calls struct rp_admin_ops. All functions and callbacks run on the control thread.
  */
 
 #include <api/services/services.h>
@@ -16,7 +16,7 @@
 #include <base/loop/loop.h>
 #include <net/port/port.h>
 #include <node/admin/snapshots.h>
-#include <node/broker/broker.h>
+#include <node/queue_proxy/queue_proxy.h>
 #include <node/conf/conf.h>
 #include <node/metrics/metrics.h>
 
@@ -73,9 +73,9 @@ struct rp_admin_reload {
 
 /** The operations that the service needs. Every callback receives config.ctx. */
 struct rp_admin_ops {
-	/** Schedules a run of the broker, after the service has given the broker work. */
+	/** Schedules a run of the queue proxy, after the service has given the queue proxy work. */
 	void (*kick)(void *ctx);
-	/** Returns the current time in the form that the broker takes. */
+	/** Returns the current time in the form that the queue proxy takes. */
 	struct rp_repl_now (*now)(void *ctx);
 	/** Returns the node's state. The strings are valid until the next loop iteration. */
 	struct rp_admin_node_state (*node_state)(void *ctx);
@@ -124,7 +124,7 @@ struct rp_admin_config {
 	struct rp_loop *loop;
 	struct rp_grpc_server *server;
 	struct rp_api *api; /**< checks the credentials of callers */
-	struct rp_broker *broker;
+	struct rp_queue_proxy *queue_proxy;
 	struct rp_snapshots *snapshots;
 	struct rp_node_record self;
 	const uint8_t *cluster_uuid;	   /**< RP_UUID_BYTES bytes; NULL on a standalone node */

@@ -31,7 +31,7 @@ struct rp_admin {
 	void *ctx;
 	const struct rp_conf *conf;
 	struct rp_loop *loop;
-	struct rp_broker *broker;
+	struct rp_queue_proxy *queue_proxy;
 	struct rp_snapshots *snapshots;
 
 	struct admin_interceptor methods[ADMIN_METHODS_MAX];
@@ -50,13 +50,13 @@ struct rp_admin {
 	struct rp_list clears;	   /**< calls of Clear and Cancel that wait for their shard */
 };
 
-/** Schedules a run of the broker. Call this function after giving the broker work. */
+/** Schedules a run of the queue proxy. Call this function after giving the queue proxy work. */
 static inline void admin_kick(struct rp_admin *admin)
 {
 	admin->ops->kick(admin->ctx);
 }
 
-/** Returns the current time in the form that the broker takes. */
+/** Returns the current time in the form that the queue proxy takes. */
 static inline struct rp_repl_now admin_now(struct rp_admin *admin)
 {
 	return admin->ops->now(admin->ctx);

@@ -137,7 +137,7 @@ static void page_submit(struct rp_admin *admin, struct rp_grpc_call *call,
 	enum rp_queue_command type, ProtobufCBinaryData queue, struct rp_span head,
 	struct rp_span rest)
 {
-	struct rp_service *service = rp_broker_service(admin->broker);
+	struct rp_service *service = rp_queue_proxy_service(admin->queue_proxy);
 	struct rp_queue_request request = {.type = type,
 		.name = {queue.data, queue.len},
 		.hash = rp_queue_hash(queue.data, queue.len)};
@@ -192,7 +192,7 @@ static void on_page_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, v
 	struct page_call *x = rp_grpc_call_user(call);
 
 	if (x)
-		rp_service_abandon(rp_broker_service(x->admin->broker), &x->op);
+		rp_service_abandon(rp_queue_proxy_service(x->admin->queue_proxy), &x->op);
 	free(x);
 }
 

@@ -28,7 +28,7 @@
 
 #define SNAPLEN_DEFAULT 256
 /** The space for the file's section header and interface descriptions. */
-#define HEAD_BYTES_MAX (512 + RP_ENGINE_PORTS_MAX * 512)
+#define HEAD_BYTES_MAX (512 + RP_DATAPATH_PORTS_MAX * 512)
 /** The most bytes that a CaptureReply adds to the file's data. */
 #define REPLY_OVERHEAD 64
 /** The interval between statistics blocks, which is also the interval between access checks. */
@@ -129,7 +129,7 @@ static void send_head(struct rp_admin *admin)
 static void send_statistics(struct rp_admin *admin)
 {
 	struct admin_capture *c = admin->capture;
-	uint8_t out[RP_ENGINE_PORTS_MAX * RP_PCAPNG_STATISTICS_BYTES];
+	uint8_t out[RP_DATAPATH_PORTS_MAX * RP_PCAPNG_STATISTICS_BYTES];
 	size_t n = 0;
 
 	c->reported_seen = 0;
@@ -152,7 +152,7 @@ static void send_statistics(struct rp_admin *admin)
 static bool statistics_fit(struct rp_admin *admin)
 {
 	return rp_grpc_call_fits(admin->capture->call,
-		RP_ENGINE_PORTS_MAX * RP_PCAPNG_STATISTICS_BYTES + REPLY_OVERHEAD);
+		RP_DATAPATH_PORTS_MAX * RP_PCAPNG_STATISTICS_BYTES + REPLY_OVERHEAD);
 }
 
 static void blocks_free(struct admin_capture *c, const struct rp_admin *admin)
@@ -171,7 +171,7 @@ static void taps_switch(struct rp_admin *admin, struct rp_tap_config *config)
 {
 	admin->capture->open = (uint32_t)__builtin_popcountll(admin->config.port_shards);
 	for (uint64_t left = admin->config.port_shards; left; left &= left - 1)
-		rp_broker_tap(admin->broker, (unsigned)__builtin_ctzll(left), config,
+		rp_queue_proxy_tap(admin->queue_proxy, (unsigned)__builtin_ctzll(left), config,
 			config ? on_tap_started : on_tap_stopped, admin);
 	admin_kick(admin);
 }

@@ -134,7 +134,7 @@ static void check_usage(struct findings *all, const char *check, const char *opt
 /* Returns the store of the clients' keys. */
 static const struct rp_kv *store_of(struct rp_admin *admin)
 {
-	return admin->config.keys ? admin->config.keys : rp_broker_kv(admin->broker);
+	return admin->config.keys ? admin->config.keys : rp_queue_proxy_kv(admin->queue_proxy);
 }
 
 /* Returns the beginning of a remedy that writes keys, which is impossible without a leader. */
@@ -322,7 +322,7 @@ static bool waits_for(const struct rp_queue_info *q, const char *cause)
 }
 
 /* Begins a remedy with what makes a queue deliver faster. More consumers do not always help. */
-static void advise_delivery(struct finding *x, const struct rp_engine_view_row *row)
+static void advise_delivery(struct finding *x, const struct rp_datapath_view_row *row)
 {
 	const struct rp_queue_info *q = &row->queue;
 	const char *noun = q->has_jobs || rp_queue_has_tasks(q) ? "worker" : "consumer";
@@ -346,7 +346,7 @@ static void advise_delivery(struct finding *x, const struct rp_engine_view_row *
 
 /* Writes the remedy for a failure code. No worker has seen a job that the queue has given up. */
 static void advise_failure(
-	struct finding *x, const struct rp_engine_view_row *row, const char *code)
+	struct finding *x, const struct rp_datapath_view_row *row, const char *code)
 {
 	if (strcmp(code, "DEADLINE_EXCEEDED") == 0) {
 		advise_delivery(x, row);
@@ -368,7 +368,7 @@ static void advise_failure(
 	}
 }
 
-static struct finding *report_failing(struct findings *all, const struct rp_engine_view_row *row)
+static struct finding *report_failing(struct findings *all, const struct rp_datapath_view_row *row)
 {
 	const struct rp_queue_recent *recent = &row->queue.recent;
 	const char *code = row->details.last_failure;
@@ -384,7 +384,8 @@ static struct finding *report_failing(struct findings *all, const struct rp_engi
 	return x;
 }
 
-static struct finding *report_saturated(struct findings *all, const struct rp_engine_view_row *row)
+static struct finding *report_saturated(
+	struct findings *all, const struct rp_datapath_view_row *row)
 {
 	const struct rp_queue_info *q = &row->queue;
 	const struct rp_queue_tally *largest = &row->details.groups[0];
@@ -412,7 +413,8 @@ static struct finding *report_saturated(struct findings *all, const struct rp_en
 	return x;
 }
 
-static struct finding *report_unmatched(struct findings *all, const struct rp_engine_view_row *row)
+static struct finding *report_unmatched(
+	struct findings *all, const struct rp_datapath_view_row *row)
 {
 	const struct rp_queue_tally *need = &row->details.needs[0];
 	struct finding *x;
@@ -436,7 +438,7 @@ static struct finding *report_unmatched(struct findings *all, const struct rp_en
 }
 
 static struct finding *report_full(
-	struct findings *all, const struct rp_engine_view_row *row, bool full)
+	struct findings *all, const struct rp_datapath_view_row *row, bool full)
 {
 	const struct rp_queue_info *q = &row->queue;
 	bool by_bytes = q->depth * 10ull < q->depth_max * 9ull;
@@ -462,7 +464,7 @@ static struct finding *report_full(
 	return x;
 }
 
-static void report_failed_tasks(struct findings *all, struct rp_engine_view_row *row)
+static void report_failed_tasks(struct findings *all, struct rp_datapath_view_row *row)
 {
 	uint32_t count = row->queue.tasks[RP_TASK_FAILED];
 	const char *word = shell_word(row->name);
@@ -552,7 +554,7 @@ struct suspect {
 	char title[RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX) + 256];
 };
 
-static bool consumer_has_record(struct rp_admin *admin, const struct rp_engine_view_row *row)
+static bool consumer_has_record(struct rp_admin *admin, const struct rp_datapath_view_row *row)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
 	int length =
@@ -561,8 +563,8 @@ static bool consumer_has_record(struct rp_admin *admin, const struct rp_engine_v
 
 	if (length < 0)
 		return false;
-	if (!rp_kv_record_get(
-		    rp_broker_kv(admin->broker), (struct rp_span){key, (size_t)length}, &record))
+	if (!rp_kv_record_get(rp_queue_proxy_kv(admin->queue_proxy),
+		    (struct rp_span){key, (size_t)length}, &record))
 		return false;
 	return !record.deleted;
 }

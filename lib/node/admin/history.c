@@ -18,7 +18,7 @@
 struct admin_history {
 	struct rp_loop_timer timer;
 	/** The shard fills this snapshot, which leaves out the queues and is therefore cheap. */
-	struct rp_engine_snapshot snapshot;
+	struct rp_datapath_snapshot snapshot;
 	uint32_t shard;			 /**< the shard that is being asked */
 	Ringpost__V1__HistorySample sum; /**< the totals of the shards before that shard */
 	uint64_t count;			 /**< the samples taken; sample i is at i % SAMPLES_MAX */
@@ -47,8 +47,8 @@ static void shard_ask(struct rp_admin *admin)
 {
 	struct admin_history *h = admin->history;
 
-	if (rp_broker_snapshot(admin->broker, h->shard, &h->snapshot, on_history_snapshot, admin) !=
-		0)
+	if (rp_queue_proxy_snapshot(
+		    admin->queue_proxy, h->shard, &h->snapshot, on_history_snapshot, admin) != 0)
 		rp_loop_timer_in(admin->loop, &h->timer, INTERVAL_NS);
 	admin_kick(admin);
 }

@@ -47,7 +47,7 @@ static void impair_begin(struct rp_admin *admin, struct rp_grpc_call *call, uint
 
 	admin->impair->shards_pending = 0;
 	for (uint64_t left = admin->config.port_shards; left; left &= left - 1) {
-		if (rp_broker_impair(admin->broker, (unsigned)__builtin_ctzll(left), port,
+		if (rp_queue_proxy_impair(admin->queue_proxy, (unsigned)__builtin_ctzll(left), port,
 			    &admin->impair->spec, on_shard_done, admin) == 0)
 			admin->impair->shards_pending++;
 		else

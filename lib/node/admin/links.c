@@ -45,7 +45,7 @@ static void link_sum(struct rp_admin *admin, struct link_item *x, uint64_t *answ
 {
 	for (uint32_t s = 0; s < admin->config.self.shards; s++) {
 		for (uint32_t i = 0; i < admin->snapshots->shards[s].link_count; i++) {
-			const struct rp_engine_peer_view *v =
+			const struct rp_datapath_peer_view *v =
 				&admin->snapshots->shards[s].links_known[i];
 
 			if (v->node != x->l.node)
@@ -64,7 +64,7 @@ static void line_streams(struct rp_admin *admin, uint64_t node, Ringpost__V1__Bu
 {
 	for (uint32_t s = 0; s < admin->config.self.shards; s++) {
 		for (uint32_t i = 0; i < admin->snapshots->shards[s].link_count; i++) {
-			const struct rp_engine_peer_view *v =
+			const struct rp_datapath_peer_view *v =
 				&admin->snapshots->shards[s].links_known[i];
 
 			if (v->node == node)
@@ -87,10 +87,10 @@ static void line_counts(
 }
 
 static void line_fill(struct rp_admin *admin, struct line_item *x, uint32_t shard,
-	const struct rp_engine_line_view *v)
+	const struct rp_datapath_line_view *v)
 {
 	const struct rp_link_line_info *info = &v->info;
-	bool kernel = v->port == RP_ENGINE_NO_PORT;
+	bool kernel = v->port == RP_DATAPATH_NO_PORT;
 
 	ringpost__v1__bundle_link__init(&x->b);
 	x->b.link = info->link;
@@ -122,7 +122,7 @@ static size_t lines_fill(struct rp_admin *admin, struct link_item *x, struct lin
 
 	for (uint32_t link = 0; link < RP_SHARDS_MAX; link++) {
 		for (uint32_t s = 0; s < admin->config.self.shards; s++) {
-			const struct rp_engine_snapshot *snap = &admin->snapshots->shards[s];
+			const struct rp_datapath_snapshot *snap = &admin->snapshots->shards[s];
 
 			for (uint32_t i = 0; i < snap->line_count && n < RP_SHARDS_MAX; i++) {
 				const struct rp_link_line_info *info = &snap->lines[i].info;
@@ -163,7 +163,7 @@ static void paths_fill(struct link_item *x, const struct rp_link_info *info)
 }
 
 static void link_fill(struct rp_admin *admin, struct link_item *x, uint32_t shard,
-	const struct rp_engine_peer_view *v)
+	const struct rp_datapath_peer_view *v)
 {
 	uint64_t now_ns = admin->snapshots->shards[shard].now_ns, answered_ns = 0;
 

@@ -52,7 +52,8 @@ static Ringpost__V1__TaskCounts *tasks_fill(
 	return x;
 }
 
-void admin_queue_fill(struct admin_queue_item *item, struct rp_engine_view_row *row, uint32_t shard)
+void admin_queue_fill(
+	struct admin_queue_item *item, struct rp_datapath_view_row *row, uint32_t shard)
 {
 	Ringpost__V1__QueueView *x = &item->q;
 	struct rp_queue_details *d = &row->details;
@@ -155,7 +156,7 @@ static Ringpost__V1__TimesBucket **histogram_fill(
 
 /* Adds all counters and the histograms of a queue. The response then points into `d`. */
 static void details_fill(
-	Ringpost__V1__QueueView *x, struct queue_details *d, const struct rp_engine_view_row *row)
+	Ringpost__V1__QueueView *x, struct queue_details *d, const struct rp_datapath_view_row *row)
 {
 	const struct rp_queue_info *q = &row->queue;
 
@@ -178,8 +179,8 @@ static void details_fill(
 static void queues_reply(struct rp_admin *admin, struct admin_request *a)
 {
 	Ringpost__V1__QueuesReply r = RINGPOST__V1__QUEUES_REPLY__INIT;
-	Ringpost__V1__QueueView *list[RP_ENGINE_VIEW_ROWS];
-	struct rp_engine_view *v = admin->snapshots->view;
+	Ringpost__V1__QueueView *list[RP_DATAPATH_VIEW_ROWS];
+	struct rp_datapath_view *v = admin->snapshots->view;
 	struct admin_queue_item *items;
 	struct queue_details details;
 	Ringpost__V1__Page page;
@@ -205,13 +206,13 @@ static void queues_reply(struct rp_admin *admin, struct admin_request *a)
 
 static void on_queues(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	admin_list_begin(ctx, call, data, length, RP_ENGINE_VIEW_QUEUES, queues_reply);
+	admin_list_begin(ctx, call, data, length, RP_DATAPATH_VIEW_QUEUES, queues_reply);
 }
 
 /* ---- consumers ---- */
 
 void admin_consumer_fill(struct rp_admin *admin, struct admin_consumer_item *x,
-	struct rp_engine_view_row *row, uint32_t shard)
+	struct rp_datapath_view_row *row, uint32_t shard)
 {
 	const struct rp_queue_consumer_info *c = &row->consumer;
 	uint64_t self = admin->config.self.node;
@@ -248,8 +249,8 @@ void admin_consumer_fill(struct rp_admin *admin, struct admin_consumer_item *x,
 static void consumers_reply(struct rp_admin *admin, struct admin_request *a)
 {
 	Ringpost__V1__ConsumersReply r = RINGPOST__V1__CONSUMERS_REPLY__INIT;
-	Ringpost__V1__ConsumerView *list[RP_ENGINE_VIEW_ROWS];
-	struct admin_consumer_item items[RP_ENGINE_VIEW_ROWS];
+	Ringpost__V1__ConsumerView *list[RP_DATAPATH_VIEW_ROWS];
+	struct admin_consumer_item items[RP_DATAPATH_VIEW_ROWS];
 	Ringpost__V1__Page page;
 
 	if (!admin_reject_missing_page(admin, a->call)) {
@@ -270,12 +271,12 @@ static void consumers_reply(struct rp_admin *admin, struct admin_request *a)
 
 static void on_consumers(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	admin_list_begin(ctx, call, data, length, RP_ENGINE_VIEW_CONSUMERS, consumers_reply);
+	admin_list_begin(ctx, call, data, length, RP_DATAPATH_VIEW_CONSUMERS, consumers_reply);
 }
 
 /* ---- streams ---- */
 
-static void stream_fill(Ringpost__V1__StreamView *x, struct rp_engine_view_row *row,
+static void stream_fill(Ringpost__V1__StreamView *x, struct rp_datapath_view_row *row,
 	const struct rp_snapshot_query *query)
 {
 	const struct rp_stream_info *t = &row->stream;
@@ -299,7 +300,7 @@ static void stream_fill(Ringpost__V1__StreamView *x, struct rp_engine_view_row *
 static void streams_reply(struct rp_admin *admin, struct admin_request *a)
 {
 	Ringpost__V1__StreamsReply r = RINGPOST__V1__STREAMS_REPLY__INIT;
-	Ringpost__V1__StreamView items[RP_ENGINE_VIEW_ROWS], *list[RP_ENGINE_VIEW_ROWS];
+	Ringpost__V1__StreamView items[RP_DATAPATH_VIEW_ROWS], *list[RP_DATAPATH_VIEW_ROWS];
 	Ringpost__V1__Page page;
 
 	if (!admin_reject_missing_page(admin, a->call)) {
@@ -318,7 +319,7 @@ static void streams_reply(struct rp_admin *admin, struct admin_request *a)
 
 static void on_streams(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	admin_list_begin(ctx, call, data, length, RP_ENGINE_VIEW_STREAMS, streams_reply);
+	admin_list_begin(ctx, call, data, length, RP_DATAPATH_VIEW_STREAMS, streams_reply);
 }
 
 int admin_lists_register(struct rp_admin *admin)

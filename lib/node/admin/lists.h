@@ -29,8 +29,8 @@ struct admin_queue_item {
 
 /** Fills `item` from the row of a queue on the given shard, without counters and histograms. */
 void admin_queue_fill(
-	struct admin_queue_item *item, struct rp_engine_view_row *row, uint32_t shard);
+	struct admin_queue_item *item, struct rp_datapath_view_row *row, uint32_t shard);
 
 /** Fills `x` from the row of a consumer on the given shard. */
 void admin_consumer_fill(struct rp_admin *admin, struct admin_consumer_item *x,
-	struct rp_engine_view_row *row, uint32_t shard);
+	struct rp_datapath_view_row *row, uint32_t shard);

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-admin_deps = [dep_conf, dep_broker, dep_shard, dep_services, dep_grpc, dep_gateway, dep_tls, dep_metrics, dep_port, dep_proto]
+admin_deps = [dep_conf, dep_queue_proxy, dep_shard, dep_services, dep_grpc, dep_gateway, dep_tls, dep_metrics, dep_port, dep_proto]
 status_page_files = custom_target('status_page_files', output: 'status_page_files.h',
 	input: files('status_page/app.js', 'status_page/cluster.js', 'status_page/icon.svg',
 		'status_page/index.html', 'status_page/style.css', 'status_page/widgets.js'),

@@ -27,7 +27,7 @@ struct message_item {
 };
 
 /* Replaces the value of a job by the start of its envelope. Returns the length before the cut. */
-static size_t show_envelope(struct rp_engine_view_message *v)
+static size_t show_envelope(struct rp_datapath_view_message *v)
 {
 	const struct rp_message *m = &v->info.message;
 	struct rp_fields fields;
@@ -37,12 +37,12 @@ static size_t show_envelope(struct rp_engine_view_message *v)
 	if (!(m->flags & RP_MESSAGE_RAW) || !rp_fields_read(&fields, m))
 		return m->value.length;
 	block = rp_job_to_json(&text, m, &fields, fields.ttl_us);
-	memmove(v->value, text.data, RP_MIN(text.length, RP_ENGINE_VIEW_VALUE_BYTES));
+	memmove(v->value, text.data, RP_MIN(text.length, RP_DATAPATH_VIEW_VALUE_BYTES));
 	free(block);
 	return text.length;
 }
 
-static void message_fill(struct message_item *x, struct rp_engine_view_message *v)
+static void message_fill(struct message_item *x, struct rp_datapath_view_message *v)
 {
 	const struct rp_queue_message_info *i = &v->info;
 	size_t length = show_envelope(v);
@@ -73,15 +73,15 @@ static void message_fill(struct message_item *x, struct rp_engine_view_message *
 	x->m.ready_in_ns = i->ready_in_ns;
 	x->m.group = v->group;
 	x->m.value.data = v->value;
-	x->m.value.len = RP_MIN(length, RP_ENGINE_VIEW_VALUE_BYTES);
+	x->m.value.len = RP_MIN(length, RP_DATAPATH_VIEW_VALUE_BYTES);
 }
 
 static void messages_reply(struct rp_admin *admin, struct admin_request *a)
 {
 	Ringpost__V1__MessagesReply r = RINGPOST__V1__MESSAGES_REPLY__INIT;
-	Ringpost__V1__QueueMessage *list[RP_ENGINE_VIEW_MESSAGES_MAX];
-	struct message_item items[RP_ENGINE_VIEW_MESSAGES_MAX];
-	struct rp_engine_view *v = admin->snapshots->view;
+	Ringpost__V1__QueueMessage *list[RP_DATAPATH_VIEW_MESSAGES_MAX];
+	struct message_item items[RP_DATAPATH_VIEW_MESSAGES_MAX];
+	struct rp_datapath_view *v = admin->snapshots->view;
 	const struct rp_queue_info *q = &v->rows[0].queue;
 	Ringpost__V1__Page page;
 
@@ -106,7 +106,7 @@ static void messages_reply(struct rp_admin *admin, struct admin_request *a)
 
 static void on_messages(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	admin_list_begin(ctx, call, data, length, RP_ENGINE_VIEW_MESSAGES, messages_reply);
+	admin_list_begin(ctx, call, data, length, RP_DATAPATH_VIEW_MESSAGES, messages_reply);
 }
 
 /* ---- Admin.Clear and Admin.Cancel ---- */
@@ -143,7 +143,7 @@ struct clear_call {
 
 static void clear_free(struct clear_call *x)
 {
-	rp_service_abandon(rp_broker_service(x->admin->broker), &x->op);
+	rp_service_abandon(rp_queue_proxy_service(x->admin->queue_proxy), &x->op);
 	rp_list_unlink(&x->node);
 	free(x);
 }
@@ -181,7 +181,7 @@ static const char *kept_reason(const struct rp_queue_result *answer)
 static void clear_submit(
 	struct clear_call *x, enum rp_queue_command type, const void *head, size_t head_bytes)
 {
-	struct rp_service *service = rp_broker_service(x->admin->broker);
+	struct rp_service *service = rp_queue_proxy_service(x->admin->queue_proxy);
 	struct rp_queue_request request = {.type = type,
 		.name = {(const uint8_t *)x->queue, strlen(x->queue)},
 		.hash = rp_queue_hash(x->queue, strlen(x->queue))};
@@ -285,7 +285,8 @@ static void clear_ask(
 			&(struct rp_queue_purge){q->id, q->id ? q->id + 1 : UINT64_MAX, act->how},
 			sizeof(struct rp_queue_purge));
 	else
-		rp_service_clear(rp_broker_service(admin->broker), &x->op, name, act->how, q->max);
+		rp_service_clear(
+			rp_queue_proxy_service(admin->queue_proxy), &x->op, name, act->how, q->max);
 }
 
 static void on_clear(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)

@@ -249,7 +249,7 @@ void admin_node_name(struct rp_admin *admin, uint64_t node, char *name, size_t s
 
 	if (node == admin->config.self.node)
 		snprintf(name, size, "%s", admin->conf->name);
-	else if (node != 0 && rp_broker_node_get(admin->broker, node, &r))
+	else if (node != 0 && rp_queue_proxy_node_get(admin->queue_proxy, node, &r))
 		snprintf(name, size, "%s", r.name);
 	else
 		name[0] = '\0';

@@ -79,7 +79,7 @@ struct connection_item {
 };
 
 static void connection_add(Ringpost__V1__ConnectionsReply *r, struct connection_item *x,
-	unsigned shard, const struct rp_engine_connection_view *v, uint64_t now_ns)
+	unsigned shard, const struct rp_datapath_connection_view *v, uint64_t now_ns)
 {
 	ringpost__v1__connection__init(&x->c);
 	rp_endpoint_format(&v->info.local, x->local, sizeof(x->local));
@@ -105,11 +105,11 @@ static void connections_reply(struct rp_admin *admin, struct admin_request *a)
 	r.connections = calloc(most + 1, sizeof(*r.connections));
 	RP_ASSERT(items && r.connections);
 	for (uint32_t s = 0; s < admin->config.self.shards; s++) {
-		const struct rp_engine_snapshot *snap = &admin->snapshots->shards[s];
+		const struct rp_datapath_snapshot *snap = &admin->snapshots->shards[s];
 
 		r.omitted += snap->connections_omitted;
 		for (uint32_t i = 0; i < snap->connection_count; i++) {
-			const struct rp_engine_connection_view *v = &snap->connections[i];
+			const struct rp_datapath_connection_view *v = &snap->connections[i];
 
 			if (rp_endpoint_filter_match(&a->args.endpoint, &v->info.local) ||
 				rp_endpoint_filter_match(&a->args.endpoint, &v->info.peer))
@@ -165,7 +165,7 @@ struct neighbour_item {
 };
 
 static void address_add(Ringpost__V1__NeighboursReply *r, struct address_item *x, unsigned shard,
-	const struct rp_engine_address_view *v, const struct rp_port *port)
+	const struct rp_datapath_address_view *v, const struct rp_port *port)
 {
 	char ip[INET6_ADDRSTRLEN];
 	struct rp_port_info info;
@@ -184,7 +184,7 @@ static void address_add(Ringpost__V1__NeighboursReply *r, struct address_item *x
 }
 
 static void neighbour_add(Ringpost__V1__NeighboursReply *r, struct neighbour_item *x,
-	unsigned shard, const struct rp_engine_neighbour_view *v, uint64_t now_ns)
+	unsigned shard, const struct rp_datapath_neighbour_view *v, uint64_t now_ns)
 {
 	static const uint8_t none[6];
 
@@ -209,7 +209,7 @@ static void neighbours_fill(struct rp_admin *admin, Ringpost__V1__NeighboursRepl
 	struct address_item *addresses, struct neighbour_item *neighbours)
 {
 	for (uint32_t s = 0; s < admin->config.self.shards; s++) {
-		const struct rp_engine_snapshot *snap = &admin->snapshots->shards[s];
+		const struct rp_datapath_snapshot *snap = &admin->snapshots->shards[s];
 
 		r->omitted += snap->neighbours_omitted;
 		for (uint32_t i = 0; i < snap->address_count; i++)

@@ -49,7 +49,7 @@ void admin_page_fill(
 }
 
 void admin_list_begin(struct rp_admin *admin, struct rp_grpc_call *call, const uint8_t *data,
-	size_t length, enum rp_engine_view_kind kind, admin_reply_fn fn)
+	size_t length, enum rp_datapath_view_kind kind, admin_reply_fn fn)
 {
 	Ringpost__V1__ListRequest *q = ringpost__v1__list_request__unpack(NULL, length, data);
 	struct rp_snapshot_query query = {.wanted = true, .kind = kind};
@@ -59,8 +59,8 @@ void admin_list_begin(struct rp_admin *admin, struct rp_grpc_call *call, const u
 	if (!admin_query_set_queue(call, &query, q->queue))
 		goto out;
 	query.exact = q->exact;
-	if ((q->jobs || q->parked) && kind == RP_ENGINE_VIEW_MESSAGES)
-		query.kind = q->jobs ? RP_ENGINE_VIEW_JOBS : RP_ENGINE_VIEW_PARKED;
+	if ((q->jobs || q->parked) && kind == RP_DATAPATH_VIEW_MESSAGES)
+		query.kind = q->jobs ? RP_DATAPATH_VIEW_JOBS : RP_DATAPATH_VIEW_PARKED;
 	if (q->page) {
 		query.shard = q->page->shard;
 		query.cursor = q->page->cursor;

@@ -21,7 +21,7 @@
  * @param reply Responds when the shard has filled admin->snapshots->view; see admin_defer().
  */
 void admin_list_begin(struct rp_admin *admin, struct rp_grpc_call *call, const uint8_t *data,
-	size_t length, enum rp_engine_view_kind kind, admin_reply_fn reply);
+	size_t length, enum rp_datapath_view_kind kind, admin_reply_fn reply);
 
 /** Fills `page` with the position that follows the page that `query` fetched. */
 void admin_page_fill(

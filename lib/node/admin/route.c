@@ -36,7 +36,7 @@ static const char *path_to(struct rp_admin *admin, uint64_t node)
 	if (node == admin->config.self.node)
 		return "local";
 	for (uint32_t s = 0; s < admin->config.self.shards; s++) {
-		const struct rp_engine_snapshot *snap = &admin->snapshots->shards[s];
+		const struct rp_datapath_snapshot *snap = &admin->snapshots->shards[s];
 
 		for (uint32_t i = 0; i < snap->link_count; i++) {
 			if (snap->links_known[i].node != node || !snap->links_known[i].linked)
@@ -58,8 +58,8 @@ static Ringpost__V1__RoutePlace *place_init(
 	admin_node_name(admin, node, x->name, sizeof(x->name));
 	x->p.node = node;
 	x->p.name = x->name;
-	x->p.state =
-		(char *)rp_repl_state_name(rp_repl_state_of(rp_broker_repl(admin->broker), node));
+	x->p.state = (char *)rp_repl_state_name(
+		rp_repl_state_of(rp_queue_proxy_repl(admin->queue_proxy), node));
 	x->p.hops = x->list;
 	return &x->p;
 }
@@ -81,7 +81,7 @@ static void place_hop(Ringpost__V1__RoutePlace *place, const char *step, uint64_
 }
 
 static void place_fill(struct rp_admin *admin, Ringpost__V1__RoutePlace *p,
-	const struct rp_engine_place *place, const Ringpost__V1__RouteReply *r)
+	const struct rp_datapath_place *place, const Ringpost__V1__RouteReply *r)
 {
 	uint64_t self = admin->config.self.node, there = place->node;
 
@@ -125,7 +125,7 @@ static void record_fill(
 	struct rp_span name = {(const uint8_t *)r->queue, strlen(r->queue)}, value;
 	struct rp_dispatcher_record d;
 
-	value = admin_dispatcher_record(rp_broker_kv(admin->broker), name);
+	value = admin_dispatcher_record(rp_queue_proxy_kv(admin->queue_proxy), name);
 	rp_route_dispatcher_parse(&d, value.data, value.length);
 	r->pinned = d.pinned;
 	if (d.reply_to.length == 0 || d.reply_to.length > RP_RECORD_BYTES_MAX)
@@ -133,7 +133,7 @@ static void record_fill(
 	memcpy(text, d.reply_to.data, d.reply_to.length);
 	text[d.reply_to.length] = '\0';
 	r->reply_to = text;
-	value = admin_dispatcher_record(rp_broker_kv(admin->broker), d.reply_to);
+	value = admin_dispatcher_record(rp_queue_proxy_kv(admin->queue_proxy), d.reply_to);
 	if (rp_route_dispatcher_parse(&d, value.data, value.length) == 0)
 		r->reply_dispatcher = d.node;
 }
@@ -151,27 +151,28 @@ static void queue_fill(struct rp_admin *admin, Ringpost__V1__RouteReply *r)
 	r->in_flight = q->unacked;
 	if (q->dispatcher != 0)
 		r->state = (char *)rp_repl_state_name(
-			rp_repl_state_of(rp_broker_repl(admin->broker), q->dispatcher));
+			rp_repl_state_of(rp_queue_proxy_repl(admin->queue_proxy), q->dispatcher));
 }
 
 /* Counts a consumer's record among the places of the current view. */
 static void place_add(struct rp_admin *admin, const struct rp_kv_version *record)
 {
-	struct rp_engine_view *v = admin->snapshots->view;
+	struct rp_datapath_view *v = admin->snapshots->view;
 	struct rp_span value = rp_kv_version_value(record);
 	struct rp_consumer_record c;
 	uint32_t i = 0;
 
 	/* A record without a node only keeps the settings of a consumer that is not connected. */
 	if (rp_route_consumer_parse(&c, value.data, value.length) != 0 ||
-		!rp_broker_record_is_current(admin->broker, rp_kv_version_key(record), c.node))
+		!rp_queue_proxy_record_is_current(
+			admin->queue_proxy, rp_kv_version_key(record), c.node))
 		return;
 	while (i < v->place_count && v->places[i].node != c.node)
 		i++;
 	if (i == RP_PEERS_MAX)
 		return;
 	if (i == v->place_count)
-		v->places[v->place_count++] = (struct rp_engine_place){.node = c.node};
+		v->places[v->place_count++] = (struct rp_datapath_place){.node = c.node};
 	v->places[i].consumers++;
 }
 
@@ -184,7 +185,7 @@ static void places_from_records(struct rp_admin *admin, const char *queue)
 
 	memcpy(end, key, length);
 	end[length - 1]++;
-	if (rp_kv_range(rp_broker_kv(admin->broker),
+	if (rp_kv_range(rp_queue_proxy_kv(admin->queue_proxy),
 		    &(struct rp_kv_range){.key = {key, length}, .end = {end, length}},
 		    &found) != RP_KV_OK)
 		return;
@@ -202,7 +203,7 @@ static void places_fill(
 	if (!r->dispatching_here)
 		places_from_records(admin, r->queue);
 	for (uint32_t i = 0; i < admin->snapshots->view->place_count; i++) {
-		const struct rp_engine_place *place = &admin->snapshots->view->places[i];
+		const struct rp_datapath_place *place = &admin->snapshots->view->places[i];
 		Ringpost__V1__RoutePlace *p = place_init(admin, items, i, place->node);
 
 		place_fill(admin, p, place, r);
@@ -250,7 +251,7 @@ static void on_route(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	struct rp_admin *admin = ctx;
 	Ringpost__V1__RouteRequest *q = ringpost__v1__route_request__unpack(NULL, length, data);
 	struct rp_snapshot_query query = {
-		.wanted = true, .kind = RP_ENGINE_VIEW_QUEUES, .exact = true};
+		.wanted = true, .kind = RP_DATAPATH_VIEW_QUEUES, .exact = true};
 
 	if (admin_reject_malformed(call, q))
 		return;

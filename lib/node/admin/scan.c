@@ -42,7 +42,7 @@ struct admin_scans {
 	uint32_t waiting_count;
 	struct rp_loop_task task;
 	bool lent; /**< a shard has `snapshot` and the current ranking */
-	struct rp_engine_snapshot snapshot;
+	struct rp_datapath_snapshot snapshot;
 	struct kept kept[KEPT_MAX];
 };
 
@@ -122,8 +122,8 @@ static bool scan_advance(struct rp_admin *admin, struct admin_scan *scan)
 		return false;
 	}
 	s->snapshot.ranking = &scan->rankings[scan->query];
-	s->lent = rp_broker_snapshot(
-			  admin->broker, scan->shard, &s->snapshot, on_step_done, admin) == 0;
+	s->lent = rp_queue_proxy_snapshot(
+			  admin->queue_proxy, scan->shard, &s->snapshot, on_step_done, admin) == 0;
 	admin_kick(admin);
 	if (!s->lent)
 		rp_grpc_call_finish(scan->call, RP_GRPC_UNAVAILABLE,

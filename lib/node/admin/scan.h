@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * Runs the rankings (node/shard/ranking.h) behind Admin.Rank and Admin.Diagnose.
+ * Runs the rankings (dataplane/shard/ranking.h) behind Admin.Rank and Admin.Diagnose.
  *
  * A scan visits every queue of the node, so its cost grows with their number. Three rules bound
  * that cost. A shard works in short steps. One scan runs at a time. The response to a scan of many
@@ -15,7 +15,7 @@
 #include <protobuf-c/protobuf-c.h>
 
 #include <node/admin/admin.h>
-#include <node/shard/ranking.h>
+#include <dataplane/shard/ranking.h>
 
 /** The most rankings in one scan. */
 #define ADMIN_SCAN_RANKINGS_MAX 2

@@ -33,7 +33,7 @@ static struct rp_snapshot_wait *first_waiter(struct rp_list *list)
 static void round_begin(struct rp_snapshots *s)
 {
 	const struct rp_snapshot_query *query = &first_waiter(&s->next)->query;
-	struct rp_engine_view *v = s->view;
+	struct rp_datapath_view *v = s->view;
 	bool lists_users = false;
 
 	s->round++;
@@ -127,7 +127,7 @@ int rp_snapshots_init(
 	rp_list_init(&s->current);
 	rp_list_init(&s->next);
 	for (uint32_t i = 0; i < shard_count; i++) {
-		struct rp_engine_snapshot *snap = &s->shards[i];
+		struct rp_datapath_snapshot *snap = &s->shards[i];
 
 		snap->queues_max = QUEUES_SHOWN_MAX;
 		snap->details_max = QUEUES_DETAILED_MAX;
@@ -137,7 +137,7 @@ int rp_snapshots_init(
 		snap->details = calloc(QUEUES_DETAILED_MAX, sizeof(*snap->details));
 		snap->connections = calloc(CONNECTIONS_SHOWN_MAX, sizeof(*snap->connections));
 		snap->neighbours = calloc(NEIGHBOURS_SHOWN_MAX, sizeof(*snap->neighbours));
-		snap->addresses = calloc(RP_ENGINE_ADDRESSES_MAX, sizeof(*snap->addresses));
+		snap->addresses = calloc(RP_DATAPATH_ADDRESSES_MAX, sizeof(*snap->addresses));
 		snap->links_known = calloc(RP_PEERS_MAX, sizeof(*snap->links_known));
 		snap->lines = calloc(RP_PEERS_MAX, sizeof(*snap->lines));
 		if (!snap->queues || !snap->details || !snap->connections || !snap->neighbours ||

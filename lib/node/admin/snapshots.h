@@ -16,25 +16,25 @@
  */
 
 #include <base/util/list.h>
-#include <node/shard/engine.h>
+#include <dataplane/shard/datapath.h>
 
 /** Selects one page of a table of one shard. */
 struct rp_snapshot_query {
 	bool lists_users; /**< every shard also fills its entry of rp_snapshots.users */
 	/** false if the caller needs no page; the remaining fields are then ignored */
 	bool wanted;
-	enum rp_engine_view_kind kind;
+	enum rp_datapath_view_kind kind;
 	bool exact; /**< `name` is a whole queue name, not a prefix */
 	uint32_t shard;
 	uint64_t cursor; /**< where the page starts; 0 for the first page */
-	struct rp_engine_view_trace trace;
+	struct rp_datapath_view_trace trace;
 	struct rp_queue_forecast *forecast; /**< must stay valid until the round is complete */
 	char name[RP_NAME_BYTES_MAX + 1];
 };
 
 /** Asks a shard to fill a snapshot. Returns 0 if rp_snapshots_shard_done() will follow, or -errno.
  */
-typedef int (*rp_snapshots_request_fn)(void *ctx, unsigned shard, struct rp_engine_snapshot *out);
+typedef int (*rp_snapshots_request_fn)(void *ctx, unsigned shard, struct rp_datapath_snapshot *out);
 
 /** A caller that waits for a round. */
 struct rp_snapshot_wait;
@@ -47,8 +47,8 @@ struct rp_snapshot_users {
 
 /** The snapshots and the waiting callers. Read the snapshots only from a waiter's callback. */
 struct rp_snapshots {
-	struct rp_engine_snapshot shards[RP_SHARDS_MAX];
-	struct rp_engine_view *view; /**< the page of the current round; see its `filled` flag */
+	struct rp_datapath_snapshot shards[RP_SHARDS_MAX];
+	struct rp_datapath_view *view; /**< the page of the current round; see its `filled` flag */
 	/** Each shard has an entry, from the last round that has listed the users. */
 	struct rp_snapshot_users *users;
 	uint32_t shard_count;

@@ -27,7 +27,8 @@ static void status_peers(struct rp_admin *admin, Ringpost__V1__StatusReply *r)
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 
-		if (!rp_repl_peer_get(rp_broker_repl(admin->broker), i, &info) || info.self)
+		if (!rp_repl_peer_get(rp_queue_proxy_repl(admin->queue_proxy), i, &info) ||
+			info.self)
 			continue;
 		r->peers++;
 		r->peers_online += info.state == RP_REPL_ONLINE;
@@ -38,7 +39,7 @@ static void status_peers(struct rp_admin *admin, Ringpost__V1__StatusReply *r)
 static void status_shards(struct rp_admin *admin, Ringpost__V1__StatusReply *r)
 {
 	for (uint32_t s = 0; s < admin->config.self.shards; s++) {
-		const struct rp_engine_snapshot *snap = &admin->snapshots->shards[s];
+		const struct rp_datapath_snapshot *snap = &admin->snapshots->shards[s];
 
 		r->links_up += snap->has_links ? snap->links_up : 0;
 		r->queues += snap->queue.queues;
@@ -127,7 +128,7 @@ static void status_reply(struct rp_admin *admin, struct admin_request *a)
 	struct raft_item raft;
 	struct rp_kv_stats kv;
 
-	rp_kv_stats_get(c->keys ? c->keys : rp_broker_kv(admin->broker), &kv);
+	rp_kv_stats_get(c->keys ? c->keys : rp_queue_proxy_kv(admin->queue_proxy), &kv);
 	if (c->cluster_uuid)
 		rp_uuid_format(c->cluster_uuid, cluster);
 	cluster[RP_UUID_TEXT_BYTES] = '\0';
@@ -144,7 +145,8 @@ static void status_reply(struct rp_admin *admin, struct admin_request *a)
 	r.transport = (char *)(c->transport_tcp ? "tcp" : "ktcp");
 	r.connections = (uint32_t)rp_grpc_server_stats(c->server).conns_open;
 	r.keys = kv.keys;
-	r.revision = (uint64_t)rp_kv_revision(c->keys ? c->keys : rp_broker_kv(admin->broker));
+	r.revision =
+		(uint64_t)rp_kv_revision(c->keys ? c->keys : rp_queue_proxy_kv(admin->queue_proxy));
 	r.buffers_free = rte_mempool_avail_count(c->pool);
 	r.buffers = c->pool->size;
 	r.raft = status_raft(admin, &raft);
@@ -202,7 +204,7 @@ static void node_self(struct rp_admin *admin, struct node_item *x)
 	x->n.self = true;
 	x->n.draining = admin_node_state(admin).draining;
 	x->n.state = (char *)rp_repl_state_name(
-		rp_repl_state_of(rp_broker_repl(admin->broker), x->n.node));
+		rp_repl_state_of(rp_queue_proxy_repl(admin->queue_proxy), x->n.node));
 	x->n.address = (char *)admin_node_state(admin).peer_url;
 }
 
@@ -212,7 +214,7 @@ static void node_peer(
 	uint64_t now_ns = rp_loop_now_ns(admin->loop);
 
 	ringpost__v1__node_view__init(&x->n);
-	if (info->node != 0 && rp_broker_node_get(admin->broker, info->node, &x->record))
+	if (info->node != 0 && rp_queue_proxy_node_get(admin->queue_proxy, info->node, &x->record))
 		node_record_fill(x);
 	snprintf(x->address, sizeof(x->address), "%s", info->address);
 	x->n.node = info->node;
@@ -239,7 +241,8 @@ static void nodes_reply(struct rp_admin *admin, struct admin_request *a)
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 
-		if (!rp_repl_peer_get(rp_broker_repl(admin->broker), i, &info) || info.self)
+		if (!rp_repl_peer_get(rp_queue_proxy_repl(admin->queue_proxy), i, &info) ||
+			info.self)
 			continue;
 		node_peer(admin, &items[r.n_nodes], &info);
 		list[r.n_nodes] = &items[r.n_nodes].n;

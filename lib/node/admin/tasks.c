@@ -80,7 +80,7 @@ static struct task_call *task_call_new(
 
 static void task_call_free(struct task_call *x)
 {
-	rp_service_abandon(rp_broker_service(x->admin->broker), &x->op);
+	rp_service_abandon(rp_queue_proxy_service(x->admin->queue_proxy), &x->op);
 	rp_list_unlink(&x->link);
 	free(x);
 }
@@ -101,7 +101,7 @@ static void task_call_refuse(struct task_call *x, enum rp_qstatus status)
 static void task_call_submit(
 	struct task_call *x, enum rp_queue_command type, const void *head, size_t head_bytes)
 {
-	struct rp_service *service = rp_broker_service(x->admin->broker);
+	struct rp_service *service = rp_queue_proxy_service(x->admin->queue_proxy);
 	struct rp_queue_request request = {.type = type,
 		.name = rp_span_of(x->queue),
 		.hash = rp_queue_hash(x->queue, strlen(x->queue))};

@@ -67,7 +67,7 @@ static void trace_fill(struct trace_item *x, const struct rp_queue_trace *t)
  */
 static bool trace_refused(struct rp_admin *admin, const struct admin_request *a)
 {
-	const struct rp_engine_view *v = admin->snapshots->view;
+	const struct rp_datapath_view *v = admin->snapshots->view;
 	const struct rp_queue_info *q = &v->rows[0].queue;
 
 	if (v->trace_count > 0)
@@ -87,7 +87,7 @@ static bool trace_refused(struct rp_admin *admin, const struct admin_request *a)
 static void trace_reply(struct rp_admin *admin, struct admin_request *a)
 {
 	Ringpost__V1__TraceReply r = RINGPOST__V1__TRACE_REPLY__INIT;
-	const struct rp_engine_view *v = admin->snapshots->view;
+	const struct rp_datapath_view *v = admin->snapshots->view;
 	struct trace_item *items;
 
 	if (admin_reject_missing_page(admin, a->call) || trace_refused(admin, a)) {
@@ -114,7 +114,7 @@ static void on_trace(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	struct rp_admin *admin = ctx;
 	Ringpost__V1__TraceRequest *q = ringpost__v1__trace_request__unpack(NULL, length, data);
 	struct rp_snapshot_query query = {
-		.wanted = true, .kind = RP_ENGINE_VIEW_TRACES, .exact = true};
+		.wanted = true, .kind = RP_DATAPATH_VIEW_TRACES, .exact = true};
 
 	if (admin_reject_malformed(call, q))
 		return;
@@ -122,7 +122,7 @@ static void on_trace(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 		goto out;
 	query.shard = rp_hash_pick(
 		rp_queue_hash(query.name, strlen(query.name)), admin->config.self.shards);
-	query.trace = (struct rp_engine_view_trace){
+	query.trace = (struct rp_datapath_view_trace){
 		.message_id = q->id, .above = q->above, .next = q->next, .for_ns = q->for_ns};
 	admin_defer(admin, call, &(struct admin_args){.query = query}, trace_reply);
 out:

@@ -15,16 +15,16 @@ static struct rp_control *control_of(void *ctx)
 	return ctx;
 }
 
-/* ---- The broker's callbacks ---- */
+/* ---- The queue proxy's callbacks ---- */
 
 static uint32_t on_tokens(void *ctx, unsigned shard, enum rp_ring_msg_type type)
 {
-	return control_broker_host_ring_space(control_of(ctx)->host, shard, type);
+	return control_queue_proxy_host_ring_space(control_of(ctx)->host, shard, type);
 }
 
 static int on_post(void *ctx, unsigned shard, const struct rp_ring_msg *m)
 {
-	return control_broker_host_ring_post(control_of(ctx)->host, shard, m);
+	return control_queue_proxy_host_ring_post(control_of(ctx)->host, shard, m);
 }
 
 static int on_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind,
@@ -118,7 +118,7 @@ static void on_node_state(void *ctx, uint64_t node, enum rp_node_state state)
 		ctl->env.config.events.node_state(ctl->env.config.events.ctx, node, state);
 }
 
-static const struct rp_broker_ops broker_ops = {
+static const struct rp_queue_proxy_ops queue_proxy_ops = {
 	.tokens = on_tokens,
 	.post = on_post,
 	.peer_call = on_peer_call,
@@ -236,9 +236,9 @@ static void create_components(struct rp_control *ctl, const struct rp_control_co
 	const struct control_raft_view *raft;
 	struct rp_snapshots *snapshots;
 
-	ctl->host = control_broker_host_create(env, &broker_ops, run_services, ctl);
-	ctl->writes = control_broker_writes_create(env, ctl->host);
-	second = control_broker_writes_ops(ctl->writes);
+	ctl->host = control_queue_proxy_host_create(env, &queue_proxy_ops, run_services, ctl);
+	ctl->writes = control_queue_proxy_writes_create(env, ctl->host);
+	second = control_queue_proxy_writes_ops(ctl->writes);
 	ctl->snapshots = control_snapshots_create(env, ctl->host);
 	snapshots = control_snapshots_get(ctl->snapshots);
 	ctl->secrets = control_secrets_create(env, ctl->host, config);
@@ -324,9 +324,9 @@ static void list_components(struct rp_control *ctl)
 		{&control_proof_component, ctl->proofs},
 		{&control_health_component, ctl->health},
 		{&control_nats_default_component, ctl->nats},
-		{&control_broker_writes_component, ctl->writes},
-		/* The broker, and the services on top of the broker. */
-		{&control_broker_host_component, ctl->host},
+		{&control_queue_proxy_writes_component, ctl->writes},
+		/* The queue proxy, and the services on top of the queue proxy. */
+		{&control_queue_proxy_host_component, ctl->host},
 		{&control_raft_component, ctl->member},
 		{&control_etcd_backend_component, ctl->etcd_backend},
 		{&control_services_component, ctl->services},
@@ -347,7 +347,7 @@ static void list_components(struct rp_control *ctl)
 		/* After the services, so that open calls are cancelled before a service is freed.
 		 */
 		{&control_listeners_component, ctl->listeners},
-		/* Users of the broker and the services. */
+		/* Users of the queue proxy and the services. */
 		{&control_logins_component, ctl->logins},
 		{&control_shm_component, ctl->shm},
 		{&control_peers_component, ctl->peers},

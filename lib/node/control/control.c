@@ -43,10 +43,10 @@ int rp_control_run(struct rp_control *ctl)
 	/* Name lookups and the recovery of queues must not count towards the wait for the peers. */
 	rp_loop_update_time(ctl->env.loop);
 	ctl->env.started_ns = rp_loop_now_ns(ctl->env.loop);
-	rp_broker_start(control_broker(ctl->host), control_now(&ctl->env));
+	rp_queue_proxy_start(control_queue_proxy(ctl->host), control_now(&ctl->env));
 	control_kick(ctl->host);
 	while (control_phase_stop(ctl->phase) != CONTROL_STOP_DONE) {
-		bool busy = control_broker_host_receive(ctl->host), sleeping;
+		bool busy = control_queue_proxy_host_receive(ctl->host), sleeping;
 		int rc;
 
 		if (control_phase_take_stop_request(ctl->phase))
@@ -63,7 +63,7 @@ int rp_control_run(struct rp_control *ctl)
 			return RP_EXIT_SERVE;
 		}
 		if (rc > 0) {
-			control_broker_host_after_events(ctl->host);
+			control_queue_proxy_host_after_events(ctl->host);
 			control_raft_after_events(ctl->member);
 		}
 		rp_ring_flush(ctl->env.end);
@@ -124,7 +124,7 @@ struct rp_control *rp_control_create(
 
 static void settle_rings(void *host)
 {
-	control_broker_host_settle(host);
+	control_queue_proxy_host_settle(host);
 }
 
 void rp_control_destroy(struct rp_control *ctl)

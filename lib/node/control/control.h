@@ -3,7 +3,7 @@
 
 /*
  * The control thread. The thread runs the event loop that serves gRPC clients, talks to peers, and
- * runs the broker. The thread exchanges messages with the shards through rings.
+ * runs the queue proxy. The thread exchanges messages with the shards through rings.
  * docs/internals/control-thread.md describes its parts.
  *
  *   1. Create the rings, the pools, the ports and the shards, then call rp_control_create().

@@ -35,8 +35,8 @@ struct rp_control {
 	bool alone; /**< the first sync found no peer */
 
 	/* The components, in the order of their creation. */
-	struct control_broker_host *host;
-	struct control_broker_writes *writes;
+	struct control_queue_proxy_host *host;
+	struct control_queue_proxy_writes *writes;
 	struct control_snapshots *snapshots;
 	struct control_secrets *secrets;
 	struct control_raft *member;

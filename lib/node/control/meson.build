@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-control_deps = [dep_admin, dep_conf, dep_broker, dep_bridge, dep_shard, dep_services, dep_nats, dep_shm, dep_gateway, dep_grpc, dep_tls, dep_metrics, dep_port, dep_ring,
+control_deps = [dep_admin, dep_conf, dep_queue_proxy, dep_raft_adapter, dep_shard, dep_services, dep_nats, dep_shm, dep_gateway, dep_grpc, dep_tls, dep_metrics, dep_port, dep_ring,
 		dep_proto, dep_mbedtls, dep_clickhouse, dep_postgres, dep_rmb, dep_storage, dep_snapshot]
 raft_mode = dep_libraft.found() ? files(
 	'raft/durable.c', 'raft/durable_admin.c', 'raft/durable_restore.c', 'raft/force_admin.c', 'raft/io_threads.c', 'raft/raft.c', 'raft/raft_backend.c', 'raft/raft_data.c', 'raft/raft_restore.c',
@@ -7,7 +7,7 @@ raft_mode = dep_libraft.found() ? files(
 ) : files('raft/raft_absent.c')
 lib_control = static_library('rp_control',
 	'assembly.c', 'check.c', 'control.c', 'operations.c',
-	'core/broker_host.c', 'core/broker_writes.c', 'core/component.c', 'core/grpc_services.c', 'core/phase.c',
+	'core/queue_proxy_host.c', 'core/queue_proxy_writes.c', 'core/component.c', 'core/grpc_services.c', 'core/phase.c',
 	'core/resource_limits.c', 'core/server_limits.c', 'core/snapshots.c', 'core/stores.c',
 	'security/auth.c', 'security/credentials.c', 'security/file_probe.c', 'security/link_tls.c', 'security/proof.c', 'security/secrets.c', 'security/tls.c',
 	'cluster/link_mismatch.c', 'cluster/members.c', 'cluster/peers.c', 'cluster/policy.c', 'cluster/trial_dial.c', 'cluster/zone.c',

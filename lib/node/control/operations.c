@@ -130,8 +130,8 @@ int rp_control_queue_link(struct rp_control *ctl, struct rp_span request, struct
 
 	if (!name_ok(request) || !name_ok(reply))
 		return -EINVAL;
-	rc = rp_broker_queue_link(
-		control_broker(ctl->host), request, reply, control_now(&ctl->env));
+	rc = rp_queue_proxy_queue_link(
+		control_queue_proxy(ctl->host), request, reply, control_now(&ctl->env));
 	if (rc == 0)
 		control_writer_set_reply_to(ctl->writer, request, reply);
 	control_kick(ctl->host);
@@ -142,7 +142,7 @@ uint64_t rp_control_queue_dispatcher(struct rp_control *ctl, struct rp_span queu
 {
 	struct rp_dispatcher_record r;
 	struct rp_span value =
-		admin_dispatcher_record(rp_broker_kv(control_broker(ctl->host)), queue);
+		admin_dispatcher_record(rp_queue_proxy_kv(control_queue_proxy(ctl->host)), queue);
 
 	return rp_route_dispatcher_parse(&r, value.data, value.length) == 0 ? r.node : 0;
 }

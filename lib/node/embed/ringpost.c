@@ -22,7 +22,7 @@
 #include <node/control/operations.h>
 #include <base/loop/loop.h>
 #include <kv/mvcc/kv.h>
-#include <node/embed/node.h>
+#include <node/startup/node.h>
 #include <node/embed/ringpost.h>
 #include <model/name_hash.h>
 #include <model/record.h>

@@ -101,19 +101,19 @@ static void add_times(struct rp_metrics *m, enum rp_metric_id id, const char *la
 
 /* Adds a histogram of burst sizes, whose bucket i ends at 2^i. */
 static void add_bursts(struct rp_metrics *m, enum rp_metric_id id, const char *labels,
-	const struct rp_engine_bursts *b)
+	const struct rp_datapath_bursts *b)
 {
-	struct rp_metric_histogram h = {.buckets = RP_ENGINE_BURST_BUCKETS + 1, .sum = b->sum};
+	struct rp_metric_histogram h = {.buckets = RP_DATAPATH_BURST_BUCKETS + 1, .sum = b->sum};
 
-	_Static_assert(RP_ENGINE_BURST_BUCKETS < RP_METRIC_BUCKETS_MAX, "they fit");
-	for (unsigned i = 0; i < RP_ENGINE_BURST_BUCKETS; i++) {
+	_Static_assert(RP_DATAPATH_BURST_BUCKETS < RP_METRIC_BUCKETS_MAX, "they fit");
+	for (unsigned i = 0; i < RP_DATAPATH_BURST_BUCKETS; i++) {
 		h.bounds[i] = 1u << i;
 		h.counts[i] = b->counts[i];
 	}
 	rp_metrics_add_histogram(m, id, labels, &h);
 }
 
-static void add_loop(struct rp_metrics *m, const char *labels, const struct rp_engine_loop *l)
+static void add_loop(struct rp_metrics *m, const char *labels, const struct rp_datapath_loop *l)
 {
 	rp_metrics_add(m, RP_METRIC_shard_loops, labels, l->loops);
 	rp_metrics_add(m, RP_METRIC_shard_busy_loops, labels, l->busy_loops);
@@ -130,10 +130,11 @@ static void add_loop(struct rp_metrics *m, const char *labels, const struct rp_e
 	add_bursts(m, RP_METRIC_shard_ring_burst, labels, &l->ring_bursts);
 }
 
-static void add_engine(struct rp_metrics *m, const char *labels, const struct rp_engine_snapshot *s)
+static void add_datapath(
+	struct rp_metrics *m, const char *labels, const struct rp_datapath_snapshot *s)
 {
-#define X(field, text) rp_metrics_add(m, RP_METRIC_engine_##field, labels, s->engine.field);
-	RP_ENGINE_COUNTERS(X)
+#define X(field, text) rp_metrics_add(m, RP_METRIC_engine_##field, labels, s->datapath.field);
+	RP_DATAPATH_COUNTERS(X)
 #undef X
 }
 
@@ -220,7 +221,7 @@ static void add_details(struct rp_metrics *m, const char *queue, const struct rp
 
 /* Adds the metrics that have the label `queue`. */
 static void add_one_queue(
-	struct rp_metrics *m, unsigned shard, const struct rp_engine_queue_view *v)
+	struct rp_metrics *m, unsigned shard, const struct rp_datapath_queue_view *v)
 {
 	char name[RP_METRICS_LABEL_BYTES(RP_NAME_BYTES_MAX)], labels[sizeof(name) + 64];
 	const struct rp_queue_info *i = &v->info;
@@ -316,7 +317,7 @@ static void add_outcomes(struct rp_metrics *m, unsigned shard, const struct rp_q
 }
 
 static void add_streams(
-	struct rp_metrics *m, const char *labels, const struct rp_engine_snapshot *s)
+	struct rp_metrics *m, const char *labels, const struct rp_datapath_snapshot *s)
 {
 #define X(field, text) rp_metrics_add(m, RP_METRIC_stream_##field, labels, s->streams.field);
 	RP_STREAM_COUNTERS(X)
@@ -333,7 +334,7 @@ static void add_streams(
 }
 
 static void add_links(struct rp_metrics *m, unsigned shard, const char *labels,
-	const struct rp_engine_snapshot *s)
+	const struct rp_datapath_snapshot *s)
 {
 	const struct rp_link_counters *l = &s->links;
 
@@ -358,7 +359,7 @@ static void add_links(struct rp_metrics *m, unsigned shard, const char *labels,
 	}
 }
 
-static void add_ktcp(struct rp_metrics *m, const char *labels, const struct rp_engine_snapshot *s)
+static void add_ktcp(struct rp_metrics *m, const char *labels, const struct rp_datapath_snapshot *s)
 {
 	struct rp_ktcp_counters k;
 
@@ -368,7 +369,7 @@ static void add_ktcp(struct rp_metrics *m, const char *labels, const struct rp_e
 #undef X
 }
 
-static void add_tcp(struct rp_metrics *m, const char *labels, const struct rp_engine_snapshot *s)
+static void add_tcp(struct rp_metrics *m, const char *labels, const struct rp_datapath_snapshot *s)
 {
 #define X(field, text) rp_metrics_add(m, RP_METRIC_tcp_##field, labels, s->tcp.field);
 #include <net/tcp/tcp_counters.def>
@@ -380,13 +381,13 @@ static void add_tcp(struct rp_metrics *m, const char *labels, const struct rp_en
 	rp_metrics_add(m, RP_METRIC_tcp_time_wait, labels, s->tcp_usage.time_wait);
 }
 
-void rp_metrics_shard(struct rp_metrics *m, unsigned shard, const struct rp_engine_snapshot *s)
+void rp_metrics_shard(struct rp_metrics *m, unsigned shard, const struct rp_datapath_snapshot *s)
 {
 	char labels[32];
 
 	snprintf(labels, sizeof(labels), "shard=\"%u\"", shard);
 	add_loop(m, labels, &s->loop);
-	add_engine(m, labels, s);
+	add_datapath(m, labels, s);
 	add_queue(m, labels, &s->queue);
 	add_outcomes(m, shard, &s->queue.counters);
 	if (shard == 0)

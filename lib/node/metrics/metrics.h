@@ -19,8 +19,8 @@
 #include <stdint.h>
 #include <stdio.h>
 
-#include <node/broker/broker.h>
-#include <node/shard/engine.h>
+#include <node/queue_proxy/queue_proxy.h>
+#include <dataplane/shard/datapath.h>
 #include <api/grpc/server.h>
 #include <api/nats/counters.h>
 #include <api/shm/counters.h>
@@ -32,7 +32,7 @@
 #include <connector/postgres/postgres.h>
 #include <connector/rmb/counters.h>
 #include <durable/durable.h>
-#include <node/ring/ring.h>
+#include <dataplane/ring/ring.h>
 
 /**
  * The units in which values are stored: X(name, OpenMetrics unit, stored values per OpenMetrics
@@ -184,7 +184,7 @@ void rp_metrics_label(char *out, size_t size, const char *value);
  *
  * @param shard The value of the label `shard`.
  */
-void rp_metrics_shard(struct rp_metrics *m, unsigned shard, const struct rp_engine_snapshot *s);
+void rp_metrics_shard(struct rp_metrics *m, unsigned shard, const struct rp_datapath_snapshot *s);
 /**
  * Sorts the samples by name, and renders those in `scope` as the body of /metrics.
  *

@@ -547,7 +547,7 @@ static void excuse_messages(unsigned node)
 	for (unsigned shard = 0; shard < sim_shards(scenario.sim, node); shard++)
 		stored += world_totals(node, shard).messages -
 			  rp_durable_message_count(
-				  rp_engine_queues(sim_engine(scenario.sim, node, shard)));
+				  rp_datapath_queues(sim_datapath(scenario.sim, node, shard)));
 	/* The messages of a transfer, a merge or a conversion have no listing. */
 	FOR_MESSAGES (m)
 		m->may_be_gone |= (stored > listed || has_only_copy[m->queue - scenario.queues]) &&
@@ -558,7 +558,7 @@ static void check_counters(unsigned node)
 {
 	for (unsigned shard = 0; shard < sim_shards(scenario.sim, node); shard++) {
 		const struct rp_stream_counters *streams = rp_streams_counters(
-			rp_engine_streams(sim_engine(scenario.sim, node, shard)));
+			rp_datapath_streams(sim_datapath(scenario.sim, node, shard)));
 		struct rp_queues_totals t = world_totals(node, shard);
 		uint64_t accounted = t.messages;
 
@@ -1274,7 +1274,7 @@ static uint64_t sent_bytes(void)
 
 	FOR_SHARDS (node, shard) {
 		const struct rp_stream_counters *c = rp_streams_counters(
-			rp_engine_streams(sim_engine(scenario.sim, node, shard)));
+			rp_datapath_streams(sim_datapath(scenario.sim, node, shard)));
 
 		sum += c->link_sent_bytes + c->fallback_sent_bytes;
 	}
@@ -1356,7 +1356,7 @@ static unsigned leftovers(void)
 
 void checker_check_cleanup(void)
 {
-	struct rp_broker_limits limits = sim_limits(scenario.sim);
+	struct rp_queue_proxy_limits limits = sim_limits(scenario.sim);
 
 	if (has_raft())
 		return;

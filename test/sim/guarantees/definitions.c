@@ -4,7 +4,7 @@
 
 #include <stdio.h>
 
-#include <node/broker/catalog_feed.h>
+#include <node/queue_proxy/catalog_feed.h>
 
 #include "checker.h"
 #include "definitions.h"
@@ -80,7 +80,7 @@ static void commit_keys(unsigned node)
 		commit_key(v, &definitions.keys[i / SOURCE_COUNT][i % SOURCE_COUNT]);
 	commit_key(v, &definitions.quota);
 	/* A new version may have the same contents as the previous one. */
-	if (!rp_catalog_feed_publish(v->feed, sim_broker_wake(scenario.sim, node)))
+	if (!rp_catalog_feed_publish(v->feed, sim_queue_proxy_wake(scenario.sim, node)))
 		on_applied(v);
 }
 

@@ -7,7 +7,8 @@
  * The operator spreads the settings of each queue over an exact definition and a pattern. Each node
  * has a catalog of its own, and learns of a change after a delay of its own. A node that is frozen
  * or has no Raft leader learns later, and a node that starts has the latest definitions. The
- * daemon's feed (node/broker/catalog_feed.h) carries the definitions over the rings to the shards.
+ * daemon's feed (node/queue_proxy/catalog_feed.h) carries the definitions over the rings to the
+ * shards.
  */
 
 #include "scenario.h"

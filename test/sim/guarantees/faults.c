@@ -151,7 +151,7 @@ static bool stop(unsigned node)
 /* A reload gives one node random limits and timeouts. */
 static bool reload(unsigned node)
 {
-	struct rp_broker_limits l = sim_limits(scenario.sim);
+	struct rp_queue_proxy_limits l = sim_limits(scenario.sim);
 
 	l.grpc_fallback = scenario.corrupt || one_in(2);
 	l.message_bytes = 1u << random_below(17);
@@ -166,7 +166,7 @@ static bool reload(unsigned node)
 
 static void restore_limits(unsigned node)
 {
-	const struct rp_broker_limits l = sim_limits(scenario.sim);
+	const struct rp_queue_proxy_limits l = sim_limits(scenario.sim);
 
 	checker_on_limits(false);
 	sim_set_limits(scenario.sim, node, &l);

@@ -2,7 +2,7 @@
 
 /* Connects the stop guards to the simulated network and clock. See stops.h. */
 
-#include <node/bridge/stop_guard.h>
+#include <node/raft_adapter/stop_guard.h>
 
 #include "stops.h"
 
@@ -89,7 +89,8 @@ void stops_on_member_started(unsigned node)
 		.ping_peers = ping_peers,
 		.wake = wake};
 	struct guarded_node *n = &nodes[node];
-	const struct rp_stop_guard_config config = {.bridge = &persist.nodes[node].bridge,
+	const struct rp_stop_guard_config config = {
+		.raft_adapter = &persist.nodes[node].raft_adapter,
 		.process = rp_rand_u64(&scenario.rand),
 		.ops = &ops,
 		.ctx = n};

@@ -28,7 +28,7 @@ struct process {
 	bool is_handing_over; /* The node is a Raft leader that looks for a successor. */
 	/* The operator's `ringpostctl recover` for each queue. `done` is NULL unless it is open. */
 	struct recovery {
-		struct rp_bridge_query query;
+		struct rp_raft_adapter_query query;
 		const struct queue *queue;
 	} recoveries[QUEUES_MAX];
 };
@@ -68,16 +68,16 @@ static void wake_members(uint64_t at_ns)
 	after(at_ns - now_ns(), run_members, NULL);
 }
 
-/* ---- The bridge on the simulator's rings ---- */
+/* ---- The Raft adapter on the simulator's rings ---- */
 
 static void send_to_shard(unsigned node, unsigned shard, const struct rp_ring_msg *m)
 {
-	rp_broker_send(sim_broker(scenario.sim, node), shard, m);
+	rp_queue_proxy_send(sim_queue_proxy(scenario.sim, node), shard, m);
 }
 
 static void send_to_control(unsigned node, unsigned shard, const struct rp_ring_msg *m)
 {
-	rp_engine_send(sim_engine(scenario.sim, node, shard), RP_ENGINE_CONTROL, m);
+	rp_datapath_send(sim_datapath(scenario.sim, node, shard), RP_DATAPATH_CONTROL, m);
 }
 
 static bool is_connected(unsigned node, uint64_t peer)
@@ -87,16 +87,16 @@ static bool is_connected(unsigned node, uint64_t peer)
 
 static void on_shard_started(unsigned node, unsigned shard, unsigned shards, struct rp_queues *qs)
 {
-	static const enum rp_ring_msg_type shard_types[] = RP_BRIDGE_SHARD_TYPES;
-	static const enum rp_ring_msg_type control_types[] = RP_BRIDGE_CONTROL_TYPES;
+	static const enum rp_ring_msg_type shard_types[] = RP_RAFT_ADAPTER_SHARD_TYPES;
+	static const enum rp_ring_msg_type control_types[] = RP_RAFT_ADAPTER_CONTROL_TYPES;
 	struct persist_node *n = &persist.nodes[node];
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(shard_types); i++)
-		rp_engine_set_handler(sim_engine(scenario.sim, node, shard), shard_types[i],
-			rp_bridge_shard_on_message, &n->disks[shard].end);
+		rp_datapath_set_handler(sim_datapath(scenario.sim, node, shard), shard_types[i],
+			rp_raft_adapter_shard_on_message, &n->disks[shard].end);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(control_types); i++)
-		rp_broker_set_handler(sim_broker(scenario.sim, node), control_types[i],
-			rp_bridge_on_message, &n->bridge);
+		rp_queue_proxy_set_handler(sim_queue_proxy(scenario.sim, node), control_types[i],
+			rp_raft_adapter_on_message, &n->raft_adapter);
 	persist_shard_start(node, shard, shards, qs);
 }
 
@@ -187,7 +187,8 @@ static bool has_store(unsigned node)
 {
 	if (!has_raft())
 		return true;
-	return harness.nodes[node].raft && rp_bridge_has_ticked(&persist.nodes[node].bridge);
+	return harness.nodes[node].raft &&
+	       rp_raft_adapter_has_ticked(&persist.nodes[node].raft_adapter);
 }
 
 static bool is_serving(unsigned node)
@@ -214,15 +215,15 @@ struct rp_queues *world_engine(unsigned node, const struct queue *q)
 {
 	uint32_t hash = rp_queue_hash(q->name, strlen(q->name));
 
-	return rp_engine_queues(
-		sim_engine(scenario.sim, node, rp_hash_pick(hash, sim_shards(scenario.sim, node))));
+	return rp_datapath_queues(sim_datapath(
+		scenario.sim, node, rp_hash_pick(hash, sim_shards(scenario.sim, node))));
 }
 
 struct rp_queues_totals world_totals(unsigned node, unsigned shard)
 {
 	struct rp_queues_totals t;
 
-	rp_queues_totals(rp_engine_queues(sim_engine(scenario.sim, node, shard)), &t);
+	rp_queues_totals(rp_datapath_queues(sim_datapath(scenario.sim, node, shard)), &t);
 	return t;
 }
 
@@ -642,7 +643,7 @@ static void on_tick(void *unused)
 	after(PEERS_NS, on_tick, NULL);
 }
 
-static void on_recovery_answered(struct rp_bridge_query *query)
+static void on_recovery_answered(struct rp_raft_adapter_query *query)
 {
 	const struct recovery *recovery = RP_CONTAINER_OF(query, struct recovery, query);
 
@@ -659,10 +660,10 @@ static void start_recovery(unsigned node, const struct queue *q)
 
 	if (recovery->query.done || !harness.nodes[node].raft)
 		return;
-	*recovery =
-		(struct recovery){{.type = RP_BRIDGE_ACCEPT_LOSS, .done = on_recovery_answered}, q};
+	*recovery = (struct recovery){
+		{.type = RP_RAFT_ADAPTER_ACCEPT_LOSS, .done = on_recovery_answered}, q};
 	strcpy(recovery->query.name, q->name);
-	rp_bridge_query_start(&persist.nodes[node].bridge, &recovery->query);
+	rp_raft_adapter_query_start(&persist.nodes[node].raft_adapter, &recovery->query);
 }
 
 void world_recover_queues(void)
@@ -786,8 +787,9 @@ void world_describe(void)
 {
 	for (unsigned node = 0; node < NODES_MAX; node++) {
 		for (unsigned i = 0; world_is_up(node) && i < sim_shards(scenario.sim, node); i++)
-			rp_queues_list_recent(rp_engine_queues(sim_engine(scenario.sim, node, i)),
-				16, /* inboxes= */ true, describe_inbox, &node);
+			rp_queues_list_recent(
+				rp_datapath_queues(sim_datapath(scenario.sim, node, i)), 16,
+				/* inboxes= */ true, describe_inbox, &node);
 	}
 	for (unsigned i = 0; i < scenario.queue_count * NODES_MAX; i++) {
 		const struct queue *q = &scenario.queues[i / NODES_MAX];

@@ -2,9 +2,9 @@
 #pragma once
 
 /*
- * The cluster of a scenario. Each node has the real broker, shards and links (sim.h). With Raft,
- * each node also has a real Raft member and real durable queues (persist.h). One clock drives both
- * parts, and the parts of a node start, freeze and crash together.
+ * The cluster of a scenario. Each node has the real queue proxy, shards and links (sim.h). With
+ * Raft, each node also has a real Raft member and real durable queues (persist.h). One clock drives
+ * both parts, and the parts of a node start, freeze and crash together.
  *
  * The world also plays the operator, who restarts nodes and changes the list of members.
  */

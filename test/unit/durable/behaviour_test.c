@@ -389,10 +389,10 @@ static void an_old_image_waits_for_a_second_complete_copy(void **state)
 /* Makes a node store its stop positions. The node keeps running. */
 static void store_stop_positions(unsigned node)
 {
-	rp_bridge_stop(&persist.nodes[node].bridge);
+	rp_raft_adapter_stop(&persist.nodes[node].raft_adapter);
 	persist_wake_member(node);
 	cluster_run(c, 200 * MS);
-	assert_int_equal(persist.nodes[node].bridge.positions.state, RP_POSITIONS_STORED);
+	assert_int_equal(persist.nodes[node].raft_adapter.positions.state, RP_POSITIONS_STORED);
 }
 
 /* Leaves five messages in a copy set of the dispatcher on node 0 and a follower on node 1. */
@@ -489,7 +489,7 @@ static void a_restarted_node_confirms_nothing_before_its_withdrawal(void **state
 	cluster_crash(c, 1);
 	cluster_start(c, 1);
 	/* A node that has to stop before it has caught up never withdraws its positions. */
-	rp_bridge_stop(&persist.nodes[1].bridge);
+	rp_raft_adapter_stop(&persist.nodes[1].raft_adapter);
 	cluster_run(c, 8 * SEC);
 	assert_true(rp_raft_status(harness.nodes[1].raft)->ready);
 	assert_int_not_equal(put_to(0, "q"), RP_Q_OK);

@@ -17,8 +17,8 @@ if not dep_libraft.found()
 endif
 
 durable_persist = declare_dependency(
-	link_with: static_library('durable_persist', 'persist.c', dependencies: [raft_harness, dep_bridge]),
-	include_directories: include_directories('.'), dependencies: [raft_harness, durable_sim_disk, dep_bridge])
+	link_with: static_library('durable_persist', 'persist.c', dependencies: [raft_harness, dep_raft_adapter]),
+	include_directories: include_directories('.'), dependencies: [raft_harness, durable_sim_disk, dep_raft_adapter])
 durable_world = declare_dependency(
 	link_with: static_library('durable_world', 'frames.c', 'world.c', dependencies: [durable_persist, queue_cluster],
 		override_options: control_plane_options),

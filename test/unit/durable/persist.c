@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The disks of simulated nodes, and the hosts of both ends of their bridges. See persist.h. */
+/* The disks of simulated nodes, and the hosts of both ends of their Raft adapters. See persist.h.
+ */
 
 #include <errno.h>
 #include <stdio.h>
@@ -160,7 +161,7 @@ static void complete_io(struct persist_disk *disk, uint64_t now_ns)
 		}
 		m = (struct rp_ring_msg){.type = RP_RING_MSG_DISK_DONE,
 			.disk_done = {worker, !fails, free_bytes_of(disk->node)}};
-		rp_bridge_shard_on_message(&disk->end, RP_SHARDS_MAX, &m, now_ns);
+		rp_raft_adapter_shard_on_message(&disk->end, RP_SHARDS_MAX, &m, now_ns);
 	}
 }
 
@@ -461,7 +462,7 @@ bool persist_visit_keys(
 	return true;
 }
 
-/* ---- The control thread's end of the bridge ---- */
+/* ---- The control thread's end of the Raft adapter ---- */
 
 static unsigned node_of(const struct persist_node *control)
 {
@@ -478,7 +479,7 @@ void persist_wake_member(unsigned node)
 		persist.ops->wake_members(at_ns);
 }
 
-/* The bridge runs after each run of the member. */
+/* The Raft adapter runs after each run of the member. */
 static void wake_control(void *control)
 {
 	persist_wake_member(node_of(control));
@@ -489,11 +490,11 @@ static void send_to_shard(void *control, unsigned shard, const struct rp_ring_ms
 	persist.ops->send_to_shard(node_of(control), shard, m);
 }
 
-static struct rp_bridge_inputs inputs_of(void *ctx)
+static struct rp_raft_adapter_inputs inputs_of(void *ctx)
 {
 	const struct persist_node *control = ctx;
 
-	return (struct rp_bridge_inputs){
+	return (struct rp_raft_adapter_inputs){
 		.placement = {control->rack ?: "", "", persist.rebalance_ns, persist.stop_wait_ns},
 		.queues_max = persist.queues_max * control->shards,
 		.reserve_bytes = persist.capacity_bytes / 4 ?: RESERVE_BYTES,
@@ -519,17 +520,18 @@ static void on_swapped(void *ctx, const struct rp_raft_result *result)
 
 static void on_member_started(struct member *n)
 {
-	static const struct rp_bridge_ops ops = {.send = send_to_shard,
+	static const struct rp_raft_adapter_ops ops = {.send = send_to_shard,
 		.wake = wake_control,
 		.wake_raft = wake_control,
 		.inputs = inputs_of,
 		.placement = {.reaches = is_connected, .is_zoned = is_zoned},
 		.swap_done = on_swapped};
 	struct persist_node *control = &persist.nodes[index_of(n)];
-	const struct rp_bridge_config config = {n->raft, n->id, control->shards, &ops, control};
+	const struct rp_raft_adapter_config config = {
+		n->raft, n->id, control->shards, &ops, control};
 
 	rp_durable_registry_init(&control->registry, n->raft, NULL, NULL);
-	rp_bridge_open(&control->bridge, &config);
+	rp_raft_adapter_open(&control->raft_adapter, &config);
 	if (persist.ops->member_started)
 		persist.ops->member_started(index_of(n));
 }
@@ -546,27 +548,28 @@ static void follow_records(const struct member *n)
 			agree(record);
 		free(record);
 	}
-	if (is_ahead && !rp_bridge_has_ticked(&control->bridge))
+	if (is_ahead && !rp_raft_adapter_has_ticked(&control->raft_adapter))
 		agree_on_deletions(n);
 	persist.applied = RP_MAX(persist.applied, n->applied);
 }
 
 static void on_member_ran(struct member *n)
 {
-	uint64_t bridge_ns, owner_ns = RP_NEVER;
+	uint64_t raft_adapter_ns, owner_ns = RP_NEVER;
 
 	follow_records(n);
-	bridge_ns = rp_bridge_run(&persist.nodes[index_of(n)].bridge, harness.now_ns);
+	raft_adapter_ns =
+		rp_raft_adapter_run(&persist.nodes[index_of(n)].raft_adapter, harness.now_ns);
 	if (persist.ops->member_ran)
 		owner_ns = persist.ops->member_ran(index_of(n));
-	n->run_ns = RP_MIN(n->run_ns, RP_MIN(bridge_ns, owner_ns));
+	n->run_ns = RP_MIN(n->run_ns, RP_MIN(raft_adapter_ns, owner_ns));
 }
 
 static void on_member_stopping(struct member *n)
 {
 	struct persist_node *control = &persist.nodes[index_of(n)];
 
-	rp_bridge_close(&control->bridge);
+	rp_raft_adapter_close(&control->raft_adapter);
 	rp_durable_registry_fini(&control->registry);
 	if (rp_raft_status(n->raft)->end != RP_RAFT_END_NONE && control->disks[0].durable &&
 		persist.ops->expelled)
@@ -579,7 +582,7 @@ uint64_t persist_run_members(void)
 	return harness_run(1);
 }
 
-/* ---- The shards' ends of the bridge ---- */
+/* ---- The shards' ends of the Raft adapter ---- */
 
 static void send_to_control(void *ctx, const struct rp_ring_msg *m)
 {
@@ -591,11 +594,12 @@ static void send_to_control(void *ctx, const struct rp_ring_msg *m)
 
 static void open_end(struct persist_disk *disk, struct rp_queues *qs)
 {
-	static const struct rp_bridge_shard_ops ops = {send_to_control, on_submit, on_perform};
+	static const struct rp_raft_adapter_shard_ops ops = {
+		send_to_control, on_submit, on_perform};
 	const struct rp_durable_config config = {harness.nodes[disk->node].disk.id,
 		persist.file_bytes, persist.scrub_ns, &persist.nodes[disk->node].refill_clock_ns};
 
-	rp_bridge_shard_open(&disk->end, qs, &config, &ops, disk);
+	rp_raft_adapter_shard_open(&disk->end, qs, &config, &ops, disk);
 }
 
 /* Runs a recovery in an engine of its own, during or directly after which the power fails. */
@@ -615,7 +619,7 @@ static void interrupt_recovery(struct persist_disk *disk, const struct rp_queues
 	persist_totals.interrupted_recoveries +=
 		sim_disk_recover(&disk->files, disk->end.durable, persist.ops->now()) < 0;
 	lose_writes(disk, RP_DURABLE_WORKER_COUNT);
-	rp_bridge_shard_close(&disk->end);
+	rp_raft_adapter_shard_close(&disk->end);
 	rp_queues_destroy(qs);
 }
 
@@ -669,7 +673,7 @@ void persist_shard_crash(unsigned node, unsigned shard)
 	lose_writes(disk, RP_DURABLE_WORKER_COUNT);
 	disk->fail_next_write = false;
 	disk->has_failed = false;
-	rp_bridge_shard_close(&disk->end);
+	rp_raft_adapter_shard_close(&disk->end);
 	disk->durable = NULL;
 	member_crash(&harness.nodes[node]);
 }

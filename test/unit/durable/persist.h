@@ -3,16 +3,16 @@
 
 /*
  * Adds durable queues to the queue engines of a simulated cluster. Each node gets a Raft member
- * (harness.h), and each shard gets lib/durable and a disk (sim_disk.h). The daemon's bridge
- * (node/bridge/bridge.h) connects the two.
+ * (harness.h), and each shard gets lib/durable and a disk (sim_disk.h). The daemon's Raft adapter
+ * (node/raft_adapter/raft_adapter.h) connects the two.
  *
  * Node i is Raft member i. Raft has its own network, which `harness.cut` partitions. The owner
  * supplies the engines, the rings and the clock. The owners are world.c and
  * test/sim/guarantees/world.c.
  */
 
-#include <node/bridge/bridge.h>
-#include <node/bridge/shard_end.h>
+#include <node/raft_adapter/raft_adapter.h>
+#include <node/raft_adapter/shard_end.h>
 
 #include "harness.h"
 #include "sim_disk.h"
@@ -35,13 +35,13 @@ enum persist_step {
 /** The services of the owner. Only the first four functions are required. */
 struct persist_ops {
 	uint64_t (*now)(void);
-	/** Carries a message to rp_bridge_shard_on_message() of a shard. */
+	/** Carries a message to rp_raft_adapter_shard_on_message() of a shard. */
 	void (*send_to_shard)(unsigned node, unsigned shard, const struct rp_ring_msg *m);
-	/** Carries a shard's message to rp_bridge_on_message(). */
+	/** Carries a shard's message to rp_raft_adapter_on_message(). */
 	void (*send_to_control)(unsigned node, unsigned shard, const struct rp_ring_msg *m);
 	/** Returns true if a node is connected to the node with the id `peer`. */
 	bool (*is_connected)(unsigned node, uint64_t peer);
-	/** Reports that a node has a new Raft member and an open bridge. */
+	/** Reports that a node has a new Raft member and an open Raft adapter. */
 	void (*member_started)(unsigned node);
 	/** Follows each run of a member. Returns the time by which the member must run again. */
 	uint64_t (*member_ran)(unsigned node);
@@ -57,7 +57,7 @@ struct persist_ops {
 /** The disk of one shard. */
 struct persist_disk {
 	unsigned node, shard;
-	struct rp_bridge_shard end;
+	struct rp_raft_adapter_shard end;
 	struct rp_durable *durable; /**< That of `end`; NULL while the node is down. */
 	struct sim_disk files;
 	/** The open batch of each worker, which takes effect at `done_ns`. */
@@ -75,8 +75,8 @@ struct persist_node {
 	unsigned shards;
 	struct persist_disk disks[PERSIST_SHARDS_MAX];
 	uint64_t disk_latency_ns;
-	struct rp_bridge bridge; /**< Open while the node's Raft member runs. */
-	/** Follows the records for persist_record(), independently of the bridge. */
+	struct rp_raft_adapter raft_adapter; /**< Open while the node's Raft member runs. */
+	/** Follows the records for persist_record(), independently of the Raft adapter. */
 	struct rp_durable_registry registry;
 	const char *rack; /**< May be NULL. */
 	uint64_t refill_clock_ns;

@@ -365,10 +365,12 @@ static void copies_go_to_different_racks(void **state)
 	create(4);
 	assert_int_equal(copies_on(3), 4);
 	assert_int_equal(
-		rp_placement_count_shared_racks(&persist.nodes[0].bridge.placement, &example), 4);
+		rp_placement_count_shared_racks(&persist.nodes[0].raft_adapter.placement, &example),
+		4);
 	start(5);
 	assert_int_equal(
-		rp_placement_count_shared_racks(&persist.nodes[0].bridge.placement, &example), 0);
+		rp_placement_count_shared_racks(&persist.nodes[0].raft_adapter.placement, &example),
+		0);
 	create(4);
 	assert_int_equal(copies_on(4), 4);
 	persist.rebalance_ns = SEC;
@@ -404,7 +406,7 @@ static void the_stop_that_ends_the_majority_changes_no_copy_set(void **state)
 	/* The Raft leader outlives the third node, and so could still append a swap. */
 	leader = (unsigned)(harness.last_leader - node_id(0));
 	third = leader == 2 ? 1 : 2;
-	rp_bridge_stop(&persist.nodes[third].bridge);
+	rp_raft_adapter_stop(&persist.nodes[third].raft_adapter);
 	persist_wake_member(third);
 	stop_on_purpose(third);
 	/* An exit closes the links, so the peers notice it before the Raft leader steps down. */

@@ -35,13 +35,13 @@ static void send_to_shard(unsigned node, unsigned shard, const struct rp_ring_ms
 
 static void send_to_control(unsigned node, unsigned shard, const struct rp_ring_msg *m)
 {
-	rp_bridge_on_message(&persist.nodes[node].bridge, shard, m, now());
+	rp_raft_adapter_on_message(&persist.nodes[node].raft_adapter, shard, m, now());
 }
 
 /* Delivers the messages that arrive by `until_ns`, in order. Returns the time of the next one. */
 static uint64_t deliver(const struct shard *s, uint64_t until_ns)
 {
-	struct rp_bridge_shard *end = &persist.nodes[s->node->index].disks[s->index].end;
+	struct rp_raft_adapter_shard *end = &persist.nodes[s->node->index].disks[s->index].end;
 	struct rp_list *inbox = &inboxes[s->node->index][s->index];
 
 	while (!rp_list_empty(inbox)) {
@@ -50,7 +50,7 @@ static uint64_t deliver(const struct shard *s, uint64_t until_ns)
 		if (t->at_ns > until_ns)
 			return t->at_ns;
 		rp_list_remove(&t->link);
-		rp_bridge_shard_on_message(end, RP_SHARDS_MAX, &t->m, now());
+		rp_raft_adapter_shard_on_message(end, RP_SHARDS_MAX, &t->m, now());
 		free(t);
 	}
 	return RP_NEVER;

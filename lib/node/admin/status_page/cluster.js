@@ -205,7 +205,7 @@ export class Cluster {
 	}
 }
 
-// ---- orders; these must agree with the node's, in lib/node/shard/ranking.c ----
+// ---- orders; these must agree with the node's, in lib/dataplane/shard/ranking.c ----
 
 export const QUEUE_SCORES = {
 	name: () => 0,

@@ -7,11 +7,11 @@
 #include <api/nats/nats.h>
 #include <api/peer/service.h>
 #include <base/util/log.h>
-#include <node/broker/catalog_feed.h>
+#include <node/queue_proxy/catalog_feed.h>
 #include <node/conf/policies.h>
 #include <node/control/catalog/catalog.h>
 #include <node/metrics/metrics.h>
-#include <node/shard/shard.h>
+#include <dataplane/shard/shard.h>
 
 /* How often a wait checks for its deadline and for lost peers, and repeats a failed call. */
 #define REVIEW_NS (50 * RP_NS_PER_MS)
@@ -31,7 +31,7 @@ struct control_catalog_peer {
 
 struct control_catalog {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 	struct control_stores *stores;
 	struct control_services *services;
@@ -262,7 +262,7 @@ static uint64_t ask_peers(struct control_catalog *c, const struct wait *w, bool 
 		if (p->confirmed >= w->serial)
 			continue;
 		/* Such a peer serves no clients, or is about to send its clients away. */
-		if (rp_broker_node_lags(control_broker(c->host), peer.node))
+		if (rp_queue_proxy_node_lags(control_queue_proxy(c->host), peer.node))
 			continue;
 		if (!p->is_late || !w->skips_late_peers)
 			missing = peer.node;
@@ -372,7 +372,7 @@ void control_catalog_on_peer_request(struct control_catalog *c, uint64_t token, 
 static int catalog_init(void *ctx, struct control_error *error)
 {
 	struct control_catalog *c = ctx;
-	const struct rp_catalog_feed_config feed = {.broker = control_broker(c->host),
+	const struct rp_catalog_feed_config feed = {.queue_proxy = control_queue_proxy(c->host),
 		.catalog = &c->current,
 		.shard_count = c->env->config.shards ? c->env->config.self.shards : 0,
 		.find_ignored = rp_nats_find_ignored,
@@ -413,7 +413,7 @@ static void catalog_fini(void *ctx)
 	rp_loop_task_cancel(&c->task);
 	rp_loop_timer_cancel(&c->timer);
 	for (uint32_t i = 0; c->env->config.shards && i < c->env->config.self.shards; i++)
-		rp_engine_set_catalog(rp_shard_engine(c->env->config.shards[i]), &empty);
+		rp_datapath_set_catalog(rp_shard_datapath(c->env->config.shards[i]), &empty);
 	while ((n = rp_list_pop_front(&c->waits)))
 		free(rp_list_entry(n, struct wait, link));
 	rp_catalog_feed_fini(&c->feed);
@@ -421,7 +421,7 @@ static void catalog_fini(void *ctx)
 }
 
 struct control_catalog *control_catalog_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_stores *stores, struct control_services *services,
 	struct control_peers *peers)
 {

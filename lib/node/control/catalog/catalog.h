@@ -19,7 +19,7 @@ struct control_catalog;
 
 /** Creates the component, as component.h describes. */
 struct control_catalog *control_catalog_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_stores *stores, struct control_services *services,
 	struct control_peers *peers);
 
@@ -38,10 +38,11 @@ struct rp_queue_policy control_queue_policy(const struct control_catalog *c, str
 /** Returns true if a queue has or inherits a durability other than memory. */
 bool control_queue_is_durable(const struct control_catalog *c, struct rp_span queue);
 
-/** Returns the reply_to in a queue's own definition, or an empty span; a callback of the broker. */
+/** Returns the reply_to in a queue's own definition, or an empty span; a callback of the queue
+ * proxy. */
 struct rp_span control_catalog_own_reply_to(struct control_catalog *c, struct rp_span queue);
 
-/** Returns the quota of a queue, or NULL; a callback of the broker. */
+/** Returns the quota of a queue, or NULL; a callback of the queue proxy. */
 const struct rp_quota *control_catalog_quota(struct control_catalog *c, struct rp_span queue);
 
 /** Adds the usage and the limits of the quotas. */

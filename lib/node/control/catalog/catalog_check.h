@@ -18,7 +18,7 @@
 /** The components that a check reads. */
 struct control_checker {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 	struct control_stores *stores;
 	struct control_catalog *catalog;

@@ -46,7 +46,7 @@ enum { PARTY_WITHOUT_QUOTA, PARTY_SHARDS };
 
 struct control_writer {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 	struct control_stores *stores;
 	struct control_phase *phase;
@@ -576,7 +576,7 @@ void control_writer_record_write(struct control_writer *writer, const struct rp_
 			return;
 		}
 		at.length = (size_t)rp_route_key_dispatcher(key->name, text, sizeof(text));
-		rp_kv_record_get(rp_broker_kv(control_broker(writer->host)), at, &old);
+		rp_kv_record_get(rp_queue_proxy_kv(control_queue_proxy(writer->host)), at, &old);
 		rp_route_dispatcher_parse(&current, old.value.data, old.value.length);
 		current.reply_to = control_catalog_own_reply_to(writer->catalog, key->name);
 		if (rp_route_dispatcher_merge(
@@ -629,7 +629,7 @@ static int write_init(void *ctx, struct control_error *error)
 		(struct rp_kv_hook){.on_commit = on_commit, .on_load = on_load, .ctx = writer};
 	rp_kv_hook_add(control_keys(writer->stores), &writer->hook);
 	control_record_shares_open(&writer->record_shares, writer->env->loop,
-		rp_broker_kv(control_broker(writer->host)),
+		rp_queue_proxy_kv(control_queue_proxy(writer->host)),
 		control_catalog_current(writer->catalog));
 	return 0;
 }
@@ -653,7 +653,7 @@ static void write_fini(void *ctx)
 }
 
 struct control_writer *control_writer_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_stores *stores, struct control_phase *phase, struct control_catalog *catalog,
 	struct control_services *services, const struct rp_api_backend *inner,
 	void (*on_ready)(void *ctx), void *ctx)

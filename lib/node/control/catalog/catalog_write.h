@@ -20,7 +20,7 @@ struct control_writer;
  * @param on_ready Called once, when the shards have the definitions of the ready stores.
  */
 struct control_writer *control_writer_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_stores *stores, struct control_phase *phase, struct control_catalog *catalog,
 	struct control_services *services, const struct rp_api_backend *inner,
 	void (*on_ready)(void *ctx), void *ctx);

@@ -14,7 +14,7 @@
 
 struct control_etcd_backend {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	struct control_stores *stores;
 	struct control_phase *phase;
 	struct control_services *services;
@@ -119,7 +119,8 @@ static void backend_status(void *ctx, struct rp_api_status *status)
 {
 	struct control_etcd_backend *b = ctx;
 	bool ready = control_is_ready(b->phase);
-	uint64_t revision = (uint64_t)rp_kv_revision(rp_broker_kv(control_broker(b->host)));
+	uint64_t revision =
+		(uint64_t)rp_kv_revision(rp_queue_proxy_kv(control_queue_proxy(b->host)));
 
 	*status = (struct rp_api_status){
 		/*
@@ -235,7 +236,7 @@ static int backend_init(void *ctx, struct control_error *error)
 		.ctx = b,
 		.propose = backend_propose,
 		.check = backend_check,
-		.service = rp_broker_service(control_broker(b->host)),
+		.service = rp_queue_proxy_service(control_queue_proxy(b->host)),
 		.message_bytes = backend_message_bytes,
 		.is_job = backend_is_job,
 		.reply_to = backend_reply_to,
@@ -261,7 +262,7 @@ static int backend_init(void *ctx, struct control_error *error)
 }
 
 struct control_etcd_backend *control_etcd_backend_create(struct control_env *env,
-	struct control_broker_host *host, struct control_stores *stores,
+	struct control_queue_proxy_host *host, struct control_stores *stores,
 	struct control_phase *phase, struct control_services *services,
 	struct control_proofs *proofs, struct control_members *members, struct control_peers *peers,
 	struct control_safety *safety, struct control_catalog *catalog,

@@ -20,7 +20,7 @@ struct control_etcd_backend;
  * @param add_conditions Adds the active health conditions to a status.
  */
 struct control_etcd_backend *control_etcd_backend_create(struct control_env *env,
-	struct control_broker_host *host, struct control_stores *stores,
+	struct control_queue_proxy_host *host, struct control_stores *stores,
 	struct control_phase *phase, struct control_services *services,
 	struct control_proofs *proofs, struct control_members *members, struct control_peers *peers,
 	struct control_safety *safety, struct control_catalog *catalog,
@@ -28,5 +28,6 @@ struct control_etcd_backend *control_etcd_backend_create(struct control_env *env
 	const struct rp_peer_backend *peer_backend,
 	void (*add_conditions)(void *ctx, struct rp_api_status *status), void *conditions_ctx);
 
-/** Gives the services their backend. The component follows the broker and precedes the services. */
+/** Gives the services their backend. The component follows the queue proxy and precedes the
+ * services. */
 extern const struct control_component control_etcd_backend_component;

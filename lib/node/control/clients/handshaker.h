@@ -12,7 +12,7 @@
  * session that the shard may lend. A shard destroys a session itself if the other slots are full.
  */
 
-#include <node/ring/ring.h>
+#include <dataplane/ring/ring.h>
 
 /** The most sessions that a shard may have lent at a time. */
 #define CONTROL_HANDSHAKER_LENT_MAX (RP_RING_HELPER_SLOTS / 2)

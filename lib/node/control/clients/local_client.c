@@ -20,7 +20,7 @@
 #include <kv/mvcc/watch.h>
 #include <model/dead_letter.h>
 #include <model/key.h>
-#include <node/control/core/broker_writes.h>
+#include <node/control/core/queue_proxy_writes.h>
 
 #define RETRY_NS (1 * RP_NS_PER_MS)
 /**
@@ -31,7 +31,7 @@
 
 struct control_local_client {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 	struct control_stores *stores;
 	struct control_phase *phase;
@@ -418,7 +418,7 @@ static void on_result(struct rp_operation *op, const struct rp_queue_result *res
 static void op_start(struct client_call *x)
 {
 	struct control_local_client *client = x->owner;
-	struct rp_service *service = rp_broker_service(control_broker(client->host));
+	struct rp_service *service = rp_queue_proxy_service(control_queue_proxy(client->host));
 
 	if (!control_is_ready(client->phase)) {
 		finish(x, RP_GRPC_UNAVAILABLE, CONTROL_TEXT_NOT_READY, 0);
@@ -571,13 +571,13 @@ uint64_t control_consumer_node(struct control_local_client *client, struct rp_sp
 	struct rp_kv_record stored;
 
 	if (length < 0 ||
-		!rp_kv_record_get(rp_broker_kv(control_broker(client->host)),
+		!rp_kv_record_get(rp_queue_proxy_kv(control_queue_proxy(client->host)),
 			(struct rp_span){key, (size_t)length}, &stored) ||
 		stored.deleted ||
 		rp_route_consumer_parse(&r, stored.value.data, stored.value.length) != 0)
 		return 0;
 	if (r.node != client->env->config.self.node &&
-		rp_repl_state_of(rp_broker_repl(control_broker(client->host)), r.node) !=
+		rp_repl_state_of(rp_queue_proxy_repl(control_queue_proxy(client->host)), r.node) !=
 			RP_REPL_ONLINE)
 		return 0;
 	return r.node;
@@ -647,8 +647,8 @@ static int prefetch_put(
 	struct control_local_client *client, struct rp_span queue, uint32_t prefetch)
 {
 	const struct rp_consumer_settings settings = {.prefetch = prefetch};
-	int rc = rp_broker_record_settings(control_broker(client->host), queue, control_sink_uuid,
-		&settings, control_now(client->env));
+	int rc = rp_queue_proxy_record_settings(control_queue_proxy(client->host), queue,
+		control_sink_uuid, &settings, control_now(client->env));
 
 	control_kick(client->host);
 	return rc == 0 || rc == -EAGAIN ? rc : -EINVAL;
@@ -683,8 +683,8 @@ static void *host_consume(void *ctx, struct rp_span queue, uint32_t prefetch,
 	client->consumer_count++;
 	rc = prefetch_put(client, queue, prefetch);
 	if (rc == 0)
-		rc = rp_subscriber_open(
-			rp_broker_service(control_broker(client->host)), &k->subscriber, &request);
+		rc = rp_subscriber_open(rp_queue_proxy_service(control_queue_proxy(client->host)),
+			&k->subscriber, &request);
 	if (rc == 0)
 		return k;
 	host_close(k);
@@ -743,14 +743,15 @@ static void client_fini(void *ctx)
 		while ((n = rp_list_pop_front(lists[i]))) {
 			struct client_call *x = rp_list_entry(n, struct client_call, node);
 
-			rp_service_abandon(rp_broker_service(control_broker(client->host)), &x->op);
+			rp_service_abandon(
+				rp_queue_proxy_service(control_queue_proxy(client->host)), &x->op);
 			free(x);
 		}
 	}
 }
 
 struct control_local_client *control_local_client_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_stores *stores, struct control_phase *phase, struct control_catalog *catalog,
 	struct control_writer *writer)
 {

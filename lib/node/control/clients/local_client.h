@@ -26,7 +26,7 @@ struct control_local_client;
 
 /** Creates the component, as component.h describes. */
 struct control_local_client *control_local_client_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_stores *stores, struct control_phase *phase, struct control_catalog *catalog,
 	struct control_writer *writer);
 

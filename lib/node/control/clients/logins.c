@@ -3,12 +3,12 @@
 /* Carries the messages of logins; see logins.h. */
 
 #include <node/control/clients/logins.h>
-#include <node/shard/shard.h>
+#include <dataplane/shard/shard.h>
 
 struct shard_home {
 	struct rp_login_home home;
-	struct rp_broker *broker;
-	struct rp_engine *engine;
+	struct rp_queue_proxy *queue_proxy;
+	struct rp_datapath *datapath;
 	uint32_t shard;
 };
 
@@ -20,7 +20,7 @@ struct own_message {
 
 struct control_logins {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 
 	bool is_started;
 	struct shard_home shards[RP_SHARDS_MAX];
@@ -36,7 +36,7 @@ static void shard_send_to_control(void *ctx, struct rp_login_msg msg)
 	struct shard_home *s = ctx;
 	const struct rp_ring_msg m = {.type = RP_RING_MSG_LOGIN, .login = msg};
 
-	rp_engine_send(s->engine, RP_ENGINE_CONTROL, &m);
+	rp_datapath_send(s->datapath, RP_DATAPATH_CONTROL, &m);
 }
 
 static void send_to_shard(void *ctx, struct rp_login_msg msg)
@@ -44,7 +44,7 @@ static void send_to_shard(void *ctx, struct rp_login_msg msg)
 	struct shard_home *s = ctx;
 	const struct rp_ring_msg m = {.type = RP_RING_MSG_LOGIN, .login = msg};
 
-	rp_broker_send(s->broker, s->shard, &m);
+	rp_queue_proxy_send(s->queue_proxy, s->shard, &m);
 }
 
 /* Runs on a shard or on the control thread. */
@@ -93,7 +93,7 @@ static int logins_init(void *ctx, struct control_error *error)
 {
 	struct control_logins *logins = ctx;
 	const struct rp_control_config *config = &logins->env->config;
-	struct rp_broker *broker = control_broker(logins->host);
+	struct rp_queue_proxy *queue_proxy = control_queue_proxy(logins->host);
 
 	logins->is_started = true;
 	logins->own_home = (struct rp_login_home){
@@ -101,7 +101,7 @@ static int logins_init(void *ctx, struct control_error *error)
 	rp_list_init(&logins->own_messages);
 	rp_loop_task_setup(&logins->task, on_task, logins);
 
-	rp_broker_set_handler(broker, RP_RING_MSG_LOGIN, on_ring_message, NULL);
+	rp_queue_proxy_set_handler(queue_proxy, RP_RING_MSG_LOGIN, on_ring_message, NULL);
 	for (uint32_t i = 0; config->shards && i < config->self.shards; i++) {
 		struct shard_home *s = &logins->shards[i];
 
@@ -109,11 +109,11 @@ static int logins_init(void *ctx, struct control_error *error)
 			.home = {.send_to_control = shard_send_to_control,
 				.send_to_home = send_to_shard,
 				.ctx = s},
-			.broker = broker,
-			.engine = rp_shard_engine(config->shards[i]),
+			.queue_proxy = queue_proxy,
+			.datapath = rp_shard_datapath(config->shards[i]),
 			.shard = i,
 		};
-		rp_engine_set_handler(s->engine, RP_RING_MSG_LOGIN, on_ring_message, NULL);
+		rp_datapath_set_handler(s->datapath, RP_RING_MSG_LOGIN, on_ring_message, NULL);
 	}
 	return 0;
 }
@@ -130,7 +130,7 @@ static void logins_fini(void *ctx)
 }
 
 struct control_logins *control_logins_create(
-	struct control_env *env, struct control_broker_host *host)
+	struct control_env *env, struct control_queue_proxy_host *host)
 {
 	return CONTROL_NEW(struct control_logins, env, host);
 }

@@ -28,7 +28,7 @@
 #include <node/control/core/server_limits.h>
 #include <node/control/raft/durable.h>
 #include <node/metrics/metrics.h>
-#include <node/shard/shard.h>
+#include <dataplane/shard/shard.h>
 #include <service/channel.h>
 
 #define UPDATE_NS (250 * RP_NS_PER_MS)
@@ -44,13 +44,14 @@
 /* A shard lends enough sessions that a thread finds its next step without waiting. */
 #define LENT_PER_THREAD 4
 
-/* The listener of one shard. After the start, only the shard uses `engine` and the later fields. */
+/* The listener of one shard. After the start, only the shard uses `datapath` and the later fields.
+ */
 struct nats_shard {
 	const struct rp_queues *queues;
 	struct control_nats *owner;
 	uint32_t index;
 	struct rp_latest next_settings, next_tls; /* From the control thread to the shard. */
-	struct rp_engine *engine;
+	struct rp_datapath *datapath;
 	struct rp_nats *nats;
 	struct rp_nats_tcp *tcp; /* One for each DPDK port. */
 	int epoll_fd;		 /* -1 unless the listener uses kernel sockets. */
@@ -66,7 +67,7 @@ struct nats_acceptor {
 
 struct control_nats {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 	const struct control_durable *durable;
 	struct control_phase *phase;
@@ -196,7 +197,7 @@ static void shard_write(void *ctx, struct rp_nats_write *write)
 	struct nats_shard *s = ctx;
 	const struct rp_ring_msg m = {.type = RP_RING_MSG_NATS_WRITE, .nats_write.write = write};
 
-	rp_engine_send(s->engine, RP_ENGINE_CONTROL, &m);
+	rp_datapath_send(s->datapath, RP_DATAPATH_CONTROL, &m);
 }
 
 static void shard_on_written(void *ctx, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
@@ -231,7 +232,7 @@ static void shard_release(void *ctx, struct rp_tls_session *session)
 
 static void send_to_shard(struct nats_shard *s, const struct rp_ring_msg *m)
 {
-	rp_broker_send(control_broker(s->owner->host), s->index, m);
+	rp_queue_proxy_send(control_queue_proxy(s->owner->host), s->index, m);
 }
 
 static void send_settings_to_shard(struct nats_shard *s, const struct rp_nats_settings *settings)
@@ -444,9 +445,11 @@ static bool list_peers(struct control_nats *n, struct rp_nats_settings *s)
 		struct rp_repl_peer_info info;
 		struct rp_node_record record;
 
-		if (!rp_repl_peer_get(rp_broker_repl(control_broker(n->host)), i, &info) ||
+		if (!rp_repl_peer_get(
+			    rp_queue_proxy_repl(control_queue_proxy(n->host)), i, &info) ||
 			info.self ||
-			!rp_broker_node_get(control_broker(n->host), info.node, &record) ||
+			!rp_queue_proxy_node_get(
+				control_queue_proxy(n->host), info.node, &record) ||
 			record.draining)
 			continue;
 		if (info.state == RP_REPL_ONLINE)
@@ -764,7 +767,7 @@ static int listen_on_port(struct control_nats *n, uint32_t port)
 
 	for (uint32_t i = 0; i < n->shard_count && rc == 0; i++) {
 		struct rp_tcp_stack *stack =
-			rp_engine_tcp(rp_shard_engine(n->env->config.shards[i]), port);
+			rp_datapath_tcp(rp_shard_datapath(n->env->config.shards[i]), port);
 		struct rp_nats_tcp *tcp = &n->shards[i].tcp[port];
 
 		if (!stack || tcp->nats)
@@ -816,7 +819,7 @@ int control_nats_listen(struct control_nats *n, char *error, size_t error_size)
 
 /* ---- The component ---- */
 
-static const struct rp_engine_nats_ops engine_ops = {
+static const struct rp_datapath_nats_ops datapath_ops = {
 	.catalog = rp_nats_set_catalog,
 	.block = rp_nats_on_block,
 	.frame = rp_nats_on_frame,
@@ -846,7 +849,7 @@ static void choose_serving_shards(struct control_nats *n)
 	bool needs_stack = listens_on_a_port(n);
 
 	for (uint32_t i = 0; i < n->env->config.self.shards; i++) {
-		if (needs_stack && !rp_engine_tcp(rp_shard_engine(n->env->config.shards[i]), 0))
+		if (needs_stack && !rp_datapath_tcp(rp_shard_datapath(n->env->config.shards[i]), 0))
 			continue;
 		n->serving[n->serving_count] = i;
 		n->serving_count++;
@@ -861,10 +864,10 @@ static int shard_open(struct control_nats *n, struct rp_shard *shard)
 		.node_id = n->env->config.self.node,
 		.shard = n->shard_count - 1,
 		.shards = n->env->config.self.shards,
-		.mesh = &rp_engine_nats_mesh,
-		.mesh_ctx = rp_shard_engine(shard),
+		.mesh = &rp_datapath_nats_mesh,
+		.mesh_ctx = rp_shard_datapath(shard),
 		.node = &n->node,
-		.service = rp_engine_service(rp_shard_engine(shard)),
+		.service = rp_datapath_service(rp_shard_datapath(shard)),
 		.auth = rp_api_auth(control_api(n->services)),
 		.login_home = control_logins_shard_home(n->logins, n->shard_count - 1),
 		.uuid_seed = random_u64(),
@@ -880,19 +883,19 @@ static int shard_open(struct control_nats *n, struct rp_shard *shard)
 
 	*s = (struct nats_shard){
 		.owner = n,
-		.queues = rp_engine_queues(rp_shard_engine(shard)),
+		.queues = rp_datapath_queues(rp_shard_datapath(shard)),
 		.index = config.shard,
-		.engine = rp_shard_engine(shard),
+		.datapath = rp_shard_datapath(shard),
 		.nats = rp_nats_create(&config, rp_loop_clock_ns()),
 		.tcp = rp_zalloc(RP_MAX(n->env->conf->ports_count, 1u) * sizeof(*s->tcp)),
 		.epoll_fd = -1,
 	};
-	rp_engine_set_nats(s->engine, &engine_ops, s->nats);
-	rp_engine_set_handler(s->engine, RP_RING_MSG_NATS_SOCKET, shard_on_socket, s);
-	rp_engine_set_handler(s->engine, RP_RING_MSG_NATS_SETTINGS, shard_on_settings, s);
-	rp_engine_set_handler(s->engine, RP_RING_MSG_NATS_TLS, shard_on_tls, s);
-	rp_engine_set_handler(s->engine, RP_RING_MSG_NATS_WRITTEN, shard_on_written, s);
-	rp_engine_set_handler(s->engine, RP_RING_MSG_TLS_STEP_DONE, shard_on_step_done, s);
+	rp_datapath_set_nats(s->datapath, &datapath_ops, s->nats);
+	rp_datapath_set_handler(s->datapath, RP_RING_MSG_NATS_SOCKET, shard_on_socket, s);
+	rp_datapath_set_handler(s->datapath, RP_RING_MSG_NATS_SETTINGS, shard_on_settings, s);
+	rp_datapath_set_handler(s->datapath, RP_RING_MSG_NATS_TLS, shard_on_tls, s);
+	rp_datapath_set_handler(s->datapath, RP_RING_MSG_NATS_WRITTEN, shard_on_written, s);
+	rp_datapath_set_handler(s->datapath, RP_RING_MSG_TLS_STEP_DONE, shard_on_step_done, s);
 	if (rp_conf_nats_addresses_on(n->env->conf, RP_CONF_KERNEL) > 0) {
 		s->epoll_fd = epoll_create1(EPOLL_CLOEXEC);
 		if (s->epoll_fd < 0)
@@ -932,8 +935,9 @@ static int nats_init(void *ctx, struct control_error *error)
 	if (!n->is_enabled)
 		return 0;
 	n->hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = n};
-	rp_kv_hook_add(rp_broker_kv(control_broker(n->host)), &n->hook);
-	rp_broker_set_handler(control_broker(n->host), RP_RING_MSG_NATS_WRITE, on_write, n);
+	rp_kv_hook_add(rp_queue_proxy_kv(control_queue_proxy(n->host)), &n->hook);
+	rp_queue_proxy_set_handler(
+		control_queue_proxy(n->host), RP_RING_MSG_NATS_WRITE, on_write, n);
 	choose_serving_shards(n);
 	for (uint32_t i = 0; i < n->env->config.self.shards && rc == 0; i++)
 		rc = shard_open(n, n->env->config.shards[i]);
@@ -978,10 +982,10 @@ static void nats_fini(void *ctx)
 	if (n->handshaker) {
 		control_handshaker_stop(n->handshaker);
 		/* The listeners must get their lent sessions back before they are destroyed. */
-		control_broker_host_settle(n->host);
+		control_queue_proxy_host_settle(n->host);
 	}
 	if (n->hook.on_commit)
-		rp_kv_hook_remove(rp_broker_kv(control_broker(n->host)), &n->hook);
+		rp_kv_hook_remove(rp_queue_proxy_kv(control_queue_proxy(n->host)), &n->hook);
 	if (n->raft_hook.on_commit)
 		rp_kv_hook_remove(n->raft->kv, &n->raft_hook);
 	rp_loop_timer_cancel(&n->accept_timer);
@@ -1001,8 +1005,9 @@ static void nats_fini(void *ctx)
 	}
 	for (uint32_t i = 0; i < n->shard_count; i++) {
 		/* The shards have stopped, so the queues must not get further commands. */
-		rp_service_disconnect(rp_engine_service(rp_shard_engine(n->env->config.shards[i])));
-		rp_engine_set_nats(rp_shard_engine(n->env->config.shards[i]), NULL, NULL);
+		rp_service_disconnect(
+			rp_datapath_service(rp_shard_datapath(n->env->config.shards[i])));
+		rp_datapath_set_nats(rp_shard_datapath(n->env->config.shards[i]), NULL, NULL);
 		rp_nats_destroy(n->shards[i].nats);
 		free(n->shards[i].tcp);
 		while (n->shards[i].greeted != n->shards[i].arrived)
@@ -1045,11 +1050,12 @@ static int default_init(void *ctx, struct control_error *error)
 	return 0;
 }
 
-struct control_nats *control_nats_create(struct control_env *env, struct control_broker_host *host,
-	const struct control_raft_view *raft, struct control_phase *phase,
-	struct control_services *services, struct control_tls *tls, struct control_members *members,
-	struct control_catalog *catalog, struct control_writer *writer,
-	const struct control_durable *durable, struct control_logins *logins)
+struct control_nats *control_nats_create(struct control_env *env,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
+	struct control_phase *phase, struct control_services *services, struct control_tls *tls,
+	struct control_members *members, struct control_catalog *catalog,
+	struct control_writer *writer, const struct control_durable *durable,
+	struct control_logins *logins)
 {
 	struct control_nats *n = rp_zalloc(sizeof(*n));
 

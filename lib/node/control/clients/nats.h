@@ -19,11 +19,12 @@ struct rp_metrics;
 struct control_nats;
 
 /** Creates the component, as component.h describes. */
-struct control_nats *control_nats_create(struct control_env *env, struct control_broker_host *host,
-	const struct control_raft_view *raft, struct control_phase *phase,
-	struct control_services *services, struct control_tls *tls, struct control_members *members,
-	struct control_catalog *catalog, struct control_writer *writer,
-	const struct control_durable *durable, struct control_logins *logins);
+struct control_nats *control_nats_create(struct control_env *env,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
+	struct control_phase *phase, struct control_services *services, struct control_tls *tls,
+	struct control_members *members, struct control_catalog *catalog,
+	struct control_writer *writer, const struct control_durable *durable,
+	struct control_logins *logins);
 
 /** Listens on nats.listen, unless it is empty. Returns 0, or -errno with a message in `error`. */
 int control_nats_listen(struct control_nats *n, char *error, size_t error_size);

@@ -11,7 +11,7 @@
 
 struct control_peer_service {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	struct control_services *services;
 	struct control_proofs *proofs;
 	struct control_catalog *catalog;
@@ -23,8 +23,8 @@ static void on_repl_request(struct control_peer_service *service, uint64_t token
 	enum rp_repl_kind kind, struct rp_span message)
 {
 	struct rp_span answer;
-	int rc = rp_broker_on_request(control_broker(service->host), node, kind, message, &answer,
-		control_now(service->env));
+	int rc = rp_queue_proxy_on_request(control_queue_proxy(service->host), node, kind, message,
+		&answer, control_now(service->env));
 
 	if (rc == 0)
 		rp_peer_reply(rp_api_peer(control_api(service->services)), token, answer);
@@ -51,7 +51,8 @@ static void on_sync(void *ctx, uint64_t token, uint64_t node, struct rp_span mes
 static void on_deliver_one(void *ctx, uint64_t token, uint64_t node, struct rp_span frame)
 {
 	struct control_peer_service *service = ctx;
-	int rc = rp_broker_fallback_receive(control_broker(service->host), node, frame, token);
+	int rc = rp_queue_proxy_fallback_receive(
+		control_queue_proxy(service->host), node, frame, token);
 
 	if (rc == -EINVAL)
 		rp_peer_fail(rp_api_peer(control_api(service->services)), token,
@@ -100,7 +101,7 @@ const struct rp_peer_backend *control_peer_service_backend(
 }
 
 struct control_peer_service *control_peer_service_create(struct control_env *env,
-	struct control_broker_host *host, struct control_services *services,
+	struct control_queue_proxy_host *host, struct control_services *services,
 	struct control_proofs *proofs, struct control_catalog *catalog)
 {
 	struct control_peer_service *service =

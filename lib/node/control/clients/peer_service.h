@@ -2,8 +2,8 @@
 #pragma once
 
 /*
- * The server side of the peer service: passes the calls of authenticated peers to the broker, and
- * returns the responses. All functions run on the control thread.
+ * The server side of the peer service: passes the calls of authenticated peers to the queue proxy,
+ * and returns the responses. All functions run on the control thread.
  */
 
 #include <api/peer/peer.h>
@@ -13,7 +13,7 @@ struct control_peer_service;
 
 /** Creates the component, as component.h describes. */
 struct control_peer_service *control_peer_service_create(struct control_env *env,
-	struct control_broker_host *host, struct control_services *services,
+	struct control_queue_proxy_host *host, struct control_services *services,
 	struct control_proofs *proofs, struct control_catalog *catalog);
 
 /** Returns the callbacks that connect the peer service to this node. */
@@ -21,7 +21,7 @@ const struct rp_peer_backend *control_peer_service_backend(
 	const struct control_peer_service *service);
 
 /**
- * Completes a peer's DeliverOne call; a callback of the broker.
+ * Completes a peer's DeliverOne call; a callback of the queue proxy.
  *
  * @param failed The shard has refused the frame.
  */

@@ -14,7 +14,7 @@
 
 struct control_rmb {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	struct control_phase *phase;
 	struct control_local_client *client;
 
@@ -125,7 +125,7 @@ static int rmb_init(void *ctx, struct control_error *error)
 	struct control_rmb *rmb = ctx;
 	static const struct rp_rmb_host host = {is_serving, is_elsewhere};
 	const struct rp_rmb_config config = {.loop = rmb->env->loop,
-		.service = rp_broker_service(control_broker(rmb->host)),
+		.service = rp_queue_proxy_service(control_queue_proxy(rmb->host)),
 		.host = &host,
 		.ctx = rmb,
 		.url = rmb->env->conf->store.url,
@@ -162,8 +162,9 @@ static void rmb_fini(void *ctx)
 	rmb->bus = NULL;
 }
 
-struct control_rmb *control_rmb_create(struct control_env *env, struct control_broker_host *host,
-	struct control_phase *phase, struct control_local_client *client)
+struct control_rmb *control_rmb_create(struct control_env *env,
+	struct control_queue_proxy_host *host, struct control_phase *phase,
+	struct control_local_client *client)
 {
 	return CONTROL_NEW(struct control_rmb, env, host, phase, client);
 }

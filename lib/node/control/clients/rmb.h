@@ -14,8 +14,9 @@ struct rp_metrics;
 struct control_rmb;
 
 /** Creates the component, as component.h describes. */
-struct control_rmb *control_rmb_create(struct control_env *env, struct control_broker_host *host,
-	struct control_phase *phase, struct control_local_client *client);
+struct control_rmb *control_rmb_create(struct control_env *env,
+	struct control_queue_proxy_host *host, struct control_phase *phase,
+	struct control_local_client *client);
 
 /** Lets the bus start its work. Call this function when the node has become ready. */
 void control_rmb_ready(struct control_rmb *rmb);

@@ -9,18 +9,18 @@
 #include <node/conf/budget.h>
 #include <node/control/clients/shared_memory.h>
 #include <node/metrics/metrics.h>
-#include <node/shard/shard.h>
+#include <dataplane/shard/shard.h>
 
 /* The two ends of the path to one shard. */
 struct shm_shard {
 	struct control_shm *owner;
-	struct rp_engine *engine;
+	struct rp_datapath *datapath;
 	uint32_t index;
 };
 
 struct control_shm {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	struct control_phase *phase;
 	struct control_services *services;
 	struct control_logins *logins;
@@ -36,7 +36,7 @@ static void send_to_shard(void *ctx, struct rp_shm_msg msg)
 	struct shm_shard *s = ctx;
 	const struct rp_ring_msg m = {.type = RP_RING_MSG_SHM, .shm = msg};
 
-	rp_broker_send(control_broker(s->owner->host), s->index, &m);
+	rp_queue_proxy_send(control_queue_proxy(s->owner->host), s->index, &m);
 }
 
 static void shard_on_message(void *ctx, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
@@ -51,7 +51,7 @@ static void shard_send_to_control(void *ctx, struct rp_shm_msg msg)
 	struct shm_shard *s = ctx;
 	const struct rp_ring_msg m = {.type = RP_RING_MSG_SHM, .shm = msg};
 
-	rp_engine_send(s->engine, RP_ENGINE_CONTROL, &m);
+	rp_datapath_send(s->datapath, RP_DATAPATH_CONTROL, &m);
 }
 
 static void on_message(void *ctx, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
@@ -71,9 +71,9 @@ static int add_shard(struct control_shm *shm, uint32_t index)
 	struct rp_protocol protocol;
 	int rc;
 
-	*s = (struct shm_shard){.owner = shm, .engine = rp_shard_engine(shard), .index = index};
-	rp_engine_set_handler(s->engine, RP_RING_MSG_SHM, shard_on_message, s);
-	rc = rp_shm_add_shard(shm->server, rp_engine_service(s->engine), &path, &protocol);
+	*s = (struct shm_shard){.owner = shm, .datapath = rp_shard_datapath(shard), .index = index};
+	rp_datapath_set_handler(s->datapath, RP_RING_MSG_SHM, shard_on_message, s);
+	rc = rp_shm_add_shard(shm->server, rp_datapath_service(s->datapath), &path, &protocol);
 	if (rc != 0)
 		return rc;
 	return rp_shard_add_protocol(shard, &protocol);
@@ -101,7 +101,8 @@ static int shm_init(void *ctx, struct control_error *error)
 	};
 
 	shm->server = rp_shm_create(&config);
-	rp_broker_set_handler(control_broker(shm->host), RP_RING_MSG_SHM, on_message, NULL);
+	rp_queue_proxy_set_handler(
+		control_queue_proxy(shm->host), RP_RING_MSG_SHM, on_message, NULL);
 	for (uint32_t i = 0; shm->env->config.shards && i < config.shards; i++) {
 		int rc = add_shard(shm, i);
 
@@ -133,9 +134,9 @@ static void shm_fini(void *ctx)
 	rp_shm_destroy(shm->server);
 }
 
-struct control_shm *control_shm_create(struct control_env *env, struct control_broker_host *host,
-	struct control_phase *phase, struct control_services *services,
-	struct control_logins *logins)
+struct control_shm *control_shm_create(struct control_env *env,
+	struct control_queue_proxy_host *host, struct control_phase *phase,
+	struct control_services *services, struct control_logins *logins)
 {
 	return CONTROL_NEW(struct control_shm, env, host, phase, services, logins);
 }

@@ -16,9 +16,9 @@ struct rp_metrics;
 struct control_shm;
 
 /** Creates the component, as component.h describes. */
-struct control_shm *control_shm_create(struct control_env *env, struct control_broker_host *host,
-	struct control_phase *phase, struct control_services *services,
-	struct control_logins *logins);
+struct control_shm *control_shm_create(struct control_env *env,
+	struct control_queue_proxy_host *host, struct control_phase *phase,
+	struct control_services *services, struct control_logins *logins);
 
 /** Listens on shm.socket, if the option is set. Returns 0, or -errno with a message in `error`. */
 int control_shm_listen(struct control_shm *shm, char *error, size_t error_size);

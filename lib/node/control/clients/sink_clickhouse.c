@@ -51,7 +51,8 @@ static void clickhouse_queue(void *ctx, const struct rp_clickhouse_state *state)
 	struct clickhouse_sink *s = ctx;
 
 	/* Stop consuming a queue whose dispatcher record has been deleted. */
-	if (admin_dispatcher_record(rp_broker_kv(control_broker(s->context->host)), state->queue)
+	if (admin_dispatcher_record(
+		    rp_queue_proxy_kv(control_queue_proxy(s->context->host)), state->queue)
 			.length == 0)
 		rp_clickhouse_queue(s->clickhouse, state->queue, false);
 }

@@ -10,8 +10,8 @@
 
 enum sink_duty sink_duty_for(struct sink_context *context, struct rp_span name, bool is_periodic)
 {
-	struct rp_span record =
-		admin_dispatcher_record(rp_broker_kv(control_broker(context->host)), name);
+	struct rp_span record = admin_dispatcher_record(
+		rp_queue_proxy_kv(control_queue_proxy(context->host)), name);
 	uint64_t self = context->env->config.self.node;
 	uint64_t sink_node = control_consumer_node(context->client, name, control_sink_uuid);
 	struct rp_dispatcher_record r;

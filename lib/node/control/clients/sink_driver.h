@@ -22,7 +22,7 @@
 /** The parts of the node that the drivers use. The component owns this struct. */
 struct sink_context {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 	struct control_stores *stores;
 	struct control_writer *writer;

@@ -31,7 +31,7 @@ struct prefix {
 
 struct sink_prefixes {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 	const struct control_stores *stores;
 	struct control_writer *writer;
@@ -282,7 +282,7 @@ static struct rp_span progress_key_new(struct rp_span prefix, const char *table)
 }
 
 struct sink_prefixes *sink_prefixes_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	const struct control_stores *stores, struct control_writer *writer,
 	struct rp_postgres *postgres)
 {

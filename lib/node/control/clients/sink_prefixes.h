@@ -29,7 +29,7 @@ int sink_prefixes_check(const struct rp_postgres *postgres, const struct rp_conf
 
 /** Starts to feed a sink, which must outlive the result. The node must be ready. Never fails. */
 struct sink_prefixes *sink_prefixes_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	const struct control_stores *stores, struct control_writer *writer,
 	struct rp_postgres *postgres);
 

@@ -181,7 +181,7 @@ void control_sinks_metrics(struct control_sinks *s, struct rp_metrics *m)
 }
 
 struct control_sinks *control_sinks_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_stores *stores, struct control_writer *writer,
 	struct control_local_client *client)
 {

@@ -6,7 +6,7 @@
  * control thread.
  */
 
-#include <node/control/core/broker_host.h>
+#include <node/control/core/queue_proxy_host.h>
 
 /**
  * Compares a peer's node record with this node's ports and options.
@@ -14,5 +14,5 @@
  * @param text Receives a description of the mismatch, or "" if there is none or the node is
  * unknown.
  */
-void control_link_mismatch(const struct control_env *env, struct control_broker_host *host,
+void control_link_mismatch(const struct control_env *env, struct control_queue_proxy_host *host,
 	uint64_t node, char *text, size_t text_size);

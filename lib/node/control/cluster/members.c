@@ -27,7 +27,7 @@ struct control_member {
 
 struct control_members {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 	struct control_auth *auth;
 
@@ -54,7 +54,7 @@ const char *control_own_peer_url(const struct control_members *m)
 
 static int peer_add(struct control_members *m, const char *address, rp_repl_peer_id *id)
 {
-	*id = rp_broker_peer_add(control_broker(m->host), address, control_now(m->env));
+	*id = rp_queue_proxy_peer_add(control_queue_proxy(m->host), address, control_now(m->env));
 	control_kick(m->host);
 	if (*id == RP_REPL_NO_PEER)
 		return -ENOSPC;
@@ -81,7 +81,8 @@ static int announcement_check(struct control_members *m, const char *url, rp_rep
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 
-		if (!rp_repl_peer_get(rp_broker_repl(control_broker(m->host)), i, &info) ||
+		if (!rp_repl_peer_get(
+			    rp_queue_proxy_repl(control_queue_proxy(m->host)), i, &info) ||
 			!same_endpoint(info.address, url))
 			continue;
 		*peer = i;
@@ -137,7 +138,8 @@ static void member_fill(
 	if (known)
 		r = m->env->config.self;
 	else
-		known = node != 0 && rp_broker_node_get(control_broker(m->host), node, &r);
+		known = node != 0 &&
+			rp_queue_proxy_node_get(control_queue_proxy(m->host), node, &r);
 	snprintf(t->name, sizeof(t->name), "%s", known ? r.name : "");
 	snprintf(t->client_url, sizeof(t->client_url), "%s",
 		known && r.client_url[0] ? r.client_url : peer_url);
@@ -157,7 +159,7 @@ static void member_fill(
 
 uint32_t control_members_list(struct control_members *m, const struct rp_api_member **members)
 {
-	struct rp_repl *repl = rp_broker_repl(control_broker(m->host));
+	struct rp_repl *repl = rp_queue_proxy_repl(control_queue_proxy(m->host));
 	uint32_t n = 0;
 
 	member_fill(m, n++, RP_PEERS_MAX, m->env->config.self.node, control_own_peer_url(m));
@@ -189,7 +191,7 @@ int control_members_add(struct control_members *m, const char *const *peer_urls,
 	bool is_learner, const struct rp_api_caller *caller, struct rp_api_member *member,
 	const char **message)
 {
-	struct rp_repl *repl = rp_broker_repl(control_broker(m->host));
+	struct rp_repl *repl = rp_queue_proxy_repl(control_queue_proxy(m->host));
 	rp_repl_peer_id id;
 
 	if (!m->env->config.has_cluster) {
@@ -247,7 +249,7 @@ int control_members_add(struct control_members *m, const char *const *peer_urls,
 /* Returns the peer id for a given member id, or RP_REPL_NO_PEER. */
 static rp_repl_peer_id peer_of_member(struct control_members *m, uint64_t id)
 {
-	struct rp_repl *repl = rp_broker_repl(control_broker(m->host));
+	struct rp_repl *repl = rp_queue_proxy_repl(control_queue_proxy(m->host));
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
@@ -269,9 +271,9 @@ int control_members_remove(struct control_members *m, uint64_t id,
 		*message = "etcdserver: member not found";
 		return RP_GRPC_NOT_FOUND;
 	}
-	rp_repl_peer_get(rp_broker_repl(control_broker(m->host)), peer, &info);
+	rp_repl_peer_get(rp_queue_proxy_repl(control_queue_proxy(m->host)), peer, &info);
 	set_removed(m, info.address, true);
-	rp_broker_peer_remove(control_broker(m->host), peer, control_now(m->env));
+	rp_queue_proxy_peer_remove(control_queue_proxy(m->host), peer, control_now(m->env));
 	control_kick(m->host);
 	return RP_GRPC_OK;
 }
@@ -297,7 +299,7 @@ int control_members_update(struct control_members *m, uint64_t id, const char *c
 	code = check_peer_url(m, peer_urls[0], message);
 	if (code != RP_GRPC_OK)
 		return code;
-	rp_broker_peer_remove(control_broker(m->host), peer, control_now(m->env));
+	rp_queue_proxy_peer_remove(control_queue_proxy(m->host), peer, control_now(m->env));
 	if (peer_add(m, peer_urls[0], &peer) == 0) {
 		m->ids[peer] = id;
 		return RP_GRPC_OK;
@@ -310,7 +312,7 @@ void control_broadcast_warn(struct control_members *m)
 {
 	/* Before the first sync, an address of this node may still count as a peer. */
 	if (m->broadcast_warned || m->raft->kv ||
-		!rp_repl_ready(rp_broker_repl(control_broker(m->host))) ||
+		!rp_repl_ready(rp_queue_proxy_repl(control_queue_proxy(m->host))) ||
 		!control_has_peers(m->host))
 		return;
 	m->broadcast_warned = true;
@@ -364,9 +366,10 @@ static void remove_url(struct control_members *m, const char *url)
 	struct rp_repl_peer_info info;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
-		if (rp_repl_peer_get(rp_broker_repl(control_broker(m->host)), i, &info) &&
+		if (rp_repl_peer_get(rp_queue_proxy_repl(control_queue_proxy(m->host)), i, &info) &&
 			!info.self && strcmp(info.address, url) == 0)
-			rp_broker_peer_remove(control_broker(m->host), i, control_now(m->env));
+			rp_queue_proxy_peer_remove(
+				control_queue_proxy(m->host), i, control_now(m->env));
 }
 
 static void members_reload(void *ctx, const struct rp_conf *next)
@@ -405,7 +408,7 @@ void control_members_add_configured(struct control_members *m)
 }
 
 struct control_members *control_members_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_auth *auth)
 {
 	struct control_members *m = rp_zalloc(sizeof(*m));

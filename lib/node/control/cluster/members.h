@@ -11,13 +11,13 @@
 
 #include <api/rpc/backend.h>
 #include <node/control/security/auth.h>
-#include <node/shard/engine.h>
+#include <dataplane/shard/datapath.h>
 
 struct control_members;
 
 /** Creates the component, as component.h describes. */
 struct control_members *control_members_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_auth *auth);
 
 /** Adds the peers that the configuration names. Call this function once, at startup. */

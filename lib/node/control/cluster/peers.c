@@ -10,8 +10,8 @@
  *   3. Call Prove to exchange nonces (see proof.h).
  *   4. Call Prove again to exchange MACs. Nodes without a secret skip this step.
  *
- * The broker then learns that the peer is connected. If the peer has not dialed back a few seconds
- * later, the peer does not know this node, and this node announces itself with MemberAdd.
+ * The queue proxy then learns that the peer is connected. If the peer has not dialed back a few
+ * seconds later, the peer does not know this node, and this node announces itself with MemberAdd.
  */
 
 #include <errno.h>
@@ -38,10 +38,10 @@
 #define PATH_MEMBER_ADD "/etcdserverpb.Cluster/MemberAdd"
 #define PATH_STATUS "/etcdserverpb.Maintenance/Status"
 
-/** A unary call to a peer on behalf of the broker. */
+/** A unary call to a peer on behalf of the queue proxy. */
 struct control_call {
 	struct control_peer *peer;
-	uint64_t token; /**< identifies the call to the broker */
+	uint64_t token; /**< identifies the call to the queue proxy */
 	bool deliver;	/**< true for DeliverOne, false for a replication call */
 };
 
@@ -123,7 +123,8 @@ static void announce_later(struct control_peer *p)
 
 /* ---- the result of a dial ---- */
 
-/* Ends a dial or a connection, records the cause for the health check, and notifies the broker. */
+/* Ends a dial or a connection, records the cause for the health check, and notifies the queue
+ * proxy. */
 static void peer_end(struct control_peer *p, enum control_dial_result result, const char *why)
 {
 	struct control_peers *peers = p->owner;
@@ -145,7 +146,8 @@ static void peer_end(struct control_peer *p, enum control_dial_result result, co
 	p->state = CONTROL_PEER_IDLE;
 	p->want_hangup = true;
 	rp_loop_task_post(peers->env->loop, &peers->task);
-	rp_broker_peer_failed(control_broker(peers->host), p->id, absent, control_now(peers->env));
+	rp_queue_proxy_peer_failed(
+		control_queue_proxy(peers->host), p->id, absent, control_now(peers->env));
 	control_kick(peers->host);
 }
 
@@ -214,8 +216,8 @@ static struct rp_endpoint reached_address(const struct control_peer *p)
 }
 
 /*
- * Reports a completed dial to the broker. The broker may refuse the peer; the broker then logs the
- * reason once and dials less often.
+ * Reports a completed dial to the queue proxy. The queue proxy may refuse the peer; the queue proxy
+ * then logs the reason once and dials less often.
  */
 static void peer_connected(struct control_peer *p, const uint8_t cluster_uuid[RP_UUID_BYTES])
 {
@@ -237,16 +239,16 @@ static void peer_connected(struct control_peer *p, const uint8_t cluster_uuid[RP
 		return;
 	}
 	p->state = CONTROL_PEER_CONNECTED;
-	rc = rp_broker_peer_connected(
-		control_broker(peers->host), p->id, p->node, cluster_uuid, control_now(peers->env));
+	rc = rp_queue_proxy_peer_connected(control_queue_proxy(peers->host), p->id, p->node,
+		cluster_uuid, control_now(peers->env));
 	p->dial_result = rc == -EPERM ? CONTROL_DIAL_REJECTED : CONTROL_DIAL_OK;
 	snprintf(p->dial_error, sizeof(p->dial_error), "%s",
 		rc == -EPERM ? "the cluster UUIDs differ" : "");
 	if (rc == 0) {
 		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "connected to %s: node %s", p->address,
 			RP_NODE_TEXT(p->node));
-		rp_broker_peer_reached(
-			control_broker(peers->host), p->id, p->node, reached_address(p));
+		rp_queue_proxy_peer_reached(
+			control_queue_proxy(peers->host), p->id, p->node, reached_address(p));
 		if (!peers->raft->kv)
 			announce_later(p);
 	} else {
@@ -344,7 +346,8 @@ static void on_hello(
 	}
 	p->boot = reply.boot;
 	if (p->node == c->self.node) {
-		/* In broadcast mode, the broker stops dialing an address of this very process. */
+		/* In broadcast mode, the queue proxy stops dialing an address of this very process.
+		 */
 		if (reply.boot == c->self.boot)
 			peer_connected(p, c->cluster_uuid);
 		else
@@ -453,8 +456,8 @@ static void dial_now(struct control_peer *p)
 }
 
 /*
- * Carries out the requested dials and hangups. The work is deferred to this task because the broker
- * makes the requests from inside its own calls, and must not be reentered.
+ * Carries out the requested dials and hangups. The work is deferred to this task because the queue
+ * proxy makes the requests from inside its own calls, and must not be reentered.
  */
 static void on_peer_task(void *ctx)
 {
@@ -530,10 +533,11 @@ static void on_call_done(
 	bool failed = code != RP_GRPC_OK;
 
 	if (call->deliver)
-		rp_broker_fallback_result(control_broker(peers->host), call->token, failed);
+		rp_queue_proxy_fallback_result(
+			control_queue_proxy(peers->host), call->token, failed);
 	else
-		rp_broker_peer_result(control_broker(peers->host), call->token, failed, answer,
-			control_now(peers->env));
+		rp_queue_proxy_peer_result(control_queue_proxy(peers->host), call->token, failed,
+			answer, control_now(peers->env));
 	free(call);
 	control_kick(peers->host);
 }
@@ -731,7 +735,7 @@ static void peers_fini(void *ctx)
 }
 
 struct control_peers *control_peers_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_secrets *secrets, struct control_tls *tls, struct control_auth *auth,
 	struct control_proofs *proofs, struct control_members *members,
 	bool (*raft_server)(void *ctx, uint32_t i, struct rp_raft_server *out), void *raft_ctx)

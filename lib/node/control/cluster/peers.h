@@ -5,13 +5,13 @@
  * The gRPC connections that this node opens to its peers.
  *
  * These connections carry key replication, lease queries and the gRPC fallback for queue frames.
- * The broker decides when to dial and when to hang up. This component opens the connection,
+ * The queue proxy decides when to dial and when to hang up. This component opens the connection,
  * authenticates the peer and reports the result. All functions run on the control thread.
  */
 
 #include <api/rpc/backend.h>
 #include <api/grpc/client.h>
-#include <node/broker/broker.h>
+#include <node/queue_proxy/queue_proxy.h>
 #include <node/control/cluster/members.h>
 #include <node/control/security/proof.h>
 #include <node/control/security/tls.h>
@@ -45,32 +45,33 @@ struct rp_raft_server;
  * @param raft_server Describes server `i` of the Raft configuration, or returns false.
  */
 struct control_peers *control_peers_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_secrets *secrets, struct control_tls *tls, struct control_auth *auth,
 	struct control_proofs *proofs, struct control_members *members,
 	bool (*raft_server)(void *ctx, uint32_t i, struct rp_raft_server *out), void *raft_ctx);
 
-/** Schedules a dial of `address` for a peer id; a callback of the broker. */
+/** Schedules a dial of `address` for a peer id; a callback of the queue proxy. */
 void control_peer_dial(struct control_peers *peers, rp_repl_peer_id peer, const char *address);
 
-/** Schedules the closing of a peer's connection; a callback of the broker. */
+/** Schedules the closing of a peer's connection; a callback of the queue proxy. */
 void control_peer_hangup(struct control_peers *peers, rp_repl_peer_id peer);
 
 /**
- * Sends a replication request to a peer; a callback of the broker.
+ * Sends a replication request to a peer; a callback of the queue proxy.
  *
- * @return 0 if rp_broker_peer_result() will follow with `token`, or -ENOTCONN.
+ * @return 0 if rp_queue_proxy_peer_result() will follow with `token`, or -ENOTCONN.
  */
 int control_peer_call(struct control_peers *peers, rp_repl_peer_id peer, enum rp_repl_kind kind,
 	struct rp_span bytes, uint64_t token);
 
-/** Returns rp_grpc_channel_progress_ns() of a peer's channel, or 0; a callback of the broker. */
+/** Returns rp_grpc_channel_progress_ns() of a peer's channel, or 0; a callback of the queue proxy.
+ */
 uint64_t control_peer_progress_ns(struct control_peers *peers, rp_repl_peer_id peer);
 
 /**
- * Sends a stream frame to a node over the gRPC fallback; a callback of the broker.
+ * Sends a stream frame to a node over the gRPC fallback; a callback of the queue proxy.
  *
- * @return 0 if rp_broker_fallback_result() will follow with `token`, or -ENOTCONN.
+ * @return 0 if rp_queue_proxy_fallback_result() will follow with `token`, or -ENOTCONN.
  */
 int control_peer_fallback_call(
 	struct control_peers *peers, uint64_t node, struct rp_span frame, uint64_t token);
@@ -93,7 +94,7 @@ void control_peer_await_definitions(struct control_peers *peers, rp_repl_peer_id
 /** Returns the authenticated connection to a node, or NULL; see rp_admin_ops.peer_channel. */
 struct rp_grpc_channel *control_peer_channel(struct control_peers *peers, uint64_t node);
 
-/** Closes every connection. The broker then dials each peer again and synchronizes with it. */
+/** Closes every connection. The queue proxy then dials each peer again and synchronizes with it. */
 void control_peers_restart(struct control_peers *peers);
 
 /** Adds the configured peers at startup, and closes the connections at shutdown. */

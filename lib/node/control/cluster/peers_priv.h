@@ -16,7 +16,7 @@ enum control_peer_state {
 	CONTROL_PEER_CONNECTED,
 };
 
-/** The connection to one peer. `id` is the peer's id in the broker's replication module. */
+/** The connection to one peer. `id` is the peer's id in the queue proxy's replication module. */
 struct control_peer {
 	struct control_peers *owner;
 	rp_repl_peer_id id;
@@ -28,8 +28,9 @@ struct control_peer {
 	enum control_dial_result dial_result;
 	char dial_error[160]; /**< the cause, unless dial_result is CONTROL_DIAL_OK */
 	uint8_t nonce[CONTROL_NONCE_BYTES], peer_nonce[CONTROL_NONCE_BYTES];
-	bool in_zone;		     /**< the peer is known to be in the zone of this node */
-	bool want_dial, want_hangup; /**< requests of the broker that the task will carry out */
+	bool in_zone; /**< the peer is known to be in the zone of this node */
+	bool want_dial,
+		want_hangup; /**< requests of the queue proxy that the task will carry out */
 	struct rp_loop_timer announce_timer;
 	const char *dial_refusal; /**< the last logged reason for not dialing the peer */
 	/** the last logged disagreement between peer_zones and the peer's record */
@@ -38,7 +39,7 @@ struct control_peer {
 
 struct control_peers {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 	struct control_secrets *secrets;
 	struct control_tls *tls;

@@ -12,17 +12,17 @@
 
 struct control_policy {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 	struct control_stores *stores;
 	struct control_services *services;
 	struct control_peers *peers;
 };
 
-/* Gives the broker the rules for replication, or NULL if every key may leave this node. */
+/* Gives the queue proxy the rules for replication, or NULL if every key may leave this node. */
 static void rules_use(struct control_policy *policy)
 {
-	rp_broker_policy_changed(control_broker(policy->host),
+	rp_queue_proxy_policy_changed(control_queue_proxy(policy->host),
 		rp_policy_limits_leaving(control_prefix_policy(policy->stores))
 			? rp_policy_ref(control_prefix_policy(policy->stores))
 			: NULL);
@@ -78,13 +78,13 @@ static void prefix_policy_use(struct control_policy *policy, const struct rp_con
 
 bool control_policy_may_replicate(struct control_policy *policy, uint64_t node, struct rp_span key)
 {
-	const size_t own = sizeof(RP_BROKER_PREFIX) - 1;
+	const size_t own = sizeof(RP_QUEUE_PROXY_PREFIX) - 1;
 
 	/*
 	 * Node records are always replicated, because nodes find each other through those records.
 	 */
 	if (!control_prefix_policy(policy->stores) ||
-		(key.length >= own && memcmp(key.data, RP_BROKER_PREFIX, own) == 0))
+		(key.length >= own && memcmp(key.data, RP_QUEUE_PROXY_PREFIX, own) == 0))
 		return true;
 	return rp_policy_may_leave(control_prefix_policy(policy->stores), key,
 		rp_policy_has_zones(control_prefix_policy(policy->stores)) &&
@@ -113,7 +113,7 @@ static int policy_init(void *ctx, struct control_error *error)
 }
 
 struct control_policy *control_policy_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_stores *stores, struct control_services *services,
 	struct control_peers *peers)
 {

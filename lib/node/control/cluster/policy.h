@@ -13,17 +13,17 @@ struct control_policy;
 
 /** Creates the component, as component.h describes. */
 struct control_policy *control_policy_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_stores *stores, struct control_services *services,
 	struct control_peers *peers);
 
 /**
- * Checks the zone of every peer again, and notifies the broker of a change. Call this function once
- * a second.
+ * Checks the zone of every peer again, and notifies the queue proxy of a change. Call this function
+ * once a second.
  */
 void control_policy_check_zones(struct control_policy *policy);
 
-/* The next two functions are callbacks of the broker. */
+/* The next two functions are callbacks of the queue proxy. */
 
 /** Returns true if `key` may be replicated to `node` and accepted from `node`. */
 bool control_policy_may_replicate(struct control_policy *policy, uint64_t node, struct rp_span key);

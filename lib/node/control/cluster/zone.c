@@ -69,7 +69,8 @@ static bool zone_of_peer(
 	struct rp_node_record r;
 
 	text[0] = '\0';
-	if (p->node == 0 || !rp_broker_node_get(control_broker(p->owner->host), p->node, &r) ||
+	if (p->node == 0 ||
+		!rp_queue_proxy_node_get(control_queue_proxy(p->owner->host), p->node, &r) ||
 		r.zone[0] == '\0')
 		return inside;
 	/* A record truncates a long zone name, so compare only the part that fits. */

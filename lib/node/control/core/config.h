@@ -9,11 +9,11 @@
 
 #include <node/conf/conf.h>
 #include <cluster/membership/node_record.h>
-#include <node/shard/engine.h>
+#include <dataplane/shard/datapath.h>
 #include <net/port/port.h>
 #include <model/record.h>
-#include <node/ring/clock.h>
-#include <node/ring/ring.h>
+#include <dataplane/ring/clock.h>
+#include <dataplane/ring/ring.h>
 
 struct rp_control_data;
 struct rp_shard;
@@ -65,7 +65,7 @@ struct rp_control_config {
 	 * How packets reach the shard of their link, as text for `ringpostctl links`: over all
 	 * ports, and for each port.
 	 */
-	const char *placement, *port_placement[RP_ENGINE_PORTS_MAX];
+	const char *placement, *port_placement[RP_DATAPATH_PORTS_MAX];
 	bool transport_tcp, transport_ktcp;
 	struct rp_ring_set *rings;
 	/**

@@ -30,9 +30,9 @@ struct control_env {
 	const struct rp_conf
 		*conf; /**< the configuration in force; a reload replaces the pointer */
 	/**
-	 * The node's settings without the secrets, which secrets.h holds. In `self`, the broker
-	 * host updates the name and the zone, and the NATS component removes a default address that
-	 * is unavailable.
+	 * The node's settings without the secrets, which secrets.h holds. In `self`, the queue
+	 * proxy host updates the name and the zone, and the NATS component removes a default
+	 * address that is unavailable.
 	 */
 	struct rp_control_config config;
 	uint64_t cluster_id; /**< the cluster UUID, folded to etcd's 64 bits */
@@ -41,7 +41,7 @@ struct control_env {
 	struct rp_ring_endpoint *end; /**< this thread's end of the rings to the shards */
 };
 
-/** Returns the loop time and the wall-clock time, in the form that the broker takes. */
+/** Returns the loop time and the wall-clock time, in the form that the queue proxy takes. */
 static inline struct rp_repl_now control_now(const struct control_env *env)
 {
 	struct timespec ts;

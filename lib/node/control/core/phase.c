@@ -8,7 +8,7 @@
 
 struct control_phase {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 
 	bool ready;
@@ -19,7 +19,7 @@ struct control_phase {
 
 bool control_stores_are_ready(const struct control_phase *phase)
 {
-	return rp_repl_ready(rp_broker_repl(control_broker(phase->host))) &&
+	return rp_repl_ready(rp_queue_proxy_repl(control_queue_proxy(phase->host))) &&
 	       (!phase->raft->kv || phase->raft->serving);
 }
 
@@ -90,7 +90,7 @@ bool control_phase_take_stop_request(struct control_phase *phase)
 }
 
 struct control_phase *control_phase_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft)
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft)
 {
 	return CONTROL_NEW(struct control_phase, env, host, raft);
 }

@@ -7,7 +7,7 @@
  * ask for it. All functions run on the control thread unless their comment says otherwise.
  */
 
-#include <node/control/core/broker_host.h>
+#include <node/control/core/queue_proxy_host.h>
 #include <node/control/core/raft_view.h>
 
 /** The stages of a drain, in order. A cancellation returns from any stage to CONTROL_DRAIN_OFF. */
@@ -52,7 +52,7 @@ struct control_phase;
 
 /** Creates the component, as component.h describes. */
 struct control_phase *control_phase_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft);
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft);
 
 /** Returns true once the stores can serve clients. Raft mode has two stores. */
 bool control_stores_are_ready(const struct control_phase *phase);

@@ -7,14 +7,14 @@
 
 struct control_limits {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	struct control_phase *phase;
 	struct control_services *services;
 };
 
 void control_limits_update_shards(struct control_limits *l, const struct rp_conf *c)
 {
-	struct rp_broker_limits limits = {
+	struct rp_queue_proxy_limits limits = {
 		.message_bytes = (uint32_t)c->limits.message_bytes,
 		.queue_depth = c->limits.queue_depth ?: RP_QUEUE_DEPTH_UNLIMITED,
 		.queue_bytes = c->limits.queue_bytes,
@@ -29,7 +29,7 @@ void control_limits_update_shards(struct control_limits *l, const struct rp_conf
 		.auto_compaction_ns = c->kv.auto_compaction_s * RP_NS_PER_S,
 	};
 
-	rp_broker_set_limits(control_broker(l->host), &limits);
+	rp_queue_proxy_set_limits(control_queue_proxy(l->host), &limits);
 }
 
 static void limits_reload(void *ctx, const struct rp_conf *c)
@@ -44,16 +44,17 @@ static void limits_reload(void *ctx, const struct rp_conf *c)
 	};
 
 	control_limits_update_shards(l, c);
-	rp_repl_set_times(rp_broker_repl(control_broker(l->host)), &times, control_now(l->env));
-	rp_kv_set_limits(
-		rp_broker_kv(control_broker(l->host)), c->quota_backend_bytes, c->max_txn_ops);
+	rp_repl_set_times(
+		rp_queue_proxy_repl(control_queue_proxy(l->host)), &times, control_now(l->env));
+	rp_kv_set_limits(rp_queue_proxy_kv(control_queue_proxy(l->host)), c->quota_backend_bytes,
+		c->max_txn_ops);
 	rp_api_set_limits(control_api(l->services), request_bytes);
 	rp_grpc_server_set_limits(control_server(l->services), &limits);
 	control_limits_allow_browsers(control_server(l->services), c);
 }
 
 struct control_limits *control_limits_create(struct control_env *env,
-	struct control_broker_host *host, struct control_phase *phase,
+	struct control_queue_proxy_host *host, struct control_phase *phase,
 	struct control_services *services)
 {
 	return CONTROL_NEW(struct control_limits, env, host, phase, services);

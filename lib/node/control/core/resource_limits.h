@@ -14,7 +14,7 @@ struct control_limits;
 
 /** Creates the component, as component.h describes. */
 struct control_limits *control_limits_create(struct control_env *env,
-	struct control_broker_host *host, struct control_phase *phase,
+	struct control_queue_proxy_host *host, struct control_phase *phase,
 	struct control_services *services);
 
 /**

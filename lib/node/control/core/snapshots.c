@@ -6,7 +6,7 @@
 
 struct control_snapshots {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 
 	struct rp_snapshots rounds;
 };
@@ -16,12 +16,13 @@ static void on_snapshot(void *ctx)
 	rp_snapshots_shard_done(ctx);
 }
 
-static int request_snapshot(void *ctx, unsigned shard, struct rp_engine_snapshot *out)
+static int request_snapshot(void *ctx, unsigned shard, struct rp_datapath_snapshot *out)
 {
 	struct control_snapshots *s = ctx;
 
 	control_kick(s->host);
-	return rp_broker_snapshot(control_broker(s->host), shard, out, on_snapshot, &s->rounds);
+	return rp_queue_proxy_snapshot(
+		control_queue_proxy(s->host), shard, out, on_snapshot, &s->rounds);
 }
 
 struct rp_snapshots *control_snapshots_get(struct control_snapshots *s)
@@ -44,7 +45,7 @@ static void snapshots_fini(void *ctx)
 }
 
 struct control_snapshots *control_snapshots_create(
-	struct control_env *env, struct control_broker_host *host)
+	struct control_env *env, struct control_queue_proxy_host *host)
 {
 	struct control_snapshots *s = rp_zalloc(sizeof(*s));
 

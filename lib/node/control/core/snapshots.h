@@ -2,17 +2,18 @@
 #pragma once
 
 /*
- * Requests the snapshots of the shards through the broker. All functions run on the control thread.
+ * Requests the snapshots of the shards through the queue proxy. All functions run on the control
+ * thread.
  */
 
 #include <node/admin/snapshots.h>
-#include <node/control/core/broker_host.h>
+#include <node/control/core/queue_proxy_host.h>
 
 struct control_snapshots;
 
 /** Creates the component, as component.h describes. */
 struct control_snapshots *control_snapshots_create(
-	struct control_env *env, struct control_broker_host *host);
+	struct control_env *env, struct control_queue_proxy_host *host);
 
 /** Returns the snapshots. The address is valid at once, and the contents after the start. */
 struct rp_snapshots *control_snapshots_get(struct control_snapshots *s);

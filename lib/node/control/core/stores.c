@@ -8,7 +8,7 @@
 #include <node/control/core/stores.h>
 
 struct control_stores {
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 
 	struct rp_policy *policy;
@@ -20,14 +20,15 @@ struct control_stores {
  */
 bool control_key_is_reserved(struct rp_span key)
 {
-	size_t n = strlen(RP_BROKER_PREFIX);
+	size_t n = strlen(RP_QUEUE_PROXY_PREFIX);
 
-	return key.length >= n && memcmp(key.data, RP_BROKER_PREFIX, n) == 0;
+	return key.length >= n && memcmp(key.data, RP_QUEUE_PROXY_PREFIX, n) == 0;
 }
 
 struct rp_kv *control_keys(const struct control_stores *stores)
 {
-	return stores->raft->kv ? stores->raft->kv : rp_broker_kv(control_broker(stores->host));
+	return stores->raft->kv ? stores->raft->kv
+				: rp_queue_proxy_kv(control_queue_proxy(stores->host));
 }
 
 bool control_key_is_for_queues(struct rp_span key, struct rp_span end)
@@ -65,7 +66,7 @@ struct rp_kv *control_store(
 {
 	return stores->raft->kv && !control_key_is_second(stores, key, end)
 		       ? stores->raft->kv
-		       : rp_broker_kv(control_broker(stores->host));
+		       : rp_queue_proxy_kv(control_queue_proxy(stores->host));
 }
 
 struct rp_policy *control_prefix_policy(const struct control_stores *stores)
@@ -90,7 +91,7 @@ static void stores_fini(void *ctx)
 }
 
 struct control_stores *control_stores_create(
-	struct control_broker_host *host, const struct control_raft_view *raft)
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft)
 {
 	return CONTROL_NEW(struct control_stores, host, raft);
 }

@@ -11,7 +11,7 @@
 
 struct control_admin_backend {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 	struct control_phase *phase;
 	struct control_services *services;
@@ -219,7 +219,7 @@ static int admin_init(void *ctx, struct control_error *error)
 		.loop = b->env->loop,
 		.server = control_server(b->services),
 		.api = control_api(b->services),
-		.broker = control_broker(b->host),
+		.queue_proxy = control_queue_proxy(b->host),
 		.snapshots = b->snapshots,
 		.catalog = control_catalog_current(b->catalog),
 		.keys = b->raft->kv,
@@ -258,7 +258,7 @@ static void admin_fini(void *ctx)
 }
 
 struct control_admin_backend *control_admin_backend_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_phase *phase, struct control_services *services,
 	struct rp_snapshots *snapshots, struct control_tls *tls, struct control_members *members,
 	struct control_peers *peers, struct control_raft *member, struct control_durable *durable,

@@ -16,7 +16,7 @@ struct control_admin_backend;
 
 /** Creates the component, as component.h describes. */
 struct control_admin_backend *control_admin_backend_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_phase *phase, struct control_services *services,
 	struct rp_snapshots *snapshots, struct control_tls *tls, struct control_members *members,
 	struct control_peers *peers, struct control_raft *member, struct control_durable *durable,

@@ -21,7 +21,7 @@
 
 struct control_drain {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	struct control_phase *phase;
 	struct control_services *services;
 	struct control_limits *limits;
@@ -79,7 +79,7 @@ static struct rp_admin_drain_progress count_remaining(struct control_drain *d)
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 
-		if (rp_repl_peer_get(rp_broker_repl(control_broker(d->host)), i, &info) &&
+		if (rp_repl_peer_get(rp_queue_proxy_repl(control_queue_proxy(d->host)), i, &info) &&
 			!info.self)
 			left.peers_online += info.state == RP_REPL_ONLINE;
 	}
@@ -294,7 +294,7 @@ static void drain_fini(void *ctx)
 }
 
 struct control_drain *control_drain_create(struct control_env *env,
-	struct control_broker_host *host, struct control_phase *phase,
+	struct control_queue_proxy_host *host, struct control_phase *phase,
 	struct control_services *services, struct control_limits *limits,
 	struct rp_snapshots *snapshots, const struct control_components *components,
 	struct control_safety *safety, struct control_local_client *client,

@@ -24,7 +24,7 @@ struct control_drain;
 
 /** Creates the component, as component.h describes. */
 struct control_drain *control_drain_create(struct control_env *env,
-	struct control_broker_host *host, struct control_phase *phase,
+	struct control_queue_proxy_host *host, struct control_phase *phase,
 	struct control_services *services, struct control_limits *limits,
 	struct rp_snapshots *snapshots, const struct control_components *components,
 	struct control_safety *safety, struct control_local_client *client,

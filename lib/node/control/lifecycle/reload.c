@@ -12,7 +12,7 @@
 
 struct control_reload {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_components *components;
 	struct control_secrets *secrets;
 	struct control_tls *tls;
@@ -163,7 +163,7 @@ void control_reload_free(struct rp_admin_reload *r)
 }
 
 struct control_reload *control_reload_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_components *components,
+	struct control_queue_proxy_host *host, const struct control_components *components,
 	struct control_secrets *secrets, struct control_tls *tls, struct control_auth *auth,
 	struct control_sinks *sinks)
 {

@@ -16,7 +16,7 @@ struct control_reload;
 
 /** Creates the component, as component.h describes. */
 struct control_reload *control_reload_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_components *components,
+	struct control_queue_proxy_host *host, const struct control_components *components,
 	struct control_secrets *secrets, struct control_tls *tls, struct control_auth *auth,
 	struct control_sinks *sinks);
 

@@ -11,13 +11,13 @@
 #define LINK_CLOSE_NS (500 * RP_NS_PER_MS)
 #define WAIT_POLL_NS (5 * RP_NS_PER_MS)
 
-/* The phase numbers that rp_broker_stop() sends to the shards, and that the shards return. */
+/* The phase numbers that rp_queue_proxy_stop() sends to the shards, and that the shards return. */
 #define SHARD_PHASE_TRANSFER 1
 #define SHARD_PHASE_CLOSE 2
 
 struct control_stop {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 	struct control_phase *phase;
 	struct control_services *services;
@@ -47,7 +47,7 @@ static void continue_leaving(struct control_stop *stop)
 	control_phase_set_stop(stop->phase, CONTROL_STOP_CLOSING);
 	rp_grpc_server_drain(
 		control_server(stop->services), 0, "etcdserver: server stopped", NULL, NULL);
-	rp_broker_stop(control_broker(stop->host), SHARD_PHASE_CLOSE);
+	rp_queue_proxy_stop(control_queue_proxy(stop->host), SHARD_PHASE_CLOSE);
 	rp_loop_timer_in(stop->env->loop, &stop->timer, LINK_CLOSE_NS);
 }
 
@@ -66,7 +66,7 @@ static void next_phase(struct control_stop *stop)
 		rp_grpc_server_close_listeners(control_server(stop->services));
 		control_shm_stop(stop->shm);
 		rp_api_stop(control_api(stop->services));
-		rp_broker_stop(control_broker(stop->host), SHARD_PHASE_TRANSFER);
+		rp_queue_proxy_stop(control_queue_proxy(stop->host), SHARD_PHASE_TRANSFER);
 		rp_loop_timer_in(stop->env->loop, &stop->timer,
 			stop->env->conf->stop.grace_ms * RP_NS_PER_MS);
 	} else if (control_phase_stop(stop->phase) == CONTROL_STOP_TRANSFERRING) {
@@ -159,9 +159,9 @@ static void stop_fini(void *ctx)
 	rp_loop_timer_cancel(&stop->timer);
 }
 
-struct control_stop *control_stop_create(struct control_env *env, struct control_broker_host *host,
-	const struct control_raft_view *raft, struct control_phase *phase,
-	struct control_services *services, struct control_raft *member,
+struct control_stop *control_stop_create(struct control_env *env,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
+	struct control_phase *phase, struct control_services *services, struct control_raft *member,
 	struct control_safety *safety, struct control_nats *nats, struct control_shm *shm,
 	struct control_sinks *sinks, struct control_health *health, struct control_drain *drain)
 {

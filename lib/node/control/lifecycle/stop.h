@@ -13,16 +13,16 @@
 struct control_stop;
 
 /** Creates the component, as component.h describes. */
-struct control_stop *control_stop_create(struct control_env *env, struct control_broker_host *host,
-	const struct control_raft_view *raft, struct control_phase *phase,
-	struct control_services *services, struct control_raft *member,
+struct control_stop *control_stop_create(struct control_env *env,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
+	struct control_phase *phase, struct control_services *services, struct control_raft *member,
 	struct control_safety *safety, struct control_nats *nats, struct control_shm *shm,
 	struct control_sinks *sinks, struct control_health *health, struct control_drain *drain);
 
 /** Starts the stop. A repeated call ends CONTROL_STOP_WAITING, or else ends the loop at once. */
 void control_stop_begin(struct control_stop *stop);
 
-/** Records that a shard has finished a phase; a callback of the broker. */
+/** Records that a shard has finished a phase; a callback of the queue proxy. */
 void control_stop_on_shard_done(struct control_stop *stop, unsigned shard, uint32_t phase);
 
 /** Sets up and cancels the timer. */

@@ -16,7 +16,7 @@
 
 #include <base/util/log.h>
 #include <base/util/node_name.h>
-#include <cluster/stream/stream.h>
+#include <cluster/deliver/stream.h>
 #include <node/admin/admin.h>
 #include <node/control/monitor/health.h>
 #include <node/control/cluster/link_mismatch.h>
@@ -57,17 +57,17 @@ struct fault {
  * on any shard that polls a port.
  */
 struct address_check {
-	struct rp_engine_snapshot snapshot;
-	struct rp_engine_address_view filling[RP_ENGINE_ADDRESSES_MAX];
+	struct rp_datapath_snapshot snapshot;
+	struct rp_datapath_address_view filling[RP_DATAPATH_ADDRESSES_MAX];
 	bool snapshot_open;
 	/** The result of the last snapshot. All shards list the addresses in the same order. */
-	struct rp_engine_address_view addresses[RP_ENGINE_ADDRESSES_MAX];
+	struct rp_datapath_address_view addresses[RP_DATAPATH_ADDRESSES_MAX];
 	uint32_t address_count;
 };
 
 struct control_health {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 	struct control_phase *phase;
 	struct control_services *services;
@@ -85,8 +85,8 @@ struct control_health {
 	/*
 	 * The link shard fills this snapshot, which leaves out the queues and is therefore cheap.
 	 */
-	struct rp_engine_snapshot snapshot;
-	struct rp_engine_peer_view links[RP_PEERS_MAX];
+	struct rp_datapath_snapshot snapshot;
+	struct rp_datapath_peer_view links[RP_PEERS_MAX];
 	bool snapshot_open;
 	/** The bundles in the last snapshot. The shard may be writing to `links`. */
 	struct rp_link_info bundles[RP_PEERS_MAX];
@@ -150,7 +150,7 @@ static void check_ports(struct control_health *h)
 }
 
 static void report_address(
-	struct control_health *h, uint32_t index, const struct rp_engine_address_view *v)
+	struct control_health *h, uint32_t index, const struct rp_datapath_address_view *v)
 {
 	const uint8_t *mac = v->info.conflict_mac;
 	bool four = rp_ip_is4(&v->info.ip);
@@ -187,9 +187,9 @@ static void check_addresses(struct control_health *h)
 		if (c->snapshot_open)
 			continue;
 		c->snapshot.addresses = c->filling;
-		c->snapshot_open =
-			rp_broker_snapshot(control_broker(h->host), (unsigned)__builtin_ctzll(left),
-				&c->snapshot, on_address_snapshot, c) == 0;
+		c->snapshot_open = rp_queue_proxy_snapshot(control_queue_proxy(h->host),
+					   (unsigned)__builtin_ctzll(left), &c->snapshot,
+					   on_address_snapshot, c) == 0;
 		control_kick(h->host);
 	}
 }
@@ -274,8 +274,8 @@ static bool offers_no_links(struct control_health *h, uint64_t node)
 {
 	struct rp_node_record r;
 
-	return rp_broker_node_get(control_broker(h->host), node, &r) && r.tcp_count == 0 &&
-	       r.ktcp.family == 0;
+	return rp_queue_proxy_node_get(control_queue_proxy(h->host), node, &r) &&
+	       r.tcp_count == 0 && r.ktcp.family == 0;
 }
 
 static void check_link(struct control_health *h, const struct control_peer_info *p)
@@ -298,7 +298,7 @@ static void check_link(struct control_health *h, const struct control_peer_info 
 			rp_link_refusal_text(bundle.last_refusal));
 	if (bundle.path_count > 0)
 		rp_endpoint_format(&bundle.paths[0].peer, address, sizeof(address));
-	else if (rp_broker_node_get(control_broker(h->host), p->node, &r))
+	else if (rp_queue_proxy_node_get(control_queue_proxy(h->host), p->node, &r))
 		rp_endpoint_format(
 			r.tcp_count > 0 && (h->env->config.transport_tcp || !r.ktcp.family)
 				? &r.tcp[0].endpoint
@@ -377,7 +377,7 @@ static void check_version(struct control_health *h, const struct control_peer_in
 {
 	struct rp_node_record r;
 
-	if (!rp_broker_node_get(control_broker(h->host), p->node, &r))
+	if (!rp_queue_proxy_node_get(control_queue_proxy(h->host), p->node, &r))
 		return;
 	/* A development build can have a new protocol before it has that release's number. */
 	if (strverscmp(r.version, PEER_RELEASE_MIN) >= 0 || strcmp(r.version, RP_VERSION) == 0)
@@ -390,7 +390,7 @@ static void check_version(struct control_health *h, const struct control_peer_in
 
 static void check_peers(struct control_health *h)
 {
-	struct rp_repl *repl = rp_broker_repl(control_broker(h->host));
+	struct rp_repl *repl = rp_queue_proxy_repl(control_queue_proxy(h->host));
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct control_peer_info peer, *p = &peer;
@@ -509,7 +509,7 @@ static void check_behind(struct control_health *h)
 /* Returns the remedy for a member without a leader. */
 static const char *no_leader_remedy(struct control_health *h)
 {
-	struct rp_repl *repl = rp_broker_repl(control_broker(h->host));
+	struct rp_repl *repl = rp_queue_proxy_repl(control_queue_proxy(h->host));
 	struct rp_repl_peer_info info;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
@@ -611,7 +611,8 @@ static void update_states(struct control_health *h)
 			h->duplicate_ns = now_ns;
 		/* The peers may still have the other node's link address under this node's id. */
 		if (f->kind == CONTROL_CONDITION_duplicate_node_id && !f->seen) {
-			rp_broker_restore_self(control_broker(h->host), control_now(h->env));
+			rp_queue_proxy_restore_self(
+				control_queue_proxy(h->host), control_now(h->env));
 			control_kick(h->host);
 		}
 		set_state(h, f, !f->seen ? FAULT_NONE : due ? FAULT_ACTIVE : FAULT_PENDING, now_ns);
@@ -647,7 +648,7 @@ static void announce_isolation(struct control_health *h)
 		if (f->kind == CONTROL_CONDITION_isolated)
 			is_isolated = rp_loop_now_ns(h->env->loop) - f->since_ns >= limit_ns;
 	}
-	rp_repl_set_isolated(rp_broker_repl(control_broker(h->host)), is_isolated);
+	rp_repl_set_isolated(rp_queue_proxy_repl(control_queue_proxy(h->host)), is_isolated);
 }
 
 void control_health_check(struct control_health *h)
@@ -663,8 +664,8 @@ void control_health_check(struct control_health *h)
 	check_memory(h);
 	if (!h->snapshot_open) {
 		h->snapshot_open =
-			rp_broker_snapshot(control_broker(h->host), h->env->config.link_shard,
-				&h->snapshot, on_link_snapshot, h) == 0;
+			rp_queue_proxy_snapshot(control_queue_proxy(h->host),
+				h->env->config.link_shard, &h->snapshot, on_link_snapshot, h) == 0;
 		control_kick(h->host);
 	}
 	update_states(h);
@@ -774,7 +775,7 @@ static void health_drain(void *ctx, bool on)
 }
 
 struct control_health *control_health_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_phase *phase, struct control_services *services, struct control_peers *peers,
 	struct control_durable *durable, struct control_safety *safety)
 {

@@ -59,7 +59,7 @@ struct control_health;
 
 /** Creates the component, as component.h describes. */
 struct control_health *control_health_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_phase *phase, struct control_services *services, struct control_peers *peers,
 	struct control_durable *durable, struct control_safety *safety);
 

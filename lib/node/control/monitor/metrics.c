@@ -26,11 +26,11 @@
 
 struct control_metrics {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 	struct control_stores *stores;
 	struct control_services *services;
-	struct control_broker_writes *writes;
+	struct control_queue_proxy_writes *writes;
 	struct rp_snapshots *snapshots;
 	struct control_raft *member;
 	struct control_durable *durable;
@@ -133,7 +133,8 @@ static void metrics_mvcc(struct control_metrics *metrics, struct rp_metrics *m)
 	ADD(lease_granted, s.leases_granted);
 	ADD(lease_revoked, s.leases_revoked);
 	ADD(lease_renewed, s.leases_renewed);
-	ADD(lease_expired, rp_broker_counters(control_broker(metrics->host))->leases_expired);
+	ADD(lease_expired,
+		rp_queue_proxy_counters(control_queue_proxy(metrics->host))->leases_expired);
 	ADD(leases, s.leases);
 	ADD(locks_waiting, e.mutexes);
 	ADD(auth_tokens, e.auth_tokens);
@@ -191,9 +192,10 @@ static void metrics_client(void *ctx, const char *version, bool stream, uint64_t
 static void metrics_etcd(struct control_metrics *metrics, struct rp_metrics *m)
 {
 	struct rp_grpc_server_stats g = rp_grpc_server_stats(control_server(metrics->services));
-	uint64_t revision = (uint64_t)rp_kv_revision(rp_broker_kv(control_broker(metrics->host)));
+	uint64_t revision =
+		(uint64_t)rp_kv_revision(rp_queue_proxy_kv(control_queue_proxy(metrics->host)));
 	const struct rp_raft_status *raft = metrics->raft->status;
-	bool ready = rp_repl_ready(rp_broker_repl(control_broker(metrics->host)));
+	bool ready = rp_repl_ready(rp_queue_proxy_repl(control_queue_proxy(metrics->host)));
 	char labels[64];
 
 	metrics_process(m);
@@ -204,10 +206,10 @@ static void metrics_etcd(struct control_metrics *metrics, struct rp_metrics *m)
 	ADD(server_leader_changes, raft ? raft->leader_changes : 0);
 	ADD(server_committed, raft ? raft->commit_index : revision);
 	ADD(server_applied, raft ? raft->applied_index : revision);
-	ADD(server_pending,
-		raft ? raft->proposals_pending : control_broker_writes_pending(metrics->writes));
+	ADD(server_pending, raft ? raft->proposals_pending
+				 : control_queue_proxy_writes_pending(metrics->writes));
 	ADD(server_failed, raft ? raft->proposals_failed : 0);
-	ADD(server_quota, rp_kv_quota_bytes(rp_broker_kv(control_broker(metrics->host))));
+	ADD(server_quota, rp_kv_quota_bytes(rp_queue_proxy_kv(control_queue_proxy(metrics->host))));
 	ADD(network_received, g.received_bytes);
 	ADD(network_sent, g.sent_bytes);
 	snprintf(labels, sizeof(labels), "server_version=\"%s\"", RP_ETCD_VERSION);
@@ -295,7 +297,7 @@ static void metrics_ports(struct control_metrics *metrics, struct rp_metrics *m)
 
 static uint64_t peers_online(struct control_metrics *metrics)
 {
-	struct rp_repl *repl = rp_broker_repl(control_broker(metrics->host));
+	struct rp_repl *repl = rp_queue_proxy_repl(control_queue_proxy(metrics->host));
 	uint64_t n = 0;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
@@ -309,9 +311,10 @@ static uint64_t peers_online(struct control_metrics *metrics)
 
 static void metrics_control(struct control_metrics *metrics, struct rp_metrics *m)
 {
-	const struct rp_broker_counters *c = rp_broker_counters(control_broker(metrics->host));
+	const struct rp_queue_proxy_counters *c =
+		rp_queue_proxy_counters(control_queue_proxy(metrics->host));
 	const struct rp_repl_stats *r =
-		rp_repl_get_stats(rp_broker_repl(control_broker(metrics->host)));
+		rp_repl_get_stats(rp_queue_proxy_repl(control_queue_proxy(metrics->host)));
 	struct rp_grpc_server_stats g = rp_grpc_server_stats(control_server(metrics->services));
 	struct rp_kv_stats kv;
 	struct rp_api_stats e;
@@ -439,9 +442,9 @@ void control_metrics_collect(struct control_metrics *metrics, struct rp_metrics 
 }
 
 struct control_metrics *control_metrics_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_stores *stores, struct control_services *services,
-	struct control_broker_writes *writes, struct rp_snapshots *snapshots,
+	struct control_queue_proxy_writes *writes, struct rp_snapshots *snapshots,
 	struct control_raft *member, struct control_durable *durable,
 	struct control_catalog *catalog, struct control_nats *nats, struct control_rmb *rmb,
 	struct control_shm *shm, struct control_sinks *sinks, struct control_health *health,

@@ -11,7 +11,7 @@
 #include <node/control/clients/rmb.h>
 #include <node/control/clients/shared_memory.h>
 #include <node/control/clients/sinks.h>
-#include <node/control/core/broker_writes.h>
+#include <node/control/core/queue_proxy_writes.h>
 #include <node/control/monitor/health.h>
 #include <node/metrics/metrics.h>
 #include <node/control/security/tls.h>
@@ -20,9 +20,9 @@ struct control_metrics;
 
 /** Creates the component, as component.h describes. */
 struct control_metrics *control_metrics_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_stores *stores, struct control_services *services,
-	struct control_broker_writes *writes, struct rp_snapshots *snapshots,
+	struct control_queue_proxy_writes *writes, struct rp_snapshots *snapshots,
 	struct control_raft *member, struct control_durable *durable,
 	struct control_catalog *catalog, struct control_nats *nats, struct control_rmb *rmb,
 	struct control_shm *shm, struct control_sinks *sinks, struct control_health *health,

@@ -106,7 +106,7 @@ static void on_connections_snapshot(void *arg)
 	a.connections = calloc(most + 1, sizeof(*a.connections));
 	RP_ASSERT(a.connections);
 	for (uint32_t s = 0; s < t->env->config.self.shards; s++) {
-		const struct rp_engine_snapshot *snap = &t->snapshots->shards[s];
+		const struct rp_datapath_snapshot *snap = &t->snapshots->shards[s];
 
 		for (uint32_t i = 0; i < snap->connection_count; i++)
 			a.connections[a.connection_count++] = (struct rp_telem_connection){

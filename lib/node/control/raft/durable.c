@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Connects both ends of the bridge (node/bridge/bridge.h) to the rings, the event loop and the
- * disk; see durable.h.
+ * Connects both ends of the Raft adapter (node/raft_adapter/raft_adapter.h) to the rings, the event
+ * loop and the disk; see durable.h.
  */
 
 #include <errno.h>
@@ -12,7 +12,7 @@
 #include <node/control/raft/durable.h>
 #include <node/control/raft/durable_priv.h>
 #include <node/metrics/metrics.h>
-#include <node/shard/shard.h>
+#include <dataplane/shard/shard.h>
 
 #define SCRUB_NS (30 * RP_NS_PER_S)
 /* A write that takes this long makes the disk count as slow for SLOW_MEMORY_NS. */
@@ -25,7 +25,7 @@ static void shard_send(void *ctx, const struct rp_ring_msg *m)
 {
 	struct durable_shard *s = ctx;
 
-	rp_engine_send(s->engine, RP_ENGINE_CONTROL, m);
+	rp_datapath_send(s->datapath, RP_DATAPATH_CONTROL, m);
 }
 
 static void shard_submit(void *ctx, const struct rp_ring_msg *m)
@@ -42,7 +42,7 @@ static int shard_perform(void *ctx, struct rp_durable_io *batch, uint32_t count)
 	return rp_durable_files_perform(s->component->files, s->index, batch, count);
 }
 
-static const struct rp_bridge_shard_ops shard_ops = {
+static const struct rp_raft_adapter_shard_ops shard_ops = {
 	.send = shard_send,
 	.submit = shard_submit,
 	.perform = shard_perform,
@@ -55,7 +55,7 @@ static void shard_on_message(void *ctx, unsigned from, const struct rp_ring_msg 
 	/* The last messages of the I/O threads arrive after those threads have ended. */
 	if (m->type == RP_RING_MSG_DISK_FULL && s->threads)
 		io_threads_on_full_received(s->threads);
-	rp_bridge_shard_on_message(&s->end, from, m, now_ns);
+	rp_raft_adapter_shard_on_message(&s->end, from, m, now_ns);
 }
 
 static bool shard_receive(void *ctx, uint64_t now_ns)
@@ -111,21 +111,21 @@ static void watch_writes(struct control_durable *d)
 
 /* ---- The control thread's end ---- */
 
-static void bridge_send(void *ctx, unsigned shard, const struct rp_ring_msg *m)
+static void raft_adapter_send(void *ctx, unsigned shard, const struct rp_ring_msg *m)
 {
 	struct control_durable *d = ctx;
 
-	rp_broker_send(control_broker(d->host), shard, m);
+	rp_queue_proxy_send(control_queue_proxy(d->host), shard, m);
 }
 
-static void bridge_wake(void *ctx)
+static void raft_adapter_wake(void *ctx)
 {
 	struct control_durable *d = ctx;
 
 	rp_loop_task_post(d->env->loop, &d->task);
 }
 
-static void bridge_wake_raft(void *ctx)
+static void raft_adapter_wake_raft(void *ctx)
 {
 	struct control_durable *d = ctx;
 
@@ -143,12 +143,12 @@ static uint64_t rebalance_pause_ns(const struct control_durable *d)
 	return d->env->conf->queues.rebalance_s * RP_NS_PER_S;
 }
 
-static struct rp_bridge_inputs bridge_inputs(void *ctx)
+static struct rp_raft_adapter_inputs raft_adapter_inputs(void *ctx)
 {
 	struct control_durable *d = ctx;
 	const struct rp_conf *conf = d->env->conf;
 
-	return (struct rp_bridge_inputs){
+	return (struct rp_raft_adapter_inputs){
 		.placement = {.rack = conf->rack,
 			.zone = conf->zone,
 			.rebalance_ns = rebalance_pause_ns(d),
@@ -172,7 +172,8 @@ static bool is_behind(void *ctx, uint64_t node)
 	struct control_durable *d = ctx;
 	struct rp_node_record record;
 
-	return rp_broker_node_get(control_broker(d->host), node, &record) && record.behind;
+	return rp_queue_proxy_node_get(control_queue_proxy(d->host), node, &record) &&
+	       record.behind;
 }
 
 static bool is_zoned(void *ctx, struct rp_span queue)
@@ -183,28 +184,28 @@ static bool is_zoned(void *ctx, struct rp_span queue)
 	return rp_policy_has_zones(policy) && !rp_policy_queue_may_leave(policy, queue, false);
 }
 
-static const struct rp_bridge_ops bridge_ops = {
-	.send = bridge_send,
-	.wake = bridge_wake,
-	.wake_raft = bridge_wake_raft,
-	.inputs = bridge_inputs,
+static const struct rp_raft_adapter_ops raft_adapter_ops = {
+	.send = raft_adapter_send,
+	.wake = raft_adapter_wake,
+	.wake_raft = raft_adapter_wake_raft,
+	.inputs = raft_adapter_inputs,
 	.placement = {.reaches = reaches, .is_behind = is_behind, .is_zoned = is_zoned},
 };
 
-static void bridge_on_message(
+static void raft_adapter_on_message(
 	void *ctx, unsigned shard, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	struct control_durable *d = ctx;
 
-	rp_bridge_on_message(&d->bridge, shard, m, now_ns);
-	d->report.stats = d->bridge.stats;
+	rp_raft_adapter_on_message(&d->raft_adapter, shard, m, now_ns);
+	d->report.stats = d->raft_adapter.stats;
 }
 
-static void run_bridge(void *ctx)
+static void run_raft_adapter(void *ctx)
 {
 	struct control_durable *d = ctx;
-	const struct rp_placement *placement = &d->bridge.placement;
-	uint64_t next_ns = rp_bridge_run(&d->bridge, rp_loop_now_ns(d->env->loop));
+	const struct rp_placement *placement = &d->raft_adapter.placement;
+	uint64_t next_ns = rp_raft_adapter_run(&d->raft_adapter, rp_loop_now_ns(d->env->loop));
 	bool is_slow = placement->report.flags & RP_PLACE_SLOW;
 
 	rp_loop_timer_at(d->env->loop, &d->timer, next_ns);
@@ -216,25 +217,26 @@ static void run_bridge(void *ctx)
 void control_durable_update(struct control_durable *d)
 {
 	if (d->is_running)
-		run_bridge(d);
+		run_raft_adapter(d);
 }
 
 /* ---- The component ---- */
 
-static void open_bridge(struct control_durable *d)
+static void open_raft_adapter(struct control_durable *d)
 {
-	static const enum rp_ring_msg_type types[] = RP_BRIDGE_CONTROL_TYPES;
-	const struct rp_bridge_config config = {.raft = control_raft_core(d->member),
+	static const enum rp_ring_msg_type types[] = RP_RAFT_ADAPTER_CONTROL_TYPES;
+	const struct rp_raft_adapter_config config = {.raft = control_raft_core(d->member),
 		.node = d->env->config.self.node,
 		.shard_count = d->shard_count,
-		.ops = &bridge_ops,
+		.ops = &raft_adapter_ops,
 		.ctx = d};
 
-	rp_loop_task_setup(&d->task, run_bridge, d);
-	rp_loop_timer_setup(&d->timer, run_bridge, d);
-	rp_bridge_open(&d->bridge, &config);
+	rp_loop_task_setup(&d->task, run_raft_adapter, d);
+	rp_loop_timer_setup(&d->timer, run_raft_adapter, d);
+	rp_raft_adapter_open(&d->raft_adapter, &config);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(types); i++)
-		rp_broker_set_handler(control_broker(d->host), types[i], bridge_on_message, d);
+		rp_queue_proxy_set_handler(
+			control_queue_proxy(d->host), types[i], raft_adapter_on_message, d);
 }
 
 static int open_files(struct control_durable *d, struct control_error *error)
@@ -254,7 +256,7 @@ static int open_files(struct control_durable *d, struct control_error *error)
 /* Recovers the durable queues of a shard, and adds those queues to the shard's loop. */
 static int open_shard(struct control_durable *d, uint32_t index, struct control_error *error)
 {
-	static const enum rp_ring_msg_type types[] = RP_BRIDGE_SHARD_TYPES;
+	static const enum rp_ring_msg_type types[] = RP_RAFT_ADAPTER_SHARD_TYPES;
 	const struct rp_durable_config config = {.owner = control_raft_disk(d->member),
 		.file_bytes = rp_durable_files_file_bytes(d->files),
 		.scrub_ns = SCRUB_NS,
@@ -269,12 +271,13 @@ static int open_shard(struct control_durable *d, uint32_t index, struct control_
 	int rc;
 
 	*s = (struct durable_shard){
-		.component = d, .index = index, .engine = rp_shard_engine(shard)};
-	rp_bridge_shard_open(&s->end, rp_engine_queues(s->engine), &config, &shard_ops, s);
+		.component = d, .index = index, .datapath = rp_shard_datapath(shard)};
+	rp_raft_adapter_shard_open(
+		&s->end, rp_datapath_queues(s->datapath), &config, &shard_ops, s);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(types); i++)
-		rp_engine_set_handler(s->engine, types[i], shard_on_message, s);
-	rp_engine_set_wall_offset(s->engine, d->env->config.clock->wall_offset_ns);
-	rc = rp_durable_files_recover(d->files, index, s->end.durable, rp_engine_now(s->engine),
+		rp_datapath_set_handler(s->datapath, types[i], shard_on_message, s);
+	rp_datapath_set_wall_offset(s->datapath, d->env->config.clock->wall_offset_ns);
+	rc = rp_durable_files_recover(d->files, index, s->end.durable, rp_datapath_now(s->datapath),
 		error->text, error->size);
 	if (rc != 0)
 		return rc;
@@ -293,7 +296,7 @@ static int durable_init(void *ctx, struct control_error *error)
 		return 0;
 	d->is_running = true;
 	d->shard_count = d->env->config.self.shards;
-	open_bridge(d);
+	open_raft_adapter(d);
 	rc = open_files(d, error);
 	for (uint32_t i = 0; rc == 0 && i < d->shard_count; i++)
 		rc = open_shard(d, i, error);
@@ -314,16 +317,16 @@ static void durable_fini(void *ctx)
 
 		io_threads_stop(s->threads);
 		s->threads = NULL;
-		rp_bridge_shard_close(&s->end);
+		rp_raft_adapter_shard_close(&s->end);
 	}
 	rp_durable_files_close(d->files);
-	rp_bridge_close(&d->bridge);
+	rp_raft_adapter_close(&d->raft_adapter);
 	rp_loop_task_cancel(&d->task);
 	rp_loop_timer_cancel(&d->timer);
 }
 
 struct control_durable *control_durable_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_raft *member, struct control_stores *stores, struct control_peers *peers)
 {
 	return CONTROL_NEW(struct control_durable, env, host, raft, member, stores, peers);
@@ -337,9 +340,9 @@ const struct control_component control_durable_component = {
 
 /* ---- Inspection ---- */
 
-struct rp_bridge *control_durable_bridge(struct control_durable *d)
+struct rp_raft_adapter *control_durable_raft_adapter(struct control_durable *d)
 {
-	return d->is_running ? &d->bridge : NULL;
+	return d->is_running ? &d->raft_adapter : NULL;
 }
 
 void control_durable_check_stopped(struct control_durable *d, struct rp_stop_check *check)
@@ -347,13 +350,14 @@ void control_durable_check_stopped(struct control_durable *d, struct rp_stop_che
 	for (uint32_t i = 0; i < d->shard_count; i++) {
 		const struct durable_shard *s = &d->shards[i];
 
-		rp_durable_check_stop(s->end.durable, rp_engine_now(s->engine), check);
+		rp_durable_check_stop(s->end.durable, rp_datapath_now(s->datapath), check);
 	}
 }
 
 uint32_t control_durable_shared_racks(struct control_durable *d, struct rp_span *example)
 {
-	return d->is_running ? rp_placement_count_shared_racks(&d->bridge.placement, example) : 0;
+	return d->is_running ? rp_placement_count_shared_racks(&d->raft_adapter.placement, example)
+			     : 0;
 }
 
 const struct control_durable_report *control_durable_report(const struct control_durable *d)
@@ -369,5 +373,5 @@ void control_durable_metrics(struct control_durable *d, struct rp_metrics *m)
 	RP_DURABLE_COUNTERS(X)
 	RP_DURABLE_GAUGES(X)
 #undef X
-	rp_metrics_add(m, RP_METRIC_durable_moves, "", d->bridge.placement.moves_started);
+	rp_metrics_add(m, RP_METRIC_durable_moves, "", d->raft_adapter.placement.moves_started);
 }

@@ -5,13 +5,13 @@
  * Connects the durable queues of the shards (lib/durable) to Raft and to the disk. The component
  * does nothing without data_dir. See docs/internals/durable-queues.md.
  *
- *   durable.c        runs both ends of the bridge (node/bridge/bridge.h), and opens the files
- *   io_threads.c     performs the I/O of a shard
- *   durable_admin.c  implements Admin.Copies, Admin.Recover and Admin.Rebalance
- *   durable_restore.c  implements Admin.Space and Admin.Place
+ *   durable.c        runs both ends of the Raft adapter (node/raft_adapter/raft_adapter.h), and
+ * opens the files io_threads.c     performs the I/O of a shard durable_admin.c  implements
+ * Admin.Copies, Admin.Recover and Admin.Rebalance durable_restore.c  implements Admin.Space and
+ * Admin.Place
  */
 
-#include <node/bridge/bridge.h>
+#include <node/raft_adapter/raft_adapter.h>
 #include <node/control/cluster/peers.h>
 #include <node/control/raft/raft.h>
 
@@ -30,7 +30,7 @@ struct control_durable;
 
 /** Creates the component, as component.h describes. */
 struct control_durable *control_durable_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_raft *member, struct control_stores *stores, struct control_peers *peers);
 
 /** Recovers the message logs. The component starts after the Raft member. */
@@ -55,8 +55,9 @@ void control_durable_metrics(struct control_durable *d, struct rp_metrics *m);
 /** Adds the queues of all shards to `check` at once. The shards must have stopped. */
 void control_durable_check_stopped(struct control_durable *d, struct rp_stop_check *check);
 
-/** Returns the control thread's end of the bridge, or NULL if the node hosts no durable queues. */
-struct rp_bridge *control_durable_bridge(struct control_durable *d);
+/** Returns the control thread's end of the Raft adapter, or NULL if the node hosts no durable
+ * queues. */
+struct rp_raft_adapter *control_durable_raft_adapter(struct control_durable *d);
 
 /** Returns the latest statistics of the shards and of the disk. */
 const struct control_durable_report *control_durable_report(const struct control_durable *d);

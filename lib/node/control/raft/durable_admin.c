@@ -19,7 +19,7 @@
 struct request {
 	struct control_durable *component;
 	struct rp_grpc_call *call; /* NULL after a cancellation. */
-	struct rp_bridge_query query;
+	struct rp_raft_adapter_query query;
 };
 
 static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
@@ -31,7 +31,7 @@ static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *
 }
 
 static struct request *request_new(struct control_durable *d, struct rp_grpc_call *call,
-	enum rp_bridge_query_type type, const char *name)
+	enum rp_raft_adapter_query_type type, const char *name)
 {
 	struct request *r = rp_zalloc(sizeof(*r));
 
@@ -44,11 +44,11 @@ static struct request *request_new(struct control_durable *d, struct rp_grpc_cal
 }
 
 /* Runs the query. A node without durable queues has no results to add to the query. */
-static void request_start(struct request *r, void (*done)(struct rp_bridge_query *query))
+static void request_start(struct request *r, void (*done)(struct rp_raft_adapter_query *query))
 {
 	r->query.done = done;
 	if (r->component->is_running)
-		rp_bridge_query_start(&r->component->bridge, &r->query);
+		rp_raft_adapter_query_start(&r->component->raft_adapter, &r->query);
 	else
 		done(&r->query);
 }
@@ -68,7 +68,7 @@ static const char *durability_word(enum rp_queue_durability durability)
 	return durability == RP_QUEUE_MEMORY ? "memory" : "replicated";
 }
 
-static void fill_view(struct queue_view *out, struct rp_bridge_row *row)
+static void fill_view(struct queue_view *out, struct rp_raft_adapter_row *row)
 {
 	static const char *const states[] = {
 #define X(name, word) word,
@@ -105,7 +105,7 @@ static void fill_view(struct queue_view *out, struct rp_bridge_row *row)
 static void reply_with_copies(struct request *r)
 {
 	Ringpost__V1__CopiesReply reply = RINGPOST__V1__COPIES_REPLY__INIT;
-	const struct rp_bridge_listing *listing = &r->query.listing;
+	const struct rp_raft_adapter_listing *listing = &r->query.listing;
 	/* The extra element avoids an allocation of 0 bytes. */
 	struct queue_view *views = rp_zalloc((listing->count + 1) * sizeof(*views));
 
@@ -123,7 +123,7 @@ static void reply_with_copies(struct request *r)
 	free(views);
 }
 
-static void on_listed(struct rp_bridge_query *query)
+static void on_listed(struct rp_raft_adapter_query *query)
 {
 	struct request *r = RP_CONTAINER_OF(query, struct request, query);
 
@@ -140,7 +140,7 @@ static void on_copies(struct rp_grpc_call *call, const uint8_t *data, size_t len
 
 	if (admin_reject_malformed(call, q))
 		return;
-	r = request_new(ctx, call, RP_BRIDGE_LIST, q->queue);
+	r = request_new(ctx, call, RP_RAFT_ADAPTER_LIST, q->queue);
 	r->query.listing.is_exact = q->exact;
 	ringpost__v1__list_request__free_unpacked(q, NULL);
 	request_start(r, on_listed);
@@ -210,7 +210,7 @@ static void reply_to_recovery(struct request *r)
 			"is still being looked for on the other nodes; check that the cluster has a Raft leader, and try again");
 }
 
-static void on_loss_answered(struct rp_bridge_query *query)
+static void on_loss_answered(struct rp_raft_adapter_query *query)
 {
 	struct request *r = RP_CONTAINER_OF(query, struct request, query);
 
@@ -226,7 +226,7 @@ static void on_recover(struct rp_grpc_call *call, const uint8_t *data, size_t le
 	if (admin_reject_malformed(call, q))
 		return;
 	if (q->accept_loss || q->dry_run) {
-		struct request *r = request_new(ctx, call, RP_BRIDGE_ACCEPT_LOSS, q->queue);
+		struct request *r = request_new(ctx, call, RP_RAFT_ADAPTER_ACCEPT_LOSS, q->queue);
 
 		r->query.is_dry_run = q->dry_run;
 		r->query.loss_status = -ENOENT;
@@ -269,7 +269,7 @@ static void add_move(void *ctx, const struct rp_placement_move *m)
 
 static void rebalance(struct control_durable *d, struct rp_grpc_call *call, bool dry_run)
 {
-	struct rp_placement *placement = &d->bridge.placement;
+	struct rp_placement *placement = &d->raft_adapter.placement;
 	struct plan_reply *p = calloc(1, sizeof(*p));
 
 	RP_ASSERT(p != NULL);

@@ -3,7 +3,7 @@
 
 /* The state that the files of durable.h share. */
 
-#include <node/bridge/shard_end.h>
+#include <node/raft_adapter/shard_end.h>
 #include <node/control/raft/durable.h>
 #include <node/control/raft/io_threads.h>
 
@@ -11,15 +11,15 @@
 struct durable_shard {
 	struct control_durable *component;
 	uint32_t index;
-	struct rp_engine *engine;
-	struct rp_bridge_shard end;
+	struct rp_datapath *datapath;
+	struct rp_raft_adapter_shard end;
 	struct io_threads *threads;
 	uint64_t flush_ns; /**< The time by which the durable queues must be flushed again. */
 };
 
 struct control_durable {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 	struct control_raft *member;
 	struct control_stores *stores;
@@ -27,7 +27,7 @@ struct control_durable {
 
 	bool is_running;
 	struct control_durable_report report;
-	struct rp_bridge bridge;
+	struct rp_raft_adapter raft_adapter;
 	struct durable_shard shards[RP_SHARDS_MAX];
 	uint32_t shard_count;
 	struct rp_durable_files *files;

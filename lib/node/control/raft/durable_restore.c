@@ -48,7 +48,7 @@ static bool takes_copies(const struct control_durable *d)
 {
 	struct rp_durable_settings settings;
 
-	rp_durable_registry_nodes(&d->bridge.registry, &settings);
+	rp_durable_registry_nodes(&d->raft_adapter.registry, &settings);
 	return nodes_have(
 		(struct nodes){settings.nodes, settings.node_count}, d->env->config.self.node);
 }
@@ -58,7 +58,7 @@ static void on_space(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	Ringpost__V1__SpaceRequest *q = ringpost__v1__space_request__unpack(NULL, length, data);
 	Ringpost__V1__SpaceReply r = RINGPOST__V1__SPACE_REPLY__INIT;
 	struct control_durable *d = ctx;
-	const struct rp_placement *placement = &d->bridge.placement;
+	const struct rp_placement *placement = &d->raft_adapter.placement;
 	const struct rp_durable_space space = placement->space;
 
 	if (admin_reject_malformed(call, q))
@@ -69,8 +69,8 @@ static void on_space(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 
 		/* The periodic measurement may precede the last writes or removals of the caller.
 		 */
-		r.measurement = q->measurement ?: rp_bridge_measure_space(&d->bridge);
-		r.measured = rp_bridge_has_measured(&d->bridge, r.measurement);
+		r.measurement = q->measurement ?: rp_raft_adapter_measure_space(&d->raft_adapter);
+		r.measured = rp_raft_adapter_has_measured(&d->raft_adapter, r.measurement);
 		r.memory_bytes = space.total.memory_bytes;
 		r.free_memory_bytes = space.free.memory_bytes;
 		r.disk_bytes = space.total.disk_bytes;
@@ -139,7 +139,7 @@ static bool place(struct control_durable *d, struct rp_span name, struct rp_dura
 	/* Raft stores at most one successor of a version, so the old version can be the seed. */
 	record.version = rp_rand_u64(&(struct rp_rand){expected}) | VERSION_NONZERO_BIT;
 	swap = rp_durable_swap_mail(name, expected, &record);
-	rp_durable_registry_propose(&d->bridge.registry, swap, /* done= */ NULL);
+	rp_durable_registry_propose(&d->raft_adapter.registry, swap, /* done= */ NULL);
 	free(swap);
 	control_raft_kick(d->member);
 	return false;

@@ -14,7 +14,7 @@
  */
 
 #include <durable/files.h>
-#include <node/ring/ring.h>
+#include <dataplane/ring/ring.h>
 
 #define IO_THREADS_MESSAGES_MAX (RP_DURABLE_WORKER_COUNT + 1)
 

@@ -27,7 +27,7 @@
 
 struct control_raft {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	struct control_secrets *secrets;
 	const struct control_raft_events *events;
 	void *ctx;
@@ -110,8 +110,8 @@ static void on_disk(void *ctx, uint32_t events)
 			RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: the disk has space again");
 		if (h->disk_full != (log.status == -ENOSPC)) {
 			h->disk_full = !h->disk_full;
-			rp_broker_set_log_full(
-				control_broker(h->host), h->disk_full, control_now(h->env));
+			rp_queue_proxy_set_log_full(
+				control_queue_proxy(h->host), h->disk_full, control_now(h->env));
 			control_kick(h->host);
 		}
 		rp_raft_written(h->raft, log.status, now_ns);
@@ -158,7 +158,7 @@ static void behind_follow(struct control_raft *h)
 	if (is_behind == h->is_behind)
 		return;
 	h->is_behind = is_behind;
-	rp_broker_set_behind(control_broker(h->host), is_behind, control_now(h->env));
+	rp_queue_proxy_set_behind(control_queue_proxy(h->host), is_behind, control_now(h->env));
 	control_kick(h->host);
 	h->events->behind_changed(h->ctx);
 }
@@ -362,8 +362,9 @@ static void member_fini(void *ctx)
 	h->view = (struct control_raft_view){0};
 }
 
-struct control_raft *control_raft_create(struct control_env *env, struct control_broker_host *host,
-	struct control_secrets *secrets, const struct control_raft_events *events, void *ctx)
+struct control_raft *control_raft_create(struct control_env *env,
+	struct control_queue_proxy_host *host, struct control_secrets *secrets,
+	const struct control_raft_events *events, void *ctx)
 {
 	return CONTROL_NEW(struct control_raft, env, host, secrets, events, ctx);
 }

@@ -37,8 +37,9 @@ struct control_raft_events {
 struct control_raft;
 
 /** Creates the component, as component.h describes. */
-struct control_raft *control_raft_create(struct control_env *env, struct control_broker_host *host,
-	struct control_secrets *secrets, const struct control_raft_events *events, void *ctx);
+struct control_raft *control_raft_create(struct control_env *env,
+	struct control_queue_proxy_host *host, struct control_secrets *secrets,
+	const struct control_raft_events *events, void *ctx);
 
 /** Creates the member. The component precedes the services, which use the member's store. */
 extern const struct control_component control_raft_component;

@@ -16,8 +16,9 @@ const struct control_component control_raft_backend_component = {.name = "raft b
 const struct control_component control_durable_component = {.name = "durable queues"};
 const struct control_component control_safety_component = {.name = "safe stop"};
 
-struct control_raft *control_raft_create(struct control_env *env, struct control_broker_host *host,
-	struct control_secrets *secrets, const struct control_raft_events *events, void *ctx)
+struct control_raft *control_raft_create(struct control_env *env,
+	struct control_queue_proxy_host *host, struct control_secrets *secrets,
+	const struct control_raft_events *events, void *ctx)
 {
 	return NULL;
 }
@@ -47,7 +48,7 @@ void control_raft_metrics(struct control_raft *member, struct rp_metrics *m)
 }
 
 struct control_raft_transport *control_raft_transport_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_raft *member, struct control_services *services, struct control_peers *peers,
 	struct control_secrets *secrets, struct control_auth *auth)
 {
@@ -55,7 +56,7 @@ struct control_raft_transport *control_raft_transport_create(struct control_env 
 }
 
 struct control_raft_backend *control_raft_backend_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_raft *member, struct control_stores *stores, struct control_secrets *secrets,
 	struct control_auth *auth, struct control_peers *peers, struct control_durable *durable,
 	const struct rp_api_backend *second)
@@ -69,7 +70,7 @@ const struct rp_api_backend *control_raft_backend_ops(const struct control_raft_
 }
 
 struct control_durable *control_durable_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_raft *member, struct control_stores *stores, struct control_peers *peers)
 {
 	return NULL;
@@ -106,9 +107,10 @@ void control_durable_metrics(struct control_durable *d, struct rp_metrics *m)
 }
 
 struct control_safety *control_safety_create(struct control_env *env,
-	struct control_broker_host *host, struct control_phase *phase, struct control_peers *peers,
-	struct control_catalog *catalog, struct control_durable *durable,
-	struct rp_snapshots *snapshots, void (*on_refill)(void *ctx), void *ctx)
+	struct control_queue_proxy_host *host, struct control_phase *phase,
+	struct control_peers *peers, struct control_catalog *catalog,
+	struct control_durable *durable, struct rp_snapshots *snapshots,
+	void (*on_refill)(void *ctx), void *ctx)
 {
 	return NULL;
 }

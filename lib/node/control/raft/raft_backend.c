@@ -2,7 +2,7 @@
 
 /*
  * Implements the callbacks of the etcd services in Raft mode (api/rpc/consensus.h). Writes to the
- * second store go on to the broker.
+ * second store go on to the queue proxy.
  *
  * Leases live in the Raft store. When a key of the second store takes a lease, that store gets a
  * lease with the same id that never expires, called a shadow. Each member revokes the shadow when
@@ -26,7 +26,7 @@
 
 struct control_raft_backend {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 	struct control_raft *member;
 	struct control_stores *stores;
@@ -130,7 +130,7 @@ static void shadow_change(struct control_raft_backend *b, enum rp_kv_system_type
 		.ttl_s = RP_KV_LEASE_TTL_MAX_S,
 		.user = rp_kv_lease_user(b->raft->kv, id)};
 
-	rp_broker_propose(control_broker(b->host),
+	rp_queue_proxy_propose(control_queue_proxy(b->host),
 		&(struct rp_kv_txn){.system = &op, .system_count = 1}, 0, control_now(b->env));
 	control_kick(b->host);
 }
@@ -140,7 +140,7 @@ static void shadow_grant(struct control_raft_backend *b, int64_t id)
 	struct rp_kv_lease lease;
 
 	if (id != 0 && rp_kv_lease_get(b->raft->kv, id, 0, &lease) &&
-		!rp_kv_lease_get(rp_broker_kv(control_broker(b->host)), id, 0, &lease))
+		!rp_kv_lease_get(rp_queue_proxy_kv(control_queue_proxy(b->host)), id, 0, &lease))
 		shadow_change(b, RP_KV_SYSTEM_GRANT, id);
 }
 
@@ -171,7 +171,8 @@ static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *eve
 				     ? rp_kv_lease_of_record(rp_kv_version_key(events[i].kv))
 				     : 0;
 
-		if (id != 0 && rp_kv_lease_is_in_use(rp_broker_kv(control_broker(b->host)), id))
+		if (id != 0 &&
+			rp_kv_lease_is_in_use(rp_queue_proxy_kv(control_queue_proxy(b->host)), id))
 			shadow_change(b, RP_KV_SYSTEM_REVOKE, id);
 	}
 }
@@ -180,7 +181,7 @@ static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *eve
 static void on_lease_timer(void *ctx)
 {
 	struct control_raft_backend *b = ctx;
-	struct rp_kv *second = rp_broker_kv(control_broker(b->host));
+	struct rp_kv *second = rp_queue_proxy_kv(control_queue_proxy(b->host));
 	struct rp_kv_lease lease;
 	uint32_t count;
 	int64_t *ids = rp_kv_lease_list(second, &count);
@@ -335,15 +336,15 @@ static bool removal_costs_quorum(struct control_raft_backend *b, uint64_t id)
 static uint32_t list_last_copies(
 	struct control_raft_backend *b, uint64_t id, char names[NAMES_BYTES])
 {
-	const struct rp_bridge *bridge = control_durable_bridge(b->durable);
+	const struct rp_raft_adapter *raft_adapter = control_durable_raft_adapter(b->durable);
 	struct rp_span name = {0}, record;
 	uint32_t count = 0;
 	size_t used = 0;
 
-	while (bridge && rp_durable_registry_walk(&bridge->registry, &name, &record)) {
+	while (raft_adapter && rp_durable_registry_walk(&raft_adapter->registry, &name, &record)) {
 		char text[RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX)];
 
-		if (!rp_durable_registry_is_last_copy(&bridge->registry, record, id))
+		if (!rp_durable_registry_is_last_copy(&raft_adapter->registry, record, id))
 			continue;
 		count++;
 		if (used >= NAMES_BYTES)
@@ -521,7 +522,7 @@ static int backend_init(void *ctx, struct control_error *error)
 
 	if (!b->raft->kv)
 		return 0;
-	b->consensus.second = rp_broker_kv(control_broker(b->host));
+	b->consensus.second = rp_queue_proxy_kv(control_queue_proxy(b->host));
 	b->lease_hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = b};
 	rp_kv_hook_add(b->raft->kv, &b->lease_hook);
 	rp_loop_timer_setup(&b->lease_timer, on_lease_timer, b);
@@ -543,7 +544,7 @@ static void backend_fini(void *ctx)
 }
 
 struct control_raft_backend *control_raft_backend_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_raft *member, struct control_stores *stores, struct control_secrets *secrets,
 	struct control_auth *auth, struct control_peers *peers, struct control_durable *durable,
 	const struct rp_api_backend *second)

@@ -15,7 +15,7 @@ struct control_raft_backend;
  * @param second Takes the writes to the second store.
  */
 struct control_raft_backend *control_raft_backend_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_raft *member, struct control_stores *stores, struct control_secrets *secrets,
 	struct control_auth *auth, struct control_peers *peers, struct control_durable *durable,
 	const struct rp_api_backend *second);

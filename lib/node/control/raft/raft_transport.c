@@ -35,7 +35,7 @@ enum frame_kind {
 
 struct control_raft_transport {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 	struct control_raft *member;
 	struct control_services *services;
@@ -378,13 +378,14 @@ static void peer_want(
 	for (peer = 0; peer < RP_PEERS_MAX; peer++) {
 		struct rp_repl_peer_info info;
 
-		if (rp_repl_peer_get(rp_broker_repl(control_broker(t->host)), peer, &info) &&
+		if (rp_repl_peer_get(
+			    rp_queue_proxy_repl(control_queue_proxy(t->host)), peer, &info) &&
 			strcmp(info.address, url) == 0) {
 			wanted[peer] = true;
 			return;
 		}
 	}
-	peer = rp_broker_peer_add(control_broker(t->host), url, control_now(t->env));
+	peer = rp_queue_proxy_peer_add(control_queue_proxy(t->host), url, control_now(t->env));
 	if (peer != RP_REPL_NO_PEER)
 		wanted[peer] = true;
 	control_kick(t->host);
@@ -412,14 +413,16 @@ static void on_peers_timer(void *ctx)
 		peer_want(t, m->members[i].id, m->members[i].peer_urls, wanted);
 	for (uint32_t i = 0; t->raft->ready && i < RP_PEERS_MAX; i++) {
 		if (wanted[i] ||
-			!rp_repl_peer_get(rp_broker_repl(control_broker(t->host)), i, &info))
+			!rp_repl_peer_get(
+				rp_queue_proxy_repl(control_queue_proxy(t->host)), i, &info))
 			continue;
-		rp_broker_peer_remove(control_broker(t->host), i, control_now(t->env));
+		rp_queue_proxy_peer_remove(control_queue_proxy(t->host), i, control_now(t->env));
 		control_kick(t->host);
 	}
 	/* Only the leader knows a new member before that member can write its record. */
 	if (t->raft->status->ready && t->raft->status->leader == t->env->config.self.node &&
-		rp_broker_prune_nodes(control_broker(t->host), is_member, t, control_now(t->env)))
+		rp_queue_proxy_prune_nodes(
+			control_queue_proxy(t->host), is_member, t, control_now(t->env)))
 		control_kick(t->host);
 	rp_loop_timer_in(t->env->loop, &t->peers_timer, PEERS_NS);
 }
@@ -457,7 +460,7 @@ static void transport_fini(void *ctx)
 }
 
 struct control_raft_transport *control_raft_transport_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_raft *member, struct control_services *services, struct control_peers *peers,
 	struct control_secrets *secrets, struct control_auth *auth)
 {

@@ -15,7 +15,7 @@ struct control_raft_transport;
 
 /** Creates the component, as component.h describes. */
 struct control_raft_transport *control_raft_transport_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_raft *member, struct control_services *services, struct control_peers *peers,
 	struct control_secrets *secrets, struct control_auth *auth);
 

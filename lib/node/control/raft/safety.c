@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Connects the stop guard (node/bridge/stop_guard.h) to the event loop, to the peers and to the
- * Admin service; see safety.h.
+ * Connects the stop guard (node/raft_adapter/stop_guard.h) to the event loop, to the peers and to
+ * the Admin service; see safety.h.
  */
 
 #include <stdio.h>
@@ -12,7 +12,7 @@
 
 #include <node/admin/method.h>
 #include <node/admin/restart.h>
-#include <node/bridge/stop_guard.h>
+#include <node/raft_adapter/stop_guard.h>
 #include <node/control/raft/safety.h>
 
 /* The pause before a shard is asked again whether the shard's peers have answered. */
@@ -20,7 +20,7 @@
 
 struct control_safety {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	struct control_phase *phase;
 	struct control_peers *peers;
 	struct control_catalog *catalog;
@@ -63,7 +63,7 @@ static bool guard_is_log_full(void *ctx, uint64_t node)
 {
 	struct control_safety *s = ctx;
 
-	return rp_broker_node_lags(control_broker(s->host), node);
+	return rp_queue_proxy_node_lags(control_queue_proxy(s->host), node);
 }
 
 static enum rp_stop_progress guard_progress(void *ctx)
@@ -194,7 +194,7 @@ static void on_forecast_step(void *ctx)
 {
 	struct safety_call *open = ctx;
 	const struct control_safety *s = open->safety;
-	const struct rp_engine_view *view = s->snapshots->view;
+	const struct rp_datapath_view *view = s->snapshots->view;
 	/* A shard whose ring was full has not filled the view. */
 	bool must_pause = !view->filled || view->forecast_step == RP_QUEUE_FORECAST_WAITING;
 
@@ -210,7 +210,7 @@ static void continue_forecast(void *ctx)
 	struct safety_call *open = ctx;
 	const struct control_safety *s = open->safety;
 	const struct rp_snapshot_query query = {.wanted = true,
-		.kind = RP_ENGINE_VIEW_FORECAST,
+		.kind = RP_DATAPATH_VIEW_FORECAST,
 		.shard = open->shard,
 		.forecast = &open->forecast};
 
@@ -284,10 +284,12 @@ static int safety_init(void *ctx, struct control_error *error)
 {
 	struct control_safety *s = ctx;
 	struct rp_stop_guard_config config = {
-		.bridge = control_durable_bridge(s->durable), .ops = &guard_ops, .ctx = s};
+		.raft_adapter = control_durable_raft_adapter(s->durable),
+		.ops = &guard_ops,
+		.ctx = s};
 	ssize_t random_bytes;
 
-	if (!config.bridge)
+	if (!config.raft_adapter)
 		return 0;
 	random_bytes = getrandom(&config.process, sizeof(config.process), 0);
 	RP_ASSERT(random_bytes == sizeof(config.process));
@@ -311,9 +313,10 @@ static void safety_fini(void *ctx)
 }
 
 struct control_safety *control_safety_create(struct control_env *env,
-	struct control_broker_host *host, struct control_phase *phase, struct control_peers *peers,
-	struct control_catalog *catalog, struct control_durable *durable,
-	struct rp_snapshots *snapshots, void (*on_refill)(void *ctx), void *ctx)
+	struct control_queue_proxy_host *host, struct control_phase *phase,
+	struct control_peers *peers, struct control_catalog *catalog,
+	struct control_durable *durable, struct rp_snapshots *snapshots,
+	void (*on_refill)(void *ctx), void *ctx)
 {
 	struct control_safety *s = CONTROL_NEW(struct control_safety, env, host, phase, peers,
 		catalog, durable, snapshots, on_refill, ctx);

@@ -2,14 +2,14 @@
 #pragma once
 
 /*
- * Runs the stop guard (node/bridge/stop_guard.h), and implements Admin.SafeToStop. Without
+ * Runs the stop guard (node/raft_adapter/stop_guard.h), and implements Admin.SafeToStop. Without
  * data_dir, the guard finds every stop safe and records nothing. Admin.SafeToStop also checks that
  * the memory queues fit on the peers, and that the node could join again. All functions run on the
  * control thread.
  */
 
 #include <node/admin/snapshots.h>
-#include <node/bridge/stop_report.h>
+#include <node/raft_adapter/stop_report.h>
 #include <node/control/catalog/catalog.h>
 #include <node/control/core/phase.h>
 #include <node/control/raft/durable.h>
@@ -24,9 +24,10 @@ struct control_safety;
  * @param on_refill Called when `awaits_refill` may have changed.
  */
 struct control_safety *control_safety_create(struct control_env *env,
-	struct control_broker_host *host, struct control_phase *phase, struct control_peers *peers,
-	struct control_catalog *catalog, struct control_durable *durable,
-	struct rp_snapshots *snapshots, void (*on_refill)(void *ctx), void *ctx);
+	struct control_queue_proxy_host *host, struct control_phase *phase,
+	struct control_peers *peers, struct control_catalog *catalog,
+	struct control_durable *durable, struct rp_snapshots *snapshots,
+	void (*on_refill)(void *ctx), void *ctx);
 
 /** Sets the node's intent; see rp_stop_guard_intend(). */
 void control_safety_intend(struct control_safety *safety, enum rp_stop_kind kind, bool is_firm);

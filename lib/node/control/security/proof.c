@@ -19,7 +19,7 @@
 
 struct control_proofs {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	const struct control_raft_view *raft;
 	struct control_services *services;
 	struct control_secrets *secrets;
@@ -213,7 +213,8 @@ static bool is_peer_address(struct control_proofs *proofs, const char *address)
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 
-		if (!rp_repl_peer_get(rp_broker_repl(control_broker(proofs->host)), i, &info) ||
+		if (!rp_repl_peer_get(
+			    rp_queue_proxy_repl(control_queue_proxy(proofs->host)), i, &info) ||
 			rp_conf_endpoint_parse(info.address, 1, &peer) != 0)
 			continue;
 		peer.port = caller.port; /* the caller's source port is arbitrary */
@@ -304,7 +305,7 @@ static void proof_fini(void *ctx)
 }
 
 struct control_proofs *control_proofs_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_services *services, struct control_secrets *secrets,
 	struct control_auth *auth)
 {

@@ -12,7 +12,7 @@
 
 #include <api/peer/peer.h>
 #include <node/control/security/auth.h>
-#include <node/shard/engine.h>
+#include <dataplane/shard/datapath.h>
 
 #define CONTROL_NONCE_BYTES 32
 #define CONTROL_MAC_BYTES 32
@@ -34,7 +34,7 @@ struct control_proofs;
 
 /** Creates the component, as component.h describes. */
 struct control_proofs *control_proofs_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
 	struct control_services *services, struct control_secrets *secrets,
 	struct control_auth *auth);
 

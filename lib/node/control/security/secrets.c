@@ -14,7 +14,7 @@ _Static_assert(RP_RING_SECRET_BYTES_MAX == RP_CONF_SECRET_BYTES_MAX, "one bound"
 
 struct control_secrets {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 
 	struct rp_ring_secrets current;
 };
@@ -98,7 +98,7 @@ int control_secrets_use(struct control_secrets *secrets, const struct rp_conf *n
 
 	if (!secret && !previous)
 		return 0;
-	if (rp_broker_set_secrets(control_broker(secrets->host), s) != 0)
+	if (rp_queue_proxy_set_secrets(control_queue_proxy(secrets->host), s) != 0)
 		return -ENOBUFS;
 	if (secret)
 		control_secrets_note_change(changes, "links.secret_file",
@@ -119,7 +119,7 @@ static void secrets_fini(void *ctx)
 }
 
 struct control_secrets *control_secrets_create(struct control_env *env,
-	struct control_broker_host *host, const struct rp_control_config *config)
+	struct control_queue_proxy_host *host, const struct rp_control_config *config)
 {
 	struct control_secrets *secrets = CONTROL_NEW(struct control_secrets, env, host);
 

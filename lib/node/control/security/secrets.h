@@ -9,8 +9,8 @@
  * Connections that are already authenticated stay open. All functions run on the control thread.
  */
 
-#include <node/control/core/broker_host.h>
-#include <node/ring/message.h>
+#include <node/control/core/queue_proxy_host.h>
+#include <dataplane/ring/message.h>
 
 struct control_secrets;
 
@@ -20,7 +20,7 @@ struct control_secrets;
  * @param config Supplies the secrets, which are copied.
  */
 struct control_secrets *control_secrets_create(struct control_env *env,
-	struct control_broker_host *host, const struct rp_control_config *config);
+	struct control_queue_proxy_host *host, const struct rp_control_config *config);
 
 /** Returns the secret, which is valid until the next reload. `data` is NULL if there is none. */
 struct rp_span control_secret(const struct control_secrets *secrets);

@@ -18,7 +18,7 @@
 
 struct control_tls {
 	struct control_env *env;
-	struct control_broker_host *host;
+	struct control_queue_proxy_host *host;
 	void (*on_change)(void *ctx, const struct control_tls_set *set);
 	void *ctx;
 
@@ -161,8 +161,8 @@ void control_tls_use(struct control_tls *tls, const struct control_tls_set *set)
 	tls->current = *set;
 	for (uint32_t s = 0; s < tls->env->config.self.shards; s++)
 		if (set->links.client[s])
-			rp_broker_set_link_tls(control_broker(tls->host), s, set->links.client[s],
-				set->links.server[s]);
+			rp_queue_proxy_set_link_tls(control_queue_proxy(tls->host), s,
+				set->links.client[s], set->links.server[s]);
 	tls->current.links = (struct rp_control_link_tls){0};
 }
 
@@ -246,7 +246,8 @@ static void tls_fini(void *ctx)
 	control_tls_free(&tls->current);
 }
 
-struct control_tls *control_tls_create(struct control_env *env, struct control_broker_host *host,
+struct control_tls *control_tls_create(struct control_env *env,
+	struct control_queue_proxy_host *host,
 	void (*on_change)(void *ctx, const struct control_tls_set *set), void *ctx)
 {
 	return CONTROL_NEW(struct control_tls, env, host, on_change, ctx);

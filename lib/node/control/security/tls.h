@@ -11,7 +11,7 @@
  */
 
 #include <base/tls/tls.h>
-#include <node/control/core/broker_host.h>
+#include <node/control/core/queue_proxy_host.h>
 
 /** One loaded set of certificates, keys and certificate authorities. */
 struct control_tls_set {
@@ -30,7 +30,8 @@ struct control_tls;
  *
  * @param on_change Installs a new set on the listeners and on the connections to the peers.
  */
-struct control_tls *control_tls_create(struct control_env *env, struct control_broker_host *host,
+struct control_tls *control_tls_create(struct control_env *env,
+	struct control_queue_proxy_host *host,
 	void (*on_change)(void *ctx, const struct control_tls_set *set), void *ctx);
 
 /**

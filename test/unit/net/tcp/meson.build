@@ -14,12 +14,12 @@ foreach t : ['cc', 'chain', 'classes', 'close', 'ecn', 'flow', 'guest', 'identit
 	endif
 endforeach
 
-test('unit/net/tcp/path', executable('tcp_path_test', 'path_test.c', dependencies: [dep_tcp_sim, dep_embed, dep_cmocka]),
+test('unit/net/tcp/path', executable('tcp_path_test', 'path_test.c', dependencies: [dep_tcp_sim, dep_startup, dep_cmocka]),
 	kwargs: unit_test)
 
 # Measures one connection over simulated links. The unit suite runs part of the matrix.
 # `tools/bench goodput` runs the whole matrix.
-tcp_links = executable('tcp_links', 'links.c', dependencies: [dep_tcp_sim, dep_embed, dep_test, cc.find_library('m')])
+tcp_links = executable('tcp_links', 'links.c', dependencies: [dep_tcp_sim, dep_startup, dep_test, cc.find_library('m')])
 # With the default, DCTCP, a loss halves cwnd. That can leave a short link idle, so the bound is lower.
 test('unit/net/tcp/links', tcp_links, args: ['--quick', '--least', '0.78'], kwargs: bulk_test)
 test('unit/net/tcp/links/cubic', tcp_links, args: ['--quick', '--config', 'links: {congestion: cubic}'], kwargs: bulk_test)

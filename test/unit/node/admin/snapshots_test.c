@@ -23,7 +23,7 @@ static struct rp_snapshots s;
 static int request_result;
 static char calls[8]; /* the names of the waiters that have been called, in order */
 
-static int request(void *ctx, unsigned shard, struct rp_engine_snapshot *buffer)
+static int request(void *ctx, unsigned shard, struct rp_datapath_snapshot *buffer)
 {
 	return request_result;
 }

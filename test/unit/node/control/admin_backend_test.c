@@ -31,9 +31,9 @@ static void assert_state(const char *expected)
 }
 
 /* Shard 0 has two pages and shard 1 has one. Each page has one queue, named for its position. */
-static void fill_page(unsigned shard, struct rp_engine_snapshot *buffer)
+static void fill_page(unsigned shard, struct rp_datapath_snapshot *buffer)
 {
-	struct rp_engine_view *v = buffer->view;
+	struct rp_datapath_view *v = buffer->view;
 
 	if (!v)
 		return;
@@ -104,7 +104,7 @@ static void status_follows_a_drain(void **state)
 	Ringpost__V1__DrainRequest request = RINGPOST__V1__DRAIN_REQUEST__INIT;
 
 	node_start("");
-	run_until(rp_repl_ready(rp_broker_repl(control_broker(ctl->host))));
+	run_until(rp_repl_ready(rp_queue_proxy_repl(control_queue_proxy(ctl->host))));
 	assert_state("ready");
 	request.act = (char *)"begin";
 	assert_int_equal(admin_call(fixture.admin, "Drain", &request.base), RP_GRPC_OK);

@@ -14,7 +14,7 @@
 
 static uint32_t queues_left;
 
-static void fill_queues(unsigned shard, struct rp_engine_snapshot *buffer)
+static void fill_queues(unsigned shard, struct rp_datapath_snapshot *buffer)
 {
 	buffer->queue.local_queues = shard == 1 ? queues_left : 0;
 }
@@ -41,7 +41,7 @@ static void draining_node_refuses_consumers(void **state)
 	const struct rp_span queue = {(const uint8_t *)"jobs", 4};
 
 	node_start("");
-	run_until(rp_repl_ready(rp_broker_repl(control_broker(ctl->host))));
+	run_until(rp_repl_ready(rp_queue_proxy_repl(control_queue_proxy(ctl->host))));
 	control_drain_begin(ctl->drain, 0, -1);
 	assert_null(control_sink_host(ctl->client).consume(ctl->client, queue, 1, &ops, NULL));
 	assert_int_equal(errno, EBUSY);

@@ -64,7 +64,7 @@ static struct {
 	struct rp_clock clock;
 	struct rp_grpc_channel *client, *admin; /**< to the client socket and to admin_socket */
 	/** Plays a shard that fills a snapshot; may be NULL. */
-	void (*fill_snapshot)(unsigned shard, struct rp_engine_snapshot *buffer);
+	void (*fill_snapshot)(unsigned shard, struct rp_datapath_snapshot *buffer);
 	unsigned snapshots_due;
 } fixture;
 
@@ -112,12 +112,12 @@ static inline void step(void)
 		rp_snapshots_shard_done(control_snapshots_get(ctl->snapshots));
 	}
 	assert_true(rp_loop_run_once(ctl->env.loop, RP_NS_PER_MS) >= 0);
-	control_broker_host_after_events(ctl->host);
+	control_queue_proxy_host_after_events(ctl->host);
 	rp_ring_flush(ctl->env.end);
 	empty_shard_rings();
 }
 
-static inline int request_snapshot(void *ctx, unsigned shard, struct rp_engine_snapshot *buffer)
+static inline int request_snapshot(void *ctx, unsigned shard, struct rp_datapath_snapshot *buffer)
 {
 	if (fixture.fill_snapshot)
 		fixture.fill_snapshot(shard, buffer);
@@ -175,7 +175,7 @@ static inline void node_start(const char *options)
 	if (!ctl || rp_control_listen(ctl, error, sizeof(error)) != 0)
 		fail_msg("%s", error);
 	control_snapshots_get(ctl->snapshots)->request = request_snapshot;
-	rp_broker_start(control_broker(ctl->host), control_now(&ctl->env));
+	rp_queue_proxy_start(control_queue_proxy(ctl->host), control_now(&ctl->env));
 	control_kick(ctl->host);
 	fixture.client = connect_to("client");
 	fixture.admin = connect_to("admin");

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Tests the components' messages between a real broker host and a real shard, on rings that hold
- * two such messages. The shard returns each message to the control thread.
+ * Tests the components' messages between a real queue proxy host and a real shard, on rings that
+ * hold two such messages. The shard returns each message to the control thread.
  */
 
 #include <pthread.h>
@@ -14,8 +14,8 @@
 #include <cmocka.h>
 #include <rte_mbuf.h>
 
-#include <node/control/core/broker_host.h>
-#include <node/shard/shard.h>
+#include <node/control/core/queue_proxy_host.h>
+#include <dataplane/shard/shard.h>
 
 #include "../../../eal.h"
 #include "../shard/fixture.h"
@@ -30,7 +30,7 @@ static struct rte_mempool *pool;
 static struct rp_clock shard_clock;
 static struct rp_shard *shard;
 static struct control_env env;
-static struct control_broker_host *host;
+static struct control_queue_proxy_host *host;
 static int returned;
 
 static struct rp_ring_msg numbered(int number)
@@ -40,7 +40,7 @@ static struct rp_ring_msg numbered(int number)
 
 static void shard_echo(void *ctx, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	rp_engine_send(rp_shard_engine(shard), RP_ENGINE_CONTROL, m);
+	rp_datapath_send(rp_shard_datapath(shard), RP_DATAPATH_CONTROL, m);
 }
 
 static void on_returned(void *ctx, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
@@ -55,7 +55,7 @@ static void send_range(int first, int end)
 	for (int i = first; i < end; i++) {
 		const struct rp_ring_msg m = numbered(i);
 
-		rp_broker_send(control_broker(host), 0, &m);
+		rp_queue_proxy_send(control_queue_proxy(host), 0, &m);
 	}
 }
 
@@ -83,7 +83,7 @@ static void run_until_returned(int count)
 
 	assert_int_equal(pthread_create(&thread, NULL, shard_main, NULL), 0);
 	while (returned < count && rp_loop_clock_ns() < deadline_ns) {
-		control_broker_host_receive(host);
+		control_queue_proxy_host_receive(host);
 		rp_ring_flush(env.end);
 		rp_loop_run_once(env.loop, RP_NS_PER_MS);
 		rp_ring_flush(env.end);
@@ -114,7 +114,7 @@ static void stop_delivers_the_messages_in_flight(void **state)
 {
 	send_range(0, MESSAGES);
 	run_until_returned(MESSAGES / 4);
-	control_broker_host_settle(host);
+	control_queue_proxy_host_settle(host);
 	assert_int_equal(returned, MESSAGES);
 }
 
@@ -122,10 +122,10 @@ static void stop_delivers_the_messages_in_flight(void **state)
 static void failed_start_delivers_the_messages_behind_requests(void **state)
 {
 	for (int i = 0; i < MESSAGES; i++) {
-		rp_broker_stop(control_broker(host), RP_RING_STOP_QUEUES);
+		rp_queue_proxy_stop(control_queue_proxy(host), RP_RING_STOP_QUEUES);
 		send_range(i, i + 1);
 	}
-	control_broker_host_settle(host);
+	control_queue_proxy_host_settle(host);
 	assert_int_equal(returned, MESSAGES);
 }
 
@@ -133,12 +133,12 @@ static void failed_start_delivers_the_messages_behind_requests(void **state)
 
 static uint32_t on_tokens(void *ctx, unsigned to, enum rp_ring_msg_type type)
 {
-	return control_broker_host_ring_space(host, to, type);
+	return control_queue_proxy_host_ring_space(host, to, type);
 }
 
 static int on_post(void *ctx, unsigned to, const struct rp_ring_msg *m)
 {
-	return control_broker_host_ring_post(host, to, m);
+	return control_queue_proxy_host_ring_post(host, to, m);
 }
 
 static uint64_t run_no_services(void *ctx)
@@ -148,7 +148,7 @@ static uint64_t run_no_services(void *ctx)
 
 static int setup(void **state)
 {
-	static const struct rp_broker_ops ops = {.tokens = on_tokens, .post = on_post};
+	static const struct rp_queue_proxy_ops ops = {.tokens = on_tokens, .post = on_post};
 	static const struct rp_conf conf = {.kv.initial_revision = 1};
 	struct rp_ring_set *rings = rp_ring_set_create(&(struct rp_ring_config){.shard_count = 1,
 		.control_socket = -1,
@@ -159,8 +159,10 @@ static int setup(void **state)
 		.control_backlog_slots = 1});
 
 	assert_non_null(rings);
-	shard = rp_shard_create(&(struct rp_shard_config){
-		.engine = small_engine_config(pool, 64), .rings = rings, .clock = &shard_clock});
+	shard = rp_shard_create(
+		&(struct rp_shard_config){.datapath = small_datapath_config(pool, 64),
+			.rings = rings,
+			.clock = &shard_clock});
 	assert_non_null(shard);
 	env = (struct control_env){.conf = &conf,
 		.config = {.self = {.node = 1, .shards = 1},
@@ -170,18 +172,18 @@ static int setup(void **state)
 			.shards = &shard},
 		.loop = rp_loop_new(),
 		.end = rp_ring_endpoint(rings, RP_RING_CONTROL)};
-	host = control_broker_host_create(&env, &ops, run_no_services, NULL);
-	assert_int_equal(control_broker_host_component.init(host, NULL), 0);
-	rp_engine_set_handler(rp_shard_engine(shard), TYPE, shard_echo, NULL);
-	rp_broker_set_handler(control_broker(host), TYPE, on_returned, NULL);
+	host = control_queue_proxy_host_create(&env, &ops, run_no_services, NULL);
+	assert_int_equal(control_queue_proxy_host_component.init(host, NULL), 0);
+	rp_datapath_set_handler(rp_shard_datapath(shard), TYPE, shard_echo, NULL);
+	rp_queue_proxy_set_handler(control_queue_proxy(host), TYPE, on_returned, NULL);
 	returned = 0;
 	return 0;
 }
 
 static int teardown(void **state)
 {
-	control_broker_host_settle(host);
-	control_broker_host_component.fini(host);
+	control_queue_proxy_host_settle(host);
+	control_queue_proxy_host_component.fini(host);
 	free(host);
 	rp_loop_destroy(env.loop);
 	rp_shard_destroy(shard);

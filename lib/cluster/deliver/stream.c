@@ -1,0 +1,1574 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Byte streams between shards. See stream.h.
+ *
+ * Each end of a stream has a random id, which changes with every reset. Every frame carries the ids
+ * of both ends, so a frame from before a reset is recognized on either path. An end repeats OPEN
+ * until it receives a handshake frame that names its id. An open end answers OPEN with OPENED, and
+ * resets itself if the peer's id has changed.
+ *
+ * A shard first assumes that a peer has this node's numbers of shards and links. The handshake
+ * frames carry the true numbers, and the shard then divides its hashes again if necessary.
+ *
+ * DATA frames carry the bytes in stream.out, and LARGE frames carry the records in stream.large.
+ * Two rules keep the bytes of one hash in order. A large record starts only when the bytes that
+ * were in stream.out at its turn have left. Bytes that are sent while their hash has a large record
+ * wait with that record, and move to stream.out when the record has left.
+ */
+
+#include <errno.h>
+#include <stdlib.h>
+
+#include <base/util/assert.h>
+#include <base/util/bytebuf.h>
+#include <base/util/hmap.h>
+#include <base/util/list.h>
+#include <base/util/log_limit.h>
+#include <base/util/mbuf.h>
+#include <base/util/node_name.h>
+#include <base/util/rand.h>
+#include <cluster/deliver/stream.h>
+#include <model/name_hash.h>
+#include <net/tcp/anchor.h>
+
+/* The size of the fields that follow the header. Every stream frame has this many. */
+#define FIELDS_BYTES 20
+#define HEAD_BYTES (RP_FRAME_HEADER_BYTES + FIELDS_BYTES)
+/* A receiver without data of its own returns credit after this many bytes or frames. */
+#define CREDIT_BYTES (RP_STREAM_WINDOW_BYTES_MIN / 2)
+#define CREDIT_FRAMES (RP_STREAM_WINDOW_FRAMES / 4)
+/* A stream with this many unsent bytes is congested, until half of the bytes have been sent. */
+#define BACKLOG_BYTES (256u << 10)
+/* An empty bytebuf above this size is freed, at most once in each interval. */
+#define BYTEBUF_KEEP_BYTES (64u << 10)
+#define TRIM_NS RP_NS_PER_S
+#define OPEN_RETRY_NS (200 * RP_NS_PER_MS)
+/* The delay after a path has refused a frame, or after a shortage of mbufs. */
+#define SEND_RETRY_NS (100 * RP_NS_PER_US)
+/* A large record starts with its size. The whole head fits in the record's first frame. */
+#define SIZE_BYTES 4
+/* Fewer bytes are cheaper to copy than to refer to. */
+#define SHARED_BYTES_MIN 1024
+/* The peer's shards and the links of both nodes each add at most RP_SHARDS_MAX - 1 boundaries. */
+#define PEER_STREAMS_MAX (3 * RP_SHARDS_MAX)
+
+/* A record of the large lane. The lane carries `head`, which starts with the size, and `rest`. */
+struct large_record {
+	struct rp_list link;
+	uint32_t hash;
+	uint32_t head_bytes;	  /* The number of bytes of `head` that have not been sent. */
+	uint32_t head_offset;	  /* The position of those bytes. */
+	uint32_t memory_bytes;	  /* The record's part of stream_peer.memory_bytes. */
+	struct rp_buffer *buffer; /* Contains `rest`. */
+	struct rp_span rest;	  /* The bytes that have not been sent. */
+	struct rp_bytebuf followers;
+	uint8_t head[];
+};
+
+/* The large records that a stream sends, and the record that the stream is receiving. */
+struct large_lane {
+	struct rp_list records;
+	size_t bytes;	    /* The unsent bytes of the records and of their followers. */
+	size_t ahead_bytes; /* The bytes of stream.out that must precede the first record. */
+	bool blocked;	    /* The user waits for unblock() because of this lane. */
+	bool has_turn;	    /* The last frame with payload came from stream.out. */
+	struct rp_buffer *in;
+	uint32_t in_bytes, in_received_bytes;
+};
+
+/* Counts of frames with payload and of their payload bytes. Both counts wrap around. */
+struct position {
+	uint32_t frames, bytes;
+};
+
+enum stream_state {
+	STREAM_OPENING, /* The handshake is in progress, and outgoing bytes wait. */
+	STREAM_OPEN,
+	STREAM_BROKEN, /* Bytes were dropped inside a callback. The next poll resets the stream. */
+};
+
+struct stream {
+	struct stream_peer *peer;
+	uint32_t first_hash, last_hash;
+	enum stream_state state;
+	struct rp_bytebuf out, in;
+	struct large_lane large;
+	struct rp_list due; /* The entry in rp_streams.due. */
+	uint32_t id, remote_id;
+	uint32_t window_bytes;
+	struct position sent, acked;	    /* `acked` is what the peer has processed. */
+	struct position received, reported; /* `reported` is what the peer was told. */
+	uint32_t call;			    /* The id that sent the unfinished gRPC call, or 0. */
+	bool handshake_due;		    /* OPEN or OPENED must be sent. */
+	bool blocked;			    /* The user waits for unblock(). */
+	bool has_guest_turn;		    /* unblock() has been called since the guest's turn. */
+	uint8_t version;
+	uint32_t guest_turn_poll; /* The rp_streams.polls at which `has_guest_turn` was set. */
+	uint64_t opening_ns;	  /* When the handshake began. */
+	uint64_t retry_ns;
+	uint64_t sent_bytes, received_bytes;
+	uint32_t resets;
+	uint32_t asked_frames; /* sent.frames when rp_streams_confirm() last asked for a report. */
+};
+
+/* A node to which a path exists. No stream of an unreachable peer is open or has bytes. */
+struct stream_peer {
+	struct rp_hmap_node by_node;
+	struct rp_streams *ss;
+	enum rp_stream_path path;
+	bool reachable;
+	bool warned; /* The log already has the reason why the peer is unreachable. */
+	uint8_t shards, links;
+	uint8_t bundle_links; /* The number of links in the latest bundle, for inspection. */
+	uint32_t stream_count;
+	struct stream *streams; /* Sorted by hash. */
+	uint64_t memory_bytes;
+};
+
+struct rp_streams {
+	struct rp_streams_config config;
+	const struct rp_streams_ops *ops;
+	void *ctx;
+	struct rp_hmap by_node;
+	struct stream_peer *peers[RP_PEERS_MAX];
+	uint32_t peer_count;
+	uint32_t polls;	       /* Counts the calls of rp_streams_poll(). */
+	struct stream *recent; /* The last result of stream_lookup(), or NULL. */
+	struct rp_list due;    /* The streams that may have something to send. */
+	uint64_t now_ns;
+	uint64_t timer_ns; /* No timer is due before this time. */
+	uint64_t trim_ns;
+	struct rp_rand rand;
+	struct rp_log_limit violation_log;
+	struct rp_stream_counters counters;
+};
+
+/* The fields of OPEN and OPENED. */
+struct handshake {
+	uint32_t from, to;
+	uint8_t version_min, version_max, shards, links;
+	uint32_t last_hash, window_bytes;
+};
+
+/* ---- The memory of a peer ---- */
+
+static void peer_bytebuf_free(struct stream_peer *p, struct rp_bytebuf *b)
+{
+	p->memory_bytes -= b->capacity;
+	rp_bytebuf_free(b);
+}
+
+/* Makes space for `bytes` more bytes. Returns false at the limit of the peer's memory. */
+static RP_COLD bool peer_bytebuf_grow(struct stream_peer *p, struct rp_bytebuf *b, size_t bytes)
+{
+	struct rp_streams *ss = p->ss;
+	size_t wanted = rp_bytebuf_used(b) + bytes, capacity = wanted + wanted / 4 + 4096;
+	size_t others_bytes = p->memory_bytes - b->capacity;
+
+	/* The spare eighth keeps a nearly full bytebuf from being moved for every append. */
+	if (wanted + wanted / 8 <= b->capacity)
+		return rp_bytebuf_resize(b, b->capacity);
+	if (others_bytes + capacity > ss->config.peer_bytes_max)
+		return false;
+	if (!rp_bytebuf_resize(b, capacity))
+		return false;
+	p->memory_bytes = others_bytes + capacity;
+	if (capacity > BYTEBUF_KEEP_BYTES && ss->trim_ns == RP_NEVER) {
+		ss->trim_ns = ss->now_ns + TRIM_NS;
+		ss->timer_ns = RP_MIN(ss->timer_ns, ss->trim_ns);
+	}
+	return true;
+}
+
+static inline uint8_t *peer_bytebuf_push(struct stream_peer *p, struct rp_bytebuf *b, size_t bytes)
+{
+	if (unlikely(rp_bytebuf_spare(b) < bytes) && !peer_bytebuf_grow(p, b, bytes))
+		return NULL;
+	b->length += bytes;
+	return b->data + b->length - bytes;
+}
+
+static bool has_large(const struct stream *s)
+{
+	return !rp_list_empty(&s->large.records);
+}
+
+static struct large_record *large_of(const struct rp_list *n)
+{
+	return rp_list_entry(n, struct large_record, link);
+}
+
+static size_t unsent_bytes(const struct stream *s)
+{
+	return rp_bytebuf_used(&s->out) + s->large.bytes;
+}
+
+/* Counts the memory of a large record. Returns false at the limit of the peer's memory. */
+static bool large_charge(struct stream_peer *p, uint64_t bytes)
+{
+	if (p->memory_bytes + bytes > p->ss->config.peer_bytes_max)
+		return false;
+	p->memory_bytes += bytes;
+	return true;
+}
+
+static void large_free(struct stream *s, struct large_record *r)
+{
+	s->large.bytes -= r->head_bytes + r->rest.length + rp_bytebuf_used(&r->followers);
+	s->peer->memory_bytes -= r->memory_bytes;
+	peer_bytebuf_free(s->peer, &r->followers);
+	rp_buffer_put(r->buffer);
+	rp_list_remove(&r->link);
+	free(r);
+}
+
+static void large_drop_received(struct stream *s)
+{
+	s->peer->memory_bytes -= s->large.in_bytes;
+	rp_buffer_put(s->large.in);
+	s->large.in = NULL;
+	s->large.in_bytes = s->large.in_received_bytes = 0;
+}
+
+/* Frees the bytes that a stream has not sent or not passed on. */
+static void stream_free_bytes(struct stream *s)
+{
+	peer_bytebuf_free(s->peer, &s->out);
+	peer_bytebuf_free(s->peer, &s->in);
+	while (has_large(s))
+		large_free(s, large_of(s->large.records.next));
+	large_drop_received(s);
+}
+
+/* ---- Streams and peers ---- */
+
+static uint64_t node_of(const struct stream *s)
+{
+	return s->peer->by_node.key;
+}
+
+static inline struct stream_peer *peer_find(const struct rp_streams *ss, uint64_t node)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&ss->by_node, node);
+
+	return n ? RP_CONTAINER_OF(n, struct stream_peer, by_node) : NULL;
+}
+
+/* Returns the stream that carries a hash, or NULL if `p` is NULL or another shard has the hash. */
+static inline struct stream *stream_find(const struct stream_peer *p, uint32_t hash)
+{
+	for (uint32_t i = 0; p && i < p->stream_count; i++) {
+		if (hash <= p->streams[i].last_hash)
+			return hash >= p->streams[i].first_hash ? &p->streams[i] : NULL;
+	}
+	return NULL;
+}
+
+/* Like stream_find(), for a node. Consecutive frames mostly take the same stream. */
+static inline struct stream *stream_lookup(struct rp_streams *ss, uint64_t node, uint32_t hash)
+{
+	struct stream *s = ss->recent;
+
+	if (likely(s && node_of(s) == node && hash >= s->first_hash && hash <= s->last_hash))
+		return s;
+	ss->recent = stream_find(peer_find(ss, node), hash);
+	return ss->recent;
+}
+
+static inline void stream_wake(struct stream *s)
+{
+	if (rp_list_empty(&s->due))
+		rp_list_push_back(&s->peer->ss->due, &s->due);
+}
+
+static void stream_retry_in(struct stream *s, uint64_t delay_ns)
+{
+	struct rp_streams *ss = s->peer->ss;
+
+	s->retry_ns = ss->now_ns + delay_ns;
+	ss->timer_ns = RP_MIN(ss->timer_ns, s->retry_ns);
+}
+
+static void stream_unblock(struct stream *s)
+{
+	if (likely(!s->blocked && !s->large.blocked))
+		return;
+	if (rp_bytebuf_used(&s->out) > BACKLOG_BYTES / 2)
+		return;
+	/* A user that waits only for the large lane also needs space in that lane. */
+	if (!s->blocked && s->large.bytes > BACKLOG_BYTES / 2)
+		return;
+	s->blocked = s->large.blocked = false;
+	if (!s->has_guest_turn) {
+		s->has_guest_turn = true;
+		s->guest_turn_poll = s->peer->ss->polls;
+	}
+	s->peer->ss->ops->unblock(s->peer->ss->ctx);
+}
+
+/* Discards a stream's bytes, and returns the stream to the state in which a handshake begins. */
+static void stream_clear(struct stream *s)
+{
+	stream_free_bytes(s);
+	s->state = STREAM_OPENING;
+	s->opening_ns = s->peer->ss->now_ns;
+	s->sent = s->acked = s->received = s->reported = (struct position){0};
+	s->asked_frames = 0;
+	stream_unblock(s);
+}
+
+/*
+ * Begins a handshake under a new id. A stream that was already opening has lost nothing, and keeps
+ * its bytes. After a failure, `at_once` is false, so that a permanent fault cannot cause a busy
+ * loop.
+ */
+static RP_COLD void stream_reset(struct stream *s, bool at_once)
+{
+	struct rp_streams *ss = s->peer->ss;
+	bool lost = s->state != STREAM_OPENING;
+
+	if (lost)
+		stream_clear(s);
+	s->id = (uint32_t)rp_rand_u64(&ss->rand) | 1;
+	s->remote_id = 0;
+	if (s->peer->path == RP_STREAM_PATH_LINK)
+		s->call = 0;
+	s->handshake_due = at_once;
+	stream_retry_in(s, OPEN_RETRY_NS);
+	stream_wake(s);
+	if (!lost)
+		return;
+	s->resets++;
+	ss->counters.resets++;
+	ss->ops->reset(ss->ctx, node_of(s), s->first_hash, s->last_hash, ss->now_ns);
+}
+
+static RP_COLD void stream_overflow(struct stream *s)
+{
+	struct rp_streams *ss = s->peer->ss;
+
+	ss->counters.overflows++;
+	s->state = STREAM_BROKEN;
+	stream_wake(s);
+	if (rp_log_limit_allow(&ss->violation_log, RP_LOG_LINK, "stream errors", ss->now_ns))
+		RP_LOG(RP_LOG_LINK, RP_LOG_ERROR,
+			"reset a stream to node %s: the stream buffers for that node would exceed %" PRIu64
+			" MiB; check that both nodes have the same limits.message_bytes",
+			RP_NODE_TEXT(node_of(s)), ss->config.peer_bytes_max >> 20);
+}
+
+/* Counts and logs a violation of the protocol, and resets the stream `s` unless `s` is NULL. */
+static RP_COLD void violation(
+	struct rp_streams *ss, uint64_t node, struct stream *s, const char *what)
+{
+	ss->counters.violations++;
+	if (rp_log_limit_allow(&ss->violation_log, RP_LOG_LINK, "stream errors", ss->now_ns))
+		RP_LOG(RP_LOG_LINK, RP_LOG_ERROR, "node %s violated the peer protocol: %s",
+			RP_NODE_TEXT(node), what);
+	if (s)
+		stream_reset(s, false);
+}
+
+/* Returns the lowest hash that rp_hash_pick() maps to `index`, or 2^32 if `index` equals `n`. */
+static uint64_t boundary(uint32_t index, uint32_t n)
+{
+	return (((uint64_t)index << 32) + n - 1) / n;
+}
+
+/* Returns the last hash of the interval that starts at `first`. */
+static uint32_t interval_last(
+	const struct rp_streams *ss, uint32_t first, uint32_t shards, uint32_t links)
+{
+	const uint32_t parts[] = {ss->config.shards, ss->config.links, shards, links};
+	uint64_t end = UINT64_MAX;
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(parts); i++)
+		end = RP_MIN(end, boundary(rp_hash_pick(first, parts[i]) + 1, parts[i]));
+	return (uint32_t)(end - 1);
+}
+
+/* Frees a peer's streams. Returns true if a stream was open or had bytes. */
+static bool peer_free_streams(struct stream_peer *p)
+{
+	bool lost = false;
+
+	for (struct stream *s = p->streams; s < p->streams + p->stream_count; s++) {
+		lost |= s->state != STREAM_OPENING || unsent_bytes(s) > 0;
+		rp_list_unlink(&s->due);
+		stream_free_bytes(s);
+	}
+	p->ss->recent = NULL;
+	free(p->streams);
+	p->streams = NULL;
+	p->stream_count = 0;
+	return lost;
+}
+
+/* Replaces a peer's streams to match its numbers of shards and links. Fails without memory. */
+static bool peer_divide(struct stream_peer *p, uint32_t shards, uint32_t links)
+{
+	struct rp_streams *ss = p->ss;
+	uint64_t begin = boundary(ss->config.shard, ss->config.shards);
+	uint64_t end = boundary(ss->config.shard + 1, ss->config.shards);
+	struct stream *streams;
+	uint32_t count = 0;
+	bool lost;
+
+	for (uint64_t at = begin; at < end; count++)
+		at = interval_last(ss, (uint32_t)at, shards, links) + 1ull;
+	streams = calloc(count, sizeof(*streams));
+	if (!streams)
+		return false;
+	lost = peer_free_streams(p);
+	p->streams = streams;
+	p->shards = (uint8_t)shards;
+	p->links = (uint8_t)links;
+	for (uint64_t at = begin; at < end; p->stream_count++) {
+		struct stream *s = &streams[p->stream_count];
+
+		*s = (struct stream){
+			.peer = p, .first_hash = (uint32_t)at, .opening_ns = ss->now_ns};
+		s->last_hash = interval_last(ss, s->first_hash, shards, links);
+		at = s->last_hash + 1ull;
+		rp_list_init(&s->due);
+		rp_list_init(&s->large.records);
+		stream_reset(s, true);
+	}
+	if (lost) {
+		ss->counters.resets++;
+		ss->ops->unblock(ss->ctx);
+		ss->ops->reset(
+			ss->ctx, p->by_node.key, (uint32_t)begin, (uint32_t)(end - 1), ss->now_ns);
+	}
+	return true;
+}
+
+/* Declares a peer unreachable although a path exists. The handshakes continue. */
+static void peer_give_up(struct stream_peer *p)
+{
+	if (!p->reachable)
+		return;
+	p->reachable = false;
+	for (struct stream *s = p->streams; s < p->streams + p->stream_count; s++) {
+		stream_clear(s);
+		stream_reset(s, true);
+	}
+	p->ss->ops->reachable(p->ss->ctx, p->by_node.key, false, p->ss->now_ns);
+}
+
+static void peer_add(struct rp_streams *ss, uint64_t node, enum rp_stream_path path)
+{
+	struct stream_peer *p = ss->peer_count < RP_PEERS_MAX ? calloc(1, sizeof(*p)) : NULL;
+
+	if (p)
+		*p = (struct stream_peer){.ss = ss,
+			.path = path,
+			.reachable = true,
+			.bundle_links = (uint8_t)ss->config.links};
+	if (!p || !peer_divide(p, ss->config.shards, ss->config.links)) {
+		RP_LOG(RP_LOG_LINK, RP_LOG_ERROR,
+			"cannot open streams to node %s: too many peers, or out of memory",
+			RP_NODE_TEXT(node));
+		free(p);
+		return;
+	}
+	ss->peers[ss->peer_count++] = p;
+	rp_hmap_add(&ss->by_node, &p->by_node, node);
+	ss->ops->reachable(ss->ctx, node, true, ss->now_ns);
+}
+
+static void peer_free(struct stream_peer *p)
+{
+	struct rp_streams *ss = p->ss;
+	uint32_t i = 0;
+
+	while (ss->peers[i] != p)
+		i++;
+	ss->peers[i] = ss->peers[--ss->peer_count];
+	rp_hmap_remove(&ss->by_node, &p->by_node);
+	peer_free_streams(p);
+	free(p);
+}
+
+static bool config_is_valid(const struct rp_streams_config *config)
+{
+	const uint32_t first_mbuf_bytes =
+		RTE_PKTMBUF_HEADROOM + HEAD_BYTES + SIZE_BYTES + RP_STREAM_HEAD_BYTES_MAX;
+
+	if (config->shard >= config->shards)
+		return false;
+	if (config->shards > RP_SHARDS_MAX || config->links > RP_SHARDS_MAX)
+		return false;
+	if (config->window_bytes < RP_STREAM_WINDOW_BYTES_MIN)
+		return false;
+	if (config->peer_bytes_max == 0 || config->dead_after_ns == 0)
+		return false;
+	return config->pool && rte_pktmbuf_data_room_size(config->pool) >= first_mbuf_bytes;
+}
+
+struct rp_streams *rp_streams_create(
+	const struct rp_streams_config *config, const struct rp_streams_ops *ops, void *ctx)
+{
+	struct rp_streams *ss;
+
+	if (!config_is_valid(config)) {
+		errno = EINVAL;
+		return NULL;
+	}
+	ss = calloc(1, sizeof(*ss));
+	if (!ss)
+		return NULL;
+	ss->config = *config;
+	ss->config.links = RP_MAX(config->links, 1u);
+	ss->ops = ops;
+	ss->ctx = ctx;
+	ss->timer_ns = ss->trim_ns = RP_NEVER;
+	ss->rand.state = config->seed;
+	rp_list_init(&ss->due);
+	return ss;
+}
+
+void rp_streams_destroy(struct rp_streams *ss)
+{
+	if (!ss)
+		return;
+	while (ss->peer_count > 0)
+		peer_free(ss->peers[0]);
+	rp_hmap_free(&ss->by_node);
+	free(ss);
+}
+
+void rp_streams_raise_limit(struct rp_streams *ss, uint64_t peer_bytes_max)
+{
+	ss->config.peer_bytes_max = RP_MAX(ss->config.peer_bytes_max, peer_bytes_max);
+}
+
+void rp_streams_set_path(
+	struct rp_streams *ss, uint64_t node, enum rp_stream_path path, uint64_t now_ns)
+{
+	struct stream_peer *p = peer_find(ss, node);
+
+	ss->now_ns = now_ns;
+	if (path == (p ? p->path : RP_STREAM_PATH_NONE))
+		return;
+	if (!p) {
+		peer_add(ss, node, path);
+	} else if (path == RP_STREAM_PATH_NONE) {
+		peer_free(p);
+		ss->ops->unblock(ss->ctx);
+		ss->ops->reachable(ss->ctx, node, false, now_ns);
+	} else {
+		p->path = path;
+		ss->counters.fallbacks += path == RP_STREAM_PATH_FALLBACK;
+		/* An open stream that leaves the fallback only has to wait for its last call. */
+		for (struct stream *s = p->streams; s < p->streams + p->stream_count; s++) {
+			if (path == RP_STREAM_PATH_FALLBACK || s->state != STREAM_OPEN)
+				stream_reset(s, true);
+		}
+	}
+}
+
+void rp_streams_on_bundle(struct rp_streams *ss, uint64_t node, uint32_t links, bool replaces)
+{
+	struct stream_peer *p = peer_find(ss, node);
+
+	if (!p)
+		return;
+	p->bundle_links = (uint8_t)links;
+	for (struct stream *s = p->streams; replaces && s < p->streams + p->stream_count; s++) {
+		/* Credit that is due forces a DATA frame, and replaces any credit that was lost. */
+		if (s->state == STREAM_OPEN)
+			s->reported.frames = s->received.frames - CREDIT_FRAMES;
+		else
+			s->handshake_due = true;
+		stream_wake(s);
+	}
+}
+
+/* ---- Sending ---- */
+
+/* Returns the last large record of a hash, or NULL. */
+static struct large_record *large_find(const struct stream *s, uint32_t hash)
+{
+	for (struct rp_list *n = s->large.records.prev; n != &s->large.records; n = n->prev) {
+		if (large_of(n)->hash == hash)
+			return large_of(n);
+	}
+	return NULL;
+}
+
+/* Adds a record to the large lane, and returns the address of its head, or NULL at the limit. */
+static uint8_t *large_add(struct stream *s, uint32_t hash, uint32_t head_bytes,
+	struct rp_buffer *buffer, struct rp_span rest)
+{
+	uint32_t bytes = head_bytes + (uint32_t)rest.length;
+	struct large_record *r = malloc(sizeof(*r) + SIZE_BYTES + head_bytes);
+	struct rp_writer w;
+
+	if (!r || !large_charge(s->peer, bytes)) {
+		free(r);
+		stream_overflow(s);
+		return NULL;
+	}
+	*r = (struct large_record){.hash = hash,
+		.head_bytes = SIZE_BYTES + head_bytes,
+		.memory_bytes = bytes,
+		.buffer = rp_buffer_get(buffer),
+		.rest = rest};
+	w = rp_writer_of(r->head, SIZE_BYTES);
+	rp_write_le32(&w, bytes);
+	if (!has_large(s))
+		s->large.ahead_bytes = rp_bytebuf_used(&s->out);
+	rp_list_push_back(&s->large.records, &r->link);
+	s->large.bytes += SIZE_BYTES + bytes;
+	return r->head + SIZE_BYTES;
+}
+
+/* Handles the cases of rp_stream_send() in which the record does not simply fit in stream.out. */
+static RP_NOINLINE uint8_t *send_slowly(struct stream *s, uint32_t hash, uint32_t bytes)
+{
+	struct large_record *before;
+	uint8_t *at;
+
+	if (bytes >= RP_STREAM_LARGE_BYTES) {
+		struct rp_buffer *b = rp_buffer_new(s->peer->ss->config.buffers, bytes);
+
+		at = large_add(s, hash, 0, b, (struct rp_span){b->data, bytes}) ? b->data : NULL;
+		rp_buffer_put(b);
+		return at;
+	}
+	before = large_find(s, hash);
+	at = peer_bytebuf_push(s->peer, before ? &before->followers : &s->out, bytes);
+	if (!at)
+		stream_overflow(s);
+	else if (before)
+		s->large.bytes += bytes;
+	return at;
+}
+
+/* Returns the stream on which a record can be sent, or NULL. */
+static inline struct stream *stream_for_send(struct rp_streams *ss, uint64_t node, uint32_t hash)
+{
+	struct stream *s = stream_lookup(ss, node, hash);
+
+	if (unlikely(!s || !s->peer->reachable || s->state == STREAM_BROKEN))
+		return NULL;
+	stream_wake(s);
+	return s;
+}
+
+uint8_t *rp_stream_send(struct rp_streams *ss, uint64_t node, uint32_t hash, uint32_t bytes)
+{
+	struct stream *s = stream_for_send(ss, node, hash);
+
+	if (unlikely(!s))
+		return NULL;
+	if (unlikely(rp_bytebuf_spare(&s->out) < bytes || s->large.bytes > 0 ||
+		     bytes >= RP_STREAM_LARGE_BYTES))
+		return send_slowly(s, hash, bytes);
+	return peer_bytebuf_push(s->peer, &s->out, bytes);
+}
+
+uint8_t *rp_stream_send_shared(struct rp_streams *ss, uint64_t node, uint32_t hash,
+	uint32_t head_bytes, struct rp_buffer *buffer, struct rp_span rest)
+{
+	struct stream *s = stream_for_send(ss, node, hash);
+
+	return s ? large_add(s, hash, head_bytes, buffer, rest) : NULL;
+}
+
+/* Notes that the user waits for unblock(). `blocked` is the flag of the lane that is full. */
+static void block(struct stream *s, bool *blocked)
+{
+	if (!*blocked)
+		s->peer->ss->counters.backpressure_events++;
+	*blocked = true;
+}
+
+/* Returns true if the records of a hash must wait for the large lane. */
+static RP_NOINLINE bool is_behind_large(const struct stream *s, uint32_t hash)
+{
+	const struct stream_peer *p = s->peer;
+
+	if (s->large.bytes < BACKLOG_BYTES)
+		return false;
+	/* Each hash may add a large record unasked, so all hashes wait long before an overflow. */
+	if (p->memory_bytes > p->ss->config.peer_bytes_max / 2)
+		return true;
+	return large_find(s, hash) != NULL;
+}
+
+bool rp_stream_congested(struct rp_streams *ss, uint64_t node, uint32_t hash)
+{
+	struct stream *s = stream_lookup(ss, node, hash);
+
+	if (likely(!s || unsent_bytes(s) < BACKLOG_BYTES))
+		return false;
+	if (rp_bytebuf_used(&s->out) >= BACKLOG_BYTES) {
+		block(s, &s->blocked);
+		return true;
+	}
+	if (!is_behind_large(s, hash))
+		return false;
+	block(s, &s->large.blocked);
+	return true;
+}
+
+bool rp_stream_congested_large(struct rp_streams *ss, uint64_t node, uint32_t hash)
+{
+	struct stream *s = stream_lookup(ss, node, hash);
+
+	if (!s || s->large.bytes < BACKLOG_BYTES)
+		return rp_stream_congested(ss, node, hash);
+	block(s, &s->large.blocked);
+	return true;
+}
+
+bool rp_stream_admit_guest(struct rp_streams *ss, uint64_t node, uint32_t hash)
+{
+	struct stream *s = stream_lookup(ss, node, hash);
+
+	if (!s)
+		return true;
+	if (unlikely(s->has_guest_turn)) {
+		/* The users of unblock() come first, and have until the next poll. */
+		if (s->guest_turn_poll == ss->polls) {
+			stream_wake(s);
+			return false;
+		}
+		s->has_guest_turn = false;
+		return true;
+	}
+	/* A guest that took each freed byte would keep the backlog from ever reaching unblock(). */
+	if (s->blocked)
+		return false;
+	return likely(unsent_bytes(s) < BACKLOG_BYTES) || !rp_stream_congested(ss, node, hash);
+}
+
+/* ---- Frames ---- */
+
+/* A frame's payload: `copied`, and then `shared`, which lies in `buffer`. */
+struct payload {
+	struct rp_span copied, shared;
+	struct rp_buffer *buffer;
+};
+
+/* Returns an mbuf that refers to `bytes` in a buffer, or NULL without mbufs. */
+static struct rte_mbuf *mbuf_sharing(
+	struct rte_mempool *pool, struct rp_buffer *buffer, struct rp_span bytes, rte_iova_t iova)
+{
+	struct rte_mbuf *pair[2];
+
+	if (rte_pktmbuf_alloc_bulk(pool, pair, 2) != 0)
+		return NULL;
+	rp_anchor_attach(rp_anchor_new(pair[1], buffer), pair[0], bytes, iova);
+	return pair[0];
+}
+
+/* Appends a copy of `bytes` to a frame of one mbuf. Returns false without mbufs. */
+static inline bool frame_copy(
+	struct rte_mempool *pool, struct rte_mbuf *frame, struct rp_span bytes)
+{
+	size_t first = RP_MIN(bytes.length, (size_t)rte_pktmbuf_tailroom(frame));
+	struct rte_mbuf *rest;
+
+	if (first > 0)
+		memcpy(rte_pktmbuf_mtod_offset(frame, uint8_t *, frame->data_len), bytes.data,
+			first);
+	frame->data_len = (uint16_t)(frame->data_len + first);
+	frame->pkt_len = frame->data_len;
+	if (likely(first == bytes.length))
+		return true;
+	rest = rp_mbuf_from(pool, bytes.data + first, bytes.length - first);
+	if (rest)
+		rp_mbuf_append(&frame, rest);
+	return rest != NULL;
+}
+
+/* Appends `bytes` to a frame of one mbuf, by reference if possible. Returns false without mbufs. */
+static RP_NOINLINE bool frame_share(
+	struct stream *s, struct rte_mbuf *frame, struct rp_buffer *buffer, struct rp_span bytes)
+{
+	const struct rp_streams_config *config = &s->peer->ss->config;
+	uint64_t iova = RTE_BAD_IOVA;
+	struct rp_span part = bytes;
+
+	if (s->peer->path != RP_STREAM_PATH_LINK || bytes.length < SHARED_BYTES_MIN)
+		return frame_copy(config->pool, frame, bytes);
+	if (!config->without_devices) {
+		bool is_readable = rp_buffer_device_address(buffer, &part, &iova);
+
+		if (!is_readable)
+			return frame_copy(config->pool, frame, bytes);
+	}
+	for (;;) {
+		struct rte_mbuf *m = mbuf_sharing(config->pool, buffer, part, iova);
+
+		if (!m)
+			return false;
+		rp_mbuf_append(&frame, m);
+		part.data += part.length;
+		part.length = (size_t)(bytes.data + bytes.length - part.data);
+		if (part.length == 0)
+			return true;
+		rp_buffer_device_address(buffer, &part, &iova);
+	}
+}
+
+/* Builds a frame from `head` and a payload. Returns NULL without mbufs. */
+static RP_INLINE struct rte_mbuf *frame_build(
+	struct stream *s, const uint8_t head[HEAD_BYTES], struct payload p)
+{
+	struct rte_mempool *pool = s->peer->ss->config.pool;
+	struct rte_mbuf *frame = rte_pktmbuf_alloc(pool);
+	bool is_built;
+
+	if (unlikely(!frame))
+		return NULL;
+	memcpy(rte_pktmbuf_mtod(frame, uint8_t *), head, HEAD_BYTES);
+	frame->data_len = HEAD_BYTES;
+	is_built = frame_copy(pool, frame, p.copied);
+	if (likely(is_built) && p.buffer)
+		is_built = frame_share(s, frame, p.buffer, p.shared);
+	if (likely(is_built))
+		return frame;
+	rte_pktmbuf_free(frame);
+	return NULL;
+}
+
+/* Passes a frame to the peer's path. `head` lacks the header. A failure schedules a retry. */
+static RP_INLINE bool frame_send(
+	struct stream *s, enum rp_frame_type type, uint8_t head[HEAD_BYTES], struct payload p)
+{
+	uint32_t bytes = (uint32_t)(p.copied.length + p.shared.length);
+	const struct rp_frame_header h = {(uint8_t)type, s->first_hash, FIELDS_BYTES + bytes};
+	struct rp_streams *ss = s->peer->ss;
+	bool link = s->peer->path == RP_STREAM_PATH_LINK, is_shared;
+	struct rte_mbuf *frame;
+	int rc = -ENOBUFS;
+
+	rp_frame_header_write(&h, head);
+	frame = frame_build(s, head, p);
+	is_shared = p.buffer && frame && frame->next && RTE_MBUF_HAS_EXTBUF(frame->next);
+	if (!frame)
+		ss->counters.no_buffers++;
+	else if (link)
+		rc = ss->ops->link_send(ss->ctx, node_of(s), h.hash, frame);
+	else
+		rc = ss->ops->fallback_send(ss->ctx, node_of(s), h.hash, s->id, frame);
+	if (rc != 0) {
+		rte_pktmbuf_free(frame);
+		stream_retry_in(s, SEND_RETRY_NS);
+		return false;
+	}
+	ss->counters.frames_sent++;
+	if (is_shared)
+		ss->counters.shared_bytes += p.shared.length;
+	if (link) {
+		ss->counters.link_sent_bytes += bytes;
+		s->call = 0;
+	} else {
+		ss->counters.fallback_sent_bytes += bytes;
+		s->call = s->id;
+	}
+	return true;
+}
+
+static RP_COLD bool send_handshake(struct stream *s)
+{
+	const struct rp_streams_config *config = &s->peer->ss->config;
+	enum rp_frame_type type = s->state == STREAM_OPEN ? RP_FRAME_OPENED : RP_FRAME_OPEN;
+	uint8_t head[HEAD_BYTES];
+	struct rp_writer w = rp_writer_of(head + RP_FRAME_HEADER_BYTES, FIELDS_BYTES);
+
+	rp_write_le32(&w, s->id);
+	rp_write_le32(&w, s->remote_id);
+	rp_write_u8(&w, RP_STREAM_VERSION_MIN);
+	rp_write_u8(&w, RP_STREAM_VERSION_MAX);
+	rp_write_u8(&w, (uint8_t)config->shards);
+	rp_write_u8(&w, (uint8_t)config->links);
+	rp_write_le32(&w, s->last_hash);
+	rp_write_le32(&w, config->window_bytes);
+	if (!frame_send(s, type, head, (struct payload){0}))
+		return false;
+	s->handshake_due = false;
+	return true;
+}
+
+static uint32_t credit_bytes(const struct stream *s)
+{
+	if (s->state != STREAM_OPEN || s->sent.frames - s->acked.frames >= RP_STREAM_WINDOW_FRAMES)
+		return 0;
+	return s->window_bytes - (s->sent.bytes - s->acked.bytes);
+}
+
+static bool credit_is_due(const struct stream *s)
+{
+	return s->received.bytes - s->reported.bytes >= CREDIT_BYTES ||
+	       s->received.frames - s->reported.frames >= CREDIT_FRAMES;
+}
+
+/* Returns true if the stream has sent enough for the receiver to return credit. */
+static bool expects_credit(const struct stream *s)
+{
+	return s->sent.bytes - s->acked.bytes >= CREDIT_BYTES ||
+	       s->sent.frames - s->acked.frames >= CREDIT_FRAMES;
+}
+
+/* Returns true if less than a quarter of a pool is free. */
+static bool pool_is_short(const struct rte_mempool *pool)
+{
+	uint32_t least = pool->size / 4;
+
+	/* The full count visits the cache of every possible lcore, so it comes second. */
+	if (rte_mempool_get_ops(pool->ops_index)->get_count(pool) >= least)
+		return false;
+	return rte_mempool_avail_count(pool) < least;
+}
+
+/* Returns how many of `wanted` bytes the next frame may carry. */
+static uint32_t payload_bytes(struct stream *s, size_t wanted)
+{
+	struct rp_streams *ss = s->peer->ss;
+	uint32_t credit = credit_bytes(s);
+	uint32_t chunk = s->peer->path == RP_STREAM_PATH_LINK
+				 ? RP_FRAME_CHUNK_BYTES
+				 : RP_STREAM_FALLBACK_BYTES_MAX - HEAD_BYTES;
+
+	if (wanted == 0)
+		return 0;
+	if (credit == 0) {
+		ss->counters.credit_waits++;
+		return 0;
+	}
+	/*
+	 * Frames for a silent peer keep their mbufs, so streams leave a quarter of the pool to
+	 * others. A stream waits only if returning credit will end the wait.
+	 */
+	if (expects_credit(s) && pool_is_short(ss->config.pool)) {
+		ss->counters.no_buffers++;
+		return 0;
+	}
+	return (uint32_t)RP_MIN(wanted, (size_t)RP_MIN(credit, chunk));
+}
+
+/* Sends a DATA or LARGE frame, which also returns credit. Returns false if nothing was sent. */
+static RP_INLINE bool send_payload(struct stream *s, enum rp_frame_type type, struct payload p)
+{
+	uint32_t bytes = (uint32_t)(p.copied.length + p.shared.length);
+	uint8_t head[HEAD_BYTES];
+	struct rp_writer w = rp_writer_of(head + RP_FRAME_HEADER_BYTES, FIELDS_BYTES);
+
+	rp_write_le32(&w, s->id);
+	rp_write_le32(&w, s->remote_id);
+	rp_write_le32(&w, s->sent.frames);
+	rp_write_le32(&w, s->received.frames);
+	rp_write_le32(&w, s->received.bytes);
+	if (!frame_send(s, type, head, p))
+		return false;
+	s->reported = s->received;
+	s->sent.frames += bytes > 0;
+	s->sent.bytes += bytes;
+	s->sent_bytes += bytes;
+	return true;
+}
+
+/* Sends bytes of stream.out, credit or both. Returns the number of bytes that have left. */
+static uint32_t send_data(struct stream *s)
+{
+	uint32_t bytes = payload_bytes(s, rp_bytebuf_used(&s->out));
+	struct payload payload = {0};
+
+	if (bytes == 0 && !credit_is_due(s))
+		return 0;
+	if (bytes > 0)
+		payload.copied = (struct rp_span){s->out.data + s->out.consumed, bytes};
+	if (!send_payload(s, RP_FRAME_DATA, payload))
+		return 0;
+	rp_bytebuf_consume(&s->out, bytes);
+	return bytes;
+}
+
+/* Frees the first large record, which has been sent, and releases the bytes that follow it. */
+static void large_finish(struct stream *s, struct large_record *r)
+{
+	size_t bytes = rp_bytebuf_used(&r->followers);
+	uint8_t *at = bytes > 0 ? peer_bytebuf_push(s->peer, &s->out, bytes) : NULL;
+
+	if (at)
+		memcpy(at, r->followers.data + r->followers.consumed, bytes);
+	else if (bytes > 0)
+		stream_overflow(s);
+	large_free(s, r);
+	s->large.ahead_bytes = rp_bytebuf_used(&s->out);
+	/* The record's hash may have been waiting only for this record. */
+	s->blocked |= s->large.blocked;
+}
+
+/* Sends the next frame of the first large record. Returns false if nothing was sent. */
+static bool send_large(struct stream *s)
+{
+	struct large_record *r = large_of(s->large.records.next);
+	bool is_head_alone = r->head_bytes > SIZE_BYTES + RP_STREAM_HEAD_BYTES_MAX;
+	size_t wanted = r->head_bytes + (is_head_alone ? 0 : r->rest.length);
+	uint32_t bytes = payload_bytes(s, wanted);
+	uint32_t head_bytes = RP_MIN(bytes, r->head_bytes), rest_bytes = bytes - head_bytes;
+	const struct payload payload = {
+		.copied = {r->head + r->head_offset, head_bytes},
+		.shared = {r->rest.data, rest_bytes},
+		.buffer = is_head_alone ? NULL : r->buffer,
+	};
+
+	/* The record waits for the credit for a full frame. */
+	if (bytes < RP_MIN(wanted, (size_t)RP_FRAME_CHUNK_BYTES))
+		return false;
+	if (!send_payload(s, RP_FRAME_LARGE, payload))
+		return false;
+	s->large.bytes -= bytes;
+	r->head_bytes -= head_bytes;
+	r->head_offset += head_bytes;
+	r->rest = (struct rp_span){r->rest.data + rest_bytes, r->rest.length - rest_bytes};
+	if (r->head_bytes + r->rest.length == 0)
+		large_finish(s, r);
+	return true;
+}
+
+/* A single gRPC call at a time keeps the fallback in order. */
+static bool can_send(const struct stream *s)
+{
+	return s->state == STREAM_OPEN && !s->call;
+}
+
+/* Returns true if the next frame carries bytes of stream.out, although a large record waits. */
+static bool is_turn_of_data(const struct stream *s)
+{
+	if (rp_bytebuf_used(&s->out) == 0)
+		return false;
+	return s->large.ahead_bytes > 0 || !s->large.has_turn;
+}
+
+/*
+ * Alone, the large lane uses only half of the window, so that new bytes of other hashes find
+ * credit, and little data ahead of them.
+ */
+static bool large_may_send(const struct stream *s)
+{
+	return rp_bytebuf_used(&s->out) > 0 || credit_bytes(s) > s->window_bytes / 2;
+}
+
+/* Sends the next frame of the lane that has the turn. Returns false if the stream must wait. */
+static bool send_turn(struct stream *s)
+{
+	struct large_lane *lane = &s->large;
+
+	if (is_turn_of_data(s)) {
+		uint32_t bytes = send_data(s);
+
+		if (bytes == 0)
+			return false;
+		lane->ahead_bytes -= RP_MIN(lane->ahead_bytes, (size_t)bytes);
+		lane->has_turn = true;
+		return true;
+	}
+	if (large_may_send(s)) {
+		bool is_sent = send_large(s);
+
+		if (is_sent) {
+			lane->has_turn = false;
+			return true;
+		}
+	}
+	/* Bytes that arrive while the large lane waits alone need not wait for that lane. */
+	if (rp_bytebuf_used(&s->out) == 0)
+		lane->has_turn = false;
+	if (credit_is_due(s))
+		send_payload(s, RP_FRAME_DATA, (struct payload){0});
+	return false;
+}
+
+/* Sends frames while the stream has large records. The lanes take turns while both have bytes. */
+static RP_NOINLINE void send_both_lanes(struct stream *s)
+{
+	while (can_send(s) && has_large(s)) {
+		if (!send_turn(s))
+			return;
+	}
+}
+
+/* Sends what a stream can send. */
+static void stream_flush(struct stream *s)
+{
+	if (unlikely(s->state == STREAM_BROKEN))
+		stream_reset(s, false);
+	if (unlikely(s->handshake_due)) {
+		if (s->call)
+			return;
+		if (!send_handshake(s))
+			return;
+	}
+	if (unlikely(has_large(s)))
+		send_both_lanes(s);
+	while (can_send(s) && !has_large(s)) {
+		uint32_t bytes = send_data(s);
+
+		if (bytes == 0 || rp_bytebuf_used(&s->out) == 0)
+			break;
+	}
+	stream_unblock(s);
+}
+
+void rp_streams_fallback_done(struct rp_streams *ss, uint64_t node, uint32_t hash, uint32_t call,
+	bool failed, uint64_t now_ns)
+{
+	struct stream *s = stream_find(peer_find(ss, node), hash);
+
+	ss->now_ns = now_ns;
+	if (!s || s->call != call)
+		return;
+	s->call = 0;
+	stream_wake(s);
+	if (failed && s->id == call)
+		stream_reset(s, false);
+}
+
+/* ---- Receiving ---- */
+
+/* Checks the versions in a handshake, and gives up on a peer that has no version in common. */
+static bool versions_agree(struct stream_peer *p, const struct handshake *k)
+{
+	if (k->version_min <= RP_STREAM_VERSION_MAX && k->version_max >= RP_STREAM_VERSION_MIN)
+		return true;
+	p->ss->counters.version_mismatches++;
+	if (!p->warned)
+		RP_LOG(RP_LOG_LINK, RP_LOG_ERROR,
+			"cannot exchange messages with node %s: that node supports versions %u to %u of the peer protocol, and this node supports %u to %u; upgrade the older node",
+			RP_NODE_TEXT(p->by_node.key), k->version_min, k->version_max,
+			RP_STREAM_VERSION_MIN, RP_STREAM_VERSION_MAX);
+	p->warned = true;
+	peer_give_up(p);
+	return false;
+}
+
+static bool handshake_is_valid(const struct handshake *k)
+{
+	if (k->shards == 0 || k->shards > RP_SHARDS_MAX)
+		return false;
+	if (k->links == 0 || k->links > RP_SHARDS_MAX)
+		return false;
+	return k->from != 0 && k->window_bytes >= RP_STREAM_WINDOW_BYTES_MIN;
+}
+
+static void stream_open(struct stream *s, const struct handshake *k)
+{
+	struct stream_peer *p = s->peer;
+	struct rp_streams *ss = p->ss;
+
+	s->state = STREAM_OPEN;
+	s->version = RP_MIN(k->version_max, (uint8_t)RP_STREAM_VERSION_MAX);
+	s->window_bytes = RP_MIN(k->window_bytes, ss->config.window_bytes);
+	ss->counters.opens++;
+	if (p->reachable)
+		return;
+	p->reachable = true;
+	p->warned = false;
+	for (uint32_t i = 0; i < p->stream_count; i++)
+		p->streams[i].opening_ns = ss->now_ns;
+	ss->ops->reachable(ss->ctx, p->by_node.key, true, ss->now_ns);
+}
+
+static RP_COLD void on_handshake(
+	struct stream *s, const struct rp_frame_header *h, struct rp_reader *r)
+{
+	struct stream_peer *p = s->peer;
+	struct handshake k;
+
+	k.from = rp_read_le32(r);
+	k.to = rp_read_le32(r);
+	k.version_min = rp_read_u8(r);
+	k.version_max = rp_read_u8(r);
+	k.shards = rp_read_u8(r);
+	k.links = rp_read_u8(r);
+	k.last_hash = rp_read_le32(r);
+	k.window_bytes = rp_read_le32(r);
+	if (!versions_agree(p, &k))
+		return;
+	if (!handshake_is_valid(&k)) {
+		violation(p->ss, p->by_node.key, NULL, "a stream handshake has an invalid field");
+		return;
+	}
+	if (h->type == RP_FRAME_OPENED && k.to != s->id) {
+		p->ss->counters.frames_stale++;
+		return;
+	}
+	if (k.shards != p->shards || k.links != p->links) {
+		if (!peer_divide(p, k.shards, k.links))
+			return;
+	}
+	s = stream_find(p, h->hash);
+	if (s->state == STREAM_OPEN && k.from != s->remote_id)
+		stream_reset(s, true);
+	s->handshake_due |= h->type == RP_FRAME_OPEN;
+	stream_wake(s);
+	/* The peer has assumed other intervals, and learns the right ones from the answer. */
+	if (h->hash != s->first_hash || k.last_hash != s->last_hash)
+		return;
+	s->remote_id = k.from;
+	/* The peer may be waiting in rp_streams_confirm(), so credit becomes due at once. */
+	if (s->reported.frames != s->received.frames)
+		s->reported.frames = s->received.frames - CREDIT_FRAMES;
+	if (s->state == STREAM_OPENING && k.to == s->id)
+		stream_open(s, &k);
+}
+
+/* Passes a frame's payload to the user. Only bytes that cannot be used in place are buffered. */
+static void deliver(struct stream *s, const struct rte_mbuf *frame, uint32_t bytes)
+{
+	struct rp_streams *ss = s->peer->ss;
+	bool in_place = rp_bytebuf_used(&s->in) == 0 && !frame->next;
+	uint32_t offset = HEAD_BYTES;
+	int64_t taken = 0;
+	uint8_t *at;
+
+	if (in_place) {
+		taken = ss->ops->receive(ss->ctx, node_of(s),
+			(struct rp_span){rte_pktmbuf_mtod_offset(frame, uint8_t *, offset), bytes},
+			NULL, ss->now_ns);
+		offset += (uint32_t)RP_MAX(taken, (int64_t)0);
+	}
+	if (taken >= 0 && offset < frame->pkt_len) {
+		at = peer_bytebuf_push(s->peer, &s->in, frame->pkt_len - offset);
+		if (!at) {
+			stream_overflow(s);
+			return;
+		}
+		rp_mbuf_copy_out(frame, offset, at, frame->pkt_len - offset);
+	}
+	if (!in_place) {
+		taken = ss->ops->receive(ss->ctx, node_of(s),
+			(struct rp_span){s->in.data + s->in.consumed, rp_bytebuf_used(&s->in)},
+			NULL, ss->now_ns);
+		rp_bytebuf_consume(&s->in, (size_t)RP_MAX(taken, (int64_t)0));
+	}
+	if (taken < 0)
+		violation(ss, node_of(s), s, "a queue frame is malformed; resetting the stream");
+}
+
+/* Starts to receive the large record whose size is at `offset`. Returns false after a failure. */
+static bool large_begin(struct stream *s, const struct rte_mbuf *frame, uint32_t offset)
+{
+	struct rp_streams *ss = s->peer->ss;
+	uint8_t size[SIZE_BYTES];
+	struct rp_reader r = rp_reader_of(size, rp_mbuf_copy_out(frame, offset, size, SIZE_BYTES));
+	uint32_t bytes = rp_read_le32(&r);
+
+	if (frame->pkt_len < offset + SIZE_BYTES || bytes == 0 || bytes > INT32_MAX) {
+		violation(ss, node_of(s), s,
+			"a large record has no valid size; resetting the stream");
+		return false;
+	}
+	if (!large_charge(s->peer, bytes)) {
+		stream_overflow(s);
+		return false;
+	}
+	s->large.in = rp_buffer_new(ss->config.buffers, bytes);
+	s->large.in_bytes = bytes;
+	return true;
+}
+
+static RP_COLD void large_refuse(struct stream *s)
+{
+	large_drop_received(s);
+	violation(s->peer->ss, node_of(s), s, "a large record is malformed; resetting the stream");
+}
+
+/* Copies the payload of a LARGE frame to its buffer, and passes a complete record to the user. */
+static RP_NOINLINE void deliver_large(struct stream *s, const struct rte_mbuf *frame)
+{
+	struct rp_streams *ss = s->peer->ss;
+	struct large_lane *lane = &s->large;
+	uint32_t offset = HEAD_BYTES + (lane->in ? 0 : SIZE_BYTES), bytes = frame->pkt_len - offset;
+	struct rp_span record;
+	int64_t taken;
+
+	if (!lane->in) {
+		if (!large_begin(s, frame, HEAD_BYTES))
+			return;
+	}
+	if (bytes > lane->in_bytes - lane->in_received_bytes) {
+		large_refuse(s);
+		return;
+	}
+	rp_mbuf_copy_out(frame, offset, lane->in->data + lane->in_received_bytes, bytes);
+	lane->in_received_bytes += bytes;
+	if (lane->in_received_bytes < lane->in_bytes)
+		return;
+	record = (struct rp_span){lane->in->data, lane->in_bytes};
+	taken = ss->ops->receive(ss->ctx, node_of(s), record, lane->in, ss->now_ns);
+	if (taken == (int64_t)record.length)
+		large_drop_received(s);
+	else
+		large_refuse(s);
+}
+
+static RP_INLINE void on_data(struct stream *s, enum rp_stream_path path, bool is_large,
+	const struct rte_mbuf *frame, struct rp_reader *r)
+{
+	struct rp_streams *ss = s->peer->ss;
+	uint32_t from = rp_read_le32(r), to = rp_read_le32(r), sequence = rp_read_le32(r);
+	uint32_t bytes = frame->pkt_len - HEAD_BYTES;
+	struct position acked;
+
+	acked.frames = rp_read_le32(r);
+	acked.bytes = rp_read_le32(r);
+	if (unlikely(s->state != STREAM_OPEN || to != s->id)) {
+		ss->counters.frames_stale++;
+		return;
+	}
+	/* A frame was lost, or a delayed handshake frame has given this end an old id. */
+	if (unlikely(from != s->remote_id || sequence != s->received.frames)) {
+		stream_reset(s, true);
+		return;
+	}
+	if (unlikely(acked.frames - s->acked.frames > s->sent.frames - s->acked.frames ||
+		     acked.bytes - s->acked.bytes > s->sent.bytes - s->acked.bytes)) {
+		violation(ss, node_of(s), s, "credit for unsent data; resetting the stream");
+		return;
+	}
+	s->acked = acked;
+	s->received.frames += bytes > 0;
+	s->received.bytes += bytes;
+	s->received_bytes += bytes;
+	if (path == RP_STREAM_PATH_LINK)
+		ss->counters.link_received_bytes += bytes;
+	else
+		ss->counters.fallback_received_bytes += bytes;
+	if (unsent_bytes(s) > 0 || credit_is_due(s))
+		stream_wake(s);
+	if (unlikely(is_large))
+		deliver_large(s, frame);
+	else if (bytes > 0)
+		deliver(s, frame, bytes);
+}
+
+RP_FLATTEN bool rp_streams_on_frame(struct rp_streams *ss, uint64_t node, enum rp_stream_path path,
+	struct rte_mbuf *frame, uint64_t now_ns)
+{
+	struct stream_peer *p = peer_find(ss, node);
+	struct rp_frame_header h = {0};
+	uint8_t copy[HEAD_BYTES];
+	const uint8_t *head = rte_pktmbuf_mtod(frame, const uint8_t *);
+	struct rp_reader r;
+	struct stream *s;
+	uint64_t refused = ss->counters.frames_stale + ss->counters.violations;
+
+	ss->now_ns = now_ns;
+	ss->counters.frames_received++;
+	if (unlikely(frame->data_len < HEAD_BYTES)) {
+		rp_mbuf_copy_out(frame, 0, copy, HEAD_BYTES);
+		head = copy;
+	}
+	if (likely(frame->pkt_len >= HEAD_BYTES))
+		rp_frame_header_read(&h, head);
+	r = rp_reader_of(head + RP_FRAME_HEADER_BYTES, FIELDS_BYTES);
+	s = stream_find(p, h.hash);
+	if (unlikely(s && s->state == STREAM_BROKEN))
+		stream_reset(s, false);
+	/* An early OPEN does no harm, because this end sends its own when it has a path. */
+	if (unlikely(!p))
+		ss->counters.frames_stale += h.type != RP_FRAME_OPEN;
+	else if (unlikely(!s || !rp_frame_is_stream(h.type) ||
+			  h.length != frame->pkt_len - RP_FRAME_HEADER_BYTES))
+		violation(ss, node, NULL, "a stream frame is malformed");
+	else if (likely(h.type >= RP_FRAME_DATA))
+		on_data(s, path, h.type == RP_FRAME_LARGE, frame, &r);
+	else
+		on_handshake(s, &h, &r);
+	rp_mbuf_free(frame);
+	return refused == ss->counters.frames_stale + ss->counters.violations;
+}
+
+/* ---- Timers ---- */
+
+static void handshake_timed_out(struct stream_peer *p)
+{
+	p->ss->counters.timeouts++;
+	if (!p->warned)
+		RP_LOG(RP_LOG_LINK, RP_LOG_WARNING,
+			"node %s does not answer the stream handshake %s; check that the node is running, can reach this node, and has a compatible release",
+			RP_NODE_TEXT(p->by_node.key),
+			p->path == RP_STREAM_PATH_LINK ? "on its link" : "over the gRPC fallback");
+	p->warned = true;
+	peer_give_up(p);
+}
+
+static void stream_timer(struct stream *s)
+{
+	struct rp_streams *ss = s->peer->ss;
+
+	s->retry_ns = RP_NEVER;
+	stream_wake(s);
+	if (s->state == STREAM_OPEN && s->peer->path == RP_STREAM_PATH_FALLBACK) {
+		/* A repeated OPENED fails if the peer has reset and cannot call this node. */
+		s->handshake_due = true;
+		stream_retry_in(s, ss->config.dead_after_ns / 3);
+	}
+	if (s->state != STREAM_OPENING)
+		return;
+	s->handshake_due = true;
+	stream_retry_in(s, OPEN_RETRY_NS);
+	if (s->peer->reachable && ss->now_ns - s->opening_ns >= ss->config.dead_after_ns)
+		handshake_timed_out(s->peer);
+}
+
+/* Frees a large bytebuf that is empty, or schedules another attempt. */
+static void trim(struct stream_peer *p, struct rp_bytebuf *b)
+{
+	if (b->capacity > BYTEBUF_KEEP_BYTES && rp_bytebuf_used(b) == 0)
+		peer_bytebuf_free(p, b);
+	else if (b->capacity > BYTEBUF_KEEP_BYTES)
+		p->ss->trim_ns = p->ss->now_ns + TRIM_NS;
+}
+
+static RP_NOINLINE void run_timers(struct rp_streams *ss)
+{
+	bool trimming = ss->now_ns >= ss->trim_ns;
+
+	ss->timer_ns = RP_NEVER;
+	if (trimming)
+		ss->trim_ns = RP_NEVER;
+	for (uint32_t i = 0; i < ss->peer_count; i++) {
+		struct stream_peer *p = ss->peers[i];
+
+		for (struct stream *s = p->streams; s < p->streams + p->stream_count; s++) {
+			if (s->retry_ns <= ss->now_ns)
+				stream_timer(s);
+			ss->timer_ns = RP_MIN(ss->timer_ns, s->retry_ns);
+			if (trimming) {
+				trim(p, &s->out);
+				trim(p, &s->in);
+			}
+		}
+	}
+	ss->timer_ns = RP_MIN(ss->timer_ns, ss->trim_ns);
+}
+
+RP_FLATTEN bool rp_streams_poll(struct rp_streams *ss, uint64_t now_ns)
+{
+	uint64_t frames = ss->counters.frames_sent;
+	struct rp_list due, *n;
+
+	ss->now_ns = now_ns;
+	ss->polls++;
+	if (unlikely(now_ns >= ss->timer_ns))
+		run_timers(ss);
+	if (rp_list_empty(&ss->due))
+		return false;
+	rp_list_init(&due);
+	rp_list_splice_back(&due, &ss->due);
+	while ((n = rp_list_pop_front(&due)))
+		stream_flush(rp_list_entry(n, struct stream, due));
+	return ss->counters.frames_sent != frames;
+}
+
+uint64_t rp_streams_next_deadline(const struct rp_streams *ss)
+{
+	return rp_list_empty(&ss->due) ? ss->timer_ns : 0;
+}
+
+bool rp_streams_confirm(struct rp_streams *ss)
+{
+	bool confirmed = true;
+
+	for (uint32_t i = 0; i < ss->peer_count; i++) {
+		const struct stream_peer *p = ss->peers[i];
+
+		for (struct stream *s = p->streams; s < p->streams + p->stream_count; s++) {
+			if (s->acked.frames == s->sent.frames)
+				continue;
+			confirmed = false;
+			if (s->asked_frames == s->sent.frames)
+				continue;
+			s->asked_frames = s->sent.frames;
+			s->handshake_due = true;
+			stream_wake(s);
+		}
+	}
+	return confirmed;
+}
+
+/* ---- Inspection ---- */
+
+bool rp_streams_idle(const struct rp_streams *ss)
+{
+	for (uint32_t i = 0; i < ss->peer_count; i++) {
+		const struct stream_peer *p = ss->peers[i];
+
+		for (const struct stream *s = p->streams; s < p->streams + p->stream_count; s++) {
+			if (unsent_bytes(s) > 0 || (s->call && s->state == STREAM_OPEN))
+				return false;
+		}
+	}
+	return true;
+}
+
+static void add_peer_info(const struct stream_peer *p, struct rp_streams_info *info)
+{
+	info->buffer_bytes += p->memory_bytes;
+	for (const struct stream *s = p->streams; s < p->streams + p->stream_count; s++) {
+		info->queued_bytes += unsent_bytes(s);
+		if (s->state != STREAM_OPEN)
+			continue;
+		info->open++;
+		if (p->path == RP_STREAM_PATH_LINK)
+			info->on_link[rp_hash_pick(s->first_hash, p->bundle_links)]++;
+		else
+			info->fallback++;
+	}
+}
+
+void rp_streams_info(const struct rp_streams *ss, uint64_t node, struct rp_streams_info *info)
+{
+	const struct stream_peer *p = peer_find(ss, node);
+
+	*info = (struct rp_streams_info){0};
+	if (p)
+		add_peer_info(p, info);
+	for (uint32_t i = 0; node == 0 && i < ss->peer_count; i++)
+		add_peer_info(ss->peers[i], info);
+}
+
+uint32_t rp_streams_index_end(const struct rp_streams *ss)
+{
+	return ss->peer_count * PEER_STREAMS_MAX;
+}
+
+bool rp_streams_at(const struct rp_streams *ss, uint32_t index, struct rp_stream_info *info)
+{
+	const struct stream_peer *p = ss->peers[index / PEER_STREAMS_MAX];
+	const struct stream *s;
+
+	if (index % PEER_STREAMS_MAX >= p->stream_count)
+		return false;
+	s = &p->streams[index % PEER_STREAMS_MAX];
+	*info = (struct rp_stream_info){
+		.node = node_of(s),
+		.first_hash = s->first_hash,
+		.last_hash = s->last_hash,
+		.path = p->path,
+		.link = rp_hash_pick(s->first_hash, p->bundle_links),
+		.open = s->state == STREAM_OPEN,
+		.version = s->state == STREAM_OPEN ? s->version : 0,
+		.queued_bytes = unsent_bytes(s),
+		.credit_bytes = credit_bytes(s),
+		.sent_bytes = s->sent_bytes,
+		.received_bytes = s->received_bytes,
+		.resets = s->resets,
+	};
+	return true;
+}
+
+const struct rp_stream_counters *rp_streams_counters(const struct rp_streams *ss)
+{
+	return &ss->counters;
+}

@@ -1,0 +1,210 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Scores queues and consumers, and keeps the first rows. See ranking.h. */
+
+#include <string.h>
+
+#include <dataplane/shard/ranking.h>
+
+/** A message that has been delivered this often counts as a poison message. */
+#define POISON_DELIVERIES 5
+
+/* The context of the listing's callbacks. */
+struct step {
+	struct rp_ranking *r;
+	const struct rp_queues *queues;
+	uint32_t shard;
+	size_t contains_bytes;
+};
+
+/* Compares a name with a string as strcmp() does. A name contains no zero byte. */
+static int name_compare(struct rp_span name, const char *text)
+{
+	for (size_t i = 0; i < name.length; i++)
+		if (name.data[i] != (uint8_t)text[i])
+			return name.data[i] - (uint8_t)text[i];
+	return text[name.length] ? -1 : 0;
+}
+
+static bool name_contains(struct rp_span name, const char *text, size_t length)
+{
+	for (size_t i = 0; i + length <= name.length; i++)
+		if (name.data[i] == (uint8_t)text[0] && memcmp(name.data + i, text, length) == 0)
+			return true;
+	return false;
+}
+
+static bool name_selected(const struct step *s, struct rp_span name)
+{
+	const struct rp_ranking_query *q = &s->r->query;
+
+	return name_compare(name, q->after) > 0 &&
+	       (s->contains_bytes == 0 || name_contains(name, q->contains, s->contains_bytes)) &&
+	       (!q->dead_letters || rp_queues_is_dead_letter_queue(s->queues, name));
+}
+
+static bool precedes(uint64_t score, struct rp_span name, const struct rp_ranking_row *other)
+{
+	return score != other->score ? score > other->score
+				     : name_compare(name, other->row.name) < 0;
+}
+
+/* Counts a selected row. Returns the row to fill, or NULL if the row is not among the first. */
+static struct rp_datapath_view_row *offer(const struct step *s, uint64_t score, struct rp_span name)
+{
+	struct rp_ranking *r = s->r;
+	struct rp_ranking_row *row;
+	uint32_t low = 0, high;
+
+	r->matched++;
+	if (r->count < r->query.limit)
+		row = &r->rows[r->count];
+	else if (precedes(score, name, r->sorted[r->count - 1]))
+		row = r->sorted[--r->count];
+	else
+		return NULL;
+	for (high = r->count; low < high;) {
+		uint32_t middle = (low + high) / 2;
+
+		if (precedes(score, name, r->sorted[middle]))
+			high = middle;
+		else
+			low = middle + 1;
+	}
+	memmove(r->sorted + low + 1, r->sorted + low, (r->count++ - low) * sizeof(r->sorted[0]));
+	r->sorted[low] = row;
+	row->score = score;
+	row->shard = s->shard;
+	*rp_span_write((uint8_t *)row->row.name, name) = '\0';
+	return &row->row;
+}
+
+static enum rp_queue_problem problem_of(const struct step *s, const struct rp_queue_info *q)
+{
+	bool unattended = q->consumers_local + q->consumers_remote == 0;
+	/* A queue that drops its oldest messages is meant to be full. */
+	bool refuses = q->counters.outcomes[RP_QUEUE_OVERFLOWED] == 0;
+	uint64_t depth = q->depth, bytes = q->bytes;
+
+	if (q->refuses_tasks)
+		return RP_QUEUE_PROBLEM_OUTCOMES;
+	if (depth == 0)
+		return q->failing ? RP_QUEUE_PROBLEM_FAILING : RP_QUEUE_PROBLEM_NONE;
+	/* The bytes never reach their limit exactly, so a refusal shows that the queue is full. */
+	if (refuses && (depth >= q->depth_max ||
+			       (bytes * 10 >= q->bytes_max * 9 && q->counters.refused_bytes > 0)))
+		return RP_QUEUE_PROBLEM_FULL;
+	if (q->failing)
+		return RP_QUEUE_PROBLEM_FAILING;
+	if (refuses && (depth * 10 >= q->depth_max * 9ull || bytes * 10 >= q->bytes_max * 9))
+		return RP_QUEUE_PROBLEM_NEARLY_FULL;
+	if (q->oldest_deliveries >= POISON_DELIVERIES)
+		return RP_QUEUE_PROBLEM_POISON;
+	if (q->parked > 0)
+		return RP_QUEUE_PROBLEM_PARKED;
+	if (unattended && rp_queues_is_dead_letter_queue(s->queues, q->name))
+		return RP_QUEUE_PROBLEM_DEAD_LETTERS;
+	if (unattended && q->ready > 0 && q->ready_oldest_ns >= s->r->query.stuck_ns)
+		return RP_QUEUE_PROBLEM_NO_CONSUMER;
+	/* With the default deadline, a job would fail before it has waited for `stuck_ns`. */
+	if (q->ready_oldest_ns < s->r->query.stuck_ns / 3)
+		return RP_QUEUE_PROBLEM_NONE;
+	if (q->unmatched && !unattended)
+		return RP_QUEUE_PROBLEM_UNMATCHED;
+	return q->saturated ? RP_QUEUE_PROBLEM_SATURATED : RP_QUEUE_PROBLEM_NONE;
+}
+
+static enum rp_queue_problem problem_of_outcomes(const struct rp_queue_info *q)
+{
+	return q->tasks[RP_TASK_FAILED] > 0 ? RP_QUEUE_PROBLEM_FAILED_TASKS : RP_QUEUE_PROBLEM_NONE;
+}
+
+static uint64_t queue_score(const struct step *s, const struct rp_queue_info *q)
+{
+	switch (s->r->query.order) {
+	case RP_RANKING_NAME:
+		break;
+	case RP_RANKING_UNACKED:
+		return q->unacked;
+	case RP_RANKING_OLDEST:
+		return RP_MAX(q->ready_oldest_ns, q->unacked_oldest_ns);
+	case RP_RANKING_PROBLEMS:
+		return RP_MAX(problem_of(s, q), problem_of_outcomes(q));
+	case RP_RANKING_SILENT:
+		return q->silent_ns;
+	case RP_RANKING_FAILURES:
+		return q->recent.failed;
+	case RP_RANKING_MESSAGES:
+		return q->depth;
+	case RP_RANKING_BYTES:
+		return q->bytes;
+	case RP_RANKING_CONSUMERS:
+		return q->consumers_local + q->consumers_remote;
+	case RP_RANKING_ENQUEUED:
+		return q->counters.enqueued;
+	}
+	return 0;
+}
+
+static void on_queue(void *ctx, const struct rp_queue_info *info)
+{
+	const struct step *s = ctx;
+	struct rp_datapath_view_row *row;
+	uint64_t score;
+
+	if (!info->local || !name_selected(s, info->name))
+		return;
+	score = queue_score(s, info);
+	if (s->r->query.order == RP_RANKING_PROBLEMS && score == RP_QUEUE_PROBLEM_NONE)
+		return;
+	row = offer(s, score, info->name);
+	if (!row)
+		return;
+	row->queue = *info;
+	rp_queue_describe(s->queues, info->name, &row->details);
+}
+
+static bool consumer_has_problem(const struct rp_queue_consumer_info *c, uint64_t stuck_ns)
+{
+	const struct rp_queue_worker_info *w = &c->worker;
+
+	if (rp_ranking_is_stuck(c, stuck_ns) || c->recalls >= RP_RANKING_RECALLS)
+		return true;
+	return w->is_ejected || w->is_silent || w->is_slow || rp_ranking_is_hung(w, stuck_ns);
+}
+
+static void on_consumer(void *ctx, const struct rp_queue_consumer_info *info)
+{
+	const struct step *s = ctx;
+	enum rp_ranking_order order = s->r->query.order;
+	struct rp_span match = info->match;
+	struct rp_datapath_view_row *row;
+
+	if (!info->dispatched || !name_selected(s, info->name))
+		return;
+	if (order == RP_RANKING_PROBLEMS && !consumer_has_problem(info, s->r->query.stuck_ns))
+		return;
+	row = offer(s,
+		order == RP_RANKING_NAME      ? 0
+		: order == RP_RANKING_UNACKED ? info->unacked
+		: order == RP_RANKING_OLDEST  ? info->oldest_ns
+					      : info->silent_ns,
+		info->name);
+	if (!row)
+		return;
+	row->consumer = *info;
+	match.length = RP_MIN(match.length, sizeof(row->match) - 1);
+	*rp_span_write((uint8_t *)row->match, match) = '\0';
+}
+
+void rp_ranking_step(struct rp_ranking *r, const struct rp_queues *queues, uint32_t shard)
+{
+	const struct rp_queue_page page = {.cursor = r->cursor, .rows_max = RP_RANKING_STEP_ROWS};
+	struct step s = {.r = r,
+		.queues = queues,
+		.shard = shard,
+		.contains_bytes = strlen(r->query.contains)};
+
+	r->cursor = r->query.consumers ? rp_queue_list_consumers(queues, &page, on_consumer, &s)
+				       : rp_queues_list(queues, &page, on_queue, &s);
+}

@@ -1,0 +1,706 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The loop of a shard. No other file in this folder does I/O. An iteration reads the
+ * rings, receives from the ports, polls the datapath, transmits, and flushes the rings. Between
+ * iterations, rp_shard_main() records statistics and sleeps if the shard has been idle for long
+ * enough.
+ */
+
+#include <errno.h>
+#include <poll.h>
+#include <sched.h>
+#include <stdlib.h>
+#include <sys/prctl.h>
+#include <sys/random.h>
+#include <time.h>
+
+#include <rte_cycles.h>
+#include <rte_mbuf.h>
+
+#include <base/util/log.h>
+#include <durable/durable.h>
+#include <net/port/quiesce.h>
+#include <net/port/tap.h>
+#include <dataplane/shard/shard.h>
+#include <queue/check/pace.h>
+#ifdef RP_CHECK_INVARIANTS
+#include <durable/check/check.h>
+#include <queue/check/check.h>
+#endif
+
+#include "load_priv.h"
+#include "sleep_priv.h"
+
+/* Ethernet frames that are received or transmitted in one call. */
+#define BURST 32
+/* The average cost of the invariant checker, for each busy iteration. */
+#define CONDITIONS_PER_ITERATION 100
+/** The most ring messages that a single call receives. */
+#define RING_BUDGET 64
+/** An iteration reads further batches from full rings for this long. */
+#define RING_TIME_NS RP_NS_PER_MS
+/** Bursts that are received from one port in one iteration, so that no port starves the others. */
+#define RX_BURSTS_MAX 4
+/** The range of the retransmission timeout's floor. See record_gap(). */
+#define RTO_FLOOR_NS (5 * RP_NS_PER_MS)
+#define RTO_FLOOR_NS_MAX (200 * RP_NS_PER_MS)
+/* A long iteration is remembered for one to two windows of this length. */
+#define GAP_WINDOW_NS (10 * RP_NS_PER_S)
+
+struct rp_shard {
+	struct rp_datapath *datapath;
+	struct rp_ring_endpoint *endpoint;
+	struct rp_clock_reader clock;
+	struct rp_port_queue
+		*ports[RP_DATAPATH_PORTS_MAX]; /* NULL where another shard transmits. */
+	uint32_t port_count;
+	bool polls;	       /* The shard has at least one device queue. */
+	bool has_early_frames; /* The datapath has received frames since the last iteration. */
+	struct rp_ktcp *ktcp;
+	struct rp_protocol protocols[RP_SHARD_PROTOCOLS_MAX];
+	uint32_t protocol_count;
+	bool poll; /* The shard busy-polls and never sleeps. */
+	uint64_t idle_spin_ns, idle_since_ns;
+	uint64_t spin_after_ns; /* Until this time, other threads need the CPU. */
+	int64_t wall_offset_ns;
+	/*
+	 * Lets another thread pause this lcore while a port is reconfigured. See
+	 * net/port/quiesce.h.
+	 */
+	struct rp_quiesce_lcore *quiesce;
+	struct rp_tap tap;
+	/*
+	 * The longest iterations of the current and the previous window, the start of the current
+	 * window, and the floor that was last set.
+	 */
+	uint64_t gap_ns_max[2], gap_window_ns, rto_floor_ns;
+	struct shard_load load;
+	struct check_pace check_pace;
+	_Atomic uint32_t iterations; /* Written by the shard and read by any thread. */
+	/* Any thread may write `stop`, so the flag has its own cache line. */
+	_Alignas(RP_CACHE_LINE) atomic_bool stop;
+	struct rp_ring_set *rings;
+};
+
+/* ---- the datapath's callbacks ---- */
+
+static int shard_post(void *ctx, unsigned to, const struct rp_ring_msg *m)
+{
+	struct rp_shard *s = ctx;
+
+	return rp_ring_post(s->endpoint, to == RP_DATAPATH_CONTROL ? RP_RING_CONTROL : to, m);
+}
+
+static bool shard_congested(void *ctx)
+{
+	struct rp_shard *s = ctx;
+
+	return rp_ring_backlog(s->endpoint, RP_RING_CONTROL) > 0;
+}
+
+static void shard_random(void *ctx, void *out, size_t length)
+{
+	uint8_t *p = out;
+
+	while (length > 0) {
+		ssize_t n = getrandom(p, length, 0);
+
+		if (n > 0) {
+			p += n;
+			length -= (size_t)n;
+		}
+	}
+}
+
+static int shard_send_capture(void *ctx, struct rte_mbuf *block)
+{
+	struct rp_ring_msg m = {.type = RP_RING_MSG_CAPTURE, .mbuf = block};
+
+	return shard_post(ctx, RP_DATAPATH_CONTROL, &m);
+}
+
+static const struct rp_datapath_ops shard_datapath_ops = {
+	.post = shard_post,
+	.behind = shard_congested,
+	.random = shard_random,
+};
+
+/* ---- creation ---- */
+
+struct rp_shard *rp_shard_create(const struct rp_shard_config *config)
+{
+	struct rp_datapath_config datapath = config->datapath;
+	struct rp_shard *s = aligned_alloc(RP_CACHE_LINE, sizeof(*s));
+
+	if (!s)
+		return NULL;
+	*s = (struct rp_shard){
+		.endpoint = rp_ring_endpoint(config->rings, datapath.shard),
+		.port_count = datapath.port_count,
+		.ktcp = config->ktcp,
+		.poll = config->poll,
+		.idle_spin_ns = config->idle_spin_ns,
+		.rings = config->rings,
+	};
+	s->tap = (struct rp_tap){.post = shard_send_capture, .ctx = s};
+	rp_clock_reader_init(&s->clock, config->clock);
+	datapath.ports_foreign = 0;
+	for (uint32_t i = 0; i < s->port_count; i++) {
+		s->ports[i] = config->ports[i];
+		s->polls |= s->ports[i] != NULL;
+		datapath.ports_foreign |= (uint32_t)(s->ports[i] == NULL) << i;
+	}
+	datapath.ktcp = config->ktcp ? rp_ktcp_transport(config->ktcp) : NULL;
+	s->datapath =
+		rp_datapath_create(&datapath, &shard_datapath_ops, s, rp_clock_now(&s->clock));
+	if (s->datapath)
+		return s;
+	free(s);
+	return NULL;
+}
+
+void rp_shard_destroy(struct rp_shard *s)
+{
+	if (!s)
+		return;
+	/* The control thread no longer reads the rings, so discard the last capture block. */
+	rte_pktmbuf_free(s->tap.block);
+	rp_datapath_destroy(s->datapath);
+	free(s);
+}
+
+uint32_t rp_shard_iterations(const struct rp_shard *s)
+{
+	return atomic_load_explicit(&s->iterations, memory_order_relaxed);
+}
+
+void rp_shard_request_stop(struct rp_shard *s)
+{
+	atomic_store(&s->stop, true);
+	rp_ring_wake(s->rings, rp_ring_endpoint_id(s->endpoint));
+}
+
+int rp_shard_add_protocol(struct rp_shard *s, const struct rp_protocol *protocol)
+{
+	if (s->protocol_count == RP_SHARD_PROTOCOLS_MAX)
+		return -ENOSPC;
+	s->protocols[s->protocol_count++] = *protocol;
+	return 0;
+}
+
+struct rp_datapath *rp_shard_datapath(struct rp_shard *s)
+{
+	return s->datapath;
+}
+
+/* ---- one iteration ---- */
+
+static void on_impair(struct rp_shard *s, const struct rp_ring_msg *m)
+{
+	struct rp_ring_msg done = {
+		.type = RP_RING_MSG_COMMAND_DONE, .command_done.token = m->impair.token};
+	const struct rp_impair_spec *spec = m->impair.spec;
+
+	if (m->impair.port < s->port_count && s->ports[m->impair.port])
+		rp_port_impair_set(s->ports[m->impair.port], true, spec);
+	shard_post(s, RP_DATAPATH_CONTROL, &done);
+}
+
+/*
+ * Starts or stops a capture. Stopping sends the last block before the response, so the control
+ * thread then has the complete capture.
+ */
+static void on_tap(struct rp_shard *s, const struct rp_ring_msg *m)
+{
+	struct rp_ring_msg done = {
+		.type = RP_RING_MSG_COMMAND_DONE, .command_done.token = m->tap.token};
+
+	if (m->tap.config)
+		rp_tap_start(&s->tap, m->tap.config);
+	else
+		rp_tap_stop(&s->tap);
+	shard_post(s, RP_DATAPATH_CONTROL, &done);
+}
+
+/*
+ * Returns the wall-clock time for captured frames. The clock is read again, because a capture needs
+ * finer timestamps than one per iteration.
+ */
+static uint64_t tap_now(struct rp_shard *s)
+{
+	uint64_t now_ns = rp_clock_now(&s->clock);
+
+	return now_ns + (uint64_t)s->clock.wall_offset_ns;
+}
+
+/* Fills the fields of a snapshot that the datapath does not know. */
+static void fill_snapshot(struct rp_shard *s, struct rp_datapath_snapshot *snap)
+{
+	snap->loop = s->load.loop;
+	snap->loop.gap_ns_max = RP_MAX(s->gap_ns_max[0], s->gap_ns_max[1]);
+	_Static_assert(sizeof(struct rp_ktcp_counters) <= sizeof(snap->ktcp), "they fit");
+	snap->has_ktcp = s->ktcp != NULL;
+	if (s->ktcp)
+		memcpy(snap->ktcp, rp_ktcp_counters(s->ktcp), sizeof(struct rp_ktcp_counters));
+}
+
+/*
+ * Processes a message of the control thread. The loop handles the messages that concern devices or
+ * the loop itself, and the datapath handles the rest.
+ */
+static void on_control_message(struct rp_shard *s, const struct rp_ring_msg *m, uint64_t now_ns)
+{
+	if (m->type == RP_RING_MSG_IMPAIR) {
+		on_impair(s, m);
+		return;
+	}
+	if (m->type == RP_RING_MSG_TAP) {
+		on_tap(s, m);
+		return;
+	}
+	if (m->type == RP_RING_MSG_SNAPSHOT)
+		fill_snapshot(s, m->snapshot.out);
+	if (m->type == RP_RING_MSG_SET_LIMITS)
+		s->idle_spin_ns = m->set_limits.idle_spin_ns;
+	rp_datapath_on_message(s->datapath, RP_DATAPATH_CONTROL, m, now_ns);
+}
+
+/* Processes a batch of ring messages, and returns their number. */
+static unsigned poll_ring_batch(struct rp_shard *s, uint64_t now_ns)
+{
+	struct rp_ring_msg m[RING_BUDGET];
+	uint8_t from[RING_BUDGET];
+	unsigned n = rp_ring_recv_any(s->endpoint, m, from, RING_BUDGET);
+
+	if (n > 0)
+		shard_load_burst(&s->load, &s->load.loop.ring_bursts, n);
+	for (unsigned i = 0; i < n; i++) {
+		if (from[i] == RP_RING_CONTROL)
+			on_control_message(s, &m[i], now_ns);
+		else
+			rp_datapath_on_message(s->datapath, from[i], &m[i], now_ns);
+	}
+	return n;
+}
+
+/*
+ * Processes ring messages, and returns true if there were any. With one batch in each iteration, a
+ * message behind another tenant's flood would also wait for the other work of many iterations.
+ */
+static bool poll_rings(struct rp_shard *s, uint64_t now_ns)
+{
+	unsigned count = poll_ring_batch(s, now_ns);
+
+	if (count == 0)
+		return false;
+	while (count == RING_BUDGET && rp_clock_now(&s->clock) - now_ns < RING_TIME_NS)
+		count = poll_ring_batch(s, now_ns);
+	return true;
+}
+
+/* Processes the completions of the helper threads. Returns true if there were any. */
+static bool poll_helpers(struct rp_shard *s, uint64_t now_ns)
+{
+	struct rp_ring_msg m;
+	unsigned n = 0;
+
+	for (; n < RP_RING_HELPER_SLOTS && rp_ring_helper_recv(s->endpoint, &m); n++)
+		rp_datapath_on_message(s->datapath, RP_DATAPATH_CONTROL, &m, now_ns);
+	return n > 0;
+}
+
+/* Notifies the IP layer when a port's carrier comes up or a bond fails over. */
+static void follow_link(struct rp_shard *s, uint32_t port, uint64_t now_ns)
+{
+	enum rp_port_link_event event = rp_port_link_event(s->ports[port]);
+
+	if (event == RP_PORT_LINK_CAME_UP)
+		rp_net_link_up(rp_tcp_net(rp_datapath_tcp(s->datapath, port)), now_ns);
+	else if (event == RP_PORT_LINK_FAILED_OVER)
+		rp_net_announce(rp_tcp_net(rp_datapath_tcp(s->datapath, port)), now_ns);
+}
+
+/* Receives from the ports. Returns true if any frame arrived. */
+static bool poll_ports(struct rp_shard *s, uint64_t now_ns)
+{
+	struct rte_mbuf *burst[BURST];
+	bool busy = false;
+
+	for (uint32_t p = 0; p < s->port_count; p++) {
+		if (s->ports[p])
+			follow_link(s, p, now_ns);
+		for (unsigned i = 0; s->ports[p] && i < RX_BURSTS_MAX; i++) {
+			uint16_t n = rp_port_rx(s->ports[p], burst, BURST, now_ns);
+
+			if (n == 0)
+				break;
+			shard_load_burst(&s->load, &s->load.loop.rx_bursts, n);
+			if (rp_tap_is_on(&s->tap))
+				rp_tap_frames(&s->tap, p, false, burst, n, tap_now(s));
+			rp_datapath_rx(s->datapath, p, burst, n, now_ns);
+			busy = true;
+			if (n < BURST)
+				break;
+		}
+	}
+	return busy;
+}
+
+/*
+ * Transmits the datapath's output, and returns true if there was any. Frames that the port cannot
+ * accept stay in the TCP stack, so a full device causes no drops.
+ */
+static bool poll_transmit(struct rp_shard *s, uint64_t now_ns)
+{
+	struct rte_mbuf *out[BURST];
+	bool busy = false;
+
+	for (uint32_t p = 0; p < s->port_count; p++) {
+		if (!s->ports[p])
+			continue;
+		for (;;) {
+			unsigned space = rp_port_tx_space(s->ports[p]);
+			unsigned n = rp_datapath_tx(s->datapath, p, out, RP_MIN(space, BURST));
+
+			if (rp_tap_is_on(&s->tap))
+				rp_tap_frames(&s->tap, p, true, out, n, tap_now(s));
+			rp_port_tx_burst(s->ports[p], out, n, now_ns);
+			busy |= n > 0;
+			if (n < BURST)
+				break;
+		}
+		busy |= rp_port_tx_flush(s->ports[p], now_ns);
+	}
+	return busy;
+}
+
+/* Checks the invariants of the queues from time to time, if the daemon has the checker. */
+static void check_invariants(struct rp_shard *s)
+{
+#ifdef RP_CHECK_INVARIANTS
+	s->check_pace.conditions_per_call = CONDITIONS_PER_ITERATION;
+	rp_queues_assert(rp_datapath_queues(s->datapath), rp_durable_check, &s->check_pace);
+#endif
+}
+
+/*
+ * Reads the input of the local protocols, and returns true if there was any. The newest protocol
+ * comes first, because that may be a client on this lcore, whose requests an older protocol reads.
+ */
+static bool receive_local(struct rp_shard *s, uint64_t now_ns)
+{
+	bool busy = false;
+
+	for (uint32_t i = s->protocol_count; i > 0; i--) {
+		const struct rp_protocol *p = &s->protocols[i - 1];
+
+		if (p->is_local)
+			busy |= p->receive(p->ctx, now_ns);
+	}
+	return busy;
+}
+
+/* Runs one iteration. Returns true if the iteration did work or left work for the next. */
+static bool iterate(struct rp_shard *s, uint64_t now_ns)
+{
+	const struct rp_protocol *end = s->protocols + s->protocol_count;
+	bool busy, has_local_input, has_flushed = false;
+
+	rp_datapath_set_now(s->datapath, now_ns);
+	busy = poll_rings(s, now_ns);
+	busy |= poll_helpers(s, now_ns);
+	busy |= poll_ports(s, now_ns);
+	busy |= s->has_early_frames;
+	s->has_early_frames = false;
+	/*
+	 * The acks of local consumers free buffers that are still in the CPU's cache, so the acks
+	 * precede the messages of the links, which take those buffers.
+	 */
+	has_local_input = receive_local(s, now_ns);
+	/*
+	 * The protocols read in this iteration what a port's clients have sent, and their responses
+	 * leave in this iteration too. A response then also carries the ACK of its request.
+	 */
+	if (busy)
+		rp_datapath_poll_tcp(s->datapath, now_ns);
+	busy |= has_local_input;
+	busy |= s->ktcp && rp_ktcp_poll(s->ktcp, now_ns) > 0;
+	for (const struct rp_protocol *p = s->protocols; p < end; p++) {
+		if (!p->is_local)
+			busy |= p->receive(p->ctx, now_ns);
+	}
+	busy |= rp_datapath_poll(s->datapath, now_ns);
+	for (const struct rp_protocol *p = s->protocols; p < end; p++)
+		has_flushed |= p->flush && p->flush(p->ctx, now_ns);
+	if (has_flushed)
+		rp_datapath_poll_tcp(s->datapath, now_ns);
+	busy |= has_flushed;
+	busy |= poll_transmit(s, now_ns);
+	if (rp_tap_is_on(&s->tap))
+		rp_tap_flush(&s->tap, !busy, tap_now(s));
+	busy |= rp_ring_flush(s->endpoint) > 0;
+	if (busy)
+		check_invariants(s);
+	return busy;
+}
+
+/* ---- between iterations ---- */
+
+static void follow_wall_clock(struct rp_shard *s)
+{
+	if (s->wall_offset_ns == s->clock.wall_offset_ns)
+		return;
+	s->wall_offset_ns = s->clock.wall_offset_ns;
+	rp_datapath_set_wall_offset(s->datapath, s->wall_offset_ns);
+}
+
+/*
+ * Records the duration of an iteration and adapts the floor of the retransmission timeout. A loop
+ * that stalls processes no ACKs during the stall, so a timeout shorter than the stall would cause
+ * spurious retransmissions.
+ */
+static void record_gap(struct rp_shard *s, uint64_t gap_ns, uint64_t now_ns)
+{
+	uint64_t floor_ns;
+
+	if (now_ns - s->gap_window_ns > GAP_WINDOW_NS) {
+		s->gap_window_ns = now_ns;
+		s->gap_ns_max[1] = s->gap_ns_max[0];
+		s->gap_ns_max[0] = 0;
+	}
+	if (gap_ns <= s->gap_ns_max[0])
+		return;
+	s->gap_ns_max[0] = gap_ns;
+	floor_ns = 2 * RP_MAX(s->gap_ns_max[0], s->gap_ns_max[1]);
+	floor_ns = RP_MIN(RP_MAX(floor_ns, RTO_FLOOR_NS), RTO_FLOOR_NS_MAX);
+	if (floor_ns != s->rto_floor_ns) {
+		s->rto_floor_ns = floor_ns;
+		rp_datapath_set_rto_floor(s->datapath, floor_ns);
+	}
+}
+
+/* Returns the earliest deadline of the datapath and the ports. */
+static uint64_t wake_at(const struct rp_shard *s)
+{
+	uint64_t at = rp_datapath_next_deadline(s->datapath);
+
+	for (uint32_t p = 0; p < s->port_count; p++)
+		if (s->ports[p])
+			at = RP_MIN(at, rp_port_next_ns(s->ports[p]));
+	return at;
+}
+
+/* Returns true if a port still has frames that its device did not accept. */
+static bool is_full(const struct rp_shard *s)
+{
+	for (uint32_t p = 0; p < s->port_count; p++)
+		if (s->ports[p] && rp_port_tx_space(s->ports[p]) < RP_PORT_TX_PENDING_MAX)
+			return true;
+	return false;
+}
+
+/* Waits for `sleep_ns`. Returns true if one of the descriptors or a signal has ended the wait. */
+static bool wait_for(struct rp_shard *s, struct pollfd *fds, unsigned count, uint64_t sleep_ns)
+{
+	const struct timespec ts = {.tv_sec = (time_t)(sleep_ns / RP_NS_PER_S),
+		.tv_nsec = (long)(sleep_ns % RP_NS_PER_S)};
+	int ready;
+
+	s->load.loop.sleeps++;
+	if (s->quiesce)
+		rp_quiesce_rest_begin(s->quiesce);
+	ready = ppoll(fds, count, &ts, NULL);
+	if (s->quiesce)
+		rp_quiesce_rest_end(s->quiesce);
+	return ready != 0;
+}
+
+/*
+ * Alternates short sleeps with polls of the ports, until there is work or the deadline `at_ns` has
+ * come. All other work wakes a descriptor, so a sleep that has timed out needs no whole iteration.
+ */
+static void doze(
+	struct rp_shard *s, struct pollfd *fds, unsigned count, uint64_t at_ns, uint64_t now_ns)
+{
+	const uint64_t end_ns = RP_MIN(at_ns, now_ns + SHARD_DOZE_NS_MAX);
+
+	while (now_ns < end_ns && !s->has_early_frames) {
+		uint64_t sleep_ns = shard_sleep_ns(at_ns, now_ns, now_ns - s->idle_since_ns,
+			/* polls= */ true, /* full= */ false);
+		bool is_woken = wait_for(s, fds, count, sleep_ns);
+
+		if (is_woken)
+			return;
+		now_ns = rp_clock_now(&s->clock);
+		s->has_early_frames = poll_ports(s, now_ns);
+	}
+}
+
+/* Sleeps until `at_ns` at most, or until a port, a ring or one of the descriptors has work. */
+static void sleep_until(struct rp_shard *s, struct pollfd *fds, unsigned count, bool polls,
+	uint64_t at_ns, uint64_t now_ns)
+{
+	const bool full = is_full(s);
+	uint64_t sleep_ns = shard_sleep_ns(at_ns, now_ns, now_ns - s->idle_since_ns, polls, full);
+
+	if (sleep_ns == 0 || (s->ktcp && rp_ktcp_pending(s->ktcp)))
+		return;
+	if (!rp_ring_sleep_begin(s->endpoint))
+		return;
+	if (polls && !full)
+		doze(s, fds, count, at_ns, now_ns);
+	else
+		wait_for(s, fds, count, sleep_ns);
+	rp_ring_sleep_end(s->endpoint);
+}
+
+/*
+ * Enables the ports' receive interrupts, and stores a descriptor or -1 for each port. Returns true
+ * if some port has no interrupt.
+ */
+static bool enable_interrupts(struct rp_shard *s, struct pollfd *fds)
+{
+	bool polls = false;
+
+	for (uint32_t p = 0; p < s->port_count; p++) {
+		fds[p] = (struct pollfd){
+			.fd = s->ports[p] ? rp_port_interrupt_enable(s->ports[p]) : -1,
+			.events = POLLIN};
+		polls |= s->ports[p] && fds[p].fd < 0;
+	}
+	return polls;
+}
+
+/* Lets the protocols prepare, and sleeps on their descriptors and on the `count` in `fds`. */
+static void sleep_with_protocols(
+	struct rp_shard *s, struct pollfd *fds, unsigned count, bool polls, uint64_t now_ns)
+{
+	struct pollfd *own = fds + count;
+	uint64_t at_ns = RP_NEVER;
+
+	for (unsigned i = 0; i < s->protocol_count; i++) {
+		const struct rp_protocol *p = &s->protocols[i];
+		uint64_t due_ns = p->sleep_begin ? p->sleep_begin(p->ctx, now_ns) : RP_NEVER;
+
+		at_ns = RP_MIN(at_ns, due_ns);
+		own[i] = (struct pollfd){.fd = p->fd, .events = POLLIN};
+	}
+	at_ns = RP_MIN(at_ns, wake_at(s));
+	sleep_until(s, fds, count + s->protocol_count, polls, at_ns, now_ns);
+	for (unsigned i = 0; i < s->protocol_count; i++)
+		if (s->protocols[i].sleep_end)
+			s->protocols[i].sleep_end(s->protocols[i].ctx, own[i].revents != 0);
+}
+
+/* Sleeps until a port, a ring, a kernel socket, a protocol or a timer has work. */
+static void idle_sleep(struct rp_shard *s, uint64_t now_ns)
+{
+	struct pollfd fds[RP_DATAPATH_PORTS_MAX + 2 + RP_SHARD_PROTOCOLS_MAX];
+	bool polls = enable_interrupts(s, fds);
+	unsigned count = s->port_count;
+
+	fds[count++] = (struct pollfd){.fd = rp_ring_fd(s->endpoint), .events = POLLIN};
+	if (s->ktcp)
+		fds[count++] = (struct pollfd){.fd = rp_ktcp_fd(s->ktcp), .events = POLLIN};
+	/* A frame that arrived before the interrupts were enabled would not wake the shard. */
+	if (!polls)
+		s->has_early_frames = poll_ports(s, now_ns);
+	if (!s->has_early_frames)
+		sleep_with_protocols(s, fds, count, polls, now_ns);
+	for (uint32_t p = 0; p < s->port_count; p++)
+		if (fds[p].fd >= 0)
+			rp_port_interrupt_disable(s->ports[p], fds[p].revents != 0);
+}
+
+/* Spins or sleeps after an iteration without work, and returns the new time. */
+static uint64_t rest(struct rp_shard *s, uint64_t now_ns)
+{
+	bool spins = now_ns - s->idle_since_ns < s->idle_spin_ns && now_ns >= s->spin_after_ns;
+	uint64_t next_ns;
+
+	if (spins)
+		sched_yield();
+	else
+		idle_sleep(s, now_ns);
+	next_ns = rp_clock_now(&s->clock);
+	if (spins) {
+		s->spin_after_ns = next_ns + shard_no_spin_ns(next_ns - now_ns);
+		record_gap(s, next_ns - now_ns, next_ns);
+	}
+	s->load.loop.idle_ns += next_ns - now_ns;
+	return next_ns;
+}
+
+/* Returns the total number of messages that this shard has stored or has forwarded to another node.
+ */
+static uint64_t messages_of(const struct rp_shard *s)
+{
+	struct rp_queues_totals t;
+
+	rp_queues_totals(rp_datapath_queues(s->datapath), &t);
+	return t.counters.puts_forwarded + t.counters.enqueued;
+}
+
+int rp_shard_main(void *arg)
+{
+	struct rp_shard *s = arg;
+	uint64_t now_ns = rp_clock_now(&s->clock), next_ns;
+
+	prctl(PR_SET_TIMERSLACK, 1);
+	s->quiesce = s->polls ? rp_quiesce_join() : NULL;
+	s->idle_since_ns = s->gap_window_ns = now_ns;
+	shard_load_init(&s->load, rte_get_tsc_hz(), now_ns);
+	while (!atomic_load_explicit(&s->stop, memory_order_relaxed)) {
+		bool busy;
+
+		follow_wall_clock(s);
+		busy = iterate(s, now_ns);
+		atomic_store_explicit(
+			&s->iterations, rp_shard_iterations(s) + 1, memory_order_relaxed);
+		if (s->quiesce)
+			rp_quiesce_point(s->quiesce);
+		next_ns = rp_clock_now(&s->clock);
+		record_gap(s, next_ns - now_ns, next_ns);
+		shard_load_iteration(&s->load, busy, next_ns - now_ns);
+		if (shard_load_due(&s->load, next_ns))
+			shard_load_sample(&s->load, messages_of(s), next_ns);
+		now_ns = next_ns;
+		if (busy)
+			s->idle_since_ns = now_ns;
+		else if (!s->poll)
+			now_ns = rest(s, now_ns);
+	}
+	rp_quiesce_leave(s->quiesce);
+	s->quiesce = NULL;
+	return 0;
+}
+
+bool rp_shard_settle(struct rp_shard *s)
+{
+	uint64_t now_ns = rp_datapath_now(s->datapath);
+	bool busy = poll_helpers(s, now_ns);
+	struct rp_ring_msg m;
+	uint8_t from;
+
+	while (rp_ring_recv_any(s->endpoint, &m, &from, 1) == 1) {
+		unsigned sender = from == RP_RING_CONTROL ? RP_DATAPATH_CONTROL : from;
+
+		if (rp_ring_msg_is_for_component(m.type))
+			rp_datapath_on_message(s->datapath, sender, &m, now_ns);
+		else
+			rp_ring_msg_free(&m);
+		busy = true;
+	}
+	busy |= rp_datapath_settle_outbox(s->datapath);
+	busy |= rp_ring_flush(s->endpoint) > 0;
+	return busy;
+}
+
+uint64_t rp_shard_message_count(struct rp_shard *s)
+{
+	struct rp_queues_totals totals;
+
+	rp_queues_totals(rp_datapath_queues(s->datapath), &totals);
+	return totals.messages - rp_durable_message_count(rp_datapath_queues(s->datapath));
+}

@@ -1,0 +1,299 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Moves dead letters between queues.
+ *
+ * The source queue and the target queue can be on different shards, so a shard sends each dead
+ * letter to the queue proxy. The queue proxy puts the message into the target queue and reports the
+ * result. The source queue keeps the message until that put has succeeded.
+ *
+ * A dead letter keeps its message key. The new value is one line of JSON that says why the message
+ * was discarded, followed by the original value. A replay removes that header and puts the message
+ * into the queue that the header names. See docs/reference/policies.md.
+ *
+ * Nobody waits for a dead letter, so dead letters keep a pace that leaves time for requests.
+ */
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include <jansson.h>
+
+#include <api/etcd/job_json.h>
+#include <base/util/alloc.h>
+#include <base/util/log.h>
+#include <model/key.h>
+#include <model/dead_letter.h>
+#include <node/queue_proxy/queue_proxy_priv.h>
+
+/** The minimum time between two log lines about refused dead letters. */
+#define WARN_INTERVAL_NS (60 * RP_NS_PER_S)
+/** The pace: the time for a dead letter and for each byte. */
+#define LETTER_NS 4000u
+#define LETTER_BYTE_NS 4u
+/** A request can need several loop iterations, each of which can have a burst. */
+#define BURST_NS (RP_NS_PER_MS / 8)
+
+/** A DEAD_LETTER that waits for time. */
+struct postponed_letter {
+	struct rp_list node; /**< In queue_proxy_relays.postponed. */
+	unsigned shard;
+	struct rp_ring_msg m;
+};
+
+/** A put that the queue proxy makes for a shard. */
+struct queue_proxy_relay {
+	struct rp_list node; /**< In queue_proxy_relays.pending. */
+	struct rp_operation op;
+	struct rp_queue_proxy *queue_proxy;
+	unsigned shard;
+	uint64_t token; /**< The token of the shard's DEAD_LETTER. */
+};
+
+/* ---- Relays ---- */
+
+static void respond(
+	struct rp_queue_proxy *b, unsigned shard, uint64_t token, enum rp_qstatus status)
+{
+	const struct rp_ring_msg m = {.type = RP_RING_MSG_DEAD_LETTER_DONE,
+		.dead_letter_done = {.token = token, .status = status}};
+
+	queue_proxy_send(b, shard, &m);
+}
+
+void queue_proxy_relays_free(struct rp_queue_proxy *b)
+{
+	struct rp_list *n;
+
+	while ((n = rp_list_pop_front(&b->relays.pending)))
+		free(rp_list_entry(n, struct queue_proxy_relay, node));
+	while ((n = rp_list_pop_front(&b->relays.postponed))) {
+		struct postponed_letter *p = rp_list_entry(n, struct postponed_letter, node);
+
+		rp_ring_bytes_free(p->m.bytes);
+		free(p);
+	}
+}
+
+/* ---- The dead-letter header ---- */
+
+static bool is_utf8(struct rp_span text)
+{
+	json_t *value = json_stringn((const char *)text.data, text.length);
+
+	json_decref(value);
+	return value != NULL;
+}
+
+/* Converts bytes to a JSON string. Bytes that are not valid UTF-8 are read as Latin-1. */
+static json_t *text_of(struct rp_span text)
+{
+	json_t *value = json_stringn((const char *)text.data, text.length);
+	char copy[2 * RP_QUEUE_REASON_BYTES_MAX];
+	size_t n = 0;
+
+	if (value)
+		return value;
+	RP_ASSERT(text.length <= RP_QUEUE_REASON_BYTES_MAX);
+	for (size_t i = 0; i < text.length; i++) {
+		if (text.data[i] >= 0x80)
+			copy[n++] = (char)(0xc0 | text.data[i] >> 6);
+		copy[n++] =
+			(char)(text.data[i] < 0x80 ? text.data[i] : 0x80 | (text.data[i] & 0x3f));
+	}
+	return json_stringn(copy, n);
+}
+
+/* Formats the header line of a dead letter, and returns the length including the newline. */
+static size_t write_header(struct rp_queue_proxy *b, const struct rp_ring_msg *m,
+	struct rp_span name, struct rp_span key, struct rp_span detail,
+	char head[RP_LETTER_HEAD_BYTES_MAX])
+{
+	static const char *const reasons[] = {
+#define X(name, word) [RP_QUEUE_##name] = word,
+		RP_QUEUE_OUTCOMES(X)
+#undef X
+	};
+	char node[24];
+	json_t *o;
+	size_t n;
+
+	snprintf(node, sizeof(node), "%" PRIu64, b->self.node);
+	o = json_pack("{s:i, s:{s:o, s:o, s:s, s:I, s:I, s:s}}", "v", 1, "dead_letter", "queue",
+		text_of(name), "key", text_of(key), "reason", reasons[m->dead_letter.outcome],
+		"age_ms", (json_int_t)(m->dead_letter.age_ns / RP_NS_PER_MS), "deliveries",
+		(json_int_t)m->dead_letter.deliveries, "node", node);
+	RP_ASSERT(o != NULL);
+	detail.length = RP_MIN(detail.length, RP_QUEUE_REASON_BYTES_MAX);
+	if (detail.length > 0)
+		json_object_set_new(json_object_get(o, "dead_letter"), "detail", text_of(detail));
+	if (!is_utf8(name))
+		json_object_set_new(json_object_get(o, "dead_letter"), "raw", json_true());
+	n = json_dumpb(o, head, RP_LETTER_HEAD_BYTES_MAX - 1, JSON_COMPACT);
+	RP_ASSERT(n > 0 && n < RP_LETTER_HEAD_BYTES_MAX);
+	json_decref(o);
+	head[n++] = '\n';
+	return n;
+}
+
+/* ---- Dead letters ---- */
+
+static void count_result(struct rp_queue_proxy *b, enum rp_qstatus status)
+{
+	if (status == RP_Q_OK)
+		b->counters.dead_letters++;
+	else
+		b->counters.dead_letters_refused++;
+}
+
+static void on_dead_letter_result(struct rp_operation *op, const struct rp_queue_result *result)
+{
+	struct queue_proxy_relay *relay = RP_CONTAINER_OF(op, struct queue_proxy_relay, op);
+	struct rp_queue_proxy *b = relay->queue_proxy;
+
+	count_result(b, result->status);
+	if (result->status != RP_Q_OK && b->now.ns - b->relays.warned_ns >= WARN_INTERVAL_NS) {
+		b->relays.warned_ns = b->now.ns;
+		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
+			"a dead letter was refused by its destination and stays where it is: %s",
+			rp_qstatus_text(result->status));
+	}
+	respond(b, relay->shard, relay->token, result->status);
+	rp_list_unlink(&relay->node);
+	free(relay);
+}
+
+/* Publishes `message` to the queue `to`, with `head` in front of the value. */
+static void publish(struct rp_queue_proxy *b, unsigned shard, uint64_t token, struct rp_span to,
+	const struct rp_message *message, struct rp_span head)
+{
+	struct queue_proxy_relay *relay = rp_zalloc(sizeof(*relay));
+	struct rp_message start = {.key = message->key,
+		.fields = message->fields,
+		.value = head,
+		.flags = message->flags};
+	struct rp_queue_request request = {
+		.type = RP_QUEUE_PUBLISH, .name = to, .hash = rp_queue_hash(to.data, to.length)};
+	size_t bytes = sizeof(struct rp_queue_publish) + rp_message_size(&start);
+	struct rp_queue_publish *out = rp_zalloc(bytes);
+
+	/*
+	 * The flag exempts the message from dedup_s. A replayed message needs the flag too: the
+	 * target queue has seen the key before, and would report success without enqueuing
+	 * anything.
+	 */
+	*out = (struct rp_queue_publish){.count = 1, .flags = RP_QUEUE_PUBLISH_DEAD_LETTER};
+	rp_message_write((uint8_t *)(out + 1), &start);
+	((struct rp_message_header *)(out + 1))->value_bytes += (uint32_t)message->value.length;
+	*relay = (struct queue_proxy_relay){
+		.op.done = on_dead_letter_result, .queue_proxy = b, .shard = shard, .token = token};
+	rp_list_push_back(&b->relays.pending, &relay->node);
+	rp_service_submit(b->channel.service, &relay->op, &request,
+		(struct rp_span){(const uint8_t *)out, bytes}, message->value);
+	free(out);
+}
+
+/* Returns false if readonly_prefix covers the key on which a replayed message would be put. */
+static bool replay_allowed(const struct rp_queue_proxy *b, struct rp_span queue, struct rp_span key)
+{
+	uint8_t full_key[RP_CANONICAL_BYTES_MAX];
+	int length = rp_route_key_produce(queue, key, full_key, sizeof(full_key));
+
+	return length > 0 &&
+	       (!b->ops->writable ||
+		       b->ops->writable(b->ctx, (struct rp_span){full_key, (size_t)length}));
+}
+
+/*
+ * Turns a message into a plain message that keeps its headers, and its attributes other than the
+ * delay. The value of a job becomes its envelope. A raw job whose envelope would be too large keeps
+ * its bare data. The fields are written to `scratch`. Returns a block that the caller frees.
+ */
+static void *make_plain(
+	const struct rp_queue_proxy *b, struct rp_message *m, uint8_t scratch[RP_FIELDS_BYTES_MAX])
+{
+	const struct rp_message original = *m;
+	struct rp_fields fields;
+	void *block = NULL;
+
+	if (!rp_fields_read(&fields, &original))
+		fields = (struct rp_fields){0};
+	if (fields.job_id)
+		block = rp_job_to_json(&m->value, &original, &fields, fields.ttl_us);
+	if (!(m->flags & RP_MESSAGE_ENCODED) && m->value.length > b->message_bytes)
+		m->value = original.value;
+	fields.job_id = fields.attributes.delay_ms = 0;
+	m->flags = rp_fields_write(scratch, &fields);
+	m->fields = (struct rp_span){scratch, rp_fields_size(&fields)};
+	return block;
+}
+
+static void relay_letter(struct rp_queue_proxy *b, unsigned shard, const struct rp_ring_msg *m)
+{
+	struct rp_span to = {m->bytes->data + m->name_length, m->dead_letter.target_length};
+	struct rp_span detail = {to.data + to.length, m->dead_letter.reason_length};
+	struct rp_message message = rp_message_read(
+		m->bytes->buffer ? m->bytes->shared.data : detail.data + detail.length);
+	char text[RP_LETTER_HEAD_BYTES_MAX], queue[RP_NAME_BYTES_MAX + 1] = "";
+	struct rp_span head = {(const uint8_t *)text, 0};
+	uint8_t fields[RP_FIELDS_BYTES_MAX];
+	void *block = make_plain(b, &message, fields);
+	bool allowed = true;
+
+	b->relays.paid_ns = RP_MAX(b->relays.paid_ns, b->now.ns) + LETTER_NS +
+			    message.value.length * LETTER_BYTE_NS;
+	if (m->dead_letter.outcome == RP_QUEUE_REPLAYED) {
+		size_t skip = rp_letter_head_read(message.value, queue);
+
+		to = rp_span_of(queue);
+		message.value =
+			(struct rp_span){message.value.data + skip, message.value.length - skip};
+		allowed = skip > 0 && replay_allowed(b, to, message.key);
+	} else if (!rp_letter_has_head(message.value)) {
+		/* A message that is discarded again keeps its first header. */
+		head.length = write_header(b, m, rp_ring_msg_name(m), message.key, detail, text);
+	}
+	if (allowed) {
+		publish(b, shard, m->dead_letter.token, to, &message, head);
+	} else {
+		count_result(b, RP_Q_INVALID);
+		respond(b, shard, m->dead_letter.token, RP_Q_INVALID);
+	}
+	free(block);
+	rp_ring_bytes_free(m->bytes);
+}
+
+static bool is_within_pace(const struct rp_queue_proxy *b)
+{
+	return b->relays.paid_ns <= b->now.ns + BURST_NS;
+}
+
+void queue_proxy_on_dead_letter(
+	struct rp_queue_proxy *b, unsigned shard, const struct rp_ring_msg *m)
+{
+	struct postponed_letter *p;
+
+	if (rp_list_empty(&b->relays.postponed) && is_within_pace(b)) {
+		relay_letter(b, shard, m);
+		return;
+	}
+	p = rp_zalloc(sizeof(*p));
+	p->shard = shard;
+	p->m = *m;
+	rp_list_push_back(&b->relays.postponed, &p->node);
+}
+
+uint64_t queue_proxy_relays_run(struct rp_queue_proxy *b)
+{
+	while (!rp_list_empty(&b->relays.postponed)) {
+		struct postponed_letter *p;
+
+		if (!is_within_pace(b))
+			return b->relays.paid_ns - BURST_NS / 2;
+		p = rp_list_entry(
+			rp_list_pop_front(&b->relays.postponed), struct postponed_letter, node);
+		relay_letter(b, p->shard, &p->m);
+		free(p);
+	}
+	return RP_NEVER;
+}

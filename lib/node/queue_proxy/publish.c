@@ -1,0 +1,257 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Copies records from the key-value store to the shards, which cannot read the store.
+ *
+ * The commit hook queues the key of every changed dispatcher record, consumer record and node
+ * record. queue_proxy_publish_flush() later sends the value that the key has at that time. A record
+ * of a queue goes to the queue's shard. A node's record goes to all shards, which take the link
+ * addresses from the record.
+ */
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+
+#include <base/util/alloc.h>
+#include <base/util/node_name.h>
+#include <base/util/span.h>
+#include <model/key.h>
+#include <node/queue_proxy/queue_proxy_priv.h>
+
+/** A key whose current value must be sent to the shards. */
+struct unpublished_key {
+	struct rp_list node;
+	uint16_t length;
+	uint8_t key[];
+};
+
+static void publish_later(struct rp_queue_proxy *b, struct rp_span key)
+{
+	struct unpublished_key *p = rp_zalloc(sizeof(*p) + key.length);
+
+	p->length = (uint16_t)key.length;
+	memcpy(p->key, key.data, key.length);
+	rp_list_push_back(&b->unpublished, &p->node);
+}
+
+void queue_proxy_commit_hook(void *ctx, int64_t revision, const struct rp_kv_event *events,
+	uint32_t count, uint64_t origin)
+{
+	struct rp_queue_proxy *b = ctx;
+
+	for (uint32_t i = 0; i < count; i++) {
+		struct rp_span key = rp_kv_version_key(events[i].kv);
+		struct rp_route_key k;
+
+		if (key.length > RP_REGISTRY_KEY_BYTES_MAX)
+			continue;
+		rp_route_key_parse(&k, key.data, key.length);
+		if (k.kind != RP_KEY_DISPATCHER && k.kind != RP_KEY_CONSUMER &&
+			!rp_span_starts_with(key, RP_QUEUE_PROXY_NODE_PREFIX))
+			continue;
+		if (k.kind == RP_KEY_CONSUMER)
+			queue_proxy_settings_track(b, key, events[i].kv);
+		publish_later(b, key);
+	}
+}
+
+void queue_proxy_publish_node(struct rp_queue_proxy *b, uint64_t node)
+{
+	char key[64];
+
+	snprintf(key, sizeof(key), RP_QUEUE_PROXY_NODE_PREFIX "%" PRIu64, node);
+	publish_later(b, rp_span_of(key));
+}
+
+void queue_proxy_publish_dispatcher(struct rp_queue_proxy *b, struct rp_span name)
+{
+	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
+	int length = rp_route_key_dispatcher(name, key, sizeof(key));
+
+	if (length > 0)
+		publish_later(b, (struct rp_span){key, (size_t)length});
+}
+
+/* Puts a consumer's record into a SET_CONSUMER. An empty `text` stands for a deletion. */
+static void fill_set_consumer(
+	struct rp_ring_msg *m, const struct rp_route_key *k, struct rp_span text)
+{
+	struct rp_consumer_record record;
+
+	rp_route_consumer_parse(&record, text.data, text.length);
+	memcpy(m->set_consumer.consumer_uuid, k->uuid, RP_UUID_BYTES);
+	m->set_consumer.node = record.node;
+	m->set_consumer.deleted = text.length == 0;
+	m->bytes = rp_ring_bytes_with_settings(k->name, &record.settings, (struct rp_span){0});
+}
+
+/* Sends a queue's or a consumer's record to the queue's shard. Returns 0 or -EAGAIN. */
+static int publish_record(
+	struct rp_queue_proxy *b, const struct rp_route_key *k, struct rp_span key)
+{
+	unsigned shard = rp_hash_pick(rp_queue_hash(k->name.data, k->name.length), b->shards);
+	struct rp_ring_msg m = {
+		.type = k->kind == RP_KEY_DISPATCHER ? RP_RING_MSG_SET_DISPATCHER
+						     : RP_RING_MSG_SET_CONSUMER,
+		.name_length = (uint16_t)k->name.length,
+	};
+	struct rp_span parts[2] = {k->name, queue_proxy_key_value(b, key)};
+	struct rp_kv_record record;
+
+	/* A shard takes a deletion as proof that the consumer has left, which a cleanup is not. */
+	if (rp_kv_record_get(b->kv, key, &record) && record.deleted &&
+		record.node == RP_REPL_WRITER_CLEANUP)
+		return 0;
+	/*
+	 * A sink on another node receives no deliveries from here, so the sink's record is not
+	 * needed.
+	 */
+	if (k->kind != RP_KEY_DISPATCHER && k->kind != RP_KEY_CONSUMER)
+		return 0;
+	if (b->ops->tokens(b->ctx, shard, m.type) == 0 || !rp_list_empty(&b->outbox.backlog[shard]))
+		return -EAGAIN;
+	parts[1].length = RP_MIN(parts[1].length, (size_t)RP_RECORD_BYTES_MAX);
+	if (k->kind == RP_KEY_CONSUMER)
+		fill_set_consumer(&m, k, parts[1]);
+	else
+		m.bytes = rp_ring_bytes_join(parts, 2);
+	queue_proxy_send(b, shard, &m);
+	b->counters.records_published++;
+	return 0;
+}
+
+/* Makes the shards forget a node. Replication does that for the nodes that it has reached. */
+static void forget_node(struct rp_queue_proxy *b, uint64_t node)
+{
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_SET_NODE, .set_node = {.node = node, .state = RP_NODE_GONE}};
+	struct rp_repl_peer_info info;
+
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
+		if (rp_repl_peer_get(b->repl, i, &info) && info.node == node)
+			return;
+	for (uint32_t s = 0; s < b->shards; s++)
+		queue_proxy_send(b, s, &m);
+}
+
+/* Returns where a dial has last reached a node, or NULL. */
+static struct queue_proxy_reached *reached_find(struct rp_queue_proxy *b, uint64_t node)
+{
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
+		if (b->reached[i].node == node)
+			return &b->reached[i];
+	return NULL;
+}
+
+/* Sends a peer's link addresses and RSS configuration to all shards. */
+static int publish_node(struct rp_queue_proxy *b, uint64_t node)
+{
+	struct rp_node_record r;
+	struct rp_ring_set_peer peer = {.node = node};
+
+	bool known = rp_queue_proxy_node_get(b, node, &r);
+
+	/* This node's own record has been deleted, so restore the record. */
+	if (node == b->self.node && !known)
+		queue_proxy_write_self(b);
+	else if (node != 0 && !known)
+		forget_node(b, node);
+	if (node == b->self.node || !known)
+		return 0;
+	rp_node_name_set(node, r.name);
+	peer.per_peer = r.per_peer <= RP_SHARDS_MAX ? (uint8_t)r.per_peer : 0;
+	peer.per_peer_auto = r.per_peer_auto;
+	if (r.shards > 0 && r.shards <= RP_SHARDS_MAX && r.rss_table_size > 0) {
+		peer.shards = (uint8_t)r.shards;
+		peer.table_size = (uint16_t)r.rss_table_size;
+		peer.owners = r.rss_shards & UINT32_MAX >> (32 - r.shards);
+		memcpy(peer.rss_key, r.rss_key, sizeof(peer.rss_key));
+	}
+	if (b->transport_ktcp)
+		peer.ktcp = r.ktcp;
+	if (b->transport_ktcp && rp_node_record_has_wildcard(&r)) {
+		const struct queue_proxy_reached *reached = reached_find(b, node);
+
+		/* rp_queue_proxy_peer_reached() will publish the node. */
+		if (!reached)
+			return 0;
+		peer.ktcp = reached->address;
+		peer.ktcp.port = r.ktcp.port;
+	}
+	for (uint32_t s = 0; s < b->shards; s++) {
+		struct rp_ring_msg m = rp_ring_msg_set_peer(
+			&peer, r.tcp, b->transport_tcp ? r.tcp_count : 0, r.host);
+
+		queue_proxy_send(b, s, &m);
+	}
+	return 0;
+}
+
+void rp_queue_proxy_peer_reached(
+	struct rp_queue_proxy *b, rp_repl_peer_id peer, uint64_t node, struct rp_endpoint address)
+{
+	struct queue_proxy_reached *earlier = reached_find(b, node);
+	struct rp_node_record r;
+
+	if (earlier)
+		earlier->node = 0;
+	b->reached[peer] = (struct queue_proxy_reached){node, address};
+	if (rp_queue_proxy_node_get(b, node, &r) && rp_node_record_has_wildcard(&r))
+		publish_node(b, node);
+}
+
+static int publish_one(struct rp_queue_proxy *b, struct rp_span key)
+{
+	struct rp_route_key k;
+
+	if (rp_span_starts_with(key, RP_QUEUE_PROXY_NODE_PREFIX))
+		return publish_node(b, queue_proxy_node_of_key(key));
+	rp_route_key_parse(&k, key.data, key.length);
+	return publish_record(b, &k, key);
+}
+
+void queue_proxy_publish_registry(struct rp_queue_proxy *b)
+{
+	struct rp_kv_record page[64];
+	struct rp_span at = rp_span_of("/q/"), end = rp_span_of("/q0");
+	bool after = false;
+	uint32_t n;
+
+	do {
+		n = rp_kv_record_page(b->kv, at, after, end, page, RP_ARRAY_SIZE(page));
+		for (uint32_t i = 0; i < n; i++)
+			if (!page[i].deleted && page[i].key.length <= RP_REGISTRY_KEY_BYTES_MAX)
+				publish_later(b, page[i].key);
+		if (n > 0)
+			at = page[n - 1].key;
+		after = true;
+	} while (n == RP_ARRAY_SIZE(page));
+}
+
+bool queue_proxy_publish_flush(struct rp_queue_proxy *b)
+{
+	struct rp_list *n, *t;
+
+	/*
+	 * One full ring delays the keys of all shards. This keeps the order, and is acceptable
+	 * because records change rarely.
+	 */
+	rp_list_foreach_safe (n, t, &b->unpublished) {
+		struct unpublished_key *p = rp_list_entry(n, struct unpublished_key, node);
+
+		if (publish_one(b, (struct rp_span){p->key, p->length}) != 0)
+			return true;
+		rp_list_unlink(&p->node);
+		free(p);
+	}
+	return false;
+}
+
+void queue_proxy_publish_free(struct rp_queue_proxy *b)
+{
+	struct rp_list *n;
+
+	while ((n = rp_list_pop_front(&b->unpublished)))
+		free(rp_list_entry(n, struct unpublished_key, node));
+}

@@ -1,6 +1,0 @@
-# SPDX-License-Identifier: Apache-2.0
-foreach t : ['advertise', 'plan', 'port_config', 'tcp']
-	test('unit/node/embed/' + t,
-		executable('embed_' + t + '_test', t + '_test.c',
-			dependencies: [dep_embed, dep_cmocka]), kwargs: unit_test)
-endforeach
