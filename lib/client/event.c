@@ -79,7 +79,7 @@ static struct rp_client_consumer *consumer_of(const struct rp_client *c, uint32_
 }
 
 /* Ends the connection, after which the node redelivers the messages. */
-static RP_COLD void on_out_of_memory(struct rp_client *c)
+static void on_out_of_memory(struct rp_client *c)
 {
 	strcpy(c->reason, "the client has no memory for a job or a large message");
 	c->status = RP_CLIENT_UNAVAILABLE;
@@ -126,7 +126,7 @@ static unsigned read_chunks(struct rp_client *c, struct rp_client_event *events,
 }
 
 /* Notes the next `count` messages of a record as deliveries. Returns false if memory runs out. */
-static RP_NOINLINE bool track_deliveries(
+static bool track_deliveries(
 	struct rp_client_consumer *k, const struct shm_event *head, unsigned count)
 {
 	for (unsigned i = 0; i < count; i++) {
@@ -255,8 +255,7 @@ static bool read_record(struct rp_client *c, const struct shm_event *r, struct r
 }
 
 /* Collects a fragment. Returns the whole record after its last fragment, and otherwise NULL. */
-static RP_NOINLINE const struct shm_event *reassemble(
-	struct rp_client *c, const struct shm_event *r)
+static const struct shm_event *reassemble(struct rp_client *c, const struct shm_event *r)
 {
 	size_t bytes = r->bytes - sizeof(*r);
 	void *whole;
@@ -449,7 +448,7 @@ static int poll_events(
 }
 
 /* Polls for a program that was built with another version of struct rp_client_event. */
-static RP_NOINLINE int poll_resized(
+static int poll_resized(
 	struct rp_client *c, uint8_t *out, size_t event_size, unsigned max, int timeout_ms)
 {
 	struct rp_client_event events[64];

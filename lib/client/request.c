@@ -189,7 +189,7 @@ static bool ring_has_room(struct rp_client *c, uint64_t bytes, bool needs_tag)
 }
 
 /* Notes that the program must get RP_CLIENT_WRITABLE, and returns -EAGAIN. */
-static RP_COLD int block(struct rp_client *c)
+static int block(struct rp_client *c)
 {
 	if (c->state == CLIENT_CONNECTED)
 		ring_flush(c);
@@ -304,7 +304,7 @@ void rp_client_queue_close(struct rp_client_queue *q)
 }
 
 /* Starts a batch that has room for a message of `bytes` bytes. Returns 0 or -EAGAIN. */
-static RP_NOINLINE int batch_open(struct rp_client_queue *q, size_t bytes)
+static int batch_open(struct rp_client_queue *q, size_t bytes)
 {
 	struct rp_client *c = q->client;
 	bool named = c->named[q->number] == q;
@@ -330,7 +330,7 @@ static RP_NOINLINE int batch_open(struct rp_client_queue *q, size_t bytes)
 }
 
 /* Adds a message to the batch. `value` receives the place of the attributes, headers and value. */
-static RP_INLINE int64_t reserve(struct rp_client_queue *q, const char *key, size_t key_bytes,
+static int64_t reserve(struct rp_client_queue *q, const char *key, size_t key_bytes,
 	size_t attributes_bytes, size_t headers_bytes, size_t value_bytes, void **value)
 {
 	struct rp_client *c = q->client;
@@ -468,7 +468,7 @@ static bool send_reports(struct rp_client_consumer *k)
 }
 
 /* Writes the subscription with its present slots. Returns false if the ring has no room. */
-static RP_COLD bool send_subscription(struct rp_client_consumer *k)
+static bool send_subscription(struct rp_client_consumer *k)
 {
 	const struct shm_request request = {
 		.type = SHM_SUBSCRIBE, .target = k->id, .arg = k->name_bytes};
@@ -721,7 +721,7 @@ static int settle(struct rp_client_consumer *k, struct shm_request request, stru
 }
 
 /* Acks a job with an empty last chunk. An ack would take another route, and overtake chunks. */
-static RP_NOINLINE int ack_job(struct rp_client_consumer *k, uint64_t id)
+static int ack_job(struct rp_client_consumer *k, uint64_t id)
 {
 	const struct shm_request request = {.type = SHM_RESPOND, .arg = 1, .id = id};
 	const struct shm_message chunk = {.flags = SHM_MESSAGE_RAW | last_chunk_flags(k, id)};
@@ -729,7 +729,7 @@ static RP_NOINLINE int ack_job(struct rp_client_consumer *k, uint64_t id)
 	return settle(k, request, (struct rp_span){(const uint8_t *)&chunk, sizeof(chunk)});
 }
 
-static RP_INLINE int ack(struct rp_client_consumer *k, uint64_t id)
+static int ack(struct rp_client_consumer *k, uint64_t id)
 {
 	if (k->state != CONSUMER_ACTIVE)
 		return -ENOTCONN;
@@ -751,7 +751,7 @@ static RP_INLINE int ack(struct rp_client_consumer *k, uint64_t id)
 }
 
 /* Acks a message for a consumer that has entries for deliveries. */
-static RP_NOINLINE int ack_delivery(struct rp_client_consumer *k, uint64_t id)
+static int ack_delivery(struct rp_client_consumer *k, uint64_t id)
 {
 	const struct shm_request marked = {.type = SHM_ACK, .flags = SHM_REQUEST_FAULT, .id = id};
 	const struct shm_range range = {id, 1};

@@ -15,8 +15,6 @@ lib_queue = static_library('rp_queue',
 	'transfer/replica.c', 'transfer/target.c', 'transfer/transfer.c',
 	'fields.c', 'fit.c', 'inspect.c', 'queue.c', 'task.c', 'warm.c',
 	dependencies: [dep_util, dep_model, dep_catalog],
-	# In the inlined functions, gcc would guess that deeply nested blocks are rare, and optimize those for size.
-	c_args: cc.get_supported_arguments('--param=hot-bb-frequency-fraction=100000'),
 	gnu_symbol_visibility: 'hidden',
 	override_options: unity_options,
 )

@@ -10,10 +10,6 @@
  * - The commands of this node reach a queue in the order of their submission. A command skips the
  *   publisher only if no earlier command is waiting.
  *
- * The library is one translation unit, and the entry points marked RP_FLATTEN inline everything
- * that they call. RP_NOINLINE and RP_COLD keep out the functions that a plain message does not
- * need.
- *
  * Terms:
  * - owner: the code that embeds the engine and provides rp_queues.ops. Only queue.owner is a node.
  * - roles: what a queue needs while it is in use on this node, such as a publisher or a state.
@@ -232,7 +228,7 @@ static void queue_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
 }
 
 /* Brings an active queue up to date with the resets of its streams; see base/reset.h. */
-static RP_COLD void queue_apply_resets(struct rp_queues *qs, struct queue *q)
+static void queue_apply_resets(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
 	uint32_t stamp = r->reset_stamp;
@@ -347,7 +343,7 @@ static bool on_exhausted(struct rp_queues *qs, const struct frame *f)
 }
 
 /* Handles FRAME_TASK_ENDED, whose variable part is the queue's name and the task's id. */
-static RP_NOINLINE bool on_task_ended(struct rp_queues *qs, const struct frame *f)
+static bool on_task_ended(struct rp_queues *qs, const struct frame *f)
 {
 	const struct frame_task_ended *in = f->fixed;
 	struct rp_span name = {.length = in->name_bytes};
@@ -371,7 +367,7 @@ static void on_missed_removal_result(
 }
 
 /* Drops the messages of a queue whose removal this node has missed. */
-static RP_COLD bool on_removed(struct rp_queues *qs, const struct frame *f)
+static bool on_removed(struct rp_queues *qs, const struct frame *f)
 {
 	struct queue *q = frame_find(qs, f);
 	uint8_t *only_older;
@@ -529,7 +525,7 @@ static bool on_frame(struct rp_queues *qs, const struct frame *f)
 	}
 }
 
-RP_FLATTEN RP_NOINLINE int64_t rp_queues_receive(
+int64_t rp_queues_receive(
 	struct rp_queues *qs, uint64_t node, struct rp_span bytes, uint64_t now_ns)
 {
 	size_t length = bytes.length;
@@ -589,7 +585,7 @@ static void recycle_vector(struct rp_queues *qs, struct vector *vector)
  * has stayed in a shared buffer. rp_queues_receive() cannot decode such a frame, and gets only the
  * ordinary frames in between. Returns the frames that follow.
  */
-static RP_NOINLINE struct rp_span receive_rests(struct rp_queues *qs, struct rp_span frames)
+static struct rp_span receive_rests(struct rp_queues *qs, struct rp_span frames)
 {
 	struct vector rests = qs->loopback_rests;
 	size_t done = 0;
@@ -675,7 +671,7 @@ static void apply_policy(struct rp_queues *qs, struct queue *q)
 }
 
 /* Applies postponed settings, and then continues with the commands that have had to wait. */
-static RP_COLD void release_commands(struct rp_queues *qs, struct queue *q)
+static void release_commands(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
 
@@ -968,7 +964,7 @@ static void continue_walks(struct rp_queues *qs)
 	drain_unused(qs);
 }
 
-static RP_NOINLINE void run_walks(struct rp_queues *qs)
+static void run_walks(struct rp_queues *qs)
 {
 	continue_walks(qs);
 	qs->has_walks = has_open_walks(qs);
@@ -1061,7 +1057,7 @@ static const struct queue *timer_queue(struct timer *t)
 }
 
 /* Passes a timer that has fired to the module whose struct contains the timer. */
-static RP_NOINLINE void on_timer(struct rp_queues *qs, struct timer *t)
+static void on_timer(struct rp_queues *qs, struct timer *t)
 {
 	struct consumer *c;
 	struct reply_stream *reply;
@@ -1162,7 +1158,7 @@ static void submit_call_here(struct rp_queues *qs, struct call *call)
 }
 
 /* Submits the commands that dispatchers have for other queues, in order. */
-static RP_NOINLINE void submit_calls(struct rp_queues *qs)
+static void submit_calls(struct rp_queues *qs)
 {
 	while (!rp_list_empty(&qs->calls_due)) {
 		struct call *call = rp_list_entry(qs->calls_due.next, struct call, due);
@@ -1257,7 +1253,7 @@ static void sort_due_timers(struct rp_queues *qs)
 }
 
 /* Fires due timers within the work budget. The workloads take turns with one timer each. */
-static RP_NOINLINE void run_timers(struct rp_queues *qs)
+static void run_timers(struct rp_queues *qs)
 {
 	struct rp_list *turns = &qs->turns[LINE_TIMERS];
 
@@ -1276,7 +1272,7 @@ static RP_NOINLINE void run_timers(struct rp_queues *qs)
 	}
 }
 
-RP_FLATTEN bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
+bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 {
 	unsigned budget = POLL_STEPS;
 
@@ -1896,7 +1892,7 @@ static void on_removal_result(
 }
 
 /* The command removes any memory queue or new queue that remains once the record is deleted. */
-static RP_COLD void submit_removal(struct rp_queues *qs, struct queue *q, uint64_t token)
+static void submit_removal(struct rp_queues *qs, struct queue *q, uint64_t token)
 {
 	publisher_submit(qs, q, RP_QUEUE_REMOVE, 0, 0, on_removal_result, token);
 	if (q->durable)
@@ -2024,9 +2020,8 @@ static enum rp_qstatus admit_waiting(
  * Executes or queues a command whose body consists of `head` and `rest`. Returns true if `result`
  * has been filled, and false if a callback will bring the result.
  */
-static RP_FLATTEN RP_NOINLINE bool submit_command(struct rp_queues *qs,
-	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest,
-	struct rp_queue_result *result)
+static bool submit_command(struct rp_queues *qs, const struct rp_queue_request *request,
+	struct rp_span head, struct rp_span rest, struct rp_queue_result *result)
 {
 	enum rp_qstatus status;
 	struct queue *q = admit_request(qs, request, &status);
@@ -2149,9 +2144,8 @@ static void settle_completed(struct rp_queues *qs, struct reply_stream *reply)
  * the chunks usually go straight to their requester. Otherwise the function works as
  * submit_shared(). Returns true if `result` has been filled.
  */
-static RP_FLATTEN RP_NOINLINE bool submit_chunks(struct rp_queues *qs,
-	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest,
-	struct rp_queue_result *result)
+static bool submit_chunks(struct rp_queues *qs, const struct rp_queue_request *request,
+	struct rp_span head, struct rp_span rest, struct rp_queue_result *result)
 {
 	struct queue *q = directory_find(qs, request->name, request->hash);
 	struct reply_stream *completed = NULL;
@@ -2319,8 +2313,7 @@ void rp_queue_unsubscribe(
 	subscriber_close(qs, handle, how);
 }
 
-RP_FLATTEN void rp_queue_written(
-	struct rp_queues *qs, uint64_t handle, uint64_t event, uint64_t now_ns)
+void rp_queue_written(struct rp_queues *qs, uint64_t handle, uint64_t event, uint64_t now_ns)
 {
 	qs->now_ns = now_ns;
 	subscriber_written(qs, handle, event);

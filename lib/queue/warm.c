@@ -83,7 +83,7 @@ static const struct queue *addressed_queue(const struct rp_queues *qs, const str
 	return index < directory_index_count(qs) ? directory_at(qs, index) : NULL;
 }
 
-RP_NOINLINE size_t warm_frames(const struct rp_queues *qs, struct rp_span bytes)
+size_t warm_frames(const struct rp_queues *qs, struct rp_span bytes)
 {
 	const struct queue *queues[WARM_GROUP], *previous = NULL;
 	unsigned count = 0;
@@ -152,7 +152,7 @@ static void warm_state_parts(const struct rp_queues *qs, const struct state *s)
 		subscriber_warm(r->subscriptions.next);
 }
 
-RP_NOINLINE void warm_steps(const struct rp_queues *qs)
+void warm_steps(const struct rp_queues *qs)
 {
 	const struct line *line = rp_list_entry(qs->turns[LINE_STEPS].next, struct line, turn);
 	const struct rp_list *n = line->items.next;

@@ -109,7 +109,7 @@ int operation_submit(struct rp_service *service, struct rp_operation *op,
 	return 0;
 }
 
-RP_FLATTEN int rp_service_submit(struct rp_service *service, struct rp_operation *op,
+int rp_service_submit(struct rp_service *service, struct rp_operation *op,
 	struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
 {
 	if (op)

@@ -7,7 +7,7 @@
 #include <base/util/alloc.h>
 #include <service/service_priv.h>
 
-static RP_FLATTEN void on_result(void *ctx, uint64_t token, const struct rp_queue_result *result)
+static void on_result(void *ctx, uint64_t token, const struct rp_queue_result *result)
 {
 	struct rp_operation *op = operation_take(ctx, token);
 

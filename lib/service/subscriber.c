@@ -420,8 +420,7 @@ static void keep(struct rp_subscriber *sub, const struct rp_queue_delivery *d)
 }
 
 /* Keeps the messages of a delivery that follow the first `taken`. */
-static RP_NOINLINE void keep_rest(
-	struct rp_subscriber *sub, const struct rp_queue_delivery *d, uint32_t taken)
+static void keep_rest(struct rp_subscriber *sub, const struct rp_queue_delivery *d, uint32_t taken)
 {
 	struct rp_queue_delivery rest = *d;
 
@@ -429,7 +428,7 @@ static RP_NOINLINE void keep_rest(
 	keep(sub, &rest);
 }
 
-RP_FLATTEN bool subscriber_on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery *d)
+bool subscriber_on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery *d)
 {
 	const struct rp_service *service = ctx;
 	struct rp_subscriber *sub = subscriber_by_handle(service, handle);

@@ -272,7 +272,7 @@ static void check_oldest(struct rp_service *service)
 	}
 }
 
-RP_NOINLINE void worker_hold(struct rp_subscriber *sub, const struct rp_queue_delivery *d)
+void worker_hold(struct rp_subscriber *sub, const struct rp_queue_delivery *d)
 {
 	const struct rp_message m = rp_message_read(d->batch.data);
 	struct rp_span reply_to;
@@ -301,7 +301,7 @@ RP_NOINLINE void worker_hold(struct rp_subscriber *sub, const struct rp_queue_de
 	rp_list_push_back(&sub->service->held_jobs, &job->link);
 }
 
-RP_COLD void worker_on_refusal(
+void worker_on_refusal(
 	struct rp_service *service, uint64_t identity, uint64_t message_id, enum rp_qstatus status)
 {
 	struct rp_subscriber *sub = find_by_identity(service, identity);
@@ -333,7 +333,7 @@ static int refuse_response(
 }
 
 /* Lets the worker start its next job while the final chunk travels to a distant reply queue. */
-static RP_NOINLINE void note_response(const struct held_job *job)
+static void note_response(const struct held_job *job)
 {
 	const struct rp_subscriber *sub = job->sub;
 	struct rp_channel *channel = sub->service->channel;
@@ -346,7 +346,7 @@ static RP_NOINLINE void note_response(const struct held_job *job)
 		channel->note_response(channel, &responded);
 }
 
-RP_FLATTEN int rp_subscriber_respond(
+int rp_subscriber_respond(
 	struct rp_subscriber *sub, struct rp_operation *op, const struct rp_response *response)
 {
 	struct held_job *job = held_find(sub, response->message_id);

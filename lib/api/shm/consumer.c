@@ -25,7 +25,7 @@ static struct shm_consumer *consumer_of(struct rp_subscriber *sub)
 /* ---- Events ---- */
 
 /* Sends only the key, the headers and the body of a job or of a message with attributes. */
-static RP_FLATTEN RP_NOINLINE bool offer_stripped(
+static bool offer_stripped(
 	struct shm_consumer *c, struct shm_event event, const struct rp_queue_delivery *d)
 {
 	const struct rp_message m = rp_message_read(d->batch.data);
@@ -49,7 +49,7 @@ static RP_FLATTEN RP_NOINLINE bool offer_stripped(
 		c->session, &c->waiter, event, parts, RP_ARRAY_SIZE(parts), d->buffer);
 }
 
-static RP_FLATTEN uint32_t on_deliver(
+static uint32_t on_deliver(
 	struct rp_subscriber *sub, const struct rp_queue_delivery *d, uint32_t count)
 {
 	struct shm_consumer *c = consumer_of(sub);
@@ -96,7 +96,7 @@ static void send_ended(
 		reason);
 }
 
-RP_NOINLINE void shm_consumer_close(struct shm_consumer *c, enum rp_queue_close how)
+void shm_consumer_close(struct shm_consumer *c, enum rp_queue_close how)
 {
 	struct shm_session *s = c->session;
 
@@ -196,8 +196,7 @@ void shm_consumer_open(struct shm_session *s, uint32_t id, const uint8_t uuid[RP
 	subscribe(c);
 }
 
-RP_NOINLINE int shm_consumer_configure(
-	struct shm_consumer *c, const struct rp_consumer_settings *settings)
+int shm_consumer_configure(struct shm_consumer *c, const struct rp_consumer_settings *settings)
 {
 	const struct rp_consumer_settings before = c->settings;
 	int rc;

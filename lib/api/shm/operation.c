@@ -60,7 +60,7 @@ static struct operation *operation_next(struct shm_poller *p)
 }
 
 /* Makes a spare operation wait for the result of a request. */
-static RP_NOINLINE void operation_begin(struct operation *op, struct shm_session *s,
+static void operation_begin(struct operation *op, struct shm_session *s,
 	const struct shm_request *request, enum rp_queue_command type, size_t body_bytes)
 {
 	s->poller->spare_count--;
@@ -171,8 +171,7 @@ static bool is_transient(enum rp_qstatus status)
 	return seen == RP_CLIENT_UNKNOWN || seen == RP_CLIENT_UNAVAILABLE || seen == RP_CLIENT_FULL;
 }
 
-static RP_FLATTEN RP_NOINLINE void on_result(
-	struct rp_operation *base, const struct rp_queue_result *result)
+static void on_result(struct rp_operation *base, const struct rp_queue_result *result)
 {
 	struct operation *op = RP_CONTAINER_OF(base, struct operation, base);
 	struct shm_poller *p = op->session->poller;

@@ -274,7 +274,7 @@ static uint64_t excess_bytes(const struct shm_session *s)
 }
 
 /* Returns the slowest session of the user with the most waiting events. Some events must wait. */
-static RP_COLD struct shm_session *find_slowest(const struct shm_poller *p)
+static struct shm_session *find_slowest(const struct shm_poller *p)
 {
 	struct shm_session *slowest = NULL;
 	struct rp_share_table users = {0};

@@ -36,7 +36,7 @@ _Static_assert(SHM_BATCH_MESSAGES_MAX <= RP_CHUNKS_MAX &&
 		       SHM_FAILURE_REASON_BYTES_MAX <= RP_CHUNK_REASON_BYTES_MAX,
 	"the client keeps to the engine's limits");
 
-static RP_COLD int refuse_request(struct shm_session *s, const struct shm_request *r,
+static int refuse_request(struct shm_session *s, const struct shm_request *r,
 	enum rp_client_status status, const char *reason)
 {
 	shm_outbox_result(s, r->tag, status, reason);
@@ -45,8 +45,7 @@ static RP_COLD int refuse_request(struct shm_session *s, const struct shm_reques
 
 /* ---- Publishing ---- */
 
-static RP_NOINLINE int on_name_queue(
-	struct shm_session *s, const struct shm_request *r, struct rp_span name)
+static int on_name_queue(struct shm_session *s, const struct shm_request *r, struct rp_span name)
 {
 	struct shm_queue *q;
 
@@ -104,7 +103,7 @@ static bool batch_is_plain(struct rp_span batch, uint32_t count, bool *has_heade
 	return at == end;
 }
 
-static RP_NOINLINE bool headers_are_valid(struct rp_span batch)
+static bool headers_are_valid(struct rp_span batch)
 {
 	while (batch.length > 0) {
 		struct rp_message m = rp_batch_take(&batch);
@@ -118,7 +117,7 @@ static RP_NOINLINE bool headers_are_valid(struct rp_span batch)
 }
 
 /* Returns why the client may not publish some message of a valid batch, or NULL. */
-static RP_NOINLINE const char *batch_fault(
+static const char *batch_fault(
 	const struct shm_session *s, const struct shm_queue *q, struct rp_span batch)
 {
 	const char *fault = NULL;
@@ -184,8 +183,7 @@ static int charge_record_write(struct shm_session *s)
 	return 0;
 }
 
-static RP_NOINLINE int on_subscribe(
-	struct shm_session *s, const struct shm_request *r, struct rp_span body)
+static int on_subscribe(struct shm_session *s, const struct shm_request *r, struct rp_span body)
 {
 	struct rp_consumer_record record, none = {0};
 	struct rp_record_fault fault;
@@ -208,7 +206,7 @@ static RP_NOINLINE int on_subscribe(
 	return 0;
 }
 
-static RP_NOINLINE int on_slots(struct shm_consumer *c, const struct shm_request *r)
+static int on_slots(struct shm_consumer *c, const struct shm_request *r)
 {
 	struct rp_consumer_settings settings = c->settings;
 	int rc;
@@ -223,7 +221,7 @@ static RP_NOINLINE int on_slots(struct shm_consumer *c, const struct shm_request
 	return shm_consumer_configure(c, &settings);
 }
 
-static RP_NOINLINE int on_busy(struct shm_consumer *c, const struct shm_request *r, uint64_t *work)
+static int on_busy(struct shm_consumer *c, const struct shm_request *r, uint64_t *work)
 {
 	struct rp_consumer_settings settings = c->settings;
 
@@ -274,8 +272,7 @@ static int on_ack(
 }
 
 /* Handles a retry or a reject with its reason, or a return with the number of its event. */
-static RP_NOINLINE int on_requeue(
-	struct shm_consumer *c, const struct shm_request *r, struct rp_span body)
+static int on_requeue(struct shm_consumer *c, const struct shm_request *r, struct rp_span body)
 {
 	struct rp_queue_message_ref head = {
 		.id = r->id, .delay_ms = RP_MIN(r->arg, RP_QUEUE_RETRY_MS_MAX)};
@@ -320,7 +317,7 @@ static bool chunks_are_raw(struct rp_span batch, uint32_t count)
 }
 
 /* Returns why the client may not send some chunk of a valid batch, or NULL. */
-static RP_NOINLINE const char *chunks_fault(const struct shm_session *s, struct rp_span batch)
+static const char *chunks_fault(const struct shm_session *s, struct rp_span batch)
 {
 	const char *fault = NULL;
 
@@ -331,8 +328,7 @@ static RP_NOINLINE const char *chunks_fault(const struct shm_session *s, struct 
 }
 
 /* Fails a job in place of chunks that are not permitted, so that no response has a gap. */
-static RP_COLD int deny_chunks(
-	struct shm_consumer *c, const struct shm_request *r, const char *fault)
+static int deny_chunks(struct shm_consumer *c, const struct shm_request *r, const char *fault)
 {
 	static const char code[] = "DENIED";
 	const struct rp_message m = {.key = shm_span(code, strlen(code)),
@@ -416,7 +412,7 @@ static bool is_large(const struct shm_request *r)
  * Copies the next part of a large request's body from the ring to the session's buffer, and adds
  * the bytes to `work`. Returns true if the body is complete.
  */
-static RP_NOINLINE bool copy_large(
+static bool copy_large(
 	struct shm_session *s, const struct shm_request *r, const uint8_t *body, uint64_t *work)
 {
 	uint32_t bytes = r->bytes - (uint32_t)sizeof(*r), part;
@@ -439,7 +435,7 @@ static RP_NOINLINE bool copy_large(
  * Announces the queues of the next few requests to the service, and returns the position after
  * those requests. The client may be changing the records, which can only make the hint wrong.
  */
-static RP_NOINLINE uint64_t announce(const struct shm_session *s, uint64_t head)
+static uint64_t announce(const struct shm_session *s, uint64_t head)
 {
 	struct rp_span names[RP_QUEUES_PREFETCH_MAX];
 	uint64_t at = s->request_tail;
@@ -460,7 +456,7 @@ static RP_NOINLINE uint64_t announce(const struct shm_session *s, uint64_t head)
 	return at;
 }
 
-RP_FLATTEN int64_t shm_requests_run(struct shm_session *s, uint64_t budget)
+int64_t shm_requests_run(struct shm_session *s, uint64_t budget)
 {
 	uint64_t head = atomic_load_explicit(&s->map.shared->request_head, memory_order_acquire);
 	/* Only a client with many queues needs to announce its requests. */

@@ -30,7 +30,7 @@ static struct shm_submitted *submitted_of(struct rp_job *job)
 /* ---- Chunks ---- */
 
 /* Sends a final chunk as the job's result. */
-static RP_FLATTEN RP_NOINLINE bool offer_final(
+static bool offer_final(
 	struct shm_session *s, uint16_t tag, const uint8_t *chunk, struct rp_buffer *buffer)
 {
 	const struct rp_message m = rp_message_read(chunk);
@@ -47,7 +47,7 @@ static RP_FLATTEN RP_NOINLINE bool offer_final(
 }
 
 /* Sends a chunk from the etcd API, without the bytes that follow the body. */
-static RP_NOINLINE bool offer_encoded(
+static bool offer_encoded(
 	struct shm_session *s, uint16_t tag, const uint8_t *chunk, struct rp_buffer *buffer)
 {
 	const struct rp_message m = rp_message_read(chunk);
@@ -81,7 +81,7 @@ static uint32_t offer_chunks(struct shm_session *s, uint16_t tag, const struct r
 }
 
 /* Offers the chunks of a delivery that follow the first `taken`. Returns the new number taken. */
-static RP_NOINLINE uint32_t offer_rest(
+static uint32_t offer_rest(
 	struct shm_session *s, uint16_t tag, const struct rp_queue_delivery *d, uint32_t taken)
 {
 	struct rp_queue_delivery rest = *d;
@@ -93,7 +93,7 @@ static RP_NOINLINE uint32_t offer_rest(
 	return taken;
 }
 
-static RP_FLATTEN uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
+static uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
 {
 	const struct shm_submitted *j = submitted_of(job);
 	struct shm_session *s = session_of_job(job);
@@ -229,8 +229,7 @@ static int submit(struct shm_session *s, uint16_t tag, struct rp_job_request *r)
 	return -EAGAIN;
 }
 
-RP_FLATTEN RP_NOINLINE int shm_requester_submit(
-	struct shm_session *s, uint16_t tag, struct rp_span body)
+int shm_requester_submit(struct shm_session *s, uint16_t tag, struct rp_span body)
 {
 	const struct shm_job *head = (const void *)body.data;
 	struct rp_job_request request;

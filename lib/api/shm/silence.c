@@ -39,7 +39,7 @@ static bool has_unread_delivery(const struct shm_session *s, struct shm_position
 	return positions.event_read < s->silence.delivery_end;
 }
 
-RP_NOINLINE void shm_silence_check(struct shm_session *s, uint64_t now_ns)
+void shm_silence_check(struct shm_session *s, uint64_t now_ns)
 {
 	const struct shm_positions now = positions_of(s);
 	struct shm_silence *silence = &s->silence;
@@ -58,7 +58,7 @@ RP_NOINLINE void shm_silence_check(struct shm_session *s, uint64_t now_ns)
 	silence->is_unsent = shm_consumers_set_silent(s, is_silent) != 0;
 }
 
-RP_COLD void shm_silence_check_all(struct shm_poller *p)
+void shm_silence_check_all(struct shm_poller *p)
 {
 	struct rp_list *n;
 

@@ -40,7 +40,7 @@ static inline bool rp_mbuf_is_plain(const struct rte_mbuf *m)
 }
 
 /** Frees any chain. This is the out-of-line slow path of rp_mbuf_free(). */
-static RP_NOINLINE __rte_unused void mbuf_free_any(struct rte_mbuf *m)
+static inline void mbuf_free_any(struct rte_mbuf *m)
 {
 	rte_pktmbuf_free(m);
 }
@@ -49,7 +49,7 @@ static RP_NOINLINE __rte_unused void mbuf_free_any(struct rte_mbuf *m)
  * Frees a chain like rte_pktmbuf_free(), with a fast path for a single unshared mbuf. `m` may be
  * NULL.
  */
-static RP_INLINE void rp_mbuf_free(struct rte_mbuf *m)
+static inline void rp_mbuf_free(struct rte_mbuf *m)
 {
 	if (rp_mbuf_is_plain(m))
 		rte_mbuf_raw_free(m);

@@ -43,7 +43,7 @@ static inline uint64_t rp_siphash_tail(const uint8_t *p, size_t length)
 }
 
 /** Computes SipHash with `rounds` rounds for each word, and `final_rounds` rounds at the end. */
-static inline __attribute__((always_inline)) uint64_t rp_siphash(
+static inline uint64_t rp_siphash(
 	const uint8_t *key, const void *data, size_t length, unsigned rounds, unsigned final_rounds)
 {
 	const uint8_t *p = data;

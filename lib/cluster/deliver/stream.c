@@ -160,7 +160,7 @@ static void peer_bytebuf_free(struct stream_peer *p, struct rp_bytebuf *b)
 }
 
 /* Makes space for `bytes` more bytes. Returns false at the limit of the peer's memory. */
-static RP_COLD bool peer_bytebuf_grow(struct stream_peer *p, struct rp_bytebuf *b, size_t bytes)
+static bool peer_bytebuf_grow(struct stream_peer *p, struct rp_bytebuf *b, size_t bytes)
 {
 	struct rp_streams *ss = p->ss;
 	size_t wanted = rp_bytebuf_used(b) + bytes, capacity = wanted + wanted / 4 + 4096;
@@ -323,7 +323,7 @@ static void stream_clear(struct stream *s)
  * its bytes. After a failure, `at_once` is false, so that a permanent fault cannot cause a busy
  * loop.
  */
-static RP_COLD void stream_reset(struct stream *s, bool at_once)
+static void stream_reset(struct stream *s, bool at_once)
 {
 	struct rp_streams *ss = s->peer->ss;
 	bool lost = s->state != STREAM_OPENING;
@@ -344,7 +344,7 @@ static RP_COLD void stream_reset(struct stream *s, bool at_once)
 	ss->ops->reset(ss->ctx, node_of(s), s->first_hash, s->last_hash, ss->now_ns);
 }
 
-static RP_COLD void stream_overflow(struct stream *s)
+static void stream_overflow(struct stream *s)
 {
 	struct rp_streams *ss = s->peer->ss;
 
@@ -359,8 +359,7 @@ static RP_COLD void stream_overflow(struct stream *s)
 }
 
 /* Counts and logs a violation of the protocol, and resets the stream `s` unless `s` is NULL. */
-static RP_COLD void violation(
-	struct rp_streams *ss, uint64_t node, struct stream *s, const char *what)
+static void violation(struct rp_streams *ss, uint64_t node, struct stream *s, const char *what)
 {
 	ss->counters.violations++;
 	if (rp_log_limit_allow(&ss->violation_log, RP_LOG_LINK, "stream errors", ss->now_ns))
@@ -626,7 +625,7 @@ static uint8_t *large_add(struct stream *s, uint32_t hash, uint32_t head_bytes,
 }
 
 /* Handles the cases of rp_stream_send() in which the record does not simply fit in stream.out. */
-static RP_NOINLINE uint8_t *send_slowly(struct stream *s, uint32_t hash, uint32_t bytes)
+static uint8_t *send_slowly(struct stream *s, uint32_t hash, uint32_t bytes)
 {
 	struct large_record *before;
 	uint8_t *at;
@@ -687,7 +686,7 @@ static void block(struct stream *s, bool *blocked)
 }
 
 /* Returns true if the records of a hash must wait for the large lane. */
-static RP_NOINLINE bool is_behind_large(const struct stream *s, uint32_t hash)
+static bool is_behind_large(const struct stream *s, uint32_t hash)
 {
 	const struct stream_peer *p = s->peer;
 
@@ -787,7 +786,7 @@ static inline bool frame_copy(
 }
 
 /* Appends `bytes` to a frame of one mbuf, by reference if possible. Returns false without mbufs. */
-static RP_NOINLINE bool frame_share(
+static bool frame_share(
 	struct stream *s, struct rte_mbuf *frame, struct rp_buffer *buffer, struct rp_span bytes)
 {
 	const struct rp_streams_config *config = &s->peer->ss->config;
@@ -817,7 +816,7 @@ static RP_NOINLINE bool frame_share(
 }
 
 /* Builds a frame from `head` and a payload. Returns NULL without mbufs. */
-static RP_INLINE struct rte_mbuf *frame_build(
+static struct rte_mbuf *frame_build(
 	struct stream *s, const uint8_t head[HEAD_BYTES], struct payload p)
 {
 	struct rte_mempool *pool = s->peer->ss->config.pool;
@@ -838,7 +837,7 @@ static RP_INLINE struct rte_mbuf *frame_build(
 }
 
 /* Passes a frame to the peer's path. `head` lacks the header. A failure schedules a retry. */
-static RP_INLINE bool frame_send(
+static bool frame_send(
 	struct stream *s, enum rp_frame_type type, uint8_t head[HEAD_BYTES], struct payload p)
 {
 	uint32_t bytes = (uint32_t)(p.copied.length + p.shared.length);
@@ -875,7 +874,7 @@ static RP_INLINE bool frame_send(
 	return true;
 }
 
-static RP_COLD bool send_handshake(struct stream *s)
+static bool send_handshake(struct stream *s)
 {
 	const struct rp_streams_config *config = &s->peer->ss->config;
 	enum rp_frame_type type = s->state == STREAM_OPEN ? RP_FRAME_OPENED : RP_FRAME_OPEN;
@@ -954,7 +953,7 @@ static uint32_t payload_bytes(struct stream *s, size_t wanted)
 }
 
 /* Sends a DATA or LARGE frame, which also returns credit. Returns false if nothing was sent. */
-static RP_INLINE bool send_payload(struct stream *s, enum rp_frame_type type, struct payload p)
+static bool send_payload(struct stream *s, enum rp_frame_type type, struct payload p)
 {
 	uint32_t bytes = (uint32_t)(p.copied.length + p.shared.length);
 	uint8_t head[HEAD_BYTES];
@@ -1088,7 +1087,7 @@ static bool send_turn(struct stream *s)
 }
 
 /* Sends frames while the stream has large records. The lanes take turns while both have bytes. */
-static RP_NOINLINE void send_both_lanes(struct stream *s)
+static void send_both_lanes(struct stream *s)
 {
 	while (can_send(s) && has_large(s)) {
 		if (!send_turn(s))
@@ -1177,8 +1176,7 @@ static void stream_open(struct stream *s, const struct handshake *k)
 	ss->ops->reachable(ss->ctx, p->by_node.key, true, ss->now_ns);
 }
 
-static RP_COLD void on_handshake(
-	struct stream *s, const struct rp_frame_header *h, struct rp_reader *r)
+static void on_handshake(struct stream *s, const struct rp_frame_header *h, struct rp_reader *r)
 {
 	struct stream_peer *p = s->peer;
 	struct handshake k;
@@ -1276,14 +1274,14 @@ static bool large_begin(struct stream *s, const struct rte_mbuf *frame, uint32_t
 	return true;
 }
 
-static RP_COLD void large_refuse(struct stream *s)
+static void large_refuse(struct stream *s)
 {
 	large_drop_received(s);
 	violation(s->peer->ss, node_of(s), s, "a large record is malformed; resetting the stream");
 }
 
 /* Copies the payload of a LARGE frame to its buffer, and passes a complete record to the user. */
-static RP_NOINLINE void deliver_large(struct stream *s, const struct rte_mbuf *frame)
+static void deliver_large(struct stream *s, const struct rte_mbuf *frame)
 {
 	struct rp_streams *ss = s->peer->ss;
 	struct large_lane *lane = &s->large;
@@ -1311,7 +1309,7 @@ static RP_NOINLINE void deliver_large(struct stream *s, const struct rte_mbuf *f
 		large_refuse(s);
 }
 
-static RP_INLINE void on_data(struct stream *s, enum rp_stream_path path, bool is_large,
+static void on_data(struct stream *s, enum rp_stream_path path, bool is_large,
 	const struct rte_mbuf *frame, struct rp_reader *r)
 {
 	struct rp_streams *ss = s->peer->ss;
@@ -1351,7 +1349,7 @@ static RP_INLINE void on_data(struct stream *s, enum rp_stream_path path, bool i
 		deliver(s, frame, bytes);
 }
 
-RP_FLATTEN bool rp_streams_on_frame(struct rp_streams *ss, uint64_t node, enum rp_stream_path path,
+bool rp_streams_on_frame(struct rp_streams *ss, uint64_t node, enum rp_stream_path path,
 	struct rte_mbuf *frame, uint64_t now_ns)
 {
 	struct stream_peer *p = peer_find(ss, node);
@@ -1430,7 +1428,7 @@ static void trim(struct stream_peer *p, struct rp_bytebuf *b)
 		p->ss->trim_ns = p->ss->now_ns + TRIM_NS;
 }
 
-static RP_NOINLINE void run_timers(struct rp_streams *ss)
+static void run_timers(struct rp_streams *ss)
 {
 	bool trimming = ss->now_ns >= ss->trim_ns;
 
@@ -1453,7 +1451,7 @@ static RP_NOINLINE void run_timers(struct rp_streams *ss)
 	ss->timer_ns = RP_MIN(ss->timer_ns, ss->trim_ns);
 }
 
-RP_FLATTEN bool rp_streams_poll(struct rp_streams *ss, uint64_t now_ns)
+bool rp_streams_poll(struct rp_streams *ss, uint64_t now_ns)
 {
 	uint64_t frames = ss->counters.frames_sent;
 	struct rp_list due, *n;

@@ -82,7 +82,7 @@ void link_conn_close(struct link_conn *c, uint64_t now_ns)
 	c->conn->transport->ops->close(c->conn, now_ns);
 }
 
-RP_COLD void link_conn_abort(struct link_conn *c, uint64_t now_ns)
+void link_conn_abort(struct link_conn *c, uint64_t now_ns)
 {
 	struct rp_conn *conn = c->conn;
 

@@ -208,7 +208,7 @@ static enum line_next burst_cut(struct link_conn *c, struct line_burst *b, struc
 }
 
 /* Consumes and processes the PING or PONG at the start of c->rx, which may end the probe. */
-static RP_COLD void heartbeat_receive(struct link_conn *c, struct line_frame f, uint64_t now_ns)
+static void heartbeat_receive(struct link_conn *c, struct line_frame f, uint64_t now_ns)
 {
 	uint8_t body[PING_BODY_BYTES] = {0};
 	struct rp_reader r = rp_reader_of(body, sizeof(body));
@@ -241,7 +241,7 @@ static void burst_deliver(struct link_conn *c, struct line_burst *b, uint64_t no
 }
 
 /* Delivers the complete frames of c->rx. */
-static RP_FLATTEN void frames_receive(struct link_conn *c, uint64_t now_ns)
+static void frames_receive(struct link_conn *c, uint64_t now_ns)
 {
 	struct rp_links *l = c->links;
 	enum line_next stop = LINE_FULL;
@@ -300,7 +300,7 @@ void link_line_probe(struct link_conn *c, uint64_t boot, uint64_t now_ns)
 	link_line_mark(c->line);
 }
 
-RP_COLD void link_line_probe_receive(struct link_conn *c, uint64_t now_ns)
+void link_line_probe_receive(struct link_conn *c, uint64_t now_ns)
 {
 	c->rx_starved = false;
 	if (c->tls && !decrypt_received(c, SIZE_MAX, now_ns))
@@ -373,7 +373,7 @@ static int line_send(struct rp_links *l, uint64_t node, uint32_t bundle, uint32_
 	return 0;
 }
 
-RP_FLATTEN int rp_links_send(
+int rp_links_send(
 	struct rp_links *l, uint64_t node, uint32_t bundle, uint32_t hash, struct rte_mbuf *frame)
 {
 	return line_send(l, node, bundle, hash, frame, l->config.peer_queue_frames);
@@ -399,7 +399,7 @@ static void batch_add(struct link_line *line, struct rp_chain_batch *batch, stru
 	rp_chain_join(batch, frame);
 }
 
-static RP_COLD bool batch_heartbeat(struct link_line *line, struct rp_chain_batch *batch,
+static bool batch_heartbeat(struct link_line *line, struct rp_chain_batch *batch,
 	enum rp_frame_type type, uint64_t value)
 {
 	uint8_t bytes[HEARTBEAT_BYTES];
@@ -420,7 +420,7 @@ static RP_COLD bool batch_heartbeat(struct link_line *line, struct rp_chain_batc
 }
 
 /* Starts an empty batch with the PINGs that pad a probe. Returns false if mbufs ran out. */
-static RP_COLD bool batch_padding(struct link_line *line, struct rp_chain_batch *batch)
+static bool batch_padding(struct link_line *line, struct rp_chain_batch *batch)
 {
 	for (uint32_t n = 0; n < line->peer->links->config.probe_bytes; n += HEARTBEAT_BYTES)
 		if (!batch_heartbeat(line, batch, RP_FRAME_PING, 0))
@@ -429,8 +429,7 @@ static RP_COLD bool batch_padding(struct link_line *line, struct rp_chain_batch 
 }
 
 /* Adds a PING, padded if the link is being probed. Returns false, with no batch, without mbufs. */
-static RP_COLD bool batch_ping(
-	struct link_line *line, struct rp_chain_batch *batch, uint64_t now_ns)
+static bool batch_ping(struct link_line *line, struct rp_chain_batch *batch, uint64_t now_ns)
 {
 	bool probing = line->conn->state == LINK_PROBING;
 	uint32_t crc_before = line->conn->sent_crc;

@@ -361,7 +361,7 @@ uint64_t rp_links_next_deadline(const struct rp_links *l)
 	return rp_list_empty(&l->dirty) ? l->deadline_ns : 0;
 }
 
-RP_FLATTEN void rp_links_flush(struct rp_links *l, uint64_t now_ns)
+void rp_links_flush(struct rp_links *l, uint64_t now_ns)
 {
 	struct rp_list work;
 

@@ -199,7 +199,7 @@ static void on_response(struct link_conn *c, const struct path_fields *f, uint64
 	link_path_on_response(p, path, totals, has_black_hole(c, now_ns) || f->black_hole, now_ns);
 }
 
-RP_COLD void link_monitor_on_frames(
+void link_monitor_on_frames(
 	struct link_conn *c, struct rte_mbuf **frames, unsigned n, uint64_t now_ns)
 {
 	bool dialed = c->links->config.node < c->line->peer->node;

@@ -56,7 +56,7 @@ static void report_end(struct rp_links *l, const struct rp_link_msg *m, uint64_t
 	}
 }
 
-RP_COLD void link_owner_lost(struct link_conn *c, enum rp_link_down why, uint64_t now_ns)
+void link_owner_lost(struct link_conn *c, enum rp_link_down why, uint64_t now_ns)
 {
 	struct rp_links *l = c->links;
 	struct rp_link_msg m = {.type = LINK_MSG_LOST,
@@ -97,7 +97,7 @@ static struct rp_link_damage ports_of(const struct link_conn *c)
 	return ports;
 }
 
-RP_COLD void link_owner_damaged(struct link_conn *c, uint64_t now_ns)
+void link_owner_damaged(struct link_conn *c, uint64_t now_ns)
 {
 	struct rp_link_msg m = {.type = LINK_MSG_DAMAGED,
 		.node = c->line->peer->node,

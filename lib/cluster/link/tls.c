@@ -172,7 +172,7 @@ static uint32_t cipher_bytes(const struct link_conn *c)
 	return c->cipher ? c->cipher->pkt_len : 0;
 }
 
-RP_NOINLINE int link_tls_pump(struct link_conn *c, size_t enough_bytes, uint64_t now_ns)
+int link_tls_pump(struct link_conn *c, size_t enough_bytes, uint64_t now_ns)
 {
 	uint32_t before = cipher_bytes(c);
 	int rc = drain(c, enough_bytes);

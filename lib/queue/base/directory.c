@@ -198,7 +198,7 @@ static struct queue *find_under(const struct rp_queues *qs, struct rp_span name,
 	return NULL;
 }
 
-static RP_NOINLINE struct queue *find_under_secret(
+static struct queue *find_under_secret(
 	const struct rp_queues *qs, struct rp_span name, uint32_t hash)
 {
 	return find_under(qs, name, secret_key(qs, name, hash));
@@ -262,7 +262,7 @@ static void index_release(struct rp_queues *qs, uint32_t index)
 }
 
 /* Creates a queue without roles or a dispatcher, adds it to both tables and charges its quota. */
-static RP_COLD struct queue *queue_new(struct rp_queues *qs, struct rp_span name, uint32_t hash)
+static struct queue *queue_new(struct rp_queues *qs, struct rp_span name, uint32_t hash)
 {
 	struct queue *q = rp_slab_alloc(&qs->slab, sizeof(*q) + name.length);
 	uint32_t index = index_take(qs);
@@ -344,7 +344,7 @@ static void charge_outcomes(
 		__atomic_fetch_sub(&node->tenants[tenant_size_class(before)], 1, __ATOMIC_RELAXED);
 }
 
-RP_NOINLINE void queue_charge_outcomes(
+void queue_charge_outcomes(
 	struct rp_queues *qs, struct queue *q, uint64_t memory_bytes, uint64_t disk_bytes)
 {
 	charge_outcomes(qs, q, RP_MEDIUM_MEMORY, memory_bytes);
@@ -441,7 +441,7 @@ static void roles_free(struct rp_queues *qs, struct queue *q)
 	q->roles = NULL;
 }
 
-RP_COLD void directory_activate(struct rp_queues *qs, struct queue *q)
+void directory_activate(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r;
 
@@ -492,7 +492,7 @@ void directory_deactivate(struct rp_queues *qs, struct queue *q)
 	sweep_soon(qs);
 }
 
-RP_COLD void directory_rest(struct rp_queues *qs, struct queue *q)
+void directory_rest(struct rp_queues *qs, struct queue *q)
 {
 	/* No step follows that would report the last change. */
 	if (q->roles->tenant)
@@ -589,7 +589,7 @@ void queue_timer_init(struct timer *t, enum timer_type type)
 	t->type = type;
 }
 
-RP_NOINLINE void queue_timer_set(struct rp_queues *qs, struct timer *t, uint64_t at_ns)
+void queue_timer_set(struct rp_queues *qs, struct timer *t, uint64_t at_ns)
 {
 	rp_wheel_del(&qs->wheel, &t->node);
 	if (at_ns != RP_NEVER)
@@ -631,8 +631,7 @@ bool queue_is_congested(const struct rp_queues *qs, const struct queue *q, uint6
 	return qs->ops->congested(qs->ctx, node, queue_hash(q));
 }
 
-RP_NOINLINE bool queue_is_congested_large(
-	const struct rp_queues *qs, const struct queue *q, uint64_t node)
+bool queue_is_congested_large(const struct rp_queues *qs, const struct queue *q, uint64_t node)
 {
 	if (node == qs->config.node || !qs->ops->congested_large)
 		return queue_is_congested(qs, q, node);
@@ -670,9 +669,9 @@ void *frame_send_raw(struct rp_queues *qs, uint64_t node, uint32_t hash, uint8_t
 	return rp_span_write(out + sizeof(struct frame_header), name);
 }
 
-RP_NOINLINE void *frame_send_shared(struct rp_queues *qs, uint64_t node, uint32_t hash,
-	uint8_t type, uint64_t to, struct rp_span name, size_t fixed_bytes,
-	struct rp_buffer *buffer, struct rp_span rest)
+void *frame_send_shared(struct rp_queues *qs, uint64_t node, uint32_t hash, uint8_t type,
+	uint64_t to, struct rp_span name, size_t fixed_bytes, struct rp_buffer *buffer,
+	struct rp_span rest)
 {
 	uint32_t head_bytes = (uint32_t)(sizeof(struct frame_header) + name.length + fixed_bytes);
 	uint8_t *out;

@@ -50,14 +50,14 @@ static struct memory_cache *cache_for(struct allocator *a, size_t bytes)
 }
 
 /* Brings this shard's share of the node's budget up to date. */
-static RP_COLD void report(struct allocator *a)
+static void report(struct allocator *a)
 {
 	__atomic_fetch_add(
 		&a->budget->used_bytes, a->used_bytes - a->reported_bytes, __ATOMIC_RELAXED);
 	a->reported_bytes = a->used_bytes;
 }
 
-RP_COLD void memory_sum_report(struct memory_sum *sum)
+void memory_sum_report(struct memory_sum *sum)
 {
 	int64_t delta = (int64_t)(sum->used_bytes - sum->reported_bytes);
 
@@ -134,7 +134,7 @@ void *memory_alloc(struct memory *m, size_t bytes)
  * Frees a block that is not cached. malloc() would return a drained backlog to the kernel in one
  * call, which takes many milliseconds. A falling usage therefore releases the pages block by block.
  */
-static RP_NOINLINE void release(struct allocator *a, void *block, size_t bytes)
+static void release(struct allocator *a, void *block, size_t bytes)
 {
 	uint64_t live_bytes = a->used_bytes + a->evictable_bytes;
 
@@ -266,7 +266,7 @@ static void vector_resize(struct memory *m, struct vector *v, size_t capacity)
 	v->capacity = capacity;
 }
 
-RP_COLD void vector_grow(struct memory *m, struct vector *v, size_t needed)
+void vector_grow(struct memory *m, struct vector *v, size_t needed)
 {
 	size_t capacity = RP_MAX(needed, RP_MAX(2 * v->capacity, (size_t)SMALL_BYTES_MIN));
 	uint8_t *data;

@@ -18,8 +18,7 @@ static bool reset_covers(const struct reset *reset, uint32_t hash)
 	return reset->first_hash <= hash && hash <= reset->last_hash;
 }
 
-RP_COLD void reset_add(
-	struct rp_queues *qs, struct peer *p, uint32_t first_hash, uint32_t last_hash)
+void reset_add(struct rp_queues *qs, struct peer *p, uint32_t first_hash, uint32_t last_hash)
 {
 	const struct reset added = {first_hash, last_hash, qs->last_reset + 1};
 	uint32_t kept = 0;
@@ -40,7 +39,7 @@ RP_COLD void reset_add(
 	p->resets[kept] = added;
 }
 
-RP_COLD bool reset_of_peer_follows(const struct peer *p, const struct queue *q, uint32_t stamp)
+bool reset_of_peer_follows(const struct peer *p, const struct queue *q, uint32_t stamp)
 {
 	for (uint32_t i = 0; i < p->reset_count; i++) {
 		const struct reset *reset = &p->resets[i];

@@ -54,7 +54,7 @@ static inline struct tree_node *tree_inward(const struct tree_node *n, unsigned 
 }
 
 /** Inserts a node in front of the first node that does not come before `key`. */
-static RP_INLINE void tree_insert(
+static inline void tree_insert(
 	struct tree_node **root, struct tree_node *n, tree_before_fn *before, const void *key)
 {
 	struct tree_node **place = root, *parent = NULL;
@@ -70,7 +70,7 @@ static RP_INLINE void tree_insert(
 }
 
 /** Returns the first node that does not come before `key`, or NULL. */
-static RP_INLINE struct tree_node *tree_seek(
+static inline struct tree_node *tree_seek(
 	struct tree_node *n, tree_before_fn *before, const void *key)
 {
 	struct tree_node *found = NULL;

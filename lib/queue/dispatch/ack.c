@@ -152,7 +152,7 @@ void ack_count_read(struct state *s, size_t bytes)
 }
 
 /* Appends a struct rp_queue_found to the data of the result, optionally with the message. */
-static RP_NOINLINE void report_found(struct state *s, const struct log_ref *r, bool with_message)
+static void report_found(struct state *s, const struct log_ref *r, bool with_message)
 {
 	const struct run *run = message_run(r);
 	struct rp_span bytes = with_message ? log_bytes(r, 1) : (struct rp_span){0};
@@ -249,7 +249,7 @@ static void release_acked(struct entry *e, bool is_fault)
  * Acks a message that has an entry, or that no consumer has any more. consumer_ack_plain() handles
  * the others. With `is_fault`, the caller has recorded the delivery's result.
  */
-static RP_NOINLINE void ack_one(struct state *s, const struct log_ref *r, bool is_fault)
+static void ack_one(struct state *s, const struct log_ref *r, bool is_fault)
 {
 	struct entry *e = entry_if_any(r);
 
@@ -265,7 +265,7 @@ static RP_NOINLINE void ack_one(struct state *s, const struct log_ref *r, bool i
  * Records for the health of their consumer that `count` messages from `r` on are about to be acked.
  * ack_one() records the success of a job.
  */
-static RP_COLD void record_ack(const struct log_ref *r, uint32_t count, bool is_fault)
+static void record_ack(const struct log_ref *r, uint32_t count, bool is_fault)
 {
 	const struct run *run = message_run(r);
 	const struct entry *e = entry_if_any(r);
@@ -432,8 +432,8 @@ static uint64_t ack_count(struct rp_span body)
  * `result->count` receives the number of ids that were not found. With RP_QUEUE_ACK_EACH, a message
  * of another consumer counts as not found instead of refusing the whole ack.
  */
-static RP_FLATTEN RP_NOINLINE enum rp_qstatus ack_ranges(struct state *s, uint64_t node,
-	const struct rp_queue_ack *head, struct rp_span body, struct frame_result *result)
+static enum rp_qstatus ack_ranges(struct state *s, uint64_t node, const struct rp_queue_ack *head,
+	struct rp_span body, struct frame_result *result)
 {
 	struct ack ack = {.consumer = consumer_find(s, head->consumer),
 		.node = node,
@@ -480,7 +480,7 @@ static RP_FLATTEN RP_NOINLINE enum rp_qstatus ack_ranges(struct state *s, uint64
 }
 
 /* Executes an ack with RP_QUEUE_ACK_FAILED. */
-static RP_COLD void note_failed_acks(struct state *s, struct rp_span body)
+static void note_failed_acks(struct state *s, struct rp_span body)
 {
 	const struct rp_queue_range *ranges = (const void *)body.data;
 	uint32_t left = RP_QUEUE_ACK_COUNT_MAX;
@@ -833,7 +833,7 @@ static enum rp_qstatus execute_unacked(struct state *s, const struct log_ref *r,
 }
 
 /* Executes a command for an orphan. An attached consumer of the orphan's worker adopts it first. */
-static RP_COLD enum rp_qstatus execute_orphaned(struct state *s, const struct log_ref *r,
+static enum rp_qstatus execute_orphaned(struct state *s, const struct log_ref *r,
 	enum rp_queue_command type, const struct rp_queue_message_ref *ref, struct rp_span reason)
 {
 	struct entry *e = entry_if_any(r);
@@ -863,7 +863,7 @@ static RP_COLD enum rp_qstatus execute_orphaned(struct state *s, const struct lo
  * Finds the message of a get, reject, retry, extend or discard, and executes the command according
  * to whether a consumer has the message. The rest of the body is the client's reason.
  */
-RP_NOINLINE enum rp_qstatus ack_execute_for_message(
+enum rp_qstatus ack_execute_for_message(
 	struct state *s, uint64_t node, enum rp_queue_command type, struct rp_span body)
 {
 	const struct rp_queue_message_ref *ref = span_take(&body, sizeof(*ref));
@@ -963,7 +963,7 @@ static bool result_must_wait(struct state *s, size_t bytes)
  * Handles a result for which there is no space. A worker with a session sends the result again, so
  * the refusal counts as progress. Any other worker loses the attempt.
  */
-static RP_COLD void refuse_result(
+static void refuse_result(
 	struct state *s, const struct log_ref *r, const struct rp_queue_message_ref *sender)
 {
 	const struct rp_span error =
@@ -1017,7 +1017,7 @@ static enum rp_qstatus finish_task(struct state *s, const struct log_ref *r,
 	return RP_Q_OK;
 }
 
-RP_NOINLINE enum rp_qstatus ack_execute_finish(struct state *s, uint64_t node, struct rp_span body)
+enum rp_qstatus ack_execute_finish(struct state *s, uint64_t node, struct rp_span body)
 {
 	const struct rp_queue_message_ref *ref = span_take(&body, sizeof(*ref));
 	struct ack ack = {.node = node};

@@ -126,8 +126,7 @@ static bool export_page(struct state *s, struct rp_queue_exported *page)
  * Answers with the next page of a backup. The client sends back the range of the previous page, so
  * the dispatcher keeps nothing between two pages.
  */
-RP_COLD enum rp_qstatus backup_export(
-	struct state *s, struct rp_span body, struct frame_result *result)
+enum rp_qstatus backup_export(struct state *s, struct rp_span body, struct frame_result *result)
 {
 	const struct rp_queue_export *in = span_take(&body, sizeof(*in));
 	struct rp_queue_exported page = {.bytes = s->backlog.log.bytes,
@@ -346,8 +345,7 @@ static enum rp_qstatus import_page(
  * Restores a page of a backup. A client may resend a page at any time, so a page at another
  * position than the queue's adds nothing. The result tells the client where to continue.
  */
-RP_COLD enum rp_qstatus backup_import(
-	struct state *s, struct rp_span body, struct frame_result *result)
+enum rp_qstatus backup_import(struct state *s, struct rp_span body, struct frame_result *result)
 {
 	const struct rp_queue_import *in = span_take(&body, sizeof(*in));
 	struct rp_queue_imported progress;

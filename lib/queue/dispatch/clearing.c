@@ -95,7 +95,7 @@ static void clear_messages(struct state *s)
 	}
 }
 
-RP_COLD void clearing_step(struct state *s)
+void clearing_step(struct state *s)
 {
 	struct clearing *c = s->clearing;
 

@@ -92,7 +92,7 @@ static void close_consumer(struct consumer *c, enum failure why)
  * Executes RP_QUEUE_ATTACH, which connects a subscription on `node` to a new or a resuming
  * consumer.
  */
-static RP_COLD enum rp_qstatus attach_consumer(
+static enum rp_qstatus attach_consumer(
 	struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns)
 {
 	const struct frame_attach *head = span_take(&body, sizeof(*head));
@@ -118,7 +118,7 @@ static RP_COLD enum rp_qstatus attach_consumer(
  * Executes RP_QUEUE_PULL, with which a consumer asks for deliveries up to an event number. The
  * result's `first_id` is no message id here: it receives the consumer's next event number.
  */
-static RP_NOINLINE enum rp_qstatus execute_pull(
+static enum rp_qstatus execute_pull(
 	struct state *s, uint64_t node, struct rp_span body, struct frame_result *result)
 {
 	const struct rp_queue_pull *in = span_take(&body, sizeof(*in));
@@ -148,7 +148,7 @@ static bool is_same_subscription(uint64_t attach_id, uint64_t other_id)
  * RP_QUEUE_RETURN if the client does not read. The body's `event` is the last written event for a
  * detach, and the first event to take back for a return.
  */
-static RP_COLD enum rp_qstatus detach_or_return(
+static enum rp_qstatus detach_or_return(
 	struct state *s, uint64_t node, enum rp_queue_command type, struct rp_span body)
 {
 	const struct frame_detach *in = span_take(&body, sizeof(*in));
@@ -196,7 +196,7 @@ static struct consumer *consumer_of_frame(const struct rp_queues *qs, const stru
  * Handles a subscriber's report that the client's connection has taken events, which allows further
  * deliveries.
  */
-RP_FLATTEN RP_NOINLINE void dispatcher_on_written(struct rp_queues *qs, const struct frame *f)
+void dispatcher_on_written(struct rp_queues *qs, const struct frame *f)
 {
 	struct consumer *c = consumer_of_frame(qs, f);
 	const struct frame_written *written = f->fixed;
@@ -211,7 +211,7 @@ RP_FLATTEN RP_NOINLINE void dispatcher_on_written(struct rp_queues *qs, const st
 }
 
 /* Handles a worker's report. Unlike an attach, a report does not interrupt the events. */
-RP_NOINLINE void dispatcher_on_slots(struct rp_queues *qs, const struct frame *f)
+void dispatcher_on_slots(struct rp_queues *qs, const struct frame *f)
 {
 	struct consumer *c = consumer_of_frame(qs, f);
 
@@ -363,7 +363,7 @@ static enum rp_qstatus execute(struct state *s, const struct frame *f, struct fr
  * Notifies a publisher that its command was not executed, with the newest epoch known here and, if
  * the queue has moved, the new dispatcher. `q` may be NULL.
  */
-static RP_COLD void redirect(struct rp_queues *qs, const struct queue *q, const struct frame *f,
+static void redirect(struct rp_queues *qs, const struct queue *q, const struct frame *f,
 	enum redirect_reason reason)
 {
 	const struct frame_command *command = f->fixed;
@@ -560,7 +560,7 @@ static int64_t deferred_shared_bytes(const struct rp_queues *qs, const struct de
  * Appends a command to roles.deferred. The frame is valid only during this call, so the body is
  * copied. A body in a shared buffer is kept by a reference instead.
  */
-static RP_COLD void defer(struct rp_queues *qs, struct queue *q, const struct frame *f)
+static void defer(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	bool is_shared = rp_buffer_contains(qs->allocator.input, f->rest);
 	struct deferred *d = memory_alloc(
@@ -641,7 +641,7 @@ static bool run_deferred(struct rp_queues *qs, struct queue *q, const struct def
 	return is_answered;
 }
 
-RP_COLD void dispatcher_resume(struct rp_queues *qs, struct queue *q)
+void dispatcher_resume(struct rp_queues *qs, struct queue *q)
 {
 	int64_t end_balance;
 
@@ -743,7 +743,7 @@ static bool reply_needs_step(const struct state *s)
 	return !requester || requester->drain == DRAIN_WAITING;
 }
 
-static RP_NOINLINE enum rp_qstatus execute_for_job(struct state *s, enum rp_queue_command type,
+static enum rp_qstatus execute_for_job(struct state *s, enum rp_queue_command type,
 	struct rp_span head, struct rp_span rest, uint64_t age_ns, struct frame_result *result)
 {
 	struct rp_span body;
@@ -845,7 +845,7 @@ bool dispatcher_execute(struct state *s, enum rp_queue_command type, struct rp_s
 
 /* ---- Calls to other queues ---- */
 
-RP_NOINLINE void dispatcher_start_calls(struct state *s)
+void dispatcher_start_calls(struct state *s)
 {
 	work_allow(s->qs);
 	while (calls_may_open(s) && !rp_list_empty(&s->backlog.calls_due)) {
@@ -966,7 +966,7 @@ static bool sweep_large_parts(struct state *s)
 }
 
 /* Does a state's periodic maintenance. Returns true if a later sweep has work. */
-static RP_COLD bool sweep_state(struct state *s)
+static bool sweep_state(struct state *s)
 {
 	bool is_done = sweep_large_parts(s);
 	bool has_expiring_groups;

@@ -118,7 +118,7 @@ static bool keeps_others_waiting(const struct entry *e)
 }
 
 /* Returns how long the requester of a running job may block the worker, or 0 for no limit. */
-static RP_COLD uint32_t blocked_ms_max(const struct entry *e)
+static uint32_t blocked_ms_max(const struct entry *e)
 {
 	uint64_t timeout_ns = e->owner->policy->ack_timeout_ns;
 
@@ -288,7 +288,7 @@ void job_settle(struct state *s, struct rp_span key, const struct rp_queue_job_r
  * Executes RP_QUEUE_JOB_PAUSE for a job of this queue, whose worker then is not to blame for a
  * timeout. Returns false if the queue has no such job, and is therefore the job's reply queue.
  */
-static RP_COLD bool note_throttled(struct state *s, struct rp_span key, uint64_t job_id)
+static bool note_throttled(struct state *s, struct rp_span key, uint64_t job_id)
 {
 	struct entry *e = job_id ? backlog_find_job(s, key, job_id) : NULL;
 
@@ -331,8 +331,8 @@ const struct rp_queue_job_ref *job_ref_read(struct rp_span *body, struct rp_span
  * Parses the job's reference, and passes the command to the job's queue or to the reply queue,
  * whichever role this state has for the command.
  */
-RP_NOINLINE enum rp_qstatus job_execute(struct state *s, enum rp_queue_command type,
-	struct rp_span body, uint64_t age_ns, struct frame_result *result)
+enum rp_qstatus job_execute(struct state *s, enum rp_queue_command type, struct rp_span body,
+	uint64_t age_ns, struct frame_result *result)
 {
 	struct rp_span key;
 	const struct rp_queue_job_ref *ref = job_ref_read(&body, &key);

@@ -81,7 +81,7 @@ uint64_t state_bytes_limit(const struct state *s)
 	return s->backlog.log.pager ? RP_QUEUE_BYTES_UNLIMITED : s->qs->config.limits.bytes_max;
 }
 
-RP_COLD struct state *state_new(struct rp_queues *qs, struct queue *q, enum phase phase)
+struct state *state_new(struct rp_queues *qs, struct queue *q, enum phase phase)
 {
 	struct state *s = memory_alloc(&q->roles->memory, sizeof(*s));
 
@@ -137,7 +137,7 @@ bool state_dismantle(struct state *s, enum rp_queue_outcome outcome)
 	return is_done;
 }
 
-RP_COLD void state_free(struct state *s, enum rp_queue_outcome outcome)
+void state_free(struct state *s, enum rp_queue_outcome outcome)
 {
 	int64_t work_left = s->qs->work_left;
 

@@ -17,7 +17,7 @@ void progress_forget(struct state *s)
 	s->progress = NULL;
 }
 
-RP_NOINLINE struct command_progress progress_resume(struct state *s)
+struct command_progress progress_resume(struct state *s)
 {
 	struct command_progress progress = {0};
 
@@ -28,7 +28,7 @@ RP_NOINLINE struct command_progress progress_resume(struct state *s)
 	return progress;
 }
 
-RP_NOINLINE void progress_save(struct state *s, const struct command_progress *progress)
+void progress_save(struct state *s, const struct command_progress *progress)
 {
 	RP_ASSERT(!s->progress);
 	s->progress = memory_alloc(s->memory, sizeof(*s->progress));

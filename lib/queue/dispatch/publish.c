@@ -130,7 +130,7 @@ static bool node_has_space(const struct state *s, const struct admission *a, uin
  * checked last, so that no message is dropped for the other queues of the quota.
  * Returns as admit() does.
  */
-static RP_NOINLINE enum rp_qstatus admit_near_limit(struct state *s, struct admission a)
+static enum rp_qstatus admit_near_limit(struct state *s, struct admission a)
 {
 	uint64_t needed_bytes = admission_memory_bytes(&a);
 	enum rp_qstatus status;
@@ -191,7 +191,7 @@ static enum rp_qstatus admit(struct state *s, struct admission a)
 }
 
 /* Counts a refused publish under its reason, if that reason has a counter. Returns `status`. */
-static RP_COLD enum rp_qstatus refuse(struct state *s, enum rp_qstatus status)
+static enum rp_qstatus refuse(struct state *s, enum rp_qstatus status)
 {
 	if (status == RP_Q_TOO_LARGE)
 		STATE_COUNT(s, refused_too_large, 1);
@@ -327,7 +327,7 @@ static bool nats_stream_is_deleted(const struct state *s)
  * Checks each message of a batch. `new_count` receives the number of messages that will enter the
  * log, which are those other than chunks and known duplicates.
  */
-static RP_NOINLINE enum rp_qstatus admit_each(
+static enum rp_qstatus admit_each(
 	struct state *s, struct rp_span batch, uint8_t flags, uint64_t age_ns, uint32_t *new_count)
 {
 	if ((flags & RP_QUEUE_PUBLISH_STREAM) && nats_stream_is_deleted(s))
@@ -449,7 +449,7 @@ static enum rp_qstatus check_groups(
 }
 
 /* Applies the limits of groups to a checked batch. RP_Q_STALL means an interrupted command. */
-static RP_COLD enum rp_qstatus admit_groups(
+static enum rp_qstatus admit_groups(
 	struct state *s, struct rp_span batch, uint8_t flags, struct admission a)
 {
 	enum rp_qstatus status = group_depths_catch_up(s);
@@ -510,8 +510,8 @@ static bool exceeds_ttl_max(const struct state *s, const struct rp_message *m)
  * Works as enqueue_message() for a job that gets job_ttl_max_ms as its timeout. The stored job has
  * that timeout, so the job's worker and every later dispatcher compute the same deadline.
  */
-static RP_COLD void enqueue_capped(struct state *s, const struct rp_message *m,
-	struct rp_span bytes, uint8_t flags, uint64_t born_ns)
+static void enqueue_capped(struct state *s, const struct rp_message *m, struct rp_span bytes,
+	uint8_t flags, uint64_t born_ns)
 {
 	/* Other threads may be reading the command's bytes. */
 	uint8_t *copy = memory_alloc(s->memory, bytes.length);
@@ -544,8 +544,8 @@ static const struct dedup_key *deduplicate(
  * `result` receives the number of duplicates in `count`, and FRAME_RESULT_THROTTLED if a worker
  * must wait. With RP_QUEUE_PUBLISH_WANT_IDS, the result's data has the id of each message.
  */
-static RP_NOINLINE void enqueue_each(struct state *s, struct rp_span batch, uint8_t flags,
-	uint64_t born_ns, struct frame_result *result)
+static void enqueue_each(struct state *s, struct rp_span batch, uint8_t flags, uint64_t born_ns,
+	struct frame_result *result)
 {
 	while (batch.length > 0) {
 		struct rp_span bytes = {batch.data, rp_message_bytes(batch.data)};
@@ -751,8 +751,8 @@ static enum rp_qstatus confirm_duplicate(
  * Publishes a message unless the deduplication window has the name that the producer has given to
  * it. The body is a struct rp_queue_once, the name, and the body of RP_QUEUE_PUBLISH.
  */
-RP_NOINLINE enum rp_qstatus publish_once(struct state *s, uint64_t node, struct rp_span body,
-	uint64_t age_ns, struct frame_result *result)
+enum rp_qstatus publish_once(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns,
+	struct frame_result *result)
 {
 	const struct rp_queue_once *once = span_take(&body, sizeof(*once));
 	/* Names share the window with message keys, so a one-byte prefix keeps them apart. */
@@ -807,8 +807,8 @@ static enum rp_qstatus admit_task(struct state *s, const struct rp_message *m, s
 	return status == RP_Q_OK ? admit(s, admission) : status;
 }
 
-RP_NOINLINE enum rp_qstatus publish_task(struct state *s, uint64_t node, struct rp_span body,
-	uint64_t age_ns, struct frame_result *result)
+enum rp_qstatus publish_task(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns,
+	struct frame_result *result)
 {
 	const struct rp_task_request *request = span_take(&body, sizeof(*request));
 	enum rp_qstatus status;
@@ -898,8 +898,7 @@ static bool is_superfluous(struct state *s, struct rp_span bytes, uint64_t age_n
  * record with the age and the mark of each message, and then the messages, which get new ids here.
  * `removal_ns` is the time since the queue was last deleted, or RP_NEVER.
  */
-RP_COLD enum rp_qstatus publish_merge(
-	struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns)
+enum rp_qstatus publish_merge(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns)
 {
 	const struct frame_records *head = span_take(&body, sizeof(*head));
 	uint64_t removal_ns = removal_age_ns(s->qs, queue_name(s->queue));

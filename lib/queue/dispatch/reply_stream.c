@@ -265,7 +265,7 @@ struct rp_queue_job_ref reply_settlement(const struct reply_stream *reply)
  * Calls the job's queue to settle a job whose outcome is set. `code` is the worker's code for a
  * failure. A repeated call lacks the code, which is only counted.
  */
-static RP_NOINLINE void reply_settle_with(struct reply_stream *reply, struct rp_span code)
+static void reply_settle_with(struct reply_stream *reply, struct rp_span code)
 {
 	struct state *s = reply->owner;
 	struct call *call;
@@ -406,8 +406,7 @@ bool replies_are_routing(const struct state *s)
 }
 
 /* Stores chunks of a reply stream in a new run, which is on no list. */
-static RP_NOINLINE struct run *chunks_store(
-	struct reply_stream *reply, const struct rp_queue_delivery *chunks)
+static struct run *chunks_store(struct reply_stream *reply, const struct rp_queue_delivery *chunks)
 {
 	const struct frame_chunks head = {.job_id = reply->job_id,
 		.number = chunks->number,
@@ -554,7 +553,7 @@ static void add_final_chunk(
 }
 
 /* Ends a live job, and notifies both the requester and the job's queue. */
-static RP_NOINLINE void reply_fail(struct reply_stream *reply, enum rp_queue_outcome outcome)
+static void reply_fail(struct reply_stream *reply, enum rp_queue_outcome outcome)
 {
 	add_final_chunk(reply, outcome, (struct rp_span){0});
 	reply_settle(reply);
@@ -564,7 +563,7 @@ static RP_NOINLINE void reply_fail(struct reply_stream *reply, enum rp_queue_out
  * Asks the job's queue whether it still has a live job, and fails a job that is lost. The questions
  * begin only while a node is missing or has just returned, so a healthy cluster sends none.
  */
-static RP_COLD void reply_seek_job(struct reply_stream *reply)
+static void reply_seek_job(struct reply_stream *reply)
 {
 	const struct rp_queue_job_ref ref = {.job_id = reply->job_id, .attempt = PROBE_SEEKS_JOB};
 	struct state *s = reply->owner;
@@ -589,7 +588,7 @@ static RP_COLD void reply_seek_job(struct reply_stream *reply)
 		reply_arm(reply, 1 + rp_rand_below(&s->qs->rand, s->qs->config.dead_after_ns));
 }
 
-RP_COLD void reply_on_sought(struct state *s, const struct call *call, enum rp_qstatus status)
+void reply_on_sought(struct state *s, const struct call *call, enum rp_qstatus status)
 {
 	const struct rp_queue_job_ref *ref = (const void *)call->body;
 	const struct rp_span key = {call->body + sizeof(*ref), ref->key_bytes};
@@ -715,7 +714,7 @@ void replies_on_departure(struct state *s, struct rp_span match, bool abandon)
 	cancel_orphans(s);
 }
 
-RP_NOINLINE void replies_step(struct state *s)
+void replies_step(struct state *s)
 {
 	work_allow(s->qs);
 	cancel_orphans(s);
@@ -774,7 +773,7 @@ static struct rp_span failure_code(struct rp_span batch)
 }
 
 /* Counts that a worker has to wait for its requester, and tells the job's queue the first time. */
-static RP_COLD void reply_report_throttled(struct reply_stream *reply)
+static void reply_report_throttled(struct reply_stream *reply)
 {
 	struct rp_queue_job_ref ref = {.job_id = reply->job_id};
 	struct state *s = reply->owner;
@@ -968,8 +967,7 @@ static const struct rp_queue_respond *respond_read(
 	return in;
 }
 
-RP_NOINLINE enum rp_qstatus reply_respond(
-	struct state *s, struct rp_span body, struct frame_result *result)
+enum rp_qstatus reply_respond(struct state *s, struct rp_span body, struct frame_result *result)
 {
 	struct reply_stream *reply;
 	const struct rp_queue_respond *in = respond_read(s, &body, &reply);
@@ -1064,7 +1062,7 @@ enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_ref *ref, 
  * Cancels a job whose worker waits for the requester, if the requester has blocked the job for
  * `limit_ms`. With a limit of 0, the job stays.
  */
-static RP_COLD void reply_check_blockage(struct reply_stream *reply, uint32_t limit_ms)
+static void reply_check_blockage(struct reply_stream *reply, uint32_t limit_ms)
 {
 	char why[RP_QUEUE_REASON_BYTES_MAX];
 
@@ -1101,7 +1099,7 @@ static enum rp_qstatus reply_report_progress(struct reply_stream *reply, uint32_
 }
 
 /* Brings the deadline of a live job forward to `left_us` from now, unless it is earlier. */
-static RP_COLD void reply_shorten(struct reply_stream *reply, uint64_t left_us)
+static void reply_shorten(struct reply_stream *reply, uint64_t left_us)
 {
 	struct rp_queues *qs = reply->owner->qs;
 	uint64_t left_ns = RP_MIN(left_us, (uint64_t)RP_PROCESS_LEFT_US_MAX) * RP_NS_PER_US;

@@ -157,7 +157,7 @@ static void stat_totals(
  * stat_totals() accounts for the rest. The body is "filter;group;copies", of which each part is
  * optional. A third part asks for the state of a durable queue's copies.
  */
-RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
+enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
 {
 	struct rp_span filter = rp_subject_cut(&body, ';');
 	struct rp_span group = rp_subject_cut(&body, ';');
@@ -226,7 +226,7 @@ static bool search_seek(
 	return false;
 }
 
-RP_COLD uint64_t scan_id_of_sequence(struct state *s, uint64_t sequence)
+uint64_t scan_id_of_sequence(struct state *s, uint64_t sequence)
 {
 	const struct rp_queue_search search = {.sequence = sequence, .mode = RP_QUEUE_SEARCH_EXACT};
 	struct log_ref r;
@@ -240,7 +240,7 @@ RP_COLD uint64_t scan_id_of_sequence(struct state *s, uint64_t sequence)
  * filter. The result's data is the request with the match filled in. Its `next_id` is not 0 if the
  * search has stopped at VISITS_MAX.
  */
-RP_COLD enum rp_qstatus scan_search(struct state *s, struct rp_span body)
+enum rp_qstatus scan_search(struct state *s, struct rp_span body)
 {
 	const struct rp_queue_search *in = span_take(&body, sizeof(*in));
 	struct command_progress progress = progress_resume(s);
@@ -341,8 +341,7 @@ static bool purge_item(struct state *s, const struct log_ref *r, uint8_t act, st
  * them, or removes or retries outcomes, as the request's `act` says. One command visits at most
  * VISITS_MAX messages.
  */
-RP_NOINLINE enum rp_qstatus scan_purge(
-	struct state *s, struct rp_span body, struct frame_result *result)
+enum rp_qstatus scan_purge(struct state *s, struct rp_span body, struct frame_result *result)
 {
 	const struct rp_queue_purge *in = span_take(&body, sizeof(*in));
 	struct command_progress progress = progress_resume(s);
@@ -393,7 +392,7 @@ RP_NOINLINE enum rp_qstatus scan_purge(
  * message keys. `age_ns` is not 0 if this node has learned of the deletion late. The younger
  * messages then belong to a new queue with the same name, and stay.
  */
-RP_COLD void scan_remove(struct state *s, uint64_t age_ns)
+void scan_remove(struct state *s, uint64_t age_ns)
 {
 	struct command_progress progress = progress_resume(s);
 	struct log_ref r;
@@ -428,8 +427,7 @@ RP_COLD void scan_remove(struct state *s, uint64_t age_ns)
 }
 
 /* Cancels the job with the key and the id in the body, or all jobs with the key if the id is 0. */
-RP_NOINLINE enum rp_qstatus scan_cancel(
-	struct state *s, struct rp_span body, struct frame_result *result)
+enum rp_qstatus scan_cancel(struct state *s, struct rp_span body, struct frame_result *result)
 {
 	struct command_progress progress = progress_resume(s);
 	struct rp_span key;

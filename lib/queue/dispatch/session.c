@@ -32,8 +32,7 @@ static bool is_plain_success(const struct frame_result *result, struct rp_span d
 	return result->status == RP_Q_OK && !result->count && !result->flags && data.length == 0;
 }
 
-RP_COLD struct session *session_new(
-	struct state *s, uint64_t node, uint64_t id, uint64_t next_sequence)
+struct session *session_new(struct state *s, uint64_t node, uint64_t id, uint64_t next_sequence)
 {
 	struct session *session = session_find(s, node);
 
@@ -47,7 +46,7 @@ RP_COLD struct session *session_new(
 	return session;
 }
 
-RP_COLD void session_free(struct state *s, struct session *session)
+void session_free(struct state *s, struct session *session)
 {
 	session_trim(s, session, UINT64_MAX);
 	rp_list_remove(&session->link);

@@ -166,7 +166,7 @@ static enum rp_qstatus report_unchanged(struct state *s, const struct log_ref *r
 	return report_task(s, r, flags);
 }
 
-RP_NOINLINE enum rp_qstatus task_execute_get(struct state *s, uint64_t node, struct rp_span body)
+enum rp_qstatus task_execute_get(struct state *s, uint64_t node, struct rp_span body)
 {
 	const struct rp_task_request *request = span_take(&body, sizeof(*request));
 	enum rp_qstatus status;
@@ -183,7 +183,7 @@ RP_NOINLINE enum rp_qstatus task_execute_get(struct state *s, uint64_t node, str
 	return report_task(s, &r, /* flags= */ 0);
 }
 
-RP_COLD enum rp_qstatus task_execute_cancel(struct state *s, struct rp_span body)
+enum rp_qstatus task_execute_cancel(struct state *s, struct rp_span body)
 {
 	const struct rp_task_request *request = span_take(&body, sizeof(*request));
 	enum rp_qstatus status;
@@ -203,7 +203,7 @@ RP_COLD enum rp_qstatus task_execute_cancel(struct state *s, struct rp_span body
 
 /* ---- Retrying and forgetting ---- */
 
-RP_COLD enum rp_qstatus task_execute_retry(
+enum rp_qstatus task_execute_retry(
 	struct state *s, struct rp_span body, struct frame_result *result)
 {
 	const struct rp_task_request *request = span_take(&body, sizeof(*request));
@@ -224,7 +224,7 @@ RP_COLD enum rp_qstatus task_execute_retry(
 	return report_task(s, &r, /* flags= */ 0);
 }
 
-RP_NOINLINE enum rp_qstatus task_execute_forget(
+enum rp_qstatus task_execute_forget(
 	struct state *s, struct rp_span body, struct frame_result *result)
 {
 	const struct rp_task_request *request = span_take(&body, sizeof(*request));
@@ -291,7 +291,7 @@ static bool append_row(struct state *s, const struct log_ref *r)
 	return true;
 }
 
-RP_COLD enum rp_qstatus task_execute_list(struct state *s, struct rp_span body)
+enum rp_qstatus task_execute_list(struct state *s, struct rp_span body)
 {
 	const struct rp_task_listing *in = span_take(&body, sizeof(*in));
 	struct rp_task_listing next;

@@ -130,7 +130,7 @@ static void segment_cache(
 	log->pager->index_bytes += index_bytes;
 }
 
-RP_NOINLINE void log_uncache(struct log *log, struct memory *m, struct segment *s)
+void log_uncache(struct log *log, struct memory *m, struct segment *s)
 {
 	if (s->cached_bytes == 0)
 		return;
@@ -290,7 +290,7 @@ static void segment_insert(struct log *log, struct memory *m, uint32_t position,
  * Frees a segment and closes the gap. The caller updates the log's totals. The shorter side of the
  * array moves, since a queue mostly loses its oldest segment.
  */
-static RP_NOINLINE void segment_remove(struct log *log, struct memory *m, uint32_t position)
+static void segment_remove(struct log *log, struct memory *m, uint32_t position)
 {
 	RP_ASSERT(position < log->count);
 	segment_free(log, m, log->segments[position]);
@@ -445,7 +445,7 @@ static void log_add_large(struct log *log, struct memory *m, uint32_t position, 
  * Adds a batch with consecutive ids before the segment at `position`. Each round either fills the
  * preceding segment, or makes space for the next message. The caller updates `log->bytes`.
  */
-static RP_NOINLINE void log_add(struct log *log, struct memory *m, uint32_t position, uint64_t id,
+static void log_add(struct log *log, struct memory *m, uint32_t position, uint64_t id,
 	struct rp_span batch, uint64_t born_ns)
 {
 	while (batch.length > 0) {
@@ -517,7 +517,7 @@ static uint32_t segment_search(const struct segment *s, uint64_t id)
 	return low;
 }
 
-RP_NOINLINE bool log_seek(struct log *log, uint64_t id, struct log_ref *r)
+bool log_seek(struct log *log, uint64_t id, struct log_ref *r)
 {
 	uint32_t after = position_after_id(log, id);
 
@@ -535,7 +535,7 @@ RP_NOINLINE bool log_seek(struct log *log, uint64_t id, struct log_ref *r)
 }
 
 /* Skips whole segments, because a message that comes back makes the next search start again. */
-RP_NOINLINE bool log_next_ready(struct log *log, struct log_ref *r)
+bool log_next_ready(struct log *log, struct log_ref *r)
 {
 	uint8_t *unready = log_unready_flags(log);
 
@@ -596,7 +596,7 @@ void log_keep(const struct log_ref *r, uint64_t until_ns)
 
 /* Takes the outcomes among `count` messages that are about to settle out of their segment's count.
  */
-static RP_NOINLINE void uncount_kept(const struct log_ref *r, uint32_t count)
+static void uncount_kept(const struct log_ref *r, uint32_t count)
 {
 	for (uint32_t i = 0; i < count; i++) {
 		if (segment_desc(r->segment, r->index + i)->state == DESC_KEPT)
@@ -780,7 +780,7 @@ static struct rp_message summary_read(
 	return m;
 }
 
-RP_NOINLINE struct rp_message log_kept_summary(const struct log_ref *r)
+struct rp_message log_kept_summary(const struct log_ref *r)
 {
 	return summary_read(r->segment->bytes, r->segment->count, r->index, log_size(r, 1));
 }

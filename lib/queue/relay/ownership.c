@@ -119,7 +119,7 @@ void ownership_release(struct rp_queues *qs, struct queue *q)
 	ownership_yield(qs, q);
 }
 
-RP_COLD void ownership_abstain(struct rp_queues *qs, struct queue *q)
+void ownership_abstain(struct rp_queues *qs, struct queue *q)
 {
 	/* The record may never come, and a subscription ends after waiting for dead_after_ns. */
 	q->roles->abstain_until_ns = qs->now_ns + qs->config.dead_after_ns / 2;
@@ -132,7 +132,7 @@ RP_COLD void ownership_abstain(struct rp_queues *qs, struct queue *q)
 		follow_view(qs, q);
 }
 
-RP_COLD void ownership_learn(struct rp_queues *qs, struct queue *q, uint32_t epoch, uint64_t node)
+void ownership_learn(struct rp_queues *qs, struct queue *q, uint32_t epoch, uint64_t node)
 {
 	bool names_this_node = node == qs->config.node;
 
@@ -281,7 +281,7 @@ void ownership_announce(struct rp_queues *qs, const struct queue *q, struct fram
 }
 
 /* Asks the arbiter for the queue's dispatcher. With `claim`, this node offers to dispatch. */
-static RP_COLD void election_start(struct rp_queues *qs, struct queue *q, bool claim)
+static void election_start(struct rp_queues *qs, struct queue *q, bool claim)
 {
 	struct roles *r = q->roles;
 
@@ -478,7 +478,7 @@ static void answer_claimant(struct rp_queues *qs, struct queue *q, const struct 
 	send_owner(qs, f->node, FRAME_ELECTED, f->name, answer);
 }
 
-RP_COLD void ownership_on_frame(struct rp_queues *qs, struct queue *q, const struct frame *f)
+void ownership_on_frame(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	const struct frame_owner *in = f->fixed;
 
@@ -493,7 +493,7 @@ RP_COLD void ownership_on_frame(struct rp_queues *qs, struct queue *q, const str
 		ownership_learn(qs, q, in->epoch, in->node);
 }
 
-RP_COLD void ownership_step(struct rp_queues *qs, struct queue *q)
+void ownership_step(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
 

@@ -217,7 +217,7 @@ void *publisher_submit(struct rp_queues *qs, struct queue *q, enum rp_queue_comm
 	return c->body;
 }
 
-RP_NOINLINE void publisher_submit_shared(struct rp_queues *qs, struct queue *q,
+void publisher_submit_shared(struct rp_queues *qs, struct queue *q,
 	const struct rp_queue_request *request, struct rp_span body, publisher_done *done)
 {
 	struct shared_body *shared = publisher_submit(
@@ -310,7 +310,7 @@ static void release_waiter(
 	work_spend(qs, RELEASE_WORK);
 }
 
-static RP_COLD void throttled_job_free(
+static void throttled_job_free(
 	struct rp_queues *qs, struct queue *q, struct throttled_job *job, bool report)
 {
 	while (!rp_list_empty(&job->waiters))
@@ -446,7 +446,7 @@ static void repeat_later(struct rp_queues *qs, struct queue *q, struct command *
  * fails too, with an unknown outcome, because no other session may repeat such a command. If the
  * work budget does not suffice for the others, they stay, and the next step finds the cause again.
  */
-static RP_COLD void fail_commands(
+static void fail_commands(
 	struct rp_queues *qs, struct queue *q, uint32_t count, enum rp_qstatus status)
 {
 	struct publisher *p = q->roles->publisher;
@@ -507,7 +507,7 @@ void publisher_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
 /* ---- Results ---- */
 
 /* Returns the key of the job that a command has a chunk for, or an empty span. */
-static RP_COLD struct rp_span chunk_key(const struct command *c)
+static struct rp_span chunk_key(const struct command *c)
 {
 	struct rp_span body = body_of(c);
 
@@ -547,7 +547,7 @@ const struct queue *publisher_timer_queue(struct timer *t)
 	return RP_CONTAINER_OF(t, struct throttled_job, timer)->queue;
 }
 
-RP_COLD void publisher_on_probe_timer(struct rp_queues *qs, struct timer *t)
+void publisher_on_probe_timer(struct rp_queues *qs, struct timer *t)
 {
 	struct throttled_job *job = RP_CONTAINER_OF(t, struct throttled_job, timer);
 
@@ -587,8 +587,7 @@ static struct throttled_job *throttled_job_get(
 }
 
 /* Frees a command whose chunks were accepted, and postpones its result as a waiter. */
-static RP_COLD void throttle(
-	struct rp_queues *qs, struct queue *q, struct command *c, uint32_t count)
+static void throttle(struct rp_queues *qs, struct queue *q, struct command *c, uint32_t count)
 {
 	struct waiter *w = memory_alloc(&q->roles->client_memory, sizeof(*w));
 	struct throttled_job *job = throttled_job_get(qs, q, chunk_key(c));
@@ -599,7 +598,7 @@ static RP_COLD void throttle(
 }
 
 /* Handles the result of a probe, which says whether the job's requester is still behind. */
-static RP_COLD void on_probed(struct rp_queues *qs, struct queue *q, struct command *c, bool behind)
+static void on_probed(struct rp_queues *qs, struct queue *q, struct command *c, bool behind)
 {
 	const struct rp_list *waiters = &c->job->waiters;
 
@@ -662,7 +661,7 @@ static void on_result(struct rp_queues *qs, struct queue *q, const struct frame 
 }
 
 /* Handles a node's refusal to execute the first command, and therefore all later ones. */
-static RP_COLD void on_redirect(struct rp_queues *qs, struct queue *q, const struct frame *f)
+static void on_redirect(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	const struct frame_redirect *in = f->fixed;
 	struct publisher *p = q->roles->publisher;
@@ -942,7 +941,7 @@ static bool first_has_waited(
  * Fails the commands that have timed out, and sets `check_ns` to the next time at which there can
  * be such work. A publisher that has long been idle is freed.
  */
-static RP_COLD void run_deadlines(struct rp_queues *qs, struct queue *q)
+static void run_deadlines(struct rp_queues *qs, struct queue *q)
 {
 	struct publisher *p = q->roles->publisher;
 	uint64_t timeout_ns = 2 * qs->config.dead_after_ns;

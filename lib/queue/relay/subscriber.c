@@ -275,8 +275,7 @@ static void subscription_close(
 }
 
 /* Closes a subscription on this node's initiative, and notifies the owner. */
-static RP_COLD void subscription_end(
-	struct rp_queues *qs, struct subscription *sub, enum rp_queue_end why)
+static void subscription_end(struct rp_queues *qs, struct subscription *sub, enum rp_queue_end why)
 {
 	qs->ops->ended(qs->ctx, sub->by_handle.key, why);
 	subscription_close(qs, sub,
@@ -471,7 +470,7 @@ static void on_attached(struct rp_queues *qs, struct queue *q, uint64_t attach_i
  * Asks the dispatcher for the events from `next_event` on. The attach gets a new id, so the events
  * of earlier attaches that are still on their way are ignored.
  */
-static RP_COLD void attach(struct rp_queues *qs, struct subscription *sub)
+static void attach(struct rp_queues *qs, struct subscription *sub)
 {
 	size_t settings_bytes = rp_consumer_settings_encoded_bytes(&sub->settings);
 	struct frame_attach *out;
@@ -516,7 +515,7 @@ static void attach_again(struct rp_queues *qs, struct subscription *sub)
 }
 
 /* Replaces an attach whose stream has been reset, and which may therefore have lost events. */
-static RP_COLD void subscription_apply_resets(struct rp_queues *qs, struct subscription *sub)
+static void subscription_apply_resets(struct rp_queues *qs, struct subscription *sub)
 {
 	/* on_attached() deals with an attach that has no result yet. */
 	if (!sub->node)
@@ -806,7 +805,7 @@ void subscriber_evict(struct rp_queues *qs, struct queue *q, bool all)
 	subscriber_step(qs, q);
 }
 
-RP_COLD void subscriber_step(struct rp_queues *qs, struct queue *q)
+void subscriber_step(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
 
@@ -839,7 +838,7 @@ static void on_chunks_passed(struct subscription *sub, const struct rp_queue_del
  * Passes the response chunks of one job to the owner, and counts them for the credit. A struct
  * frame_chunks and the job's key follow `d`. Returns false if the owner cannot take them now.
  */
-static RP_NOINLINE bool pass_chunks(struct rp_queues *qs, struct subscription *sub,
+static bool pass_chunks(struct rp_queues *qs, struct subscription *sub,
 	const struct frame_deliver *d, struct rp_span batch, struct rp_buffer *buffer)
 {
 	const struct frame_chunks *head = (const void *)(d + 1);
@@ -1009,7 +1008,7 @@ static size_t chunks_head_bytes(const struct frame *f)
  * pass_event(). A large `rest` in a shared buffer is kept by reference, and everything else is
  * copied.
  */
-static RP_COLD void queue_event(
+static void queue_event(
 	struct rp_queues *qs, struct subscription *sub, const struct frame *f, struct rp_span rest)
 {
 	bool is_shared = qs->allocator.input && rest.length >= RP_BUFFER_BYTES_MIN;
@@ -1051,7 +1050,7 @@ static bool retry_first_event(struct rp_queues *qs, struct line *line)
 	return true;
 }
 
-RP_COLD void subscribers_retry(struct rp_queues *qs)
+void subscribers_retry(struct rp_queues *qs)
 {
 	struct rp_list *turns = &qs->turns[LINE_EVENTS];
 	struct rp_list refused;

@@ -325,7 +325,7 @@ static void wait_end(struct rp_queues *qs, struct queue *q, uint64_t token)
 		waiter_fail(qs, w, RP_Q_DEADLINE);
 }
 
-RP_NOINLINE enum task_wait_start task_wait_submit(struct rp_queues *qs, struct queue *q,
+enum task_wait_start task_wait_submit(struct rp_queues *qs, struct queue *q,
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
 {
 	const size_t head_bytes = sizeof(struct rp_task_request);
@@ -392,7 +392,7 @@ void task_waits_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
 		wake_all(waits);
 }
 
-RP_NOINLINE void task_waits_step(struct rp_queues *qs, struct queue *q)
+void task_waits_step(struct rp_queues *qs, struct queue *q)
 {
 	struct task_waits *waits = q->roles->task_waits;
 	bool is_stopping = qs->mode == RP_QUEUES_STOPPING;

@@ -219,7 +219,7 @@ void affinity_index_append(const struct entry *e, const struct log_ref *r)
 	e->owner->affinity_index->end_id = e->id + 1;
 }
 
-RP_NOINLINE void affinity_index_add(const struct entry *e, const struct log_ref *r)
+void affinity_index_add(const struct entry *e, const struct log_ref *r)
 {
 	struct state *s = e->owner;
 
@@ -230,7 +230,7 @@ RP_NOINLINE void affinity_index_add(const struct entry *e, const struct log_ref 
 		index_insert(e, r);
 }
 
-RP_NOINLINE void affinity_index_remove(struct entry *e)
+void affinity_index_remove(struct entry *e)
 {
 	struct state *s = e->owner;
 	struct affinity_index *index = s->affinity_index;

@@ -461,7 +461,7 @@ static void review_entries_start(struct state *s)
 		queue_wake(s->qs, s->queue);
 }
 
-RP_COLD void backlog_review(struct state *s)
+void backlog_review(struct state *s)
 {
 	review_entries(s);
 	queue_wake(s->qs, s->queue);
@@ -512,7 +512,7 @@ static void count_task(struct state *s, enum rp_task_state state, int sign)
 }
 
 /* Works as count_task() for the state of a task's entry. */
-static RP_NOINLINE void entry_count_task(const struct entry *e, int sign)
+static void entry_count_task(const struct entry *e, int sign)
 {
 	count_task(e->owner, entry_task_state(e), sign);
 }
@@ -737,7 +737,7 @@ static void entry_read_job(struct entry *e, const struct rp_message *m)
 }
 
 /* Gives a new entry the priority and the message group of its message. */
-static RP_NOINLINE void entry_read_schedule(struct entry *e, const struct log_ref *r)
+static void entry_read_schedule(struct entry *e, const struct log_ref *r)
 {
 	const struct log_desc *desc = log_desc(r);
 	const struct ready_list *list = desc->state == DESC_READY ? desc->owner : NULL;
@@ -1016,7 +1016,7 @@ static void uncount_message(struct state *s, const struct log_ref *r)
 	count_outcome(s, log_id(r), 1, RP_QUEUE_TRANSFERRED);
 }
 
-RP_COLD bool backlog_has_better_task(struct state *s, const struct rp_message *m)
+bool backlog_has_better_task(struct state *s, const struct rp_message *m)
 {
 	struct rp_fields fields;
 	struct log_ref known;
@@ -1066,7 +1066,7 @@ static bool displace(struct state *s, const struct log_ref *known)
  * Of two items with one key, the later one counts. A copy can have both after an interrupted refill
  * or after damage, which brings back removed items without their times.
  */
-static RP_NOINLINE bool enter_task(struct state *s, const struct log_ref *r)
+static bool enter_task(struct state *s, const struct log_ref *r)
 {
 	const struct rp_task_fields fields = task_fields(r);
 	bool is_outcome = rp_task_is_finished(fields.state);
@@ -1225,7 +1225,7 @@ static bool delays_apply_ttl(struct state *s)
 	return true;
 }
 
-RP_COLD void backlog_end_delays(struct state *s)
+void backlog_end_delays(struct state *s)
 {
 	struct rp_queues *qs = s->qs;
 	bool has_applied_ttl;
@@ -1556,8 +1556,7 @@ static void remove_outcome(struct state *s, const struct log_ref *r)
 	remove_items(s, r, 1);
 }
 
-RP_NOINLINE void backlog_forget_task(
-	struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome)
+void backlog_forget_task(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome)
 {
 	struct log_desc *desc = log_desc(r);
 
@@ -1601,8 +1600,8 @@ static void append_outcome(struct state *s, const struct new_outcome *outcome)
 }
 
 /* Replaces a task with its outcome. A durable queue commits both changes in one batch. */
-static RP_NOINLINE void end_task(struct state *s, const struct log_ref *r,
-	enum rp_queue_outcome cause, struct rp_span result)
+static void end_task(struct state *s, const struct log_ref *r, enum rp_queue_outcome cause,
+	struct rp_span result)
 {
 	struct new_outcome outcome = outcome_encode(s, r, cause, message_deliveries(r), result);
 
@@ -1649,7 +1648,7 @@ bool backlog_retry_task(struct state *s, const struct log_ref *r)
 	return true;
 }
 
-RP_NOINLINE void backlog_expire_outcomes(struct state *s)
+void backlog_expire_outcomes(struct state *s)
 {
 	struct backlog *b = &s->backlog;
 
@@ -1718,8 +1717,7 @@ static void discard_task(struct state *s, const struct log_ref *r, enum rp_queue
 	queue_wake(s->qs, s->queue);
 }
 
-RP_NOINLINE void backlog_discard(
-	struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome)
+void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome)
 {
 	struct entry *e = desc_entry(log_desc(r));
 	bool has_reply = e && e->has_reply;

@@ -203,7 +203,7 @@ void consumer_free_responded_slot(struct run *run)
 	consumer_update_credit(c);
 }
 
-RP_NOINLINE void consumer_set_pause(struct consumer *c, enum consumer_pause pause)
+void consumer_set_pause(struct consumer *c, enum consumer_pause pause)
 {
 	struct consumers *consumers = &c->owner->consumers;
 
@@ -221,7 +221,7 @@ RP_NOINLINE void consumer_set_pause(struct consumer *c, enum consumer_pause paus
 	consumer_update_credit(c);
 }
 
-RP_COLD void consumer_set_trial_role(struct consumer *c, enum trial_role role)
+void consumer_set_trial_role(struct consumer *c, enum trial_role role)
 {
 	rp_list_unlink(&c->in_trials);
 	c->trial_role = (uint8_t)role;
@@ -505,7 +505,7 @@ static void consumer_review(struct consumer *c)
 		queue_timer_set(s->qs, &c->timer, s->qs->now_ns);
 }
 
-RP_COLD bool consumers_review(struct state *s)
+bool consumers_review(struct state *s)
 {
 	struct rp_list_walk *walk = &s->consumers.review;
 

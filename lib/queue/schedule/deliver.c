@@ -125,7 +125,7 @@ static void deliver_run(struct consumer *c, uint64_t first_event, const struct l
  * Delivers a job or a message with a history, in a run of its own, and counts the attempt. `r` is
  * the entry's message.
  */
-static RP_NOINLINE void deliver_entry(struct consumer *c, struct entry *e, const struct log_ref *r)
+static void deliver_entry(struct consumer *c, struct entry *e, const struct log_ref *r)
 {
 	struct state *s = c->owner;
 	bool is_redelivery = e->deliveries > 0;
@@ -148,8 +148,7 @@ static RP_NOINLINE void deliver_entry(struct consumer *c, struct entry *e, const
  * Takes a plain message off its ready list, so that the message can join a run from `list`. Returns
  * false if the message belongs to another list, or if the policy forbids its delivery now.
  */
-static RP_NOINLINE bool take_for_run(
-	struct state *s, const struct ready_list *list, struct log_desc *desc)
+static bool take_for_run(struct state *s, const struct ready_list *list, struct log_desc *desc)
 {
 	if (list != &s->ready.log && desc->owner != list)
 		return false;
@@ -229,7 +228,7 @@ static uint32_t run_count_max(const struct state *s)
  * Returns how many of `count` messages from `r` on a group may get in one run. A delivery has only
  * one age, and NATS shows the time of each message, so the messages must be equally old.
  */
-static RP_NOINLINE uint32_t group_run_limit(
+static uint32_t group_run_limit(
 	const struct consumer_group *g, const struct log_ref *r, uint32_t count)
 {
 	const struct log_desc *first = log_desc(r);
@@ -286,7 +285,7 @@ static bool has_unscheduled_messages(const struct state *s)
  * Moves the cursor and `r` past the messages that their own lists serve. Returns false if no other
  * message follows, or if the work budget has run out.
  */
-static RP_NOINLINE bool skip_scheduled(struct state *s, struct log_ref *r)
+static bool skip_scheduled(struct state *s, struct log_ref *r)
 {
 	while (has_unscheduled_messages(s) && work_is_left(s->qs)) {
 		work_spend(s->qs, 1);
@@ -369,7 +368,7 @@ static bool try_other_consumer(
  * Returns the consumer that last had the affinity key of a message, if that consumer can take the
  * message now. Otherwise `chosen` gets the key and is returned. The message must be in memory.
  */
-static RP_NOINLINE struct consumer *apply_affinity(
+static struct consumer *apply_affinity(
 	struct ready_list *list, const struct log_ref *r, struct consumer *chosen)
 {
 	struct rp_message message = log_message(r);
@@ -413,7 +412,7 @@ static uint32_t scheduled_run_limit(const struct state *s, uint32_t limit)
 }
 
 /* Delivers a job of a list that has an account, and charges the account from now on. */
-static RP_NOINLINE void deliver_charged(
+static void deliver_charged(
 	struct consumer *c, struct ready_list *list, struct entry *e, const struct log_ref *r)
 {
 	/* The list loses its account together with its last job. */
@@ -555,7 +554,7 @@ static bool allows_preference(const struct state *s, const struct ready_list *li
 }
 
 /* Works as serve_consumer() for the job `next`, or for a job that the worker prefers to it. */
-static RP_NOINLINE bool serve_preferred(struct consumer *c, struct entry *next)
+static bool serve_preferred(struct consumer *c, struct entry *next)
 {
 	struct entry *e = preference_choose(c, next);
 	struct log_ref r = entry_ref(e);
@@ -597,7 +596,7 @@ static bool has_consumer_work(const struct consumers *consumers)
  * Ends the pause of one consumer, or else resends one run to a consumer that has resumed or fallen
  * behind. has_consumer_work() must be true. Returns false while a message is being read from disk.
  */
-static RP_COLD bool do_consumer_work(struct state *s)
+static bool do_consumer_work(struct state *s)
 {
 	struct consumers *consumers = &s->consumers;
 	struct consumer *c;
@@ -761,7 +760,7 @@ static enum dispatch_result dispatch_best_list(struct state *s, uint64_t matched
  * Makes one attempt to start a trial. Returns DISPATCH_DONE if there is nothing to do for the
  * suspects, so that the other lists may be served.
  */
-static RP_COLD enum dispatch_result dispatch_trial(struct state *s)
+static enum dispatch_result dispatch_trial(struct state *s)
 {
 	struct ready_list *list;
 	struct consumer *c = trials_advance(s, &list);

@@ -83,7 +83,7 @@ bool group_configure(struct consumer_group *g, const struct rp_consumer_settings
 	return before && before != g->pool;
 }
 
-RP_NOINLINE void group_count(struct consumer_group *g, int64_t unacked, int64_t returned)
+void group_count(struct consumer_group *g, int64_t unacked, int64_t returned)
 {
 	bool makes_space = unacked + returned < 0;
 

@@ -110,7 +110,7 @@ enum rp_qstatus group_depths_catch_up(struct state *s)
 	return RP_Q_OK;
 }
 
-RP_COLD void group_depths_on_settle(struct state *s, const struct log_ref *r, uint32_t count)
+void group_depths_on_settle(struct state *s, const struct log_ref *r, uint32_t count)
 {
 	for (struct log_ref at = *r; at.index < r->index + count; at.index++) {
 		uint64_t digest;

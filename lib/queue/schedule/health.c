@@ -242,7 +242,7 @@ static bool has_many_failures(uint64_t history)
 	return recent_failures > RECENT_RESULTS / 2;
 }
 
-static RP_COLD void record_failure(struct consumer *c, enum delivery_result result)
+static void record_failure(struct consumer *c, enum delivery_result result)
 {
 	struct health *h = &c->health;
 
@@ -268,7 +268,7 @@ static RP_COLD void record_failure(struct consumer *c, enum delivery_result resu
 }
 
 /* Notes that a worker that was failing or probing has given a proper result. */
-static RP_COLD void recover(struct consumer *c)
+static void recover(struct consumer *c)
 {
 	struct health *h = &c->health;
 
@@ -307,7 +307,7 @@ static void suspect(struct consumer *c)
 }
 
 /* Decides on the first held worker of a team, whose member `peer` has just succeeded. */
-static RP_COLD void judge_held(const struct consumer *peer)
+static void judge_held(const struct consumer *peer)
 {
 	const struct team *team = peer->pool->health.team;
 	struct consumer *c = rp_list_entry(team->held.next, struct consumer, health.link);
@@ -363,7 +363,7 @@ static bool is_timeout_of_worker(const struct consumer *c, const struct run *run
 	return run_ns >= TIMEOUT_MEANS * mean_ns && run_ns >= TIMEOUT_NS_MIN;
 }
 
-static RP_COLD void record_unsuccessful(
+static void record_unsuccessful(
 	struct consumer *c, const struct run *run, enum delivery_result result)
 {
 	switch (result) {
@@ -406,7 +406,7 @@ void health_record_task_time(struct consumer *c, uint64_t delivered_ns)
 		record_run_time(c, c->owner->qs->now_ns - delivered_ns);
 }
 
-RP_COLD void health_record_acks(struct consumer *c, uint32_t count)
+void health_record_acks(struct consumer *c, uint32_t count)
 {
 	if (consumer_is_judged(c))
 		record_successes(c, count);

@@ -15,7 +15,7 @@ static size_t lingering_count(const struct consumer *c)
 	return c->lingering.length / sizeof(struct lingering_handler);
 }
 
-RP_COLD void lingering_add(struct consumer *c, const struct share_account *account)
+void lingering_add(struct consumer *c, const struct share_account *account)
 {
 	struct rp_queues *qs = c->owner->qs;
 	struct lingering_handler *handler;

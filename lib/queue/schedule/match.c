@@ -205,7 +205,7 @@ static void match_old_messages(struct state *s, int64_t reserve)
  * Divides the work budget between the pass, the matching of new messages, and deliveries. Returns
  * the first id that is not matched yet, or MATCH_COMPLETE.
  */
-RP_NOINLINE uint64_t match_step(struct state *s)
+uint64_t match_step(struct state *s)
 {
 	/* Half of the budget is left for deliveries. */
 	int64_t reserve = s->qs->work_left / 2;

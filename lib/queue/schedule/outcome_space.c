@@ -119,7 +119,7 @@ static bool fits(const struct state *s, unsigned quarters)
 	return fits_memory(s, quarters, space.refusal);
 }
 
-RP_NOINLINE bool outcome_space_admits_tasks(const struct state *s)
+bool outcome_space_admits_tasks(const struct state *s)
 {
 	return fits(s, TASK_QUARTERS);
 }

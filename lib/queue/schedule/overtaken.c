@@ -31,7 +31,7 @@ static struct overtaken_line *line_new(struct state *s, uint64_t identity)
 	return line;
 }
 
-RP_NOINLINE void overtaken_forget(struct state *s, uint64_t identity)
+void overtaken_forget(struct state *s, uint64_t identity)
 {
 	struct overtaken_line *line = line_find(s, identity);
 	struct memory *memory = s->memory;

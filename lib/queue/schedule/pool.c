@@ -488,7 +488,7 @@ static bool pick_requester(struct state *s, struct pool *p, void *ctx)
 	return (*found)->state != CONSUMER_DETACHED;
 }
 
-RP_NOINLINE struct consumer *pools_find_requester(struct state *s, struct rp_span key)
+struct consumer *pools_find_requester(struct state *s, struct rp_span key)
 {
 	struct consumer *found = NULL;
 

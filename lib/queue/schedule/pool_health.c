@@ -114,7 +114,7 @@ void pool_health_remove(struct consumer *c)
 	recall_if_overdrawn(c->owner->qs, c->pool->health.team);
 }
 
-RP_NOINLINE void pool_health_update(struct consumer *c)
+void pool_health_update(struct consumer *c)
 {
 	if (!c->pool)
 		return;

@@ -240,7 +240,7 @@ static void mark_overtaken(
 		overtaken_mark(s, pool_line(c, e), place_at_pool(c, e));
 }
 
-RP_NOINLINE struct entry *preference_choose(struct consumer *c, struct entry *next)
+struct entry *preference_choose(struct consumer *c, struct entry *next)
 {
 	struct entry *e;
 

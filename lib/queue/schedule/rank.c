@@ -127,7 +127,7 @@ static bool rank_has_aged(const struct state *s, const struct rank *low, const s
  * Inserts a rank into a tree that is not empty. Groups leave a tree at the front and return at the
  * back, so the two ends are tried before a search.
  */
-static RP_NOINLINE void ranks_insert_among(struct ranks *tree, struct rank *rank)
+static void ranks_insert_among(struct ranks *tree, struct rank *rank)
 {
 	if (rank_before(tree->ends[RANKS_LAST], rank)) {
 		tree_attach(&tree->root, tree->ends[RANKS_LAST], RANKS_LAST, &rank->node);
@@ -160,7 +160,7 @@ static bool ranks_have_one(const struct ranks *tree)
 }
 
 /* Removes a rank from a tree that has other ranks too. */
-static RP_NOINLINE void ranks_remove_among(struct ranks *tree, struct rank *rank)
+static void ranks_remove_among(struct ranks *tree, struct rank *rank)
 {
 	for (unsigned end = RANKS_FIRST; end <= RANKS_LAST; end++) {
 		if (tree->ends[end] == &rank->node)
@@ -223,7 +223,7 @@ static struct rank *fronts_pop(struct line_fronts *fronts)
  * Finds the front of each priority's line, and returns the front with the highest priority, unless
  * a lower one has waited long enough to pass it.
  */
-RP_NOINLINE struct rank *ranks_search(const struct state *s, const struct turn *ungrouped,
+struct rank *ranks_search(const struct state *s, const struct turn *ungrouped,
 	const struct ranks *tree, unsigned level, struct rank *rival)
 {
 	struct line_fronts fronts;

@@ -579,7 +579,7 @@ static void ids_prune(struct state *s, struct ready_list *list)
 	}
 }
 
-RP_NOINLINE bool ready_head(struct state *s, struct ready_list *list, struct log_ref *r)
+bool ready_head(struct state *s, struct ready_list *list, struct log_ref *r)
 {
 	if (list->count == 0)
 		return false;
@@ -680,7 +680,7 @@ static void list_grow(
 	ids_prune(s, list);
 }
 
-RP_NOINLINE void ready_unlist_desc(struct state *s, struct log_desc *desc)
+void ready_unlist_desc(struct state *s, struct log_desc *desc)
 {
 	if (desc->is_scheduled)
 		s->ready.scheduled_count--;
@@ -696,7 +696,7 @@ void ready_remove_entry(struct entry *e)
 	e->list = NULL;
 }
 
-RP_NOINLINE void ready_add(struct state *s, const struct log_ref *r, const struct rp_meta *needs)
+void ready_add(struct state *s, const struct log_ref *r, const struct rp_meta *needs)
 {
 	struct log_desc *desc = log_desc(r);
 	struct entry *e = desc_entry(desc);
@@ -830,7 +830,7 @@ static struct edge *edge_at_pool(const struct rp_list *n)
  * Gives an unlinked list an edge to each pool that has the needed capabilities and either no filter
  * or one of the list's filters.
  */
-static RP_NOINLINE void list_link(struct state *s, struct ready_list *list)
+static void list_link(struct state *s, struct ready_list *list)
 {
 	struct rp_meta meta;
 	const struct rp_meta *needs = ready_needs(list, &meta);
@@ -874,7 +874,7 @@ static bool pool_takes(struct state *s, const struct pool *p, const struct ready
 }
 
 /* Takes one step of a new pool's walk over all lists, and connects the pool to that list. */
-static RP_NOINLINE void pool_link_next(struct state *s, struct pool *p)
+static void pool_link_next(struct state *s, struct pool *p)
 {
 	struct ready_list *list = rp_list_entry(p->next_to_link, struct ready_list, link);
 
@@ -899,7 +899,7 @@ static RP_NOINLINE void pool_link_next(struct state *s, struct pool *p)
  * Takes one step in freeing a pool without members, which may have an edge to every ready list.
  * Removes the next edge, or else the pool.
  */
-static RP_COLD void pool_dissolve_next(struct state *s, struct pool *p)
+static void pool_dissolve_next(struct state *s, struct pool *p)
 {
 	/* The first step retires the pool. A retired pool is in no index, and so gets no new edge.
 	 */
@@ -1008,7 +1008,7 @@ static bool has_surplus_list(const struct state *s)
 	return !rp_list_empty(&ready->unlinked) || references_are_scarce(s);
 }
 
-static RP_NOINLINE void list_evict(struct state *s)
+static void list_evict(struct state *s)
 {
 	list_free(s, list_of_place(s->ready.empty.next));
 }
@@ -1143,7 +1143,7 @@ static void list_stop_for_limit(struct state *s, struct ready_list *list)
  * Applies group_limit to a due list of a group. Returns true if the list may be served now.
  * Otherwise the list is stopped, or stays due if only the work budget has run out.
  */
-static RP_NOINLINE bool list_enforce_limit(struct state *s, struct ready_list *list)
+static bool list_enforce_limit(struct state *s, struct ready_list *list)
 {
 	const struct rp_list *n;
 
@@ -1187,7 +1187,7 @@ bool ready_enforce_limit(struct state *s, struct ready_list *list)
  * turn than `list`, or NULL. Turns differ after a delivery to a pool that takes only some of the
  * lists.
  */
-static RP_NOINLINE struct ready_list *list_overtaken(
+static struct ready_list *list_overtaken(
 	struct state *s, const struct ready_list *list, const struct pool *p)
 {
 	const struct rp_list *n;
@@ -1224,7 +1224,7 @@ static void list_set_turn(struct state *s, struct ready_list *list, struct turn 
  * turn. Otherwise a group whose jobs are served quickly by one pool would never get a turn at a
  * slower pool.
  */
-static RP_NOINLINE void siblings_move_back(
+static void siblings_move_back(
 	struct state *s, struct ready_list *list, const struct pool *p, struct turn turn)
 {
 	const struct rp_list *n;
@@ -1280,7 +1280,7 @@ static enum credit list_least_credit(const struct ready_list *list)
 }
 
 /* Returns true if one of `edges`, which belong to a list, leads to a worker that is not failing. */
-static RP_COLD bool edges_reach_sound_worker(struct state *s, const struct rp_list *edges)
+static bool edges_reach_sound_worker(struct state *s, const struct rp_list *edges)
 {
 	const struct rp_list *n;
 
@@ -1410,7 +1410,7 @@ static bool yield_to_better_list(struct state *s, struct ready_list *list, const
 }
 
 /* Ends the turn of a list whose jobs have used more than their share of time, and returns true. */
-static RP_NOINLINE bool yield_if_in_debt(struct state *s, struct ready_list *list, struct pool *p)
+static bool yield_if_in_debt(struct state *s, struct ready_list *list, struct pool *p)
 {
 	bool may_start;
 

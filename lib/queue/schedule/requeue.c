@@ -181,7 +181,7 @@ void consumers_requeue(struct entry *e)
  * are left. The review ends at a message that may stay, because the others on the list have the
  * same rejectors.
  */
-RP_COLD void consumers_review_list(struct state *s, struct ready_list *list)
+void consumers_review_list(struct state *s, struct ready_list *list)
 {
 	struct log_ref r;
 	struct entry *e;
@@ -585,7 +585,7 @@ static void consumer_leave_orphan(struct entry *e, uint64_t until_ns)
 
 /* ---- Failed runs ---- */
 
-RP_NOINLINE void task_note_unanswered(const struct entry *e, enum failure why)
+void task_note_unanswered(const struct entry *e, enum failure why)
 {
 	if (why == FAILURE_RETRY)
 		task_set_error(e->owner, e->task,
@@ -848,7 +848,7 @@ static bool return_runs(struct consumer *c)
 	}
 }
 
-RP_COLD bool consumers_requeue_leaving(struct state *s)
+bool consumers_requeue_leaving(struct state *s)
 {
 	struct rp_list *leaving = &s->consumers.leaving;
 

@@ -16,7 +16,7 @@
 #define DELIVERIES_BEYOND_QUOTA 256u
 #define MEMORY_RETRY_NS (100 * RP_NS_PER_MS)
 
-RP_NOINLINE void reservation_set(struct state *s, uint32_t count)
+void reservation_set(struct state *s, uint32_t count)
 {
 	memory_charge(s->memory, ((int64_t)count - s->backlog.reserved) * RESERVATION_BYTES);
 	s->backlog.reserved = count;
@@ -41,7 +41,7 @@ static uint32_t guaranteed_count(const struct state *s)
  * Returns how many more deliveries a queue may begin without enough memory, so that a full queue
  * can be drained. `open` deliveries have begun. A result of 0 schedules another step.
  */
-static RP_COLD uint32_t guaranteed_deliveries(struct state *s, uint32_t open)
+static uint32_t guaranteed_deliveries(struct state *s, uint32_t open)
 {
 	uint32_t guaranteed = guaranteed_count(s);
 
@@ -52,7 +52,7 @@ static RP_COLD uint32_t guaranteed_deliveries(struct state *s, uint32_t open)
 }
 
 /* Works as reservation_admit() for more messages than have a spare reservation. */
-static RP_NOINLINE uint32_t admit_growth(struct state *s, uint32_t count)
+static uint32_t admit_growth(struct state *s, uint32_t count)
 {
 	const struct backlog *b = &s->backlog;
 	uint32_t spare = reservation_spare(b);

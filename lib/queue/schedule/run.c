@@ -281,7 +281,7 @@ static void run_forget(struct run *run)
  * Forgets written runs of a consumer whose tenant is short of memory, oldest first, until the freed
  * bytes make up for `newest`. Otherwise those runs would have the tenant's next chunks refused.
  */
-static RP_COLD void make_up_for(struct run *newest)
+static void make_up_for(struct run *newest)
 {
 	struct consumer *c = newest->consumer;
 	uint64_t freed_bytes = 0;

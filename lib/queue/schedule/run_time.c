@@ -52,7 +52,7 @@ uint32_t run_time_count(const struct state *s)
 }
 
 /* Extends the array to `count` estimates. The new ones are unknown. */
-static RP_COLD void estimates_grow(struct state *s, uint32_t count)
+static void estimates_grow(struct state *s, uint32_t count)
 {
 	struct vector *estimates = &s->queue->roles->jobs->estimates;
 	size_t added_bytes = count * sizeof(struct run_estimate) - estimates->length;
@@ -72,7 +72,7 @@ static unsigned timeout_class(const struct entry *e)
 }
 
 /* Returns a hash of the capabilities that a job needs. Every node computes the same hash. */
-static RP_COLD uint64_t needs_digest(const struct entry *e)
+static uint64_t needs_digest(const struct entry *e)
 {
 	static const struct rp_hash_key key;
 	struct rp_fields fields;
@@ -126,7 +126,7 @@ static unsigned set_seek(const struct run_estimate *set, uint64_t key)
 }
 
 /* Returns the estimate of a job's kind, which displaces the oldest of its set if it is new. */
-static RP_NOINLINE struct run_estimate *kind_estimate_open(const struct entry *e)
+static struct run_estimate *kind_estimate_open(const struct entry *e)
 {
 	uint64_t key = kind_key(e);
 	struct run_estimate *set = set_of(e->owner, key);
@@ -172,7 +172,7 @@ static bool kind_knows_better(const struct run_estimate *kind, const struct run_
 }
 
 /* Returns the estimate of a job's kind if that is better than `class`, and otherwise `class`. */
-static RP_NOINLINE const struct run_estimate *predict_by_kind(
+static const struct run_estimate *predict_by_kind(
 	const struct entry *e, const struct run_estimate *class)
 {
 	uint64_t key = kind_key(e);
@@ -222,7 +222,7 @@ static void add_success(struct run_estimate *estimate, uint64_t run_ns)
 }
 
 /* Adds a run that was cut short, and is taken to have needed `run_ns`. */
-static RP_COLD void add_cut(struct run_estimate *estimate, uint64_t run_ns)
+static void add_cut(struct run_estimate *estimate, uint64_t run_ns)
 {
 	if (estimate->mean_ns > 0)
 		run_ns = RP_MIN(run_ns, OUTLIER_MEANS * estimate->mean_ns);
@@ -234,7 +234,7 @@ static RP_COLD void add_cut(struct run_estimate *estimate, uint64_t run_ns)
 }
 
 /* Adds a run to each estimate that covers a job. */
-static RP_INLINE void add_run(
+static void add_run(
 	const struct entry *e, void (*add)(struct run_estimate *, uint64_t), uint64_t run_ns)
 {
 	struct run_estimate *narrowest = run_time_open(e);

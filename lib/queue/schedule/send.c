@@ -58,7 +58,7 @@ static struct frame_deliver *send_large(
  * subscriber is called directly. Otherwise a frame refers to `buffer`, which only a large message
  * has, or carries a copy of the batch.
  */
-static RP_INLINE void send_delivery(const struct consumer *c, const struct frame_deliver *delivery,
+static void send_delivery(const struct consumer *c, const struct frame_deliver *delivery,
 	struct rp_span batch, struct rp_buffer *buffer)
 {
 	struct state *s = c->owner;
@@ -182,7 +182,7 @@ int consumer_pass_chunks(struct consumer *c, struct rp_queue_delivery *d)
 	return rc;
 }
 
-RP_NOINLINE void consumer_add_chunks(struct consumer *c, struct run *run, bool is_passed)
+void consumer_add_chunks(struct consumer *c, struct run *run, bool is_passed)
 {
 	struct state *s = c->owner;
 

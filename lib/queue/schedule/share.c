@@ -244,7 +244,7 @@ static struct share_account *share_join(struct state *s, struct ready_list *list
 	return account;
 }
 
-RP_NOINLINE void share_leave(struct state *s, struct ready_list *list)
+void share_leave(struct state *s, struct ready_list *list)
 {
 	struct share_account *account = list->account;
 
@@ -325,7 +325,7 @@ static bool has_named_groups(const struct state *s)
 	return s->message_groups || s->shares->named_count > 0;
 }
 
-RP_NOINLINE bool share_claim_turn(struct state *s, struct ready_list *list)
+bool share_claim_turn(struct state *s, struct ready_list *list)
 {
 	struct share_account *account;
 	struct shares *shares;
@@ -404,7 +404,7 @@ bool share_start_job(struct state *s, struct ready_list *list)
 	return true;
 }
 
-RP_NOINLINE void share_end_job(struct state *s, struct run *run)
+void share_end_job(struct state *s, struct run *run)
 {
 	struct share_account *account = run->account;
 	/* A run time of 0 would stand for an unknown one. */

@@ -79,7 +79,7 @@ static bool try_probe(struct entry *e, uint64_t mean_ns)
 }
 
 /* Sheds a job that lacks time, unless an exception applies. Returns true if it has done so. */
-static RP_COLD bool shed_unless_exempt(
+static bool shed_unless_exempt(
 	struct entry *e, const struct consumer *c, const struct run_estimate *estimate)
 {
 	struct log_ref r;
@@ -96,7 +96,7 @@ static RP_COLD bool shed_unless_exempt(
 	return true;
 }
 
-RP_NOINLINE bool shed_if_too_late(struct entry *e, const struct consumer *c)
+bool shed_if_too_late(struct entry *e, const struct consumer *c)
 {
 	struct shedding *shedding = &e->owner->shedding;
 	const struct run_estimate *estimate;

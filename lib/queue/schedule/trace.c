@@ -101,7 +101,7 @@ void trace_add(struct trace *t, const struct trace_event *event, uint64_t at_ns)
 	snprintf(step->why, sizeof(step->why), "%s", event->why ? event->why : "");
 }
 
-RP_COLD void trace_enqueued(struct state *s, uint64_t first_id, uint64_t node)
+void trace_enqueued(struct state *s, uint64_t first_id, uint64_t node)
 {
 	const struct trace_event event = {.step = "enqueued", .node = s->qs->config.node};
 	struct roles *roles = s->queue->roles;
@@ -154,8 +154,7 @@ static struct trace_event trace_last_event(const struct state *s, enum rp_queue_
 	return (struct trace_event){.step = "discarded", .why = word};
 }
 
-RP_COLD void trace_end(
-	struct state *s, uint64_t first_id, uint64_t count, enum rp_queue_outcome outcome)
+void trace_end(struct state *s, uint64_t first_id, uint64_t count, enum rp_queue_outcome outcome)
 {
 	struct trace_event event = trace_last_event(s, outcome);
 

@@ -281,20 +281,20 @@ static bool keeps_emptying(const struct state *s, const struct suspect_lists *li
 
 /* ---- The interface ---- */
 
-RP_COLD void trials_stop_emptying(struct state *s)
+void trials_stop_emptying(struct state *s)
 {
 	release_emptying(s);
 	s->trials.patience_ns = 0;
 }
 
-RP_COLD void trials_enlist(struct ready_list *list, struct consumer *c)
+void trials_enlist(struct ready_list *list, struct consumer *c)
 {
 	ready_await_trial(c->owner, list);
 	if (c->unacked == 0)
 		consumer_set_trial_role(c, TRIAL_IDLE);
 }
 
-RP_COLD struct consumer *trials_advance(struct state *s, struct ready_list **list)
+struct consumer *trials_advance(struct state *s, struct ready_list **list)
 {
 	uint64_t start_ns = next_trial_ns(s);
 	struct suspect_lists lists;

@@ -1115,7 +1115,7 @@ void transfer_dismantle(struct state *s)
 	discard_state(s->qs, s);
 }
 
-RP_COLD void transfer_discard_empty(struct state *s)
+void transfer_discard_empty(struct state *s)
 {
 	RP_ASSERT(state_is_empty(s));
 	state_set_phase(s, PHASE_FROZEN);
@@ -1162,7 +1162,7 @@ static void source_step(struct rp_queues *qs, struct transfer *t)
  * Advances this node's parts in moving a queue: as the target of a transfer, as the loser of a
  * split brain, and as the source of new and running transfers.
  */
-RP_NOINLINE void transfer_step(struct rp_queues *qs, struct queue *q)
+void transfer_step(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
 	struct rp_list *n, *next;
@@ -1225,7 +1225,7 @@ static bool on_offer(struct rp_queues *qs, const struct frame *f)
 	return true;
 }
 
-RP_NOINLINE bool transfer_on_frame(struct rp_queues *qs, const struct frame *f)
+bool transfer_on_frame(struct rp_queues *qs, const struct frame *f)
 {
 	if (f->type == FRAME_OFFER)
 		return on_offer(qs, f);

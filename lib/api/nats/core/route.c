@@ -394,7 +394,7 @@ static void slow_publisher(
  * Handles a message for a large user while the shard's memory is exhausted. The publisher pauses
  * while that user gives way. Returns false if the messages under way would overrun the memory.
  */
-static RP_COLD bool admit_despite_shortage(struct rp_nats *nats, const struct nats_fanout *f)
+static bool admit_despite_shortage(struct rp_nats *nats, const struct nats_fanout *f)
 {
 	uint64_t bytes_max = nats->settings.memory_bytes;
 
@@ -708,7 +708,7 @@ static void search_set(struct rp_nats *nats, struct nats_fanout *f, struct nats_
 }
 
 /* Takes a step in the comparison of the first group's members, which choose_member() has left. */
-static RP_NOINLINE void compare_further(struct rp_nats *nats, struct nats_fanout *f)
+static void compare_further(struct rp_nats *nats, struct nats_fanout *f)
 {
 	bool is_set_done = true;
 	struct rp_list *n;
@@ -1033,7 +1033,7 @@ static void fanout_resume(struct rp_nats *nats, struct nats_fanout *f)
 }
 
 /* Leaves the rest of a new fan-out to the later turns of the publisher's user. */
-static RP_COLD void fanout_open(struct rp_nats *nats, struct nats_fanout *f)
+static void fanout_open(struct rp_nats *nats, struct nats_fanout *f)
 {
 	size_t shared_bytes = f->message.buffer ? f->message.payload.length : 0;
 

@@ -188,7 +188,7 @@ static bool execute_command(struct job_session *s, struct rp_span verb, struct r
 }
 
 /* The event repeats a member of INFO, because some client libraries hide unknown members. */
-RP_COLD void nats_jobs_report_leader(struct rp_nats_conn *conn)
+void nats_jobs_report_leader(struct rp_nats_conn *conn)
 {
 	enum rp_nats_leader leader = conn->nats->settings.leader;
 	const struct job_event event = {
@@ -364,7 +364,7 @@ void nats_jobs_leave(struct rp_nats_conn *conn)
 	}
 }
 
-RP_COLD void nats_jobs_set_silent(struct rp_nats_conn *conn, bool is_silent)
+void nats_jobs_set_silent(struct rp_nats_conn *conn, bool is_silent)
 {
 	struct rp_list *n;
 

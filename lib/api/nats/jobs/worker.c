@@ -224,7 +224,7 @@ static struct kept_reply *kept_reply_of(const struct command *c)
 	return (struct kept_reply *)c->reply->data;
 }
 
-static RP_NOINLINE void kept_reply_free(struct command *c)
+static void kept_reply_free(struct command *c)
 {
 	const struct kept_reply *kept = kept_reply_of(c);
 
@@ -307,7 +307,7 @@ static void on_result(struct rp_operation *op, const struct rp_queue_result *res
  * Handles the result of the command `return`. The message may come again at once with the same id
  * and attempt, and no answer must seem to concern that delivery.
  */
-static RP_COLD void on_returned(struct rp_operation *op, const struct rp_queue_result *result)
+static void on_returned(struct rp_operation *op, const struct rp_queue_result *result)
 {
 	struct command *c = RP_CONTAINER_OF(op, struct command, op);
 
@@ -323,8 +323,7 @@ static RP_COLD void on_returned(struct rp_operation *op, const struct rp_queue_r
 }
 
 /* Returns a command for the message `id`. The connection also pays for `body_bytes`. */
-static RP_INLINE struct command *command_new(
-	struct worker *w, uint64_t id, uint64_t count, size_t body_bytes)
+static struct command *command_new(struct worker *w, uint64_t id, uint64_t count, size_t body_bytes)
 {
 	struct command *c = rp_slab_alloc(&w->session.conn->nats->jobs.slab, sizeof(*c));
 
@@ -363,7 +362,7 @@ static void on_held_progress(struct rp_operation *op, const struct rp_queue_resu
  * Delays the `resend` for a large result without space, which would otherwise arrive ten times a
  * second for up to a day. The node reports the worker's progress meanwhile.
  */
-static RP_COLD void hold_result(struct command *refused)
+static void hold_result(struct command *refused)
 {
 	struct command *c =
 		command_new(refused->worker, refused->id, COUNT_END, /* body_bytes= */ 0);
@@ -443,7 +442,7 @@ static void question_open(struct command *c)
 }
 
 /* Drops the open questions about earlier attempts of the messages in a delivery. */
-static RP_NOINLINE void questions_overtake(struct worker *w, const struct rp_queue_delivery *d)
+static void questions_overtake(struct worker *w, const struct rp_queue_delivery *d)
 {
 	for (uint32_t i = 0; i < d->count; i++) {
 		struct command *c = question_find(w, d->first_id + i);
@@ -1232,7 +1231,7 @@ static bool take_fault(struct worker *w, uint64_t id)
  * requester is behind. The chunks have commands of their own, whose results never wait, so a paused
  * job costs the connection only its queries.
  */
-static RP_NOINLINE void submit_query(struct worker *w, uint64_t id, uint64_t count)
+static void submit_query(struct worker *w, uint64_t id, uint64_t count)
 {
 	const struct rp_response query = {
 		.message_id = id, .number = (uint32_t)count, .flags = RP_RESPOND_WINDOWED};
@@ -1487,7 +1486,7 @@ static struct command *verdict_command_new(
 }
 
 /* Executes "result.ID" or "fail.ID". */
-static RP_NOINLINE void execute_finish(
+static void execute_finish(
 	struct worker *w, uint64_t id, enum rp_verdict_kind kind, const struct nats_message *m)
 {
 	struct rp_verdict verdict = {.kind = kind};
@@ -1521,7 +1520,7 @@ static bool take_retry_delay(struct rp_span *arguments, uint32_t *delay_ms)
 }
 
 /* Executes "retry.ID.DELAY_MS[.ATTEMPT[.CODE]]". Returns 0, or -EINVAL for a malformed command. */
-static RP_NOINLINE int execute_retry(
+static int execute_retry(
 	struct worker *w, uint64_t id, struct rp_span arguments, struct rp_span reason)
 {
 	struct rp_verdict verdict = {.kind = RP_VERDICT_RETRY, .reason = reason};
@@ -1549,7 +1548,7 @@ static RP_NOINLINE int execute_retry(
 }
 
 /* Executes "progress.ID". */
-static RP_NOINLINE void execute_progress(struct worker *w, uint64_t id)
+static void execute_progress(struct worker *w, uint64_t id)
 {
 	struct command *c;
 
@@ -1563,7 +1562,7 @@ static RP_NOINLINE void execute_progress(struct worker *w, uint64_t id)
 }
 
 /* Executes "return.ID.EVENT". Returns 0, or -EINVAL for a malformed command. */
-static RP_COLD int execute_return(struct worker *w, uint64_t id, struct rp_span arguments)
+static int execute_return(struct worker *w, uint64_t id, struct rp_span arguments)
 {
 	struct rp_queue_message_ref ref = {.id = id, .flags = RP_QUEUE_UNSEEN};
 	struct rp_nats *nats = w->session.conn->nats;
@@ -1589,7 +1588,7 @@ static RP_COLD int execute_return(struct worker *w, uint64_t id, struct rp_span 
 }
 
 /* Executes "slots.SLOTS.BUSY.EVENT". Returns 0, or -EINVAL for a malformed command. */
-static RP_NOINLINE int execute_slots(struct worker *w, struct rp_span arguments)
+static int execute_slots(struct worker *w, struct rp_span arguments)
 {
 	uint64_t slots, busy, event;
 	bool has_slots = job_take_number(&arguments, &slots);

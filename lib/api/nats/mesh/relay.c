@@ -357,7 +357,7 @@ static struct nats_record hello(const struct rp_nats *nats)
 	return (struct nats_record){.type = RECORD_HELLO, .key = {key->words[0], key->words[1]}};
 }
 
-static RP_NOINLINE void greet(struct rp_nats *nats, struct nats_peer *peer)
+static void greet(struct rp_nats *nats, struct nats_peer *peer)
 {
 	struct record_key keys[FORMER_KEYS_MAX];
 	struct nats_message m = {.payload = nats_keyring_export(nats, peer->node.key, keys)};
@@ -396,7 +396,7 @@ static uint64_t charge_towards(const struct rp_nats *nats, struct nats_address t
 /*
  * Tells the router if the publisher of a message that has joined a congested backlog has to wait.
  */
-static RP_COLD void note_congestion(struct rp_nats *nats, struct nats_address to, uint64_t user)
+static void note_congestion(struct rp_nats *nats, struct nats_address to, uint64_t user)
 {
 	struct nats_relay *relay = &nats->mesh.relay;
 	uint64_t charge_bytes = charge_towards(nats, to, user);

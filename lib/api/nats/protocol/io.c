@@ -361,7 +361,7 @@ void rp_nats_handshake_done(struct rp_nats_conn *conn, int rc)
  * Notes whether the client's host has ended the connection. `rc` is 0 or the socket's error, which
  * a kernel reports only once, to a read or to a write.
  */
-static RP_COLD void note_socket_end(struct rp_nats_conn *conn, ssize_t rc)
+static void note_socket_end(struct rp_nats_conn *conn, ssize_t rc)
 {
 	bool has_hung_up = rc == 0 || rc == -ECONNRESET || rc == -EPIPE;
 

@@ -5,7 +5,7 @@
 #include <api/nats/protocol/large_priv.h>
 #include <queue/fields.h>
 
-RP_NOINLINE void nats_large_begin(
+void nats_large_begin(
 	struct rp_nats_conn *conn, struct rp_span first, size_t header_bytes, size_t bytes)
 {
 	struct nats_conn_protocol *protocol = &conn->protocol;
