@@ -3,13 +3,6 @@
 /*
  * The public functions that describe the durable queues of a shard. None changes a queue. See
  * durable.h.
- *
- * Terms:
- * - record: the queue's value in Raft, which names the dispatcher and the copy set.
- * - copy set: the copies that have every committed change. Each is named by its node and its
- *   *incarnation*, a random number that changes whenever the copy may have lost data.
- * - leader: the dispatcher's role in the replication. A *remote* is its view of one follower.
- * - standing: whether a copy of the copy set is complete, as far as this node knows.
  */
 
 #include <durable/placement/safety.h>

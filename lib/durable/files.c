@@ -3,16 +3,6 @@
 /*
  * Performs the I/O of durable queues on a real disk. See files.h.
  *
- * Terms:
- * - log: the write-ahead log of a shard. A *group* is the changes that one sync of the log covers.
- * - head: the file SHARD.range, which names the first and the last file of a log.
- * - worker: one of a shard's I/O threads: the log writer, the queue writer or the reader.
- * - reserve: the free space below which the node refuses puts.
- * - ballast: a file that only occupies space. Its deletion lets writes go on when the disk is full.
- * - generation: a directory with the logs for one number of shards. A *rewrite* makes the next one.
- * - owner: the number that identifies the data directory. A file with another owner is *foreign*.
- * - to set aside: to rename a damaged or foreign file, which is then kept for the operator.
- *
  * Unless its comment says otherwise, a function that returns an int returns 0 or -errno.
  */
 

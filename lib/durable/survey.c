@@ -2,10 +2,6 @@
 
 /*
  * Lists the copies in the files of a shard that does not run. See survey.h.
- *
- * Terms:
- * - block: the place of a log segment's items in a data file.
- * - record: a message with its checksum, in a data file.
  */
 
 #include <errno.h>

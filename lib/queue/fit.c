@@ -2,9 +2,6 @@
 
 /*
  * The forecast of a drain, and the description of the queues that fit nowhere. See fit.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - misfit: a memory queue for which no peer has enough memory.
  */
 
 #include <stdio.h>

@@ -2,15 +2,6 @@
 
 /*
  * Reads the state of queues for operators. See inspect.h, and the last part of queue.h.
- *
- * Terms:
- * - state: the messages and consumers of a queue, which only its dispatcher has.
- * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
- * - entry: the larger record of a job, or of a message that is retried or being discarded. The
- *   entry then has the message's state, and the descriptor only points to the entry.
- * - run: the record of consecutive events that one consumer was sent.
- * - ready list: ready messages that the same pools may take. A pool is a set of equal consumers.
- * - page: the part of a listing that one call returns, so that a listing never blocks the shard.
  */
 
 #include <queue/schedule/backlog.h>

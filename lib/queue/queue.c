@@ -9,20 +9,6 @@
  * - A module that leaves work for a queue wakes the queue or arms a timer. Nothing is polled.
  * - The commands of this node reach a queue in the order of their submission. A command skips the
  *   publisher only if no earlier command is waiting.
- *
- * Terms:
- * - owner: the code that embeds the engine and provides rp_queues.ops. Only queue.owner is a node.
- * - roles: what a queue needs while it is in use on this node, such as a publisher or a state.
- * - state: the messages and consumers of a queue, which only its dispatcher has.
- * - step: one visit of a queue by rp_queues_poll(). To *wake* a queue is to ask for a step.
- * - workload: the waiting work of one tenant. Workloads take turns; see base/workload.h.
- * - view: the dispatcher and the epoch of a queue, as far as this node knows.
- * - loopback: the frames that this shard sends to itself.
- * - call: a command that a dispatcher sends to another queue, for example with a dead letter.
- * - idle, dormant: an unused queue that still has its roles, and a local queue that has lost its
- * roles.
- * - census: the count of the queues that a lost peer has dispatched.
- * - sweep: the shard's timer for cleaning up and for driving a drain.
  */
 
 #include <errno.h>

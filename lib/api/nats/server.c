@@ -3,12 +3,6 @@
 /*
  * Creates the listener of a shard, and drives the listener's modules in each loop iteration. See
  * nats.h.
- *
- * Terms:
- * - budget: the work that a phase of the loop iteration may still do. The remaining work waits for
- *   the next iteration.
- * - woken connection: a connection that is in the user's line for input or for output.
- * - puller: the JetStream pull requests of a connection for a consumer.
  */
 
 #include <api/nats/conn/limit_priv.h>

@@ -2,13 +2,6 @@
 
 /*
  * The invariants of the resources that copies take from tenants: the accounts and the windows.
- *
- * Terms:
- * - copy: a node's data of a queue.
- * - unstored item: an item that stays in memory until a checkpoint has written the item to a data
- *   file.
- * - window: a limit on the messages that are in transit, which the tenants of a shard share.
- * - member: a copy that has a queue, and therefore a tenant.
  */
 
 #include <durable/check/check_priv.h>

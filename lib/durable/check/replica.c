@@ -5,14 +5,6 @@
  *
  * The checker only reads the state. The text of each CHECK is the invariant. The walk also sums the
  * memory of the objects, which check.c compares with the allocators' totals.
- *
- * Terms:
- * - leader: the dispatcher's role in the replication. A *remote* is its view of one follower.
- * - batch: the changes of one step, with a *sequence* number from 1 in each epoch. A copy's
- *   *position* is the epoch and the number of its last batch.
- * - held frame: a result or a delivery that the leader sends only after the commit of its batch.
- * - filled: a follower is filled once the leader has sent it everything that it lacked.
- * - state: the queue engine's data of a queue. The leader's *service* says who has the state.
  */
 
 #include <durable/check/check_priv.h>

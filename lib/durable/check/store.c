@@ -6,17 +6,6 @@
  * The checker only reads the state. The text of each CHECK is the invariant. The walk recounts what
  * the store counts incrementally, and compares the results. check_add_block() counts an allocation,
  * and has nothing to do with struct block.
- *
- * Terms:
- * - copy: one node's data of a queue. It has one *log* of *segments* for each *space*, which is a
- *   kind of *item*: messages or deduplication keys.
- * - block: the place of a segment in a data file. A segment without one is *unstored*.
- * - record: an item with its checksum, in a data file.
- * - checkpoint: stores segments and updates the *index* files, so that the write-ahead log can be
- *   *cut*, which drops its old files.
- * - sparse file: a data file that waits for the compaction. A *retired* file waits for its
- *   deletion.
- * - moving copy: a copy that is being converted from memory to disk.
  */
 
 #include <durable/check/check_priv.h>

@@ -2,13 +2,6 @@
 
 /*
  * Builds lists of changes. See change.h.
- *
- * Terms:
- * - change: one encoded update of a queue, which is a struct change and a body. A *signed* change
- *   has its checksum.
- * - item: a message or a deduplication key. A *batch* is items back to back.
- * - large change: the change of one large message. The list refers to the message's buffer, and
- *   keeps such changes apart from the bytes of the others, each with its offset among those bytes.
  */
 
 #include <durable/format/change.h>

@@ -2,11 +2,6 @@
 
 /*
  * Joins CRCs, and computes the checksum of a large message in slices. See checksum.h.
- *
- * Terms:
- * - unit: UNIT_BYTES of a buffer's data.
- * - prepared part: the consecutive units whose CRC has been computed in advance, and kept in the
- *   buffer.
  */
 
 #include <durable/format/checksum.h>

@@ -11,18 +11,6 @@
  * The body of a manifest has each change of the group, except that a struct item_summary replaces
  * each item. A struct change_commit ends the body. There, `offset` is the position of the manifest,
  * and `chain` is the checksum of the body up to that field.
- *
- * Terms:
- * - item: a message or a deduplication key. Its *space* says which. A *batch* is items back to
- *   back.
- * - change: one encoded update of a queue, which is a struct change and a body. To *sign* a change
- *   is to set its checksum.
- * - large change: the change of one large message, which stays in its buffer and is not copied.
- * - group: the changes of one write to the write-ahead log, followed by a manifest and a commit.
- * - seal: a change that states the final size of an earlier log file.
- * - head: a small file that names the first and the last log file, and the synced size of the last.
- * - owner: the number that identifies the data directory. Each commit contains that number.
- * - torn write: a group that a crash has interrupted. It was never confirmed, so it may be dropped.
  */
 
 #include <durable/format/format.h>

@@ -2,19 +2,6 @@
 
 /*
  * The reports of the nodes, and the placement controller. See placement.h.
- *
- * Terms:
- * - report: a node's rack, zone, space and disk state, which the node keeps in a hidden key of the
- * Raft store.
- * - place: a node's rack and RP_PLACE_* flags, as the shards get them.
- * - vitals: a shard's measurements of the disk.
- * - stop intent: a node's announcement that it drains or exits. The copies of such a node are
- *   *awaited*, that is, not replaced for some time.
- * - record: a queue's value in Raft. A *move* in the record asks the dispatcher to pass a copy or
- *   its own role to another node.
- * - model: a snapshot of the nodes and the records, on which the planner (plan.h) searches for
- *   moves.
- * - run: a period in which the controller on the Raft leader starts moves, until none is left.
  */
 
 #include <stdlib.h>

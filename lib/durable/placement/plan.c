@@ -2,14 +2,6 @@
 
 /*
  * The planner of the placement. See plan.h.
- *
- * Terms:
- * - move: passes a queue's copy, its dispatcher or both from one node to another.
- * - pass: one visit of all queues in search of moves for one reason; see `passes`.
- * - load: a node's number of dispatchers in a pass for dispatchers, and otherwise of copies.
- * - weight, allowance: see plan.h.
- * - mask: a set of nodes, with one bit for each index of rp_plan.nodes.
- * - follower: a node that has a copy of a queue, and is not its dispatcher.
  */
 
 #include <durable/placement/plan.h>

@@ -2,15 +2,6 @@
 
 /*
  * Decides whether it is safe to stop this node. See safety.h.
- *
- * Terms:
- * - intent: a node's announcement in Raft that it drains or exits. Of two nodes that want to stop,
- *   the one with the earlier intent goes first.
- * - complete copy: a copy of a queue that has every committed change. A *refill* makes one.
- * - finding: a count of queues, with one example. *Blocking* queues forbid the stop, and so do
- *   *cramped* queues, whose missing copies fit on no node. *Fragile* queues could not keep working
- *   during any stop, and cause only a warning. *Immovable* queues are fragile queues with a single
- *   copy, which a drain could not move for lack of space.
  */
 
 #include <stdio.h>

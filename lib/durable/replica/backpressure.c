@@ -2,13 +2,6 @@
 
 /*
  * The admission of new messages by the dispatcher of a durable queue. See backpressure.h.
- *
- * Terms (durable_queue.h defines the general ones):
- * - remote: the leader's view of a follower.
- * - required follower: a follower that the record or the open proposal names, so that commits wait
- *   for that follower.
- * - behind: the state of a follower that waits for a checkpoint before taking more messages.
- * - window: a limit on the messages that are in transit, which the tenants of a shard share.
  */
 
 #include <durable/replica/backpressure.h>

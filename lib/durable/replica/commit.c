@@ -2,18 +2,6 @@
 
 /*
  * Stores, sends and commits batches of changes. See commit.h.
- *
- * Terms (durable_queue.h defines the general ones):
- * - leader, follower: the dispatcher's role in the replication, and a node that it sends changes
- *   to.
- * - remote: the leader's view of one follower. A session is one unbroken exchange with that
- *   follower.
- * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
- * - copy set: the copies that have every committed change. They are called in sync.
- * - proposal: a new record, which Raft accepts only if the old one is unchanged (a swap).
- * - batch: the changes of one step. It is committed when the whole copy set has stored it.
- * - position: the epoch and the number of the last batch in a complete copy.
- * - held frame: a result or a delivery that is not sent until the changes before it are committed.
  */
 
 #include <durable/replica/commit.h>

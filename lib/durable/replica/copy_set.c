@@ -2,20 +2,6 @@
 
 /*
  * Chooses the followers, and proposes new copy sets. See copy_set.h.
- *
- * Terms (durable_queue.h defines the general ones):
- * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
- * - copy set: the copies that have every committed change. They are called in sync.
- * - proposal: a new record, which Raft accepts only if the old one is unchanged (a swap).
- * - remote: the leader's view of one follower. A session is one unbroken exchange with that
- *   follower.
- * - move: the record's request to take a copy, or the dispatcher, from one node to another.
- * - sound follower: one that is in the copy set and keeps up.
- * - required follower: one that the record or the open proposal names, so that commits wait for it.
- * - impaired, fit: a node is impaired if its disk is slow or full, and fit unless impaired or
- *   stopping.
- * - shunned follower: an impaired one that is left out, because enough healthy copies exist.
- * - awaited node: a node that has stopped on purpose, and whose place is kept for its return.
  */
 
 #include <durable/replica/copy_set.h>

@@ -2,20 +2,6 @@
 
 /*
  * Creates the record, and finds or replaces the dispatcher. See election.h.
- *
- * Terms (durable_queue.h defines the general ones):
- * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
- * - copy set: the copies that have every committed change. They are called in sync.
- * - proposal: a new record, which Raft accepts only if the old one is unchanged (a swap).
- * - claim: a random number in a proposal, by which a node recognises its own takeover.
- * - position: the epoch and the number of the last batch in a complete copy.
- * - incarnation: a copy's random id, which changes whenever the copy may have lost data.
- * - probe, answer: the request for a node's status, and the status that the search has kept.
- * - recovered copy: one that was read from disk, and has not been in sync with a dispatcher since.
- * - rank of a copy: decides which of the copies with the same position takes over first.
- * - search: the time in which a node that neither leads nor follows looks for the dispatcher.
- * - complete copy: one that the copy set names with its present incarnation.
- * - dead_after: the configured time after which a silent node counts as dead.
  */
 
 #include <durable/replica/place.h>

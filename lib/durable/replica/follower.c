@@ -2,17 +2,6 @@
 
 /*
  * The follower's side of replication. See follower.h.
- *
- * Terms (durable_queue.h defines the general ones):
- * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
- * - copy set: the copies that have every committed change. They are called in sync.
- * - batch: the changes of one step. It is committed when the whole copy set has stored it.
- * - position: the epoch and the number of the last batch in a complete copy.
- * - part: a frame with changes that is kept until the rest of its batch has arrived.
- * - refill: bringing a follower's copy up to date, by comparing ids and sending what is missing.
- * - incarnation: a copy's random id, which changes whenever the copy may have lost data.
- * - behind: the tenant's messages must wait until a checkpoint of this node has freed memory.
- * - foreign copy: a copy that comes from another cluster's data directory.
  */
 
 #include <durable/replica/place.h>

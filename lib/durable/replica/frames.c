@@ -2,9 +2,6 @@
 
 /*
  * Sends the frames of durable queues. See frames.h.
- *
- * Terms (durable_queue.h defines the general ones):
- * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
  */
 
 #include <durable/replica/durable_queue.h>

@@ -2,15 +2,6 @@
 
 /*
  * Sends, receives and applies the delivery state. See handover.h.
- *
- * Terms (durable_queue.h defines the general ones):
- * - handover: passing the consumers and their unacked messages to the next dispatcher (the
- *   successor).
- * - held frame: a result or a delivery that is not sent until the changes before it are committed.
- * - position: the epoch and the number of the last batch in a complete copy.
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
- * - summary: a message's key and properties, which stay in memory while the message is unacked.
  */
 
 #include <durable/replica/serve.h>

@@ -2,12 +2,6 @@
 
 /*
  * Passes received frames to the roles. See inbox.h.
- *
- * Terms (durable_queue.h defines the general ones):
- * - leader, follower: the dispatcher's role in the replication, and a node that it sends changes
- *   to.
- * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
- * - deferred frame: a received frame that waits for the checksum of a large message, or behind one.
  */
 
 #include <base/util/node_name.h>

@@ -2,23 +2,6 @@
 
 /*
  * The dispatcher's role in the replication. See leader.h.
- *
- * Terms (durable_queue.h defines the general ones):
- * - leader, follower: the dispatcher's role in the replication, and a node that it sends changes
- *   to.
- * - remote: the leader's view of one follower. A session is one unbroken exchange with that
- *   follower.
- * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
- * - copy set: the copies that have every committed change. They are called in sync.
- * - proposal: a new record, which Raft accepts only if the old one is unchanged (a swap).
- * - claim: a random number in a proposal, by which a node recognises its own takeover.
- * - held frame: a result or a delivery that is not sent until the changes before it are committed.
- * - handover: passing the consumers and their unacked messages to the next dispatcher (the
- *   successor).
- * - move: the record's request to take a copy, or the dispatcher, from one node to another.
- * - downgrade: ending an empty queue, so that it starts afresh with less durability.
- * - state: the queue engine's data of the queue. A *frozen* state takes no more commands.
- * - stalled: a copy has blocked the commits for so long that the queue stops serving.
  */
 
 #include <durable/replica/backpressure.h>

@@ -2,20 +2,6 @@
 
 /*
  * The life of a durable queue on one node. See lifecycle.h.
- *
- * Terms (durable_queue.h defines the general ones):
- * - leader, follower: the dispatcher's role in the replication, and a node that it sends changes
- *   to.
- * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
- * - proposal: a new record, which Raft accepts only if the old one is unchanged (a swap).
- * - claim: a random number in a proposal, by which a node recognises its own takeover.
- * - conversion: the change of a memory queue into a durable queue.
- * - downgrade: ending an empty queue, so that it starts afresh with less durability.
- * - incarnation: a copy's random id, which changes whenever the copy may have lost data.
- * - foreign copy: a copy that comes from another cluster's data directory.
- * - window: the deduplication keys of a queue, which a downgrade passes on to the next queue.
- * - view: the engine's belief about a queue's dispatcher and epoch (queue.owner and queue.epoch).
- * - removal: a command that deletes the queue's record, whatever the state of the copies.
  */
 
 #include <durable/replica/inbox.h>

@@ -2,16 +2,6 @@
 
 /*
  * Builds the engine's state from a copy. See load.h.
- *
- * Terms (durable_queue.h defines the general ones):
- * - leader, follower: the dispatcher's role in the replication, and a node that it sends changes
- *   to.
- * - copy: one node's data of a durable queue.
- * - borrowed log: a copy's log of messages while the dispatcher's state uses it as its own.
- * - handover: passing the consumers and their unacked messages to the next dispatcher (the
- *   successor).
- * - deduplication window: the recent message keys, by which a repeated publish is recognised.
- * - sequence number: the part of a message id below the epoch, which NATS clients see.
  */
 
 #include <durable/replica/load.h>

@@ -2,14 +2,6 @@
 
 /*
  * Accepts the loss of messages. See loss.h.
- *
- * Terms (durable_queue.h defines the general ones):
- * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
- * - copy set: the copies that have every committed change. They are called in sync.
- * - position: the epoch and the number of the last batch in a complete copy.
- * - incarnation: a copy's random id, which changes whenever the copy may have lost data.
- * - answer: the status that a node has sent about its copy.
- * - set aside: kept on the disk for an operator, but no longer used.
  */
 
 #include <errno.h>

@@ -2,14 +2,6 @@
 
 /*
  * The choice of a node for a copy. See place.h.
- *
- * Terms (durable_queue.h defines the general ones):
- * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
- * - copy set: the copies that have every committed change. They are called in sync.
- * - impaired, fit: a node is impaired if it is behind or its disk is slow or full, and fit unless
- *   impaired or stopping.
- * - former copy: a copy on a node that the record still lists, possibly behind the copy set.
- * - awaited node: a node that has stopped on purpose, and whose place is kept for its return.
  */
 
 #include <durable/replica/place.h>

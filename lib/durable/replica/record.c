@@ -2,13 +2,6 @@
 
 /*
  * The record of a durable queue. See record.h.
- *
- * Terms (durable_queue.h defines the general ones):
- * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
- * - copy set: the copies that have every committed change. They are called in sync.
- * - proposal: a new record, which Raft accepts only if the old one is unchanged (a swap).
- * - incarnation: a copy's random id, which changes whenever the copy may have lost data.
- * - conversion: the change of a memory queue into a durable queue.
  */
 
 #include <durable/replica/record.h>

@@ -2,15 +2,6 @@
 
 /*
  * Compares a follower's copy with the leader's, and sends what is missing. See refill.h.
- *
- * Terms (durable_queue.h defines the general ones):
- * - refill: bringing a follower's copy up to date, by comparing ids and sending what is missing.
- * - remote: the leader's view of one follower. A session is one unbroken exchange with that
- *   follower.
- * - item: a message or a deduplication key. Each kind has its own log, which is called a space.
- * - change: one encoded update of a copy, such as new items, delivery counts or removals.
- * - position: the epoch and the number of the last batch in a complete copy.
- * - required follower: one that the record or the open proposal names, so that commits wait for it.
  */
 
 #include <base/util/node_name.h>

@@ -2,20 +2,6 @@
 
 /*
  * The leader's sessions with the followers. See remote.h.
- *
- * Terms (durable_queue.h defines the general terms):
- * - remote: the leader's view of one follower. A session is one unbroken exchange with that
- *   follower.
- * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
- * - copy set: the copies that have every committed change. Those copies are called in sync.
- * - position: the epoch and the number of the last batch in a complete copy.
- * - refill: bringing a follower's copy up to date, by comparing ids and sending what is missing.
- * - sound follower: a follower that is in the copy set and keeps up.
- * - required follower: a follower that the record or the open proposal names. Commits wait for such
- *   a follower.
- * - impaired, fit: a node with a slow or full disk is impaired. A node is fit unless impaired or
- *   stopping.
- * - shunned follower: an impaired follower that is left out, because enough healthy copies exist.
  */
 
 #include <durable/replica/place.h>

@@ -2,16 +2,6 @@
 
 /*
  * Fetches items from the copies on other nodes. See repair.h.
- *
- * Terms (durable_queue.h defines the general ones):
- * - item: a message or a deduplication key. Each kind has its own log, which is called a space.
- * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
- * - copy set: the copies that have every committed change. They are called in sync.
- * - incarnation: a copy's random id, which changes whenever the copy may have lost data.
- * - round: asking each node once for all damaged items.
- * - salvage: asking the copy set for all ids that an incomplete copy lacks, while the queue is
- *   offline.
- * - scrub: the slow background read of all files, which finds damage early.
  */
 
 #include <errno.h>

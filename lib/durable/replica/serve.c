@@ -2,19 +2,6 @@
 
 /*
  * Collects the engine's changes, and holds the engine's frames. See serve.h.
- *
- * Terms (durable_queue.h defines the general ones):
- * - leader, follower: the dispatcher's role in the replication, and a node that it sends changes
- *   to.
- * - change: one encoded update of a copy, such as new items, delivery counts or removals.
- * - item: a message or a deduplication key. Each kind has its own log, which is called a space.
- * - batch: the changes of one step. It is committed when the whole copy set has stored it.
- * - held frame: a result or a delivery that is not sent until the changes before it are committed.
- * - conversion: the change of a memory queue into a durable queue.
- * - borrowed log: a copy's log of messages while the dispatcher's state uses it as its own.
- * - clearing: an operator's purge or replay of a whole queue.
- * - state: the queue engine's data of the queue. A *frozen* state takes no more commands.
- * - pending changes: those that the engine has made, and that no batch has yet.
  */
 
 #include <durable/replica/backpressure.h>

@@ -2,9 +2,6 @@
 
 /*
  * Sizes of copies and spaces of nodes. See space.h.
- *
- * Terms:
- * - code: a size as a floating-point number of one byte. The code 0 stands for a negligible size.
  */
 
 #include <durable/replica/space.h>

@@ -2,13 +2,6 @@
 
 /*
  * Charges a copy to a tenant. See account.h.
- *
- * Terms (store.h defines the general ones):
- * - copy: a node's data of a durable queue.
- * - item: a message or a deduplication key. Each kind has a separate log, which is called a space.
- * - state: all that a queue's account pays for, apart from the copy and the reserve.
- * - unstored item: an item that stays in memory until a checkpoint has written the item to a data
- *   file.
  */
 
 #include <durable/store/copy.h>

@@ -2,15 +2,6 @@
 
 /*
  * The places of a copy's segments in the copy's files. See block.h.
- *
- * Terms (store.h defines the general ones):
- * - copy: one node's data of a durable queue.
- * - item: a message or a deduplication key. Each kind has its own log, which is called a space.
- * - block: the place of a log segment's items in a data file. A segment without one is unstored.
- * - index: the file that lists a copy's blocks, ids and delivery counts. It is also kept in memory.
- * - checkpoint: writes unstored segments to data files, so that old write-ahead log files can go.
- * - paged out: only in a file, and not in memory.
- * - sparse file: a data file that consists mostly of removed items. A compaction empties it.
  */
 
 #include <durable/store/copy.h>

@@ -2,20 +2,6 @@
 
 /*
  * The cache of blocks, the reads that fill the cache, and the scrub. See cache.h.
- *
- * Terms (store.h defines the general ones):
- * - copy: one node's data of a durable queue.
- * - item: a message or a deduplication key. Each kind has its own log, which is called a space.
- * - block: the place of a log segment's items in a data file. A segment without one is unstored.
- * - index: the file that lists a copy's blocks, ids and delivery counts. It is also kept in memory.
- * - paged out: only in a file, and not in memory.
- * - pinned block: a block that a waiting queue has just used, and that must stay in memory.
- * - scrub: the slow background read of all files, which finds damage early.
- * - step: one turn of a queue in the engine. copy.step counts the steps.
- * - record: an item with its checksum, in a data file.
- * - scan: a read of a log in the order of the ids, such as for a refill, which needs each block
- *   once.
- * - batch: the read requests that the reader thread has at present.
  */
 
 #include <durable/store/copy.h>

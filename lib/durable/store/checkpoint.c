@@ -2,20 +2,6 @@
 
 /*
  * Checkpoints, and the compaction of sparse data files. See checkpoint.h.
- *
- * Terms (store.h defines the general ones):
- * - copy: one node's data of a durable queue.
- * - item: a message or a deduplication key. Each kind has its own log, which is called a space.
- * - block: the place of a log segment's items in a data file. A segment without one is unstored.
- * - index: the file that lists a copy's blocks, ids and delivery counts. It is also kept in memory.
- * - checkpoint: writes unstored segments to data files, so that old write-ahead log files can go.
- * - sparse file: a data file that consists mostly of removed items. A compaction empties it.
- * - group: the changes that one write appends to the write-ahead log, and one sync makes durable.
- * - cut: dropping the write-ahead log's old files from the head, at the end of a checkpoint.
- * - batch: the I/O operations that the writer thread gets at once.
- * - visit: a checkpoint's walk over one copy, which stores its segments and extends its index.
- * - label: a change in a data file that lists the ids of the next records.
- * - move: the conversion of a copy from memory to disk.
  */
 
 #include <base/util/soft_assert.h>

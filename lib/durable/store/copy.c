@@ -2,20 +2,6 @@
 
 /*
  * The copies on this node. See copy.h.
- *
- * Terms (store.h defines the general ones):
- * - copy: one node's data of a durable queue.
- * - item: a message or a deduplication key. Each kind has its own log, which is called a space.
- * - change: one encoded update of a copy, such as new items, delivery counts or removals.
- * - block: the place of a log segment's items in a data file. A segment without one is unstored.
- * - index: the file that lists a copy's blocks, ids and delivery counts. It is also kept in memory.
- * - incarnation: a copy's random id, which changes whenever the copy may have lost data.
- * - borrowed log: a copy's log of messages while the dispatcher's state uses that log as the
- * queue's log.
- * - foreign copy: a copy that comes from another cluster's data directory.
- * - set aside: kept on the disk for an operator, but no longer used.
- * - damaged item: one whose id is known and whose bytes are lost. A repair fetches the bytes.
- * - mark: the state of an item's deliveries. To *settle* an item is to remove it.
  */
 
 #include <errno.h>

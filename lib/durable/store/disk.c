@@ -2,17 +2,6 @@
 
 /*
  * The shard's write-ahead log. See disk.h.
- *
- * Terms (store.h defines the general ones):
- * - copy: one node's data of a durable queue.
- * - change: one encoded update of a copy, such as new items, delivery counts or removals.
- * - group: the changes that one write appends to the write-ahead log, and one sync makes durable.
- * - head: the small file that says where the write-ahead log begins, and how far it is synced.
- * - cut: dropping the write-ahead log's old files from the head, at the end of a checkpoint.
- * - seal: a change that records the final size of a file of the write-ahead log.
- * - block: the place of a log segment's items in a data file. A segment without one is unstored.
- * - index: the file that lists a copy's blocks, ids and delivery counts. It is also kept in memory.
- * - checkpoint: writes unstored segments to data files, so that old write-ahead log files can go.
  */
 
 #include <durable/store/copy.h>

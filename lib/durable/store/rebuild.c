@@ -5,12 +5,6 @@
  *
  * A block replaces the items in its range of ids, as in any index. If a compaction has left an item
  * in two files, the caller therefore ends up with the item's record in the newer file.
- *
- * Terms (store.h defines the general ones):
- * - item: a message or a deduplication key. Each kind has its own log, which is called a space.
- * - record: an item with its checksum, which also covers the item's id.
- * - label: a change in a data file that lists the ids of the next records.
- * - run: intact records that follow each other under one label.
  */
 
 #include <durable/store/rebuild.h>

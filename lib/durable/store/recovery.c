@@ -26,17 +26,6 @@
  * - A log with the id of another data directory is a restored backup. All copies get a new
  *   incarnation, and are kept although no record exists.
  * - A head of another format stops the start.
- *
- * Terms (store.h defines the general ones):
- * - copy: one node's data of a durable queue.
- * - item: a message or a deduplication key. Each kind has its own log, which is called a space.
- * - block: the place of a log segment's items in a data file. A segment without one is unstored.
- * - index: the file that lists a copy's blocks, ids and delivery counts. It is also kept in memory.
- * - group: the changes that one write appends to the write-ahead log, and one sync makes durable.
- * - head: the small file that says where the write-ahead log begins, and how far it is synced.
- * - seal: a change that records the final size of a file of the write-ahead log.
- * - incarnation: a copy's random id, which changes whenever the copy may have lost data.
- * - set aside: kept on the disk for an operator, but no longer used.
  */
 
 #include <errno.h>

@@ -2,11 +2,6 @@
 
 /*
  * Creates and drives the parts of the storage engine. See store.h.
- *
- * Terms (store.h defines the general ones):
- * - copy: one node's data of a durable queue.
- * - checkpoint: writes unstored segments to data files, so that old write-ahead log files can go.
- * - incarnation: a copy's random id, which changes whenever the copy may have lost data.
  */
 
 #include <base/util/soft_assert.h>

@@ -2,11 +2,6 @@
 
 /*
  * The tenants of a store, and their shares of the windows. See window.h.
- *
- * Terms (store.h defines the general ones):
- * - copy: a node's data of a durable queue.
- * - member: a copy that has a queue, and therefore a tenant.
- * - unstored item: a message or a deduplication key that no checkpoint has written yet.
  */
 
 #include <durable/store/copy.h>

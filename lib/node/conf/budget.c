@@ -2,11 +2,6 @@
 
 /*
  * Derives the memory budgets from the host, and computes the memory of the process. See budget.h.
- *
- * Terms:
- * - cost: the resident memory that a full budget takes, with the copies and the allocator's waste.
- * - level: the cost that a share of the memory may have. A derived budget is the largest value with
- *   a cost within the budget's shares at that level.
  */
 
 #include "conf_priv.h"

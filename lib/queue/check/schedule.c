@@ -2,22 +2,6 @@
 
 /*
  * The invariants of a state's messages, consumers, pools, ready lists and groups.
- *
- * Terms:
- * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
- * - pool: the consumers with the same filter, capabilities and consumer group.
- * - ready list: ready messages of one priority and message group that the same pools may take.
- * - edge: the link from a ready list to a pool that may take the list's messages.
- * - scheduled message: a message that is served from a ready list, usually because it has
- *   attributes.
- * - tally: the checker's count of the references to one object. The add_ functions give each object
- *   a tally and add up the memory. tally_of() fails for an object without a tally, so a call whose
- *   result is unused checks that a pointer is not stale.
- * - hook: the link from a node of a trie to a filter or a pool.
- * - rank: the place of a list or an edge in the order of delivery, by level and message id.
- * - retired pool: a pool that has left its filter, and is freed once it has lost its edges.
  */
 
 #include <queue/check/check_priv.h>

@@ -2,17 +2,6 @@
 
 /*
  * Acks, rejects, retries and gets. See ack.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
- * - orphan: a message that a worker has, although no consumer stands for that worker.
- * - late command: a command for a message that has already come back from its consumer.
- * - interrupted command: a command that has saved its progress, and runs again in a later step.
- * - result data: the bytes that follow a result, which a command collects in rp_queues.found.
- * - plain message: a message that is not a job.
- * - fold: to free an entry whose state the descriptor can keep.
  */
 
 #include <queue/dispatch/ack.h>

@@ -2,13 +2,6 @@
 
 /*
  * Saves and restores pages of messages. See backup.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - page: the messages that one command exports or imports, each after a struct rp_queue_saved.
- * - interrupted command: a command that has saved its progress, and runs again in a later step.
- * - result data: the bytes that follow a result, which a command collects in rp_queues.found.
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - bookmark: a number that the deduplication window stores together with the messages.
  */
 
 #include <base/util/assert.h>

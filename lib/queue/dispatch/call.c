@@ -2,12 +2,6 @@
 
 /*
  * The table of open calls. See call.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - call: a request that this queue sends to another queue. A token identifies the result.
- * - orphaned call: a call whose result is ignored, because its queue's state no longer waits for
- *   it.
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
  */
 
 #include <base/util/assert.h>

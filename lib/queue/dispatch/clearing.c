@@ -2,11 +2,6 @@
 
 /*
  * Purges and replays a queue in its steps. See clearing.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - clearing: an operator's purge or replay of a whole queue.
- * - replay: sending a dead letter back to the queue that it came from.
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
  */
 
 #include <base/util/assert.h>

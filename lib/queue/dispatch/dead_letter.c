@@ -2,12 +2,6 @@
 
 /*
  * Dead letters and their replays. See dead_letter.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - call: a request that this queue sends to another queue. A token identifies the result.
- * - replay: sending a dead letter back to the queue that it came from.
- * - clearing: an operator's purge or replay of a whole queue.
  */
 
 #include <queue/dispatch/call.h>

@@ -2,20 +2,6 @@
 
 /*
  * Sessions, waiting commands, consumers, timers and the step. See dispatcher.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - session: the numbered commands of one publisher, and the results that it may ask for again.
- * - interrupted command: a command that has saved its progress, and runs again in a later step.
- * - deferred command: an interrupted command, or a command that waits behind one.
- * - result data: the bytes that follow a result, which a command collects in rp_queues.found.
- * - call: a request that this queue sends to another queue. A token identifies the result.
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - pool: the consumers with the same filter, capabilities and consumer group.
- * - clearing: an operator's purge or replay of a whole queue.
- * - sweep: the periodic expiry and compaction of a state.
- * - attach id: identifies a subscription, and in its low bits one attach of that subscription.
- * - doubtful command: a command that its publisher has sent before, and that may have been
- *   executed.
  */
 
 #include <queue/dispatch/ack.h>

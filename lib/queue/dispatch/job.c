@@ -2,15 +2,6 @@
 
 /*
  * The end of a job in its own queue, and the calls to its reply queue. See job.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
- * - call: a request that this queue sends to another queue. A token identifies the result.
- * - fencing: making a job's reply queue refuse the chunks of a failed delivery, before a
- *   redelivery.
- * - settling a job: telling the job's queue that the job has ended, so that the queue removes it.
- * - revocation: an event that takes a message back from a client.
  */
 
 #include <stdio.h>

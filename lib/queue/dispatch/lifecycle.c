@@ -2,12 +2,6 @@
 
 /*
  * The life of a queue's state. See lifecycle.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - phase: whether a state serves, prepares to move (quiescing), stands still (frozen) or is
- *   merged.
- * - session: the numbered commands of one publisher, and the results that it may ask for again.
- * - clearing: an operator's purge or replay of a whole queue.
  */
 
 #include <base/util/assert.h>

@@ -2,9 +2,6 @@
 
 /*
  * Saves and resumes interrupted commands. See progress.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - interrupted command: a command that has saved its progress, and runs again in a later step.
  */
 
 #include <base/util/assert.h>

@@ -2,14 +2,6 @@
 
 /*
  * The admission and the enqueueing of new messages. See publish.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - slow path: examining a batch message by message, instead of appending it as a whole.
- * - deduplication window: the recent message keys, by which a repeated publish is recognised.
- * - interrupted command: a command that has saved its progress, and runs again in a later step.
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - chunk: a part of a job's response. A message is one if its key is that of a reply stream here.
- * - dropping: discarding the oldest messages to make space, under the policy drop_oldest.
  */
 
 #include <model/dead_letter.h>

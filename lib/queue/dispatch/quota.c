@@ -2,9 +2,6 @@
 
 /*
  * Charges queues to their quotas. See quota.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - charge: the usage that a queue has added to its quota's counters.
  */
 
 #include <queue/dispatch/quota.h>

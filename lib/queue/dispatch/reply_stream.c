@@ -6,21 +6,6 @@
  * - Every reply stream is on replies.all. It is in replies.by_key unless it is superseded.
  * - A finished reply stream is on rp_queues.finished, and any other is in replies.running.
  * - A call points only to a settling reply stream, whose timer is not armed meanwhile.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - live reply stream: one whose job has not ended.
- * - settling a job: telling the job's queue that the job has ended, so that the queue removes it.
- * - call: a request that this queue sends to another queue. A token identifies the result.
- * - fencing: making a job's reply queue refuse the chunks of a failed delivery, before a
- *   redelivery.
- * - throttled: the worker must wait, because the requester has paused or is too far behind.
- * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
- * - written: taken by the client's connection.
- * - routing: finding a requester for the stored chunks that have none.
- * - departure: the search for the jobs of a requester that has left, by the prefix of their keys.
- * - greeting: an event that only tells the client the present event number.
- * - inbox: the private reply queue of one requester.
- * - finished reply stream: one whose job is settled. It is kept only to refuse late chunks.
  */
 
 #include <inttypes.h>

@@ -2,14 +2,6 @@
 
 /*
  * Counts, finds, purges and cancels messages within the work budget. See scan.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - interrupted command: a command that has saved its progress, and runs again in a later step.
- * - result data: the bytes that follow a result, which a command collects in rp_queues.found.
- * - sequence number: the part of a message id below the epoch, which NATS clients see.
- * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - parked: kept in the queue, but not delivered until an operator requeues the message.
  */
 
 #include <model/subject.h>

@@ -2,9 +2,6 @@
 
 /*
  * The dispatcher's side of publisher sessions. See session.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - session: the numbered commands of one publisher, and the results that it may ask for again.
  */
 
 #include <queue/dispatch/session.h>

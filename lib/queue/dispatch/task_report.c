@@ -2,10 +2,6 @@
 
 /*
  * Reports, lists, cancels, retries and forgets tasks. See task_report.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - interrupted command: a command that has saved its progress, and runs again in a later step.
- * - result data: the bytes that follow a result, which a command collects in rp_queues.found.
  */
 
 #include <queue/dispatch/ack.h>

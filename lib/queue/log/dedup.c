@@ -2,13 +2,6 @@
 
 /*
  * The deduplication window. See dedup.h.
- *
- * Terms:
- * - window: the keys of the recent messages of a queue, oldest first. The window detects a
- *   duplicate.
- * - name: a key that a producer has given a message just for that purpose. A name begins with
- *   DEDUP_NAME_PREFIX. Names are forgotten early if their tenant is short of memory.
- * - bookmark: the `id` of the one key with the name BOOKMARK_NAME.
  */
 
 #include <base/util/assert.h>

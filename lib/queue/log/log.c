@@ -2,18 +2,6 @@
 
 /*
  * The segments of a queue's log. See log.h.
- *
- * Terms:
- * - live, settled: a message is live until it leaves the queue. Its descriptor is then settled, and
- *   stays in the segment, as do its bytes.
- * - open segment: a segment whose messages are in its own allocation, and that has no block.
- * - block: the place of a segment's messages in a file.
- * - pager: accounts for the memory of a queue on disk, whose segments can be *paged out*. Such a
- *   segment keeps its descriptors and summaries, and its messages are only in the file.
- * - summary: a message without the value and the headers.
- * - schedule: the delay, priority and message group of a message.
- * - position: the index of a segment in log.segments, whose elements are called *places*.
- * - unready flag: says that a segment has no ready message, so that a search can skip it.
  */
 
 #include <stdlib.h>

@@ -2,14 +2,6 @@
 
 /*
  * Views, claims and elections. See ownership.h.
- *
- * Terms:
- * - view: the highest (epoch, node) that this node knows for a queue, in queue.epoch and .owner.
- * - record: the replicated key that names a queue's dispatcher. Records spread slowly.
- * - claim: a node's request to become the dispatcher, at a higher epoch.
- * - arbiter: the node that decides the claims for a queue, so that two nodes do not both win.
- * - inbox: a requester's private reply queue. Its name contains its *home*, the node that has
- *   created it. An inbox has no record while it stays at home.
  */
 
 #include <base/util/assert.h>

@@ -2,16 +2,6 @@
 
 /*
  * The publisher's sessions, resends and timeouts. See publisher.h.
- *
- * Terms:
- * - session: a numbered series of commands. The numbers let the dispatcher recognize a resend.
- * - reset: the loss of a stream, and possibly of frames in both directions.
- * - doubtful command: a command that was sent before a reset, and may have been executed.
- * - outstanding command: a command without a result that is sent or doubtful.
- * - claim: how far a command justifies making this node the dispatcher; see enum claim.
- * - throttled job: a job whose requester reads too slowly. The results of its accepted chunks are
- *   withheld as *waiters*, which slows the worker down. A *probe* is the command that asks the
- *   dispatcher whether the requester has caught up.
  */
 
 #include <base/util/assert.h>

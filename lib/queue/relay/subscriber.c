@@ -2,19 +2,6 @@
 
 /*
  * Subscriptions: attaching, relaying events, credit and the accept timeout. See subscriber.h.
- *
- * Terms:
- * - owner: the code that embeds the engine, and writes to the clients' sockets.
- * - event: a message, a response chunk or the revocation of a message. The events of a consumer
- *   have ascending numbers, which an etcd client sees as revisions.
- * - passed, written: the owner has taken an event, and the owner has sent it to the client.
- * - attach: the command that asks the dispatcher for a consumer's events. Each has a new id.
- * - credit: the size of written events, which the dispatcher may then send in further events.
- * - report: a change of a worker's slots (queue/schedule/kept_slots.h). Reports can be frequent,
- *   and therefore travel in a frame of their own, whereas other settings need a new attach.
- * - accept timeout: the time (accept_ns) for which a client may leave events unread. The events are
- *   then *recalled* from the owner, and returned to the dispatcher for other consumers.
- * - view: the dispatcher and the epoch of a queue, as far as this node knows.
  */
 
 #include <errno.h>

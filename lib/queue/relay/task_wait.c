@@ -2,10 +2,6 @@
 
 /*
  * Waits for the outcomes of tasks. See task_wait.h.
- *
- * Terms:
- * - question: an RP_QUEUE_TASK_GET of a waiter. A *repeated* question is any but the first.
- * - ring: the sleeping waiters for one id, of which only the first is in task_waits.by_id.
  */
 
 #include <queue/journal.h>

@@ -2,9 +2,6 @@
 
 /*
  * The table of affinity keys. See affinity.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - affinity table: remembers which consumer last had each affinity key, least recently used first.
  */
 
 #include <queue/schedule/affinity.h>

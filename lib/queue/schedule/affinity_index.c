@@ -2,11 +2,6 @@
 
 /*
  * The index of the ready jobs by their affinity keys. See affinity_index.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - ready list: ready messages of one priority and message group that the same pools may take.
- * - strand: the ready jobs that have one affinity key and are on one ready list.
- * - owner: the consumer that last had a key, identified by the hash of its uuid.
  */
 
 #include <queue/schedule/affinity.h>

@@ -2,15 +2,6 @@
 
 /*
  * Attaches consumers, and restores their runs after a transfer. See attach.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - event: a delivery, a revocation or a response chunk. Each consumer's events are numbered.
- * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
- * - greeting: an event that only tells the client the present event number.
- * - written: taken by the client's connection.
- * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - inbox: the private reply queue of one requester.
  */
 
 #include <queue/schedule/attach.h>

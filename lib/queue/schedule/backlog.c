@@ -2,21 +2,6 @@
 
 /*
  * The entries, delays and outcomes of a queue's messages. See backlog.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - ready list: ready messages of one priority and message group that the same pools may take.
- * - cursor: the id from which the log is searched for ready messages that are on no list.
- * - scheduled message: a message that is served from a ready list, usually because it has
- *   attributes.
- * - folding: freeing an entry, after its state has been saved in the descriptor.
- * - fencing: making a job's reply queue refuse the chunks of a failed delivery, before a
- *   redelivery.
- * - pending: delivered to a member of a consumer group, and without an outcome so far.
- * - call: a request that this queue sends to another queue. A token identifies the result.
- * - parked: kept in the queue, but not delivered until an operator requeues the message.
- * - borrowed log: a log that lib/durable owns, and lends to the state while this node dispatches.
  */
 
 #include <base/util/assert.h>

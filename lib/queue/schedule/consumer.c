@@ -2,21 +2,6 @@
 
 /*
  * Keeps the state, the settings and the credit of each consumer of a queue. See consumer.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - pool: the consumers with the same filter, capabilities and consumer group.
- * - credit: what a consumer can take now: any message, only plain messages, or nothing.
- * - edge: the link from a ready list to a pool that may take the list's messages.
- * - event: a delivery, a revocation or a response chunk. Each consumer's events are numbered.
- * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
- * - greeting: an event that only tells the client the present event number.
- * - window: the limit on the bytes that a consumer's node has not yet reported as written.
- * - trial: the delivery of a suspect, which must be the consumer's only message. See trial.h.
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - review: a walk that applies a new policy, or the resets of streams, to all consumers.
- * - inbox: the private reply queue of one requester.
- * - drain: moving all consumers off a node. The drain waits for the jobs of a client that cannot
- *   move.
  */
 
 #include <base/util/assert.h>

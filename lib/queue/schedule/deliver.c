@@ -2,24 +2,6 @@
 
 /*
  * The dispatch loop. See deliver.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
- * - pool: the consumers with the same filter, capabilities and consumer group.
- * - ready list: ready messages of one priority and message group that the same pools may take.
- * - edge: the link from a ready list to a pool that may take the list's messages.
- * - rank: the place of a list's oldest message in the order of delivery.
- * - due list: a ready list that has a message, and an edge to a pool that may have credit.
- * - starved list: a ready list that waits until the node has the memory for first deliveries.
- * - cursor: the id from which the log is searched for ready messages that are on no list.
- * - scheduled message: a message that is served from a ready list, usually because it has
- *   attributes.
- * - matching: finding the filters that accept a message, and putting it on the list for those
- *   filters.
- * - trial: the delivery of a suspect, which must be its consumer's only message. See trial.h.
- * - parked: kept in the queue, but not delivered until an operator requeues the message.
  */
 
 #include <base/util/assert.h>

@@ -2,16 +2,6 @@
 
 /*
  * The settings, the counts and the lifetime of consumer groups. See group.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - pending: delivered to a member of a consumer group, and without an outcome so far.
- * - filter: a consumer's condition on the keys and the sizes of messages.
- * - pool: the consumers with the same filter, capabilities and consumer group.
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - matching: finding the filters that accept a message, and putting it on the list for those
- *   filters.
- * - scratch key: the shard's buffer rp_queues.key, in which an object's identity is built for a
- *   lookup.
  */
 
 #include <queue/base/settings.h>

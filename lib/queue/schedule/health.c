@@ -2,13 +2,6 @@
 
 /*
  * Judges workers by the results of their deliveries. See health.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - pool: the consumers with the same filter, capabilities and consumer group.
- * - team: the workers with the same filter; see pool_health.h.
- * - peers: the other members of a worker's pool, whose jobs are most like the worker's own.
- * - failure: a fault, a rejection, or a timeout for which the worker is to blame.
- * - history: a worker's last 64 results that say something about the worker.
  */
 
 #include <inttypes.h>

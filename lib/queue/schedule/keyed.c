@@ -2,13 +2,6 @@
 
 /*
  * The shard's table of objects that are found by their contents. See keyed.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - scratch key: the shard's buffer rp_queues.key, in which an object's identity is built for a
- *   lookup.
- * - filter: a consumer's condition on the keys and the sizes of messages.
- * - pool: the consumers with the same filter, capabilities and consumer group.
- * - ready list: ready messages of one priority and message group that the same pools may take.
  */
 
 #include <queue/schedule/keyed.h>

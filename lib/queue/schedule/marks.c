@@ -2,14 +2,6 @@
 
 /*
  * Computes, records and restores the marks of a durable queue. See marks.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - wait: the part of a mark that has the time of a retry, or the worker and the ack deadline.
- * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
- * - orphan: a message that a worker has, although no consumer stands for that worker.
- * - handover: passing the consumers and their unacked messages to the next dispatcher.
  */
 
 #include <queue/journal.h>

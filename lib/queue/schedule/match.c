@@ -2,16 +2,6 @@
 
 /*
  * Matches new plain messages, and the backlog for new filters. See match.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - filter: a consumer's condition on the keys and the sizes of messages.
- * - pool: the consumers with the same filter, capabilities and consumer group.
- * - ready list: ready messages of one priority and message group that the same pools may take.
- * - matching: finding the filters that accept a message, and putting it on the list for those
- *   filters.
- * - pass: a walk that matches the older ready messages again, because new filters have appeared.
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - reserve: here, the part of the work budget that a walk must leave for others.
  */
 
 #include <base/util/assert.h>

@@ -2,11 +2,6 @@
 
 /*
  * The lifetime and the sizes of message groups. See message_group.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - digest: the hash of a message group's name, which identifies the group.
- * - size class: the number of bits in a group's count of ready messages.
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
  */
 
 #include <base/util/assert.h>

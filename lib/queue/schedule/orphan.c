@@ -2,12 +2,6 @@
 
 /*
  * The deliveries that have outlived their consumers. See orphan.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - wait: the part of a mark that has the time of a retry, or the worker and the ack deadline.
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - event: a delivery, a revocation or a response chunk. Each consumer's events are numbered.
- * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
  */
 
 #include <queue/journal.h>

@@ -2,19 +2,6 @@
 
 /*
  * Filters, pools and their indexes. See pool.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - filter: a consumer's condition on the keys and the sizes of messages.
- * - pool: the consumers with the same filter, capabilities and consumer group.
- * - retired pool: a pool that no search finds any more, and that is freed after its last edge.
- * - hook: the registration of a filter or a pool under one prefix, pattern or capability in a trie.
- * - needs: the capabilities that a job requires of its worker.
- * - rejectors: the consumers that have rejected a message, and must not get it again.
- * - ready list: ready messages of one priority and message group that the same pools may take.
- * - edge: the link from a ready list to a pool that may take the list's messages.
- * - scratch key: the shard's buffer rp_queues.key, in which an object's identity is built for a
- *   lookup.
- * - pass: the walk in match.c that matches the stored messages against new filters.
  */
 
 #include <base/util/assert.h>

@@ -2,10 +2,6 @@
 
 /*
  * The counts of the members of pools and teams by their health. See pool_health.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - pool: the consumers with the same filter, capabilities and consumer group.
- * - excluded: held or ejected; see health.h.
  */
 
 #include <queue/schedule/pool_health.h>

@@ -2,14 +2,6 @@
 
 /*
  * The choice between the next job and a job with one of the worker's keys. See preference.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - ready list: ready messages of one priority and message group that the same pools may take.
- * - pool: the consumers with the same filter, capabilities and consumer group.
- * - next job: the job that the worker would get without affinity_wait_ms.
- * - candidate: a ready job that has one of the worker's affinity keys.
- * - line: the order of the jobs on a ready list, or of the lists that a pool serves.
- * - overdue: said of a job that was first overtaken affinity_wait_ms ago.
  */
 
 #include <queue/schedule/affinity_index.h>

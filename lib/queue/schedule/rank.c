@@ -2,12 +2,6 @@
 
 /*
  * Compares ranks, and keeps trees of ranks. See rank.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - ready list: ready messages of one priority and message group that the same pools may take.
- * - rank: the place of a list's oldest message in the order of delivery.
- * - level: a kind of message (job, plain, or returned to a consumer group) with a priority.
- * - turn: the time at which a message group was last served. The earliest group is next.
  */
 
 #include <base/util/assert.h>

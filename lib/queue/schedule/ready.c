@@ -2,29 +2,6 @@
 
 /*
  * Ready lists, their edges to pools, and the order in which they are served. See ready.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - filter: a consumer's condition on the keys and the sizes of messages.
- * - pool: the consumers with the same filter, capabilities and consumer group.
- * - ready list: ready messages of one priority and message group that the same pools may take.
- * - edge: the link from a ready list to a pool that may take the list's messages.
- * - active, waiting, rejected edge: the pool may have credit, has none, or has it only at
- *   rejectors and excluded workers.
- * - linked: said of a ready list that has got its edges.
- * - due list: a ready list that has a message, and an edge to a pool that may have credit.
- * - starved list: a ready list that waits until the node has the memory for first deliveries.
- * - rank: the place of a list's oldest message in the order of delivery.
- * - level: a kind of message (job, plain, or returned to a consumer group) with a priority.
- * - turn: the time at which a message group was last served. The earliest group is next.
- * - needs: the capabilities that a job requires of its worker.
- * - rejectors: the consumers that have rejected a message, and must not get it again.
- * - review: the check whether the rejected messages of a list still have a possible consumer.
- * - scratch key: the shard's buffer rp_queues.key, in which an object's identity is built for a
- *   lookup.
- * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - strict order: a group_limit of 1, under which a message group's messages go out one by one.
- * - siblings: the lists of one message group that have the same priority.
  */
 
 #include <base/util/assert.h>

@@ -2,23 +2,6 @@
 
 /*
  * Acks, failed deliveries, ack timeouts, and consumers that leave. See requeue.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - event: a delivery, a revocation or a response chunk. Each consumer's events are numbered.
- * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
- * - revocation: an event that takes a message back from a client.
- * - written: taken by the client's connection.
- * - rejectors: the consumers that have rejected a message, and must not get it again.
- * - review: the check whether the rejected messages of a list still have a possible consumer.
- * - trial: the delivery of a suspect, which must be its consumer's only message. See trial.h.
- * - fencing: making a job's reply queue refuse the chunks of a failed delivery, before a
- *   redelivery.
- * - folding: freeing an entry, after its state has been saved in the descriptor.
- * - orphan: a message that a worker has, although no consumer stands for that worker.
- * - recall: the return of deliveries that a consumer's node could not write to the client.
- * - blocked consumer: one whose deliveries have been recalled. It gets none until it attaches
- *   again.
  */
 
 #include <base/util/assert.h>

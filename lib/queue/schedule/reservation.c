@@ -2,11 +2,6 @@
 
 /*
  * Reserves memory for unacked messages, and delays deliveries. See reservation.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
- * - parked: kept in the queue, but not delivered until an operator requeues the message.
  */
 
 #include <queue/schedule/reservation.h>

@@ -2,16 +2,6 @@
 
 /*
  * The memory and the lists of runs, and the storage of response chunks. See run.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - event: a delivery, a revocation or a response chunk. Each consumer's events are numbered.
- * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
- * - revocation: an event that takes a message back from a client.
- * - written: taken by the client's connection.
- * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - inbox: the private reply queue of one requester.
- * - shared batch: large chunks that stay in the buffer in which they arrived, instead of being
- *   copied.
  */
 
 #include <base/util/assert.h>

@@ -2,14 +2,6 @@
 
 /*
  * Sends and resends the events of consumers. See send.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - event: a delivery, a revocation or a response chunk. Each consumer's events are numbered.
- * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
- * - revocation: an event that takes a message back from a client.
- * - written: taken by the client's connection.
- * - window: the bytes that a consumer's node may be sent before it reports them as written.
- * - subscriber: the part of the engine on the consumer's node, which passes events to the client.
  */
 
 #include <errno.h>

@@ -2,13 +2,6 @@
 
 /*
  * The accounts by which message groups share the workers' time. See share.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - ready list: ready messages of one priority and message group that the same pools may take.
- * - turn: a message group's chance of a delivery. The groups of one priority take turns.
- * - quantum: the time that one turn pays into an account.
- * - deposit: the time that is set aside while a job runs, in addition to the time that it has used.
- * - surplus: an account's balance minus its deposits. A negative surplus is a debt.
  */
 
 #include <base/util/assert.h>

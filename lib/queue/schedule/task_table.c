@@ -2,10 +2,6 @@
 
 /*
  * The table of a queue's tasks and outcomes. See task_table.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - item: the table's record of a task or of an outcome.
- * - watcher: a node on which a client waits for the outcome of a task.
  */
 
 #include <base/util/assert.h>

@@ -2,9 +2,6 @@
 
 /*
  * The shard's table of message traces. See trace.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - trace: the timeline of one message, which an operator has asked for.
  */
 
 #include <stdio.h>

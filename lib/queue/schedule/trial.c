@@ -2,13 +2,6 @@
 
 /*
  * Chooses the consumers on which suspects are tried. See trial.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - ready list: ready messages of one priority and message group that the same pools may take.
- * - pool: the consumers with the same filter, capabilities and consumer group.
- * - edge: the link from a ready list to a pool that may take the list's messages.
- * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
- * - candidate: a consumer that could take a list's suspects if the consumer had no messages.
  */
 
 #include <queue/schedule/ready.h>

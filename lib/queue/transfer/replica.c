@@ -2,17 +2,6 @@
 
 /*
  * The frames that copy a queue's state, and how a follower applies the frames. See replica.h.
- *
- * Terms:
- * - follower: the copy of a state that the target of a transfer builds up.
- * - delivery state: everything but the log and the deduplication window. It is sent last.
- * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
- * - entry: the larger record of a job, or of a message that is retried or being discarded. Folding
- * frees an entry, and keeps the entry's state in the descriptor.
- * - mark: a message's delivery count and parked flag. A message with a mark has a *history*.
- * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
- * - session: a publisher's numbered commands, with the results that a resend would need.
- * - all: as a parameter, makes a function ignore the work budget of the loop iteration.
  */
 
 #include <queue/dispatch/common.h>

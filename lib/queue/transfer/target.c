@@ -2,10 +2,6 @@
 
 /*
  * The spaces of the peers, and the search for a transfer's target. See target.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - space: the limit and the usage of a node's message memory.
- * - pressure: how full a peer would be with a queue, in coarse steps.
  */
 
 #include <queue/base/admission.h>

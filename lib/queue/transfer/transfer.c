@@ -2,17 +2,6 @@
 
 /*
  * Placement, the transfer protocol and the split-brain merge. See transfer.h.
- *
- * Terms (lib/queue/state.h defines the general ones):
- * - grant: the source's final permission for the target to dispatch the queue in the next epoch.
- * - follower: the copy of a queue's state that the target of a transfer builds up.
- * - view: the dispatcher and the epoch of a queue, as far as this node knows.
- * - regrant: the offer that a source repeats because its grant may have been lost.
- * - merge: publishing the plain messages of a state that can no longer be served to the queue's
- *   present dispatcher, the *winner*. The jobs of that state fail.
- * - call: a command that a dispatcher sends to another queue, for example with a dead letter.
- * - search, round: see target.h.
- * - pin: keeps a queue at its dispatcher. state.pin_node is a node that has asked for the pin.
  */
 
 #include <base/util/assert.h>

@@ -2,11 +2,6 @@
 
 /*
  * Converts between NATS header blocks and lists of headers. See headers_priv.h.
- *
- * Terms:
- * - block: headers as NATS sends them: "NATS/1.0", a line for each header, and an empty line.
- * - list: headers as a queue stores them.
- * - folded value: one that continues on a line that starts with a blank.
  */
 
 #include <strings.h>

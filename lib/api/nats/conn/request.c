@@ -2,11 +2,6 @@
 
 /*
  * Submits commands and passes their results on. See request_priv.h.
- *
- * Terms:
- * - service: the shard's interface to the queues.
- * - request: a command together with its state, from its submission to its result.
- * - deferred request: one that waits until the service can take it.
  */
 
 #include <api/nats/conn/request_priv.h>

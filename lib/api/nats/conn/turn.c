@@ -2,10 +2,6 @@
 
 /*
  * Gives the users their turns. See turn_priv.h.
- *
- * Terms:
- * - line: a user's items that wait for the same kind of work.
- * - round: the turns at a kind of work in a single loop iteration.
  */
 
 #include <api/nats/conn/turn_priv.h>

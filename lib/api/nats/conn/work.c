@@ -2,11 +2,6 @@
 
 /*
  * The lines and the lanes of the users. See work_priv.h.
- *
- * Terms:
- * - line: a user's items that wait for the same kind of work, such as connections that have input.
- * - lane: lets one slow operation of a user pass at a time, such as an API request.
- * - write: a change of a definition.
  */
 
 #include <api/nats/conn/work_priv.h>

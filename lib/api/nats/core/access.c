@@ -2,11 +2,6 @@
 
 /*
  * Checks the permissions for subjects, and signs the grants for replies. See access_priv.h.
- *
- * Terms:
- * - grant: a signed reply subject that lets one user answer a request of another user, without the
- *   permission to publish to that subject.
- * - former shard: one whose node has gone or restarted. Its signing key stays in the keyring.
  */
 
 #include <api/nats/core/access_priv.h>

@@ -2,13 +2,6 @@
 
 /*
  * Keeps the subscriptions of a connection. See inbox_priv.h.
- *
- * Terms:
- * - inbox: a client's subscription.
- * - sid: the client's id for a subscription.
- * - interest: this shard's announcement to the others that it wants the messages of a pattern.
- *   Several inboxes can share one.
- * - branch: a node in the tree of the patterns.
  */
 
 #include <api/nats/conn/limit_priv.h>

@@ -2,11 +2,6 @@
 
 /*
  * Counts the unanswered requests of the members of queue groups. See load_priv.h.
- *
- * Terms:
- * - member: a subscription in a queue group.
- * - load: the number of a member's unanswered requests. A new request goes to a member with a low
- *   load.
  */
 
 #include <api/nats/conn/headers_priv.h>

@@ -2,19 +2,6 @@
 
 /*
  * Passes published messages to the matching subscriptions. See route_priv.h.
- *
- * Terms:
- * - inbox: a client's subscription on this shard.
- * - interest: a shard's announcement that the shard wants the messages of a pattern.
- * - member: the interest of a subscription in a queue group. A group's message goes to one member.
- * - set: the interests with the same pattern and queue group.
- * - fan-out: the passing of a message to all receivers. A fan-out is open while waiting for the
- *   next loop iteration, because rp_nats.budget, the work allowed in an iteration, has run out.
- * - record: an item that shards send to each other, such as a message or a change of an interest.
- * - sender: keeps the records of a user that are parked until the user's turn.
- * - miss, pass: a message misses a member that has gone, and is passed on to a substitute.
- * - captured: a JetStream stream has also taken the message.
- * - audience: the only user who may receive a message to a private subject, which starts with "_".
  */
 
 #include <api/nats/conn/headers_priv.h>

@@ -2,13 +2,6 @@
 
 /*
  * Keeps the shard's copy of the definitions. See catalog_priv.h.
- *
- * Terms:
- * - catalog: the node's definitions of queues and consumer groups, as stored text. This file parses
- *   those that are JetStream streams or consumers.
- * - route: a subject pattern by which a stream captures messages.
- * - binding: the tie between a consumer and a connection that receives its messages.
- * - presence: the tracking of whether a consumer is in use (presence_priv.h).
  */
 
 #include <stdio.h>

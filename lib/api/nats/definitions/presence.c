@@ -2,14 +2,6 @@
 
 /*
  * Tracks which consumers are in use. See presence_priv.h.
- *
- * Terms:
- * - interest: a shard's announcement that it wants the messages of a subject pattern.
- * - marker: an interest that matches no message, and only says that a shard serves a pull consumer.
- * - expired consumer: one that has been unused in the whole cluster for its inactive_threshold.
- * - set: the interests with the same pattern and queue group.
- * - watch: notes since when the set of a consumer's markers or subscribers has been absent.
- * - binding: the tie between a consumer and a connection that receives its messages.
  */
 
 #include <stdio.h>

@@ -2,12 +2,6 @@
 
 /*
  * Validates and converts the configurations of streams and consumers. See schema_priv.h.
- *
- * Terms:
- * - request: the configuration as the client has sent it.
- * - config: the configuration that Ringpost stores, which starts from the defaults.
- * - error numbers: the two numbers of nats_fail() are an HTTP status and nats-server's code for the
- *   same error, on which clients act.
  */
 
 #include <api/nats/definitions/schema_priv.h>

@@ -2,15 +2,6 @@
 
 /*
  * Translates between definitions and the configurations of JetStream. See stream_priv.h.
- *
- * Terms:
- * - definition: the catalog's entry for a queue or a consumer group. Its `value` is a JSON object
- *   of fields.
- * - configuration: the JSON of a stream or a consumer in the JetStream API, which has options.
- * - record: {"created": TIME, "config": CONFIGURATION}.
- * - in force: the queue's effective settings, which patterns and the node's policy also shape.
- * - error numbers: the two numbers of nats_fail() are an HTTP status and nats-server's code for the
- *   same error.
  */
 
 #include <errno.h>

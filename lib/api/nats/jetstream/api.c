@@ -2,16 +2,6 @@
 
 /*
  * Answers JetStream API requests. See api_priv.h.
- *
- * Terms:
- * - call: a request in progress. Planning a call changes nothing, and carrying it out does.
- * - definition: the stored form of a stream or a consumer. The catalog is the shard's copy of all.
- * - plain queue: a queue whose definition has no subjects.
- * - mark: a flag in a stream's definition that stops the publishes during a deletion.
- * - uncounted part: a description in the response that still needs the queue's numbers of messages.
- * - step: describes or encodes a few items of a list, in a turn of the user.
- * - error numbers: the two numbers of nats_fail() are an HTTP status and nats-server's code for the
- *   same error, on which clients act.
  */
 
 #include <errno.h>

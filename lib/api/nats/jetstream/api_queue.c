@@ -2,11 +2,6 @@
 
 /*
  * Keeps the API requests of a connection until the requests can start. See api_queue_priv.h.
- *
- * Terms:
- * - call: a request that api.c executes.
- * - lookup: a request for a single stored message, which message.c executes.
- * - lane: lets one slow operation of a user pass at a time (conn/work_priv.h).
  */
 
 #include <api/nats/conn/request_priv.h>

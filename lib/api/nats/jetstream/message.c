@@ -2,13 +2,6 @@
 
 /*
  * Reads and deletes single messages of a stream. See message_priv.h.
- *
- * Terms:
- * - lookup: one such request.
- * - direct get: a get whose response is the message itself, and not JSON.
- * - slice: a part of a value. A get reads and encodes one slice at a time.
- * - error numbers: the two numbers of nats_fail() are an HTTP status and nats-server's code for the
- *   same error.
  */
 
 #include <stdio.h>

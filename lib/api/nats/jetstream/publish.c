@@ -2,16 +2,6 @@
 
 /*
  * Collects publishes and acks into batches, and sends their replies. See publish_priv.h.
- *
- * Terms:
- * - open batch: the publishes for one stream, or the acks for one consumer, that the parser has
- *   read and not submitted yet.
- * - route: the subject pattern by which a stream captures a message.
- * - PubAck: JetStream's JSON reply to a publish.
- * - sequence, epoch: the lower and the upper part of a message id. NATS clients see only the
- *   sequence.
- * - error numbers: the two numbers of nats_fail() are an HTTP status and nats-server's code for the
- *   same error.
  */
 
 #include <api/nats/conn/headers_priv.h>

@@ -2,19 +2,6 @@
 
 /*
  * Serves pull requests. See pull_priv.h.
- *
- * Terms:
- * - puller: the pull requests of one connection for one consumer, with their subscription to the
- *   queue. puller_states.def has its states.
- * - step: a puller's deferred work, which runs outside the callbacks of the service.
- * - event: a numbered delivery or notification of the subscription.
- * - credit: the event number before which the dispatcher must stop delivering.
- * - inbox: the client's NATS subscription that receives the messages of a request.
- * - status: a message without a payload whose header has a code, such as 408.
- * - hurried request: one with no_wait that ends as soon as the queue has no message for it.
- * - push consumer: is served as a pull request that never ends.
- * - position: the consumer sequence and the id of the last delivery, which heartbeats report.
- * - flow control: a push subscriber confirms the bytes that it has got, and otherwise gets no more.
  */
 
 #include <errno.h>

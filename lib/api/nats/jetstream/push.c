@@ -2,14 +2,6 @@
 
 /*
  * Binds subscriptions to push consumers. See push_priv.h.
- *
- * Terms:
- * - inbox: a client's NATS subscription.
- * - set: the subscriptions of all shards to one subject in one queue group.
- * - unbound consumer: a new or changed consumer whose existing subscriptions have yet to be bound.
- * - search: a walk over all subscriptions of the shard. A consumer needs a search if the consumer
- *   has too many subscriptions to bind in one loop iteration. A search is never restarted, because
- *   frequent changes of any consumer could otherwise keep the last subscriptions unbound.
  */
 
 #include <api/nats/definitions/catalog_priv.h>

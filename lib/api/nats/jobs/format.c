@@ -2,11 +2,6 @@
 
 /*
  * The text formats of jobs over NATS. See format_priv.h.
- *
- * Terms:
- * - attribute: a header "Ringpost-..." that configures the job or message, and is not passed on.
- * - token: 32 secret hexadecimal digits from which, with the user, a session's UUID is derived.
- * - budget: the work that the shard may still do in this loop iteration.
  */
 
 #include <stdarg.h>

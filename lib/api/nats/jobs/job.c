@@ -2,16 +2,6 @@
 
 /*
  * Passes the operations on the subjects of jobs to the requesters and workers. See job_priv.h.
- *
- * Terms:
- * - session: a requester or worker on a connection.
- * - full protocol: the client opens numbered sessions itself, sends commands to $RP.C.SESSION.VERB,
- *   and receives events on $RP.E.>.
- * - basic session: a session that the listener keeps for a plain request or a queue group of a
- *   stock client.
- * - open batch: the chunks that a worker has sent and that are not submitted yet.
- *   job_chunks_flush() submits the chunks, so that a later operation cannot overtake the chunks.
- * - lane: lets one slow operation of a user pass at a time (conn/work_priv.h).
  */
 
 #include <errno.h>

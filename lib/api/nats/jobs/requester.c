@@ -2,14 +2,6 @@
 
 /*
  * The requesters of jobs over NATS. See requester_priv.h.
- *
- * Terms:
- * - full protocol: the client opens a session, numbers its jobs, and receives events with the
- *   chunks. The session can resume at another node.
- * - basic requester: serves the plain NATS requests of a connection, each with one reply.
- * - inbox: the private queue through which the chunks of a requester's jobs arrive. A struct
- *   nats_inbox, in contrast, is the client's NATS subscription to a reply subject.
- * - mark: an event that the client echoes, to confirm that it has all chunks before the mark.
  */
 
 #include <errno.h>

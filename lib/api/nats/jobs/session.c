@@ -2,12 +2,6 @@
 
 /*
  * The table, the events and the end of job sessions. See session_priv.h.
- *
- * Terms:
- * - session: one requester or worker on a connection.
- * - event: a message to the client on $RP.E.SESSION.VERB. A basic session, which the listener keeps
- *   for a stock NATS client, has no events.
- * - sid: the client's id for a NATS subscription.
  */
 
 #include <stdio.h>

@@ -2,22 +2,6 @@
 
 /*
  * The workers of jobs over NATS. See worker_priv.h.
- *
- * Terms:
- * - full protocol: the client opens a session, exchanges commands and events, and can resume.
- * - basic worker: a stock client's subscription in a queue group. The worker gets a job as a NATS
- *   request, and its one reply is the whole response.
- * - confirmation: tells a worker how many chunks of a job are stored, or that the job has ended.
- * - revision, event: the queue numbers the events of a subscription, and a worker resumes from such
- *   a number.
- * - report: the slots of a worker and those that abandoned handlers still take. A report reaches
- *   the queue as a part of the subscription's settings.
- * - open question: a retry or a progress report without a result. A redelivery of the message can
- *   overtake that result, which must then not seem to concern the new delivery.
- * - kept reply: a basic worker's reply to a task, which the listener repeats until the queue has
- *   decided. It is an open question that no delivery overtakes.
- * - tick: the run of a session's timer, outside the callbacks of the service.
- * - open batch: consecutive chunks of one job that the parser has read and not submitted yet.
  */
 
 #include <errno.h>

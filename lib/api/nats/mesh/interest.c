@@ -2,16 +2,6 @@
 
 /*
  * Keeps and announces the interests of the shards. See interest_priv.h.
- *
- * Terms:
- * - interest: a shard's request for the messages of a subject pattern.
- * - set: the interests with the same pattern and queue group.
- * - branch: the node of a pattern in the subject tree.
- * - retired interest: an ended interest, kept in the tree because a fan-out may be running.
- * - fan-out: the delivery of one message, which can span loop iterations (core/route_priv.h).
- * - forgotten shard: a shard whose interests are void, because the stream to this node was reset.
- * - marker: an interest that matches no message, and only says that a shard serves a pull consumer.
- * - watch: notes when a set last existed, for the expiry of inactive consumers.
  */
 
 #include <api/nats/conn/limit_priv.h>

@@ -2,10 +2,6 @@
 
 /*
  * Keeps the keys of former shards. See keyring_priv.h.
- *
- * Terms:
- * - grant: a signed reply subject with which one user can answer a request of another.
- * - former shard: a peer's shard that this shard has forgotten, as after a restart of the peer.
  */
 
 #include <api/nats/mesh/keyring_priv.h>

@@ -2,15 +2,6 @@
 
 /*
  * Carries records between the listeners of different shards. See relay_priv.h.
- *
- * Terms:
- * - block: an array of records for one shard of this node. The open block still takes records.
- * - backlog: the bytes that wait for a shard or a peer.
- * - congested, jammed: a backlog above congested_bytes(), and a charge above jammed_bytes().
- * - charge: the bytes of one user's messages that have joined a congested backlog.
- * - announcement: a record about an interest or a position. Unlike a message, it is never dropped
- *   for a backlog.
- * - serial: counts the records to this node's shards, so that a PONG can wait for their execution.
  */
 
 #include <api/nats/mesh/keyring_priv.h>

@@ -2,10 +2,6 @@
 
 /*
  * Parks records with their users. See sender_priv.h.
- *
- * Terms:
- * - block: an array of records. A parked block has the records of a single user.
- * - epoch: tells which shards were known when a record was parked; see nats_record_is_void().
  */
 
 #include <api/nats/mesh/interest_priv.h>

@@ -2,14 +2,6 @@
 
 /*
  * Creates, reads, writes and frees connections. See io_priv.h.
- *
- * Terms:
- * - budget: the work that the shard may still do in this loop iteration.
- * - lent: said of a TLS session that another thread is using for a step of the handshake.
- * - greeting: the first INFO line, which is sent in the clear before TLS begins.
- * - stall: the socket accepts no output.
- * - parting: the orderly end of a connection, which first sends its remaining output.
- * - anonymous connection: one that has not logged in.
  */
 
 #include <errno.h>

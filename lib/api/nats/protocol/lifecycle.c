@@ -2,13 +2,6 @@
 
 /*
  * Moves a connection through its states. See lifecycle_priv.h.
- *
- * Terms:
- * - anonymous connection: one that has not logged in yet.
- * - source: the index of a client's address, by which connections are counted.
- * - lame-duck mode: the node is draining, and asks its clients to reconnect elsewhere. A connection
- *   then goes through CONN_LEAVING, perhaps CONN_REFUSING, and CONN_PARTING (conn/states.def).
- * - puller: the JetStream pull requests of a connection for one consumer.
  */
 
 #include <api/nats/conn/limit_priv.h>

@@ -2,13 +2,6 @@
 
 /*
  * Splits a connection's input into operations, and passes each operation to its module.
- *
- * Terms:
- * - operation: one line of the client protocol, with its payload if it has one.
- * - large payload: one that is received into a buffer of its own, and not into the input.
- * - open batch: publishes, acks or chunks that are parsed and not submitted yet. They are flushed
- *   before an operation that must not overtake them.
- * - budget: the work that the shard may still do in this loop iteration.
  */
 
 #include <api/nats/conn/output_priv.h>

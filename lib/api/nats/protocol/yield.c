@@ -2,12 +2,6 @@
 
 /*
  * Takes resources back from the largest user. See yield_priv.h.
- *
- * Terms:
- * - claim: an amount that a smaller user has got beyond a node-wide limit.
- * - survey: the pass over a user's connections that chooses the victim for the memory.
- * - stall: the socket accepts no output.
- * - anonymous connection: a connection that has not logged in.
  */
 
 #include <api/nats/conn/limit_priv.h>
