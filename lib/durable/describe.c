@@ -11,7 +11,7 @@
 #include <durable/replica/remote.h>
 #include <durable/replica/serve.h>
 #include <durable/replica/space.h>
-#include <queue/schedule/backlog.h>
+#include <queue/backlog/backlog.h>
 
 static void add_copy_info(struct rp_durable_info *info, struct rp_durable_copy_info copy)
 {

@@ -56,7 +56,7 @@ struct rp_consumer_settings {
 	bool at_most_once;
 	/**
 	 * After a failover, the worker keeps only the deliveries that it names in a command. The
-	 * ack timeout does not extend its time to return. See queue/schedule/orphan.h.
+	 * ack timeout does not extend its time to return. See queue/redelivery/orphan.h.
 	 */
 	bool names_deliveries;
 	/** The consumer's node has not heard from the client, which gets no new deliveries. */
@@ -70,7 +70,7 @@ struct rp_consumer_settings {
 	uint32_t pending_max; /**< If not 0, limits the pending messages of the whole group. */
 	/** Subject patterns that are separated by spaces. A message key must match one of them. */
 	struct rp_span filter;
-	/** The name of the consumer's group (queue/schedule/group.h), or empty. */
+	/** The name of the consumer's group (queue/ready/group.h), or empty. */
 	struct rp_span group;
 	/**
 	 * The group's ack timeouts in milliseconds for the first, second and later deliveries, or

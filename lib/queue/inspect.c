@@ -4,20 +4,21 @@
  * Reads the state of queues for operators. See inspect.h, and the last part of queue.h.
  */
 
-#include <queue/schedule/backlog.h>
-#include <queue/schedule/consumer.h>
-#include <queue/dispatch/dispatcher.h>
-#include <queue/journal.h>
-#include <queue/schedule/message_group.h>
-#include <queue/schedule/pool.h>
-#include <queue/relay/publisher.h>
-#include <queue/schedule/rate.h>
-#include <queue/schedule/ready.h>
+#include <queue/backlog/backlog.h>
+#include <queue/backlog/trace.h>
 #include <queue/base/stats.h>
+#include <queue/consumer/consumer.h>
+#include <queue/consumer/rate.h>
+#include <queue/dispatch/dispatcher.h>
+#include <queue/health/health.h>
+#include <queue/journal.h>
+#include <queue/order/message_group.h>
+#include <queue/ready/pool.h>
+#include <queue/ready/ready.h>
+#include <queue/redelivery/requeue.h>
+#include <queue/relay/publisher.h>
 #include <queue/relay/subscriber.h>
-#include <queue/schedule/requeue.h>
-#include <queue/schedule/outcome_space.h>
-#include <queue/schedule/trace.h>
+#include <queue/task/outcome_space.h>
 
 /* The number of queues or log descriptors that one page may examine. */
 #define SCAN_MAX 8192

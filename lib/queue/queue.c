@@ -17,15 +17,16 @@
 
 #include <base/util/log.h>
 #include <base/util/glob.h>
+#include <queue/backlog/backlog.h>
 #include <queue/base/reset.h>
-#include <queue/schedule/backlog.h>
-#include <queue/schedule/consumer.h>
+#include <queue/consumer/consumer.h>
 #include <queue/dispatch/dispatcher.h>
 #include <queue/dispatch/job.h>
+#include <queue/dispatch/quota.h>
+#include <queue/health/health.h>
 #include <queue/journal.h>
 #include <queue/relay/ownership.h>
 #include <queue/relay/publisher.h>
-#include <queue/dispatch/quota.h>
 #include <queue/relay/removal.h>
 #include <queue/relay/subscriber.h>
 #include <queue/relay/task_wait.h>

@@ -25,15 +25,15 @@
  */
 
 #include <model/inbox.h>
-#include <queue/schedule/backlog.h>
-#include <queue/schedule/consumer.h>
+#include <queue/backlog/backlog.h>
+#include <queue/consumer/consumer.h>
+#include <queue/consumer/reply.h>
 #include <queue/log/dedup.h>
-#include <queue/schedule/group.h>
-#include <queue/schedule/message_group.h>
-#include <queue/schedule/pool.h>
-#include <queue/schedule/ready.h>
-#include <queue/schedule/reply.h>
-#include <queue/schedule/run_time.h>
+#include <queue/order/message_group.h>
+#include <queue/order/run_time.h>
+#include <queue/ready/group.h>
+#include <queue/ready/pool.h>
+#include <queue/ready/ready.h>
 #include <queue/schedule/shed.h>
 
 /** How long written chunks stay resendable, and how long an ended job's chunks are refused. */

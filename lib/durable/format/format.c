@@ -14,7 +14,7 @@
  */
 
 #include <durable/format/format.h>
-#include <queue/schedule/backlog.h>
+#include <queue/backlog/backlog.h>
 
 #define LOG_FORMAT 0x33515052u	   /* "RPQ3" */
 #define LOG_FORMAT_0_2 0x32515052u /* "RPQ2", which is only recognized, to explain the refusal. */

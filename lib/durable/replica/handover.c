@@ -6,8 +6,8 @@
 
 #include <durable/replica/serve.h>
 #include <queue/dispatch/dispatcher.h>
-#include <queue/schedule/backlog.h>
-#include <queue/schedule/consumer.h>
+#include <queue/backlog/backlog.h>
+#include <queue/consumer/consumer.h>
 
 /* The work of applying one frame. */
 #define FRAME_WORK 8

@@ -15,9 +15,9 @@
 #include <durable/replica/serve.h>
 #include <queue/dispatch/dispatcher.h>
 #include <queue/log/dedup.h>
-#include <queue/schedule/backlog.h>
-#include <queue/schedule/marks.h>
-#include <queue/schedule/outcome_space.h>
+#include <queue/backlog/backlog.h>
+#include <queue/redelivery/marks.h>
+#include <queue/task/outcome_space.h>
 
 /* A handover waits for the open commands for at most this long. */
 #define QUIESCE_NS RP_NS_PER_S

@@ -9,10 +9,10 @@
 #include <queue/dispatch/dispatcher.h>
 #include <queue/dispatch/job.h>
 #include <queue/log/dedup.h>
-#include <queue/schedule/backlog.h>
-#include <queue/schedule/marks.h>
-#include <queue/schedule/requeue.h>
-#include <queue/schedule/rate.h>
+#include <queue/backlog/backlog.h>
+#include <queue/redelivery/marks.h>
+#include <queue/redelivery/requeue.h>
+#include <queue/consumer/rate.h>
 
 /* The work of adding a stored key to the deduplication window. */
 #define LOADED_KEY_WORK 8

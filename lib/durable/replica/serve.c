@@ -7,9 +7,9 @@
 #include <durable/replica/backpressure.h>
 #include <durable/replica/serve.h>
 #include <queue/dispatch/dispatcher.h>
-#include <queue/schedule/backlog.h>
-#include <queue/schedule/consumer.h>
-#include <queue/schedule/marks.h>
+#include <queue/backlog/backlog.h>
+#include <queue/consumer/consumer.h>
+#include <queue/redelivery/marks.h>
 #include <queue/transfer/transfer.h>
 
 /* An idle queue keeps at most this much memory for held frames. */

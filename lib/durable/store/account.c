@@ -6,8 +6,8 @@
 
 #include <durable/store/copy.h>
 #include <queue/log/dedup.h>
-#include <queue/schedule/backlog.h>
-#include <queue/schedule/ready.h>
+#include <queue/backlog/backlog.h>
+#include <queue/ready/ready.h>
 
 /* The memory of a message in the heap of delays, and on a ready list. */
 #define DELAYED_BYTES 18

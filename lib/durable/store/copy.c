@@ -7,7 +7,7 @@
 #include <errno.h>
 
 #include <durable/store/copy.h>
-#include <queue/schedule/marks.h>
+#include <queue/redelivery/marks.h>
 
 #define SWEEP_NS RP_NS_PER_S
 /* The work of freeing a segment is this constant, and one unit for so many bytes. */

@@ -4,15 +4,15 @@
  * The invariants of a state's messages, consumers, pools, ready lists and groups.
  */
 
+#include <queue/backlog/match.h>
+#include <queue/backlog/reservation.h>
 #include <queue/check/check_priv.h>
-#include <queue/schedule/affinity.h>
-#include <queue/schedule/group_depth.h>
-#include <queue/schedule/affinity_index.h>
-#include <queue/schedule/lingering.h>
-#include <queue/schedule/match.h>
-#include <queue/schedule/overtaken.h>
-#include <queue/schedule/reservation.h>
-#include <queue/schedule/share.h>
+#include <queue/consumer/lingering.h>
+#include <queue/order/affinity.h>
+#include <queue/order/affinity_index.h>
+#include <queue/order/group_depth.h>
+#include <queue/order/overtaken.h>
+#include <queue/order/share.h>
 
 #define ONE_PLACE "every message is in exactly one place"
 

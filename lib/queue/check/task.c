@@ -4,8 +4,8 @@
 
 #include <queue/check/check_priv.h>
 #include <queue/relay/relay_priv.h>
-#include <queue/schedule/outcome.h>
 #include <queue/state.h>
+#include <queue/task/outcome.h>
 
 void task_inventory(struct check *c, const struct state *s)
 {

@@ -4,17 +4,18 @@
  * Acks, rejects, retries and gets. See ack.h.
  */
 
+#include <queue/backlog/trace.h>
 #include <queue/dispatch/ack.h>
 #include <queue/dispatch/common.h>
 #include <queue/dispatch/dead_letter.h>
 #include <queue/dispatch/job.h>
 #include <queue/dispatch/scan.h>
+#include <queue/health/health.h>
 #include <queue/journal.h>
-#include <queue/schedule/orphan.h>
-#include <queue/schedule/outcome_space.h>
-#include <queue/schedule/requeue.h>
-#include <queue/schedule/trace.h>
+#include <queue/redelivery/orphan.h>
+#include <queue/redelivery/requeue.h>
 #include <queue/slice.h>
+#include <queue/task/outcome_space.h>
 
 /* A queue may have this many waiting entries before a late retry needs free memory. */
 #define FEW_RETRIES 256

@@ -4,6 +4,8 @@
  * Sessions, waiting commands, consumers, timers and the step. See dispatcher.h.
  */
 
+#include <queue/backlog/reservation.h>
+#include <queue/consumer/send.h>
 #include <queue/dispatch/ack.h>
 #include <queue/dispatch/backup.h>
 #include <queue/dispatch/common.h>
@@ -15,18 +17,16 @@
 #include <queue/dispatch/session.h>
 #include <queue/dispatch/task_report.h>
 #include <queue/journal.h>
+#include <queue/order/affinity.h>
+#include <queue/order/affinity_index.h>
+#include <queue/order/share.h>
+#include <queue/redelivery/attach.h>
+#include <queue/redelivery/marks.h>
+#include <queue/redelivery/orphan.h>
+#include <queue/redelivery/requeue.h>
 #include <queue/relay/removal.h>
-#include <queue/schedule/affinity.h>
-#include <queue/schedule/affinity_index.h>
-#include <queue/schedule/share.h>
-#include <queue/schedule/attach.h>
 #include <queue/schedule/deliver.h>
-#include <queue/schedule/marks.h>
-#include <queue/schedule/orphan.h>
-#include <queue/schedule/requeue.h>
-#include <queue/schedule/outcome_space.h>
-#include <queue/schedule/reservation.h>
-#include <queue/schedule/send.h>
+#include <queue/task/outcome_space.h>
 #include <queue/warm.h>
 
 /* A session may keep results of this size even on a node whose memory is overdrawn. */

@@ -9,7 +9,8 @@
 #include <base/util/assert.h>
 #include <queue/base/stats.h>
 #include <queue/dispatch/job.h>
-#include <queue/schedule/requeue.h>
+#include <queue/health/health.h>
+#include <queue/redelivery/requeue.h>
 #include <queue/state.h>
 
 #define JOB_CHECK_WORK 8

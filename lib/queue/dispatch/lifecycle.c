@@ -5,19 +5,19 @@
  */
 
 #include <base/util/assert.h>
+#include <queue/backlog/match.h>
 #include <queue/dispatch/clearing.h>
 #include <queue/dispatch/lifecycle.h>
 #include <queue/dispatch/progress.h>
 #include <queue/dispatch/reply_stream.h>
 #include <queue/dispatch/session.h>
 #include <queue/journal.h>
-#include <queue/schedule/affinity.h>
-#include <queue/schedule/group_depth.h>
-#include <queue/schedule/affinity_index.h>
-#include <queue/schedule/share.h>
-#include <queue/schedule/marks.h>
-#include <queue/schedule/match.h>
-#include <queue/schedule/requeue.h>
+#include <queue/order/affinity.h>
+#include <queue/order/affinity_index.h>
+#include <queue/order/group_depth.h>
+#include <queue/order/share.h>
+#include <queue/redelivery/marks.h>
+#include <queue/redelivery/requeue.h>
 
 /* A work budget that nothing uses up. */
 #define WORK_UNLIMITED (INT64_MAX / 2)

@@ -5,6 +5,7 @@
  */
 
 #include <model/dead_letter.h>
+#include <queue/backlog/trace.h>
 #include <queue/dispatch/common.h>
 #include <queue/dispatch/dead_letter.h>
 #include <queue/dispatch/job.h>
@@ -14,10 +15,9 @@
 #include <queue/dispatch/quota.h>
 #include <queue/dispatch/reply_stream.h>
 #include <queue/journal.h>
+#include <queue/order/group_depth.h>
 #include <queue/relay/removal.h>
-#include <queue/schedule/group_depth.h>
-#include <queue/schedule/outcome_space.h>
-#include <queue/schedule/trace.h>
+#include <queue/task/outcome_space.h>
 
 /* The flags that a client may set on a plain message and on a job. */
 #define PLAIN_FLAGS (RP_MESSAGE_FINAL | RP_MESSAGE_HEADERS | RP_MESSAGE_ATTRIBUTES)

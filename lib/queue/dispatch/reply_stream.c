@@ -15,8 +15,8 @@
 #include <model/job_output.h>
 #include <model/json.h>
 #include <queue/base/stats.h>
+#include <queue/consumer/send.h>
 #include <queue/dispatch/reply_stream.h>
-#include <queue/schedule/send.h>
 #include <queue/state.h>
 
 /* A reply queue with fewer reply streams, or with fewer unwritten bytes, is not falling behind. */

@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * The reply streams of a reply queue, and their chunks. schedule/reply.h has the structs.
+ * The reply streams of a reply queue, and their chunks. consumer/reply.h has the structs.
  *
  * A job is a message in one queue, and its reply stream is part of the reply queue. The reply
  * stream is *live* until the first terminal event: the worker's final chunk, a failure that the
@@ -15,8 +15,8 @@
  * Only the shard's thread may call these functions.
  */
 
+#include <queue/consumer/reply.h>
 #include <queue/dispatch/call.h>
-#include <queue/schedule/reply.h>
 
 /** The reply queue fails a job this long after the deadline, if the job's queue has not done so. */
 #define DEADLINE_GRACE_NS (3 * RP_NS_PER_S)

@@ -10,7 +10,7 @@
 #include <queue/dispatch/scan.h>
 #include <queue/dispatch/task_retry.h>
 #include <queue/journal.h>
-#include <queue/schedule/orphan.h>
+#include <queue/redelivery/orphan.h>
 
 /* The number of messages that one purge or search visits. Other commands run in between. */
 #define VISITS_MAX 4096

@@ -10,9 +10,9 @@
 #include <queue/dispatch/task_report.h>
 #include <queue/dispatch/task_retry.h>
 #include <queue/journal.h>
-#include <queue/schedule/marks.h>
-#include <queue/schedule/orphan.h>
-#include <queue/schedule/outcome.h>
+#include <queue/redelivery/marks.h>
+#include <queue/redelivery/orphan.h>
+#include <queue/task/outcome.h>
 
 /* A report has a result of up to this size without RP_TASK_WANT_LONG. */
 #define SHORT_RESULT_BYTES_MAX 16384

@@ -5,26 +5,26 @@
  */
 
 #include <base/util/assert.h>
+#include <queue/backlog/match.h>
+#include <queue/backlog/reservation.h>
+#include <queue/backlog/trace.h>
 #include <queue/base/stats.h>
+#include <queue/consumer/rate.h>
+#include <queue/consumer/send.h>
+#include <queue/health/trial.h>
 #include <queue/journal.h>
-#include <queue/schedule/affinity.h>
-#include <queue/schedule/affinity_index.h>
+#include <queue/order/affinity.h>
+#include <queue/order/affinity_index.h>
+#include <queue/order/share.h>
+#include <queue/ready/group.h>
+#include <queue/ready/ready.h>
+#include <queue/redelivery/marks.h>
+#include <queue/redelivery/requeue.h>
 #include <queue/schedule/deliver.h>
-#include <queue/schedule/group.h>
-#include <queue/schedule/marks.h>
-#include <queue/schedule/match.h>
 #include <queue/schedule/preference.h>
-#include <queue/schedule/rate.h>
-#include <queue/schedule/ready.h>
-#include <queue/schedule/requeue.h>
-#include <queue/schedule/outcome_space.h>
-#include <queue/schedule/reservation.h>
-#include <queue/schedule/send.h>
 #include <queue/schedule/shed.h>
-#include <queue/schedule/share.h>
-#include <queue/schedule/trace.h>
-#include <queue/schedule/trial.h>
 #include <queue/state.h>
+#include <queue/task/outcome_space.h>
 
 /* A run of plain messages stops growing at this size, so that one frame stays small. */
 #define RUN_BYTES_MAX 32768

@@ -11,7 +11,7 @@
  * Only the shard's thread may call these functions.
  */
 
-#include <queue/schedule/consumer.h>
+#include <queue/consumer/consumer.h>
 
 /**
  * Delivers ready messages within the work budget, and wakes the queue again if more can go out.

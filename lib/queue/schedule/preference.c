@@ -4,11 +4,11 @@
  * The choice between the next job and a job with one of the worker's keys. See preference.h.
  */
 
-#include <queue/schedule/affinity_index.h>
-#include <queue/schedule/overtaken.h>
+#include <queue/order/affinity_index.h>
+#include <queue/order/overtaken.h>
+#include <queue/order/run_time.h>
+#include <queue/order/share.h>
 #include <queue/schedule/preference.h>
-#include <queue/schedule/run_time.h>
-#include <queue/schedule/share.h>
 #include <queue/state.h>
 
 /* The number of candidates in other groups that are tried for each delivery. */

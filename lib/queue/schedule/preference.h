@@ -17,7 +17,7 @@
  * Only the shard's thread may call this function.
  */
 
-#include <queue/schedule/backlog.h>
+#include <queue/backlog/backlog.h>
 
 struct consumer;
 

@@ -2,7 +2,7 @@
 
 /* Load shedding. See shed.h. */
 
-#include <queue/schedule/run_time.h>
+#include <queue/order/run_time.h>
 #include <queue/schedule/shed.h>
 #include <queue/state.h>
 

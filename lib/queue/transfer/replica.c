@@ -9,8 +9,8 @@
 #include <queue/dispatch/reply_stream.h>
 #include <queue/dispatch/session.h>
 #include <queue/journal.h>
-#include <queue/schedule/attach.h>
-#include <queue/schedule/marks.h>
+#include <queue/redelivery/attach.h>
+#include <queue/redelivery/marks.h>
 #include <queue/transfer/replica.h>
 
 #define ENCODE_BYTES 65536

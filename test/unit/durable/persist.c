@@ -9,7 +9,7 @@
 
 #include <base/util/assert.h>
 #include <durable/replica/record.h>
-#include <queue/schedule/backlog.h>
+#include <queue/backlog/backlog.h>
 #include <queue/base/frame.h>
 
 #include "persist.h"

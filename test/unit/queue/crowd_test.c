@@ -10,7 +10,7 @@
 #include <cmocka.h>
 
 #include <base/util/log.h>
-#include <queue/schedule/consumer.h>
+#include <queue/consumer/consumer.h>
 #include <queue/state.h>
 
 #include "cluster.h"

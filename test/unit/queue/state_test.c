@@ -12,7 +12,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include <queue/schedule/backlog.h>
+#include <queue/backlog/backlog.h>
 #include <queue/log/dedup.h>
 #include <queue/dispatch/dispatcher.h>
 #include <queue/relay/ownership.h>

@@ -16,7 +16,7 @@
 #include <catalog/catalog.h>
 #include <queue/check/check.h>
 #include <queue/fields.h>
-#include <queue/schedule/reservation.h>
+#include <queue/backlog/reservation.h>
 
 #define QUOTA_BYTES (32 << 20)
 #define BIG_QUEUES 100

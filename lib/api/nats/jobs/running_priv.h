@@ -6,7 +6,7 @@
  *
  * A stock client is not told of a revocation, so its handler runs on after an ack timeout or a
  * cancellation. The listener counts such handlers in the client's place, and reports them to the
- * queue as a worker of the full protocol does (queue/schedule/kept_slots.h).
+ * queue as a worker of the full protocol does (queue/consumer/kept_slots.h).
  *
  * A task is *assigned* until its revocation, and *revoked* afterwards. Several attempts of a task
  * may run at one worker, but at most one of them is assigned.

@@ -1,0 +1,263 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Sends and resends the events of consumers. See send.h.
+ */
+
+#include <errno.h>
+
+#include <queue/backlog/trace.h>
+#include <queue/consumer/send.h>
+#include <queue/journal.h>
+#include <queue/ready/group.h>
+#include <queue/relay/subscriber.h>
+#include <queue/state.h>
+
+/* The work of one delivery, and the bytes whose copying counts as one more unit of work. */
+#define DELIVERY_WORK 4
+#define COPY_BYTES_PER_WORK 256
+/* A protocol encodes each message of a delivery. */
+#define MESSAGES_PER_WORK 4
+
+/* Returns true if the client has been sent all earlier events, so that a new one may follow. */
+static bool consumer_is_caught_up(const struct consumer *c)
+{
+	return c->state == CONSUMER_ACTIVE && !c->resend;
+}
+
+/* Returns true if events may bypass the frames. A durable queue must commit before it sends. */
+static bool consumer_may_skip_frames(const struct consumer *c)
+{
+	return c->node == c->owner->qs->config.node && !c->owner->journal;
+}
+
+/* ---- Messages ---- */
+
+/* Sends a FRAME_DELIVER that refers to the buffer of a large message. Returns the fixed part. */
+static struct frame_deliver *send_large(
+	const struct consumer *c, struct rp_buffer *buffer, struct rp_span batch)
+{
+	const struct state *s = c->owner;
+
+	if (s->journal)
+		return s->qs->journal->deliver(s->queue, c->node, c->attach_id, buffer, batch);
+	return frame_send_shared(s->qs, c->node, queue_hash(s->queue), FRAME_DELIVER, c->attach_id,
+		(struct rp_span){0}, sizeof(struct frame_deliver), buffer, batch);
+}
+
+/*
+ * Gets a delivery to the consumer's subscriber by the cheapest path. `buffer` may be NULL. A local
+ * subscriber is called directly. Otherwise a frame refers to `buffer`, which only a large message
+ * has, or carries a copy of the batch.
+ */
+static void send_delivery(const struct consumer *c, const struct frame_deliver *delivery,
+	struct rp_span batch, struct rp_buffer *buffer)
+{
+	struct state *s = c->owner;
+	struct frame_deliver *out;
+
+	if (consumer_may_skip_frames(c)) {
+		bool is_passed = subscriber_deliver(s->qs, c->attach_id, delivery, batch, buffer);
+
+		if (is_passed)
+			return;
+	}
+	if (buffer) {
+		out = send_large(c, buffer, batch);
+		*out = *delivery;
+		return;
+	}
+	out = state_send(s, c->node, FRAME_DELIVER, c->attach_id, sizeof(*out) + batch.length);
+	*out = *delivery;
+	memcpy(out + 1, batch.data, batch.length);
+}
+
+void consumer_send_messages(struct consumer *c, uint64_t event, const struct log_ref *r,
+	uint32_t count, uint32_t deliveries)
+{
+	struct state *s = c->owner;
+	struct rp_span batch = log_bytes(r, count);
+	struct frame_deliver delivery = {
+		.first_event = event,
+		.first_id = log_id(r),
+		.age_ns = s->qs->now_ns - log_desc(r)->born_ns,
+		.count = count,
+		.deliveries = deliveries,
+	};
+	bool is_exact;
+
+	/* JetStream tells the client with each delivery how many messages remain. */
+	if (c->group)
+		delivery.remaining = group_undelivered(c->group, &is_exact);
+	send_delivery(c, &delivery, batch, log_buffer(r));
+	c->unwritten_bytes += batch.length;
+	work_spend(s->qs,
+		DELIVERY_WORK + count / MESSAGES_PER_WORK + batch.length / COPY_BYTES_PER_WORK);
+}
+
+/* ---- Revocations ---- */
+
+static void send_revoke(const struct run *run)
+{
+	const struct consumer *c = run->consumer;
+	struct frame_revoke *out = state_send(
+		c->owner, c->node, FRAME_REVOKE, c->attach_id, sizeof(*out) + run->data_bytes);
+
+	*out = (struct frame_revoke){run->first_event, run->first_id};
+	memcpy(out + 1, run->data, run->data_bytes);
+}
+
+void consumer_revoke(struct consumer *c, uint64_t id, struct rp_span key)
+{
+	const struct run *run = run_new(c, RUN_REVOKE, id, 1, key);
+
+	STATE_COUNT(c->owner, revocations, 1);
+	kept_slots_add_revoked(&c->kept, &c->settings, 1, run->first_event);
+	if (consumer_is_caught_up(c))
+		send_revoke(run);
+}
+
+void consumer_call_roll(struct consumer *c, uint64_t id)
+{
+	const struct rp_span key = {(const uint8_t *)&id, sizeof(id)};
+	const struct run *run = run_new(c, RUN_REVOKE, 0, 1, key);
+
+	if (consumer_is_caught_up(c))
+		send_revoke(run);
+}
+
+/* ---- Chunks ---- */
+
+/* Charges sent chunks to the consumer's window and to the work budget. */
+static void charge_chunks(struct consumer *c, size_t bytes)
+{
+	c->unwritten_bytes += bytes + CHUNKS_WINDOW_COST;
+	work_spend(c->owner->qs, DELIVERY_WORK + bytes / COPY_BYTES_PER_WORK);
+}
+
+/* Sends the chunks of a run to its consumer, except the first `skip`. */
+static void send_chunks(const struct run *run, uint32_t skip)
+{
+	struct consumer *c = run->consumer;
+	size_t bytes = sizeof(struct frame_deliver);
+	struct frame_deliver *out =
+		chunks_send(c->owner, c->node, FRAME_CHUNKS, c->attach_id, &bytes, run, skip);
+
+	*out = (struct frame_deliver){
+		.first_event = run_event(run, skip),
+		.first_id = run->first_id + skip,
+		.count = run->count - skip,
+		.deliveries = 1,
+	};
+	charge_chunks(c, bytes);
+}
+
+/*
+ * Offers chunks directly to a subscriber on this node, which saves a frame. Returns -EAGAIN if they
+ * must take the usual path, and otherwise the subscriber's result.
+ */
+int consumer_pass_chunks(struct consumer *c, struct rp_queue_delivery *d)
+{
+	struct state *s = c->owner;
+	int rc;
+
+	if (!consumer_is_caught_up(c) || consumer_window_is_full(c))
+		return -EAGAIN;
+	if (!consumer_may_skip_frames(c))
+		return -EAGAIN;
+	d->first_event = c->next_event;
+	/* Only an inbox keeps no written chunks for a resume. */
+	rc = subscriber_deliver_chunks(s->qs, c->attach_id, d, s->queue->is_inbox);
+	/* No run will exist for these chunks, so their event numbers are used up here. */
+	if (rc == RP_QUEUE_WRITTEN)
+		c->next_event += RP_QUEUE_EVENT_STRIDE * d->count;
+	return rc;
+}
+
+void consumer_add_chunks(struct consumer *c, struct run *run, bool is_passed)
+{
+	struct state *s = c->owner;
+
+	run_append(c, run);
+	/* The resend, or the one after the next attach, will reach this run. */
+	if (!consumer_is_caught_up(c))
+		return;
+	if (is_passed) {
+		charge_chunks(c, run->data_bytes);
+	} else if (consumer_window_is_full(c)) {
+		/* Backpressure: the run and its successors go out later, as after a resume. */
+		c->resend = run;
+	} else if (queue_is_congested(s->qs, s->queue, c->node)) {
+		queue_wait_for_space(s->qs, s->queue);
+		c->resend = run;
+	} else {
+		send_chunks(run, 0);
+	}
+	/* The consumer can take no new message now, and a step has to continue any resend. */
+	if (c->resend || consumer_window_is_full(c)) {
+		consumer_update_credit(c);
+		queue_wake(s->qs, s->queue);
+	}
+}
+
+/* ---- Resending and confirming ---- */
+
+/*
+ * Sends the unacked messages of a run again, except those among the first `skip`. If a message has
+ * to be read from disk, the function points the consumer's cursor at that message and returns
+ * false.
+ */
+static bool resend_messages(struct run *run, uint64_t skip)
+{
+	struct consumer *c = run->consumer;
+	struct state *s = c->owner;
+	uint64_t next_id = run->first_id + skip;
+	struct log_ref r;
+
+	while (run_seek(run, next_id, &r)) {
+		uint64_t id = log_id(&r);
+		uint64_t event = run_event(run, id - run->first_id);
+
+		if (!state_fetch(s, &r, FETCH_ONE)) {
+			c->resend = run;
+			c->resend_event = event;
+			return false;
+		}
+		consumer_send_messages(c, event, &r, 1, run_deliveries(run));
+		STATE_COUNT(s, resends, 1);
+		TRACE(s, id, 1, .step = "resent", .consumer = c);
+		next_id = id + 1;
+	}
+	return true;
+}
+
+bool consumer_resend_run(struct consumer *c)
+{
+	struct run *run = c->resend;
+	uint64_t received = events_between(run->first_event, c->resend_event);
+
+	c->resend = run_next(run);
+	/* The client has the whole run. */
+	if (run_last_event(run) < c->resend_event)
+		return true;
+	if (run_has_messages(run))
+		return resend_messages(run, received);
+	if (run->kind == RUN_REVOKE)
+		send_revoke(run);
+	else
+		send_chunks(run, (uint32_t)received);
+	return true;
+}
+
+void consumer_written(struct consumer *c, uint64_t event, uint32_t credit_bytes)
+{
+	while (!rp_list_empty(&c->unwritten)) {
+		struct run *run = rp_list_entry(c->unwritten.next, struct run, replay);
+
+		if (run_last_event(run) > event)
+			break;
+		run_written(run);
+	}
+	c->unwritten_bytes -= RP_MIN(c->unwritten_bytes, credit_bytes);
+	consumer_update_credit(c);
+}

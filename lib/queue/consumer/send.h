@@ -1,0 +1,54 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Sends a consumer's events to its subscriber, in the order of their numbers.
+ *
+ * While consumer.resend is set, that run and all later runs wait for consumer_resend_run(), and no
+ * new event may be sent. Messages and chunks use up the consumer's window, which
+ * consumer_written() opens again.
+ *
+ * Only the shard's thread may call these functions.
+ */
+
+#include <queue/consumer/consumer.h>
+
+/**
+ * Sends `count` messages that are in memory and follow each other in one segment.
+ *
+ * @param event The event number of the first message.
+ * @param deliveries 1 for a first delivery, and so on.
+ */
+void consumer_send_messages(struct consumer *c, uint64_t event, const struct log_ref *r,
+	uint32_t count, uint32_t deliveries);
+
+/** Adds an event that tells the client that it no longer has an entry's message. */
+void consumer_revoke(struct consumer *c, uint64_t id, struct rp_span key);
+
+/** Adds a roll call for the message `id`; see rp_queue_ops.revoke(). */
+void consumer_call_roll(struct consumer *c, uint64_t id);
+
+/**
+ * Passes chunks that have no run yet straight to a consumer's client on this node.
+ *
+ * @param d The function sets `first_event`.
+ * @return RP_QUEUE_WRITTEN if the chunks need no run. After 0, the client is about to get the
+ *   chunks, and after -EAGAIN, nothing has happened. consumer_add_chunks() must follow both.
+ */
+int consumer_pass_chunks(struct consumer *c, struct rp_queue_delivery *d);
+
+/**
+ * Makes a run of chunks the next events of a consumer, and sends the run if the window allows.
+ *
+ * @param is_passed consumer_pass_chunks() has returned 0 for these chunks.
+ */
+void consumer_add_chunks(struct consumer *c, struct run *run, bool is_passed);
+
+/**
+ * Sends what the client lacks of the run consumer.resend, and advances that cursor. Returns false
+ * while a message is being read from disk.
+ */
+bool consumer_resend_run(struct consumer *c);
+
+/** Notes that the events up to `event` are written, and opens the window by `credit_bytes`. */
+void consumer_written(struct consumer *c, uint64_t event, uint32_t credit_bytes);

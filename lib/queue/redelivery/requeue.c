@@ -1,0 +1,979 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Acks, failed deliveries, ack timeouts, and consumers that leave. See requeue.h.
+ */
+
+#include <base/util/assert.h>
+#include <model/name_hash.h>
+#include <queue/backlog/reservation.h>
+#include <queue/backlog/trace.h>
+#include <queue/base/stats.h>
+#include <queue/consumer/lingering.h>
+#include <queue/consumer/send.h>
+#include <queue/health/health.h>
+#include <queue/journal.h>
+#include <queue/order/share.h>
+#include <queue/ready/group.h>
+#include <queue/ready/ready.h>
+#include <queue/redelivery/requeue.h>
+#include <queue/state.h>
+
+/* The work of requeueing one message. */
+#define REQUEUE_WORK 16
+/* The backoff of a message that every consumer has rejected. */
+#define REJECTED_NS_MIN RP_NS_PER_S
+#define REJECTED_NS_MAX (60 * RP_NS_PER_S)
+/* The backoff of a task, before the jitter. */
+#define TASK_BACKOFF_NS_MIN RP_NS_PER_S
+#define TASK_BACKOFF_NS_MAX (120 * RP_NS_PER_S)
+#define TASK_BACKOFF_DOUBLINGS_MAX 7u
+/* Recalls form a series if they are at most this many accept_ns, plus dead_after_ns, apart. */
+#define RECALL_SERIES_PERIODS 3
+
+/* Work in the units of work_spend(). */
+#define REVIEW_WORK 4
+#define RUN_FAIL_WORK 2
+#define CONSUMER_FORGET_WORK 16
+#define CONSUMER_FREE_WORK 4
+
+/* ---- Taking a message from its consumer ---- */
+
+void consumer_ack_plain(struct state *s, const struct log_ref *r, uint32_t count)
+{
+	struct run *run = log_desc(r)->owner;
+	struct consumer *c = run->consumer;
+
+	RP_ASSERT(count <= run->unacked);
+	backlog_remove_plain(s, r, count, RP_QUEUE_ACKED);
+	consumer_count_unacked(c, -(int64_t)count);
+	c->acks += count;
+	run->unacked -= count;
+	if (run->unacked == 0)
+		run_free(run);
+	consumer_update_credit(c);
+	/* With ready messages, a step follows, whose deliveries take the reservations over. */
+	if (reservation_spare(&s->backlog) > RESERVATION_SPARE_MAX && s->backlog.ready == 0)
+		reservation_set(s, s->backlog.assigned);
+}
+
+void consumer_release(struct entry *e, bool revoke)
+{
+	struct state *s = e->owner;
+	struct run *run = e->run;
+	struct consumer *c = run->consumer;
+
+	RP_ASSERT(e->state == ENTRY_ASSIGNED);
+	if (e->kind == ENTRY_JOB) {
+		times_record(&s->queue->roles->jobs->run, s->qs->now_ns - run->since_ns);
+		c->jobs--;
+	} else if (entry_task(e)) {
+		c->tasks--;
+	}
+	if (run->account) {
+		if (revoke)
+			lingering_add(c, run->account);
+		share_end_job(s, run);
+	}
+	e->run = NULL;
+	run->unacked--;
+	if (run->unacked == 0)
+		run_free(run);
+	consumer_count_unacked(c, -1);
+	if (entry_is_suspect(e))
+		consumer_set_trial_role(c, TRIAL_NONE);
+	if (revoke) {
+		struct log_ref r = entry_ref(e);
+
+		consumer_revoke(c, e->id, log_summary(&r).key);
+	}
+	/* A revocation is an event, so it can use up the credit of a consumer that pulls. */
+	consumer_update_credit(c);
+	/* A drain of the consumer's node may have been waiting for this job or task. */
+	consumer_check_drain(c);
+}
+
+/* ---- Requeueing ---- */
+
+static struct rp_span entry_rejectors(const struct entry *e)
+{
+	return (struct rp_span){e->rejectors.data, e->rejectors.length};
+}
+
+/* Returns true if a message has been rejected, and no other consumer may take the message. */
+static bool is_rejected_by_all(const struct entry *e)
+{
+	return e->rejectors.length > 0 && !entry_has_consumer(e, entry_rejectors(e));
+}
+
+static void entry_discard(struct entry *e, enum rp_queue_outcome outcome)
+{
+	struct log_ref r = entry_ref(e);
+
+	backlog_discard(e->owner, &r, outcome);
+}
+
+/* Offers a message that every consumer has rejected to all of them again, after a backoff. */
+static void requeue_with_backoff(struct entry *e)
+{
+	struct state *s = e->owner;
+	uint64_t backoff_ns;
+
+	STATE_COUNT(s, rejected_by_all, 1);
+	e->rejectors.length = 0;
+	/* The backoff doubles with each round of rejections. */
+	e->backoffs = RP_MIN(e->backoffs + 1u, BACKOFFS_MAX);
+	backoff_ns = RP_MIN(REJECTED_NS_MIN << (e->backoffs - 1), REJECTED_NS_MAX);
+	entry_ready_at(e, s->qs->now_ns + backoff_ns);
+	/* A review rejects a message that no consumer has had just now. */
+	entry_record(e);
+}
+
+void consumers_requeue(struct entry *e)
+{
+	struct state *s = e->owner;
+	bool is_job = e->kind == ENTRY_JOB;
+
+	/* A task has its own backoff and limit, so all workers may simply try again. */
+	if (entry_task(e) && is_rejected_by_all(e)) {
+		STATE_COUNT(s, rejected_by_all, 1);
+		e->rejectors.length = 0;
+	}
+	/* A job waits for a worker until its deadline, whichever workers have left. */
+	if (!is_job && is_rejected_by_all(e)) {
+		if (has_dead_letter_queue(s)) {
+			entry_discard(e, RP_QUEUE_REJECTED);
+			return;
+		}
+		requeue_with_backoff(e);
+	} else {
+		entry_ready_at(e, e->until_ns);
+		/* The TTL does not apply while a consumer has the message, so it may have passed.
+		 */
+		if (entry_expiry(e) <= s->qs->now_ns) {
+			entry_discard(e, entry_expiry_outcome(e));
+			return;
+		}
+	}
+	/* A queue on disk can have more delayed messages than there is memory for entries. */
+	if (s->backlog.log.pager)
+		entry_fold(e);
+}
+
+/*
+ * Examines the oldest message of a list of rejected messages, and requeues it if only its rejectors
+ * are left. The review ends at a message that may stay, because the others on the list have the
+ * same rejectors.
+ */
+void consumers_review_list(struct state *s, struct ready_list *list)
+{
+	struct log_ref r;
+	struct entry *e;
+
+	if (!ready_head(s, list, &r)) {
+		/* If the list has messages, the work budget has run out. */
+		if (list->count == 0)
+			ready_end_review(s, list);
+		return;
+	}
+	/* Only a list with rejectors is reviewed, and only an entry can have rejectors. */
+	RP_ASSERT(log_desc(&r)->state == DESC_ENTRY);
+	e = log_desc(&r)->owner;
+	work_spend(s->qs, REVIEW_WORK);
+
+	/* A job waits for a new worker until its deadline. */
+	if (e->kind == ENTRY_JOB) {
+		ready_end_review(s, list);
+		return;
+	}
+	if (entry_has_consumer(e, entry_rejectors(e))) {
+		/*
+		 * A filter that the list does not know yet may accept only this message. The
+		 * message then moves to another list, and the review continues with the next
+		 * message.
+		 */
+		entry_match(e);
+		if (e->list == list)
+			ready_end_review(s, list);
+		return;
+	}
+	if (e->rejectors.length > 0)
+		consumers_requeue(e);
+	else
+		ready_end_review(s, list);
+}
+
+/* ---- Failed deliveries ---- */
+
+/* Returns true if the consumer has vanished, possibly because of one of its messages. */
+static bool failure_is_crash(enum failure why)
+{
+	return why == FAILURE_CRASHED || why == FAILURE_LOST;
+}
+
+/* Returns true if a consumer that is alive has not accepted this very message. */
+static bool failure_is_refusal(enum failure why)
+{
+	return why == FAILURE_REJECT || why == FAILURE_RETRY;
+}
+
+/* Returns the lower of two limits, of which 0 stands for none. */
+static uint32_t lower_limit(uint32_t a, uint32_t b)
+{
+	return a == 0 || b == 0 ? RP_MAX(a, b) : RP_MIN(a, b);
+}
+
+/*
+ * Returns the lowest limit on failed deliveries of the policy, the consumer and a task, or 0. `e`
+ * is NULL for a message without an entry.
+ */
+static uint32_t failure_limit(const struct consumer *c, const struct entry *e)
+{
+	uint32_t limit = lower_limit(c->owner->policy->deliveries_max, c->settings.deliveries_max);
+
+	return e && entry_task(e) ? lower_limit(limit, e->task->attempts) : limit;
+}
+
+/* Returns true if a failed delivery counts against the message's deliveries_max. */
+static bool failure_counts(
+	const struct consumer *c, const struct entry *e, enum failure why, bool was_only_message)
+{
+	if (failure_is_refusal(why))
+		return true;
+	if (!failure_is_crash(why))
+		return false;
+	if (entry_task(e))
+		return true;
+	/* A limit of 1 allows no redelivery, whichever message is to blame. */
+	return was_only_message || failure_limit(c, e) == 1;
+}
+
+uint64_t task_backoff_ns(const struct entry *e)
+{
+	uint32_t doublings = RP_MIN(e->failures, TASK_BACKOFF_DOUBLINGS_MAX);
+	uint64_t longest_ns = RP_MIN(TASK_BACKOFF_NS_MIN << doublings, TASK_BACKOFF_NS_MAX);
+
+	if (!entry_task(e))
+		return 0;
+	return longest_ns - rp_rand_below(&e->owner->qs->rand, longest_ns / 2);
+}
+
+/*
+ * Counts a crash as one of a task's `limit` attempts. If only one attempt is left, the task becomes
+ * a suspect, so that the crash of another task cannot fail this one.
+ */
+static void record_task_crash(struct entry *e, uint32_t limit)
+{
+	e->failures++;
+	e->crashes = e->failures + 1 >= limit ? CRASHES_OF_SUSPECT : 0;
+}
+
+/* Notes that a message has been in a crash. `counts` says that the message is to blame. */
+static void record_crash(const struct consumer *c, struct entry *e, bool counts)
+{
+	bool is_job = e->kind == ENTRY_JOB;
+
+	if (entry_task(e)) {
+		record_task_crash(e, failure_limit(c, e));
+		return;
+	}
+	/* Without a limit, there is no use in finding the message to blame. */
+	if (is_job || failure_limit(c, e) > 0)
+		e->crashes = RP_MIN(e->crashes + 1u, CRASHES_MAX);
+	else
+		e->crashes = 0;
+	/* The message has probably also caused the crashes in which it was not alone. */
+	if (counts)
+		e->failures = RP_MAX(e->failures + 1, (uint32_t)e->crashes);
+	/* The requester must not get the reason of an earlier reject as the cause of the failure.
+	 */
+	if (is_job)
+		vector_free(e->owner->memory, &e->reason);
+}
+
+/* Notes that a consumer has survived a message, but has not accepted the message. */
+static void record_refusal(struct entry *e)
+{
+	e->failures++;
+	/* A worker may reject a job without running it, which proves nothing about the job. */
+	if (e->kind == ENTRY_PLAIN)
+		e->crashes = 0;
+}
+
+/* Returns true if a message for which a failure has just been counted gets no further delivery. */
+static bool has_reached_limit(const struct consumer *c, const struct entry *e, enum failure why)
+{
+	uint32_t limit = failure_limit(c, e);
+
+	if (limit > 0)
+		return e->failures >= limit;
+	/* By default, only crashes are limited, and record_crash() counts only those of jobs. */
+	return failure_is_crash(why) && e->crashes == CRASHES_MAX;
+}
+
+/* Returns true if a job may have had effects at its worker, and must therefore not run again. */
+static bool job_may_have_run(const struct consumer *c, enum failure why)
+{
+	if (why == FAILURE_LOST)
+		return true;
+	if (why != FAILURE_CRASHED)
+		return false;
+	/* The absence of chunks proves nothing about the jobs of these workers. */
+	return c->settings.basic || c->settings.at_most_once;
+}
+
+/*
+ * Reports that a message has reached its limit of failed deliveries at a member of a consumer
+ * group, so that the member's node can announce that to NATS clients. The frame ends with the names
+ * of the queue and the group.
+ */
+static void send_exhausted(const struct entry *e, struct rp_span group, uint64_t node)
+{
+	struct state *s = e->owner;
+	struct rp_span name = queue_name(s->queue);
+	struct frame_exhausted *out;
+	uint8_t *text;
+
+	/* This node reports the event if the member's node cannot. */
+	if (!queue_reaches(s->qs, s->queue, node))
+		node = s->qs->config.node;
+	out = state_send(s, node, FRAME_EXHAUSTED, 0, sizeof(*out) + name.length + group.length);
+	*out = (struct frame_exhausted){e->id, e->deliveries, (uint8_t)name.length};
+	text = rp_span_write((uint8_t *)(out + 1), name);
+	rp_span_write(text, group);
+}
+
+/*
+ * Parks or dead-letters a message that has reached its limit of failed deliveries. A job or a task
+ * fails. `c` is NULL for an orphan.
+ */
+static void entry_exhaust(const struct consumer *c, struct entry *e)
+{
+	if (c && c->settings.group.length > 0)
+		send_exhausted(
+			e, c->settings.group, c->state == CONSUMER_CLOSED ? c->last_node : c->node);
+	else if (!c && entry_group(e))
+		send_exhausted(e, e->group->settings.group, e->owner->qs->config.node);
+	if (e->kind == ENTRY_JOB || entry_task(e) || has_dead_letter_queue(e->owner))
+		entry_discard(e, RP_QUEUE_EXHAUSTED);
+	else
+		entry_park(e);
+}
+
+/* Gives its next state to a message whose failure is recorded. `counts` is failure_counts(). */
+static void decide_after_failure(
+	const struct consumer *c, struct entry *e, enum failure why, bool counts)
+{
+	bool is_exhausted = counts && has_reached_limit(c, e, why);
+	bool is_job = e->kind == ENTRY_JOB;
+
+	if (is_job && job_may_have_run(c, why)) {
+		entry_discard(e, RP_QUEUE_WORKER_LOST);
+	} else if (why == FAILURE_DISCARD) {
+		entry_discard(e, RP_QUEUE_REJECTED);
+	} else if (why == FAILURE_PARK) {
+		entry_park(e);
+	} else if (is_exhausted) {
+		entry_exhaust(c, e);
+	} else if (is_job && failure_is_refusal(why) && is_rejected_by_all(e)) {
+		/* The requester is waiting, so a job gets no backoff. */
+		entry_discard(e, RP_QUEUE_REJECTED);
+	} else if (e->has_reply) {
+		/* Only the reply queue knows whether the worker has already sent a chunk. */
+		entry_set_state(e, ENTRY_FENCING);
+	} else {
+		consumers_requeue(e);
+	}
+}
+
+/*
+ * Records a failed delivery in an entry that `c` has just released, and requeues, parks or discards
+ * the message. `was_only_message` says that the consumer had no other message.
+ */
+static void requeue_failed(
+	const struct consumer *c, struct entry *e, enum failure why, bool was_only_message)
+{
+	bool counts = failure_counts(c, e, why, was_only_message);
+	bool is_undone = why == FAILURE_UNDELIVERED || why == FAILURE_RETURNED;
+
+	/* The job has already ended for its requester, and has only occupied the worker's slot. */
+	if (e->cancelled) {
+		entry_discard(e, RP_QUEUE_CANCELLED);
+		return;
+	}
+	/* A delivery that no handler has begun does not count. */
+	if (is_undone && e->deliveries > 0)
+		e->deliveries--;
+	/*
+	 * The message stays pending for the consumer group, unless the member has left on purpose,
+	 * as all members do when the group is deleted.
+	 */
+	if (c->group && e->deliveries > 0 && why != FAILURE_LEFT)
+		entry_join_group(e, c->group);
+	/*
+	 * A faulty worker may have sent a chunk nevertheless, so the reply queue is asked. The call
+	 * names the attempt before this one, and thus does not fence the next delivery.
+	 */
+	if (why == FAILURE_RETURNED && e->has_reply) {
+		e->outcome = RP_QUEUE_REJECTED;
+		entry_set_state(e, ENTRY_FENCING);
+		return;
+	}
+	if (is_undone) {
+		consumers_requeue(e);
+		return;
+	}
+	if (failure_is_crash(why))
+		record_crash(c, e, counts);
+	else if (failure_is_refusal(why))
+		record_refusal(e);
+	/* This outcome applies if the reply queue refuses the redelivery. */
+	e->outcome = failure_is_refusal(why) ? RP_QUEUE_REJECTED : RP_QUEUE_WORKER_LOST;
+	decide_after_failure(c, e, why, counts);
+}
+
+/* Returns what the failed delivery of a job means for the health of its worker. */
+static enum delivery_result failure_result(enum failure why)
+{
+	if (failure_is_refusal(why))
+		return DELIVERY_REJECTED;
+	/* A discard blames the job, as a handler's own error code does. */
+	return why == FAILURE_DISCARD ? DELIVERY_FAILED : DELIVERY_ABANDONED;
+}
+
+static void add_rejector(struct entry *e, const struct consumer *c)
+{
+	void *rejector = vector_append(e->owner->memory, &e->rejectors, RP_UUID_BYTES);
+
+	memcpy(rejector, c->uuid, RP_UUID_BYTES);
+}
+
+void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns, bool is_fault)
+{
+	struct consumer *c = e->run->consumer;
+	struct rp_queues *qs = e->owner->qs;
+	bool is_job_retry = why == FAILURE_RETRY && e->kind == ENTRY_JOB;
+
+	/* The retry of a plain message may return to the same consumer, but that of a job may not.
+	 */
+	if (why == FAILURE_REJECT || is_job_retry)
+		add_rejector(e, c);
+	e->until_ns = qs->now_ns + group_retry_ns(c->group, e->deliveries, delay_ns);
+	if (is_fault)
+		health_record(c, e->run, DELIVERY_FAULT);
+	else if (e->kind == ENTRY_JOB)
+		health_record(c, e->run, failure_result(why));
+	consumer_release(e, /* revoke= */ false);
+	/*
+	 * The client has named this very message, so the blame is as certain as for an only
+	 * message.
+	 */
+	requeue_failed(c, e, why, /* was_only_message= */ true);
+}
+
+/* ---- Deliveries that outlive their consumers ---- */
+
+uint32_t worker_hash(const uint8_t uuid[RP_UUID_BYTES])
+{
+	return rp_queue_hash(uuid, RP_UUID_BYTES) & WAIT_WORKER_MAX;
+}
+
+bool delivery_is_last(const struct consumer *c, const struct entry *e)
+{
+	uint32_t limit = failure_limit(c, e);
+	uint32_t failures = e ? e->failures : 0;
+
+	return limit > 0 && failures + 1 >= limit;
+}
+
+/* Returns the ack timeout for which an absent worker keeps a delivery, or 0 for the resume time. */
+static uint64_t absence_timeout_ns(const struct consumer *c, uint32_t deliveries)
+{
+	if (c->settings.names_deliveries)
+		return 0;
+	return consumer_delivery_timeout_ns(c, deliveries);
+}
+
+union mark_wait delivery_wait(const struct run *run, const struct log_ref *r)
+{
+	const struct consumer *c = run->consumer;
+	uint64_t timeout_ns = absence_timeout_ns(c, message_deliveries(r));
+	union mark_wait wait = {0};
+
+	wait.is_last = delivery_is_last(c, desc_entry(log_desc(r)));
+	wait.worker = worker_hash(c->uuid);
+	if (timeout_ns > 0) {
+		wait.kind = WAIT_DEADLINE;
+		wait.detail = wait_deadline(log_desc(r)->born_ns, run->since_ns + timeout_ns);
+	} else {
+		uint64_t event = run_event(run, log_id(r) - run->first_id);
+
+		wait.kind = WAIT_WORKER;
+		wait.detail = events_between(0, event) & WAIT_DETAIL_MAX;
+	}
+	return wait;
+}
+
+void orphan_fail(struct entry *e, enum failure why, uint64_t delay_ns)
+{
+	bool is_undone = why == FAILURE_UNDELIVERED || why == FAILURE_RETURNED;
+	bool is_exhausted = e->wait.is_last && !is_undone;
+
+	e->until_ns = e->owner->qs->now_ns + group_retry_ns(e->group, e->deliveries, delay_ns);
+	/* A lost worker may have had other messages, so only a task or a last delivery counts. */
+	if (is_undone)
+		e->deliveries--;
+	else if (failure_is_crash(why) && entry_task(e))
+		record_task_crash(
+			e, lower_limit(e->owner->policy->deliveries_max, e->task->attempts));
+	else if (failure_is_refusal(why) || is_exhausted)
+		record_refusal(e);
+
+	if (why == FAILURE_DISCARD)
+		entry_discard(e, RP_QUEUE_REJECTED);
+	else if (why == FAILURE_PARK)
+		entry_park(e);
+	else if (is_exhausted)
+		entry_exhaust(/* c= */ NULL, e);
+	else
+		consumers_requeue(e);
+}
+
+/* Returns the time until which a lost consumer's client keeps a message, which may have passed. */
+static uint64_t kept_until_ns(const struct entry *e, enum failure why)
+{
+	const struct run *run = e->run;
+	uint64_t timeout_ns;
+
+	if (why != FAILURE_LOST || !run->consumer->leaves_orphans || e->kind == ENTRY_JOB)
+		return 0;
+	timeout_ns = absence_timeout_ns(run->consumer, e->deliveries);
+	/* Without a timeout, only a progress report adds to the time for which the consumer waited.
+	 */
+	return run->since_ns + (timeout_ns > 0 ? timeout_ns : consumer_resume_ns(e->owner));
+}
+
+/* Takes an assigned entry from its lost consumer, and leaves the message with the worker. */
+static void consumer_leave_orphan(struct entry *e, uint64_t until_ns)
+{
+	struct consumer_group *group = e->run->consumer->group;
+	struct log_ref r = entry_ref(e);
+	const union mark_wait wait = delivery_wait(e->run, &r);
+
+	consumer_release(e, /* revoke= */ false);
+	if (group)
+		entry_join_group(e, group);
+	entry_orphan(e, wait, until_ns);
+	entry_record(e);
+}
+
+/* ---- Failed runs ---- */
+
+void task_note_unanswered(const struct entry *e, enum failure why)
+{
+	if (why == FAILURE_RETRY)
+		task_set_error(e->owner, e->task,
+			rp_span_of(rp_process_code_name(RP_PROCESS_DEADLINE_EXCEEDED)),
+			rp_span_of(
+				"the worker sent no result and no progress within the ack timeout"));
+	else if (failure_is_crash(why))
+		task_set_error(e->owner, e->task,
+			rp_span_of(rp_process_code_name(RP_PROCESS_WORKER_LOST)),
+			rp_span_of("the worker was lost while it had the task"));
+}
+
+/*
+ * Requeues the unacked messages of a run from `id` on. The run may be freed. `was_only_message`
+ * lets a crash of the consumer count against the message; see failure_counts(). Returns false if
+ * the work budget has run out, so that the run still has some of these messages.
+ */
+static bool run_fail(struct run *run, uint64_t id, enum failure why, bool was_only_message)
+{
+	static const char *const causes[] = {
+		[FAILURE_UNDELIVERED] = "the client did not read",
+		[FAILURE_LEFT] = "the consumer left",
+		[FAILURE_CRASHED] = "the consumer disconnected",
+		[FAILURE_LOST] = "the consumer was lost",
+		[FAILURE_RETRY] = "ack timeout",
+	};
+	const struct consumer *c = run->consumer;
+	struct state *s = c->owner;
+	/* After an ack timeout, the client still believes that it has the message. */
+	bool revoke = why == FAILURE_RETRY;
+	struct log_ref r;
+
+	while (run_seek(run, id, &r)) {
+		struct entry *e = backlog_entry(s, &r);
+		bool frees_run = run->unacked == 1;
+		uint64_t until_ns = kept_until_ns(e, why);
+
+		id = e->id + 1;
+		if (until_ns > s->qs->now_ns) {
+			consumer_leave_orphan(e, until_ns);
+		} else {
+			TRACE(s, e->id, 1, .step = "returned", .why = causes[why], .consumer = c,
+				.deliveries = e->deliveries);
+			if (entry_task(e) && failure_counts(c, e, why, was_only_message)) {
+				task_note_unanswered(e, why);
+				e->until_ns = s->qs->now_ns + task_backoff_ns(e);
+			}
+			consumer_release(e, revoke);
+			requeue_failed(c, e, why, was_only_message);
+		}
+		work_spend(s->qs, REQUEUE_WORK);
+		if (frees_run)
+			return true;
+		/* return_runs() relies on whole runs for the order of the messages. */
+		if (c->state != CONSUMER_BLOCKED && !work_is_left(s->qs))
+			return false;
+	}
+	return true;
+}
+
+/* ---- Ack timeouts ---- */
+
+void consumer_extend(struct run *run)
+{
+	run->silent_ms = 0;
+	/* A job has no ack timeout, and its run time counts from `since_ns`. */
+	if (run->reports_progress)
+		return;
+	run->since_ns = run->consumer->owner->qs->now_ns;
+	/* consumer_check_ack_timeout() can no longer assume that the later runs are younger. */
+	run->extended = true;
+	/* Only a mark with a deadline has changed. */
+	if (consumer_ack_timeout_ns(run->consumer) > 0 && !run->consumer->settings.names_deliveries)
+		run_plan_record(run);
+}
+
+/* Returns true if a run has plain messages. A job has a deadline instead of an ack timeout. */
+static bool run_can_time_out(const struct run *run)
+{
+	if (run->kind == RUN_ENTRY)
+		return run_entry(run)->kind == ENTRY_PLAIN;
+	return run->kind == RUN_PLAIN;
+}
+
+/* Returns the shortest ack timeout of any delivery to a consumer, or 0 if there is no timeout. */
+static uint64_t shortest_timeout_ns(const struct consumer *c)
+{
+	uint64_t timeout_ns = consumer_ack_timeout_ns(c);
+
+	if (!c->group)
+		return timeout_ns;
+	return RP_MIN(timeout_ns, c->group->shortest_ms * RP_NS_PER_MS);
+}
+
+/* Requeues the messages of a run whose ack timeout has passed. Returns as run_fail() does. */
+static bool run_time_out(struct run *run)
+{
+	struct consumer *c = run->consumer;
+	uint32_t unacked_before = c->unacked;
+	bool is_done = run_fail(run, run->first_id, FAILURE_RETRY, /* was_only_message= */ true);
+
+	STATE_COUNT(c->owner, ack_timeouts, unacked_before - c->unacked);
+	return is_done;
+}
+
+/*
+ * Requeues the runs whose ack timeout has passed, and sets the timer for the next one. A search
+ * that runs out of work budget continues at `timeout_cursor`.
+ */
+void consumer_check_ack_timeout(struct consumer *c)
+{
+	uint64_t shortest_ns = shortest_timeout_ns(c);
+	struct rp_queues *qs = c->owner->qs;
+	struct rp_list *n;
+
+	if (qs->now_ns < c->grace_until_ns) {
+		queue_timer_by(qs, &c->timer, c->grace_until_ns);
+		return;
+	}
+	if (c->timeout_cursor) {
+		/* An interrupted search continues. */
+		n = &c->timeout_cursor->link;
+		c->timeout_cursor = NULL;
+	} else {
+		n = c->runs.next;
+		c->timeout_ns = RP_NEVER;
+	}
+	while (shortest_ns > 0 && n != &c->runs) {
+		struct run *run = run_of(n);
+		uint64_t timeout_ns;
+
+		if (!work_is_left(qs)) {
+			c->timeout_cursor = run;
+			queue_timer_by(qs, &c->timer, qs->now_ns);
+			return;
+		}
+		work_spend(qs, 1);
+		n = n->next;
+		if (!run_can_time_out(run))
+			continue;
+		timeout_ns = consumer_delivery_timeout_ns(c, run_deliveries(run));
+		if (qs->now_ns - run->since_ns >= timeout_ns) {
+			bool is_done = run_time_out(run);
+
+			if (!is_done)
+				n = &run->link;
+			continue;
+		}
+		c->timeout_ns = RP_MIN(c->timeout_ns, run->since_ns + timeout_ns);
+		/*
+		 * The later runs are younger than this one, unless this one was extended. The
+		 * search ends once even the shortest timeout could not make such a run the next to
+		 * time out.
+		 */
+		if (!run->extended && run->since_ns + shortest_ns >= c->timeout_ns)
+			break;
+	}
+	queue_timer_by(qs, &c->timer, c->timeout_ns);
+}
+
+/* ---- All messages of a consumer ---- */
+
+/*
+ * Takes unwritten chunks from a consumer that is losing its runs, and leaves them for
+ * replies_step() to find another requester. The chunks are discarded if no consumer accepts them
+ * and their requester will not return.
+ */
+static void chunks_reroute(struct run *run, enum failure why)
+{
+	struct state *s = run->consumer->owner;
+	bool requester_may_return = why != FAILURE_LEFT && !s->queue->is_inbox;
+	struct rp_span key, batch;
+
+	run_unlink(run);
+	run_chunks(run, &key, &batch);
+	if (!requester_may_return && !pools_find_requester(s, key)) {
+		chunks_discard(s, run);
+		return;
+	}
+	rp_list_init(&run->replay);
+	run->consumer = NULL;
+	run->since_ns = s->qs->now_ns;
+	rp_list_push_back(&s->replies.returned, &run->link);
+	s->replies.reroute = true;
+	queue_wake(s->qs, s->queue);
+}
+
+/* Records why a consumer is about to lose all its messages, for fail_all_runs(). */
+static void consumer_note_failure(struct consumer *c, enum failure why)
+{
+	c->failure = why;
+	c->had_one_message = c->unacked == 1;
+}
+
+/* Returns why a consumer that is losing all its runs loses this one. */
+static enum failure failure_of_run(const struct consumer *c, const struct run *run)
+{
+	/* The delivery was still on its way when the client went, so no handler has begun it. */
+	if (run->first_event >= c->unseen_event)
+		return FAILURE_UNDELIVERED;
+	return c->failure;
+}
+
+/*
+ * Takes all runs from a consumer. Returns false if the work budget has run out first. Messages are
+ * requeued, unwritten chunks look for another requester, and the other events are dropped.
+ * consumer_note_failure() has recorded the reason.
+ */
+static bool fail_all_runs(struct consumer *c)
+{
+	while (!rp_list_empty(&c->runs)) {
+		struct run *run = run_of(c->runs.next);
+		bool is_written = run->replay_bytes > 0;
+
+		if (!work_is_left(c->owner->qs))
+			return false;
+		if (run_has_messages(run))
+			run_fail(run, run->first_id, failure_of_run(c, run), c->had_one_message);
+		else if (run->kind == RUN_CHUNKS && !is_written)
+			chunks_reroute(run, c->failure);
+		else
+			run_free(run);
+		work_spend(c->owner->qs, RUN_FAIL_WORK);
+	}
+	return true;
+}
+
+/*
+ * Requeues the deliveries that a blocked consumer has returned. Returns false if the work budget
+ * has run out first. The newest run goes first: if the consumer attaches before the end, the older
+ * runs are resent, and the messages still arrive in order.
+ */
+static bool return_runs(struct consumer *c)
+{
+	struct state *s = c->owner;
+
+	for (;;) {
+		struct rp_list *n = c->return_cursor ? c->return_cursor->link.prev : c->runs.prev;
+		struct run *run;
+
+		if (n == &c->runs)
+			return true;
+		run = run_of(n);
+		if (run_last_event(run) < c->return_event)
+			return true;
+		if (!work_is_left(s->qs))
+			return false;
+		/* If the run is freed, the cursor moves back to the run's successor. */
+		c->return_cursor = run;
+		/* Chunks and revocations are meant for this consumer, so a resume resends them. */
+		if (run_has_messages(run)) {
+			uint64_t received = events_between(run->first_event, c->return_event);
+			uint32_t unacked_before = c->unacked;
+
+			run_fail(run, run->first_id + received, FAILURE_UNDELIVERED,
+				/* was_only_message= */ false);
+			STATE_COUNT(s, returns, unacked_before - c->unacked);
+		}
+		work_spend(s->qs, 1);
+	}
+}
+
+bool consumers_requeue_leaving(struct state *s)
+{
+	struct rp_list *leaving = &s->consumers.leaving;
+
+	while (!rp_list_empty(leaving)) {
+		struct consumer *c = rp_list_entry(leaving->prev, struct consumer, in_line);
+		bool is_closed = c->state == CONSUMER_CLOSED;
+		bool is_done;
+
+		/*
+		 * A closed consumer loses all its runs, and a blocked one only the recalled
+		 * deliveries.
+		 */
+		if (is_closed)
+			is_done = fail_all_runs(c);
+		else
+			is_done = return_runs(c);
+		if (!is_done) {
+			queue_wake(s->qs, s->queue);
+			return false;
+		}
+		if (is_closed)
+			consumer_free(c);
+		else
+			consumer_leave_line(c);
+	}
+	return true;
+}
+
+/*
+ * Returns true if a further recall would continue the consumer's series. A client that does not
+ * read is recalled once in accept_ns plus a part of dead_after_ns.
+ */
+static bool was_recalled_lately(const struct consumer *c)
+{
+	const struct rp_queues *qs = c->owner->qs;
+
+	return qs->now_ns - c->recalled_ns <
+	       RECALL_SERIES_PERIODS * qs->config.accept_ns + qs->config.dead_after_ns;
+}
+
+uint32_t consumer_recalls(const struct consumer *c)
+{
+	bool has_caught_up = c->unacked == 0 && rp_list_empty(&c->unwritten);
+
+	if (c->state == CONSUMER_BLOCKED)
+		return c->recalls;
+	if (c->state != CONSUMER_ACTIVE || has_caught_up)
+		return 0;
+	return was_recalled_lately(c) ? c->recalls : 0;
+}
+
+void consumer_return(struct consumer *c, uint64_t first_event)
+{
+	struct state *s = c->owner;
+
+	/* The series is only reported, so that an operator can find a client that does not read. */
+	c->recalls = was_recalled_lately(c) ? c->recalls + 1 : 1;
+	c->recalled_ns = s->qs->now_ns;
+	consumer_set_state(c, CONSUMER_BLOCKED);
+	/* The requeueing may take several loop iterations, and starts at the newest run. */
+	c->return_cursor = NULL;
+	c->return_event = first_event;
+	rp_list_push_back(&s->consumers.leaving, &c->in_line);
+	work_allow(s->qs);
+	consumers_requeue_leaving(s);
+}
+
+/*
+ * Takes all messages from a consumer whose client starts afresh. If that exceeds the work budget,
+ * the old consumer is closed and requeues the rest later, and a new one takes its place.
+ */
+struct consumer *consumer_restart(struct consumer *c, enum failure why)
+{
+	struct consumer *successor;
+	bool is_done;
+
+	consumer_note_failure(c, why);
+	/* A client that starts afresh need not be told of chunks that have expired. */
+	c->lost_event = 0;
+	work_allow(c->owner->qs);
+	is_done = fail_all_runs(c);
+	if (is_done)
+		return c;
+
+	/* Forgetting the consumer makes space for its successor. */
+	consumer_forget(c);
+	successor = consumer_new(c->owner, c->uuid, 0);
+	RP_ASSERT(successor);
+	consumer_configure(successor, &c->settings);
+	/* To the client and to an operator, the successor is still the same consumer. */
+	successor->next_event = c->next_event;
+	successor->subscribed_ns = c->subscribed_ns;
+	successor->deliveries = c->deliveries;
+	successor->acks = c->acks;
+	return successor;
+}
+
+void consumer_close(struct consumer *c, enum failure why)
+{
+	struct state *s = c->owner;
+
+	consumer_note_failure(c, why);
+	consumer_forget(c);
+	/* This may have been the last consumer that had not rejected a message. */
+	ready_review_rejected(s);
+	work_allow(s->qs);
+	consumers_requeue_leaving(s);
+}
+
+/* Closes every consumer and requeues its messages at once, without regard to the work budget. */
+void consumers_close_all(struct state *s, enum failure why)
+{
+	int64_t work_left = s->qs->work_left;
+
+	s->qs->work_left = INT64_MAX;
+	consumers_requeue_leaving(s);
+	while (!rp_list_empty(&s->consumers.all))
+		consumer_close(consumers_first(s), why);
+	s->qs->work_left = work_left;
+}
+
+bool consumers_fini(struct state *s)
+{
+	const struct rp_list *leaving = &s->consumers.leaving;
+
+	while (!rp_list_empty(&s->consumers.all)) {
+		if (!work_is_left(s->qs))
+			return false;
+		work_spend(s->qs, CONSUMER_FORGET_WORK);
+		consumer_forget(consumers_first(s));
+	}
+	while (!rp_list_empty(leaving)) {
+		struct consumer *c = rp_list_entry(leaving->next, struct consumer, in_line);
+
+		if (!work_is_left(s->qs))
+			return false;
+		work_spend(s->qs, CONSUMER_FREE_WORK);
+		if (rp_list_empty(&c->runs))
+			consumer_free(c);
+		else
+			run_free(run_of(c->runs.next));
+	}
+	return true;
+}

@@ -1,0 +1,126 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The ways in which a consumer loses a message: an ack, a reject, an ack timeout, a recall, and the
+ * end of the consumer. This module decides whether such a message is requeued, parked or discarded.
+ *
+ * Requeueing all messages of a consumer can exceed the work budget. The consumer then waits on
+ * consumers.leaving, and the queue delivers nothing until that list is empty, so that no newer
+ * message overtakes those that are coming back.
+ *
+ * Only the shard's thread may call these functions.
+ */
+
+#include <queue/consumer/consumer.h>
+
+/* ---- One message ---- */
+
+/** Removes `count` acked messages in state DESC_ASSIGNED that follow each other in one run. */
+void consumer_ack_plain(struct state *s, const struct log_ref *r, uint32_t count);
+
+/**
+ * Takes an assigned entry from its consumer. The caller then gives the entry a new state.
+ *
+ * @param revoke Also sends the client an event that revokes the message.
+ */
+void consumer_release(struct entry *e, bool revoke);
+
+/**
+ * Draws the delay after a task's present attempt, whose failure has not been counted yet. The delay
+ * doubles from 1 s to 2 minutes, less a random part of up to half.
+ *
+ * @return 0 for a message that is not a task.
+ */
+uint64_t task_backoff_ns(const struct entry *e);
+
+/**
+ * Takes an assigned entry from its consumer, and requeues or discards the message.
+ *
+ * @param delay_ns The time for which the message is not delivered.
+ * @param is_fault The worker has marked the failure as its own fault.
+ */
+void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns, bool is_fault);
+
+/**
+ * Makes a message that no consumer has ready at its `until_ns`. A message that has expired is
+ * discarded. A plain message that every matching consumer has rejected is dead-lettered, or else
+ * delayed with a backoff. The entry may be freed.
+ */
+void consumers_requeue(struct entry *e);
+
+/**
+ * Takes one step in the review of a list whose messages may have lost their last consumer; see
+ * ready_next_review().
+ */
+void consumers_review_list(struct state *s, struct ready_list *list);
+
+/* ---- Deliveries that outlive their consumers ---- */
+
+/** Returns the hash by which a wait names the consumer with this uuid. */
+uint32_t worker_hash(const uint8_t uuid[RP_UUID_BYTES]);
+
+/**
+ * Returns true if a failure of a message's present delivery to `c` would reach the limit.
+ *
+ * @param e NULL for a plain message in its first delivery.
+ */
+bool delivery_is_last(const struct consumer *c, const struct entry *e);
+
+/** Returns the wait that describes the delivery of the plain message `r` in a run. */
+union mark_wait delivery_wait(const struct run *run, const struct log_ref *r);
+
+/** Works as consumer_fail() for an orphan (orphan.h). The entry may be freed. */
+void orphan_fail(struct entry *e, enum failure why, uint64_t delay_ns);
+
+/** Gives a task the error for a delivery that has timed out, or whose worker has been lost. */
+void task_note_unanswered(const struct entry *e, enum failure why);
+
+/* ---- Ack timeouts ---- */
+
+/** Executes RP_QUEUE_EXTEND: restarts the ack timeout of the messages in a run. */
+void consumer_extend(struct run *run);
+
+/** Requeues the plain messages that a consumer has had for longer than the ack timeout. */
+void consumer_check_ack_timeout(struct consumer *c);
+
+/* ---- All messages of a consumer ---- */
+
+/**
+ * Executes RP_QUEUE_RETURN, with which the consumer's node gives back the deliveries that it could
+ * not write to the client. Requeues the deliveries from `first_event` on, and makes the consumer
+ * CONSUMER_BLOCKED.
+ */
+void consumer_return(struct consumer *c, uint64_t first_event);
+
+/**
+ * Returns how many times in a row a consumer's deliveries have been recalled. The result is 0 once
+ * the consumer has caught up, has disconnected, or has not been recalled for a while.
+ */
+uint32_t consumer_recalls(const struct consumer *c);
+
+/**
+ * Requeues the messages of a consumer whose client starts afresh.
+ *
+ * @return The consumer, which has no runs. If the work budget runs out, `c` is closed and keeps the
+ *   rest of its messages, and the result is a new consumer with the same uuid and settings.
+ */
+struct consumer *consumer_restart(struct consumer *c, enum failure why);
+
+/**
+ * Closes a consumer and requeues its messages. The following steps requeue the messages that exceed
+ * the work budget. The consumer is freed at the end.
+ */
+void consumer_close(struct consumer *c, enum failure why);
+
+/** Closes all consumers, and requeues all their messages regardless of the work budget. */
+void consumers_close_all(struct state *s, enum failure why);
+
+/** Works through consumers.leaving. Returns false, and wakes the queue, if work is left. */
+bool consumers_requeue_leaving(struct state *s);
+
+/**
+ * Frees the consumers of a state that is being freed, without requeueing their messages. Returns
+ * false if the work budget has run out first.
+ */
+bool consumers_fini(struct state *s);

@@ -1,0 +1,130 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Compares the outcomes of tasks with the quota and with the node. See outcome_space.h. */
+
+#include <queue/journal.h>
+#include <queue/task/outcome_space.h>
+
+/* The memory of an outcome besides its encoding. */
+#define OUTCOME_INDEX_BYTES (sizeof(struct log_desc) + OUTCOME_ITEM_BYTES + sizeof(struct delay))
+/* A tenant has many outcomes if those outcomes take more than this fraction of the node. */
+#define MANY_DIVISOR 64
+/* The shares of a limit, in quarters, at which tasks and results stop. */
+#define TASK_QUARTERS 2
+#define RESULT_QUARTERS 3
+
+void outcome_space_update(struct state *s)
+{
+	const struct backlog *b = &s->backlog;
+	uint64_t memory_bytes = b->kept_bytes + b->kept * OUTCOME_INDEX_BYTES;
+	uint64_t disk_bytes = 0;
+
+	if (b->log.pager) {
+		memory_bytes -= b->kept_value_bytes;
+		disk_bytes = b->kept_bytes;
+	}
+	queue_charge_outcomes(s->qs, s->queue, memory_bytes, disk_bytes);
+}
+
+/* Returns the size of the outcomes of a queue's tenant on this node. */
+static uint64_t tenant_outcome_bytes(const struct state *s, enum rp_medium medium)
+{
+	const struct rp_quota *quota = queue_quota(s->queue);
+
+	if (!quota)
+		return s->queue->roles->outcome_bytes[medium];
+	return __atomic_load_n(&quota->usage->outcome_bytes[medium], __ATOMIC_RELAXED);
+}
+
+/* Applies the rules to the quota. `refusal` is journal_space.refusal. */
+static bool fits_quota(
+	const struct state *s, enum rp_medium medium, unsigned quarters, enum rp_qstatus refusal)
+{
+	const struct rp_quota *quota = queue_quota(s->queue);
+	bool on_disk = medium == RP_MEDIUM_DISK;
+	enum rp_quota_resource resource = on_disk ? RP_QUOTA_disk_bytes : RP_QUOTA_memory_bytes;
+	int64_t own_bytes = (int64_t)tenant_outcome_bytes(s, medium);
+	int64_t quarter_bytes, used_bytes;
+
+	if (!quota)
+		return true;
+	quarter_bytes = quota->limits[resource] / 4;
+	/* The overdraft belongs to the outcomes, however far the messages exceed the limit. */
+	if (own_bytes <= quarter_bytes)
+		return true;
+	if (own_bytes > quarters * quarter_bytes)
+		return false;
+	if (refusal == (on_disk ? RP_Q_QUOTA_DISK : RP_Q_QUOTA_MEMORY))
+		return false;
+	used_bytes = rp_quota_used(quota, resource);
+	/* The results that are on their way must not keep each other out. */
+	if (!on_disk)
+		used_bytes -= __atomic_load_n(&quota->usage->client_bytes, __ATOMIC_RELAXED);
+	return used_bytes - quarter_bytes < quota->limits[resource];
+}
+
+/* Applies rules 1 and 2 to the node, which has `space_bytes` of the medium. */
+static bool fits_node(
+	const struct state *s, enum rp_medium medium, unsigned quarters, uint64_t space_bytes)
+{
+	const struct rp_queue_outcome_usage *node = &s->qs->config.budget->outcomes[medium];
+	uint64_t own_bytes = tenant_outcome_bytes(s, medium);
+
+	if (own_bytes == 0)
+		return true;
+	if (__atomic_load_n(&node->bytes, __ATOMIC_RELAXED) <= space_bytes / 4 * quarters)
+		return true;
+	if (own_bytes > space_bytes / MANY_DIVISOR)
+		return false;
+	/* If many small tenants have filled the node, the largest of them stop. */
+	for (size_t i = tenant_size_class(own_bytes) + 1; i < RP_ARRAY_SIZE(node->tenants); i++) {
+		if (__atomic_load_n(&node->tenants[i], __ATOMIC_RELAXED) > 0)
+			return true;
+	}
+	return false;
+}
+
+static bool fits_memory(const struct state *s, unsigned quarters, enum rp_qstatus refusal)
+{
+	uint64_t budget_bytes = memory_budget_bytes(s->memory);
+
+	if (!fits_quota(s, RP_MEDIUM_MEMORY, quarters, refusal))
+		return false;
+	if (!fits_node(s, RP_MEDIUM_MEMORY, quarters, budget_bytes))
+		return false;
+	if (tenant_outcome_bytes(s, RP_MEDIUM_MEMORY) <= budget_bytes / MANY_DIVISOR)
+		return true;
+	return refusal != RP_Q_QUEUE_BUFFERS && memory_fits_node(s->memory, 0, MEMORY_PROGRESS);
+}
+
+static bool fits_disk(const struct state *s, unsigned quarters, const struct journal_space *space)
+{
+	if (!fits_quota(s, RP_MEDIUM_DISK, quarters, space->refusal))
+		return false;
+	if (tenant_outcome_bytes(s, RP_MEDIUM_DISK) <= space->spare_bytes)
+		return true;
+	return space->refusal != RP_Q_DISK_FULL &&
+	       fits_node(s, RP_MEDIUM_DISK, quarters, space->disk_bytes);
+}
+
+static bool fits(const struct state *s, unsigned quarters)
+{
+	struct journal_space space;
+
+	if (!s->journal)
+		return fits_memory(s, quarters, RP_Q_OK);
+	space = s->qs->journal->space(s);
+	if (s->backlog.log.pager && !fits_disk(s, quarters, &space))
+		return false;
+	return fits_memory(s, quarters, space.refusal);
+}
+
+bool outcome_space_admits_tasks(const struct state *s)
+{
+	return fits(s, TASK_QUARTERS);
+}
+
+bool outcome_space_admits_results(const struct state *s)
+{
+	return fits(s, RESULT_QUARTERS);
+}

@@ -1,0 +1,254 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The table of a queue's tasks and outcomes. See task_table.h.
+ */
+
+#include <base/util/assert.h>
+#include <queue/journal.h>
+#include <queue/task/task_table.h>
+
+/* The first bit of task.watchers stands for this node, and the peers share the others. */
+#define WATCHER_SELF 1u
+#define WATCHER_PEER_BITS 31
+/* Work in the units of work_spend(). */
+#define ITEM_ADD_WORK 3
+
+struct rp_task_fields task_fields(const struct log_ref *r)
+{
+	const struct rp_message m = log_summary(r);
+	struct rp_fields fields;
+	bool is_valid = rp_fields_read(&fields, &m);
+
+	RP_ASSERT(is_valid && rp_fields_have_task(&fields));
+	return fields.task;
+}
+
+/* ---- Items ---- */
+
+static struct task_item *item_of(struct rp_hmap_node *n)
+{
+	return RP_CONTAINER_OF(n, struct task_item, by_key);
+}
+
+struct task_item *task_table_find(struct state *s, struct rp_span key, struct log_ref *r)
+{
+	uint64_t hash;
+
+	if (!s->tasks)
+		return NULL;
+	hash = state_hash(s, key);
+	for (struct rp_hmap_node *n = rp_hmap_find(&s->tasks->by_key, hash); n; n = n->next) {
+		bool is_live;
+
+		if (n->key != hash)
+			continue;
+		is_live = log_find(&s->backlog.log, item_of(n)->id, r);
+		RP_ASSERT(is_live);
+		if (rp_span_equal(log_summary(r).key, key))
+			return item_of(n);
+	}
+	return NULL;
+}
+
+struct task_item *task_item_at(const struct state *s, const struct log_ref *r)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&s->tasks->by_key, state_hash(s, log_summary(r).key));
+
+	while (n && item_of(n)->id != log_id(r))
+		n = n->next;
+	return n ? item_of(n) : NULL;
+}
+
+static void charge_items(struct state *s, int64_t bytes)
+{
+	memory_charge(s->memory, bytes);
+	s->tasks->item_bytes += (uint64_t)bytes;
+}
+
+static void table_new(struct state *s)
+{
+	s->tasks = memory_alloc(s->memory, sizeof(*s->tasks));
+	*s->tasks = (struct task_table){0};
+	rp_list_init(&s->tasks->errors);
+	rp_list_init(&s->tasks->revocations);
+}
+
+/* A queue can have millions of items, so the items come from the slab, which wastes no memory. */
+void task_table_add(struct state *s, const struct log_ref *r, const struct rp_task_fields *fields)
+{
+	struct task_item *item;
+
+	if (!s->tasks)
+		table_new(s);
+	if (rp_task_is_finished(fields->state)) {
+		item = rp_slab_alloc(&s->qs->slab, sizeof(*item));
+		charge_items(s, OUTCOME_ITEM_BYTES);
+	} else {
+		struct open_task *task = rp_slab_alloc(&s->qs->slab, sizeof(*task));
+
+		*task = (struct open_task){
+			.max_bytes =
+				RP_MIN(fields->max_bytes, s->qs->config.limits.value_bytes_max),
+			.attempts = fields->attempts,
+		};
+		item = &task->item;
+		charge_items(s, TASK_BYTES);
+	}
+	item->id = log_id(r);
+	rp_hmap_add(&s->tasks->by_key, &item->by_key, state_hash(s, log_summary(r).key));
+	s->tasks->counts[fields->state]++;
+	work_spend(s->qs, ITEM_ADD_WORK);
+}
+
+static void item_free(struct state *s, struct task_item *item, size_t bytes)
+{
+	rp_hmap_delete(&s->tasks->by_key, &item->by_key);
+	rp_slab_free(item);
+	charge_items(s, -(int64_t)bytes);
+}
+
+void task_table_remove_outcome(struct state *s, const struct log_ref *r)
+{
+	struct task_item *item = task_item_at(s, r);
+
+	if (!item)
+		return;
+	s->tasks->counts[task_fields(r).state]--;
+	item_free(s, item, OUTCOME_ITEM_BYTES);
+}
+
+/* ---- Errors ---- */
+
+static void error_free(struct state *s, struct task_error *error)
+{
+	if (!error)
+		return;
+	rp_list_remove(&error->link);
+	memory_free(s->memory, error, sizeof(*error) + error->bytes);
+}
+
+void task_set_error(
+	struct state *s, struct open_task *task, struct rp_span code, struct rp_span reason)
+{
+	uint8_t space[RP_TASK_ERROR_BYTES_MAX];
+	struct task_error *error;
+	struct rp_span text;
+
+	text = rp_task_error_write(space, code, reason);
+	error = memory_alloc(s->memory, sizeof(*error) + text.length);
+	error->id = task->item.id;
+	error->bytes = (uint16_t)text.length;
+	rp_span_write(error->text, text);
+	rp_list_push_back(&s->tasks->errors, &error->link);
+	error_free(s, task->error);
+	task->error = error;
+}
+
+void task_get_error(const struct open_task *task, struct rp_span *code, struct rp_span *reason)
+{
+	*code = (struct rp_span){0};
+	*reason = (struct rp_span){0};
+	if (task->error)
+		rp_task_error_read(
+			(struct rp_span){task->error->text, task->error->bytes}, code, reason);
+}
+
+/* ---- Watchers ---- */
+
+static uint32_t peer_bit(const struct rp_queues *qs, const struct peer *p)
+{
+	return WATCHER_SELF << (1 + (p - qs->peers) % WATCHER_PEER_BITS);
+}
+
+void task_watch(const struct state *s, struct open_task *task, uint64_t node)
+{
+	const struct peer *p = peer_find(s->qs, node);
+
+	if (node == s->qs->config.node)
+		task->watchers |= WATCHER_SELF;
+	else if (p)
+		task->watchers |= peer_bit(s->qs, p);
+}
+
+/* A durable queue holds the frame until the outcome is committed. */
+static void send_ended(const struct state *s, uint64_t node, struct rp_span key)
+{
+	struct rp_span name = queue_name(s->queue);
+	struct frame_task_ended *out =
+		state_send(s, node, FRAME_TASK_ENDED, 0, sizeof(*out) + name.length + key.length);
+
+	out->name_bytes = (uint8_t)name.length;
+	rp_span_write(rp_span_write((uint8_t *)(out + 1), name), key);
+}
+
+static void notify_watchers(const struct state *s, uint32_t watchers, struct rp_span key)
+{
+	const struct rp_queues *qs = s->qs;
+
+	if (watchers & WATCHER_SELF)
+		send_ended(s, qs->config.node, key);
+	if (!(watchers & ~WATCHER_SELF))
+		return;
+	for (const struct peer *p = qs->peers; p < qs->peers + qs->peer_count; p++) {
+		if ((watchers & peer_bit(qs, p)) && queue_reaches(qs, s->queue, p->node))
+			send_ended(s, p->node, key);
+	}
+}
+
+void task_table_remove(struct state *s, struct open_task *task, struct rp_span key)
+{
+	notify_watchers(s, task->watchers, key);
+	error_free(s, task->error);
+	s->tasks->counts[RP_TASK_WAITING]--;
+	item_free(s, &task->item, TASK_BYTES);
+}
+
+/* ---- The end of the table ---- */
+
+void task_revocation_free(struct state *s, struct task_revocation *revocation)
+{
+	rp_list_remove(&revocation->link);
+	memory_free(s->memory, revocation, sizeof(*revocation) + revocation->key_bytes);
+}
+
+/* Frees an item of the first chain that has one, or passes an empty chain. */
+static void free_next_item(struct task_table *table)
+{
+	struct rp_hmap *map = &table->by_key;
+	size_t i = table->freed_chains;
+	struct rp_hmap_node *n = i < map->unmoved ? map->old_chains[i / 2] : map->chains[i];
+
+	if (!n) {
+		table->freed_chains++;
+		return;
+	}
+	rp_hmap_remove(map, n);
+	rp_slab_free(item_of(n));
+}
+
+/* The log may be gone, so the items are found through the table alone. */
+bool task_table_fini(struct state *s)
+{
+	struct task_table *table = s->tasks;
+
+	if (!table)
+		return true;
+	while (table->by_key.count > 0 || !rp_list_empty(&table->errors)) {
+		if (!work_is_left(s->qs))
+			return false;
+		work_spend(s->qs, 1);
+		if (table->by_key.count > 0)
+			free_next_item(table);
+		else
+			error_free(s, rp_list_entry(table->errors.next, struct task_error, link));
+	}
+	while (!rp_list_empty(&table->revocations))
+		task_revocation_free(
+			s, rp_list_entry(table->revocations.next, struct task_revocation, link));
+	memory_charge(s->memory, -(int64_t)table->item_bytes);
+	rp_hmap_free(&table->by_key);
+	memory_free(s->memory, table, sizeof(*table));
+	s->tasks = NULL;
+	return true;
+}
