@@ -42,7 +42,7 @@ class Folder:
 
 def layers():
     """Returns the table of docs/internals/layers.md as a dictionary from the path below lib/ to its Folder."""
-    rows = re.findall(r"^\| ([a-z0-9/]+) \|([^|]*)\|", (ROOT / "docs/internals/layers.md").read_text(), re.M)
+    rows = re.findall(r"^\| ([a-z0-9_/]+) \|([^|]*)\|", (ROOT / "docs/internals/layers.md").read_text(), re.M)
     return {folder: Folder(position, kind) for position, (folder, kind) in enumerate(rows[1:])}
 
 
