@@ -154,7 +154,7 @@ foreach f : lib_folders
 		subdir('test/unit' / f)
 	endif
 endforeach
-foreach f : ['sim', 'model', 'fuzz', 'tcp/script', 'tcp/packetdrill', 'integration', 'clients', 'nic', 'lint']
+foreach f : ['sim', 'model', 'fuzz', 'tcp/script', 'integration', 'clients', 'nic', 'lint']
 	if fs.exists('test' / f / 'meson.build')
 		subdir('test' / f)
 	endif

@@ -3,8 +3,7 @@
 
 /*
  * A test rig with a single TCP stack on a virtual clock. The rig exchanges bare IP packets with its
- * user, and handles Ethernet and the gateway itself. The script runner and the packetdrill adapter
- * both use the rig.
+ * user, and handles Ethernet and the gateway itself.
  *
  * 1. Call rig_eal() once, then rig_new(). Zero fields of the configuration have defaults.
  * 2. rig_packet() injects a packet. After a transport call, call rig_poll().
