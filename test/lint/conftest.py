@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Every lint is in the fast tier."""
+"""Every lint is in the fast tier, apart from those of tools/lint."""
 
 
 def pytest_itemcollected(item):
-    item.add_marker("core")
+    if not item.get_closest_marker("style"):
+        item.add_marker("core")

@@ -8,6 +8,7 @@ from harness.common import run, skip
 from lint import tree
 
 
+@pytest.mark.style
 @pytest.mark.parametrize("folders", [["lib"], ["app", "test", "tools/load"]], ids=["lib", "others"])
 def test_clang_format(folders):
     program = shutil.which("clang-format-14") or shutil.which("clang-format")

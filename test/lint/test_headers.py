@@ -2,11 +2,14 @@
 """Checks that each header of lib/ compiles on its own and can be included twice."""
 import re
 
+import pytest
+
 from harness import build
 from harness.common import run
 from lint import tree
 
 
+@pytest.mark.style
 def test_headers_compile_alone(tmp_path):
     flags = ["-std=gnu11", "-D_GNU_SOURCE", "-DALLOW_EXPERIMENTAL_API", f"-I{tree.LIB}", f"-I{build.folder()}/proto",
              "-Wall", "-Wextra", "-Wno-unused-parameter", "-Wno-missing-field-initializers", "-Werror",

@@ -8,6 +8,7 @@ from harness.common import run
 from lint import tree
 
 
+@pytest.mark.style
 @pytest.mark.parametrize("tool, options", [("flake8", []), ("isort", ["--check-only"])], ids=["flake8", "isort"])
 def test_python(tool, options):
     pytest.importorskip(tool)
