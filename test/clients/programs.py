@@ -78,9 +78,9 @@ def sdk_python(name="sdk", *requirements, **options):
 
 
 def nats_tool(name):
-    """Returns the path of `nats` or `nats-server`. The two programs share one module, because the CLI links the server."""
+    """Returns the path of `nats` or `nats-server`. The top-level go.mod has their versions."""
     package = {"nats": "github.com/nats-io/natscli/nats", "nats-server": "github.com/nats-io/nats-server/v2"}[name]
-    return toolchains.go_build(HERE / "nats-tools", toolchains.unoptimized("github.com/..."), package, name=name)
+    return toolchains.go_build(build.ROOT, toolchains.unoptimized("github.com/..."), package, name=name)
 
 
 def nats_go():

@@ -18,7 +18,7 @@ def c(folder):
 
 
 def go(_):
-    return [toolchains.go_build(HERE / "go", HERE / "jobs/job.go", name="job")]
+    return [toolchains.go_build(HERE / "jobs", "job.go")]
 
 
 def node(_):

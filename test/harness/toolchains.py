@@ -82,9 +82,10 @@ def _go_environment(**variables):
             "GOFLAGS": "-modcacherw -buildvcs=false -gcflags=all=-dwarf=false -ldflags=-s", **variables}
 
 
-def go(source, command, *arguments, modfile="go.mod", **variables):
-    """Runs a command such as `go vet` in the module at `source`, with additional environment variables.
+def go(source, command, *arguments, modfile="", **variables):
+    """Runs a command such as `go vet` in the folder `source`, with additional environment variables.
 
+    `modfile` names a file in that folder that replaces the module's go.mod.
     The commands run one at a time, because concurrent commands would each compile the packages that they share.
     """
     options = {"cwd": build.ROOT / source, "env": _go_environment(**variables)}
@@ -96,7 +97,7 @@ def go(source, command, *arguments, modfile="go.mod", **variables):
 def go_build(source, *arguments, name=None, **options):
     """Builds the Go program in a folder, such as "test/clients/nats-go", and returns the program's path as a string.
 
-    `arguments` are flags or a package for `go build`. A module with several programs needs a `name` for each.
+    `arguments` are flags or a package for `go build`. A folder with several programs needs a `name` for each.
     """
     program = build.cache("go") / (name or _cache_name(source))
     go(source, "build", "-o", program, *arguments, **options)

@@ -1,4 +1,5 @@
-module ringpost/clients
+// Replaces the top-level go.mod to build this folder with clientv3 3.5.
+module ringpost/dev
 
 go 1.19
 

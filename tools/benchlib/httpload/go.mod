@@ -1,3 +1,0 @@
-module httpload
-
-go 1.26.0
