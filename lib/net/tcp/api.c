@@ -13,11 +13,12 @@ static struct rp_tcp_stack *api_stack(struct rp_transport *t)
 	return RP_CONTAINER_OF(t, struct rp_tcp_stack, transport);
 }
 
-struct rp_conn *tcp_dial(struct rp_tcp_stack *s, const struct rp_endpoint *peer,
-	uint16_t local_port, const struct rp_conn_options *options,
-	const struct rp_conn_events *events, void *ctx, uint64_t now_ns)
+static struct rp_conn *api_dial(struct rp_transport *t, const struct rp_endpoint *peer,
+	const struct rp_conn_options *options, const struct rp_conn_events *events, void *ctx,
+	uint64_t now_ns)
 {
-	struct flow_key key = {.remote_port = peer->port, .local_port = local_port};
+	struct rp_tcp_stack *s = api_stack(t);
+	struct flow_key key = {.remote_port = peer->port};
 	struct tcp_conn *c;
 	bool reused = false;
 	uint32_t isn_min;
@@ -38,12 +39,7 @@ struct rp_conn *tcp_dial(struct rp_tcp_stack *s, const struct rp_endpoint *peer,
 		errno = ENOBUFS;
 		return NULL;
 	}
-	if (local_port != 0 &&
-		flow_find(&s->flows, &key, flow_hash(&s->flows, &key)) != FLOW_NONE) {
-		errno = EADDRINUSE;
-		return NULL;
-	}
-	if (local_port == 0 && !tcp_pick_port(s, options, &key, &reused, &isn_min, now_ns)) {
+	if (!tcp_pick_port(s, options, &key, &reused, &isn_min, now_ns)) {
 		errno = EADDRNOTAVAIL;
 		return NULL;
 	}
@@ -60,13 +56,6 @@ struct rp_conn *tcp_dial(struct rp_tcp_stack *s, const struct rp_endpoint *peer,
 	tcp_sendq_flag(c, TSEG_SYN);
 	tcp_mark_dirty(c);
 	return &c->base;
-}
-
-static struct rp_conn *api_dial(struct rp_transport *t, const struct rp_endpoint *peer,
-	const struct rp_conn_options *options, const struct rp_conn_events *events, void *ctx,
-	uint64_t now_ns)
-{
-	return tcp_dial(api_stack(t), peer, 0, options, events, ctx, now_ns);
 }
 
 static int api_listen(struct rp_transport *t, uint16_t port, const struct rp_conn_options *options,

@@ -733,11 +733,6 @@ extern const struct rp_transport_ops *const rp_tcp_ops;
  */
 bool tcp_send_fits(const struct tcp_conn *c, uint32_t bytes);
 
-/** Works as the transport's dial(). `local_port` is 0 for an ephemeral port, and must be unused. */
-struct rp_conn *tcp_dial(struct rp_tcp_stack *s, const struct rp_endpoint *peer,
-	uint16_t local_port, const struct rp_conn_options *options,
-	const struct rp_conn_events *events, void *ctx, uint64_t now_ns);
-
 /* conn.c */
 
 /**
