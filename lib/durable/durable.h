@@ -15,6 +15,27 @@
  *
  * The module is sans-I/O. The engine's thread calls all functions, and a callback must not call the
  * module or the engine. Every `now_ns` is the engine's monotonic time.
+ *
+ * Terms of all of lib/durable. store/store.h adds those of the storage, replica/durable_queue.h
+ * those of the replication, and lib/queue/state.h those of the *engine*, which is lib/queue.
+ * - ballast: a file that only occupies space. Its deletion lets writes go on when the disk is full.
+ * - borrowed log: a copy's log of messages while the dispatcher's state uses that log as the
+ *   queue's log.
+ * - complete copy: one that the copy set names with its present incarnation.
+ * - copy set: the copies that have every committed change. They are called in sync.
+ * - generation: a directory with the logs for one number of shards. A *rewrite* makes the next one.
+ * - group: the changes that one write appends to the write-ahead log, and one sync makes durable.
+ * - head: the small file that says where the write-ahead log begins, and how far it is synced.
+ * - leader, follower: the dispatcher's role in the replication, and a node that it sends
+ *   changes to.
+ * - owner: the number that identifies the data directory. A file with another owner is *foreign*.
+ * - refill: bringing a follower's copy up to date, by comparing ids and sending what is missing.
+ * - reserve: the free space below which the node refuses puts.
+ * - scrub: the slow background read of all files, which finds damage early.
+ * - set aside: kept on the disk for an operator, but no longer used.
+ * - standing: whether a copy of the copy set is complete, as far as this node knows.
+ * - window: a limit on the messages that are in transit, which the tenants of a shard share.
+ * - worker: one of a shard's I/O threads: the log writer, the queue writer or the reader.
  */
 
 #include <queue/queue.h>

@@ -7,21 +7,54 @@
  * Each part belongs to the module that defines the part's struct. Other modules may read a part,
  * but only the owning module changes the part.
  *
- * Terms that the whole engine uses, in which `s` is a state, `q` a queue and `qs` the shard:
- * - step: a visit of a queue by the shard. To *wake* a queue is to ask for a step.
- * - work budget: the work that a shard may do in a loop iteration; see work_spend(). A long
- *   operation stops when the budget is used up, and continues in a later step.
- * - log, segment: the queue's messages in the order of their ids, and a single allocation of such
- *   messages.
- * - live, settled: a message is live until the message has an outcome, and is then settled.
- * - task, outcome: a message that leaves an item in the log when the message ends, and that item;
- *   see task.h. The engine also calls the reason for which any message leaves its outcome.
- * - summary: a message without the value and the headers.
- * - mark: what a durable queue stores about the deliveries of a message; see log/mark.h.
- * - journal: the interface to lib/durable. Only the state of a durable queue has a journal.
- * - pager: keeps the bodies of a log's messages in files. Only a queue on disk has a pager.
+ * Terms of the whole engine, in which `s` is a state, `q` a queue and `qs` the shard:
  * - account, tenant: the payer of an allocation, and the owner of a set of accounts that add up;
  *   see base/memory.h.
+ * - call: a request that this queue sends to another queue. A token identifies the result.
+ * - census: the count of the queues that a lost peer has dispatched.
+ * - deduplication window: the recent message keys, by which a repeated publish is recognised.
+ * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
+ * - doubtful command: a command that its publisher has sent before, and that may have
+ *   been executed.
+ * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - event: a delivery, a revocation or a response chunk. Each consumer's events are numbered.
+ * - fencing: making a job's reply queue refuse the chunks of a failed delivery, before
+ *   a redelivery.
+ * - folding: freeing an entry, after its state has been saved in the descriptor.
+ * - greeting: an event that only tells the client the present event number.
+ * - idle, dormant: an unused queue that still has its roles, and a local queue that has lost
+ *   its roles.
+ * - inbox: the private reply queue of one requester.
+ * - journal: the interface to lib/durable. Only the state of a durable queue has a journal.
+ * - live, settled: a message is live until the message has an outcome, and is then settled.
+ * - log, segment: the queue's messages in the order of their ids, and a single allocation of
+ *   such messages.
+ * - loopback: the frames that this shard sends to itself.
+ * - mark: what a durable queue stores about the deliveries of a message; see log/mark.h.
+ * - misfit: a memory queue for which no peer has enough memory.
+ * - orphan: a message that a worker has, although no consumer stands for that worker.
+ * - owner: the code that embeds the engine and provides rp_queues.ops. Only queue.owner is a node.
+ * - pager: keeps the bodies of a log's messages in files. Only a queue on disk has a pager.
+ * - parked: kept in the queue, but not delivered until an operator requeues the message.
+ * - plain message: a message that is not a job.
+ * - pool: the consumers with the same filter, capabilities and consumer group.
+ * - ready list: ready messages of one priority and message group that the same pools may take.
+ * - revocation: an event that takes a message back from a client.
+ * - roles: what a queue needs while it is in use on this node, such as a publisher or a state.
+ * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
+ * - scheduled message: a message that is served from a ready list, usually because it
+ *   has attributes.
+ * - session: the numbered commands of one publisher, and the results that it may ask for again.
+ * - state: the messages and consumers of a queue, which only its dispatcher has.
+ * - step: a visit of a queue by the shard. To *wake* a queue is to ask for a step.
+ * - summary: a message without the value and the headers.
+ * - task, outcome: a message that leaves an item in the log when the message ends, and that item;
+ *   see task.h. The engine also calls the reason for which any message leaves its outcome.
+ * - view: the dispatcher and the epoch of a queue, as far as this node knows.
+ * - work budget: the work that a shard may do in a loop iteration; see work_spend(). A long
+ *   operation stops when the budget is used up, and continues in a later step.
+ * - workload: the waiting work of one tenant. Workloads take turns; see base/workload.h.
+ * - written: taken by the client's connection.
  */
 
 #include <model/inbox.h>

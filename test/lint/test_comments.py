@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Checks that every repository path in a comment or docstring exists, and that no comment cites the specifications.
+"""Checks the comments: their layout, their lists of terms, and that every repository path in them exists.
 
 A path counts if it starts with a top-level folder of the repository. A path that continues with a wildcard or a
 placeholder must be the prefix of an existing path.
 """
+import collections
 import re
 
 from lint import tree
@@ -50,3 +51,15 @@ def test_cited_paths_exist():
                     faults.append(f"{tree.name(path)}:{line}: the comment cites {cited[1]}, which does not exist")
     assert not faults, "\n".join(faults)
     assert checked
+
+
+def test_a_folder_has_one_list_of_terms():
+    lists = collections.defaultdict(list)
+    for path in tree.files("*.c", "*.h"):
+        for items in re.findall(r"^ \* Terms\b.*\n((?: \* .*\n)+)", path.read_text(), re.M):
+            assert path.suffix == ".h", f"{tree.name(path)}: move the terms to the list in the folder's main header"
+            terms = re.findall(r"^ \* - (.+?):", items, re.M)
+            assert terms == sorted(set(terms), key=str.lower), f"{tree.name(path)}: sort the terms, and define each once"
+            lists[path.parent].append(tree.name(path))
+    assert lists
+    assert not [names for names in lists.values() if len(names) > 1], "merge these lists of terms"

@@ -3,8 +3,8 @@
  * Emulates a network link in real time for `tools/bench goodput`. The receiver is the kernel's TCP.
  * The sender is either the kernel's TCP or our stack in this process.
  *
- *   link_emulator --sender linux|ours --rtt-us 1000 --mbps 200 --buffer 200 --impair drop=0.01
- * --seconds 4
+ *   link_emulator --sender linux|ours --rtt-us 1000 --mbps 200 --buffer 200
+ *                 --impair drop=0.01 --seconds 4
  *
  * The program creates the tap "lkb", plus "lka" for --sender linux, and prints "ready". The caller
  * assigns 192.0.2.1 to the sender and 192.0.2.2 to the receiver. Each direction has the given rate,

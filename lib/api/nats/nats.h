@@ -12,6 +12,29 @@
  *
  * The listener is sans-I/O. socket.h and tcp.h connect the listener to kernel sockets and to the
  * userspace TCP stack. Only the shard's thread may call these functions while the shard runs.
+ *
+ * Terms of the whole listener. The types_priv.h of each subfolder adds its own.
+ * - budget: the work that a phase of the loop iteration may still do. The remaining work waits for
+ *   the next iteration.
+ * - error numbers: the two numbers of nats_fail() are an HTTP status and nats-server's code for the
+ *   same error, on which clients act.
+ * - fan-out: the passing of a message to all receivers. An *open* fan-out waits for more budget.
+ * - former shard: a peer's shard that this shard has forgotten, as after a restart of the peer.
+ * - grant: a signed reply subject that lets one user answer a request of another user, without the
+ *   permission to publish to that subject.
+ * - inbox: a client's subscription. Only in jobs/ can the word also mean a requester's reply queue.
+ * - interest: a shard's announcement that it wants the messages of a subject pattern.
+ * - lane: lets one slow operation of a user pass at a time, such as an API request.
+ * - marker: an interest that matches no message, and only says that a shard serves a pull consumer.
+ * - open batch: publishes, acks or chunks that are parsed and not submitted yet. They are flushed
+ *   before an operation that must not overtake them.
+ * - puller: the JetStream pull requests of a connection for a consumer.
+ * - route: a subject pattern by which a stream captures messages.
+ * - service: the shard's interface to the queues.
+ * - set: the interests with the same pattern and queue group.
+ * - sid: the client's id for a subscription.
+ * - watch: notes when a set last existed, for the expiry of inactive consumers.
+ * - woken connection: a connection that is in the user's line for input or for output.
  */
 
 #include <sys/types.h>

@@ -450,14 +450,14 @@ enum rp_ring_send_flags {
 	X(SET_NODE,          RP_RING_NORMAL)                    /* set_node */                     \
 	X(SET_PEER,          RP_RING_NORMAL)                    /* set_peer, bytes */              \
 	X(SET_FALLBACK,      RP_RING_NORMAL)                    /* set_fallback */                 \
-	X(SET_ZONE_RULES,    RP_RING_NORMAL | RP_RING_REQUEST)  /* zone_rules ->                   \
-	                                                           ZONE_RULES_APPLIED */           \
+	/* zone_rules -> ZONE_RULES_APPLIED */                                                     \
+	X(SET_ZONE_RULES,    RP_RING_NORMAL | RP_RING_REQUEST)                                     \
 	X(SET_LIMITS,        RP_RING_NORMAL)                    /* set_limits */                   \
 	/* Replaces the link secrets. mbuf: struct rp_ring_secrets. */                             \
 	X(SET_SECRETS,       RP_RING_NORMAL)                                                       \
 	X(SET_TLS,           RP_RING_NORMAL)                    /* set_tls */                      \
-	X(FALLBACK_IN,       RP_RING_NORMAL | RP_RING_REQUEST)  /* fallback_in ->                  \
-	                                                           FALLBACK_IN_DONE */             \
+	/* fallback_in -> FALLBACK_IN_DONE */                                                      \
+	X(FALLBACK_IN,       RP_RING_NORMAL | RP_RING_REQUEST)                                     \
 	X(FALLBACK_OUT_DONE, RP_RING_RESPONSE)                  /* fallback_out_done */            \
 	X(SNAPSHOT,          RP_RING_NORMAL | RP_RING_REQUEST)  /* snapshot -> COMMAND_DONE */     \
 	X(IMPAIR,            RP_RING_NORMAL | RP_RING_REQUEST)  /* impair -> COMMAND_DONE */       \
@@ -469,8 +469,8 @@ enum rp_ring_send_flags {
 	X(RELEASED,          RP_RING_RESERVE)                   /* released */                     \
 	X(DEAD_LETTER,       RP_RING_NORMAL)            /* dead_letter -> DEAD_LETTER_DONE */      \
 	X(ZONE_RULES_APPLIED, RP_RING_RESPONSE)                 /* zone_rules */                   \
-	X(FALLBACK_OUT,      RP_RING_NORMAL | RP_RING_REQUEST)  /* fallback_out ->                 \
-	                                                           FALLBACK_OUT_DONE */            \
+	/* fallback_out -> FALLBACK_OUT_DONE */                                                    \
+	X(FALLBACK_OUT,      RP_RING_NORMAL | RP_RING_REQUEST)                                     \
 	X(FALLBACK_IN_DONE,  RP_RING_RESPONSE)                  /* fallback_in_done */             \
 	X(COMMAND_DONE,      RP_RING_RESPONSE)                  /* command_done */                 \
 	/* Captured packets. mbuf: a block in the format of net/port/tap.h. */                     \

@@ -17,6 +17,17 @@
  * Between its records, a data file has *labels*, from which a lost index is rebuilt. A label is a
  * CHANGE_MARK with the space and the ids of the records after the label. Any further records before
  * the next label continue the label's last range.
+ *
+ * Terms of this folder, besides those of lib/durable/durable.h:
+ * - batch: items back to back.
+ * - large change: the change of one large message. The list refers to the message's buffer, and
+ *   keeps such changes apart from the bytes of the others, each with its offset among those bytes.
+ * - prepared part: the consecutive units whose CRC has been computed in advance, and kept in
+ *   the buffer.
+ * - seal: a change that states the final size of an earlier log file.
+ * - signed change: a change that has its checksum.
+ * - torn write: a group that a crash has interrupted. It was never confirmed, so it may be dropped.
+ * - unit: UNIT_BYTES of a buffer's data.
  */
 
 #include <durable/format/checksum.h>

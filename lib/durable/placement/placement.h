@@ -11,6 +11,25 @@
  *
  * The module is sans-I/O, runs on the thread of the Raft member, and exists only in a build with
  * libraft. The caller runs the member after each call that may propose.
+ *
+ * Terms of this folder, besides those of lib/durable/durable.h:
+ * - finding: a count of queues, with one example. *Blocking* queues forbid the stop, and so do
+ *   *cramped* queues, whose missing copies fit on no node. *Fragile* queues could not keep working
+ *   during any stop, and cause only a warning. *Immovable* queues are fragile queues with a single
+ *   copy, which a drain could not move for lack of space.
+ * - intent: a node's announcement in Raft that it drains or exits. Of two nodes that want to stop,
+ *   the one with the earlier intent goes first.
+ * - load: a node's number of dispatchers in a pass for dispatchers, and otherwise of copies.
+ * - mask: a set of nodes, with one bit for each index of rp_plan.nodes.
+ * - model: a snapshot of the nodes and the records, on which the planner (plan.h) searches
+ *   for moves.
+ * - move: passes a queue's copy, its dispatcher or both from one node to another.
+ * - pass: one visit of all queues in search of moves for one reason.
+ * - place: a node's rack and RP_PLACE_* flags, as the shards get them.
+ * - report: a node's rack, zone, space and disk state, which the node keeps in a hidden key of the
+ *   Raft store.
+ * - run: a period in which the controller on the Raft leader starts moves, until none is left.
+ * - vitals: a shard's measurements of the disk.
  */
 
 #include <durable/placement/plan.h>

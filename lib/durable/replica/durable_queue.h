@@ -30,15 +30,42 @@
  * A queue acts only in its steps. Whoever finds that an action is not due yet calls wake_at(), so
  * that the queue gets a step in time. A question such as is_due() never arms a timer.
  *
- * Terms that all these files use. lib/durable/store/store.h defines those of the storage, and
- * lib/queue/state.h those of the *engine*, which is lib/queue.
- * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
- * - proposal: a new record, which Raft accepts only if the old one is unchanged (a swap).
- * - claim: a random number in a proposal, by which a node recognises its own takeover.
- * - remote: the leader's view of one follower. A session is one unbroken exchange with that
- *   follower.
+ * Terms of this folder, besides those of lib/durable/durable.h:
+ * - awaited node: a node that has stopped on purpose, and whose place is kept for its return.
  * - batch: the changes of one step. It is committed when the whole copy set has stored it.
+ * - behind: the state of a follower that waits for a checkpoint before taking more messages.
+ * - claim: a random number in a proposal, by which a node recognises its own takeover.
+ * - code: a size as a floating-point number of one byte. The code 0 stands for a negligible size.
+ * - conversion: the change of a memory queue into a durable queue.
+ * - deferred frame: a received frame that waits for the checksum of a large message, or behind one.
+ * - downgrade: ending an empty queue, so that it starts afresh with less durability.
+ * - filled: a follower is filled once the leader has sent it everything that it lacked.
+ * - former copy: a copy on a node that the record still lists, possibly behind the copy set.
+ * - handover: passing the consumers and their unacked messages to the next dispatcher
+ *   (the successor).
+ * - held frame: a result or a delivery that is not sent until the changes before it are committed.
+ * - impaired, fit: a node is impaired if it is behind or its disk is slow or full, and fit unless
+ *   impaired or stopping.
+ * - move: the record's request to take a copy, or the dispatcher, from one node to another.
+ * - part: a frame with changes that is kept until the rest of its batch has arrived.
+ * - pending changes: those that the engine has made, and that no batch has yet.
  * - position: the epoch and the number of the last batch in a complete copy.
+ * - probe, answer: the request for a node's status, and the status that the search has kept.
+ * - proposal: a new record, which Raft accepts only if the old one is unchanged (a swap).
+ * - rank of a copy: decides which of the copies with the same position takes over first.
+ * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
+ * - recovered copy: one that was read from disk, and has not been in sync with a dispatcher since.
+ * - remote: the leader's view of one follower. A session is one unbroken exchange with
+ *   that follower.
+ * - removal: a command that deletes the queue's record, whatever the state of the copies.
+ * - required follower: one that the record or the open proposal names, so that commits wait for it.
+ * - round: asking each node once for all damaged items.
+ * - salvage: asking the copy set for all ids that an incomplete copy lacks, while the queue
+ *   is offline.
+ * - search: the time in which a node that neither leads nor follows looks for the dispatcher.
+ * - shunned follower: an impaired one that is left out, because enough healthy copies exist.
+ * - sound follower: one that is in the copy set and keeps up.
+ * - stalled: a copy has blocked the commits for so long that the queue stops serving.
  */
 
 #include <durable/replica/election.h>

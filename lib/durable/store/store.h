@@ -19,14 +19,29 @@
  *   recovery.c    rebuilds the copies at a start
  *   store.c       creates and drives the parts
  *
- * Terms that all these files use. lib/queue/state.h defines those of the engine.
- * - copy: one node's data of a durable queue.
- * - item: a message or a deduplication key. Each kind has its own log, which is called a space.
- * - change: one encoded update of a copy, such as new items, delivery counts or removals.
+ * Terms of this folder, besides those of lib/durable/durable.h:
+ * - batch: the I/O operations that the reader thread or the writer thread gets at once.
  * - block: the place of a log segment's items in a data file. A segment without one is unstored.
- * - index: the file that lists a copy's blocks, ids and delivery counts. It is also kept in memory.
+ * - change: one encoded update of a copy, such as new items, delivery counts or removals.
  * - checkpoint: writes unstored segments to data files, so that old write-ahead log files can go.
+ * - copy: one node's data of a durable queue.
+ * - cut: dropping the write-ahead log's old files from the head, at the end of a checkpoint.
+ * - damaged item: one whose id is known and whose bytes are lost. A repair fetches the bytes.
  * - incarnation: a copy's random id, which changes whenever the copy may have lost data.
+ * - index: the file that lists a copy's blocks, ids and delivery counts. It is also kept in memory.
+ * - item: a message or a deduplication key. Each kind has its own log, which is called a space.
+ * - label: a change in a data file that lists the ids of the next records.
+ * - member: a copy that has a queue, and therefore a tenant.
+ * - move: the conversion of a copy from memory to disk.
+ * - paged out: only in a file, and not in memory.
+ * - pinned block: a block that a waiting queue has just used, and that must stay in memory.
+ * - record: an item with its checksum, in a data file.
+ * - run: intact records that follow each other under one label.
+ * - scan: a read of a log in the order of the ids, such as for a refill, which needs each
+ *   block once.
+ * - sparse file: a data file that consists mostly of removed items. A compaction empties it.
+ * - state: all that a queue's account pays for, apart from the copy and the reserve.
+ * - visit: a checkpoint's walk over one copy, which stores its segments and extends its index.
  */
 
 #include <durable/store/account.h>

@@ -11,6 +11,11 @@
  * limit is refused.
  *
  * Any thread that owns a configuration may call these functions on that configuration.
+ *
+ * Terms of the memory budgets:
+ * - cost: the resident memory that a full budget takes, with the copies and the allocator's waste.
+ * - level: the cost that a share of the memory may have. A derived budget is the largest value with
+ *   a cost within the budget's shares at that level.
  */
 
 #include <node/conf/plan.h>

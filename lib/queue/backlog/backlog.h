@@ -23,6 +23,14 @@
  * - The ids `head_id`, `delayed_id` and `parked_id` are lower bounds, which searches tighten.
  *
  * Only the shard's thread may call these functions.
+ *
+ * Terms of this folder, besides those of lib/queue/state.h:
+ * - borrowed log: a log that lib/durable owns, and lends to the state while this node dispatches.
+ * - cursor: the id from which the log is searched for ready messages that are on no list.
+ * - matching: finding the filters that accept a message, and putting it on the list for
+ *   those filters.
+ * - pass: a walk that matches the older ready messages again, because new filters have appeared.
+ * - trace: the timeline of one message, which an operator has asked for.
  */
 
 #include <queue/base/directory.h>

@@ -9,6 +9,11 @@
  * objects. Each reference must lead to an object with a tally, so a stale pointer is reported and
  * never followed. The reference is counted in that tally, which is finally compared with the
  * object's own counters.
+ *
+ * Terms of this folder, besides those of lib/queue/state.h:
+ * - tally: the checker's count of the references to one object. The add_ functions give each object
+ *   a tally and add up the memory. tally_of() fails for an object without a tally, so a call whose
+ *   result is unused checks that a pointer is not stale.
  */
 
 #include <inttypes.h>

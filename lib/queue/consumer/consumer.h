@@ -17,6 +17,17 @@
  * - `responded` is the number of the consumer's runs with `has_responded`.
  *
  * Only the shard's thread may call these functions.
+ *
+ * Terms of this folder, besides those of lib/queue/state.h:
+ * - blocked consumer: one whose deliveries have been recalled. It gets none until it
+ *   attaches again.
+ * - credit: what a consumer can take now: any message, only plain messages, or nothing.
+ * - recall: the return of deliveries that a consumer's node could not write to the client.
+ * - review: a walk that applies a new policy, or the resets of streams, to all consumers.
+ * - shared batch: large chunks that stay in the buffer in which they arrived, instead of
+ *   being copied.
+ * - subscriber: the part of the engine on the consumer's node, which passes events to the client.
+ * - window: the limit on the bytes that a consumer's node has not yet reported as written.
  */
 
 #include <queue/backlog/backlog.h>

@@ -8,6 +8,29 @@
  * module that it concerns. The commands of a queue are executed in the order of their arrival.
  *
  * Only the shard's thread may call these functions.
+ *
+ * Terms of this folder, besides those of lib/queue/state.h:
+ * - attach id: identifies a subscription, and in its low bits one attach of that subscription.
+ * - charge: the usage that a queue has added to its quota's counters.
+ * - chunk: a part of a job's response. A message is one if its key is that of a reply stream here.
+ * - clearing: an operator's purge or replay of a whole queue.
+ * - deferred command: an interrupted command, or a command that waits behind one.
+ * - departure: the search for the jobs of a requester that has left, by the prefix of their keys.
+ * - dropping: discarding the oldest messages to make space, under the policy drop_oldest.
+ * - finished reply stream: one whose job is settled. It is kept only to refuse late chunks.
+ * - interrupted command: a command that has saved its progress, and runs again in a later step.
+ * - late command: a command for a message that has already come back from its consumer.
+ * - orphaned call: a call whose result is ignored, because its queue's state no longer waits
+ *   for it.
+ * - page: the messages that one command exports or imports, each after a struct rp_queue_saved.
+ * - replay: sending a dead letter back to the queue that it came from.
+ * - result data: the bytes that follow a result, which a command collects in rp_queues.found.
+ * - routing: finding a requester for the stored chunks that have none.
+ * - sequence number: the part of a message id below the epoch, which NATS clients see.
+ * - settling a job: telling the job's queue that the job has ended, so that the queue removes it.
+ * - slow path: examining a batch message by message, instead of appending it as a whole.
+ * - sweep: the periodic expiry and compaction of a state.
+ * - throttled: the worker must wait, because the requester has paused or is too far behind.
  */
 
 #include <queue/dispatch/clearing.h>

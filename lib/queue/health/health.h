@@ -33,6 +33,14 @@
  *
  * A transfer or a failover forgets all health, and the new dispatcher learns it again. Only the
  * shard's thread may call these functions.
+ *
+ * Terms of this folder, besides those of lib/queue/state.h:
+ * - excluded: held or ejected.
+ * - failure: a fault, a rejection, or a timeout for which the worker is to blame.
+ * - history: a worker's last 64 results that say something about the worker.
+ * - peers: the other members of a worker's pool, whose jobs are most like the worker's own.
+ * - team: the workers with the same filter; see ready/pool_health.h.
+ * - trial: the delivery of a suspect, which must be the consumer's only message. See trial.h.
  */
 
 #include <queue/order/run_time.h>

@@ -24,6 +24,17 @@
  * - The counts and sizes of a segment and of the log equal those of the live messages.
  *
  * Only the shard's thread may use a log.
+ *
+ * Terms of this folder, besides those of lib/queue/state.h:
+ * - block: the place of a segment's messages in a file.
+ * - bookmark: a number that the deduplication window stores together with the messages.
+ * - name: a key that a producer has given a message just for the deduplication. A name begins with
+ *   DEDUP_NAME_PREFIX. Names are forgotten early if their tenant is short of memory.
+ * - open segment: a segment whose messages are in its own allocation, and that has no block.
+ * - paged out: said of a segment that keeps only its descriptors and summaries in memory.
+ * - position: the index of a segment in log.segments, whose elements are called *places*.
+ * - schedule: the delay, priority and message group of a message.
+ * - unready flag: says that a segment has no ready message, so that a search can skip it.
  */
 
 #include <base/util/assert.h>

@@ -10,6 +10,23 @@
  * a turn starts.
  *
  * Only the shard's thread may call these functions.
+ *
+ * Terms of this folder, besides those of lib/queue/state.h:
+ * - affinity table: remembers which consumer last had each affinity key, least recently used first.
+ * - deposit: the time that is set aside while a job runs, in addition to the time that it has used.
+ * - digest: the hash of a message group's name, which identifies the group.
+ * - due list: a ready list that has a message, and an edge to a pool that may have credit.
+ * - level: a kind of message (job, plain, or returned to a consumer group) with a priority.
+ * - overdue: said of a job that was first overtaken affinity_wait_ms ago.
+ * - owner of a key: the consumer that last had the affinity key.
+ * - quantum: the time that one turn pays into an account.
+ * - rank: the place of a list's oldest message in the order of delivery.
+ * - siblings: the lists of one message group that have the same priority.
+ * - size class: the number of bits in a group's count of ready messages.
+ * - strand: the ready jobs that have one affinity key and are on one ready list.
+ * - strict order: a group_limit of 1, under which a message group's messages go out one by one.
+ * - surplus: an account's balance minus its deposits. A negative surplus is a debt.
+ * - turn: a message group's chance of a delivery. The groups of one priority take turns.
  */
 
 #include <queue/base/tree.h>

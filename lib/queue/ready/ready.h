@@ -32,6 +32,21 @@
  * `ready.log` then stands for the log. docs/internals/queue-engine.md has an example.
  *
  * Only the shard's thread may call these functions.
+ *
+ * Terms of this folder, besides those of lib/queue/state.h:
+ * - active, waiting, rejected edge: the pool may have credit, has none, or has it only at rejectors
+ *   and excluded workers.
+ * - edge: the link from a ready list to a pool that may take the list's messages.
+ * - filter: a consumer's condition on the keys and the sizes of messages.
+ * - hook: the registration of a filter or a pool under one prefix, pattern or capability in a trie.
+ * - linked: said of a ready list that has got its edges.
+ * - needs: the capabilities that a job requires of its worker.
+ * - pending: delivered to a member of a consumer group, and without an outcome so far.
+ * - rejectors: the consumers that have rejected a message, and must not get it again.
+ * - retired pool: a pool that no search finds any more, and that is freed after its last edge.
+ * - scratch key: the shard's buffer rp_queues.key, in which an object's identity is built for
+ *   a lookup.
+ * - starved list: a ready list that waits until the node has the memory for first deliveries.
  */
 
 #include <queue/log/log.h>

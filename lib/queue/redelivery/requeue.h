@@ -10,6 +10,10 @@
  * message overtakes those that are coming back.
  *
  * Only the shard's thread may call these functions.
+ *
+ * Terms of this folder, besides those of lib/queue/state.h:
+ * - handover: passing the consumers and their unacked messages to the next dispatcher.
+ * - wait: the part of a mark that has the time of a retry, or the worker and the ack deadline.
  */
 
 #include <queue/consumer/consumer.h>

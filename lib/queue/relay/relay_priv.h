@@ -1,8 +1,29 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The objects of publishers, subscriptions, waiters for tasks and removals. Only this module and
+/*
+ * The objects of publishers, subscriptions, waiters for tasks and removals. Only this module and
  * the checker use them.
+ *
+ * Terms of this folder, besides those of lib/queue/state.h:
+ * - accept timeout: the time (accept_ns) for which a client may leave events unread. The events are
+ *   then *recalled* from the owner, and returned to the dispatcher for other consumers.
+ * - arbiter: the node that decides the claims for a queue, so that two nodes do not both win.
+ * - attach: the command that asks the dispatcher for a consumer's events. Each has a new id.
+ * - claim: a node's request to become the dispatcher, at a higher epoch.
+ * - credit: the size of written events, which the dispatcher may then send in further events.
+ * - home: the node that has created an inbox. An inbox has no record while it stays at home.
+ * - outstanding command: a command without a result that is sent or doubtful.
+ * - passed: said of an event that the owner has taken, and may not have written yet.
+ * - question: an RP_QUEUE_TASK_GET of a waiter. A *repeated* question is any but the first.
+ * - record: the replicated key that names a queue's dispatcher. Records spread slowly.
+ * - report: a change of a worker's slots (queue/consumer/kept_slots.h). Reports can be frequent,
+ *   and therefore travel in a frame of their own, whereas other settings need a new attach.
+ * - reset: the loss of a stream, and possibly of frames in both directions.
+ * - ring: the sleeping waiters for one id, of which only the first is in task_waits.by_id.
+ * - throttled job: a job whose requester reads too slowly. The results of its accepted chunks are
+ *   withheld as *waiters*, which slows the worker down. A *probe* is the command that asks the
+ *   dispatcher whether the requester has caught up.
  */
 
 #include <queue/relay/ownership.h>

@@ -9,6 +9,11 @@
  * a read from disk. Affinity may replace the consumer.
  *
  * Only the shard's thread may call these functions.
+ *
+ * Terms of this folder, besides those of lib/queue/state.h:
+ * - candidate: a ready job that has one of the worker's affinity keys.
+ * - line: the order of the jobs on a ready list, or of the lists that a pool serves.
+ * - next job: the job that the worker would get without affinity_wait_ms.
  */
 
 #include <queue/consumer/consumer.h>

@@ -15,6 +15,10 @@
  * - Every unfinished task has an item. An outcome without an item has expired.
  *
  * Only the shard's thread may call these functions.
+ *
+ * Terms of this folder, besides those of lib/queue/state.h:
+ * - item: the table's record of a task or of an outcome.
+ * - watcher: a node on which a client waits for the outcome of a task.
  */
 
 #include <queue/base/directory.h>

@@ -11,6 +11,18 @@
  * dispatcher, and its jobs fail. test/model/transfer.pml is a model of these rules.
  *
  * `q` must have roles. Only the shard's thread may call these functions.
+ *
+ * Terms of this folder, besides those of lib/queue/state.h:
+ * - all: as a parameter, makes a function ignore the work budget of the loop iteration.
+ * - delivery state: everything but the log and the deduplication window. It is sent last.
+ * - follower: the copy of a state that the target of a transfer builds up.
+ * - grant: the source's final permission for the target to dispatch the queue in the next epoch.
+ * - merge: publishing the plain messages of a state that can no longer be served to the queue's
+ *   present dispatcher, the *winner*. The jobs of that state fail.
+ * - pin: keeps a queue at its dispatcher. state.pin_node is a node that has asked for the pin.
+ * - pressure: how full a peer would be with a queue, in coarse steps.
+ * - regrant: the offer that a source repeats because its grant may have been lost.
+ * - space: the limit and the usage of a node's message memory.
  */
 
 #include <queue/state.h>

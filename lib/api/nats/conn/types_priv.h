@@ -1,7 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The state of the module conn, and the types that all later modules use. */
+/*
+ * The state of the module conn, and the types that all later modules use.
+ *
+ * Terms of this folder, besides those of lib/api/nats/nats.h:
+ * - block: headers as NATS sends them: "NATS/1.0", a line for each header, and an empty line.
+ * - deferred request: one that waits until the service can take it.
+ * - folded value: one that continues on a line that starts with a blank.
+ * - line: a user's items that wait for the same kind of work.
+ * - list: headers as a queue stores them.
+ * - request: a command together with its state, from its submission to its result.
+ * - round: the turns at a kind of work in a single loop iteration.
+ * - write: a change of a definition.
+ */
 
 #include <api/nats/conn/text_priv.h>
 #include <base/util/bytebuf.h>

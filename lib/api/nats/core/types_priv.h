@@ -1,7 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The state of the module core: subscriptions, and the fan-out of messages. */
+/*
+ * The state of the module core: subscriptions, and the fan-out of messages.
+ *
+ * Terms of this folder, besides those of lib/api/nats/nats.h:
+ * - audience: the only user who may receive a message to a private subject, which starts with "_".
+ * - branch: a node in the tree of the patterns.
+ * - captured: a JetStream stream has also taken the message.
+ * - load: the number of a member's unanswered requests. A new request goes to a member with a
+ *   low load.
+ * - member: a subscription in a queue group.
+ * - miss, pass: a message misses a member that has gone, and is passed on to a substitute.
+ * - record: an item that shards send to each other, such as a message or a change of an interest.
+ * - sender: keeps the records of a user that are parked until the user's turn.
+ */
 
 #include <api/nats/mesh/types_priv.h>
 

@@ -1,7 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The state of the module definitions: the JetStream streams and consumers that a shard knows. */
+/*
+ * The state of the module definitions: the JetStream streams and consumers that a shard knows.
+ *
+ * Terms of this folder, besides those of lib/api/nats/nats.h:
+ * - binding: the tie between a consumer and a connection that receives its messages.
+ * - catalog: the node's definitions of queues and consumer groups, as stored text.
+ * - config: the configuration that Ringpost stores, which starts from the defaults.
+ * - configuration: the JSON of a stream or a consumer in the JetStream API, which has options.
+ * - definition: the catalog's entry for a queue or a consumer group. Its `value` is a JSON object
+ *   of fields.
+ * - expired consumer: one that has been unused in the whole cluster for its inactive_threshold.
+ * - in force: the queue's effective settings, which patterns and the node's policy also shape.
+ * - presence: the tracking of whether a consumer is in use (presence_priv.h).
+ * - record: {"created": TIME, "config": CONFIGURATION}.
+ * - request: the configuration as the client has sent it.
+ */
 
 #include <api/nats/mesh/types_priv.h>
 

@@ -642,7 +642,7 @@ static void change_mark(struct nats_call *call, bool marks)
  * Plans the next phase of a stream's deletion. A deletion marks the definition, which stops the
  * publishes on all nodes, and removes the queue. The function then runs again, and deletes the
  * definition. If the mark has gone meanwhile, the stream may have new messages, and the deletion
- * starts over.  A store that refuses the mark, for example because the store is full, must not
+ * starts over. A store that refuses the mark, for example because the store is full, must not
  * prevent the deletion. A second removal then takes the messages that were published after the
  * first.
  */

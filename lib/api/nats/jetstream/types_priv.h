@@ -1,7 +1,33 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The state of the module jetstream: open batches, pullers and API requests. */
+/*
+ * The state of the module jetstream: open batches, pullers and API requests.
+ *
+ * Terms of this folder, besides those of lib/api/nats/nats.h:
+ * - call: a request in progress. Planning a call changes nothing, and carrying it out does.
+ * - credit: the event number before which the dispatcher must stop delivering.
+ * - direct get: a get whose response is the message itself, and not JSON.
+ * - event: a numbered delivery or notification of the subscription.
+ * - flow control: a push subscriber confirms the bytes that it has got, and otherwise gets no more.
+ * - hurried request: one with no_wait that ends as soon as the queue has no message for it.
+ * - lookup: a request for a single stored message, which message.c executes.
+ * - mark: a flag in a stream's definition that stops the publishes during a deletion.
+ * - plain queue: a queue whose definition has no subjects.
+ * - position: the consumer sequence and the id of the last delivery, which heartbeats report.
+ * - PubAck: JetStream's JSON reply to a publish.
+ * - push consumer: is served as a pull request that never ends.
+ * - search: a walk over all subscriptions of the shard. A consumer needs a search if the consumer
+ *   has too many subscriptions to bind in one loop iteration. A search is never restarted, because
+ *   frequent changes of any consumer could otherwise keep the last subscriptions unbound.
+ * - sequence, epoch: the lower and the upper part of a message id. NATS clients see only
+ *   the sequence.
+ * - slice: a part of a value. A get reads and encodes one slice at a time.
+ * - status: a message without a payload whose header has a code, such as 408.
+ * - step: a puller's deferred work, or the work on a few items of a list in a turn of the user.
+ * - unbound consumer: a new or changed consumer whose existing subscriptions have yet to be bound.
+ * - uncounted part: a description in the response that still needs the queue's numbers of messages.
+ */
 
 #include <api/nats/core/types_priv.h>
 #include <api/nats/definitions/types_priv.h>

@@ -1,7 +1,32 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The state of the module jobs. */
+/*
+ * The state of the module jobs.
+ *
+ * Terms of this folder, besides those of lib/api/nats/nats.h:
+ * - attribute: a header "Ringpost-..." that configures the job or message, and is not passed on.
+ * - basic requester: serves the plain NATS requests of a connection, each with one reply.
+ * - basic session: a session that the listener keeps for a plain request or a queue group of a
+ *   stock client.
+ * - basic worker: a stock client's subscription in a queue group. The worker gets a job as a NATS
+ *   request, and its one reply is the whole response.
+ * - confirmation: tells a worker how many chunks of a job are stored, or that the job has ended.
+ * - event: a message to the client on $RP.E.SESSION.VERB. A basic session has no events.
+ * - full protocol: the client opens numbered sessions itself, sends commands to $RP.C.SESSION.VERB,
+ *   and receives events on $RP.E.>.
+ * - kept reply: a basic worker's reply to a task, which the listener repeats until the queue has
+ *   decided. It is an open question that no delivery overtakes.
+ * - mark: an event that the client echoes, to confirm that it has all chunks before the mark.
+ * - open question: a retry or a progress report without a result. A redelivery of the message can
+ *   overtake that result, which must then not seem to concern the new delivery.
+ * - report: the slots of a worker and those that abandoned handlers still take. A report reaches
+ *   the queue as a part of the subscription's settings.
+ * - revision: the queue's number for an event of a subscription, from which a worker resumes.
+ * - session: a requester or worker on a connection.
+ * - tick: the run of a session's timer, outside the callbacks of the service.
+ * - token: 32 secret hexadecimal digits from which, with the user, a session's UUID is derived.
+ */
 
 #include <api/nats/conn/types_priv.h>
 #include <base/util/slab.h>

@@ -1,7 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The state of the module mesh: the paths to other shards, and what each shard subscribes to. */
+/*
+ * The state of the module mesh: the paths to other shards, and what each shard subscribes to.
+ *
+ * Terms of this folder, besides those of lib/api/nats/nats.h:
+ * - announcement: a record about an interest or a position. Unlike a message, it is never dropped
+ *   for a backlog.
+ * - backlog: the bytes that wait for a shard or a peer.
+ * - block: an array of records for one shard of this node. The open block still takes records.
+ * - charge: the bytes of one user's messages that have joined a congested backlog.
+ * - congested, jammed: a backlog above congested_bytes(), and a charge above jammed_bytes().
+ * - epoch: tells which shards were known when a record was parked; see nats_record_is_void().
+ * - forgotten shard: a shard whose interests are void, because the stream to this node was reset.
+ * - retired interest: an ended interest, kept in the tree because a fan-out may be running.
+ * - serial: counts the records to this node's shards, so that a PONG can wait for their execution.
+ */
 
 #include <api/nats/conn/types_priv.h>
 #include <api/nats/mesh/record_priv.h>

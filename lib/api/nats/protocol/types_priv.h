@@ -1,7 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The state of the module protocol: sockets, TLS sessions, input and logins. */
+/*
+ * The state of the module protocol: sockets, TLS sessions, input and logins.
+ *
+ * Terms of this folder, besides those of lib/api/nats/nats.h:
+ * - anonymous connection: one that has not logged in.
+ * - claim: an amount that a smaller user has got beyond a node-wide limit.
+ * - greeting: the first INFO line, which is sent in the clear before TLS begins.
+ * - lame-duck mode: the node is draining, and asks its clients to reconnect elsewhere. A connection
+ *   then goes through CONN_LEAVING, perhaps CONN_REFUSING, and CONN_PARTING (conn/states.def).
+ * - large payload: one that is received into a buffer of its own, and not into the input.
+ * - lent: said of a TLS session that another thread is using for a step of the handshake.
+ * - operation: one line of the client protocol, with its payload if it has one.
+ * - parting: the orderly end of a connection, which first sends its remaining output.
+ * - source: the index of a client's address, by which connections are counted.
+ * - stall: the socket accepts no output.
+ * - survey: the pass over a user's connections that chooses the victim for the memory.
+ */
 
 #include <api/nats/conn/types_priv.h>
 #include <base/tls/backlog.h>

@@ -5,10 +5,10 @@
  * Connects the durable queues of the shards (lib/durable) to Raft and to the disk. The component
  * does nothing without data_dir. See docs/internals/durable-queues.md.
  *
- *   durable.c        runs both ends of the Raft adapter (node/raft_adapter/raft_adapter.h), and
- * opens the files io_threads.c     performs the I/O of a shard durable_admin.c  implements
- * Admin.Copies, Admin.Recover and Admin.Rebalance durable_restore.c  implements Admin.Space and
- * Admin.Place
+ *   durable.c          runs both ends of node/raft_adapter, and opens the files
+ *   io_threads.c       performs the I/O of a shard
+ *   durable_admin.c    implements Admin.Copies, Admin.Recover and Admin.Rebalance
+ *   durable_restore.c  implements Admin.Space and Admin.Place
  */
 
 #include <node/raft_adapter/raft_adapter.h>
