@@ -21,7 +21,8 @@
 #define OPTIONS_MAX 96
 #define OPTIONS_OUTSIDE_TABLE 5
 
-/** The getopt values of the options that are not in the table. The table's values are its indexes.
+/**
+ * The getopt values of the options that are not in the table. The table's values are its indexes.
  */
 enum {
 	OPTION_HELP = 'h',
@@ -208,8 +209,10 @@ static int unknown_option(const struct option *options, char *word)
 		word);
 }
 
-/* Reads the words after the EAL arguments, and sets given[N] for option N of the table. `help`
- * receives OPTION_HELP or OPTION_HELP_ALL if one is given. */
+/*
+ * Reads the words after the EAL arguments, and sets given[N] for option N of the table. `help`
+ * receives OPTION_HELP or OPTION_HELP_ALL if one is given.
+ */
 static int read_options(int argc, char **argv, struct perf_options *o, bool *given, int *help)
 {
 	struct option options[OPTIONS_OUTSIDE_TABLE + OPTIONS_MAX + 1] = {

@@ -30,6 +30,7 @@ void perf_embedded_stop(void);
  */
 struct rp_client *perf_run_connect(struct perf_run *run, const char *path, const char *main_queue);
 
-/** Lets the shard poll a run that has begun, and blocks until the run has finished or is stopped.
+/**
+ * Lets the shard poll a run that has begun, and blocks until the run has finished or is stopped.
  */
 void perf_embedded_poll(struct perf_run *run);

@@ -34,7 +34,8 @@ struct pattern {
 
 /* ---- Statistics ---- */
 
-/* Returns the sum of the frames' checksums, without the Ethernet headers that a reflector changes.
+/*
+ * Returns the sum of the frames' checksums, without the Ethernet headers that a reflector changes.
  */
 static uint64_t sum_frames(struct rte_mbuf *const *burst, unsigned n)
 {
@@ -292,7 +293,8 @@ bool perf_generator_poll(
 	l->due_ns = due_ns;
 	if (sent || due_ns > now_ns)
 		l->progress_ns = now_ns;
-	/* A run with --count has no time limit, so a device that takes no frames must end the run.
+	/*
+	 * A run with --count has no time limit, so a device that takes no frames must end the run.
 	 */
 	is_stuck = l->pace.config.count > 0 && now_ns - l->progress_ns > r->options->connect_ns;
 	is_late = now_ns > grace_ns &&

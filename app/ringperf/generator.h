@@ -27,8 +27,9 @@ _Static_assert(PERF_ETHER_BYTES + PERF_UDP_HEADERS_BYTES + sizeof(struct perf_st
 		       PERF_FRAME_BYTES_MIN,
 	"a stamp must fill the shortest frame");
 
-/** Transmits a burst on a stream and takes the mbufs. Frames that do not fit are counted as
- * dropped. */
+/**
+ * Transmits a burst on a stream and takes the mbufs. Frames that do not fit are counted as dropped.
+ */
 void perf_stream_send(
 	struct perf_run *r, unsigned stream, struct rte_mbuf **burst, unsigned n, uint64_t now_ns);
 
@@ -72,6 +73,7 @@ void perf_generator_collect(struct perf_run *r);
 /** The `queue` of perf_forward_of() that stands for all queues. */
 #define PERF_ALL_QUEUES UINT32_MAX
 
-/** Returns the forwarding statistics of a port's queue pair. The main thread calls this function.
+/**
+ * Returns the forwarding statistics of a port's queue pair. The main thread calls this function.
  */
 struct perf_forward perf_forward_of(const struct perf_run *r, unsigned port, unsigned queue);

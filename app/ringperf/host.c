@@ -31,7 +31,8 @@
 #define HEADER_MBUFS 16384u
 #define CONTROL_MBUFS 4096u
 #define KTCP_MBUFS 8192u
-/** The messages that one stream can hold besides its transmit ring, and the largest default ring.
+/**
+ * The messages that one stream can hold besides its transmit ring, and the largest default ring.
  */
 #define STREAM_MBUFS 2048u
 #define TX_RING_DEFAULT_MAX 2048u

@@ -119,7 +119,8 @@ struct perf_mode {
 	bool uses_libringpost;
 	bool fan_out;	/**< Each operation completes once for each of the --watchers. */
 	bool generates; /**< The mode sends generated frames, with or without --tx-first. */
-	/** After `stop`, the mode waits for its frames in flight, and then sets `finished` itself.
+	/**
+	 * After `stop`, the mode waits for its frames in flight, and then sets `finished` itself.
 	 */
 	bool drains;
 	/** Starts a run. Returns 0, or a negative value and usually sets run->why. */

@@ -19,15 +19,17 @@
 #define NAME_BYTES 64
 #define REQUEST_BYTES 256
 
-/** The states of a run, in order. The mode nats goes from PHASE_CONNECTING to PHASE_RUNNING, and
- * ends there. */
+/**
+ * The states of a run, in order. The mode nats goes from PHASE_CONNECTING to PHASE_RUNNING, and
+ * ends there.
+ */
 enum phase {
 	PHASE_CONNECTING,
 	PHASE_CREATING_STREAM,
 	PHASE_CREATING_CONSUMER,
 	PHASE_RUNNING,
-	PHASE_EMPTYING, /**< Asking for the stream's state, until the server has processed all acks.
-			 */
+	/** Asking for the stream's state, until the server has processed all acks. */
+	PHASE_EMPTYING,
 	PHASE_DELETING,
 };
 

@@ -46,7 +46,8 @@ struct state {
 	/** Completions with equal times, which are recorded together. */
 	struct times completed;
 	uint64_t completed_count, completed_ns;
-	/** For the mode publish: the times of each message by its number, or zeros once confirmed.
+	/**
+	 * For the mode publish: the times of each message by its number, or zeros once confirmed.
 	 */
 	struct times unconfirmed[UNCONFIRMED_MAX];
 };
@@ -199,8 +200,10 @@ static void on_consumed(struct perf_run *r, const struct rp_client_event *e, uin
 
 	if (r->pace.begin_ns == 0)
 		perf_run_pace(r, now_ns);
-	/* A message from before the measured window, or from another clock, counts without a
-	 * latency. */
+	/*
+	 * A message from before the measured window, or from another clock, counts without
+	 * a latency.
+	 */
 	if (read_times(r->state, e, &times) && perf_pace_in_window(&r->pace, times.planned_ns)) {
 		complete(r, times, now_ns);
 	} else if (perf_pace_in_window(&r->pace, now_ns)) {

@@ -99,7 +99,8 @@ static void take_sample(struct perf_run *r, struct rp_client *client)
 		perf_run_fail(r, "the consumer that was to be killed did not get its message");
 		return;
 	}
-	/* The victim's prefetch is used up, so a second message proves that this consumer is ready.
+	/*
+	 * The victim's prefetch is used up, so a second message proves that this consumer is ready.
 	 */
 	consumer = take_one(r, client, 2, &e);
 	if (consumer)

@@ -68,7 +68,8 @@ static struct conns_conn *next_connection(struct conns *cs)
 	return &cs->all[index];
 }
 
-/* Sends the due messages, and skips connections without send space. Returns true if any was sent.
+/*
+ * Sends the due messages, and skips connections without send space. Returns true if any was sent.
  */
 static bool send_batch(struct conns *cs, uint64_t now_ns)
 {

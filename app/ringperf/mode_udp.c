@@ -51,7 +51,8 @@ static int udp_begin(struct perf_run *r, uint64_t now_ns)
 	return 0;
 }
 
-/* Copies the stamp of a frame with or without a VLAN tag. Returns false if the frame is too short.
+/*
+ * Copies the stamp of a frame with or without a VLAN tag. Returns false if the frame is too short.
  */
 static bool read_stamp(const struct rte_mbuf *m, struct perf_stamp *stamp)
 {

@@ -90,8 +90,8 @@ struct perf_options {
 	uint32_t cpu; /**< CPU of the first polling lcore, or RP_EAL_CPU_ANY. */
 	uint32_t lcores;
 	uint32_t lcore_cpus[PERF_LCORES_MAX]; /**< The CPU of each lcore, beginning with `cpu`. */
-	cpu_set_t
-		listed_cpus; /**< The CPUs of -l or -c that the main thread leaves to the lcores. */
+	/** The CPUs of -l or -c that the main thread leaves to the lcores. */
+	cpu_set_t listed_cpus;
 	cpu_set_t main_cpus; /**< CPUs of the main thread; empty means any. */
 	enum rp_eal_hugepages hugepages;
 	uint32_t memory_mib; /**< The least memory for EAL. */

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Schedules the operations of a run and records their latencies. pace.h explains the method.
- */
+/* Schedules the operations of a run and records their latencies. pace.h explains the method. */
 
 #include <math.h>
 #include <string.h>

@@ -136,7 +136,8 @@ bool perf_pace_in_window(const struct perf_pace *p, uint64_t now_ns);
  */
 bool perf_pace_over(const struct perf_pace *p, uint64_t now_ns);
 
-/** Shortens the measured window if the run has ended early, so that the achieved rate is correct.
+/**
+ * Shortens the measured window if the run has ended early, so that the achieved rate is correct.
  */
 void perf_pace_end(struct perf_pace *p, uint64_t now_ns);
 

@@ -163,7 +163,8 @@ int perf_ports_create(struct perf_ports *p, const struct perf_options *o, char *
 
 void perf_ports_destroy(struct perf_ports *p)
 {
-	/* A port holds forwarded mbufs of its pair, which must return before their pool is freed.
+	/*
+	 * A port holds forwarded mbufs of its pair, which must return before their pool is freed.
 	 */
 	for (unsigned i = 0; i < p->stream_count; i++)
 		if (p->streams[i].tx_port != p->streams[i].rx_port) {

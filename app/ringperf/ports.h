@@ -80,6 +80,7 @@ void perf_ports_print_xstats(const struct perf_ports *p, unsigned port);
 /** Resets the device's counters and the driver's extended statistics. */
 void perf_ports_reset_device_stats(const struct perf_ports *p, unsigned port);
 
-/** Returns the name of the DPDK driver. rp_port_info.driver names a driver file, such as generic.
+/**
+ * Returns the name of the DPDK driver. rp_port_info.driver names a driver file, such as generic.
  */
 const char *perf_ports_driver_name(const struct perf_ports *p, unsigned port);

@@ -41,8 +41,8 @@ struct queues {
  * Connects to the node at --socket. Call queues_close() even after a failure. The names of the
  * queues consist of --queue, a suffix, and a number if there are several --queues.
  *
- * @param q A zeroed object, of which the caller has set `run`, `ops` and perhaps
- * `further_consumers`.
+ * @param q A zeroed object, of which the caller has set `run`, `ops` and
+ *   perhaps `further_consumers`.
  * @param publish_suffix Selects the queues to publish to, or NULL for none.
  * @param consume_suffix Selects the queues to consume from, or NULL for none.
  * @param prefetch The most unacked messages of each consumer.

@@ -1,9 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/*
- * The JSON form of the result of a mode.
- */
+/* The JSON form of the result of a mode. */
 
 #include <stdio.h>
 

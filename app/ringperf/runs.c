@@ -176,8 +176,10 @@ static int run_with_sockets(struct perf_host *h)
 	return status;
 }
 
-/* Returns true if a mode that handles frames would lose frames or measured time by starting without
- * a link. */
+/*
+ * Returns true if a mode that handles frames would lose frames or measured time by starting without
+ * a link.
+ */
 static bool needs_link(const struct perf_options *o)
 {
 	return o->tx_first || o->mode->measures || o->rate > 0 ||

@@ -30,8 +30,8 @@ static struct {
 	bool quit;
 	unsigned load_depth;
 	bool stopped[PERF_PORTS_MAX]; /**< The ports that `port stop` has stopped. */
-	struct perf_forward
-		cleared[PERF_STREAMS_MAX]; /**< The counters at `clear fwd stats all`. */
+	/** The counters at `clear fwd stats all`. */
+	struct perf_forward cleared[PERF_STREAMS_MAX];
 } shell;
 
 static bool execute(const char *line);

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The timing of the lcore's loop iterations, and the idle policy. See worker.h.
- */
+/* The timing of the lcore's loop iterations, and the idle policy. See worker.h. */
 
 #include <poll.h>
 #include <time.h>

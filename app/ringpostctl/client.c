@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The connection to the node, the login, and blocking unary calls; see client.h.
- */
+/* The connection to the node, the login, and blocking unary calls; see client.h. */
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -64,7 +64,8 @@ struct client {
 	uint64_t pause_end_ns; /**< In FAILOVER_PAUSING. */
 	/** The caller of client_fail_over() clears the outage when its work has resumed. */
 	struct outage outage;
-	/** The txns write back saved keys, which the node then stores without judging them again.
+	/**
+	 * The txns write back saved keys, which the node then stores without judging them again.
 	 */
 	bool restores;
 	/** The removal of a member may strand the last copy of a durable queue. */

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Selects the nodes that a command covers, and calls them; see cluster.h.
- */
+/* Selects the nodes that a command covers, and calls them; see cluster.h. */
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -196,7 +194,8 @@ static uint64_t dispatcher_at(struct cluster *cluster, struct member *m, const c
 /* Returns the dispatcher that `*m` names, or 0 after printing that no member knows the queue. */
 static uint64_t first_dispatcher(struct cluster *cluster, const char *queue, struct member **m)
 {
-	/* The first node usually knows the queue, but zones and replication lag can hide a queue.
+	/*
+	 * The first node usually knows the queue, but zones and replication lag can hide a queue.
 	 */
 	for (*m = cluster->members; *m < cluster->members + cluster->count; ++*m) {
 		uint64_t node = dispatcher_at(cluster, *m, queue);

@@ -26,8 +26,8 @@ struct member {
 struct cluster {
 	struct client *client;
 	Ringpost__V1__NodesReply *nodes;
-	struct member
-		*members; /**< The connected node comes first if the command covers that node. */
+	/** The connected node comes first if the command covers that node. */
+	struct member *members;
 	size_t count;
 	/** --node or --local was given, so the command shows the view of its only member. */
 	bool restricted;
@@ -45,8 +45,8 @@ int cluster_select_node(struct client *c, const char *name);
  * Directs all further calls to the dispatcher of a queue, and loads the names of the nodes. With
  * --node or --local, the function keeps the current node.
  *
- * @return 0, or 1 after printing that the queue does not exist or that its dispatcher did not
- * answer.
+ * @return 0, or 1 after printing that the queue does not exist or that its dispatcher did
+ *   not answer.
  */
 int cluster_select_dispatcher(struct client *c, const struct options *o, const char *queue);
 

@@ -54,7 +54,8 @@ static void on_watch_message(
 		x->outage_reported = false;
 		x->client->outage = (struct outage){0};
 	} else if (r->header) {
-		/* The watch has not asked for progress notifications, so there is no other cause.
+		/*
+		 * The watch has not asked for progress notifications, so there is no other cause.
 		 */
 		x->forgotten = true;
 		x->resume_revision = r->header->revision;
@@ -198,7 +199,8 @@ int consumer_leave(struct consumer *x)
 	bool failed = x->state == CONSUMER_FAILED;
 	struct response a;
 
-	/* The delete ends the watch, which is no news. After a failed delete, the consumer expires.
+	/*
+	 * The delete ends the watch, which is no news. After a failed delete, the consumer expires.
 	 */
 	x->state = CONSUMER_FAILED;
 	q.key = bytes_of(x->key);

@@ -33,8 +33,9 @@ static const char *const shared_options[] = {"auth.required", "auth.token", "del
 
 /** What the comparisons need to know about a node. */
 struct facts {
-	/** The node's wall clock minus this program's monotonic clock, and the error of that
-	 * figure. */
+	/**
+	 * The node's wall clock minus this program's monotonic clock, and the error of that figure.
+	 */
 	int64_t clock_us, clock_error_us;
 	json_t *options; /**< The shared options, by path. */
 };
@@ -123,7 +124,8 @@ static json_t *options_extract(char *yaml)
 	return options;
 }
 
-/* Returns true if a comparison of `a` with `b` reports the option. A missing list item counts once.
+/*
+ * Returns true if a comparison of `a` with `b` reports the option. A missing list item counts once.
  */
 static bool differs(json_t *a, json_t *b, const char *path)
 {

@@ -1,9 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/*
- * JSON output for --json. The schemas in docs/reference/schema/ describe each document.
- */
+/* JSON output for --json. The schemas in docs/reference/schema/ describe each document. */
 
 #include <stdint.h>
 

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Fetches and merges the lists of several nodes; see listing.h.
- */
+/* Fetches and merges the lists of several nodes; see listing.h. */
 
 #include <stdlib.h>
 

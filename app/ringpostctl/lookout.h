@@ -12,11 +12,11 @@
 #include "client.h"
 
 enum lookout_state {
-	LOOKOUT_IDLE,	    /**< The connected node is ready. */
-	LOOKOUT_PAUSING,    /**< The timer runs until the next round of probes. */
-	LOOKOUT_PROBING,    /**< The candidate has not answered yet. */
-	LOOKOUT_CONFIRMING, /**< The candidate is ready, and the connected node may be about to
-			       follow. */
+	LOOKOUT_IDLE,	 /**< The connected node is ready. */
+	LOOKOUT_PAUSING, /**< The timer runs until the next round of probes. */
+	LOOKOUT_PROBING, /**< The candidate has not answered yet. */
+	/** The candidate is ready, and the connected node may be about to follow. */
+	LOOKOUT_CONFIRMING,
 };
 
 /** A zeroed struct can be started, stepped or stopped. All fields are private. */

@@ -113,7 +113,8 @@ static int require_absence(struct client *c, uint64_t id, const char *name)
 	return is_running;
 }
 
-/* Returns true if a node with the name or the first peer URL of a removed member has added itself.
+/*
+ * Returns true if a node with the name or the first peer URL of a removed member has added itself.
  */
 static bool has_successor(struct client *c, const Etcdserverpb__Member *old)
 {

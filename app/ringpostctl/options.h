@@ -23,8 +23,8 @@ struct options {
 	bool help, help_all, version;
 	char *endpoints, *user, *password, *cacert, *cert, *key;
 	bool skip_verify;
-	bool skip_verify_given; /**< the command line has the option, so the environment is ignored
-				 */
+	/** the command line has the option, so the environment is ignored */
+	bool skip_verify_given;
 	bool tls_flag; /**< a TLS option comes from the command line and not from the environment */
 	uint64_t dial_timeout_ns, command_timeout_ns;
 	char *node;
@@ -54,9 +54,9 @@ struct options {
 	char **headers; /**< the array is allocated */
 	uint32_t header_count, slots;
 
-	int argc;    /**< the number of the command's positional arguments */
-	char **argv; /**< the positional arguments; the array is allocated, the strings are main()'s
-		      */
+	int argc; /**< the number of the command's positional arguments */
+	/** the positional arguments; the array is allocated, the strings are main()'s */
+	char **argv;
 };
 
 /**

@@ -33,9 +33,7 @@
 #define RATES_S 0.5
 /** The default of --count for dead letters and jobs. */
 #define LIST_COUNT 100
-/**
- * A replay gets its response only after the destination of every message has responded.
- */
+/** A replay gets its response only after the destination of every message has responded. */
 #define CLEAR_TIMEOUT_NS (600 * RP_NS_PER_S)
 /** The number of bytes of a value that a table shows. */
 #define VALUE_SHOWN 60
@@ -873,7 +871,8 @@ static int dead_letters_check(struct client *c, char *queue)
 
 int dead_letters_drop(struct client *c, const struct options *o)
 {
-	/* An operator may name the original queue by mistake, whose backlog a purge would destroy.
+	/*
+	 * An operator may name the original queue by mistake, whose backlog a purge would destroy.
 	 */
 	if (cluster_select_dispatcher(c, o, o->argv[0]) != 0 ||
 		dead_letters_check(c, o->argv[0]) != 0)

@@ -16,8 +16,8 @@ struct readiness {
 	uint32_t slots;		/**< The result of the last check. */
 	bool has_result;
 	struct child child;
-	uint64_t
-		due_ns; /**< The timeout of a check that runs, or else the start of the next one. */
+	/** The timeout of a check that runs, or else the start of the next one. */
+	uint64_t due_ns;
 	char output[32]; /**< The start of the check's standard output, with a terminating NUL. */
 };
 

@@ -65,9 +65,7 @@ enum stage {
 	STAGE_COUNT
 };
 
-/*
- * A version of a key. `order` is the version's position in the file, which is in revision order.
- */
+/* A version of a key. `order` is the version's position in the file, which is in revision order. */
 struct item {
 	Mvccpb__KeyValue *kv;
 	uint64_t order;
@@ -327,7 +325,8 @@ static void grant(struct client *c, const struct lease *l, struct response *a)
 	free(a->data);
 }
 
-/* Grants the leases that keys refer to. `*lost` counts the keys whose lease could not be granted.
+/*
+ * Grants the leases that keys refer to. `*lost` counts the keys whose lease could not be granted.
  */
 static void grant_all(struct client *c, struct keys *k, size_t *lost)
 {
@@ -538,7 +537,8 @@ static size_t count_nodes(struct client *c)
 	return count;
 }
 
-/* Makes a call whose response has nothing of interest. Returns 0, or 1 after printing the failure.
+/*
+ * Makes a call whose response has nothing of interest. Returns 0, or 1 after printing the failure.
  */
 static int write_call(struct client *c, const char *path, const ProtobufCMessage *request,
 	const ProtobufCMessageDescriptor *response, struct rp_span queue)
@@ -551,8 +551,10 @@ static int write_call(struct client *c, const char *path, const ProtobufCMessage
 	return 0;
 }
 
-/* Checks that the cluster can take the messages with the definitions of `k`, and plans their
- * places. */
+/*
+ * Checks that the cluster can take the messages with the definitions of `k`, and plans
+ * their places.
+ */
 static int prepare_queues(struct client *c, const struct keys *k, struct restore_queues *r)
 {
 	struct rp_catalog definitions = {0};
@@ -701,8 +703,10 @@ static int check_cluster(struct client *c, const struct restore_queues *r, enum 
 	return 1;
 }
 
-/* Puts the keys, with definitions that accept the messages in place of those from `first_obstacle`
- * on. */
+/*
+ * Puts the keys, with definitions that accept the messages in place of those from
+ * `first_obstacle` on.
+ */
 static int put_first_keys(
 	struct client *c, const struct keys *k, size_t first_obstacle, size_t nodes)
 {

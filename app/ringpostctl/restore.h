@@ -88,7 +88,8 @@ struct restore_queues {
 	size_t cluster_queue_count; /**< The durable queues of the cluster. */
 };
 
-/** Formats the name of a queue for the terminal. The result lives until the enclosing block ends.
+/**
+ * Formats the name of a queue for the terminal. The result lives until the enclosing block ends.
  */
 #define QUEUE_TEXT(name)                                         \
 	rp_escape((char[RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX)]){0}, \

@@ -238,7 +238,8 @@ static int import(struct client *c, const Ringpost__V1__ImportRequest *request,
 	return 0;
 }
 
-/* Calls Admin.Place with the queue's nodes. Returns the reply, or NULL after printing the failure.
+/*
+ * Calls Admin.Place with the queue's nodes. Returns the reply, or NULL after printing the failure.
  */
 static Ringpost__V1__PlaceReply *place_call(struct client *c, struct saved_queue *q)
 {
@@ -345,7 +346,8 @@ static int predict_storage(struct client *c, const struct restore_queues *r, str
 	q->durability = policy.durability;
 	q->copies = rp_queue_policy_copies(&policy, RP_DURABLE_NODES_MAX);
 
-	/* The durability has come from a pattern, a policy or another queue, which is not restored.
+	/*
+	 * The durability has come from a pattern, a policy or another queue, which is not restored.
 	 */
 	if (r->selection_count > 0 && !is_chosen && q->durability < q->saved_durability) {
 		fprintf(stderr,

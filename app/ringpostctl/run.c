@@ -157,7 +157,8 @@ static void output_write(struct request *r, struct rp_span rest)
 	}
 }
 
-/* Appends a JSON string to the terminated `text`, without control characters other than line feeds.
+/*
+ * Appends a JSON string to the terminated `text`, without control characters other than line feeds.
  */
 static void text_append(char *text, size_t size, struct rp_span value)
 {
@@ -264,7 +265,8 @@ static void reply_queue_choose(
 {
 	snprintf(name, RP_NAME_BYTES_MAX + 1, "reply.%.100s%s%s", c->user ?: "", c->user ? "." : "",
 		uuid);
-	/* A team that owns a prefix of queue names also owns every extension of its queue's name.
+	/*
+	 * A team that owns a prefix of queue names also owns every extension of its queue's name.
 	 */
 	if (is_denied(c, name, uuid))
 		snprintf(name, RP_NAME_BYTES_MAX + 1, "%.200s.reply.%s", queue, uuid);
@@ -289,7 +291,8 @@ int run(struct client *c, const struct options *o)
 		request_run(&r);
 		if (r.line_open && isatty(STDOUT_FILENO))
 			fputc('\n', stderr);
-		/* Without a node, the job is cancelled when its reply queue has lost the consumer.
+		/*
+		 * Without a node, the job is cancelled when its reply queue has lost the consumer.
 		 */
 		if (r.may_exist && c->ready)
 			key_delete(c, bytes_of(r.key));

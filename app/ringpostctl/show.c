@@ -23,9 +23,7 @@
 /** A slow start threshold at or above this value has never been lowered. */
 #define SSTHRESH_UNSET (UINT32_MAX / 2)
 
-/*
- * Creates the root object, with the number of entries that did not fit into the response.
- */
+/* Creates the root object, with the number of entries that did not fit into the response. */
 static json_t *show_head(const char *kind, uint64_t node, uint32_t omitted)
 {
 	json_t *root = json_head(kind, node);

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The command `stats`, which prints the node's metrics.
- */
+/* The command `stats`, which prints the node's metrics. */
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -66,9 +64,7 @@ static void print_text(const Ringpost__V1__StatsReply *r)
 	}
 }
 
-/*
- * Converts labels in the exposition format, name="value",name="value", to a JSON object.
- */
+/* Converts labels in the exposition format, name="value",name="value", to a JSON object. */
 static json_t *labels_json(const char *labels)
 {
 	json_t *o = json_object();

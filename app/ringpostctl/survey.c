@@ -80,7 +80,8 @@ static void read_queues(struct survey *s, struct rp_raft *raft)
 		qsort(s->queues.data, queue_count(s), sizeof(queue), uid_order);
 }
 
-/* Loads the member as a start would, but never runs it. Returns NULL if the contents are damaged.
+/*
+ * Loads the member as a start would, but never runs it. Returns NULL if the contents are damaged.
  */
 static struct rp_raft *read_raft(struct survey *s, const struct rp_raft_stored *stored)
 {

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Collects the rows of a table and prints them with aligned columns; see table.h.
- */
+/* Collects the rows of a table and prints them with aligned columns; see table.h. */
 
 #include <inttypes.h>
 #include <locale.h>

@@ -1,9 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/*
- * Text tables with aligned columns, and short formats for nodes, sizes and durations.
- */
+/* Text tables with aligned columns, and short formats for nodes, sizes and durations. */
 
 #include <stdbool.h>
 #include <stddef.h>

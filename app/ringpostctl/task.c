@@ -482,7 +482,8 @@ static void list_print(const json_t *tasks)
 	}
 }
 
-/* Appends the selected tasks to the array `tasks`, and stores the answering node. Returns 0 or 1.
+/*
+ * Appends the selected tasks to the array `tasks`, and stores the answering node. Returns 0 or 1.
  */
 static int list_fetch(struct client *c, json_t *tasks, uint64_t *node)
 {

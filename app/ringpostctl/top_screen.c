@@ -346,8 +346,10 @@ void top_screen_draw(struct top_screen *s, struct top_sample *l)
 	}
 	top_sort(l, s->choice);
 	fputs("\x1b[H", stdout);
-	/* Five lines are headings, and the last line stays empty so that the screen does not
-	 * scroll. */
+	/*
+	 * Five lines are headings, and the last line stays empty so that the screen does
+	 * not scroll.
+	 */
 	page_write(&p, l, s->choice, rows > 6 ? rows - 6 : 1);
 	fputs("\x1b[J", stdout);
 	fflush(stdout);

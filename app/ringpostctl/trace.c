@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The command `trace`, which prints the timeline of a message as its dispatcher recorded it.
- */
+/* The command `trace`, which prints the timeline of a message as its dispatcher recorded it. */
 
 #include <inttypes.h>
 #include <stdio.h>

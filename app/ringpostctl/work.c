@@ -534,7 +534,8 @@ static void delivery_step(struct delivery *d)
 	}
 }
 
-/* Works until a signal has arrived and all deliveries have ended. Returns 1 if it had to give up.
+/*
+ * Works until a signal has arrived and all deliveries have ended. Returns 1 if it had to give up.
  */
 static int worker_run(struct worker *w)
 {

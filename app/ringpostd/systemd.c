@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Sends the notifications that systemd.h describes.
- */
+/* Sends the notifications that systemd.h describes. */
 
 #include <inttypes.h>
 #include <string.h>

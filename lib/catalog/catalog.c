@@ -22,7 +22,8 @@ struct catalog_node {
 	union {
 		/* In RP_CATALOG_ALL: the definitions of this subtree. */
 		struct rp_catalog_census census;
-		/* In the other indexes: the place of the entry's subject in the definition's text.
+		/*
+		 * In the other indexes: the place of the entry's subject in the definition's text.
 		 */
 		struct subject_place {
 			uint32_t offset, length;
@@ -486,7 +487,8 @@ static bool is_in(const struct rp_definition *d, enum rp_catalog_index index)
 	return index == RP_CATALOG_ALL || (d->dead_letter && d->dead_letter[0]);
 }
 
-/* Adds or deletes the entries for the subjects or the filters of a definition, which may be NULL.
+/*
+ * Adds or deletes the entries for the subjects or the filters of a definition, which may be NULL.
  */
 static void store_subjects(struct rp_catalog *c, struct rp_definition *d, bool deletes)
 {
@@ -642,7 +644,8 @@ void rp_catalog_resolve(
 		out->policy = *configured;
 	out->policy.quota = rp_catalog_quota(c, queue);
 	out->is_defined |= out->policy.quota != NULL;
-	/* A pattern can match its own dead-letter queue, whose messages would circulate for ever.
+	/*
+	 * A pattern can match its own dead-letter queue, whose messages would circulate for ever.
 	 */
 	if (out->policy.dead_letter && rp_span_is(queue, out->policy.dead_letter)) {
 		out->policy.dead_letter = NULL;

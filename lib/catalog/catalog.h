@@ -29,10 +29,10 @@ enum rp_catalog_index {
 	RP_CATALOG_PATTERNS, /**< The patterns, from the longest to the shortest. */
 	RP_CATALOG_QUOTAS,
 	RP_CATALOG_PARTIAL, /**< The definitions with ignored settings. */
-	RP_CATALOG_DURABLE, /**< The definitions and patterns with a durability other than memory.
-			     */
-	RP_CATALOG_DEAD_LETTERS, /**< The definitions with dead_letter, in the order of that field.
-				  */
+	/** The definitions and patterns with a durability other than memory. */
+	RP_CATALOG_DURABLE,
+	/** The definitions with dead_letter, in the order of that field. */
+	RP_CATALOG_DEAD_LETTERS,
 	/** Each subject of each stream, in the order of the subjects. */
 	RP_CATALOG_SUBJECTS,
 	/** Each filter of each consumer group, in the order of the queues and then the filters. */
@@ -49,8 +49,8 @@ struct rp_catalog {
 	const struct rp_queue_policy *policies;
 	uint32_t policy_count;
 	uint64_t version; /**< The number of changes. */
-	uint64_t
-		stream_version; /**< The last change of RP_CATALOG_STREAMS, or the last deletion. */
+	/** The last change of RP_CATALOG_STREAMS, or the last deletion. */
+	uint64_t stream_version;
 	/** What has been put or deleted since the previous snapshot. A key may occur repeatedly. */
 	struct rp_definition **changed;
 	uint32_t changed_count;
@@ -72,8 +72,7 @@ void rp_catalog_set_policies(
 /** Returns the policy that applies to a queue, or NULL. */
 const struct rp_queue_policy *rp_catalog_policy(const struct rp_catalog *c, struct rp_span queue);
 
-/** Returns a catalog with the same contents and no changes. Release it with rp_catalog_fini().
- */
+/** Returns a catalog with the same contents and no changes. Release it with rp_catalog_fini(). */
 struct rp_catalog rp_catalog_copy(struct rp_catalog *c);
 
 /** Works as rp_catalog_copy(), but moves the list of changes to the result. */
@@ -154,7 +153,8 @@ struct rp_catalog_settings {
 	bool is_defined; /**< A definition, a pattern or a quota applies to the queue. */
 	/** The policy that matches the queue, or NULL. Unless `is_defined`, it equals `policy`. */
 	const struct rp_queue_policy *configured;
-	/** The definition that supplies each field, or NULL for the configuration or the default.
+	/**
+	 * The definition that supplies each field, or NULL for the configuration or the default.
 	 */
 	const struct rp_definition *sources[RP_FIELD_COUNT];
 	uint32_t inherited; /**< Has bit i if field i comes from another queue; see inherit.h. */

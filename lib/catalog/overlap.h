@@ -18,8 +18,8 @@
  * Searches for a pattern of another definition that matches some subject of `wanted.subject`.
  *
  * @param wanted A valid pattern of at most 255 bytes, and the path of the definition whose own
- * patterns do not count. With a `queue`, the search covers the filters of that queue's consumer
- * groups. Otherwise the search covers the subjects of all streams.
+ *   patterns do not count. With a `queue`, the search covers the filters of that queue's consumer
+ *   groups. Otherwise the search covers the subjects of all streams.
  * @param work The work that is left, in about the cost of comparing a byte. The function subtracts
  *   its cost, and gives up when the value is negative.
  * @param found Receives the path of the other definition, which is valid as long as the catalog.

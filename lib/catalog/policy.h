@@ -39,12 +39,15 @@ enum rp_queue_durability {
 struct rp_queue_policy {
 #define RP_FIELD(name, member, ctype, ...) ctype member;
 #include <catalog/fields.def>
-	/** A source of the settings asks for the default number of copies, which `copies` may
-	 * exceed. */
+	/**
+	 * A source of the settings asks for the default number of copies, which `copies`
+	 * may exceed.
+	 */
 	bool default_copies;
 	bool is_stream;	       /**< The queue's own definition has NATS subjects. */
 	bool is_being_removed; /**< The queue's own definition has RP_DEFINITION_REMOVING. */
-	/** In a policy of the configuration, a glob pattern. The first policy that matches applies.
+	/**
+	 * In a policy of the configuration, a glob pattern. The first policy that matches applies.
 	 */
 	const char *match;
 	const struct rp_quota *quota; /**< The quota that covers the queue, or NULL. */

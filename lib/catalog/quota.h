@@ -76,7 +76,8 @@ static inline void rp_quota_count_refusal(
 	__atomic_fetch_add(&quota->usage->refusals[resource], 1, __ATOMIC_RELAXED);
 }
 
-/** Returns true, and counts a refusal, if `amount` more would exceed a limit. `quota` may be NULL.
+/**
+ * Returns true, and counts a refusal, if `amount` more would exceed a limit. `quota` may be NULL.
  */
 static inline bool rp_quota_refuses(
 	const struct rp_quota *quota, enum rp_quota_resource resource, int64_t amount)

@@ -279,7 +279,8 @@ static inline int64_t rp_client_publish_message(
 
 /** The settings of a consumer. Zero selects the default of each field. */
 struct rp_client_subscription {
-	/** The most unacked messages. The default is the queue's policy, or 256 messages or 1 job.
+	/**
+	 * The most unacked messages. The default is the queue's policy, or 256 messages or 1 job.
 	 */
 	uint32_t prefetch;
 	const char *match;	  /**< The consumer gets only message keys with this prefix. */

@@ -34,7 +34,8 @@ struct client_pending {
 	uint32_t count;	 /**< 0 while the tag is free. */
 	enum rp_client_event_type result;
 	struct rp_list link; /**< In rp_client.free_tags, or else in rp_client.used_tags. */
-	/** For chunks: their share of client_job.unconfirmed_bytes, their consumer and their job.
+	/**
+	 * For chunks: their share of client_job.unconfirmed_bytes, their consumer and their job.
 	 */
 	uint32_t credit_bytes, consumer;
 	uint64_t message_id;

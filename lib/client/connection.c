@@ -35,7 +35,8 @@ void client_wake_node(struct rp_client *c, uint32_t moved)
 		eventfd_write(c->doorbell, 1);
 }
 
-/* Shortens a pause by up to half, so that the clients of a restarted node do not return in waves.
+/*
+ * Shortens a pause by up to half, so that the clients of a restarted node do not return in waves.
  */
 static uint64_t with_jitter(const struct rp_client *c, uint64_t pause_ns)
 {

@@ -170,7 +170,8 @@ struct rp_durable_io {
 	uint64_t offset;
 	uint8_t *data;
 	uint32_t bytes;
-	/** The owner sets the number of bytes that a read has delivered before the end or an error.
+	/**
+	 * The owner sets the number of bytes that a read has delivered before the end or an error.
 	 */
 	uint32_t read_bytes;
 	/** The owner sets this flag if a read has failed for a reason other than damage. */

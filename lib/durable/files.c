@@ -140,7 +140,8 @@ static bool is_same_file(const struct rp_durable_file *a, const struct rp_durabl
 /* Writes the name of a file to `name`, and returns `name`. */
 static const char *file_name(char name[NAME_BYTES], uint32_t shard, struct rp_durable_file file)
 {
-	/* The name of a queue's file has no shard, so the file survives a change of their number.
+	/*
+	 * The name of a queue's file has no shard, so the file survives a change of their number.
 	 */
 	if (file.kind == RP_DURABLE_HEAD)
 		snprintf(name, NAME_BYTES, "%u.range", shard);
@@ -719,7 +720,8 @@ static int do_sync(struct worker *w)
 	w->has_closed_dirty_file = false;
 	memset(w->has_new_name, 0, sizeof(w->has_new_name));
 	w->group_bytes = 0;
-	/* Only the present log file stays open, because a descriptor keeps a deleted file's space.
+	/*
+	 * Only the present log file stays open, because a descriptor keeps a deleted file's space.
 	 */
 	for (uint32_t i = w->written_count; i > 0; i--) {
 		struct open_file *written = &w->written[i - 1];
@@ -816,8 +818,10 @@ static bool is_transient(int rc)
 	return rc == -EMFILE || rc == -ENFILE || rc == -ENOMEM;
 }
 
-/* Performs an operation other than a read, and repeats it after a transient error until the node
- * stops. */
+/*
+ * Performs an operation other than a read, and repeats it after a transient error until the
+ * node stops.
+ */
 static int do_io_patiently(struct worker *w, struct rp_durable_io *io)
 {
 	struct rp_durable_files *f = w->files;
@@ -942,7 +946,8 @@ uint64_t rp_durable_files_longest_write_ns(struct rp_durable_files *f)
 
 /* ---- Directories ---- */
 
-/* Opens a directory, and creates the directory if necessary. After an error, dir->fd is negative.
+/*
+ * Opens a directory, and creates the directory if necessary. After an error, dir->fd is negative.
  */
 static int directory_open(struct directory *dir, const struct directory *parent, const char *name)
 {
@@ -1175,7 +1180,8 @@ static void rewrite_emit(void *ctx, uint32_t shard, uint64_t file, struct rp_spa
 	report_progress(r->files, bytes.length);
 }
 
-/* Implements splitter_ops.damaged. The old log must stay complete until the new generation exists.
+/*
+ * Implements splitter_ops.damaged. The old log must stay complete until the new generation exists.
  */
 static void rewrite_damaged(void *ctx, uint64_t file)
 {
@@ -1428,8 +1434,10 @@ struct rp_durable_files *rp_durable_files_open(
 				.role = role,
 				.reading.fd = -1,
 				.sync_fd = -1};
-			/* Even after an error, each worker must be fit for
-			 * rp_durable_files_close(). */
+			/*
+			 * Even after an error, each worker must be fit
+			 * for rp_durable_files_close().
+			 */
 			if (rc != 0 || role == RP_DURABLE_READER)
 				continue;
 			w->sync_fd = open_file(&f->directories[QUEUES], ".", O_RDONLY);

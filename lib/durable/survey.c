@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Lists the copies in the files of a shard that does not run. See survey.h.
- */
+/* Lists the copies in the files of a shard that does not run. See survey.h. */
 
 #include <errno.h>
 

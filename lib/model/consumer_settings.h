@@ -100,7 +100,7 @@ static inline uint32_t rp_consumer_backoff_ms(
  * Validates settings. Valid settings reach another node unchanged.
  *
  * @return NULL if the settings are valid. Otherwise a static text that continues "setting NAME
- * ...", for the first invalid setting.
+ *   ...", for the first invalid setting.
  */
 const char *rp_consumer_settings_fault(const struct rp_consumer_settings *settings);
 

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Parses the JSON line at the start of a dead letter. dead_letter.h describes its purpose.
- */
+/* Parses the JSON line at the start of a dead letter. dead_letter.h describes its purpose. */
 
 #include <string.h>
 
@@ -26,7 +24,8 @@ static bool read_origin(struct rp_span text, char queue[RP_NAME_BYTES_MAX + 1])
 	if (!rp_json_scan_start(&scan, text))
 		return false;
 	while (rp_json_scan_next(&scan) == RP_JSON_MEMBER) {
-		/* "raw" marks a name that was not UTF-8. The head does not hold its original bytes.
+		/*
+		 * "raw" marks a name that was not UTF-8. The head does not hold its original bytes.
 		 */
 		if (rp_json_scan_name_is(&scan, "raw") && scan.rest.length > 0 &&
 			scan.rest.data[0] == 't')

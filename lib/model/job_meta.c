@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Encodes and decodes the binary metadata of a job. job_meta.h gives the layout.
- */
+/* Encodes and decodes the binary metadata of a job. job_meta.h gives the layout. */
 
 #include <base/util/assert.h>
 #include <base/util/bytes.h>

@@ -52,7 +52,8 @@ static const struct escape {
  */
 enum { WHOLE = 1, NEED_1, NEED_2, NEED_3, AFTER_E0, AFTER_ED, AFTER_F0, AFTER_F4 };
 
-/* For each byte, a row with six bits for each state. The bits hold the position of the next state.
+/*
+ * For each byte, a row with six bits for each state. The bits hold the position of the next state.
  */
 #define GO(from, to) (6ull * (to) << 6 * (from))
 #define CONTINUE (GO(NEED_1, WHOLE) | GO(NEED_2, NEED_1) | GO(NEED_3, NEED_2))

@@ -57,7 +57,8 @@ size_t rp_json_string_read(uint8_t *out, size_t size, struct rp_span value);
 /** Copies a value without the white space between its tokens, and returns the length. */
 size_t rp_json_compact(uint8_t *out, struct rp_span value);
 
-/** Returns the size of `bytes` as a JSON string with its quotes, or 0 if the bytes are not UTF-8.
+/**
+ * Returns the size of `bytes` as a JSON string with its quotes, or 0 if the bytes are not UTF-8.
  */
 size_t rp_json_string_size(struct rp_span bytes);
 

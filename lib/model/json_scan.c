@@ -91,7 +91,8 @@ static size_t last_string(const struct rp_json_scan *scan, uint64_t strings)
 		       : scan->last_string;
 }
 
-/* Advances to the next block that may contain a member or the object's end, if such a block exists.
+/*
+ * Advances to the next block that may contain a member or the object's end, if such a block exists.
  */
 static bool next_block(struct rp_json_scan *scan)
 {
@@ -109,7 +110,8 @@ static bool next_block(struct rp_json_scan *scan)
 		classify(scan, block);
 		if (!scan->events)
 			continue;
-		/* The carry from each opening bracket runs to the next bracket, which may be the
+		/*
+		 * The carry from each opening bracket runs to the next bracket, which may be the
 		 * matching closing bracket.
 		 */
 		paired = (scan->opening << 1) + ~(scan->opening | scan->closing);
@@ -205,8 +207,9 @@ static uint32_t take_hex(struct rp_span *text)
 	return code;
 }
 
-/* Reads what follows a backslash. An unknown escape stands for the escaped letter, as in lenient
- * decoders.
+/*
+ * Reads what follows a backslash. An unknown escape stands for the escaped letter, as in
+ * lenient decoders.
  */
 static uint32_t take_escape(struct rp_span *text)
 {

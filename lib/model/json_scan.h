@@ -31,7 +31,8 @@ struct rp_json_scan {
 	/** The current member's name, without the opening quote. */
 	struct rp_span name;
 
-	/* The other fields are private. The masks have one bit for each byte of the current block.
+	/*
+	 * The other fields are private. The masks have one bit for each byte of the current block.
 	 */
 	struct rp_span text;
 	size_t block, next_block; /* Offsets in `text`. */

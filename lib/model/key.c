@@ -391,8 +391,8 @@ struct rp_span rp_route_rule_prefix(struct rp_span prefix, uint8_t buffer[RP_CAN
 	struct rp_writer w = rp_writer_of(buffer, RP_CANONICAL_BYTES_MAX);
 	const uint8_t *rest, *end = prefix.data + prefix.length;
 	size_t head = key_namespace(prefix);
-	struct rp_span
-		parts[4]; /* name, producer or consumer segment, uuid or message_key, remainder */
+	/* name, producer or consumer segment, uuid or message_key, remainder */
+	struct rp_span parts[4];
 	const char *segment;
 	unsigned count;
 

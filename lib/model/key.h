@@ -49,9 +49,7 @@ enum rp_key_kind {
 	 * a further segment, the key names a response chunk of that job.
 	 */
 	RP_KEY_DELIVERED,
-	/**
-	 * /q/{name}/{id}/{key}: etcds's short form of a delivered key, valid for any consumer.
-	 */
+	/** /q/{name}/{id}/{key}: etcds's short form of a delivered key, valid for any consumer. */
 	RP_KEY_DELIVERED_SHORT,
 	/**
 	 * /q/{name}/t/{key}: the task whose id is {key}. A further segment that begins with a

@@ -21,8 +21,8 @@ struct rp_key_interval {
 
 /** A zeroed struct is an empty set. */
 struct rp_key_set {
-	struct rp_key_interval
-		*at; /**< rp_key_set_add() allocates the array, and the owner frees it. */
+	/** rp_key_set_add() allocates the array, and the owner frees it. */
+	struct rp_key_interval *at;
 	uint32_t count, size;
 };
 

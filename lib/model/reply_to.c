@@ -98,7 +98,8 @@ enum rp_reply_to rp_reply_to_read(struct rp_span body, char queue[RP_NAME_BYTES_
 			ttl = ttl || rp_json_scan_name_is(&scan, "ttl_ms");
 			if (!rp_json_scan_name_is(&scan, "reply_to"))
 				continue;
-			/* Some decoders keep the first of several duplicate members, and others
+			/*
+			 * Some decoders keep the first of several duplicate members, and others
 			 * keep the last.
 			 */
 			found = found == RP_REPLY_TO_DEFAULT && rp_json_scan_queue(&scan, queue) > 0

@@ -16,8 +16,8 @@ enum rp_reply_to {
 	RP_REPLY_TO_NONE,    /**< No decoder reads the body as an envelope. */
 	RP_REPLY_TO_DEFAULT, /**< The body is an envelope without reply_to. */
 	RP_REPLY_TO_NAMED,   /**< The body is an envelope that names one queue. */
-	RP_REPLY_TO_UNCLEAR, /**< The body may be an envelope, and decoders may disagree on its
-				queue. */
+	/** The body may be an envelope, and decoders may disagree on its queue. */
+	RP_REPLY_TO_UNCLEAR,
 };
 
 /**

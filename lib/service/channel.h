@@ -6,8 +6,7 @@
  *
  * Each queue lives on the one shard that the hash of its name selects. A shard's channel passes a
  * request for one of its own queues straight to the queue engine, and any other request crosses a
- * ring. The control thread's channel uses the rings. Requests for one queue
- * stay in order.
+ * ring. The control thread's channel uses the rings. Requests for one queue stay in order.
  *
  * Only the service's thread calls a channel, and the callbacks run on that thread. A callback may
  * run before the call that caused it returns.
@@ -15,8 +14,10 @@
 
 #include <queue/queue.h>
 
-/** Tokens, apart from their tag, and handles are below this value, because the shard uses the
- * higher bits. */
+/**
+ * Tokens, apart from their tag, and handles are below this value, because the shard uses the
+ * higher bits.
+ */
 #define RP_QUEUE_CLIENT_ID_LIMIT (1ull << 56)
 
 /** The callbacks of a protocol. Pointers and spans in arguments are valid only during the call. */

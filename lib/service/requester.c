@@ -259,7 +259,8 @@ static void on_reopen_failed(struct submission *s, const struct rp_queue_result 
 	submission_end(s, &own);
 }
 
-/* Handles the result of RP_QUEUE_JOB_OPEN, and goes on to the publish if the job is still wanted.
+/*
+ * Handles the result of RP_QUEUE_JOB_OPEN, and goes on to the publish if the job is still wanted.
  */
 static void on_opened(struct rp_operation *op, const struct rp_queue_result *result)
 {

@@ -389,7 +389,8 @@ static const struct rp_definition *old_get(struct old_definition *old)
 	return old->parsed ? old->parsed : &none;
 }
 
-/* Checks that the client may publish to each queue that `d` newly names, such as its dead_letter.
+/*
+ * Checks that the client may publish to each queue that `d` newly names, such as its dead_letter.
  */
 static const char *check_named_queues(
 	const struct rp_rights *r, struct old_definition *old, const struct rp_definition *d)

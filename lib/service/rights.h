@@ -36,7 +36,8 @@ struct rp_rights {
 /** Makes `rights` borrow a prefix policy, which may be NULL. */
 void rp_rights_set_policy(struct rp_rights *rights, const struct rp_policy *policy);
 
-/** Returns a copy that borrows nothing, with one reference. Aborts if the process is out of memory.
+/**
+ * Returns a copy that borrows nothing, with one reference. Aborts if the process is out of memory.
  */
 struct rp_rights *rp_rights_copy(struct rp_rights from, const char *user);
 
@@ -101,7 +102,7 @@ enum rp_task_access { RP_TASK_ACCESS_SUBMIT, RP_TASK_ACCESS_READ, RP_TASK_ACCESS
  *
  * @param queue, id A valid name and a valid id.
  * @param reads_all Receives true if `access` extends to the task of any user. Otherwise the task's
- * queue checks the submitter; see struct rp_task_ref.
+ *   queue checks the submitter; see struct rp_task_ref.
  */
 const char *rp_rights_check_task(const struct rp_rights *rights, enum rp_task_access access,
 	struct rp_span queue, struct rp_span id, bool *reads_all);
@@ -153,8 +154,10 @@ const char *rp_rights_check_capture(const struct rp_rights *rights, struct rp_sp
 const char *rp_rights_check_definition(const struct rp_rights *rights, struct rp_span key,
 	struct rp_span old, struct rp_span value);
 
-/** Returns true if the error text of a check blames a malformed value instead of the client's
- * rights. */
+/**
+ * Returns true if the error text of a check blames a malformed value instead of the
+ * client's rights.
+ */
 bool rp_rights_blames_value(const char *text);
 
 /**

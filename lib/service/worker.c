@@ -374,7 +374,8 @@ int rp_subscriber_respond(
 	if (rc < 0)
 		return rc;
 	if (!response->result) {
-		/* A refusal may already have gone to the callback, and has then released the job.
+		/*
+		 * A refusal may already have gone to the callback, and has then released the job.
 		 */
 		job = held_find(sub, response->message_id);
 		if (!job)

@@ -144,8 +144,10 @@ static void task_action(struct side *s, enum action action, uint8_t value)
 	}
 	*end++ = id;
 	if (action != SUBSCRIBE && (value & 3) != 0) {
-		/* The three commands from RP_QUEUE_TASK_RETRY on. A listing reads the flags as
-		 * states. */
+		/*
+		 * The three commands from RP_QUEUE_TASK_RETRY on. A listing reads the flags
+		 * as states.
+		 */
 		((struct rp_task_request *)body)->flags = value;
 		submit(s, RP_QUEUE_TASK_RETRY + (value & 3) - 1, body, (size_t)(end - body));
 		return;

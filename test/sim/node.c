@@ -36,7 +36,8 @@ struct rp_queue_proxy_limits sim_limits(const struct sim *s)
 		.message_bytes = s->options.message_bytes_max,
 		.queue_depth = 65536,
 		.queue_bytes = 256 << 20,
-		/* Written chunks count as message memory, so they get the daemon's default share.
+		/*
+		 * Written chunks count as message memory, so they get the daemon's default share.
 		 */
 		.replay_bytes = (s->options.memory_bytes ?: 256u << 20) / 16,
 		.resume_ns = 2 * RP_NS_PER_S,
@@ -578,7 +579,8 @@ void sim_node_free(struct sim_node *n)
 		sim_call_respond(n, w->caller, -1, (struct rp_span){0}, w->token, true);
 		free(w);
 	}
-	/* This is the daemon's order: the durable queues, the queue proxy, and then the datapaths.
+	/*
+	 * This is the daemon's order: the durable queues, the queue proxy, and then the datapaths.
 	 */
 	for (unsigned k = 0; n->sim->hooks.shard_crashing && k < n->options.shards; k++)
 		n->sim->hooks.shard_crashing(n->index, k);

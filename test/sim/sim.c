@@ -342,7 +342,8 @@ static bool drop_if_node_crashed(struct sim *s, struct event *e)
 	return true;
 }
 
-/* Postpones an event of a frozen node until the node resumes. Returns true if the node is frozen.
+/*
+ * Postpones an event of a frozen node until the node resumes. Returns true if the node is frozen.
  */
 static bool postpone_if_frozen(struct sim *s, struct event *e)
 {

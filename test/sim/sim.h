@@ -52,9 +52,9 @@ struct sim_options {
 	unsigned vacant;   /**< The last of the nodes do not exist until sim_replace(). */
 	bool mixed_shards; /**< Each node after the first has one shard more, modulo the maximum. */
 	unsigned links;	   /**< Links in each bundle. 0 means 1. */
-	bool links_auto;   /**< Each node offers a link for each of its shards, in place of `links`.
-			    */
-	unsigned ports;	   /**< Ports of each node; 0 means 1. Port i is connected to switch i. */
+	/** Each node offers a link for each of its shards, in place of `links`. */
+	bool links_auto;
+	unsigned ports; /**< Ports of each node; 0 means 1. Port i is connected to switch i. */
 	unsigned single_port; /**< Bit mask of the nodes that have only the first port. */
 	bool one_subnet;      /**< The switches are connected, and all ports share a subnet. */
 	enum sim_stacks stacks;
@@ -125,9 +125,9 @@ struct sim_job {
 
 /** What a requester remembers, so that the requester can resume its jobs at any node. */
 struct sim_inbox {
-	struct rp_list
-		jobs; /**< The jobs that have not ended. The scenario initializes the list. */
-	bool deaf;    /**< The connection is breaking, so the requester misses its events. */
+	/** The jobs that have not ended. The scenario initializes the list. */
+	struct rp_list jobs;
+	bool deaf; /**< The connection is breaking, so the requester misses its events. */
 
 	/* The simulator maintains the fields below. */
 	struct sim_connection *connection; /**< NULL while the requester is disconnected. */
@@ -194,7 +194,8 @@ struct sim_hooks {
 	void (*tamper)(uint8_t *bytes, size_t length);
 };
 
-/** Makes the simulator check a shard's invariants after every iteration, and not only after some.
+/**
+ * Makes the simulator check a shard's invariants after every iteration, and not only after some.
  */
 void sim_check_always(struct sim *s);
 
@@ -319,7 +320,8 @@ int sim_put_job(struct sim *s, unsigned node, const struct sim_job *job, const c
 /** Cancels the jobs of sim_put_job() with a key. */
 int sim_cancel(struct sim *s, unsigned node, const char *queue, const char *key, uint64_t token);
 
-/** Begins a batch of up to four chunks for the job `id`. The result is valid until the next call.
+/**
+ * Begins a batch of up to four chunks for the job `id`. The result is valid until the next call.
  */
 struct sim_response *sim_response_begin(uint64_t id, uint32_t first_number);
 
@@ -404,7 +406,8 @@ void sim_stop(struct sim *s, unsigned node);
 /** Suspends a node until `until_ns`, as SIGSTOP does. Frames for the node are lost meanwhile. */
 void sim_freeze(struct sim *s, unsigned node, uint64_t until_ns);
 
-/** Returns true if a node runs and accepts consumers: it is not down, frozen, draining or stopping.
+/**
+ * Returns true if a node runs and accepts consumers: it is not down, frozen, draining or stopping.
  */
 bool sim_is_serving(const struct sim *s, unsigned node);
 
@@ -444,7 +447,8 @@ void sim_reset_links(struct sim *s, unsigned node, unsigned other);
 /** Resets the streams on the links from a running node to another node, which stays reachable. */
 void sim_reset_streams(struct sim *s, unsigned node, unsigned other);
 
-/** Gives a node's queue proxy a claim to a queue, as if the node's first shard had made the claim.
+/**
+ * Gives a node's queue proxy a claim to a queue, as if the node's first shard had made the claim.
  */
 void sim_claim(struct sim *s, unsigned node, struct rp_span queue, uint32_t epoch);
 
@@ -487,8 +491,10 @@ uint64_t sim_cycles(const struct sim *s, unsigned node, unsigned shard);
 /** Returns the queue proxy of a running node. A crash invalidates the pointer. */
 struct rp_queue_proxy *sim_queue_proxy(struct sim *s, unsigned node);
 
-/** Schedules a run of a node's queue proxy, and returns the node's time for a call of the queue
- * proxy. */
+/**
+ * Schedules a run of a node's queue proxy, and returns the node's time for a call of the
+ * queue proxy.
+ */
 struct rp_repl_now sim_queue_proxy_wake(struct sim *s, unsigned node);
 
 /**
@@ -523,7 +529,5 @@ unsigned sim_bundles(const struct sim *s, unsigned node);
 /** Returns true if `node` considers all running nodes online, and has a bundle to each of them. */
 bool sim_knows_peers(struct sim *s, unsigned node);
 
-/**
- * Returns true if all nodes consider each other online and all bundles are up.
- */
+/** Returns true if all nodes consider each other online and all bundles are up. */
 bool sim_is_joined(struct sim *s);

@@ -21,7 +21,8 @@
 
 #define NODES 9
 #define TRIPS 20
-/* The value is so much larger than the framing that the traffic shows how often the value crosses.
+/*
+ * The value is so much larger than the framing that the traffic shows how often the value crosses.
  */
 #define VALUE_BYTES 8000
 #define SEC RP_NS_PER_S

@@ -69,7 +69,8 @@ struct heap {
 	size_t count, size;
 };
 
-/** A shard's datapath, the time of its next iteration, and the cycles that the datapath has used.
+/**
+ * A shard's datapath, the time of its next iteration, and the cycles that the datapath has used.
  */
 struct sim_shard {
 	struct rp_datapath *datapath;
@@ -181,7 +182,8 @@ void sim_wake_control(struct sim_node *n, uint64_t at_ns);
 /* Returns the index of the shard that leads a node's bundles. */
 unsigned sim_link_shard(const struct sim_options *o);
 
-/** Creates the queue proxy and the shard datapaths of a node, for the first start or after a crash.
+/**
+ * Creates the queue proxy and the shard datapaths of a node, for the first start or after a crash.
  */
 void sim_node_new(struct sim *s, unsigned index);
 
@@ -194,7 +196,8 @@ void sim_node_start(struct sim_node *n);
 /** Passes the queue proxy the zone rules that correspond to n->isolated. */
 void sim_apply_zone_rules(struct sim_node *n);
 
-/** Destroys the node's queue proxy and datapaths, and fails the gRPC calls that wait at the node.
+/**
+ * Destroys the node's queue proxy and datapaths, and fails the gRPC calls that wait at the node.
  */
 void sim_node_free(struct sim_node *n);
 

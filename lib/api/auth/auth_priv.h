@@ -137,13 +137,16 @@ struct rp_auth {
 	/** The requests that wait for a current store, by the address of their gRPC call. */
 	struct rp_hmap held;
 	struct rp_hash_key hash_key; /**< for the tables of tokens and of lease ids */
-	/** A digest of the password behind `root_hash`. Unlike the hash, it is equal on all nodes.
+	/**
+	 * A digest of the password behind `root_hash`. Unlike the hash, it is equal on all nodes.
 	 */
 	uint64_t root_digest;
 	struct rp_list logins;	   /**< The logins that have succeeded (struct rp_login). */
 	uint64_t logins_expiry_ns; /**< The time to look for logins whose JWT has expired. */
-	/** The time to end the remaining logins, or RP_NEVER after that. 0 unless the node is
-	 * behind. */
+	/**
+	 * The time to end the remaining logins, or RP_NEVER after that. 0 unless the node
+	 * is behind.
+	 */
 	uint64_t lame_duck_end_ns;
 	/** The logins whose BEGIN is in flight. Any thread may change this field. */
 	_Atomic uint32_t logins_beginning;

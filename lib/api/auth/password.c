@@ -47,7 +47,8 @@ struct auth_passwords {
 	struct rp_auth *auth;
 	struct rp_hash_key secret[2]; /* The key of the digests, which never leaves the process. */
 	struct rp_list checks;
-	/* A check begins in `arrivals`, and changes the queue if the source is a suspect by then.
+	/*
+	 * A check begins in `arrivals`, and changes the queue if the source is a suspect by then.
 	 */
 	struct rp_turns arrivals, suspected;
 	uint64_t suspect_until_ns[SUSPECT_SLOTS];
@@ -186,8 +187,10 @@ static struct auth_password_check *next_check(
 	return RP_CONTAINER_OF(turn, struct auth_password_check, turn);
 }
 
-/* Compares a check with the remembered password, and accounts for a guess. Returns true if the
- * check is a guess. */
+/*
+ * Compares a check with the remembered password, and accounts for a guess. Returns true if the
+ * check is a guess.
+ */
 static bool compare(struct auth_passwords *p, struct auth_password_check *check)
 {
 	uint64_t now_ns = rp_loop_clock_ns();

@@ -124,7 +124,8 @@ static uint64_t wall_s(void)
 	return (uint64_t)ts.tv_sec;
 }
 
-/* ---- tokens that all members accept: LETTERS.NUMBER.TIME.USER.MAC, with the last two in hex ----
+/*
+ * ---- tokens that all members accept: LETTERS.NUMBER.TIME.USER.MAC, with the last two in hex ----
  */
 
 #define MAC_BYTES 32

@@ -321,7 +321,8 @@ static struct rp_span response_describe_task(
 	return text;
 }
 
-/* Adds as many messages as fit. Returns false if a revision does not increase or a key is too long.
+/*
+ * Adds as many messages as fit. Returns false if a revision does not increase or a key is too long.
  */
 static bool response_fill(struct consumer_response *r, const struct etcd_watch *w,
 	const struct rp_queue_delivery *deliveries, uint32_t count)
@@ -374,7 +375,8 @@ static void consumer_starve(struct etcd_watch *w)
 		rp_list_push_back(&w->stream->starved, &w->link);
 }
 
-/* Sends a response with PUT events if the stream has space, and returns the number of events sent.
+/*
+ * Sends a response with PUT events if the stream has space, and returns the number of events sent.
  */
 static uint32_t response_try_send(const struct consumer_response *r, struct etcd_watch *w)
 {

@@ -73,8 +73,8 @@ struct rp_etcd_service {
 	struct rp_list task_gets; /**< The submitted calls that wait for the outcome of a task. */
 	struct rp_list waiting;	  /**< The backlogs in which a call waits. */
 	uint32_t task_wait_count; /**< The calls that wait for the outcome of a task. */
-	uint64_t waiting_changed_ns; /**< When a call last began to wait, or was submitted after
-					waiting. */
+	/** When a call last began to wait, or was submitted after waiting. */
+	uint64_t waiting_changed_ns;
 	/**
 	 * The physical Compact calls (struct etcd_call) that wait until the store has freed the old
 	 * versions.
@@ -168,7 +168,8 @@ void etcd_keepalives_run(struct rp_etcd_service *e);
 /** Returns the monotonic time at which the next query is retried, or RP_NEVER. */
 uint64_t etcd_keepalives_next_ns(const struct rp_etcd_service *e);
 
-/** Ends the LeaseKeepAlive streams whose client requires a leader; see etcd_streams_leader_lost().
+/**
+ * Ends the LeaseKeepAlive streams whose client requires a leader; see etcd_streams_leader_lost().
  */
 void etcd_keepalives_leader_lost(struct rp_etcd_service *e);
 
@@ -184,8 +185,10 @@ void etcd_keepalives_free(struct rp_etcd_service *e);
 extern const struct rp_grpc_call_ops etcd_lock_ops, etcd_unlock_ops, etcd_campaign_ops,
 	etcd_proclaim_ops, etcd_leader_ops, etcd_observe_ops, etcd_resign_ops;
 
-/** Continues the Lock and Campaign calls whose predecessor's key has been deleted, as far as the
- * budget of one loop iteration allows. */
+/**
+ * Continues the Lock and Campaign calls whose predecessor's key has been deleted, as far as the
+ * budget of one loop iteration allows.
+ */
 void etcd_mutexes_run(struct rp_etcd_service *e);
 
 /** Sends the leader to the observers that had to wait, within the budget of one loop iteration. */

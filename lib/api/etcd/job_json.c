@@ -69,7 +69,8 @@ static uint8_t *write_data(uint8_t *out, struct rp_data_member data, struct rp_s
 
 /* ---- From JSON ---- */
 
-/* Decodes the data into at most data.text.length bytes. Returns the decoded size, or -EINVAL if the
+/*
+ * Decodes the data into at most data.text.length bytes. Returns the decoded size, or -EINVAL if the
  * data is absent or malformed.
  */
 static ssize_t read_data(uint8_t *out, struct rp_data_member data)
@@ -85,8 +86,10 @@ static ssize_t read_data(uint8_t *out, struct rp_data_member data)
 			      : (ssize_t)length;
 }
 
-/* Appends the client's `text` after a body; see RP_MESSAGE_ENCODED. Unless `data` is empty, a
- * placeholder replaces the data within the text. */
+/*
+ * Appends the client's `text` after a body; see RP_MESSAGE_ENCODED. Unless `data` is empty, a
+ * placeholder replaces the data within the text.
+ */
 static uint8_t *write_encoding(uint8_t *out, struct rp_span text, struct rp_data_member data)
 {
 	uint8_t *at = out;

@@ -289,7 +289,8 @@ static void submit_job(struct etcd_call *c, const struct etcd_scan *scan, uint32
 	free(block);
 }
 
-/* Submits or refuses the puts of a call if one of them is a job. Returns false for plain messages.
+/*
+ * Submits or refuses the puts of a call if one of them is a job. Returns false for plain messages.
  */
 static bool try_job(struct etcd_call *c, uint32_t message_bytes)
 {
@@ -396,7 +397,8 @@ static void publish(struct etcd_call *c)
 		if (c->ops[i].key.settings.length > 0)
 			bytes += rp_fields_size(fields_of(&c->ops[i], &f));
 	}
-	/* The last value is the second part of the body, so a single message needs no extra copy.
+	/*
+	 * The last value is the second part of the body, so a single message needs no extra copy.
 	 */
 	head = rp_malloc(bytes - last_value.length);
 	*head = (struct rp_queue_publish){.count = c->op_count};

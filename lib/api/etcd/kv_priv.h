@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Declarations that the files of the KV service share; kv_service.c has an overview. All functions
- * run on the control thread. */
+/*
+ * Declarations that the files of the KV service share; kv_service.c has an overview. All functions
+ * run on the control thread.
+ */
 
 #include <api/rpc/queue_status.h>
 #include <base/util/bytebuf.h>
@@ -151,8 +153,8 @@ void etcd_command_submit(struct etcd_call *c);
 /**
  * Checks the result of a call's command.
  *
- * @param rest Receives a copy of the result. For an ack, `count` becomes the number of removed
- * messages.
+ * @param rest Receives a copy of the result. For an ack, `count` becomes the number of
+ *   removed messages.
  * @return False after failing and freeing the call.
  */
 bool etcd_command_check(

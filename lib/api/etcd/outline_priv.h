@@ -51,8 +51,9 @@ struct etcd_outline {
 	struct rp_bytebuf fields; /**< Everything but the gaps. The caller appends here. */
 	struct etcd_gap *gaps;	  /**< The lists, and the prefixes of the messages around them. */
 	uint32_t gap_count, gap_size;
-	/** If not empty, this key replaces the stored one, because the client used another
-	 * spelling. */
+	/**
+	 * If not empty, this key replaces the stored one, because the client used another spelling.
+	 */
 	struct rp_span client_key;
 	bool alias; /**< The keys are translated from /q/ to /queue/. */
 

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Declarations that the files of the Watch service share; watch.c has an overview. All functions
- * run on the control thread. */
+/*
+ * Declarations that the files of the Watch service share; watch.c has an overview. All functions
+ * run on the control thread.
+ */
 
 #include <api/grpc/response.h>
 #include <queue/service.h>
@@ -87,9 +89,9 @@ struct etcd_watch {
 	bool alias;
 	/** An event has been sent since the last periodic progress notification. */
 	bool sent;
-	int64_t last_revision; /**< Consumers only: the client has all events up to this revision.
-				*/
-	uint64_t queue_user;   /**< The user against whose limit this watch counts, or 0. */
+	/** Consumers only: the client has all events up to this revision. */
+	int64_t last_revision;
+	uint64_t queue_user; /**< The user against whose limit this watch counts, or 0. */
 	uint32_t name_length, client_key_length;
 	size_t charged_bytes; /**< The memory that the stream's call is charged for this watch. */
 	/**
@@ -234,7 +236,8 @@ void etcd_streams_retry(struct rp_etcd_service *e);
 /** Cancels the watches whose caller has lost the required permission. */
 void etcd_streams_recheck(struct rp_etcd_service *e);
 
-/** Ends the Watch streams whose client requires a leader, because the member has lost its leader.
+/**
+ * Ends the Watch streams whose client requires a leader, because the member has lost its leader.
  */
 void etcd_streams_leader_lost(struct rp_etcd_service *e);
 

@@ -341,8 +341,7 @@ static bool has_too_many_values(const char *text, size_t length)
 
 /*
  * Parses the next JSON value of a body, and advances the body. Returns NULL at the end, or NULL
- * with
- * `*why` set on an error.
+ * with `*why` set on an error.
  */
 static json_t *next_value(struct rp_span *body, const char **why)
 {

@@ -50,7 +50,8 @@ int http_target_addresses(const struct http_target *t, struct http_addr out[HTTP
  */
 int http_target_resolve(const struct http_target *t, struct http_addr out[HTTP_ADDR_MAX]);
 
-/** Finds the addresses of any target, and blocks for a host name. Returns their number or -ENOENT.
+/**
+ * Finds the addresses of any target, and blocks for a host name. Returns their number or -ENOENT.
  */
 int http_target_lookup(const struct http_target *t, struct http_addr out[HTTP_ADDR_MAX]);
 

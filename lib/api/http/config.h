@@ -47,7 +47,8 @@ struct rp_http_config {
 	uint64_t ping_timeout_ns;
 	/** TCP keepalive probes begin after a client's host has been silent for this long. */
 	uint64_t keepalive_idle_ns;
-	/** The server closes a connection whose host has been silent for this long. 0 means never.
+	/**
+	 * The server closes a connection whose host has been silent for this long. 0 means never.
 	 */
 	uint64_t keepalive_timeout_ns;
 	/**

@@ -60,7 +60,8 @@ bool rp_http_conn_is_tls(const struct rp_http_conn *conn);
 /** Returns the common name of the verified client certificate, or NULL. `conn` owns the text. */
 const char *rp_http_conn_peer_cn(const struct rp_http_conn *conn);
 
-/** Returns the number of the listener that accepted the connection, or -1 for an attached socket.
+/**
+ * Returns the number of the listener that accepted the connection, or -1 for an attached socket.
  */
 int rp_http_conn_listener(const struct rp_http_conn *conn);
 

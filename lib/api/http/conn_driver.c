@@ -334,7 +334,8 @@ static void conn_on_close(void *ctx)
 		http_conn_destroy(conn, conn_close_reason(conn));
 		return;
 	}
-	/* The kernel needs long to close a socket with full buffers, so that waits for a turn too.
+	/*
+	 * The kernel needs long to close a socket with full buffers, so that waits for a turn too.
 	 */
 	if (is_urgent)
 		http_socket_close(&conn->io.socket);

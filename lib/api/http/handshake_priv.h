@@ -33,7 +33,8 @@ void http_handshake_open(struct rp_http_conn *conn, struct rp_tls_config *tls);
 /** Abandons the handshake of a connection, if the connection has one. */
 void http_handshake_close(struct rp_http_conn *conn);
 
-/** Requests a step for a connection that has input. The socket is not polled until the step ends.
+/**
+ * Requests a step for a connection that has input. The socket is not polled until the step ends.
  */
 void http_handshake_continue(struct rp_http_conn *conn);
 

@@ -33,7 +33,8 @@ void http_conn_set_waiting(struct rp_http_conn *conn, bool is_waiting);
 int http_conn_new(struct http_server *server, int fd, const struct http_addr *peer, int listener,
 	bool trusted, struct rp_tls_config *tls);
 
-/** Cancels all requests and frees the connection. Do not call this from the connection's callbacks.
+/**
+ * Cancels all requests and frees the connection. Do not call this from the connection's callbacks.
  */
 void http_conn_destroy(struct rp_http_conn *conn, enum http_close_reason why);
 
@@ -173,7 +174,8 @@ bool http1_has_turn(struct rp_http_request *request);
 /** Returns the connection's unsent bytes, which may include earlier responses. */
 size_t http1_queued_bytes(const struct rp_http_request *request);
 
-/** Ends the response and frees the request. The connection then closes or parses the next request.
+/**
+ * Ends the response and frees the request. The connection then closes or parses the next request.
  */
 void http1_end(struct rp_http_request *request);
 
@@ -191,7 +193,8 @@ void http2_abort_all(struct rp_http_conn *conn);
 /** Queues RST_STREAM with the HTTP/2 error code `error_code`, and discards further input. */
 void http2_exchange_reset(struct http2_exchange *x, uint32_t error_code);
 
-/** Queues the HEADERS of a plain response. `length` is the body's size, or -1 for a streamed body.
+/**
+ * Queues the HEADERS of a plain response. `length` is the body's size, or -1 for a streamed body.
  */
 void http2_begin(
 	struct rp_http_request *request, int status, const char *content_type, ssize_t length);

@@ -59,14 +59,16 @@ struct http_io_ops {
 	void (*half_closed)(struct h2_stream *s);
 	/** Reports a rejected message of `length` bytes. The stream discards all further input. */
 	void (*bad_input)(struct h2_stream *s, enum h2_input_error why, size_t length);
-	/** Submits trailers after the last message. If NULL, the last DATA frame ends the stream.
+	/**
+	 * Submits trailers after the last message. If NULL, the last DATA frame ends the stream.
 	 */
 	void (*trailers)(struct h2_stream *s);
 	/** Reports that the message for which h2_stream_fits() returned false fits now. */
 	void (*space)(struct h2_stream *s);
 	/** Reports that the kernel has accepted the last byte of the message with this cookie. */
 	void (*written)(struct h2_stream *s, uint64_t cookie);
-	/** Reports the end of a stream. The owner calls h2_stream_release() and frees the stream.
+	/**
+	 * Reports the end of a stream. The owner calls h2_stream_release() and frees the stream.
 	 */
 	void (*stream_closed)(struct h2_stream *s, uint32_t error_code);
 	/** Runs before each flush, so that the owner can add output. May be NULL. */
@@ -87,7 +89,8 @@ struct http_io_ops {
 	 * `error` is -errno, or 0 for an orderly end.
 	 */
 	void (*lost)(struct http_io *io, int error, const char *reason);
-	/** Runs in the outermost http_io_leave() if `orphan` is set. The owner may free `io` here.
+	/**
+	 * Runs in the outermost http_io_leave() if `orphan` is set. The owner may free `io` here.
 	 */
 	void (*orphaned)(struct http_io *io);
 	/**

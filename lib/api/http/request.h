@@ -49,7 +49,8 @@ struct rp_http_handler {
 	void *ctx; /**< Passed to the callbacks. */
 	/** The handler accepts every Host header. Set this flag for probes that reveal no keys. */
 	bool any_host;
-	/** NULL, or up to RP_HTTP_FIELDS_MAX headers for every response, ending with a NULL name.
+	/**
+	 * NULL, or up to RP_HTTP_FIELDS_MAX headers for every response, ending with a NULL name.
 	 */
 	const struct rp_http_field *headers;
 };

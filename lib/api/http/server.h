@@ -53,9 +53,9 @@ struct http_stats {
 #define X(name) uint64_t name;
 	HTTP_STATS(X)
 #undef X
-	uint64_t streams_open;	     /**< HTTP/2 exchanges that exist now. */
-	uint64_t requests_malformed; /**< Requests refused because they violate HTTP or are too
-					large. */
+	uint64_t streams_open; /**< HTTP/2 exchanges that exist now. */
+	/** Requests refused because they violate HTTP or are too large. */
+	uint64_t requests_malformed;
 };
 
 /** The server side of one HTTP/2 stream: a request and its response. */
@@ -64,12 +64,12 @@ struct http2_exchange {
 	struct http_headers headers;	 /**< The request's headers. */
 	struct rp_list due_node;	 /**< In the connection's `headers_due`. */
 	struct rp_http_request *request; /**< Set if the exchange is a plain request. */
-	uint32_t reset_code; /**< For the RST_STREAM that follows if the response ends before the
-				request. */
-	bool overflow;	     /**< The headers exceed `limits.header_bytes`. */
-	bool malformed;	     /**< A header or trailer field is invalid. */
-	bool responded;	     /**< The response's HEADERS, or a reset, have been submitted. */
-	bool reset;	     /**< The server has reset the stream. */
+	/** For the RST_STREAM that follows if the response ends before the request. */
+	uint32_t reset_code;
+	bool overflow;	/**< The headers exceed `limits.header_bytes`. */
+	bool malformed; /**< A header or trailer field is invalid. */
+	bool responded; /**< The response's HEADERS, or a reset, have been submitted. */
+	bool reset;	/**< The server has reset the stream. */
 };
 
 /** The reasons for which the HTTP layer asks the protocol to end an exchange. */
@@ -89,7 +89,8 @@ struct http_protocol {
 	size_t exchange_bytes;
 	/** Initializes the rest of that struct, which is zeroed. No header has been read yet. */
 	void (*open)(struct http2_exchange *x);
-	/** Offers a request with valid headers. Returns false to make the request a plain request.
+	/**
+	 * Offers a request with valid headers. Returns false to make the request a plain request.
 	 */
 	bool (*begin)(struct http2_exchange *x, const char *method, const char *path);
 	/** Returns whether `path` belongs to the protocol. A plain POST to such a path gets 415. */
@@ -144,8 +145,8 @@ struct http_server {
 };
 
 enum http_conn_mode {
-	HTTP_CONN_SNIFF, /**< The TLS handshake or the first bytes have not shown the version yet.
-			  */
+	/** The TLS handshake or the first bytes have not shown the version yet. */
+	HTTP_CONN_SNIFF,
 	HTTP_CONN_HTTP2,
 	HTTP_CONN_HTTP1,
 };
@@ -179,9 +180,10 @@ struct rp_http_conn {
 	uint8_t sniff[HTTP_PREFACE_BYTES]; /**< The first bytes, for detecting the version. */
 	size_t sniff_have;
 	struct http1_conn *http1; /**< The parser's state, in mode HTTP_CONN_HTTP1. */
-	struct rp_list
-		headers_due; /**< Exchanges whose response headers go out with the next flush. */
-	/** Times the handshake, then keepalive pings or HTTP/1.1 idleness, and finally the close.
+	/** Exchanges whose response headers go out with the next flush. */
+	struct rp_list headers_due;
+	/**
+	 * Times the handshake, then keepalive pings or HTTP/1.1 idleness, and finally the close.
 	 */
 	struct rp_loop_timer timer;
 	struct rp_login_clock login_clock;   /**< Sets `timer` in mode HTTP_CONN_SNIFF. */

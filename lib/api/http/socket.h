@@ -22,8 +22,8 @@ struct http_socket {
 	bool blocked;	   /**< The kernel accepts no more output until EPOLLOUT. */
 	bool input_paused; /**< Reading is paused for backpressure. */
 	bool waiting;	   /**< Reading is paused until the connection's next time slice. */
-	bool shared; /**< A duplicate descriptor decides when the peer sees the end of the stream.
-		      */
+	/** A duplicate descriptor decides when the peer sees the end of the stream. */
+	bool shared;
 	uint64_t plain_total; /**< Plaintext bytes passed to http_socket_write(). */
 	uint64_t plain_sent;  /**< The part of `plain_total` that has reached the kernel. */
 	uint64_t bytes_in, bytes_out, writes; /**< Statistics of recv() and send(). */
@@ -38,7 +38,8 @@ struct http_socket {
 int http_socket_open(struct http_socket *w, struct rp_loop *loop, int fd, uint32_t events,
 	struct rp_tls_session *tls, rp_loop_fd_fn fn, void *ctx);
 
-/** Closes the descriptor and frees the TLS session and the unsent output. A second call is a no-op.
+/**
+ * Closes the descriptor and frees the TLS session and the unsent output. A second call is a no-op.
  */
 void http_socket_close(struct http_socket *w);
 

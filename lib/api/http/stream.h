@@ -21,8 +21,8 @@
 
 /** One queued outgoing message, or one chunk of a raw stream. */
 struct h2_message {
-	struct rp_list
-		node; /**< In the stream's `out`, then the connection's `unmarked` or `written`. */
+	/** In the stream's `out`, then the connection's `unmarked` or `written`. */
+	struct rp_list node;
 	struct h2_stream *stream;
 	uint64_t cookie; /**< Nonzero if the sender wants the `written` callback. */
 	uint64_t mark;	 /**< The message is written when the socket's `plain_sent` reaches this. */

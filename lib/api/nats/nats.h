@@ -93,8 +93,8 @@ struct rp_nats_node {
 	_Atomic uint32_t consumers; /**< The subscriptions that the connections have on queues. */
 	/** The connections that have logged in, by a hash of their address and their user. */
 	_Atomic uint32_t by_source[RP_NATS_SOURCES];
-	_Atomic uint32_t
-		subscriptions; /**< The subscriptions that the connections have to subjects. */
+	/** The subscriptions that the connections have to subjects. */
+	_Atomic uint32_t subscriptions;
 	struct rp_nats_limit_state limits[RP_NATS_LIMITS];
 	_Atomic uint64_t held[2][RP_NATS_USER_COUNTERS][RP_NATS_LIMITS];
 	/** The id of each shard's largest user, or 0. */
@@ -141,10 +141,10 @@ struct rp_nats_settings {
 	char local_urls[RP_NATS_URLS_BYTES];
 	/** The same list for other clients, without loopback addresses. */
 	char remote_urls[RP_NATS_URLS_BYTES];
-	int64_t wall_offset_ns;	   /**< The wall clock minus the shard's clock. */
-	uint64_t memory_bytes;	   /**< The memory for all connections of this shard. */
-	uint64_t ping_interval_ns; /**< The silence after which a client gets a PING. 0 means never.
-				    */
+	int64_t wall_offset_ns; /**< The wall clock minus the shard's clock. */
+	uint64_t memory_bytes;	/**< The memory for all connections of this shard. */
+	/** The silence after which a client gets a PING. 0 means never. */
+	uint64_t ping_interval_ns;
 	uint32_t payload_bytes_max;
 	uint32_t connections_max, connections_per_address_max; /**< Both apply to the node. */
 	enum rp_nats_bound connections_bound; /**< The cause of `connections_max`. */
@@ -156,8 +156,8 @@ struct rp_nats_settings {
 	 */
 	char as_workqueue[RP_NATS_PATTERNS_BYTES];
 	enum rp_nats_leader leader;
-	bool has_long_lacked_leader; /**< The leader has been missing for longer than an election.
-				      */
+	/** The leader has been missing for longer than an election. */
+	bool has_long_lacked_leader;
 	bool auth_required;
 	bool verifies_certificates; /**< With TLS, a client must present a certificate. */
 	/** The listener refuses new connections, and closes the others when they are quiet. */

@@ -154,7 +154,8 @@ bool rp_nats_receive(struct rp_nats *nats, uint64_t now_ns)
 	/* So have the events that concern all clients, which in turn cannot starve the input. */
 	nats->budget = WALK_BUDGET;
 	has_walked = nats_conns_step_walks(nats);
-	/* The receivers of a changed consumer wake up, and push consumers find their subscribers.
+	/*
+	 * The receivers of a changed consumer wake up, and push consumers find their subscribers.
 	 */
 	if (!rp_list_empty(&nats->definitions.changed))
 		nats_bindings_step(nats);

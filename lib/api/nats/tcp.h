@@ -22,7 +22,8 @@ struct rte_mempool;
 /** The most addresses at which the listener serves one stack. */
 #define RP_NATS_TCP_ADDRESSES_MAX 8
 
-/** The listener on one stack. The owner fills in the struct, which must exist while the stack runs.
+/**
+ * The listener on one stack. The owner fills in the struct, which must exist while the stack runs.
  */
 struct rp_nats_tcp {
 	struct rp_nats *nats;

@@ -166,7 +166,8 @@ struct rp_api_backend {
 	bool (*is_job)(void *ctx, struct rp_span queue, bool has_reply_queue);
 	/** Returns the reply_to that is in force for a queue. Valid until the next write. */
 	struct rp_span (*reply_to)(void *ctx, struct rp_span queue);
-	/** Returns the prefix of a queue's quota, or NULL. Valid until the next write. May be NULL.
+	/**
+	 * Returns the prefix of a queue's quota, or NULL. Valid until the next write. May be NULL.
 	 */
 	const char *(*quota_prefix)(void *ctx, struct rp_span queue);
 	/** Returns true while a drain keeps new consumers away. NULL means false. */

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The configuration and the statistics of the gRPC services. All services of a node share one
- * instance of each, in struct rp_rpc. */
+/*
+ * The configuration and the statistics of the gRPC services. All services of a node share one
+ * instance of each, in struct rp_rpc.
+ */
 
 #include <api/rpc/backend.h>
 

@@ -23,13 +23,13 @@
 /** A request that changes the cluster and not a key. */
 struct rp_api_command {
 	enum rp_api_command_type {
-		RP_API_COMPACT,	   /**< compacts up to the revision `number` */
-		RP_API_ALARM_ON,   /**< raises the enum rp_kv_alarm `number` for `member` */
-		RP_API_ALARM_OFF,  /**< clears that alarm; the result's `wrote` is true if it was on
-				    */
+		RP_API_COMPACT,	 /**< compacts up to the revision `number` */
+		RP_API_ALARM_ON, /**< raises the enum rp_kv_alarm `number` for `member` */
+		/** clears that alarm; the result's `wrote` is true if it was on */
+		RP_API_ALARM_OFF,
 		RP_API_MEMBER_ADD, /**< adds a member, as a learner if `number` is 1 */
-		RP_API_MEMBER_REMOVE,  /**< removes `member`, even with a last copy if `number` is 1
-					*/
+		/** removes `member`, even with a last copy if `number` is 1 */
+		RP_API_MEMBER_REMOVE,
 		RP_API_MEMBER_UPDATE,  /**< gives `member` new peer URLs */
 		RP_API_MEMBER_PROMOTE, /**< lets the learner `member` vote */
 		RP_API_MOVE_LEADER,    /**< makes `member` the leader */

@@ -122,7 +122,7 @@ void *rp_rpc_decode(const struct rp_rpc *rpc, const ProtobufCMessageDescriptor *
  * Decodes the request of a call like rp_rpc_decode(), and charges the memory to the call.
  *
  * @return A message to free with rp_rpc_message_free(), or NULL if decoding failed. In that case
- * the call has been finished with INTERNAL.
+ *   the call has been finished with INTERNAL.
  */
 void *rp_rpc_unpack(struct rp_rpc *rpc, struct rp_grpc_call *call,
 	const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length);

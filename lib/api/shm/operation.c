@@ -31,9 +31,9 @@ struct operation {
 	enum rp_queue_command type;
 	uint32_t body_bytes, window_bytes;
 	uint64_t repeat_ns;
-	const char *denial;	      /* See shm_operation_respond(). */
-	uint8_t body[BODY_BYTES_MAX]; /* Unused for messages and chunks, which are never repeated.
-				       */
+	const char *denial; /* See shm_operation_respond(). */
+	/* Unused for messages and chunks, which are never repeated. */
+	uint8_t body[BODY_BYTES_MAX];
 };
 
 static rp_operation_fn on_result;
@@ -44,7 +44,8 @@ static uint64_t *window_of(const struct operation *op)
 					    : &op->session->window_bytes;
 }
 
-/* Returns the spare operation for the next command. Most commands end at once, and leave it spare.
+/*
+ * Returns the spare operation for the next command. Most commands end at once, and leave it spare.
  */
 static struct operation *operation_next(struct shm_poller *p)
 {

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Submits the jobs of a client. The chunks of a job come to the session's inbox on the same shard.
+/*
+ * Submits the jobs of a client. The chunks of a job come to the session's inbox on the same shard.
  */
 
 #include <errno.h>
@@ -171,7 +172,8 @@ void shm_requester_recheck(struct shm_session *s)
 
 /* ---- Submitting ---- */
 
-/* Decodes the body of an SHM_SUBMIT record, whose size has been checked. Returns a fault or NULL.
+/*
+ * Decodes the body of an SHM_SUBMIT record, whose size has been checked. Returns a fault or NULL.
  */
 static const char *request_read(struct rp_job_request *r, struct rp_span body)
 {

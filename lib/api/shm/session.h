@@ -61,8 +61,8 @@ struct shm_poller {
 
 	struct rp_list sessions; /**< The sessions that are not closed. */
 	struct rp_list users;	 /**< The list of struct shm_user, in the order of turns. */
-	struct rp_list
-		unflushed;	/**< The sessions with news for their client, or with a backlog. */
+	/** The sessions with news for their client, or with a backlog. */
+	struct rp_list unflushed;
 	struct rp_list paused;	/**< The consumers that wait to subscribe again, oldest first. */
 	struct rp_list repeats; /**< The operations that wait to be repeated, oldest first. */
 	struct rp_list spares;	/**< Free operations. */
@@ -138,8 +138,8 @@ struct shm_consumer {
 	struct shm_session *session;
 	uint32_t id, hash;
 	uint64_t resume_ns; /**< When a paused consumer subscribes again. */
-	struct rp_consumer_settings
-		settings; /**< Points into `text`, as the subscriber's name does. */
+	/** Points into `text`, as the subscriber's name does. */
+	struct rp_consumer_settings settings;
 	uint8_t text[];
 };
 
@@ -382,7 +382,8 @@ int64_t shm_requests_run(struct shm_session *s, uint64_t budget);
 
 /* ---- poller.c ---- */
 
-/** Creates a poller, and fills in the hooks for its shard. Returns NULL and sets errno on failure.
+/**
+ * Creates a poller, and fills in the hooks for its shard. Returns NULL and sets errno on failure.
  */
 struct shm_poller *shm_poller_create(
 	struct rp_service *service, const struct rp_shm_path *path, struct rp_protocol *protocol);

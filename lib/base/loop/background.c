@@ -61,7 +61,8 @@ static void background_on_end(void *ctx, uint32_t events)
 	background_unref(work);
 }
 
-/* Starts the thread with all signals blocked, except the signal that drops a thread's privileges.
+/*
+ * Starts the thread with all signals blocked, except the signal that drops a thread's privileges.
  */
 static int background_spawn(struct rp_background *work)
 {

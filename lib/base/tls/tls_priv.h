@@ -130,7 +130,8 @@ void tls_expiry_add(struct rp_tls_expiry *expiry, bool is_ca, struct tls_time en
 /** Records the first failure of a session, and returns that failure's -errno. */
 int tls_session_fail(struct rp_tls_session *s, int failure, const char *error);
 
-/** Passes ciphertext to the session's output. Fails the session and returns false without memory.
+/**
+ * Passes ciphertext to the session's output. Fails the session and returns false without memory.
  */
 bool tls_session_send(struct rp_tls_session *s, const void *data, size_t length);
 

@@ -11,7 +11,8 @@
 
 uint32_t rp_crc32c(uint32_t crc, const void *data, size_t length)
 {
-	/* ISA-L only reads the bytes. It takes an int as the length, and does not invert the CRC.
+	/*
+	 * ISA-L only reads the bytes. It takes an int as the length, and does not invert the CRC.
 	 */
 	unsigned char *p = (unsigned char *)(uintptr_t)data;
 	uint32_t state = ~crc;
@@ -24,7 +25,8 @@ uint32_t rp_crc32c(uint32_t crc, const void *data, size_t length)
 		length -= n;
 	}
 #ifdef __x86_64__
-	/* ISA-L 2.30 leaves the upper halves of the vector registers in use, which slows SSE code.
+	/*
+	 * ISA-L 2.30 leaves the upper halves of the vector registers in use, which slows SSE code.
 	 */
 	if (__builtin_cpu_supports("avx512f"))
 		__asm__ volatile("vzeroupper");

@@ -101,8 +101,8 @@ enum ch_outcome {
 	CH_OUTCOME_INVALID_ROW, /**< A row is invalid. */
 	CH_OUTCOME_NO_COLUMN,	/**< A row has a field that the table does not have yet. */
 	CH_OUTCOME_RETRY,	/**< A temporary failure; retry after a backoff. */
-	CH_OUTCOME_TOO_LARGE,	/**< The batch is too large; halve the batch and retry after a
-				   backoff. */
+	/** The batch is too large; halve the batch and retry after a backoff. */
+	CH_OUTCOME_TOO_LARGE,
 };
 
 /** Classifies the response to an insert by its HTTP status and ClickHouse error code. */

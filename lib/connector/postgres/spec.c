@@ -103,7 +103,8 @@ static const char *parking_parse(struct pg_spec *s, struct rp_span table)
 		       : NULL;
 }
 
-/* Appends the entry of a prefix's parking queue, unless the queue has one. Returns the new count.
+/*
+ * Appends the entry of a prefix's parking queue, unless the queue has one. Returns the new count.
  */
 static int parking_add(struct pg_spec *specs, int count, const struct pg_spec *prefix)
 {

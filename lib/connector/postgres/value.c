@@ -222,7 +222,8 @@ uint64_t pg_entry_retry_settling(struct pg_entry *e)
 	rp_list_foreach_safe (n, t, &e->settling) {
 		struct pg_value *v = rp_list_entry(n, struct pg_value, node);
 
-		/* The values of a prefix go one at a time, so that a requeue repeats their order.
+		/*
+		 * The values of a prefix go one at a time, so that a requeue repeats their order.
 		 */
 		if (v->in_progress || (e->spec.is_prefix && n != e->settling.next))
 			continue;

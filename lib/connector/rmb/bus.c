@@ -20,10 +20,13 @@
 #define TICK_NS RP_NS_PER_S
 #define RETRY_NS RP_NS_PER_MS
 #define QUEUE_NAME_BYTES sizeof("rmb.4294967295")
-/** The limit for outgoing jobs, and for incoming jobs. Further requests wait in Redis or in the
- * twin's queue. */
+/**
+ * The limit for outgoing jobs, and for incoming jobs. Further requests wait in Redis or in the
+ * twin's queue.
+ */
 #define JOBS_MAX 65536
-/** The most requests that expire in one loop iteration, so that Raft's heartbeats go out in time.
+/**
+ * The most requests that expire in one loop iteration, so that Raft's heartbeats go out in time.
  */
 #define EXPIRIES_MAX 256
 
@@ -460,7 +463,8 @@ static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
 {
 	struct rp_rmb *bus = RP_CONTAINER_OF(sub, struct rp_rmb, worker);
 
-	/* A shard can still report a drain that has just been cancelled. The next tick tries again.
+	/*
+	 * A shard can still report a drain that has just been cancelled. The next tick tries again.
 	 */
 	if (reason == RP_QUEUE_END_DRAINING)
 		snprintf(bus->worker_error, sizeof(bus->worker_error), "the node is draining");
@@ -532,8 +536,10 @@ static bool requests_expire(struct rp_rmb *bus, uint64_t wall_ms)
 	return true;
 }
 
-/* The bus answers the requests in memory first, so that the pending records in Redis cause no
- * second reply. */
+/*
+ * The bus answers the requests in memory first, so that the pending records in Redis cause no
+ * second reply.
+ */
 static void on_tick(void *ctx)
 {
 	struct rp_rmb *bus = ctx;

@@ -312,7 +312,8 @@ static bool has_ret(const json_t *request)
 	return rp_rmb_text(request, "ret")[0] != '\0';
 }
 
-/* Returns the pending record of a request's first destination, in a string that the caller frees.
+/*
+ * Returns the pending record of a request's first destination, in a string that the caller frees.
  */
 static char *record_new(const json_t *request)
 {
@@ -417,8 +418,10 @@ static void on_expired(void *ctx, const redisReply *reply)
 		expire_send(s);
 }
 
-/* Expires pending records, unless a reply is unsent. The requester would otherwise get both that
- * reply and an expiry error. */
+/*
+ * Expires pending records, unless a reply is unsent. The requester would otherwise get both that
+ * reply and an expiry error.
+ */
 static void expire_send(struct rmb_storage *s)
 {
 	if (rp_list_empty(&s->unsent))
@@ -582,7 +585,8 @@ void rmb_storage_withdraw(struct rmb_storage *s, const json_t *request)
 
 /* ---- local, queued and get ---- */
 
-/* Passes a request to the bus for the destination `twin`. An expired request is dropped here, and
+/*
+ * Passes a request to the bus for the destination `twin`. An expired request is dropped here, and
  * the pending record later supplies the error reply.
  */
 static void forward_pass(struct rmb_storage *s, json_t *request, uint32_t twin)
@@ -624,7 +628,8 @@ static void on_got(void *ctx, const redisReply *reply)
 	json_decref(request);
 }
 
-/* Reads a request from the backlog. No forward entry is popped meanwhile, which preserves the order
+/*
+ * Reads a request from the backlog. No forward entry is popped meanwhile, which preserves the order
  * of the requests.
  */
 static void get(struct rmb_storage *s, struct rp_span id, uint32_t twin)

@@ -23,7 +23,8 @@
 struct rmb_storage;
 
 struct rmb_storage_ops {
-	/** Receives an entry of the local list, for rmb_storage_forward() or rmb_storage_refuse().
+	/**
+	 * Receives an entry of the local list, for rmb_storage_forward() or rmb_storage_refuse().
 	 */
 	void (*local)(void *ctx, struct rp_span entry);
 	/** Receives a request from the forward list. The request has a single destination. */
@@ -86,8 +87,10 @@ bool rmb_storage_has_space(const struct rmb_storage *s);
  */
 void rmb_storage_run(struct rmb_storage *s, json_t *request, uint64_t ttl_ms);
 
-/** Removes a request of rmb_storage_run() from the command's list, unless a program has taken the
- * request. */
+/**
+ * Removes a request of rmb_storage_run() from the command's list, unless a program has taken
+ * the request.
+ */
 void rmb_storage_withdraw(struct rmb_storage *s, const json_t *request);
 
 /**
@@ -100,8 +103,10 @@ void rmb_storage_reply(struct rmb_storage *s, const json_t *request, json_t *rep
 __attribute__((format(printf, 3, 4))) void rmb_storage_fail(
 	struct rmb_storage *s, const json_t *request, const char *format, ...);
 
-/** Works as rmb_storage_reply() for the error that reports a request's expiry, and counts the
- * expiry. */
+/**
+ * Works as rmb_storage_reply() for the error that reports a request's expiry, and counts
+ * the expiry.
+ */
 void rmb_storage_fail_expired(struct rmb_storage *s, const json_t *request);
 
 /**
@@ -111,7 +116,8 @@ void rmb_storage_fail_expired(struct rmb_storage *s, const json_t *request);
  */
 void rmb_storage_expire(struct rmb_storage *s, uint64_t wall_ms);
 
-/** Logs a warning about an error that reaches no requester. The rate of these warnings is limited.
+/**
+ * Logs a warning about an error that reaches no requester. The rate of these warnings is limited.
  */
 void rmb_storage_warn(struct rmb_storage *s, const char *event, const char *cause);
 

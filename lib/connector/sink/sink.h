@@ -96,7 +96,7 @@ struct rp_sink_host {
 	 * copies the arguments.
 	 *
 	 * @param reason NULL for a dead letter. Otherwise the value is parked with this error, and
-	 * in Raft mode a queue without a definition is first defined to be on disk.
+	 *   in Raft mode a queue without a definition is first defined to be on disk.
 	 */
 	void (*send)(void *ctx, struct rp_span queue, struct rp_span key, struct rp_span value,
 		const char *reason, rp_sink_done_fn done, void *done_ctx);

@@ -88,7 +88,8 @@ struct rp_ring_dead_letter_done {
 	enum rp_qstatus status;
 };
 
-/** SUBSCRIBE opens a subscription; see struct rp_queue_subscription. bytes: name, settings, client.
+/**
+ * SUBSCRIBE opens a subscription; see struct rp_queue_subscription. bytes: name, settings, client.
  */
 struct rp_ring_subscribe {
 	uint64_t handle;
@@ -257,7 +258,8 @@ struct rp_ring_fallback_in {
 
 /* ---- Shard to control thread ---- */
 
-/** CONSUMER_PRESENCE asks the control thread to update a consumer's record. bytes: name, settings.
+/**
+ * CONSUMER_PRESENCE asks the control thread to update a consumer's record. bytes: name, settings.
  */
 struct rp_ring_consumer_presence {
 	uint8_t consumer_uuid[RP_UUID_BYTES];
@@ -490,10 +492,10 @@ enum rp_ring_send_flags {
  * X(type) for the messages of the components. The comment gives the union member, and the bound on
  * the messages of this type that can be in flight.
  *
- * A component sends these messages with rp_datapath_send() on a shard and with rp_queue_proxy_send() on the
- * control thread. Neither function blocks or fails, and the messages from one thread to another stay
- * in order. A message that finds the ring full waits in the sender's outbox, so every type needs a
- * bound. All types are sent as RP_RING_RESERVE.
+ * A component sends these messages with rp_datapath_send() on a shard and with
+ * rp_queue_proxy_send() on the control thread. Neither function blocks or fails, and the messages
+ * from one thread to another stay in order. A message that finds the ring full waits in the
+ * sender's outbox, so every type needs a bound. All types are sent as RP_RING_RESERVE.
  *
  * Each message reaches its handler exactly once. When the shards have stopped, the control thread
  * calls the handlers for the remaining messages, including the handlers of the shards.
@@ -597,8 +599,8 @@ struct rp_ring_msg {
 		struct rp_ring_durable_synced durable_synced;
 		struct rp_ring_durable_tick durable_tick;
 		struct rp_durable_vitals durable_report;
-		struct rp_raft_adapter_query
-			*durable_query; /**< Lent to the shard, and returned. */
+		/** Lent to the shard, and returned. */
+		struct rp_raft_adapter_query *durable_query;
 		struct rp_ring_disk_batch disk_batch;
 		struct rp_ring_disk_done disk_done;
 

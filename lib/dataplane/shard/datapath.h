@@ -96,8 +96,10 @@ struct rp_datapath_config {
 	uint16_t listen_port;	   /**< The TCP port of links.listen, used on every transport. */
 	/** The datapath fills in shard, shards, lead and owner_shards. */
 	struct rp_links_config links;
-	/** The datapath fills in every field except window_bytes, dead_after_ns, pool and
-	 * without_devices. */
+	/**
+	 * The datapath fills in every field except window_bytes, dead_after_ns, pool
+	 * and without_devices.
+	 */
 	struct rp_streams_config streams;
 	bool fallback_disabled; /**< Streams avoid the gRPC fallback. SET_LIMITS changes this. */
 	struct rp_queues_config queue; /**< The datapath fills in `shard` and `shards`. */
@@ -183,8 +185,9 @@ extern const struct rp_nats_mesh rp_datapath_nats_mesh;
 /** Sets the time for the calls of the service, which have no time argument. */
 void rp_datapath_set_now(struct rp_datapath *dp, uint64_t now_ns);
 
-/** Returns the time of the present loop iteration. Only the datapath's thread may call this
- * function.
+/**
+ * Returns the time of the present loop iteration. Only the datapath's thread may call
+ * this function.
  */
 uint64_t rp_datapath_now(const struct rp_datapath *dp);
 

@@ -44,7 +44,8 @@ struct datapath_port {
 	uint32_t forward_head, forward_tail;
 };
 
-/** The state of a shard. struct rp_datapath_config explains the fields that are copied from there.
+/**
+ * The state of a shard. struct rp_datapath_config explains the fields that are copied from there.
  */
 struct rp_datapath {
 	uint32_t shard, shards, link_shard, link_shards, port_count;
@@ -86,8 +87,8 @@ struct rp_datapath {
 	uint64_t outbox_threads;      /**< Bit mask of the threads whose outbox is not empty. */
 	struct rp_ring_spares spares; /**< Received blocks, for the next commands and deliveries. */
 	uint64_t now_ns; /**< The time of the current call, for callbacks that receive no time. */
-	struct rp_ring_handlers
-		handlers; /**< The components that receive messages on this shard. */
+	/** The components that receive messages on this shard. */
+	struct rp_ring_handlers handlers;
 };
 
 /* ---- outbox.c ---- */

@@ -52,8 +52,8 @@ struct rp_shard {
 	struct rp_datapath *datapath;
 	struct rp_ring_endpoint *endpoint;
 	struct rp_clock_reader clock;
-	struct rp_port_queue
-		*ports[RP_DATAPATH_PORTS_MAX]; /* NULL where another shard transmits. */
+	/* NULL where another shard transmits. */
+	struct rp_port_queue *ports[RP_DATAPATH_PORTS_MAX];
 	uint32_t port_count;
 	bool polls;	       /* The shard has at least one device queue. */
 	bool has_early_frames; /* The datapath has received frames since the last iteration. */
@@ -632,7 +632,8 @@ static uint64_t rest(struct rp_shard *s, uint64_t now_ns)
 	return next_ns;
 }
 
-/* Returns the total number of messages that this shard has stored or has forwarded to another node.
+/*
+ * Returns the total number of messages that this shard has stored or has forwarded to another node.
  */
 static uint64_t messages_of(const struct rp_shard *s)
 {

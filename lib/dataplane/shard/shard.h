@@ -68,7 +68,8 @@ void rp_shard_destroy(struct rp_shard *s);
  */
 int rp_shard_add_protocol(struct rp_shard *s, const struct rp_protocol *protocol);
 
-/** Returns the shard's datapath, which another thread may use only while the loop is not running.
+/**
+ * Returns the shard's datapath, which another thread may use only while the loop is not running.
  */
 struct rp_datapath *rp_shard_datapath(struct rp_shard *s);
 

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Copies the counters and tables of all layers into a struct rp_datapath_snapshot. See snapshot.h.
+/*
+ * Copies the counters and tables of all layers into a struct rp_datapath_snapshot. See snapshot.h.
  */
 
 #include <string.h>
@@ -139,7 +140,8 @@ static void add_queue(void *ctx, const struct rp_queue_info *info)
 
 #define DETAIL_CLASSES 128
 
-/* Returns true for a queue that carries only responses. Such queues come and go with their clients.
+/*
+ * Returns true for a queue that carries only responses. Such queues come and go with their clients.
  */
 static bool is_reply_queue(const struct rp_datapath_queue_view *v)
 {

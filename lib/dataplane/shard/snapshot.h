@@ -100,10 +100,10 @@ enum rp_datapath_view_kind {
 	RP_DATAPATH_VIEW_STREAMS,
 	/** The messages of one queue. */
 	RP_DATAPATH_VIEW_MESSAGES,
-	RP_DATAPATH_VIEW_JOBS,	   /**< The jobs among those messages. */
-	RP_DATAPATH_VIEW_PARKED,   /**< The parked messages among those messages. */
-	RP_DATAPATH_VIEW_TRACES,   /**< The traces of one queue, selected by rp_datapath_view.trace.
-				    */
+	RP_DATAPATH_VIEW_JOBS,	 /**< The jobs among those messages. */
+	RP_DATAPATH_VIEW_PARKED, /**< The parked messages among those messages. */
+	/** The traces of one queue, selected by rp_datapath_view.trace. */
+	RP_DATAPATH_VIEW_TRACES,
 	RP_DATAPATH_VIEW_FORECAST, /**< No table, but a step of rp_datapath_view.forecast. */
 };
 
@@ -132,7 +132,8 @@ struct rp_datapath_view_row {
 
 /** A queued message with its key and the start of its value. */
 struct rp_datapath_view_message {
-	/** The message's value and fields are the shortened copies below. No other span is valid.
+	/**
+	 * The message's value and fields are the shortened copies below. No other span is valid.
 	 */
 	struct rp_queue_message_info info;
 	size_t omitted_bytes; /**< The part of the body that was not copied. */
@@ -252,8 +253,8 @@ struct rp_datapath_snapshot {
 	struct rp_queue_details *details;		 /**< details_max entries. */
 	struct rp_datapath_connection_view *connections; /**< connections_max entries. */
 	struct rp_datapath_neighbour_view *neighbours;	 /**< neighbours_max entries. */
-	struct rp_datapath_address_view
-		*addresses; /**< RP_DATAPATH_ADDRESSES_MAX entries, or NULL. */
+	/** RP_DATAPATH_ADDRESSES_MAX entries, or NULL. */
+	struct rp_datapath_address_view *addresses;
 	struct rp_datapath_peer_view *links_known; /**< RP_PEERS_MAX entries, or NULL. */
 	uint32_t link_count;
 	struct rp_datapath_line_view *lines; /**< RP_PEERS_MAX entries, or NULL. */

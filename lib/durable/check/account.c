@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The invariants of the resources that copies take from tenants: the accounts and the windows.
- */
+/* The invariants of the resources that copies take from tenants: the accounts and the windows. */
 
 #include <durable/check/check_priv.h>
 

@@ -15,7 +15,8 @@ static inline uint64_t check_changes_bytes(const struct change_list *list)
 	return check_vector_bytes(&list->bytes) + check_vector_bytes(&list->large);
 }
 
-/** Checks the store with all its copies. Returns the part of store.io_memory that the store uses.
+/**
+ * Checks the store with all its copies. Returns the part of store.io_memory that the store uses.
  */
 uint64_t check_store(struct check *c, const struct store *store);
 

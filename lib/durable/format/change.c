@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Builds lists of changes. See change.h.
- */
+/* Builds lists of changes. See change.h. */
 
 #include <durable/format/change.h>
 
@@ -202,7 +200,8 @@ void changes_add_range(struct memory *memory, struct change_list *list, struct c
 	}
 }
 
-/* Adds `next` to the range with which a vector ends. Returns false if one range cannot have both.
+/*
+ * Adds `next` to the range with which a vector ends. Returns false if one range cannot have both.
  */
 static bool extend_last_mark(struct vector *vector, struct mark_range next)
 {

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Joins CRCs, and computes the checksum of a large message in slices. See checksum.h.
- */
+/* Joins CRCs, and computes the checksum of a large message in slices. See checksum.h. */
 
 #include <durable/format/checksum.h>
 

@@ -890,7 +890,8 @@ void log_scan_file(struct log_scan *scan, uint64_t number, struct rp_span bytes,
 
 	for (size_t i = waiting; i < decided; i++)
 		group_accept(scan, group_numbered(scan, i));
-	/* The waiting groups are judged backwards, since each may seal the file of an earlier one.
+	/*
+	 * The waiting groups are judged backwards, since each may seal the file of an earlier one.
 	 */
 	for (size_t i = waiting; i > 0; i--) {
 		struct group *group = group_numbered(scan, i - 1);
@@ -912,8 +913,10 @@ void log_scan_file(struct log_scan *scan, uint64_t number, struct rp_span bytes,
 	groups_free(scan, decided);
 }
 
-/* Returns true if a file has every group that was synced. `is_last` says that no later file has a
- * group. */
+/*
+ * Returns true if a file has every group that was synced. `is_last` says that no later file has
+ * a group.
+ */
 static bool file_is_whole(
 	const struct scanned_file *file, const struct log_head *head, bool is_last)
 {

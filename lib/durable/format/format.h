@@ -57,10 +57,12 @@ enum change_type {
 	/** Repeats the group's changes without their messages, so that damage can be located. */
 	CHANGE_MANIFEST,
 	CHANGE_INDEX, /**< struct change_index. */
-	/** struct change_items for one item whose bytes were damaged, and the size as a uint32_t.
+	/**
+	 * struct change_items for one item whose bytes were damaged, and the size as a uint32_t.
 	 */
 	CHANGE_LOST,
-	/** Only in an index: struct change_block, and a log index. Replaces the items in its range.
+	/**
+	 * Only in an index: struct change_block, and a log index. Replaces the items in its range.
 	 */
 	CHANGE_BLOCK,
 	/** The number of a queue's file as a uint64_t. That file must be set aside, not deleted. */

@@ -53,7 +53,8 @@ const struct rp_stop_intent *rp_stop_intents_find(const struct rp_stop_intents *
 	return NULL;
 }
 
-/* Returns true if rp_stop_intents_set() has something to do. `old` is the node's intent, or NULL.
+/*
+ * Returns true if rp_stop_intents_set() has something to do. `old` is the node's intent, or NULL.
  */
 static bool changes_list(const struct rp_stop_intents *list, const struct rp_stop_intent *old,
 	struct rp_stop_intent intent)

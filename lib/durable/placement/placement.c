@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The reports of the nodes, and the placement controller. See placement.h.
- */
+/* The reports of the nodes, and the placement controller. See placement.h. */
 
 #include <stdlib.h>
 
@@ -176,8 +174,10 @@ static void update_write_time(struct rp_placement *p, uint32_t write_us, uint64_
 		p->report.write_us = write_us;
 }
 
-/* Sets or clears RP_PLACE_SLOW once the comparison with the other nodes has contradicted it for
- * some time. */
+/*
+ * Sets or clears RP_PLACE_SLOW once the comparison with the other nodes has contradicted it for
+ * some time.
+ */
 static void update_slow_flag(struct rp_placement *p, uint32_t write_us, uint64_t now_ns)
 {
 	bool was_slow = p->report.flags & RP_PLACE_SLOW;
@@ -638,7 +638,8 @@ static bool start_move(
 	expected = record.version;
 	record.move = described.move;
 	earlier = attempt_find(p, &record);
-	/* The record has changed since, and the move is still wanted: the dispatcher has given up.
+	/*
+	 * The record has changed since, and the move is still wanted: the dispatcher has given up.
 	 */
 	if (earlier && earlier->version != expected)
 		return false;

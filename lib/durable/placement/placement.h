@@ -96,8 +96,10 @@ struct rp_placement {
 	uint32_t available;  /**< A bit for each node that was available at the last tick. */
 	uint64_t waiting_ns; /**< The start of the pause before the next run. */
 	uint32_t first;	     /**< The value for rp_plan.first. */
-	/** The latest moves of this run. If the planner proposes the same move for a later version
-	 * of the record, the move has failed. */
+	/**
+	 * The latest moves of this run. If the planner proposes the same move for a later version
+	 * of the record, the move has failed.
+	 */
 	struct rp_placement_attempt {
 		uint64_t uid, version;
 		struct rp_durable_move move;

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The planner of the placement. See plan.h.
- */
+/* The planner of the placement. See plan.h. */
 
 #include <durable/placement/plan.h>
 #include <durable/replica/space.h>
@@ -26,7 +24,8 @@
 	for (uint32_t node = next_node(mask, 0); node < RP_DURABLE_NODES_MAX; \
 		node = next_node(mask, node + 1))
 
-/* In a gain, a pair of copies that no longer shares a rack outweighs any difference of the loads.
+/*
+ * In a gain, a pair of copies that no longer shares a rack outweighs any difference of the loads.
  */
 #define RACK_GAIN (1ll << 32)
 /* The gain of a move for the sizes is this number times the weight that the target still lacks. */
@@ -319,7 +318,8 @@ static int64_t gain_of_copy(const struct rp_plan *p, const struct rp_plan_queue 
 
 	if (pass->reason == RP_PLAN_SIZES)
 		return gain_in_weight(p, q, from, to);
-	/* A single copy takes its dispatcher along, which must not make the dispatchers less even.
+	/*
+	 * A single copy takes its dispatcher along, which must not make the dispatchers less even.
 	 */
 	if (is_only_copy && p->nodes[from].dispatchers <= p->nodes[to].dispatchers)
 		return 0;
@@ -389,7 +389,8 @@ static struct move_ends ends_of(const struct rp_plan *p, const struct available 
 	return (struct move_ends){followers != 0 ? followers : dispatcher, ~q->members};
 }
 
-/* Completes `move` with the best move of its queue for its reason. Returns false if there is none.
+/*
+ * Completes `move` with the best move of its queue for its reason. Returns false if there is none.
  */
 static bool find_best_move(
 	const struct rp_plan *p, const struct available *available, struct rp_plan_move *move)

@@ -69,8 +69,10 @@ struct rp_plan {
 	bool has_follow_up;
 };
 
-/** Computes the counts, the sizes and the allowances of the nodes. Call this function before a
- * search. */
+/**
+ * Computes the counts, the sizes and the allowances of the nodes. Call this function before
+ * a search.
+ */
 void rp_plan_start(struct rp_plan *p);
 
 /**

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Decides whether it is safe to stop this node. See safety.h.
- */
+/* Decides whether it is safe to stop this node. See safety.h. */
 
 #include <stdio.h>
 #include <string.h>
@@ -70,7 +68,8 @@ static void note(struct rp_stop_finding *finding, const struct rp_stop_queue *qu
 	finding->needed = needed;
 }
 
-/* Returns true if the dispatcher is about to fill a copy on this node, which has no complete one.
+/*
+ * Returns true if the dispatcher is about to fill a copy on this node, which has no complete one.
  */
 static bool awaits_refill(const struct rp_stop_queue *queue)
 {

@@ -33,8 +33,8 @@ struct rp_stop_cluster {
 	struct rp_stop_member {
 		uint64_t node;
 		bool is_voter, is_reachable;
-		bool is_log_full; /**< The member cannot store entries, and so does not count for
-				     the majority. */
+		/** The member cannot store entries, and so does not count for the majority. */
+		bool is_log_full;
 	} members[RP_RAFT_MEMBERS_MAX];
 };
 
@@ -98,15 +98,17 @@ struct rp_stop_check {
 /** The reasons for an answer. Each string is empty if there is nothing to report. */
 struct rp_stop_reasons {
 	char obstacle[RP_STOP_TEXT_BYTES]; /**< Why the stop is not safe, and the remedy. */
-	char warning[RP_STOP_TEXT_BYTES];  /**< Names a cluster or a queue that cannot survive any
-					      stop. */
+	/** Names a cluster or a queue that cannot survive any stop. */
+	char warning[RP_STOP_TEXT_BYTES];
 	/**
 	 * The only obstacle is that some queues fit on no further node. Waiting would not help, so
 	 * a drain starts to move the other queues, but does not finish.
 	 */
 	bool is_only_space;
-	/** The warning names a queue whose only copy fits on no other node, and so cannot be
-	 * drained. */
+	/**
+	 * The warning names a queue whose only copy fits on no other node, and so cannot
+	 * be drained.
+	 */
 	bool has_immovable_queue;
 };
 

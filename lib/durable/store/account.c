@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Charges a copy to a tenant. See account.h.
- */
+/* Charges a copy to a tenant. See account.h. */
 
 #include <durable/store/copy.h>
 #include <queue/log/dedup.h>

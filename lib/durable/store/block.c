@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The places of a copy's segments in the copy's files. See block.h.
- */
+/* The places of a copy's segments in the copy's files. See block.h. */
 
 #include <durable/store/copy.h>
 

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The cache of blocks, the reads that fill the cache, and the scrub. See cache.h.
- */
+/* The cache of blocks, the reads that fill the cache, and the scrub. See cache.h. */
 
 #include <durable/store/copy.h>
 
@@ -10,7 +8,8 @@
 #define KEEP_NS (5 * RP_NS_PER_S)
 /* Each shard may cache this much however full the node is. */
 #define CACHE_BYTES_MIN (256u << 10)
-/* A block is in use during the queue's step that has touched the block, and during the next step.
+/*
+ * A block is in use during the queue's step that has touched the block, and during the next step.
  */
 #define IN_USE_STEPS 2u
 #define READ_AHEAD_SEGMENTS 8u
@@ -29,8 +28,10 @@
 #define SCRUB_STEP_SEGMENTS 256
 /* The result of scrub_advance() when a copy has been verified completely. */
 #define SCRUB_DONE (-1)
-/* The cache leaves this fraction of the memory alone, which is the reserve of
- * queue/base/admission.h. */
+/*
+ * The cache leaves this fraction of the memory alone, which is the reserve
+ * of queue/base/admission.h.
+ */
 #define RESERVE_DIVISOR 8
 /* Blocks that nobody needs yet may fill this fraction of the cache. */
 #define SPECULATIVE_DIVISOR 2
@@ -123,7 +124,8 @@ static bool is_pinned(const struct block *block)
 	return copy->read_count > 0 || copy->awaits_step;
 }
 
-/* Pages out some blocks that are old, or that exceed the limit. Returns the time of the next call.
+/*
+ * Pages out some blocks that are old, or that exceed the limit. Returns the time of the next call.
  */
 static uint64_t evict(struct store *store)
 {
@@ -137,7 +139,8 @@ static uint64_t evict(struct store *store)
 		if (now_ns < oldest->until_ns && cache_size(store) <= cache_limit(store))
 			return oldest->until_ns;
 		if (is_pinned(oldest)) {
-			/* The block goes to the end of the list, but this is no use by its queue.
+			/*
+			 * The block goes to the end of the list, but this is no use by its queue.
 			 */
 			uint32_t used_step = oldest->step;
 
@@ -838,8 +841,10 @@ uint64_t cache_flush(struct store *store)
 	return RP_MIN(RP_MIN(evict_ns, scrub_ns), RP_MIN(retry_ns, check_ns));
 }
 
-/* The requests of a deleted copy stay in their places, because the reader may be using those
- * requests. */
+/*
+ * The requests of a deleted copy stay in their places, because the reader may be using
+ * those requests.
+ */
 static void reads_forget(const struct vector *reads, const struct copy *copy)
 {
 	for (size_t i = 0; i < read_count(reads); i++) {

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Checkpoints, and the compaction of sparse data files. See checkpoint.h.
- */
+/* Checkpoints, and the compaction of sparse data files. See checkpoint.h. */
 
 #include <base/util/soft_assert.h>
 #include <durable/store/copy.h>
@@ -519,7 +517,8 @@ static void commit_copy(struct copy *copy)
 	copy->index = (struct change_index){0};
 	if (file)
 		copy->index = (struct change_index){file->id.number, file->bytes, file->crc};
-	/* All items of a moving copy are in its files now. The move ends when this group is synced.
+	/*
+	 * All items of a moving copy are in its files now. The move ends when this group is synced.
 	 */
 	if (copy->move == MOVE_STORING) {
 		copy_set_move(copy, MOVE_COMMITTING);
@@ -755,7 +754,8 @@ uint64_t checkpoint_flush(struct store *store)
 			batch_count(checkpoint));
 		return compact_ns;
 	}
-	/* No completion will follow, so the next batch or the next checkpoint needs another call.
+	/*
+	 * No completion will follow, so the next batch or the next checkpoint needs another call.
 	 */
 	if (checkpoint->state == CHECKPOINT_STORING || checkpoint->state == CHECKPOINT_IDLE)
 		return now_ns;

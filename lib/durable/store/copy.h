@@ -57,8 +57,8 @@ enum move {
  *
  * - Within one session, `stored` is never ahead of `applied`.
  * - The incarnation changes whenever the copy may have lost an item that it has reported as stored.
- * - Only a copy on disk has blocks and files. `stored_descs` and `missing` are sums over its
- * blocks.
+ * - Only a copy on disk has blocks and files. `stored_descs` and `missing` are sums over
+ *   its blocks.
  */
 struct copy {
 	struct rp_hmap_node by_uid;
@@ -81,7 +81,8 @@ struct copy {
 	struct progress applied, writing, stored;
 	uint32_t hash;
 	bool on_disk;
-	/** Before MOVE_COMMITTING, a change counts as stored at once, and a restart loses the copy.
+	/**
+	 * Before MOVE_COMMITTING, a change counts as stored at once, and a restart loses the copy.
 	 */
 	enum move move;
 	uint64_t unmoved_bytes; /**< An estimate of the items that the move has yet to write. */
@@ -345,8 +346,8 @@ void copy_list_waits(
  * Adds the live items from *id on to `out`, up to the end of their segment or to `end_id`.
  *
  * @param id Receives the id at which to continue.
- * @return 0, -EAGAIN while the items are being read or checksummed, or -EIO while they await a
- * repair.
+ * @return 0, -EAGAIN while the items are being read or checksummed, or -EIO while they await
+ *   a repair.
  */
 int copy_read(struct copy *copy, enum space space, uint64_t *id, uint64_t end_id,
 	struct change_list *out);

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The shard's write-ahead log. See disk.h.
- */
+/* The shard's write-ahead log. See disk.h. */
 
 #include <durable/store/copy.h>
 
@@ -195,7 +193,8 @@ uint64_t disk_flush(struct store *store)
 	disk->busy_ns = RP_MIN(disk->busy_ns, now_ns);
 
 	if (disk->is_new) {
-		/* A file without a head means damage, so the first group waits for the next write.
+		/*
+		 * A file without a head means damage, so the first group waits for the next write.
 		 */
 		add_head(store);
 		disk->is_new = false;

@@ -58,8 +58,8 @@ struct disk {
 	/** The calls of disk_cut(): all, those whose head is being written, and the synced ones. */
 	uint64_t cuts, written_cuts, synced_cuts;
 	bool is_new; /**< The log has no file yet, not even a head. */
-	bool failed; /**< A write or a sync has failed, so nothing is written until the next start.
-		      */
+	/** A write or a sync has failed, so nothing is written until the next start. */
+	bool failed;
 	uint64_t started_ns;		  /**< The start of the open write. */
 	uint32_t write_us[WRITE_SAMPLES]; /**< The durations of the latest writes, or 0. */
 	uint64_t sampled_writes; /**< The counter log_writes at the last disk_take_write_us(). */

@@ -21,8 +21,8 @@
  *   index and the log then remove the items whose acks they still have.
  * - A missing group or log file, or the lack of an intact head, has lost changes of unknown queues.
  *   All copies get a new incarnation, and keep their readable items. A copy without a readable
- * index is rebuilt as above. A copy may also have lost its name, which the record with the copy's
- * uid supplies later.
+ *   index is rebuilt as above. A copy may also have lost its name, which the record with the copy's
+ *   uid supplies later.
  * - A log with the id of another data directory is a restored backup. All copies get a new
  *   incarnation, and are kept although no record exists.
  * - A head of another format stops the start.
@@ -47,8 +47,8 @@ struct found {
 	struct rp_durable_entry entry;
 	bool is_taken; /* The recovery has decided what happens to the file. */
 	bool is_aside; /* The log says that the file was about to be set aside. */
-	struct file
-		*file; /* Set once a copy or the next checkpoint has taken charge of the file. */
+	/* Set once a copy or the next checkpoint has taken charge of the file. */
+	struct file *file;
 };
 
 struct recovery {
@@ -377,7 +377,8 @@ static void load_named_index(struct recovery *r, struct copy *copy)
 	copy->index_file->crc = copy->index.crc;
 }
 
-/* Loads an index file as far as it goes. The checkpoint that ends the recovery replaces the file.
+/*
+ * Loads an index file as far as it goes. The checkpoint that ends the recovery replaces the file.
  */
 static void load_any_index(struct recovery *r, struct found *found)
 {
@@ -566,7 +567,8 @@ static void replay(void *ctx, const struct change *change)
 
 	if (r->error || change->type == CHANGE_ASIDE)
 		return;
-	/* Any change creates its copy, because CHANGE_COPY may come only with the next checkpoint.
+	/*
+	 * Any change creates its copy, because CHANGE_COPY may come only with the next checkpoint.
 	 */
 	copy = copy_open(r->store, change->uid, change->hash);
 	switch (change->type) {
@@ -581,8 +583,10 @@ static void replay(void *ctx, const struct change *change)
 		break;
 	default:
 		copy_apply(copy, change);
-		/* The log can have more messages than fit into the memory, whose limit may have
-		 * changed. */
+		/*
+		 * The log can have more messages than fit into the memory, whose limit may
+		 * have changed.
+		 */
 		r->error = checkpoint_spill(r->store);
 		break;
 	}
@@ -644,7 +648,8 @@ static void continue_log(struct recovery *r)
 	const struct rp_span files = vector_span(&r->scan.files);
 	struct disk *disk = &r->store->disk;
 
-	/* A new log stays off the disk until its first change. Any other log gets a new head now.
+	/*
+	 * A new log stays off the disk until its first change. Any other log gets a new head now.
 	 */
 	disk->is_new = files.length == 0 && r->is_intact;
 	disk->head_ns = disk->is_new ? RP_NEVER : 0;
@@ -674,7 +679,8 @@ static void review_leftover(struct recovery *r, struct found *found)
 		set_aside(r, found);
 }
 
-/* Reports the damage of a copy, and makes sure that no record counts on a copy that has lost ids.
+/*
+ * Reports the damage of a copy, and makes sure that no record counts on a copy that has lost ids.
  */
 static void review_copy(struct recovery *r, struct copy *copy)
 {
@@ -694,8 +700,10 @@ static void review_copy(struct recovery *r, struct copy *copy)
 			(uintmax_t)copy->missing);
 
 	if (has_lost_ids || r->is_foreign) {
-		/* One group has the new incarnation, the new index and the seals that accept the
-		 * damage. */
+		/*
+		 * One group has the new incarnation, the new index and the seals that accept
+		 * the damage.
+		 */
 		copy->incarnation = random_id(store->qs);
 		if (r->is_foreign)
 			copy->foreign = true;

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Creates and drives the parts of the storage engine. See store.h.
- */
+/* Creates and drives the parts of the storage engine. See store.h. */
 
 #include <base/util/soft_assert.h>
 #include <durable/store/copy.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The tenants of a store, and their shares of the windows. See window.h.
- */
+/* The tenants of a store, and their shares of the windows. See window.h. */
 
 #include <durable/store/copy.h>
 

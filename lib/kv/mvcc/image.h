@@ -58,8 +58,8 @@ bool rp_kv_image_is_valid(struct rp_span bytes);
 
 /**
  * Replaces the contents of a store. Hooks see a deletion for each hidden key that the image lacks,
- * and then a put for each hidden key of the image. Watchers continue
- * from their position in the new history, or end if that position is compacted.
+ * and then a put for each hidden key of the image. Watchers continue from their position in the new
+ * history, or end if that position is compacted.
  *
  * @param bytes An image that is not older than the store.
  * @return 0, or -EINVAL if the image is malformed, in which case the store is unchanged.

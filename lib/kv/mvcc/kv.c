@@ -37,7 +37,8 @@ struct rp_kv *rp_kv_create(const struct rp_kv_config *config)
 	if (kv->config.txn_ops_max == 0)
 		kv->config.txn_ops_max = KV_TXN_OPS_MAX;
 	kv->revision = config->initial_revision;
-	/* Replicas share their clock, so each replica counts from a random number above the clock.
+	/*
+	 * Replicas share their clock, so each replica counts from a random number above the clock.
 	 */
 	if (config->replica)
 		kv->lease_id_last = config->lease_id_seed >> 2 | 1ull << 62;

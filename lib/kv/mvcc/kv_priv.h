@@ -434,7 +434,8 @@ static inline enum rp_kv_error kv_budget_error(const struct rp_kv_read_budget *b
 	return budget->compared < 0 ? RP_KV_COMPARES_TOO_MUCH : RP_KV_OK;
 }
 
-/** Returns the bytes that a request may compare: enough for one pass over the store, plus a base.
+/**
+ * Returns the bytes that a request may compare: enough for one pass over the store, plus a base.
  */
 static inline int64_t kv_compared_max(const struct rp_kv *kv)
 {

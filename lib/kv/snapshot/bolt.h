@@ -8,7 +8,7 @@
  *
  * The writer streams a file without holding the whole file in memory:
  * 1. rp_bolt_writer_new() creates the writer, and rp_bolt_writer_plan() asks for the size of each
- * pair and plans the pages.
+ *    pair and plans the pages.
  * 2. rp_bolt_write() produces the bytes. Call the function until it returns 0.
  *
  * The reader works on a complete file in memory, and treats the file as untrusted:

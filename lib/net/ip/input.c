@@ -104,9 +104,7 @@ static bool net_rx_dispatch(
 	return false;
 }
 
-/*
- * Tries the fast path: untagged IPv4 for the interface's MAC address in a single unshared mbuf.
- */
+/* Tries the fast path: untagged IPv4 for the interface's MAC address in a single unshared mbuf. */
 static inline bool net_rx_fast(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out)
 {
 	const struct net_eth *eth = rte_pktmbuf_mtod(m, const struct net_eth *);

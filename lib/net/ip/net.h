@@ -8,9 +8,9 @@
  *
  * 1. rp_net_create() sets up the interface and announces its addresses.
  * 2. rp_net_rx() processes a burst of frames. It handles ARP, ICMP and neighbour discovery itself,
- * and returns the validated TCP segments.
+ *    and returns the validated TCP segments.
  * 3. For each new flow, rp_net_source() selects the source address and rp_neigh_ref() finds the
- * next hop. rp_net_output_tcp() then sends segments through that next hop.
+ *    next hop. rp_net_output_tcp() then sends segments through that next hop.
  * 4. rp_net_poll() runs the timers, and rp_net_next_deadline() says when the next timer is due.
  * 5. rp_net_tx() returns the frames that are ready for the port.
  *

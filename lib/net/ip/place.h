@@ -13,7 +13,7 @@
  * 1. rp_place_init() stores the key and the table of a node.
  * 2. rp_place_shard_of() returns the shard that receives a packet at that node.
  * 3. To dial, rp_place_search_begin() takes the wanted shards at either end or both, and
- * rp_place_search_next() returns suitable local ports.
+ *    rp_place_search_next() returns suitable local ports.
  *
  * The Toeplitz hash is linear: flipping a bit of the port always flips the same bits of the hash.
  * The search walks the ports in Gray code order, so each candidate costs a single XOR.

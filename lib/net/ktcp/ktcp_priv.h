@@ -97,8 +97,10 @@ int ktcp_send(struct rp_conn *conn, struct rte_mbuf *chain, uint64_t now_ns);
  */
 uint32_t ktcp_send_space(const struct rp_conn *conn);
 
-/** Implements segment_bytes(): returns 0, because the kernel copies the data and prefers no mbuf
- * size. */
+/**
+ * Implements segment_bytes(): returns 0, because the kernel copies the data and prefers no
+ * mbuf size.
+ */
 uint32_t ktcp_segment_bytes(const struct rp_conn *conn);
 
 /** Implements endpoints(): copies the connection's local and remote endpoints to the caller. */

@@ -382,8 +382,10 @@ int port_plug(struct rp_port *p, char *error, size_t error_size)
 		set_state(p, PORT_STOPPED);
 		rc = port_start(p, error, error_size);
 	}
-	/* A memif client connects by restarting, so the port keeps the device while the peer is
-	 * absent. */
+	/*
+	 * A memif client connects by restarting, so the port keeps the device while the peer
+	 * is absent.
+	 */
 	if (rc < 0 && !(p->state == PORT_STOPPED && p->redials &&
 			      p->driver.redial == PORT_REDIAL_RESTART))
 		port_unplug(p);

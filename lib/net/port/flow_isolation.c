@@ -133,8 +133,10 @@ static int create_rule(
 	return rte_flow_create(p->nic.ethdev_id, &ingress, pattern, actions, cause) ? 0 : -ENOTSUP;
 }
 
-/* Opens a socket for the ARP frames and IPv6 multicast that the kernel receives. Returns -errno on
- * failure. */
+/*
+ * Opens a socket for the ARP frames and IPv6 multicast that the kernel receives. Returns -errno
+ * on failure.
+ */
 static int open_packet_socket(const struct rp_port *p)
 {
 	struct sock_filter code[] = {

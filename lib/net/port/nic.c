@@ -76,7 +76,8 @@ static bool is_pci(const struct rte_device *device)
 	return device && strcmp(rte_bus_name(rte_dev_bus(device)), "pci") == 0;
 }
 
-/* Returns true if a port uses any ethdev of the device. mlx4 and mana have one for each NIC port.
+/*
+ * Returns true if a port uses any ethdev of the device. mlx4 and mana have one for each NIC port.
  */
 static bool is_device_in_use(const struct rte_device *device)
 {

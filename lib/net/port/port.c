@@ -524,7 +524,8 @@ static void finish_creation(struct rp_port *p)
 {
 	port_update_link(p);
 	p->created = true;
-	/* The stack announces its addresses when it starts, so the first link up is not an event.
+	/*
+	 * The stack announces its addresses when it starts, so the first link up is not an event.
 	 */
 	for (uint16_t i = 0; i < p->queue_count; i++)
 		rp_port_link_event(&p->queues[i]);

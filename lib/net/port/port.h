@@ -6,14 +6,14 @@
  * rte_ethdev. See docs/internals/ports.md.
  *
  * 1. After rp_eal_start(), rp_port_create() attaches the device, negotiates offloads within the
- * limits of its driver file (drivers-config/), and starts the device.
+ *    limits of its driver file (drivers-config/), and starts the device.
  * 2. The control thread gives each shard its rp_port_queue(). Only that shard's lcore may then use
- * the queue, and the lcore must take part in quiescing (quiesce.h). As an exception, one lcore may
- * receive while another lcore transmits, if the port has no impairment for sent frames.
+ *    the queue, and the lcore must take part in quiescing (quiesce.h). As an exception, one lcore
+ *    may receive while another lcore transmits, if the port has no impairment for sent frames.
  * 3. In every loop iteration, even an idle iteration, the shard calls rp_quiesce_point(),
- * rp_port_rx(), rp_port_tx_burst() and rp_port_tx_flush().
+ *    rp_port_rx(), rp_port_tx_burst() and rp_port_tx_flush().
  * 4. The control thread calls rp_port_supervise() about every 100 ms. From then on, the port's
- * helper thread makes the driver calls.
+ *    helper thread makes the driver calls.
  * 5. After the shards have stopped, rp_port_destroy() closes the device.
  *
  * Received frames report their checksum status in ol_flags. GOOD means verified. NONE means that
@@ -60,8 +60,8 @@ enum rp_port_checksum {
  */
 enum rp_port_flag {
 	RP_PORT_TX_IPV4_CKSUM = 1 << 0, /**< set RTE_MBUF_F_TX_IP_CKSUM and l2_len, l3_len */
-	RP_PORT_TX_TCP_CKSUM =
-		1 << 1, /**< set RTE_MBUF_F_TX_TCP_CKSUM, lengths, pseudo-header sum */
+	/** set RTE_MBUF_F_TX_TCP_CKSUM, lengths, pseudo-header sum */
+	RP_PORT_TX_TCP_CKSUM = 1 << 1,
 	/**
 	 * The device or the port segments large frames to tso_segsz. Set RTE_MBUF_F_TX_TCP_SEG, the
 	 * checksum flags, the header lengths, and the pseudo-header sum without the length.
@@ -120,13 +120,12 @@ struct rp_port_config {
 	const char *const *members;
 	unsigned member_count;
 	enum rp_port_bond_mode bond_mode;
-	/**
-	 * The stack's addresses and VLAN (0: none), for the receive filters and the flow rules.
-	 */
+	/** The stack's addresses and VLAN (0: none), for the receive filters and the flow rules. */
 	struct rp_port_address addresses[RP_PORT_ADDRESSES_MAX];
 	unsigned address_count;
 	uint16_t vlan;
-	/** Whether the port leaves other traffic to the kernel. AUTO: if the kernel uses the NIC.
+	/**
+	 * Whether the port leaves other traffic to the kernel. AUTO: if the kernel uses the NIC.
 	 */
 	enum rp_port_choice flow_isolation;
 	const char
@@ -160,8 +159,10 @@ struct rp_port_config {
 	uint32_t rx_mbufs_extra;
 	/** private bytes of each receive mbuf, a multiple of 8 */
 	uint16_t mbuf_priv_size;
-	/** The lcores sleep when idle, so the port uses receive interrupts if its driver file
-	 * allows. */
+	/**
+	 * The lcores sleep when idle, so the port uses receive interrupts if its driver
+	 * file allows.
+	 */
 	bool rx_interrupts;
 	struct rp_impair_spec impair_rx, impair_tx; /**< all zeros for no impairment */
 	uint64_t impair_seed;
@@ -305,9 +306,7 @@ void rp_port_info(const struct rp_port *port, struct rp_port_info *info);
 /** Returns the port's live counters, which any thread may read until rp_port_destroy(). */
 const struct rp_port_counters *rp_port_counters(const struct rp_port *port);
 
-/**
- * Returns the link state that the port last observed. Any thread may call this function.
- */
+/** Returns the link state that the port last observed. Any thread may call this function. */
 bool rp_port_link_up(const struct rp_port *port);
 
 /**

@@ -10,8 +10,8 @@
  * 1. A polling lcore calls rp_quiesce_join() when it starts and rp_quiesce_leave() when it stops.
  * 2. The lcore calls rp_quiesce_point() once in each loop iteration, outside any burst call.
  * 3. The lcore brackets every sleep with rp_quiesce_rest_begin() and rp_quiesce_rest_end().
- * 4. A thread that changes a device brackets the change with rp_quiesce_all() and
- * rp_quiesce_release().
+ * 4. A thread that changes a device brackets the change with rp_quiesce_all()
+ *    and rp_quiesce_release().
  *
  * The state is global because a driver's callbacks carry no context. Quiescing threads exclude each
  * other, and a thread may nest its calls.

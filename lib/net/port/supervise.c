@@ -64,7 +64,8 @@ static void set_link(struct rp_port *p, bool up)
 		PORT_COUNT(&p->counters, link_downs, 1);
 	RP_LOG(RP_LOG_PORT, up || p->driver.isolated ? RP_LOG_INFO : RP_LOG_WARNING, "%s: link %s",
 		p->nic.device.name, up ? "up" : "down");
-	/* This kind of device cannot accept another peer, so it stays down until it is added again.
+	/*
+	 * This kind of device cannot accept another peer, so it stays down until it is added again.
 	 */
 	if (!up && p->redials && p->driver.redial == PORT_REDIAL_REPLUG)
 		p->peer_lost = true;
@@ -114,7 +115,8 @@ static void read_counters(struct rp_port *p, struct port_nic *nic)
 
 	if (!nic->attached || rte_eth_stats_get(nic->ethdev_id, &now) != 0)
 		return;
-	/* Extended counters are slow to read on some NICs, and a CRC error is a receive error too.
+	/*
+	 * Extended counters are slow to read on some NICs, and a CRC error is a receive error too.
 	 */
 	if (now.ierrors != last->ierrors)
 		accumulate(
@@ -197,8 +199,10 @@ static bool handle_events(struct rp_port *p, struct port_nic *nic)
 			nic->device.name);
 		PORT_COUNT(&p->counters, removals, 1);
 		set_link(p, false);
-		/* A bond continues without the removed members, which the kernel needs time to
-		 * take. */
+		/*
+		 * A bond continues without the removed members, which the kernel needs time
+		 * to take.
+		 */
 		for (unsigned i = 0; i < p->member_count; i++)
 			p->members[i].leaving =
 				atomic_load(&p->members[i].events) & PORT_EVENT_REMOVED;
@@ -285,7 +289,8 @@ static void supervise_nics(struct rp_port *p, uint64_t now_ns)
 /* Dials the peer process of a shared-memory device again. */
 static void redial(struct rp_port *p, uint64_t now_ns)
 {
-	/* The wait also separates two redials, so that one does not hit a peer that is answering.
+	/*
+	 * The wait also separates two redials, so that one does not hit a peer that is answering.
 	 */
 	uint64_t after_ns = p->driver.redial_after_ms * RP_NS_PER_MS;
 	char error[RP_PORT_ERROR_SIZE] = "";

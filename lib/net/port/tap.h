@@ -8,9 +8,9 @@
  *
  * 1. The control thread fills in struct rp_tap_config and has the lcore call rp_tap_start().
  * 2. While rp_tap_is_on(), the lcore calls rp_tap_frames() for each burst and rp_tap_flush() in
- * each loop iteration.
+ *    each loop iteration.
  * 3. The `post` callback passes blocks to the reader, which iterates with rp_tap_next() and frees
- * each block.
+ *    each block.
  * 4. rp_tap_stop() posts the last block.
  *
  * The block pool bounds the memory: if a slow reader holds every block, copying stops. Frames are

@@ -7,11 +7,11 @@
  * at creation. docs/internals/tcp.md describes the design.
  *
  * 1. rp_tcp_create() takes the interface, the mbuf pools, the limits and a secret.
- * 2. rp_tcp_transport() returns the interface of base/util/transport.h: dial, listen, send and so
- * on.
+ * 2. rp_tcp_transport() returns the interface of base/util/transport.h: dial, listen, send and
+ *    so on.
  * 3. In each loop iteration, pass received frames to rp_tcp_rx() and do the shard's other work.
- * Then call rp_tcp_poll() to deliver events and build segments, and call rp_tcp_tx() until it
- * returns fewer frames than requested.
+ *    Then call rp_tcp_poll() to deliver events and build segments, and call rp_tcp_tx() until it
+ *    returns fewer frames than requested.
  * 4. rp_tcp_next_deadline() says how long the loop may sleep.
  * 5. rp_tcp_destroy() frees everything.
  *
@@ -117,7 +117,8 @@ struct rp_tcp_config {
 	uint32_t receive_buffer_bytes;
 	/** Out-of-order ranges of one connection; 0 = half of ooo_mbufs_max. */
 	uint32_t ooo_ranges_max;
-	/** Out-of-order mbufs of one connection; 0 = enough for the receive buffer; at most 32768.
+	/**
+	 * Out-of-order mbufs of one connection; 0 = enough for the receive buffer; at most 32768.
 	 */
 	uint32_t ooo_mbufs_max;
 	/**
@@ -125,7 +126,8 @@ struct rp_tcp_config {
 	 * the receive pool. A connection may use seven eighths of what the others leave.
 	 */
 	uint32_t ooo_mbufs_total;
-	/** Supplies the send buffers of guests (guest.h), or is NULL. Only their owner allocates.
+	/**
+	 * Supplies the send buffers of guests (guest.h), or is NULL. Only their owner allocates.
 	 */
 	struct rte_mempool *guest_pool;
 	uint32_t guest_shared_mbufs;	/**< what guests may queue besides one mbuf each */

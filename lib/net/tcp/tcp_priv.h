@@ -191,8 +191,8 @@ struct tcp_guest {
 struct tcp_guests {
 	struct rp_list borrowers, holes;
 	uint32_t borrowed_mbufs, ooo_mbufs;
-	uint32_t
-		reset_cursor; /* the index in `conns` at which rp_tcp_guest_reset_all() continues */
+	/* the index in `conns` at which rp_tcp_guest_reset_all() continues */
+	uint32_t reset_cursor;
 	uint32_t user_mbufs[TCP_GUEST_USERS]; /* the parts of borrowed_mbufs */
 };
 
@@ -1351,7 +1351,8 @@ void tcp_tw_enter(struct tcp_conn *c, uint64_t now_ns);
 /** Returns true if the segment is a SYN that may reopen the connection (RFC 6191). */
 bool tcp_tw_reopens(
 	const struct rp_tcp_stack *s, const struct tcp_tw *t, const struct tcp_segment_in *in);
-/** Applies the checks of RFC 9293 3.10.7.4 to any other segment, and sends the ACK if one is due.
+/**
+ * Applies the checks of RFC 9293 3.10.7.4 to any other segment, and sends the ACK if one is due.
  */
 void tcp_tw_input(
 	struct rp_tcp_stack *s, struct tcp_tw *t, const struct tcp_segment_in *in, uint64_t now_ns);

@@ -185,7 +185,8 @@ static bool tw_segment(
 	const bool ts = t->ts && in->opt.has_ts;
 
 	if (in->flags & TCP_RST) {
-		/* No reset ends the wait (RFC 1337). An inexact one is challenged (RFC 5961 3.2).
+		/*
+		 * No reset ends the wait (RFC 1337). An inexact one is challenged (RFC 5961 3.2).
 		 */
 		n->drop_reset_invalid++;
 		return in_window && in->seq != t->rcv_nxt;

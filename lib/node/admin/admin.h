@@ -89,7 +89,8 @@ struct rp_admin_ops {
 	void (*link_mismatch)(void *ctx, uint64_t node, char *text, size_t text_size);
 	/** Returns the authenticated connection to a peer, or NULL. The caller must not keep it. */
 	struct rp_grpc_channel *(*peer_channel)(void *ctx, uint64_t node);
-	/** Returns the TLS configuration in use for peers or for clients, or NULL if there is none.
+	/**
+	 * Returns the TLS configuration in use for peers or for clients, or NULL if there is none.
 	 */
 	const struct rp_tls_config *(*tls_config)(void *ctx, bool peers);
 	/** Adds all metrics of the node to `m`, using the latest snapshots. */
@@ -101,8 +102,8 @@ struct rp_admin_ops {
 	/** Starts the restart check. The event loop later calls rp_admin_on_restart_checked(). */
 	void (*check_restart)(void *ctx);
 	/**
-	 * Starts a drain. `flags` is a set of enum rp_drain_flag. `exit_fd` is -1,
-	 * or a socket that the callee takes over and keeps open until the node has exited.
+	 * Starts a drain. `flags` is a set of enum rp_drain_flag. `exit_fd` is -1, or a socket that
+	 * the callee takes over and keeps open until the node has exited.
 	 */
 	void (*drain_begin)(void *ctx, unsigned flags, int exit_fd);
 	/** Cancels a drain. */

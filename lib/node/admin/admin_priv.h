@@ -12,7 +12,8 @@
 
 #define ADMIN_METHODS_MAX 48
 
-/** A registered method: the entries that the gRPC server knows, and the handlers behind the check.
+/**
+ * A registered method: the entries that the gRPC server knows, and the handlers behind the check.
  */
 struct admin_interceptor {
 	struct rp_admin *admin;

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Parses and matches the endpoint filters that endpoint_filter.h describes.
- */
+/* Parses and matches the endpoint filters that endpoint_filter.h describes. */
 
 #include <arpa/inet.h>
 #include <errno.h>

@@ -17,7 +17,7 @@
  * Parses a filter.
  *
  * @param filter Receives the filter. Its family is 0 for an empty text, and its port is 0 if the
- * text names no port.
+ *   text names no port.
  * @param text "", "10.0.0.1", "10.0.0.1:80", "fd00::1", "[fd00::1]" or "[fd00::1]:80".
  * @return 0, or -EINVAL if the text has none of these forms.
  */

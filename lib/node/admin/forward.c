@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Implements the forwarding that forward.h describes.
- */
+/* Implements the forwarding that forward.h describes. */
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -114,9 +114,9 @@ static void on_messages(struct rp_grpc_call *call, const uint8_t *data, size_t l
 /** An act of a ClearRequest. */
 struct act {
 	const char *name;
-	uint8_t command; /**< The enum rp_queue_command that does the work, or 0 for
-			    rp_service_clear(). */
-	uint8_t how;	 /**< An enum rp_queue_purge_act, or else an enum rp_queue_outcome. */
+	/** The enum rp_queue_command that does the work, or 0 for rp_service_clear(). */
+	uint8_t command;
+	uint8_t how; /**< An enum rp_queue_purge_act, or else an enum rp_queue_outcome. */
 };
 
 static const struct act acts[] = {

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Implements the paging that page.h describes.
- */
+/* Implements the paging that page.h describes. */
 
 #include <stdio.h>
 #include <string.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Implements the scans that scan.h describes.
- */
+/* Implements the scans that scan.h describes. */
 
 #include <errno.h>
 #include <stdio.h>

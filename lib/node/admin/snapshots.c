@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Runs the snapshot rounds that snapshots.h describes.
- */
+/* Runs the snapshot rounds that snapshots.h describes. */
 
 #include <errno.h>
 #include <stdlib.h>

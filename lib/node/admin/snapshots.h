@@ -32,7 +32,8 @@ struct rp_snapshot_query {
 	char name[RP_NAME_BYTES_MAX + 1];
 };
 
-/** Asks a shard to fill a snapshot. Returns 0 if rp_snapshots_shard_done() will follow, or -errno.
+/**
+ * Asks a shard to fill a snapshot. Returns 0 if rp_snapshots_shard_done() will follow, or -errno.
  */
 typedef int (*rp_snapshots_request_fn)(void *ctx, unsigned shard, struct rp_datapath_snapshot *out);
 
@@ -77,7 +78,7 @@ void rp_snapshots_fini(struct rp_snapshots *s);
  *
  * @param query The page to fetch, which is copied; NULL for counters only.
  * @param done Called once with `arg` when the round is complete. A shard whose ring was full keeps
- * the counters of its previous snapshot and leaves the page unfilled.
+ *   the counters of its previous snapshot and leaves the page unfilled.
  * @return A handle that is valid until `done` is called. Call rp_snapshots_start() next.
  */
 struct rp_snapshot_wait *rp_snapshots_add(struct rp_snapshots *s,

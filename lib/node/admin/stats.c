@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Admin.Stats: returns the node's metrics whose names start with a given prefix.
- */
+/* Admin.Stats: returns the node's metrics whose names start with a given prefix. */
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -445,8 +445,10 @@ void rp_conf_budgets_refit(
 	if (has_limit) {
 		mark_defaults(next, all);
 		all[BUDGET_QUEUES].is_derived = false;
-		/* With a higher level than at the start, an unchanged file would change the
-		 * budgets. */
+		/*
+		 * With a higher level than at the start, an unchanged file would change
+		 * the budgets.
+		 */
 		derive(next, all, running->memory->fit.level);
 		check_limit(next, all, report);
 	}

@@ -19,9 +19,7 @@
 
 /* The largest number of NICs in one bond. */
 #define BOND_MEMBERS_MAX 4u
-/*
- * The limit for one port. The IP layer has a further slot for the derived link-local address.
- */
+/* The limit for one port. The IP layer has a further slot for the derived link-local address. */
 #define RP_CONF_ADDRESSES_MAX 15u
 #define RP_CONF_NEIGHBOURS_MAX 64u
 
@@ -676,7 +674,8 @@ void rp_conf_nats_withdraw(struct rp_conf *conf)
 
 void conf_derive_defaults(struct rp_conf *conf, bool embedded)
 {
-	/* A node that is guarded by the permissions of its socket files must not open a TCP port.
+	/*
+	 * A node that is guarded by the permissions of its socket files must not open a TCP port.
 	 */
 	if (rp_conf_nats_is_default(conf) && (embedded || !has_tcp_client_url(conf)))
 		conf->nats.listen = "";

@@ -483,8 +483,8 @@ struct rp_conf_members {
 /**
  * Reads initial_cluster. Without that option, this node is the only member.
  *
- * @return NULL, or a static description of the mistake, which the checks of the configuration
- * report.
+ * @return NULL, or a static description of the mistake, which the checks of the
+ *   configuration report.
  */
 const char *rp_conf_members(const struct rp_conf *conf, struct rp_conf_members *members);
 

@@ -64,9 +64,7 @@ struct conf_entry {
 	 * list item.
 	 */
 	size_t offset;
-	/**
-	 * Lists only: the item's type name. `bound` is the maximum number of items.
-	 */
+	/** Lists only: the item's type name. `bound` is the maximum number of items. */
 	const char *item;
 	unsigned bound;
 	size_t count_offset, item_size;

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Prints a configuration as YAML, for --dump-config and `ringpostctl config`.
- */
+/* Prints a configuration as YAML, for --dump-config and `ringpostctl config`. */
 
 #include "conf_priv.h"
 

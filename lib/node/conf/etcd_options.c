@@ -133,7 +133,8 @@ void rp_conf_check_environment(char *const environment[], struct rp_conf_report 
 				CONF_TEXT_FORCE_IS_COMMAND);
 			continue;
 		}
-		/* Other variables, such as ETCD_SERVICE_HOST in Kubernetes, do not configure etcd.
+		/*
+		 * Other variables, such as ETCD_SERVICE_HOST in Kubernetes, do not configure etcd.
 		 */
 		if (conf_find("", name) || conf_other_find(name))
 			conf_report_add(report, RP_CONF_WARNING, place, variable,

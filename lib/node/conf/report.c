@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Collects and prints the errors and warnings that loading a configuration produces.
- */
+/* Collects and prints the errors and warnings that loading a configuration produces. */
 
 #include "conf_priv.h"
 

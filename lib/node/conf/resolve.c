@@ -138,7 +138,8 @@ static const struct rp_conf_cpu *spare_cpu(const struct resolver *r)
 	return remote ? remote : home ? home : first;
 }
 
-/* Rates a CPU for the next shard. A lower cost is better, and each term outweighs the later ones.
+/*
+ * Rates a CPU for the next shard. A lower cost is better, and each term outweighs the later ones.
  */
 static unsigned shard_cost(
 	const struct resolver *r, const struct rp_conf_cpu *cpu, const struct rp_conf_cpu *spare)

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Reads the cluster secret and the root password from files that other accounts cannot access.
- */
+/* Reads the cluster secret and the root password from files that other accounts cannot access. */
 
 #include <node/conf/conf.h>
 

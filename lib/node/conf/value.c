@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Parses, prints, compares and copies the value of an option according to its type in types.def.
- */
+/* Parses, prints, compares and copies the value of an option according to its type in types.def. */
 
 #include "conf_priv.h"
 

@@ -344,7 +344,8 @@ static void list_components(struct rp_control *ctl)
 		{&control_safety_component, ctl->safety},
 		{&control_prometheus_component, ctl->prometheus},
 		{&control_telemetry_component, ctl->telemetry},
-		/* After the services, so that open calls are cancelled before a service is freed.
+		/*
+		 * After the services, so that open calls are cancelled before a service is freed.
 		 */
 		{&control_listeners_component, ctl->listeners},
 		/* Users of the queue proxy and the services. */

@@ -26,8 +26,8 @@
  * entry `next` gives the value of `skip` for the following call.
  *
  * @param prefix Only metrics whose name starts with this string are included.
- * @param label Only samples with this label, such as shard="0", are summed; NULL selects all
- * samples.
+ * @param label Only samples with this label, such as shard="0", are summed; NULL selects
+ *   all samples.
  * @param skip The number of matching metrics to omit at the start.
  * @return 0, or a negative value if DPDK refuses an entry.
  */

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The telemetry responses that describe TCP connections; see dpdk.h.
- */
+/* The telemetry responses that describe TCP connections; see dpdk.h. */
 
 #include <stdio.h>
 #include <string.h>

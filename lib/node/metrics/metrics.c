@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Builds a list of samples, and converts the counters in a shard's snapshot to samples.
- */
+/* Builds a list of samples, and converts the counters in a shard's snapshot to samples. */
 
 #include <inttypes.h>
 #include <stdio.h>

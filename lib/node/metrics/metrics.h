@@ -165,7 +165,7 @@ void rp_metrics_free(struct rp_metrics *m);
  * Appends a sample of a counter or a gauge.
  *
  * @param labels The labels as name="value",name="value", or ""; copied. Use rp_metrics_label() for
- * a value that a client chose.
+ *   a value that a client chose.
  * @param value The value in the metric's stored unit.
  */
 void rp_metrics_add(struct rp_metrics *m, enum rp_metric_id id, const char *labels, uint64_t value);

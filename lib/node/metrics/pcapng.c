@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Encodes pcapng blocks; see pcapng.h.
- */
+/* Encodes pcapng blocks; see pcapng.h. */
 
 #include <string.h>
 

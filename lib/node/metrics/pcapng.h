@@ -15,9 +15,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/**
- * An Ethernet interface. `name`, `description` and the six-byte `mac` may each be NULL.
- */
+/** An Ethernet interface. `name`, `description` and the six-byte `mac` may each be NULL. */
 struct rp_pcapng_interface {
 	const char *name, *description;
 	const uint8_t *mac;

@@ -7,10 +7,10 @@
  * The queue proxy connects the control thread to the shards. The queue proxy has four tasks:
  *
  * - The queue proxy owns the control thread's service (queue/service.h), and carries its requests
- * to the shard of each queue.
+ *   to the shard of each queue.
  * - The queue proxy turns discarded messages into dead letters.
  * - The queue proxy owns the key-value store and the replication state, and keeps the shards' view
- * of the queue records, consumer records and peers up to date.
+ *   of the queue records, consumer records and peers up to date.
  * - The queue proxy relays configuration changes and administrative commands to the shards.
  *
  * The queue proxy is sans-I/O. The code reads no clock, socket or ring. The caller passes the time
@@ -53,7 +53,8 @@ struct rp_queue_proxy_ops {
 
 	/** Returns how many messages of this type post() would accept for the shard now. */
 	uint32_t (*tokens)(void *ctx, unsigned shard, enum rp_ring_msg_type type);
-	/** Sends a message. Returns 0 and takes the message's data, or -EAGAIN if the ring is full.
+	/**
+	 * Sends a message. Returns 0 and takes the message's data, or -EAGAIN if the ring is full.
 	 */
 	int (*post)(void *ctx, unsigned shard, const struct rp_ring_msg *m);
 	/** Reports that a shard has finished a phase of rp_queue_proxy_stop(). */
@@ -68,16 +69,20 @@ struct rp_queue_proxy_ops {
 		struct rp_span bytes, uint64_t token);
 	/** Serves `progress_ns` of struct rp_repl_ops. May be NULL if calls arrive at once. */
 	uint64_t (*peer_progress_ns)(void *ctx, rp_repl_peer_id peer);
-	/** Connects to a peer. rp_queue_proxy_peer_connected() or rp_queue_proxy_peer_failed()
-	 * follows. */
+	/**
+	 * Connects to a peer. rp_queue_proxy_peer_connected() or
+	 * rp_queue_proxy_peer_failed() follows.
+	 */
 	void (*dial)(void *ctx, rp_repl_peer_id peer, const char *address);
 	/** Closes the channel to a peer. */
 	void (*hangup)(void *ctx, rp_repl_peer_id peer);
-	/** Sends a frame over the gRPC fallback. After 0, rp_queue_proxy_fallback_result() follows.
+	/**
+	 * Sends a frame over the gRPC fallback. After 0, rp_queue_proxy_fallback_result() follows.
 	 */
 	int (*fallback_call)(void *ctx, uint64_t node, struct rp_span frame, uint64_t token);
-	/** Completes rp_queue_proxy_fallback_receive(). `failed` means that the shard refused the
-	 * frame.
+	/**
+	 * Completes rp_queue_proxy_fallback_receive(). `failed` means that the shard refused
+	 * the frame.
 	 */
 	void (*fallback_respond)(void *ctx, uint64_t token, bool failed);
 
@@ -91,14 +96,17 @@ struct rp_queue_proxy_ops {
 	bool (*same_zone)(void *ctx, uint64_t node);
 	/** Returns the reply_to of a queue's definition, for the queue's record. May be NULL. */
 	struct rp_span (*reply_to)(void *ctx, struct rp_span name);
-	/** Returns the quota of a queue, or NULL; see rp_queue_proxy_charge_records(). May be NULL.
+	/**
+	 * Returns the quota of a queue, or NULL; see rp_queue_proxy_charge_records(). May be NULL.
 	 */
 	const struct rp_quota *(*quota)(void *ctx, struct rp_span name);
 
 	/* Events. */
 
-	/** Completes rp_queue_proxy_propose() or rp_queue_proxy_record_write(). `result` is
-	 * borrowed. */
+	/**
+	 * Completes rp_queue_proxy_propose() or rp_queue_proxy_record_write(). `result`
+	 * is borrowed.
+	 */
 	void (*write_done)(void *ctx, uint64_t token, const struct rp_kv_result *result);
 	/** Reports the end of the first sync. `alone` is true if no peer was reachable. */
 	void (*ready)(void *ctx, bool alone);
@@ -132,7 +140,8 @@ struct rp_queue_proxy_config {
  * @param ops Must outlive the queue proxy.
  * @param ctx Passed to the callbacks in `ops`.
  * @return The queue proxy, or NULL with errno EINVAL if the node id or the shard count is invalid,
- * or with the errno of the store or the replication. Aborts if the queue proxy cannot be allocated.
+ *   or with the errno of the store or the replication. Aborts if the queue proxy cannot
+ *   be allocated.
  */
 struct rp_queue_proxy *rp_queue_proxy_create(const struct rp_queue_proxy_config *config,
 	const struct rp_queue_proxy_ops *ops, void *ctx);
@@ -173,8 +182,9 @@ void rp_queue_proxy_send(struct rp_queue_proxy *b, unsigned shard, const struct 
  */
 bool rp_queue_proxy_settle_outbox(struct rp_queue_proxy *b);
 
-/** Returns the key-value store for reading and watching. Client writes use
- * rp_queue_proxy_propose(). */
+/**
+ * Returns the key-value store for reading and watching. Client writes use rp_queue_proxy_propose().
+ */
 struct rp_kv *rp_queue_proxy_kv(struct rp_queue_proxy *b);
 
 /** Returns the replication state, for queries about the peers. The queue proxy keeps ownership. */
@@ -213,7 +223,7 @@ int rp_queue_proxy_propose(struct rp_queue_proxy *b, const struct rp_kv_txn *txn
  * @param prev_kv True if the result should contain the previous record.
  * @param message Receives an error text, which is valid until the next call.
  * @return 0; -EAGAIN before the first sync; -EPERM if the put changes a field that belongs to the
- * node; -EINVAL if the put is malformed.
+ *   node; -EINVAL if the put is malformed.
  */
 int rp_queue_proxy_record_write(struct rp_queue_proxy *b, const struct rp_route_key *key,
 	struct rp_span value, int64_t lease, bool prev_kv, uint64_t token, const char **message,
@@ -229,7 +239,8 @@ int rp_queue_proxy_record_settings(struct rp_queue_proxy *b, struct rp_span queu
 	const uint8_t uuid[RP_UUID_BYTES], const struct rp_consumer_settings *settings,
 	struct rp_repl_now now);
 
-/** Charges the consumer records that a new quota covers. ops->quota() must already know the quota.
+/**
+ * Charges the consumer records that a new quota covers. ops->quota() must already know the quota.
  */
 void rp_queue_proxy_charge_records(struct rp_queue_proxy *b, const struct rp_quota *quota);
 
@@ -418,7 +429,7 @@ int rp_queue_proxy_impair(struct rp_queue_proxy *b, unsigned shard, uint32_t por
  * Starts or stops the packet capture on a shard. The packets arrive through ops->tapped().
  *
  * @param config A struct rp_tap_config that the shard borrows until the capture has stopped, or
- * NULL to stop the capture. After a stop, `done` follows the last ops->tapped().
+ *   NULL to stop the capture. After a stop, `done` follows the last ops->tapped().
  */
 void rp_queue_proxy_tap(struct rp_queue_proxy *b, unsigned shard, void *config,
 	rp_queue_proxy_command_fn done, void *ctx);

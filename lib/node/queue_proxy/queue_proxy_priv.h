@@ -112,7 +112,8 @@ struct rp_span queue_proxy_key_value(struct rp_queue_proxy *b, struct rp_span ke
 /** Writes this node's record to the store. */
 void queue_proxy_write_self(struct rp_queue_proxy *b);
 
-/** Returns the id in a key that begins with RP_QUEUE_PROXY_NODE_PREFIX, or 0 if the key has none.
+/**
+ * Returns the id in a key that begins with RP_QUEUE_PROXY_NODE_PREFIX, or 0 if the key has none.
  */
 uint64_t queue_proxy_node_of_key(struct rp_span key);
 /** Returns the settings in a consumer's record, which are valid until the store changes. */
@@ -222,7 +223,8 @@ void queue_proxy_commands_free(struct rp_queue_proxy *b);
 struct queue_proxy_channel {
 	struct rp_channel calls;
 	struct rp_service *service;
-	/** The size of the publishes and chunks that wait for a result, for each group of queues.
+	/**
+	 * The size of the publishes and chunks that wait for a result, for each group of queues.
 	 */
 	uint64_t pending_bytes[QUEUE_PROXY_QUEUE_GROUPS];
 	struct rp_hmap charges; /**< Those commands, by token. */

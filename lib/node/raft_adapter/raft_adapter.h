@@ -57,8 +57,10 @@ struct rp_raft_adapter_ops {
 	rp_raft_done_fn swap_done;
 };
 
-/** The arguments of rp_raft_adapter_open(). The pointers must stay valid until
- * rp_raft_adapter_close(). */
+/**
+ * The arguments of rp_raft_adapter_open(). The pointers must stay valid
+ * until rp_raft_adapter_close().
+ */
 struct rp_raft_adapter_config {
 	struct rp_raft *raft;
 	uint64_t node;
@@ -69,8 +71,8 @@ struct rp_raft_adapter_config {
 
 /** The control thread's end. The owner may use the first three fields. */
 struct rp_raft_adapter {
-	struct rp_raft_adapter_config
-		config; /**< `raft` is NULL while the Raft adapter is closed. */
+	/** `raft` is NULL while the Raft adapter is closed. */
+	struct rp_raft_adapter_config config;
 	struct rp_placement placement;
 	struct rp_durable_stats stats; /**< The sum over the shards, at most a second old. */
 

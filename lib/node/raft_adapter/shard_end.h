@@ -22,10 +22,12 @@
 
 /** The I/O that the owner performs. */
 struct rp_raft_adapter_shard_ops {
-	/** Sends a message to the control thread, reliably and in order. Takes the message's data.
+	/**
+	 * Sends a message to the control thread, reliably and in order. Takes the message's data.
 	 */
 	void (*send)(void *ctx, const struct rp_ring_msg *m);
-	/** Sends a DISK_BATCH to the I/O thread of its worker. Exactly one DISK_DONE must follow.
+	/**
+	 * Sends a DISK_BATCH to the I/O thread of its worker. Exactly one DISK_DONE must follow.
 	 */
 	void (*submit)(void *ctx, const struct rp_ring_msg *m);
 	/** Implements rp_durable_ops.perform. */

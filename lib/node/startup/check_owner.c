@@ -70,7 +70,8 @@ static void program_name(int pid, char name[PROGRAM_NAME_BYTES])
 	fclose(file);
 }
 
-/* Returns true if the process has one of the sockets, or if this user may not see its descriptors.
+/*
+ * Returns true if the process has one of the sockets, or if this user may not see its descriptors.
  */
 static bool process_may_own(int pid, const struct listeners *listeners)
 {

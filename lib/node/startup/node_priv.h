@@ -1,9 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/*
- * The sizes of the node's buffer pools, which plan.c computes and node.c allocates.
- */
+/* The sizes of the node's buffer pools, which plan.c computes and node.c allocates. */
 
 #include <stddef.h>
 #include <stdint.h>

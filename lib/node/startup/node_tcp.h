@@ -1,9 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/*
- * Translates the configuration into the settings of the node's TCP stacks.
- */
+/* Translates the configuration into the settings of the node's TCP stacks. */
 
 #include <stdint.h>
 

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Builds the configuration of the DPDK ports; see port_config.h.
- */
+/* Builds the configuration of the DPDK ports; see port_config.h. */
 
 #include <sys/random.h>
 

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The outgoing connections of the echo server. dial.h describes their behaviour.
- */
+/* The outgoing connections of the echo server. dial.h describes their behaviour. */
 
 #include "dial.h"
 

@@ -329,7 +329,8 @@ static bool turn(struct rp_port_queue *q, uint64_t now_ns)
 	return transmit(q, now_ns) || busy;
 }
 
-/* Sleeps longer after each further iteration without work, so that a waiting server needs no CPU.
+/*
+ * Sleeps longer after each further iteration without work, so that a waiting server needs no CPU.
  */
 static void rest(struct rp_quiesce_lcore *lcore, unsigned rests)
 {

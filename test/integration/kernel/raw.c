@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Frame I/O on a tap or a packet socket, without DPDK's drivers (raw.h).
- */
+/* Frame I/O on a tap or a packet socket, without DPDK's drivers (raw.h). */
 
 #include "raw.h"
 

@@ -16,7 +16,8 @@
 #define RECOVERY_NS (8 * SEC)
 /* A dispatcher that is cut off still delivers until that dispatcher notices, or thaws. */
 #define STALE_NS (20 * SEC)
-/* The default of repl.sync_s with its jitter, within which every pair of nodes compares its keys.
+/*
+ * The default of repl.sync_s with its jitter, within which every pair of nodes compares its keys.
  */
 #define ANTI_ENTROPY_NS (35 * SEC)
 #define REPORTS_MAX 4

@@ -56,9 +56,9 @@ struct message {
 	uint32_t length;
 	unsigned group; /**< The number of the message group, or 0. */
 	struct rp_attributes attributes;
-	uint16_t
-		attempts; /**< The limit of a task, or 0. outcomes.h has the rest of its history. */
-	unsigned node;	  /**< The node of the first put. */
+	/** The limit of a task, or 0. outcomes.h has the rest of its history. */
+	uint16_t attempts;
+	unsigned node; /**< The node of the first put. */
 	uint64_t put_ns;
 	unsigned puts;
 	/** What the policy has promised to the put, or what a conversion has achieved since. */
@@ -84,8 +84,8 @@ struct message {
 	bool meets_late;
 	unsigned refusals;     /**< The confirmed rejects and retries. */
 	unsigned late_retries; /**< The late retries that have been sent. */
-	struct milestone
-		retried; /**< The confirmation of the last retry, if its time is binding. */
+	/** The confirmation of the last retry, if its time is binding. */
+	struct milestone retried;
 	uint64_t retry_due_ns;
 	struct milestone last_delivery; /**< The arrival of the last permitted delivery. */
 	bool park_sent;
@@ -93,8 +93,8 @@ struct message {
 	uint64_t requeued_ns; /**< The first confirmed retry or reject in a durable queue, or 0. */
 	bool unparked;	      /**< An operator has asked to requeue the parked message. */
 
-	bool may_rerun; /**< A client has asked to retry the failed task, whose history ends there.
-			 */
+	/** A client has asked to retry the failed task, whose history ends there. */
+	bool may_rerun;
 	bool meets_removal;  /**< A removal of the queue may have taken the message. */
 	uint64_t removed_ns; /**< When a removal that began after the put was confirmed, or 0. */
 	unsigned remover;    /**< The node that has confirmed that removal. */
@@ -162,7 +162,8 @@ void checker_on_silent_loss(unsigned node);
 /** Reports that a node gets a zone of its own, or that the zone rules change in another way. */
 void checker_on_zone(unsigned node, bool isolated);
 
-/** Reports zones, separate clusters or skewed clocks, which can keep a removal from a memory queue.
+/**
+ * Reports zones, separate clusters or skewed clocks, which can keep a removal from a memory queue.
  */
 void checker_on_removal_barrier(void);
 

@@ -39,8 +39,10 @@ struct consumer {
 	uint64_t away_until_ns; /* The client does not connect before this time. */
 };
 
-/* The work for one message. An action has at most one open request. The request's token is the
- * address of the action. */
+/*
+ * The work for one message. An action has at most one open request. The request's token is the
+ * address of the action.
+ */
 struct action {
 	enum {
 		ACTION_PUT,

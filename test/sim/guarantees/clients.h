@@ -2,9 +2,9 @@
 #pragma once
 
 /*
- * The clients of a scenario. The clients behave as docs/reference/guarantees.md
- * asks: a consumer resumes from its last revision, and repeats an ack whose outcome is unknown.
- * The clients judge nothing, and report to the checker.
+ * The clients of a scenario. The clients behave as docs/reference/guarantees.md asks: a consumer
+ * resumes from its last revision, and repeats an ack whose outcome is unknown. The clients judge
+ * nothing, and report to the checker.
  */
 
 #include "requesters.h"

@@ -787,7 +787,8 @@ static void end_random_fault(void)
 	ending.kind->end(ending.node);
 }
 
-/* Lets time pass. The next fault often strikes while a transfer, a swap or a write is in progress.
+/*
+ * Lets time pass. The next fault often strikes while a transfer, a swap or a write is in progress.
  */
 static void await_next_fault(void)
 {

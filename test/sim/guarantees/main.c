@@ -201,7 +201,8 @@ static void run_phases(void)
 	tasks_fill_quota();
 	clients_set_load(false);
 	if (await_quiet() && await_health()) {
-		/* Once a second, a shard checks the space on its disk and frees its spare buffers.
+		/*
+		 * Once a second, a shard checks the space on its disk and frees its spare buffers.
 		 */
 		run_for(has_raft() ? SEC + POLL_NS : 0);
 		checker_on_probes();
@@ -212,7 +213,8 @@ static void run_phases(void)
 	checker_check_end();
 	if (checker_has_failed() || scenario.corrupt)
 		return;
-	/* These checks take long and depend little on the faults, so each seed makes at most one.
+	/*
+	 * These checks take long and depend little on the faults, so each seed makes at most one.
 	 */
 	switch (random_below(12)) {
 	case 0:

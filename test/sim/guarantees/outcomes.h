@@ -19,7 +19,8 @@
 #define MANY_ATTEMPTS 1000
 #define LONG_KEEP_MS RP_TASK_FAILURE_KEEP_MS
 
-/** An outcome that a worker proposes. The offers of two deliveries differ, unless both are empty.
+/**
+ * An outcome that a worker proposes. The offers of two deliveries differ, unless both are empty.
  */
 struct offer {
 	bool fails;

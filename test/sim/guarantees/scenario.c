@@ -63,7 +63,8 @@ static void draw_cluster(struct scenario *s)
 	/* Little memory makes a queue on disk read its messages back. Each shard keeps buffers. */
 	o->memory_bytes =
 		s->durability == RP_QUEUE_DISK && one_in(2) ? (o->shards + 1) << 19 : 64u << 20;
-	/* One quota covers all queues. With changing definitions, definitions.c writes the quota.
+	/*
+	 * One quota covers all queues. With changing definitions, definitions.c writes the quota.
 	 */
 	if (!s->has_changes && s->seed % 4 != 0) {
 		o->quota_key = QUOTA_KEY;

@@ -68,8 +68,8 @@ extern struct scenario {
 	unsigned queue_count;
 	const struct queue *jobs;    /**< The queue of the jobs, or NULL. */
 	const struct queue *replies; /**< The reply queue of the jobs without an inbox, or NULL. */
-	bool has_changes; /**< The operator changes the definitions of the queues, and removes
-			     queues. */
+	/** The operator changes the definitions of the queues, and removes queues. */
+	bool has_changes;
 	/** The queues start in memory, and crashes aim at their conversions and removals. */
 	bool aims_at_changes;
 	/** Some consumers keep a message until a failure, and settle the message afterwards. */
@@ -80,8 +80,10 @@ extern struct scenario {
 	struct rp_queue_policy job_policy;
 	enum level level;
 	unsigned rounds;
-	/** The queues on disk get bursts of large messages, which their consumers retry or leave
-	 * waiting. */
+	/**
+	 * The queues on disk get bursts of large messages, which their consumers retry or
+	 * leave waiting.
+	 */
 	bool has_backlog;
 	uint32_t file_bytes;
 	uint64_t pause_ns; /**< The longest pause of the producers. */

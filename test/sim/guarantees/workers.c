@@ -9,7 +9,8 @@
 #include "workers.h"
 #include "world.h"
 
-/* Without a failure, a report reaches the dispatcher within this time, and earlier events arrive.
+/*
+ * Without a failure, a report reaches the dispatcher within this time, and earlier events arrive.
  */
 #define REPORT_NS (2 * SEC)
 #define SICKNESS_NS_MAX (15 * SEC)

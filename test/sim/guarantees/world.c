@@ -130,8 +130,9 @@ void world_use_keys(void)
 		clients_request(n);
 }
 
-/* Makes a node's peers follow the list of Raft members, as lib/node/control/raft/raft_transport.c
- * does.
+/*
+ * Makes a node's peers follow the list of Raft members, as
+ * lib/node/control/raft/raft_transport.c does.
  */
 static void follow_members(unsigned node)
 {
@@ -533,7 +534,8 @@ static bool has_volume(unsigned node)
 	       newcomers_kind(node) == NEWCOMER_NONE;
 }
 
-/* Lets members that are down run without their volumes. Only one member needs to keep its volume.
+/*
+ * Lets members that are down run without their volumes. Only one member needs to keep its volume.
  */
 static void unmount_volumes(void)
 {
@@ -587,8 +589,10 @@ static void operate_node(unsigned node, const struct rp_raft_machine *machine)
 		counts.promotions += listed->disk != 0;
 		propose(RP_RAFT_MEMBER_PROMOTE, n->id, false);
 	} else if (*role == ROLE_LEAVING && !listed && world_is_up(node)) {
-		/* The node usually exits without the operator, but may know none of the present
-		 * members. */
+		/*
+		 * The node usually exits without the operator, but may know none of the
+		 * present members.
+		 */
 		if (one_in(30))
 			world_crash(node);
 	} else if (*role == ROLE_LEAVING && !listed) {
@@ -672,7 +676,8 @@ void world_recover_queues(void)
 		const char *name = scenario.queues[q].name;
 		const struct rp_durable_record *r = persist_record(name);
 		unsigned node = world_random_node();
-		/* In a scenario with disks, more nodes may crash than a replicated queue survives.
+		/*
+		 * In a scenario with disks, more nodes may crash than a replicated queue survives.
 		 */
 		bool waits = world_durability(r) == RP_QUEUE_REPLICATED &&
 			     scenario.durability == RP_QUEUE_DISK;

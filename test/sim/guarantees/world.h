@@ -95,12 +95,15 @@ bool world_grow(void);
 /** Makes the operator remove a member, and add a new member if `replace` or if too few remain. */
 void world_remove(unsigned node, bool replace);
 
-/** Starts a member whose disks have been emptied. The operator replaces the member after a while.
+/**
+ * Starts a member whose disks have been emptied. The operator replaces the member after a while.
  */
 void world_start_emptied(unsigned node);
 
-/** Accepts the loss of each offline queue that waits for a member that has been removed, or that
- * was not on disk yet. */
+/**
+ * Accepts the loss of each offline queue that waits for a member that has been removed, or that was
+ * not on disk yet.
+ */
 void world_recover_queues(void);
 
 /**

@@ -195,7 +195,8 @@ static inline uint8_t packet_byte(bool inbound, uint32_t seq)
 /** Writes the outbound payload pattern for `length` bytes from a relative sequence number on. */
 void packet_fill(uint8_t *out, uint32_t seq, uint32_t length);
 
-/** Returns true if the bytes are the outbound payload pattern from a relative sequence number on.
+/**
+ * Returns true if the bytes are the outbound payload pattern from a relative sequence number on.
  */
 bool packet_matches(const uint8_t *data, uint32_t seq, uint32_t length);
 

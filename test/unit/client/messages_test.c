@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tests how libringpost publishes, receives and settles messages, against a shard without a daemon.
+/*
+ * Tests how libringpost publishes, receives and settles messages, against a shard without a daemon.
  */
 
 #include "fixture.h"

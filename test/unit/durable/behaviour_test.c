@@ -729,8 +729,7 @@ static void nodes_with_different_policies_use_one_queue(void **state)
 	crash_all();
 	start_all();
 	assert_int_equal(persist_info(0, "q").messages, 5);
-	/* After the restart no node asks for a durable queue, so the empty queue ends.
-	 */
+	/* After the restart no node asks for a durable queue, so the empty queue ends. */
 	cluster_clear(c, persist_dispatcher("q"), "q", RP_QUEUE_PURGED, on_done, NULL);
 	assert_int_equal(await(), RP_Q_OK);
 	cluster_run(c, 5 * SEC);
@@ -1714,7 +1713,8 @@ static void a_foreign_file_is_set_aside(void **state)
 	assert_int_equal(persist_files(0, "q")->files_set_aside, 1);
 }
 
-/* A power failure has undone the deletion of a file whose first write an earlier failure had torn.
+/*
+ * A power failure has undone the deletion of a file whose first write an earlier failure had torn.
  */
 static void an_obsolete_log_file_with_a_torn_write_is_not_damage(void **state)
 {
@@ -2115,7 +2115,8 @@ static void retry_late(uint32_t delay_ms)
 	assert_int_equal(await(), RP_Q_OK);
 }
 
-/* Moves the queue by a drain, and checks that no message arrives before the end of a delay of 30 s.
+/*
+ * Moves the queue by a drain, and checks that no message arrives before the end of a delay of 30 s.
  */
 static void check_order_after_a_handover(const char *settings)
 {
@@ -2167,7 +2168,8 @@ static void a_late_retry_joins_a_consumer_group_that_has_returned(void **state)
 
 static bool has_lied;
 
-/* Returns the start of the first durable frame of a type, or NULL. `end` receives the frame's end.
+/*
+ * Returns the start of the first durable frame of a type, or NULL. `end` receives the frame's end.
  */
 static struct frame_durable *find_frame(uint8_t *bytes, size_t length, uint8_t type, uint8_t **end)
 {

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The disks of simulated nodes, and the hosts of both ends of their Raft adapters. See persist.h.
+/*
+ * The disks of simulated nodes, and the hosts of both ends of their Raft adapters. See persist.h.
  */
 
 #include <errno.h>
@@ -274,7 +275,8 @@ static bool is_in_file(const struct segment *s)
 	return s->block && s->block->file && s->block->state != BLOCK_WRITING;
 }
 
-/* Returns the record of an item whose segment is in a file, or NULL if the file lacks the record.
+/*
+ * Returns the record of an item whose segment is in a file, or NULL if the file lacks the record.
  */
 static uint8_t *record_in_file(const struct sim_disk *disk, const struct log_ref *r)
 {

@@ -47,7 +47,8 @@ struct persist_ops {
 	uint64_t (*member_ran)(unsigned node);
 	/** Asks for a call of persist_run_members() by `at_ns`. */
 	void (*wake_members)(uint64_t at_ns);
-	/** Reports that the cluster has refused the member of a running node, which must now stop.
+	/**
+	 * Reports that the cluster has refused the member of a running node, which must now stop.
 	 */
 	void (*expelled)(unsigned node);
 	/** Reports a change of persist_record(). */
@@ -88,8 +89,8 @@ extern struct persist {
 	struct sim_disk image[PERSIST_SHARDS_MAX];
 	uint64_t capacity_bytes; /**< The size of each node's disk, or 0 for no limit. */
 	uint32_t file_bytes, queues_max;
-	uint64_t recovery_bytes_max; /**< The most memory that message bodies have had during a
-					start. */
+	/** The most memory that message bodies have had during a start. */
+	uint64_t recovery_bytes_max;
 	uint64_t scrub_ns;
 	uint64_t rebalance_ns, stop_wait_ns, refill_bytes_per_s; /**< The options of all nodes. */
 	bool interrupts_recovery; /**< The power sometimes fails again during a start. */
@@ -150,12 +151,14 @@ void persist_wipe(unsigned node);
  */
 bool persist_flip_bit(unsigned node, bool detectable);
 
-/** Flips a random bit in a data file or an index of a node. Returns false if no such file exists.
+/**
+ * Flips a random bit in a data file or an index of a node. Returns false if no such file exists.
  */
 bool persist_flip_queue_bit(unsigned node);
 
-/** Flips a bit of a message in a running node's data file. Returns false if no file has the
- * message. */
+/**
+ * Flips a bit of a message in a running node's data file. Returns false if no file has the message.
+ */
 bool persist_damage_message(unsigned node, const char *queue, uint64_t id);
 
 /** Deletes a random data file or index of a node. Returns false if no such file exists. */
@@ -187,8 +190,10 @@ uint64_t persist_disk_bytes(unsigned node);
 /** Returns the agreed record of a queue, whose version is 0 if none exists. */
 const struct rp_durable_record *persist_record(const char *queue);
 
-/** Returns the node that the agreed record of a queue names as the dispatcher, or
- * PERSIST_NODES_MAX if the cluster has no such node. */
+/**
+ * Returns the node that the agreed record of a queue names as the dispatcher, or PERSIST_NODES_MAX
+ * if the cluster has no such node.
+ */
 unsigned persist_dispatcher(const char *queue);
 
 /** Returns true if the agreed record of a queue names a copy on a node. */

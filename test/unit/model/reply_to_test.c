@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tests that every spelling of an envelope or of a dead letter's head reveals the queue it names.
+/*
+ * Tests that every spelling of an envelope or of a dead letter's head reveals the queue it names.
  */
 
 #include <setjmp.h>

@@ -54,7 +54,8 @@ static void put(size_t bytes)
 	cluster_run(c, RP_NS_PER_MS / 10);
 }
 
-/* Starts a node with MESSAGES messages. With settings, a consumer gets each message in its own run.
+/*
+ * Starts a node with MESSAGES messages. With settings, a consumer gets each message in its own run.
  */
 static void start(const struct rp_queue_policy *policy, const char *settings)
 {

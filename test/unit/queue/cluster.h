@@ -63,7 +63,8 @@ struct cluster_extension {
 	/** Follows each run of the shard, and returns the next value of `due_ns`. */
 	uint64_t (*polled)(struct shard *s);
 	void (*crashing)(struct shard *s);
-	/** Does the work outside the shards in each loop iteration, and returns when more is due.
+	/**
+	 * Does the work outside the shards in each loop iteration, and returns when more is due.
 	 */
 	uint64_t (*run)(void);
 	/** Checks the invariants of the extension; see check_layer_fn. */

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tests where a drain puts memory queues on nodes with unequal budgets, and the forecast of that.
+/*
+ * Tests where a drain puts memory queues on nodes with unequal budgets, and the forecast of that.
  */
 
 #include <setjmp.h>

@@ -295,8 +295,10 @@ static void test_one_hung_job_does_not_cause_shedding(void **state)
 
 static void test_short_jobs_with_their_own_timeout_are_not_shed(void **state)
 {
-	/* A short job waits for up to five long jobs, and then has less than a long job's time
-	 * left. */
+	/*
+	 * A short job waits for up to five long jobs, and then has less than a long job's
+	 * time left.
+	 */
 	start(1, (struct rp_queue_policy){0});
 	add_workers(1);
 	teach(MEAN_NS / 20, 5 * MEAN_NS);
@@ -325,7 +327,8 @@ static void test_each_group_is_shed_by_its_own_run_time(void **state)
 	}
 }
 
-/* Requires that the jobs of an overload finish, although the worker also gets far more short jobs.
+/*
+ * Requires that the jobs of an overload finish, although the worker also gets far more short jobs.
  */
 static void expect_long_jobs_to_finish(struct load short_jobs)
 {
@@ -380,7 +383,8 @@ static void test_a_probe_corrects_the_estimate_of_a_shed_class(void **state)
 	start(1, (struct rp_queue_policy){0});
 	add_workers(1);
 	teach(4 * MEAN_NS, 10 * MEAN_NS);
-	/* A standing backlog keeps the second class waiting, although that class has become short.
+	/*
+	 * A standing backlog keeps the second class waiting, although that class has become short.
 	 */
 	for (unsigned i = 0; i < 7; i++)
 		submit(MEAN_NS, 100 * MEAN_NS);

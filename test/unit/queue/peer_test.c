@@ -156,7 +156,8 @@ static void a_run_that_does_not_fit_the_state_is_refused(void **state)
 {
 	const struct frame_run first = {.first_event = 10, .first_id = 1, .count = 1};
 	const struct frame_run faulty[] = {
-		/* The run has a message with a priority, a message of the first run, or no message.
+		/*
+		 * The run has a message with a priority, a message of the first run, or no message.
 		 */
 		{.first_event = 12, .first_id = 2, .count = 2},
 		{.first_event = 12, .first_id = 1, .count = 2},

@@ -110,7 +110,8 @@ static bool is_ready(const struct message *m, uint64_t at_ns)
 	return !m->gone && !m->holder && m->ready_ns <= at_ns;
 }
 
-/* A message waits for the delays that may not have ended by `early_ns`, and may have by `late_ns`.
+/*
+ * A message waits for the delays that may not have ended by `early_ns`, and may have by `late_ns`.
  */
 static bool is_held(const struct message *m, uint64_t early_ns, uint64_t late_ns)
 {
@@ -205,7 +206,8 @@ static void check_order(unsigned k, const struct message *m)
 		/* Groups with jobs share time instead of turns, which share_test.c covers. */
 		if (features & USES_JOBS)
 			continue;
-		/* A group can use its turn at one kind of consumer for a message to another kind.
+		/*
+		 * A group can use its turn at one kind of consumer for a message to another kind.
 		 */
 		REQUIRE(*passed <= (features & USES_FILTERS ? 2 : 1), "groups take turns");
 	}

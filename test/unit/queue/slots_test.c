@@ -490,7 +490,8 @@ static void check_that_a_response_frees_one_slot(const char *settings)
 	note_response(&worker->events[0]);
 	assert_int_equal(worker->deliveries, 2);
 
-	/* The reply queue has not answered, so neither a repetition nor the next job frees a slot.
+	/*
+	 * The reply queue has not answered, so neither a repetition nor the next job frees a slot.
 	 */
 	note_response(&worker->events[0]);
 	note_response(&worker->events[1]);

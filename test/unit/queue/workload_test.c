@@ -241,7 +241,8 @@ static void start_quiet_tenant(void)
 	settle();
 }
 
-/* Gives each queue of the busy tenant a backlog, and then a consumer that wants the whole backlog.
+/*
+ * Gives each queue of the busy tenant a backlog, and then a consumer that wants the whole backlog.
  */
 static void start_mass_delivery(void)
 {

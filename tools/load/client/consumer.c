@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The load client's consumers, which verify each delivery and ack it after a delay.
- */
+/* The load client's consumers, which verify each delivery and ack it after a delay. */
 
 #include "load_client.h"
 

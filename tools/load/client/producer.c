@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The load client's producers, which generate the messages and put them at the configured rate.
- */
+/* The load client's producers, which generate the messages and put them at the configured rate. */
 
 #include "load_client.h"
 

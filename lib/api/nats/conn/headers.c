@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Converts between NATS header blocks and lists of headers. See headers_priv.h.
- */
+/* Converts between NATS header blocks and lists of headers. See headers_priv.h. */
 
 #include <strings.h>
 

@@ -106,8 +106,8 @@ struct nats_pause {
 struct nats_router {
 	uint64_t admitted_serial; /**< nats_relay.serial before the present operation. */
 	uint64_t fanout_count, sync_count;
-	struct nats_fanout
-		*unused; /**< Serves the next message, and is replaced if that stays open. */
+	/** Serves the next message, and is replaced if that stays open. */
+	struct nats_fanout *unused;
 	/** The open fan-outs of this shard's clients, in the order of their turns. */
 	struct rp_list open;
 	struct rp_list posted; /**< The listener's own messages that wait for their fan-out. */

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Tracks which consumers are in use. See presence_priv.h.
- */
+/* Tracks which consumers are in use. See presence_priv.h. */
 
 #include <stdio.h>
 

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Validates and converts the configurations of streams and consumers. See schema_priv.h.
- */
+/* Validates and converts the configurations of streams and consumers. See schema_priv.h. */
 
 #include <api/nats/definitions/schema_priv.h>
 #include <base/util/alloc.h>

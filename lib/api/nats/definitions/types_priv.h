@@ -116,8 +116,8 @@ struct nats_binding_ops {
 
 struct nats_shard_definitions {
 	const struct rp_catalog *catalog; /**< Never NULL. */
-	struct nats_definition *
-		*sorted; /**< The streams with subjects and the consumers, by key. */
+	/** The streams with subjects and the consumers, by key. */
+	struct nats_definition **sorted;
 	uint32_t count;
 	/** The streams among them, and the sums of their max_bytes in memory and on disk. */
 	uint64_t stream_count, reserved_memory_bytes, reserved_storage_bytes;

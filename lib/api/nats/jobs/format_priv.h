@@ -83,7 +83,7 @@ enum job_kind { JOB_KIND_JOB, JOB_KIND_MESSAGE, JOB_KIND_TASK };
  *
  * @param r Has the queue, and receives the rest. The spans point into the message and into
  *   nats_shard_jobs.header_list. `ttl_us` stays as it is without a header, and `key` is empty
- * without one.
+ *   without one.
  */
 bool job_request_read(struct rp_nats_conn *conn, const struct nats_message *m, enum job_kind kind,
 	struct rp_job_request *r, struct job_error *error);

@@ -58,8 +58,8 @@ struct nats_memory_survey {
 struct nats_shard_protocol {
 	struct rp_list_walk walks[WALK_COUNT]; /**< Each one passes over `conns`. */
 	struct nats_memory_survey survey;
-	struct rp_list
-		conns; /**< All connections, including the closed ones that are not yet freed. */
+	/** All connections, including the closed ones that are not yet freed. */
+	struct rp_list conns;
 	uint64_t last_conn_id;
 	struct nats_shard_anonymous anonymous;
 	struct rp_tls_config *tls;

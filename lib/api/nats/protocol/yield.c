@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Takes resources back from the largest user. See yield_priv.h.
- */
+/* Takes resources back from the largest user. See yield_priv.h. */
 
 #include <api/nats/conn/limit_priv.h>
 #include <api/nats/conn/output_priv.h>

@@ -38,8 +38,10 @@ struct rp_queue_policy control_queue_policy(const struct control_catalog *c, str
 /** Returns true if a queue has or inherits a durability other than memory. */
 bool control_queue_is_durable(const struct control_catalog *c, struct rp_span queue);
 
-/** Returns the reply_to in a queue's own definition, or an empty span; a callback of the queue
- * proxy. */
+/**
+ * Returns the reply_to in a queue's own definition, or an empty span; a callback of the
+ * queue proxy.
+ */
 struct rp_span control_catalog_own_reply_to(struct control_catalog *c, struct rp_span queue);
 
 /** Returns the quota of a queue, or NULL; a callback of the queue proxy. */

@@ -56,10 +56,10 @@ struct control_writer {
 	void (*on_ready)(void *ctx);
 	void *ctx;
 
-	struct rp_list
-		waiting;       /**< The writes of clients that wait for their turn, oldest first. */
-	struct rp_list writes; /**< All other writes. */
-	struct rp_turns turns; /**< The order of the waiting writes, except for `repeated`. */
+	/** The writes of clients that wait for their turn, oldest first. */
+	struct rp_list waiting;
+	struct rp_list writes;	/**< All other writes. */
+	struct rp_turns turns;	/**< The order of the waiting writes, except for `repeated`. */
 	struct write *repeated; /**< The waiting write whose guards have failed, or NULL. */
 	struct write *turn;	/**< The write that the waiting ones wait for, or NULL. */
 	uint64_t proposed_ns;	/**< The time at which the last turn began. */
@@ -181,7 +181,8 @@ static void on_confirmed(void *ctx, uint64_t node)
 	write_finish(w, RP_GRPC_OK, "", &w->result);
 }
 
-/* Fails the writes that have waited for a whole proposal in vain, so that timeouts do not add up.
+/*
+ * Fails the writes that have waited for a whole proposal in vain, so that timeouts do not add up.
  */
 static void fail_waiting(struct control_writer *writer, const char *message)
 {
@@ -212,7 +213,8 @@ static void on_written(void *ctx, int status, const char *message, const struct 
 	w->result = rp_kv_result_take(r);
 	control_catalog_delay_peers(writer->catalog, false);
 	control_catalog_confirm(writer->catalog, on_confirmed, w);
-	/* In Raft mode the turn lasts until the peers have confirmed, so that they get their turns.
+	/*
+	 * In Raft mode the turn lasts until the peers have confirmed, so that they get their turns.
 	 */
 	if (writer->raft->kv)
 		rp_loop_timer_in(writer->env->loop, &writer->turn_timer, CONFIRMATION_TURN_NS);

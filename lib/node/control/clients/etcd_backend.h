@@ -28,6 +28,8 @@ struct control_etcd_backend *control_etcd_backend_create(struct control_env *env
 	const struct rp_peer_backend *peer_backend,
 	void (*add_conditions)(void *ctx, struct rp_api_status *status), void *conditions_ctx);
 
-/** Gives the services their backend. The component follows the queue proxy and precedes the
- * services. */
+/**
+ * Gives the services their backend. The component follows the queue proxy and precedes
+ * the services.
+ */
 extern const struct control_component control_etcd_backend_component;

@@ -44,7 +44,8 @@ struct control_local_client {
 	 */
 	struct rp_list calls, finished, waiting, watches, consumers;
 	uint32_t consumer_count;
-	/** The consumer whose messages are being passed on. Closing that consumer clears the field.
+	/**
+	 * The consumer whose messages are being passed on. Closing that consumer clears the field.
 	 */
 	struct local_consumer *delivering;
 	/**
@@ -402,12 +403,15 @@ static void on_result(struct rp_operation *op, const struct rp_queue_result *res
 	struct client_call *x = RP_CONTAINER_OF(op, struct client_call, op);
 	struct control_local_client *client = x->owner;
 
-	/* The shard is making progress, so the shard's ring may have space for the waiting calls.
+	/*
+	 * The shard is making progress, so the shard's ring may have space for the waiting calls.
 	 */
 	if (!rp_list_empty(&client->waiting))
 		rp_loop_task_post(x->owner->env->loop, &client->again);
-	/* The count of an ack starts at the number of ids, and the result reports the missing
-	 * messages. */
+	/*
+	 * The count of an ack starts at the number of ids, and the result reports the
+	 * missing messages.
+	 */
 	if (result->status == RP_Q_OK)
 		finish(x, RP_GRPC_OK, "", x->result - RP_MIN((int64_t)result->count, x->result));
 	else
@@ -641,8 +645,10 @@ static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
 	host_close(k);
 }
 
-/* Writes a consumer's prefetch to the consumer's record before the consumer opens, as an etcd
- * client does. */
+/*
+ * Writes a consumer's prefetch to the consumer's record before the consumer opens, as an etcd
+ * client does.
+ */
 static int prefetch_put(
 	struct control_local_client *client, struct rp_span queue, uint32_t prefetch)
 {

@@ -73,7 +73,8 @@ struct rp_local_client_watch *rp_local_client_watch(struct control_local_client 
 /** Cancels and frees a watch, which may be NULL. No callback follows. */
 void rp_local_client_unwatch(struct rp_local_client_watch *w);
 
-/** Returns the node that a consumer's record names, if that is this node or an online peer, or 0.
+/**
+ * Returns the node that a consumer's record names, if that is this node or an online peer, or 0.
  */
 uint64_t control_consumer_node(struct control_local_client *client, struct rp_span queue,
 	const uint8_t uuid[RP_UUID_BYTES]);

@@ -32,7 +32,8 @@
 #include <service/channel.h>
 
 #define UPDATE_NS (250 * RP_NS_PER_MS)
-/* Stock clients are advised to move after this long without a leader, which outlasts an election.
+/*
+ * Stock clients are advised to move after this long without a leader, which outlasts an election.
  */
 #define LEADER_WAIT_NS (5 * RP_NS_PER_S)
 #define ACCEPTS_MAX 32
@@ -44,7 +45,8 @@
 /* A shard lends enough sessions that a thread finds its next step without waiting. */
 #define LENT_PER_THREAD 4
 
-/* The listener of one shard. After the start, only the shard uses `datapath` and the later fields.
+/*
+ * The listener of one shard. After the start, only the shard uses `datapath` and the later fields.
  */
 struct nats_shard {
 	const struct rp_queues *queues;
@@ -307,8 +309,10 @@ static void on_proposed(void *ctx, int status, const char *message, const struct
 	rp_list_init(&deferred);
 	rp_list_splice_back(&deferred, &p->shard->owner->deferred);
 	if (status == RP_GRPC_INVALID_ARGUMENT && p->write->version < catalog->stream_version) {
-		/* The shard finds the conflict with the newer definitions, and knows its error
-		 * code. */
+		/*
+		 * The shard finds the conflict with the newer definitions, and knows its
+		 * error code.
+		 */
 		p->rc = -ESTALE;
 	} else if (status != RP_GRPC_OK || r->error) {
 		bool is_full = status == RP_GRPC_OK ? r->error == RP_KV_NO_SPACE
@@ -346,7 +350,8 @@ static struct rp_kv_op op_of(struct nats_proposal *p, const struct rp_nats_chang
 	return (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del = {key, end}};
 }
 
-/* Writes a shard's changes, unless the shard has checked the changes against outdated definitions.
+/*
+ * Writes a shard's changes, unless the shard has checked the changes against outdated definitions.
  */
 static void propose(struct nats_proposal *p)
 {
@@ -424,7 +429,8 @@ static enum rp_nats_leader leader_state(const struct control_nats *n)
 		return RP_NATS_LEADER_UNUSED;
 	if (n->raft->status->leader == 0)
 		return RP_NATS_LEADER_MISSING;
-	/* Raft also works over the connections that the peers have opened, but the queues do not.
+	/*
+	 * Raft also works over the connections that the peers have opened, but the queues do not.
 	 */
 	if (n->raft->status->voters > 1 && control_reaches_no_peer(n->host))
 		return RP_NATS_LEADER_MISSING;
@@ -555,13 +561,15 @@ static void update(void *ctx)
 	s.ack_wait_ms = conf->nats.ack_wait_ms;
 	list_patterns(s.as_workqueue, &conf->nats.as_workqueue);
 	s.auth_required = rp_auth_is_enabled(rp_api_auth(control_api(n->services)));
-	/* The queues of a draining node without peers stay, and only clients can empty the queues.
+	/*
+	 * The queues of a draining node without peers stay, and only clients can empty the queues.
 	 */
 	s.alone = !has_successor;
 	s.lame_duck = control_phase_stop(n->phase) != CONTROL_STOP_NONE ||
 		      control_is_behind(n->phase) ||
 		      (control_is_draining(n->phase) && has_successor);
-	/* Clients forget the addresses that are missing from the list, so this node is listed too.
+	/*
+	 * Clients forget the addresses that are missing from the list, so this node is listed too.
 	 */
 	if (s.local_urls[0] && !s.lame_duck)
 		advertise(&s, n->env->config.self.nats);
@@ -700,7 +708,8 @@ static int acceptor_open(struct control_nats *n, const struct http_addr *address
 	set_option(fd, IPPROTO_TCP, TCP_KEEPIDLE, RP_MAX(o.keepalive_idle_ns / RP_NS_PER_S, 1u));
 	set_option(fd, IPPROTO_TCP, TCP_KEEPINTVL, 1);
 	set_option(fd, IPPROTO_TCP, TCP_KEEPCNT, o.keepalive_probes);
-	/* The kernel's memory is outside nats.memory_bytes, so unsent output stays in the listener.
+	/*
+	 * The kernel's memory is outside nats.memory_bytes, so unsent output stays in the listener.
 	 */
 	set_option(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, 128 << 10);
 	a->owner = n;

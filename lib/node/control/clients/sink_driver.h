@@ -36,7 +36,8 @@ struct sink_context {
 struct sink_driver {
 	/** Works as control_sinks_check_options(). Any thread may call this function. */
 	int (*check_options)(const struct rp_conf *conf, char *error, size_t error_size);
-	/** Checks `conf` against the running sink, as `check_options` does. The hook is optional.
+	/**
+	 * Checks `conf` against the running sink, as `check_options` does. The hook is optional.
 	 */
 	int (*check_change)(void *sink, const struct rp_conf *conf, char *error, size_t error_size);
 	/** Creates the driver's state, which does nothing until `configure` gives it a URL. */

@@ -11,8 +11,8 @@
 /**
  * Compares a peer's node record with this node's ports and options.
  *
- * @param text Receives a description of the mismatch, or "" if there is none or the node is
- * unknown.
+ * @param text Receives a description of the mismatch, or "" if there is none or the node
+ *   is unknown.
  */
 void control_link_mismatch(const struct control_env *env, struct control_queue_proxy_host *host,
 	uint64_t node, char *text, size_t text_size);

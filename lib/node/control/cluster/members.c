@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Maintains the member list; see members.h.
- */
+/* Maintains the member list; see members.h. */
 
 #include <errno.h>
 #include <stdio.h>
@@ -124,7 +122,8 @@ static uint64_t member_id(
 	return rp_queue_hash(peer_url, strlen(peer_url));
 }
 
-/* Fills entry i of the member list. `peer` is the member's peer id, or RP_PEERS_MAX for this node.
+/*
+ * Fills entry i of the member list. `peer` is the member's peer id, or RP_PEERS_MAX for this node.
  */
 static void member_fill(
 	struct control_members *m, uint32_t i, uint32_t peer, uint64_t node, const char *peer_url)

@@ -123,8 +123,10 @@ static void announce_later(struct control_peer *p)
 
 /* ---- the result of a dial ---- */
 
-/* Ends a dial or a connection, records the cause for the health check, and notifies the queue
- * proxy. */
+/*
+ * Ends a dial or a connection, records the cause for the health check, and notifies the
+ * queue proxy.
+ */
 static void peer_end(struct control_peer *p, enum control_dial_result result, const char *why)
 {
 	struct control_peers *peers = p->owner;
@@ -346,7 +348,8 @@ static void on_hello(
 	}
 	p->boot = reply.boot;
 	if (p->node == c->self.node) {
-		/* In broadcast mode, the queue proxy stops dialing an address of this very process.
+		/*
+		 * In broadcast mode, the queue proxy stops dialing an address of this very process.
 		 */
 		if (reply.boot == c->self.boot)
 			peer_connected(p, c->cluster_uuid);
@@ -552,7 +555,8 @@ static int start_call(struct control_peer *p, const char *path, struct rp_span b
 	call = calloc(1, sizeof(*call));
 	RP_ASSERT(call != NULL);
 	*call = (struct control_call){.peer = p, .token = token, .deliver = deliver};
-	/* Replication hangs up when its calls make no progress, so a large key can take its time.
+	/*
+	 * Replication hangs up when its calls make no progress, so a large key can take its time.
 	 */
 	call_unary(p, path, bytes.data, bytes.length, deliver ? CALL_TIMEOUT_NS : RP_NEVER,
 		on_call_done, call);

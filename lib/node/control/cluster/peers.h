@@ -64,7 +64,8 @@ void control_peer_hangup(struct control_peers *peers, rp_repl_peer_id peer);
 int control_peer_call(struct control_peers *peers, rp_repl_peer_id peer, enum rp_repl_kind kind,
 	struct rp_span bytes, uint64_t token);
 
-/** Returns rp_grpc_channel_progress_ns() of a peer's channel, or 0; a callback of the queue proxy.
+/**
+ * Returns rp_grpc_channel_progress_ns() of a peer's channel, or 0; a callback of the queue proxy.
  */
 uint64_t control_peer_progress_ns(struct control_peers *peers, rp_repl_peer_id peer);
 

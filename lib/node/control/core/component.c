@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Calls the hooks of the components; see component.h.
- */
+/* Calls the hooks of the components; see component.h. */
 
 #include <stdio.h>
 #include <string.h>

@@ -35,7 +35,8 @@ struct control_component {
 	 * options.
 	 */
 	void (*reload)(void *ctx, const struct rp_conf *next);
-	/** Reacts when the node may have started or stopped to shed work; see control_sheds_work().
+	/**
+	 * Reacts when the node may have started or stopped to shed work; see control_sheds_work().
 	 */
 	void (*drain)(void *ctx, bool on);
 	/** Stops the component. After a failed start, this hook runs even if `init` has not run. */

@@ -42,7 +42,8 @@ struct rp_control_events {
  * for the secrets.
  */
 struct rp_control_config {
-	/** The configuration at startup. An unavailable default of nats.listen is removed from it.
+	/**
+	 * The configuration at startup. An unavailable default of nats.listen is removed from it.
 	 */
 	struct rp_conf *conf;
 	/** The command line from which a reload reads the configuration again. */
@@ -83,7 +84,8 @@ struct rp_control_config {
 	uint64_t port_shards; /**< bit mask of the shards that poll a port */
 	uint32_t link_shard;  /**< the shard that knows the state of every link */
 	const char *peer_url; /**< the URL at which peers should dial this node, or "" */
-	/** the host in listen_peer_urls that stands for all addresses of this host, or NULL or ""
+	/**
+	 * the host in listen_peer_urls that stands for all addresses of this host, or NULL or ""
 	 */
 	const char *wildcard_host;
 };
@@ -98,8 +100,8 @@ struct rp_control_link_tls {
  * one thread may use a configuration.
  *
  * @param shards The number of shards.
- * @param tls Receives the configurations. Release the configurations with
- * rp_control_link_tls_free().
+ * @param tls Receives the configurations. Release the configurations
+ *   with rp_control_link_tls_free().
  * @return 0, or -errno with a message in `error`. A failure leaves nothing to free.
  */
 int rp_control_link_tls_load(const struct rp_conf *conf, uint32_t shards,
@@ -122,7 +124,8 @@ struct rp_control_data *rp_control_data_open(const struct rp_conf *conf,
 	uint8_t node[RP_UUID_BYTES], uint8_t cluster[RP_UUID_BYTES], char *error,
 	size_t error_size);
 
-/** Returns true if the directory has no identity yet, so that rp_control_data_wait() must follow.
+/**
+ * Returns true if the directory has no identity yet, so that rp_control_data_wait() must follow.
  */
 bool rp_control_data_is_new(const struct rp_control_data *data);
 

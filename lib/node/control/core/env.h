@@ -27,8 +27,8 @@
 	((type *)memcpy(rp_zalloc(sizeof(type)), &(type){__VA_ARGS__}, sizeof(type)))
 
 struct control_env {
-	const struct rp_conf
-		*conf; /**< the configuration in force; a reload replaces the pointer */
+	/** the configuration in force; a reload replaces the pointer */
+	const struct rp_conf *conf;
 	/**
 	 * The node's settings without the secrets, which secrets.h holds. In `self`, the queue
 	 * proxy host updates the name and the zone, and the NATS component removes a default

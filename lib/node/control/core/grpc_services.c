@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Creates the gRPC server and its services; see grpc_services.h.
- */
+/* Creates the gRPC server and its services; see grpc_services.h. */
 
 #include <errno.h>
 

@@ -26,8 +26,8 @@ struct control_queue_proxy_host {
 	void *ctx;
 
 	struct rp_queue_proxy *queue_proxy;
-	struct rp_loop_task
-		task; /**< runs the queue proxy and the etcd services; see control_kick() */
+	/** runs the queue proxy and the etcd services; see control_kick() */
+	struct rp_loop_task task;
 	struct rp_loop_timer timer; /**< triggers the next run at the earliest deadline */
 	uint64_t timer_ns;	    /**< the loop time for which `timer` is set */
 };

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Implements struct rp_admin_ops by calling the components.
- */
+/* Implements struct rp_admin_ops by calling the components. */
 
 #include <node/control/lifecycle/admin_backend.h>
 #include <node/control/raft/force_admin.h>

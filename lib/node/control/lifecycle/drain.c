@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The state machine of a drain; see drain.h.
- */
+/* The state machine of a drain; see drain.h. */
 
 #include <unistd.h>
 

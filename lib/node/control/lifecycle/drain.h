@@ -35,8 +35,8 @@ struct control_drain *control_drain_create(struct control_env *env,
  *
  * @param flags A set of enum rp_drain_flag. Only a cancellation or a refusal undoes a flag.
  * @param exit_fd -1, or the socket of a client that waits for the exit. The component takes over
- * the socket and keeps the socket open, so the client sees the connection close when the node has
- * gone.
+ *   the socket and keeps the socket open, so the client sees the connection close when the node
+ *   has gone.
  */
 void control_drain_begin(struct control_drain *d, unsigned flags, int exit_fd);
 

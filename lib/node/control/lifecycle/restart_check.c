@@ -43,7 +43,8 @@ struct control_restart_check {
 	struct rp_loop_timer timer;
 };
 
-/* The work of one thread. The thread may outlive the node, and therefore has copies of all inputs.
+/*
+ * The work of one thread. The thread may outlive the node, and therefore has copies of all inputs.
  */
 struct rehearsal {
 	struct control_restart_check *owner; /* Only the control thread uses the owner. */
@@ -170,8 +171,10 @@ static unsigned count_verdicts(const struct rehearsal *r, enum control_trial_ver
 static void report_refusals(struct rehearsal *r)
 {
 	unsigned refusals = count_verdicts(r, CONTROL_TRIAL_REFUSED);
-	/* If only a few peers refuse, those peers are at fault, and the node still finds a
-	 * majority. */
+	/*
+	 * If only a few peers refuse, those peers are at fault, and the node still finds
+	 * a majority.
+	 */
 	bool is_error = refusals > count_verdicts(r, CONTROL_TRIAL_ACCEPTED);
 	const struct control_trial_peer *first = r->connected;
 	char url[280];
@@ -193,8 +196,9 @@ static bool has_secret(const struct rp_ring_secrets *s, const uint8_t *secret, s
 		       rp_span_equal((struct rp_span){s->previous, s->previous_length}, wanted));
 }
 
-/* Reports what the trial dials cannot show, by comparing the secrets on disk with the secrets in
- * use.
+/*
+ * Reports what the trial dials cannot show, by comparing the secrets on disk with the secrets
+ * in use.
  */
 static void compare_secrets(struct rehearsal *r, const struct rp_ring_secrets *stored)
 {
@@ -242,8 +246,10 @@ static void try_peers(struct rehearsal *r, const struct rp_conf *conf)
 	explicit_bzero(&stored, sizeof(stored));
 }
 
-/* Takes the steps in the order of a start. After a fault, the later steps would only repeat the
- * fault. */
+/*
+ * Takes the steps in the order of a start. After a fault, the later steps would only repeat
+ * the fault.
+ */
 static void rehearse_with(struct rehearsal *r, const struct rp_conf *conf)
 {
 	probe_credentials(r, conf);
@@ -321,8 +327,10 @@ static struct rp_conf_source source_copy(const struct rp_conf_source *source)
 	return (struct rp_conf_source){source->argc, argv, source->embedded};
 }
 
-/* Writes the IP address and the port to which a channel is connected. Returns false if there is
- * none. */
+/*
+ * Writes the IP address and the port to which a channel is connected. Returns false if there
+ * is none.
+ */
 static bool address_of(const struct rp_grpc_channel *channel, char *text, size_t size)
 {
 	struct sockaddr_storage address;

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The state machine of a graceful stop; see stop.h.
- */
+/* The state machine of a graceful stop; see stop.h. */
 
 #include <base/util/log.h>
 #include <node/control/lifecycle/stop.h>

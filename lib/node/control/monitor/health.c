@@ -557,8 +557,10 @@ static void check_memory(struct control_health *h)
 			memory->used_bytes >> 20, memory->limit_bytes >> 20);
 }
 
-/* Records the memory in use and which peers have a link, from the snapshot that the shard has
- * filled. */
+/*
+ * Records the memory in use and which peers have a link, from the snapshot that the shard
+ * has filled.
+ */
 static void on_link_snapshot(void *ctx)
 {
 	struct control_health *h = ctx;

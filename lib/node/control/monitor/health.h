@@ -63,8 +63,10 @@ struct control_health *control_health_create(struct control_env *env,
 	struct control_phase *phase, struct control_services *services, struct control_peers *peers,
 	struct control_durable *durable, struct control_safety *safety);
 
-/** Checks the ports, the peers and the memory, and logs what has changed. Call this function once a
- * second. */
+/**
+ * Checks the ports, the peers and the memory, and logs what has changed. Call this function once
+ * a second.
+ */
 void control_health_check(struct control_health *h);
 
 /**

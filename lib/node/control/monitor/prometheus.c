@@ -163,7 +163,8 @@ static void on_rendered(void *ctx, uint32_t events)
 	p->rendering_since_ns = 0;
 	rp_loop_timer_in(
 		p->env->loop, &p->pause_timer, RP_MIN(took_ns * PAUSE_FACTOR, PAUSE_NS_MAX));
-	/* This reader keeps each page during the loop, and frees a page that nobody wants anymore.
+	/*
+	 * This reader keeps each page during the loop, and frees a page that nobody wants anymore.
 	 */
 	for (unsigned i = 0; i < PAGE_COUNT; i++)
 		p->pages[i].readers++;

@@ -55,8 +55,10 @@ void control_durable_metrics(struct control_durable *d, struct rp_metrics *m);
 /** Adds the queues of all shards to `check` at once. The shards must have stopped. */
 void control_durable_check_stopped(struct control_durable *d, struct rp_stop_check *check);
 
-/** Returns the control thread's end of the Raft adapter, or NULL if the node hosts no durable
- * queues. */
+/**
+ * Returns the control thread's end of the Raft adapter, or NULL if the node hosts no
+ * durable queues.
+ */
 struct rp_raft_adapter *control_durable_raft_adapter(struct control_durable *d);
 
 /** Returns the latest statistics of the shards and of the disk. */

@@ -67,7 +67,8 @@ static void on_space(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	if (r.takes_copies) {
 		uint64_t startup_bytes = rp_durable_files_first_use_bytes(d->files);
 
-		/* The periodic measurement may precede the last writes or removals of the caller.
+		/*
+		 * The periodic measurement may precede the last writes or removals of the caller.
 		 */
 		r.measurement = q->measurement ?: rp_raft_adapter_measure_space(&d->raft_adapter);
 		r.measured = rp_raft_adapter_has_measured(&d->raft_adapter, r.measurement);

@@ -230,7 +230,8 @@ static bool backend_barrier(void *ctx, rp_api_done_fn done, void *done_ctx)
 	return current;
 }
 
-/* A leader that has not applied the whole log may lack the lease, so only this store can deny it.
+/*
+ * A leader that has not applied the whole log may lack the lease, so only this store can deny it.
  */
 static void on_lease_time(void *ctx, const struct rp_api_lease_time *time)
 {
@@ -286,7 +287,8 @@ static uint32_t backend_members(void *ctx, const struct rp_api_member **members)
 	return m->member_count;
 }
 
-/* Joins the peer URLs of a command in their canonical form. Returns NULL, or why they are refused.
+/*
+ * Joins the peer URLs of a command in their canonical form. Returns NULL, or why they are refused.
  */
 static const char *urls_join(struct control_raft_backend *b, const struct rp_api_command *c,
 	char urls[RP_RAFT_URLS_BYTES])
@@ -331,7 +333,8 @@ static bool removal_costs_quorum(struct control_raft_backend *b, uint64_t id)
 	return voters > 0 && connected <= voters / 2;
 }
 
-/* Lists the first queues whose last copy is on a member, and returns the number of all such queues.
+/*
+ * Lists the first queues whose last copy is on a member, and returns the number of all such queues.
  */
 static uint32_t list_last_copies(
 	struct control_raft_backend *b, uint64_t id, char names[NAMES_BYTES])

@@ -19,8 +19,8 @@ struct rp_control_data {
 	struct rp_raft_member founders[RP_RAFT_MEMBERS_MAX];
 	uint32_t founder_count;
 	struct rp_bytebuf import;
-	struct rp_storage_identity
-		as_founder; /**< the identity with which a new node would found */
+	/** the identity with which a new node would found */
+	struct rp_storage_identity as_founder;
 };
 
 /** What raft_restore_read() has found besides the image. */

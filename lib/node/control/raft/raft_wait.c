@@ -25,7 +25,8 @@
 #define ASK_EAGER_NS (100 * RP_NS_PER_MS)
 #define ASK_NS (500 * RP_NS_PER_MS)
 #define CALL_NS (8 * RP_NS_PER_S)
-/* A founder answers for this long after its decision, so that the others need not await its start.
+/*
+ * A founder answers for this long after its decision, so that the others need not await its start.
  */
 #define LINGER_NS (250 * RP_NS_PER_MS)
 /* The node looks for a new reason at the first interval, and repeats a warning at the second. */

@@ -36,8 +36,10 @@ struct control_safety {
 	struct rp_list calls;
 };
 
-/* A call of Admin.SafeToStop after the restart check. The call asks the guard, and then makes a
- * forecast. */
+/*
+ * A call of Admin.SafeToStop after the restart check. The call asks the guard, and then makes
+ * a forecast.
+ */
 struct safety_call {
 	struct rp_list link;
 	struct control_safety *safety;

@@ -18,8 +18,8 @@ struct control_tls_set {
 	struct rp_tls_config *server; /**< for client listeners; NULL if none of them uses TLS */
 	struct rp_tls_config *peer_server; /**< for listen_peer_urls; NULL unless a URL is https */
 	struct rp_tls_config *peer; /**< for dialing peers; NULL without a CA file for peers */
-	struct rp_control_link_tls
-		links;	/**< for the shards; empty once the shards own the references */
+	/** for the shards; empty once the shards own the references */
+	struct rp_control_link_tls links;
 	uint64_t stamp; /**< a hash of the files' metadata, to detect changes */
 };
 

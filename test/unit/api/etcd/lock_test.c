@@ -391,7 +391,8 @@ static uint64_t scans(struct rig *r)
 	return s.ranges;
 }
 
-/* Puts 4,000 keys below `prefix`. The budget of a loop iteration covers five scans of these keys.
+/*
+ * Puts 4,000 keys below `prefix`. The budget of a loop iteration covers five scans of these keys.
  */
 static void crowd(struct rig *r, const char *prefix)
 {

@@ -501,7 +501,8 @@ static void test_resets(void **state)
 		raw_frame(out, NGHTTP2_RST_STREAM, 0, 1 + 2 * i, "\0\0\0\10", 4);
 	}
 	assert_true(raw_send(client, out));
-	/* The server sends nothing meanwhile, and on a slow machine reads little in an iteration.
+	/*
+	 * The server sends nothing meanwhile, and on a slow machine reads little in an iteration.
 	 */
 	for (unsigned round = 0; round < 3000 && cancels < 3000; round++)
 		raw_settle(client);

@@ -539,8 +539,8 @@ struct flow {
 	struct client *client;
 	const char *payloads[100];
 	unsigned received;
-	const char
-		*request; /* The reply subject of the unanswered flow control request, or NULL. */
+	/* The reply subject of the unanswered flow control request, or NULL. */
+	const char *request;
 };
 
 static void take_flow(struct flow *flow)

@@ -1056,7 +1056,8 @@ static void small_responses_share_a_confirmation_and_a_large_one_does_not_wait(v
 	assert_int_equal(count_mail(w.client, "e"), 1);
 }
 
-/* The error of a cancelled job repeats the job's number, which the listener has read and written.
+/*
+ * The error of a cancelled job repeats the job's number, which the listener has read and written.
  */
 static void check_job_number(struct session *r, uint64_t number)
 {

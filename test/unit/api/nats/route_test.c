@@ -428,7 +428,8 @@ static void an_unanswered_request_counts_for_ten_seconds(void **state)
 	say(quick, "SUB work g 1\r\n");
 	say(stuck, "SUB work g 1\r\n");
 	say(requester, "SUB _r 1\r\n");
-	/* All requests have the same reply subject, so only the responder tells the answers apart.
+	/*
+	 * All requests have the same reply subject, so only the responder tells the answers apart.
 	 */
 	for (unsigned round = 0; round < 2; round++, now_ns += UNANSWERED_NS) {
 		for (unsigned i = 0; i < 10; i++) {

@@ -232,7 +232,8 @@ static void revocation(void **state)
 	ACCEPTS(&bad, .crl = test_span(foreign.pem));
 	snprintf(two, sizeof(two), "%s%s", foreign.pem, list.pem);
 	REFUSES(REVOKED, &bad, .crl = test_span(two));
-	/* A list with the authority's name and a wrong signature refuses all clients, but no node.
+	/*
+	 * A list with the authority's name and a wrong signature refuses all clients, but no node.
 	 */
 	test_cert_make(&namesake, NULL, "authority", NULL, NULL);
 	test_crl_make(&foreign, &namesake, &bad, 0);

@@ -47,7 +47,8 @@ static int teardown(void **state)
 	return 0;
 }
 
-/* Passes the client's output to the server and back, and returns the result of the server's read.
+/*
+ * Passes the client's output to the server and back, and returns the result of the server's read.
  */
 static ssize_t exchange(void)
 {

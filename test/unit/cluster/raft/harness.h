@@ -173,7 +173,8 @@ bool may_lose(const struct member *n);
  */
 bool disk_lose(struct member *n);
 
-/** Replaces `harness.cut` by a random partition around `n`, which often affects one direction only.
+/**
+ * Replaces `harness.cut` by a random partition around `n`, which often affects one direction only.
  */
 void partition(struct member *n);
 

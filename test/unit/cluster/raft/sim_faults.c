@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The faults that the simulations share, and the test for the recovery from faults; see harness.h.
+/*
+ * The faults that the simulations share, and the test for the recovery from faults; see harness.h.
  */
 
 #include <inttypes.h>

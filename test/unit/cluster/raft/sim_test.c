@@ -136,8 +136,9 @@ static void force_new_cluster(void)
 {
 	struct member *survivor = most_advanced();
 
-	/* A member applies committed entries before the entries are on its disk, and a write can be
-	 * slow.
+	/*
+	 * A member applies committed entries before the entries are on its disk, and a write can
+	 * be slow.
 	 */
 	harness_run(10 * HARNESS_ELECTION_MS * MS);
 	for (struct member *n = harness.nodes; n < harness.nodes + HARNESS_NODES; n++) {

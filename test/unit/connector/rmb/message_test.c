@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tests how the rmb bus reads and checks a request. test/integration/rmb tests the bus as a whole.
+/*
+ * Tests how the rmb bus reads and checks a request. test/integration/rmb tests the bus as a whole.
  */
 
 #include <setjmp.h>

@@ -86,7 +86,8 @@ static inline void harness_send_named(struct rp_ring_msg m, const char *name, co
 	harness_send(m);
 }
 
-/** Returns the latest message of a type that the datapath has sent. Fails the test if none exists.
+/**
+ * Returns the latest message of a type that the datapath has sent. Fails the test if none exists.
  */
 static inline const struct rp_ring_msg *harness_last(enum rp_ring_msg_type type)
 {

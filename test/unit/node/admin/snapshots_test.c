@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Tests how snapshot rounds group their waiters.
- */
+/* Tests how snapshot rounds group their waiters. */
 
 #include <setjmp.h>
 #include <stdarg.h>

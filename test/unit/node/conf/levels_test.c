@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Tests how log_level and log_levels combine.
- */
+/* Tests how log_level and log_levels combine. */
 
 #include <stdarg.h>
 #include <stddef.h>

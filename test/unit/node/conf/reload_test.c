@@ -402,8 +402,10 @@ static void test_each_item_option(void **state)
 				value = "7";
 			snprintf(before, sizeof(before), "%s%s%s: [{%s}]%s\n", lists[k].section,
 				open, list->name, lists[k].required, close);
-			/* Change a required option in place, and add any other option to the
-			 * required ones. */
+			/*
+			 * Change a required option in place, and add any other option to the
+			 * required ones.
+			 */
 			snprintf(item, sizeof(item), "%s: %s", e->name, value);
 			if (strcmp(e->name, "device") == 0)
 				snprintf(item, sizeof(item), "device: b, ipv4: 10.0.0.1/24");

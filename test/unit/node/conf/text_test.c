@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Tests the parsers for UUIDs, URLs, CPU lists, networks and log levels.
- */
+/* Tests the parsers for UUIDs, URLs, CPU lists, networks and log levels. */
 
 #include <stdarg.h>
 #include <stddef.h>
@@ -144,8 +142,10 @@ static void test_peers(void **state)
 		peers_of("initial_advertise_peer_urls: localhost:2379,b:1,http://B:1\n", p), 1);
 	assert_string_equal(p[0].host, "b");
 	assert_int_equal(p[0].port, 1);
-	/* The scheme does not hide this node from itself, loopback names are one, ports tell nodes
-	 * apart. */
+	/*
+	 * The scheme does not hide this node from itself, loopback names are one, ports tell
+	 * nodes apart.
+	 */
 	assert_int_equal(
 		peers_of("listen_client_urls: 127.0.0.1:1\n"
 			 "initial_advertise_peer_urls: [\"http://localhost:1\", \"[::1]:1\","

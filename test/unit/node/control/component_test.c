@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Tests the order in which the components' hooks run.
- */
+/* Tests the order in which the components' hooks run. */
 
 #include <setjmp.h>
 #include <stdarg.h>

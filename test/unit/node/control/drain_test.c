@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Tests the state machines of a drain and of a stop.
- */
+/* Tests the state machines of a drain and of a stop. */
 
 #include <errno.h>
 #include <sys/socket.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Tests when a fault becomes a health condition, and when the condition ends.
- */
+/* Tests when a fault becomes a health condition, and when the condition ends. */
 
 #include <node/control/monitor/health.h>
 #include <node/control/operations.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Tests the server side of Prove. The test plays a peer that authenticates itself.
- */
+/* Tests the server side of Prove. The test plays a peer that authenticates itself. */
 
 #include <node/control/security/proof.h>
 

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Tests that a reload applies a valid configuration completely, and an invalid one not at all.
- */
+/* Tests that a reload applies a valid configuration completely, and an invalid one not at all. */
 
 #include <node/control/operations.h>
 #include <node/control/cluster/policy.h>

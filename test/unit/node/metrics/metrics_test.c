@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Tests the names of the metrics, and their rendering in the Prometheus and OpenMetrics formats.
- */
+/* Tests the names of the metrics, and their rendering in the Prometheus and OpenMetrics formats. */
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -115,8 +113,10 @@ static bool ends_with(const char *text, const char *end)
 	return n >= k && strcmp(text + n - k, end) == 0;
 }
 
-/* Parsers and promtool refuse duplicate names, names that collide with a suffix, and empty help
- * texts. */
+/*
+ * Parsers and promtool refuse duplicate names, names that collide with a suffix, and empty
+ * help texts.
+ */
 static void names_are_sound(void **state)
 {
 	for (unsigned i = 0; i < RP_METRIC_COUNT; i++) {

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Compares pcapng blocks byte by byte with the layout in draft-ietf-opsawg-pcapng.
- */
+/* Compares pcapng blocks byte by byte with the layout in draft-ietf-opsawg-pcapng. */
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Tests the choice of the advertised addresses, in the cases that do not depend on the host.
- */
+/* Tests the choice of the advertised addresses, in the cases that do not depend on the host. */
 
 #include <dlfcn.h>
 #include <netdb.h>

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests the host plan on made-up sysfs trees, with the real memory needs of the node and its ports.
+/*
+ * Tests the host plan on made-up sysfs trees, with the real memory needs of the node and its ports.
  */
 #include <ftw.h>
 #include <limits.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Tests which shards run a TCP stack, and how a port is configured for them.
- */
+/* Tests which shards run a TCP stack, and how a port is configured for them. */
 
 #include <setjmp.h>
 #include <stdarg.h>
