@@ -5,7 +5,8 @@
  * The state of a queue at the dispatcher. A transfer moves all of this state together.
  *
  * Each part belongs to the module that defines the part's struct. Other modules may read a part,
- * but only the owning module changes the part.
+ * but only the owning module changes the part. If a struct carries fields for another module, the
+ * struct's comment names that module as their only writer; see test/lint/test_writers.py.
  *
  * Terms of the whole engine, in which `s` is a state, `q` a queue and `qs` the shard:
  * - account, tenant: the payer of an allocation, and the owner of a set of accounts that add up;

@@ -159,8 +159,9 @@ static bool apply_frame(struct durable_queue *dq, const struct frame *frame)
 	if (frame->type == FRAME_CONSUMER) {
 		struct consumer *added =
 			rp_list_entry(s->consumers.all.prev, struct consumer, link);
+		uint64_t transit_ns = now_of(dq) - dq->handover.started_ns;
 
-		added->subscribed_ns -= now_of(dq) - dq->handover.started_ns;
+		consumer_date_subscription(added, added->subscribed_ns - transit_ns);
 	}
 	return true;
 }

@@ -489,17 +489,10 @@ enum rp_task_state backlog_task_state(const struct log_ref *r)
 	return log_desc(r)->state == DESC_DELAYED ? RP_TASK_DELAYED : RP_TASK_WAITING;
 }
 
-/* Counts a waiting task in another state if `sign` is 1, and as waiting again if `sign` is -1. */
-static void count_task(struct state *s, enum rp_task_state state, int sign)
-{
-	s->tasks->counts[RP_TASK_WAITING] -= sign;
-	s->tasks->counts[state] += sign;
-}
-
-/* Works as count_task() for the state of a task's entry. */
+/* Works as task_table_count() for the state of a task's entry. */
 static void entry_count_task(const struct entry *e, int sign)
 {
-	count_task(e->owner, entry_task_state(e), sign);
+	task_table_count(e->owner, entry_task_state(e), sign);
 }
 
 /* Takes an entry off the lists and out of the counts of its present state. */
@@ -694,6 +687,11 @@ void entry_ready_at(struct entry *e, uint64_t at_ns)
 	entry_set_state(e, at_ns > s->qs->now_ns ? ENTRY_DELAYED : ENTRY_READY);
 }
 
+void entry_end_deadline(struct entry *e)
+{
+	e->deadline_ns = RP_MIN(e->deadline_ns, e->owner->qs->now_ns);
+}
+
 /* ---- Creating and freeing entries ---- */
 
 /*
@@ -741,7 +739,7 @@ static void entry_read_schedule(struct entry *e, const struct log_ref *r)
 	if (!e->message_group)
 		return;
 	message_group_name(e->owner, e->message_group, schedule.group);
-	e->message_group->entries++;
+	message_group_add_entry(e->message_group);
 }
 
 /* Counts that a message leaves the state DESC_READY, DESC_DELAYED or DESC_PARKED. */
@@ -758,7 +756,7 @@ static void desc_leave_state(struct state *s, struct log_desc *desc)
 		RP_ASSERT(desc->state == DESC_DELAYED);
 		b->delayed--;
 		if (desc->is_task)
-			count_task(s, RP_TASK_DELAYED, -1);
+			task_table_count(s, RP_TASK_DELAYED, -1);
 		/* Only stale elements remain in the heap. */
 		if (b->delayed == 0) {
 			vector_free(s->memory, &b->delays);
@@ -941,7 +939,7 @@ static void delays_add(struct state *s, const struct log_ref *r, uint64_t until_
 	desc->until_ns = until_ns;
 	b->delayed++;
 	if (desc->is_task)
-		count_task(s, RP_TASK_DELAYED, 1);
+		task_table_count(s, RP_TASK_DELAYED, 1);
 	b->delayed_id = RP_MIN(b->delayed_id, element.id);
 
 	element.at_ns = delay_end_ns(s, desc);

@@ -58,7 +58,10 @@ enum entry_state {
 /** The limit of entry.crashes, at which a job fails unless deliveries_max sets another limit. */
 #define CRASHES_MAX 3u
 
-/** The side entry of a message that needs more state than a descriptor has. */
+/**
+ * The side entry of a message that needs more state than a descriptor has. queue/ready writes
+ * `list`. queue/dispatch writes `cancelled`.
+ */
 struct entry {
 	union {
 		struct tree_node by_id; /**< While `list` is set: a place in backlog.by_id. */
@@ -132,6 +135,10 @@ struct delay {
 	uint64_t at_ns, id;
 };
 
+/**
+ * queue/consumer writes `unrecorded`. queue/redelivery writes `served_ns` and `detach_id`.
+ * queue/transfer writes `copied_id`.
+ */
 struct backlog {
 	struct log log;
 	uint64_t head_id;  /**< No message below this id is in state DESC_READY. */
@@ -406,6 +413,39 @@ void backlog_end_delays(struct state *s);
 /** Makes an entry ready at `at_ns`, which may have passed. */
 void entry_ready_at(struct entry *e, uint64_t at_ns);
 
+/** Sets the time before which a message that is about to be requeued is not delivered. */
+static inline void entry_hold_until(struct entry *e, uint64_t until_ns)
+{
+	e->until_ns = until_ns;
+}
+
+/** Gives an entry its run, or NULL. entry_set_state() must follow. */
+static inline void entry_set_run(struct entry *e, struct run *run)
+{
+	e->run = run;
+}
+
+/** Sets the outcome with which the next call to a job's reply queue may end the job. */
+static inline void entry_plan_outcome(struct entry *e, enum rp_queue_outcome outcome)
+{
+	e->outcome = outcome;
+}
+
+/** Names the call whose result applies to an entry until its next change of state, or 0. */
+static inline void entry_await_call(struct entry *e, uint64_t call)
+{
+	e->call = call;
+}
+
+/** Sets the silence of a running job's reply queue, which the next change of state resets. */
+static inline void entry_set_unanswered(struct entry *e, uint32_t unanswered_ms)
+{
+	e->unanswered_ms = unanswered_ms;
+}
+
+/** Brings a job's deadline forward to the present. The caller sets the entry's state. */
+void entry_end_deadline(struct entry *e);
+
 /** Returns when a job that has not run reaches its own or its queue's wait_max_ms, or RP_NEVER. */
 uint64_t entry_wait_end_ns(const struct entry *e);
 
@@ -438,6 +478,25 @@ bool backlog_seek(struct state *s, uint64_t id, struct log_ref *r);
 
 /** Finds the oldest message in state DESC_READY whose id is at least `id`. */
 bool backlog_seek_ready(struct state *s, uint64_t id, struct log_ref *r);
+
+/** Spares the next search for a ready message `count` messages that have just been assigned. */
+static inline void backlog_advance_head(struct backlog *b, uint64_t first_id, uint32_t count)
+{
+	if (b->head_id == first_id)
+		b->head_id += count;
+}
+
+/** Notes that the log itself has no message to deliver below `id`. */
+static inline void backlog_advance_cursor(struct backlog *b, uint64_t id)
+{
+	b->cursor_id = id;
+}
+
+/** Takes the first entry off backlog.calls_due, because its call starts. */
+static inline void backlog_start_call(struct backlog *b)
+{
+	rp_list_pop_front(&b->calls_due);
+}
 
 /** Removes `count` messages that have no entries and follow each other in one segment. */
 void backlog_remove_plain(

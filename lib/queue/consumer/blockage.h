@@ -50,3 +50,9 @@ static inline void blockage_count_chunks(
 	if (b->bytes >= BLOCKAGE_PROGRESS_BYTES || b->chunks >= BLOCKAGE_PROGRESS_CHUNKS)
 		*b = (struct blockage){.since_ns = is_running ? now_ns : 0};
 }
+
+/** Gives a new blockage the time that the previous dispatcher has measured. */
+static inline void blockage_restore(struct blockage *b, uint64_t total_ns)
+{
+	b->total_ns = total_ns;
+}

@@ -265,7 +265,7 @@ void consumer_count_unacked(struct consumer *c, int64_t delta)
 void consumer_assign(struct consumer *c, struct entry *e)
 {
 	RP_ASSERT(!e->run);
-	e->run = run_new(c, RUN_ENTRY, e->id, 1, (struct rp_span){0});
+	entry_set_run(e, run_new(c, RUN_ENTRY, e->id, 1, (struct rp_span){0}));
 	/* The reply queue sees the job's chunks, and so can tell whether the worker is silent. */
 	e->run->reports_progress = e->has_reply;
 	consumer_count_unacked(c, 1);
@@ -276,6 +276,36 @@ void consumer_assign(struct consumer *c, struct entry *e)
 	if (entry_is_suspect(e))
 		consumer_set_trial_role(c, TRIAL_RUNNING);
 	entry_set_state(e, ENTRY_ASSIGNED);
+}
+
+void consumer_adopt(struct consumer *c, struct entry *e, uint64_t since_ns)
+{
+	uint64_t next_event = c->next_event;
+
+	c->next_event = RUN_ADOPTED_EVENT;
+	consumer_assign(c, e);
+	c->next_event = next_event;
+
+	rp_list_remove(&e->run->link);
+	rp_list_push_front(&c->runs, &e->run->link);
+	e->run->since_ns = since_ns;
+	e->run->extended = true;
+	/* A search for ack timeouts that is under way would miss the run. */
+	c->timeout_cursor = NULL;
+}
+
+void consumer_extend(struct run *run)
+{
+	run->silent_ms = 0;
+	/* A job has no ack timeout, and its run time counts from `since_ns`. */
+	if (run->reports_progress)
+		return;
+	run->since_ns = run->consumer->owner->qs->now_ns;
+	/* consumer_check_ack_timeout() can no longer assume that the later runs are younger. */
+	run->extended = true;
+	/* Only a mark with a deadline has changed. */
+	if (consumer_ack_timeout_ns(run->consumer) > 0 && !run->consumer->settings.names_deliveries)
+		run_plan_record(run);
 }
 
 /* ---- States ---- */
@@ -300,11 +330,7 @@ static void consumer_place_in_pool(struct consumer *c)
 
 	if (!c->pool)
 		return;
-	rp_list_remove(&c->in_pool);
-	if (consumer_is_attached(c))
-		rp_list_push_front(&c->pool->members, &c->in_pool);
-	else
-		rp_list_push_back(&c->pool->members, &c->in_pool);
+	pool_place(c, consumer_is_attached(c));
 	if (!rp_list_empty(&replies->unrouted))
 		replies->reroute = true;
 }
@@ -376,6 +402,33 @@ void consumer_suspect(struct consumer *c)
 		consumer_detach(c, CONSUMER_SUSPECT, wait_ns);
 }
 
+void consumer_start_events(struct consumer *c, uint64_t first_event)
+{
+	c->next_event = first_event;
+	/* The revocations have gone with the runs, so no report would free their slots. */
+	c->kept = (struct kept_slots){0};
+}
+
+void consumer_activate(struct consumer *c, uint64_t node, const struct frame_attach *attach)
+{
+	/* The attach id indexes an attached consumer, which is therefore detached meanwhile. */
+	consumer_set_state(c, CONSUMER_SUSPECT);
+	consumer_set_node(c, node);
+	c->attach_id = attach->attach_id;
+	c->reset_stamp = c->owner->qs->last_reset;
+	c->drain = RP_MIN(attach->drain, (uint8_t)DRAIN_WAITING);
+	consumer_set_state(c, CONSUMER_ACTIVE);
+}
+
+void consumer_block(struct consumer *c, uint64_t first_event)
+{
+	consumer_set_state(c, CONSUMER_BLOCKED);
+	/* The requeueing may take several loop iterations, and starts at the newest run. */
+	c->return_cursor = NULL;
+	c->return_event = first_event;
+	rp_list_push_back(&c->owner->consumers.leaving, &c->in_line);
+}
+
 void subscription_send_ended(
 	struct state *s, uint64_t node, uint64_t attach_id, enum rp_queue_end reason)
 {
@@ -422,8 +475,7 @@ static void consumer_set_group(struct consumer *c, struct consumer_group *group)
 	consumer_count_unacked(c, -(int64_t)unacked);
 	if (c->group) {
 		c->group->members--;
-		/* A group without members expires some time after this. */
-		c->group->left_ns = c->owner->qs->now_ns;
+		group_set_idle_since(c->group, c->owner->qs->now_ns);
 	}
 	c->group = group;
 	if (group)
@@ -625,6 +677,23 @@ void consumer_forget(struct consumer *c)
 	consumer_set_trial_role(c, TRIAL_NONE);
 	queue_timer_set(s->qs, &c->health.timer, RP_NEVER);
 	rp_list_push_back(&s->consumers.leaving, &c->in_line);
+}
+
+struct consumer *consumer_replace(struct consumer *c)
+{
+	struct consumer *successor;
+
+	/* Forgetting the consumer makes space for its successor. */
+	consumer_forget(c);
+	successor = consumer_new(c->owner, c->uuid, 0);
+	RP_ASSERT(successor);
+	consumer_configure(successor, &c->settings);
+	/* To the client and to an operator, the successor is still the same consumer. */
+	successor->next_event = c->next_event;
+	successor->subscribed_ns = c->subscribed_ns;
+	successor->deliveries = c->deliveries;
+	successor->acks = c->acks;
+	return successor;
 }
 
 void consumer_free(struct consumer *c)

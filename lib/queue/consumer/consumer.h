@@ -68,6 +68,11 @@ enum consumer_pause {
 	PAUSE_CONGESTED, /**< The stream to the consumer's node has a backlog. */
 };
 
+/**
+ * queue/redelivery writes `attach_event`, `unseen_event`, `grace_until_ns`, `timeout_ns`,
+ * `failure`, `had_one_message`, `recalls` and `recalled_ns`. queue/ready writes `pool`.
+ * queue/schedule writes `end_event`. queue/dispatch writes `leaves_orphans`.
+ */
 struct consumer {
 	struct rp_list link; /**< A place on consumers.all. */
 	/** A place on pool.with_credit, consumers.resending or consumers.leaving, or on none. */
@@ -131,6 +136,10 @@ struct consumer {
 	uint64_t grace_until_ns; /**< No ack timeout passes before this time. */
 };
 
+/**
+ * queue/ready writes `workers`. queue/health writes `has_faults`. queue/schedule writes `resuming`
+ * and `waits_for_large`.
+ */
 struct consumers {
 	struct rp_list all;
 	struct rp_list resending;     /**< The consumers that can be sent their runs again. */
@@ -193,6 +202,9 @@ struct consumer *consumer_new(struct state *s, const uint8_t uuid[RP_UUID_BYTES]
 /** Removes a consumer from the table, and puts it on consumers.leaving with its runs. */
 void consumer_forget(struct consumer *c);
 
+/** Forgets a consumer, and returns a successor that has no runs and no node. */
+struct consumer *consumer_replace(struct consumer *c);
+
 /** Frees a forgotten consumer that has no runs. */
 void consumer_free(struct consumer *c);
 
@@ -247,6 +259,39 @@ void consumer_detach(struct consumer *c, enum consumer_state state, uint64_t wai
 
 /** Detaches a consumer whose subscriber has lost contact, if the consumer is still attached. */
 void consumer_suspect(struct consumer *c);
+
+/** Starts a new range of event numbers for a consumer without runs. */
+void consumer_start_events(struct consumer *c, uint64_t first_event);
+
+/** Makes a consumer CONSUMER_ACTIVE with a subscription on `node`. */
+void consumer_activate(struct consumer *c, uint64_t node, const struct frame_attach *attach);
+
+/** Sets the time at which a consumer's subscription was opened. */
+static inline void consumer_date_subscription(struct consumer *c, uint64_t at_ns)
+{
+	c->subscribed_ns = at_ns;
+}
+
+/** Notes that the client need not be told of the chunks that have expired so far. */
+static inline void consumer_forget_lost_chunks(struct consumer *c)
+{
+	c->lost_event = 0;
+}
+
+/** Makes a consumer CONSUMER_BLOCKED, to return its deliveries from `first_event` on. */
+void consumer_block(struct consumer *c, uint64_t first_event);
+
+/** Sets the run at which the return of deliveries continues, or NULL. */
+static inline void consumer_set_return_cursor(struct consumer *c, struct run *run)
+{
+	c->return_cursor = run;
+}
+
+/** Sets the run at which an interrupted search for ack timeouts continues, or NULL. */
+static inline void consumer_set_timeout_cursor(struct consumer *c, struct run *run)
+{
+	c->timeout_cursor = run;
+}
 
 /** Sends FRAME_ENDED to the subscription `attach_id` on a node. */
 void subscription_send_ended(
@@ -337,3 +382,21 @@ void consumer_count_unacked(struct consumer *c, int64_t delta);
 
 /** Gives a ready or delayed entry to a consumer, in a new run that the caller sends. */
 void consumer_assign(struct consumer *c, struct entry *e);
+
+/** Gives a consumer an entry that its client has had since `since_ns`, without an event. */
+void consumer_adopt(struct consumer *c, struct entry *e, uint64_t since_ns);
+
+/** Counts new deliveries. A resend does not count. */
+static inline void consumer_count_deliveries(struct consumer *c, uint32_t count)
+{
+	c->deliveries += count;
+}
+
+/** Counts a message with an entry that a consumer has finished. */
+static inline void consumer_count_ack(struct consumer *c)
+{
+	c->acks++;
+}
+
+/** Executes RP_QUEUE_EXTEND: restarts the ack timeout of the messages in a run. */
+void consumer_extend(struct run *run);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Finds a reply stream by the key of its job. See reply.h. */
+/* Finds reply streams, and keeps the chunks that wait for a consumer. See reply.h. */
 
 #include <queue/consumer/reply.h>
 #include <queue/state.h>
@@ -31,4 +31,19 @@ struct reply_stream *reply_find(const struct state *s, struct rp_span key, uint6
 		return reply;
 	}
 	return NULL;
+}
+
+void replies_add_unrouted(struct state *s, struct run *run, bool starts_search)
+{
+	rp_list_push_back(&s->replies.unrouted, &run->link);
+	if (starts_search)
+		s->replies.reroute = true;
+}
+
+void replies_gather(struct reply_streams *replies)
+{
+	replies->reroute = false;
+	/* The two splices leave all runs on `unrouted`. */
+	rp_list_splice_back(&replies->returned, &replies->unrouted);
+	rp_list_splice_back(&replies->unrouted, &replies->returned);
 }

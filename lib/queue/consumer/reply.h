@@ -9,6 +9,7 @@
 #include <queue/base/directory.h>
 #include <queue/consumer/blockage.h>
 
+struct run;
 struct state;
 
 enum reply_state {
@@ -19,7 +20,10 @@ enum reply_state {
 	REPLY_STATE_COUNT
 };
 
-/** The reply stream of a job, which belongs to the reply queue. */
+/**
+ * The reply stream of a job, which belongs to the reply queue. queue/dispatch writes the fields.
+ * queue/consumer writes `unwritten_bytes`.
+ */
 struct reply_stream {
 	struct rp_list link; /**< A place on replies.all. */
 	union {
@@ -53,7 +57,10 @@ struct reply_stream {
 	uint8_t text[]; /**< The job's key, and then the name of the job's queue. */
 };
 
-/** A search for the running reply streams that a closed consumer leaves without a requester. */
+/**
+ * A search for the running reply streams that a closed consumer leaves without a requester.
+ * queue/dispatch writes the fields.
+ */
 struct departure {
 	struct departure *next;
 	bool abandons; /**< The requester has left for good, so the jobs need no final chunk. */
@@ -62,6 +69,7 @@ struct departure {
 	uint8_t key[RP_MESSAGE_KEY_BYTES_MAX + 1];
 };
 
+/** queue/dispatch writes `all`, `departures` and `routing`. */
 struct reply_streams {
 	struct rp_list all;
 	struct rp_hmap by_key;
@@ -92,3 +100,21 @@ uint64_t reply_hash(const struct state *s, struct rp_span key, uint64_t job_id);
 
 /** Returns the newest reply stream with a key, or NULL. `job_id` must match unless it is 0. */
 struct reply_stream *reply_find(const struct state *s, struct rp_span key, uint64_t job_id);
+
+/** Lets chunks wait for a consumer. `starts_search` makes the next step look for one. */
+void replies_add_unrouted(struct state *s, struct run *run, bool starts_search);
+
+/** Puts the returned runs in front of the unrouted ones, for a new search. */
+void replies_gather(struct reply_streams *replies);
+
+/** Removes and returns the first place on replies.unrouted, or returns NULL. */
+static inline struct rp_list *replies_pop_unrouted(struct reply_streams *replies)
+{
+	return rp_list_pop_front(&replies->unrouted);
+}
+
+/** Counts stored chunks of a reply stream until their runs are written or discarded. */
+static inline void reply_count_unwritten(struct reply_stream *reply, uint64_t bytes)
+{
+	reply->unwritten_bytes += bytes;
+}

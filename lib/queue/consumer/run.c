@@ -57,6 +57,13 @@ void run_append(struct consumer *c, struct run *run)
 		rp_list_push_back(&c->unwritten, &run->replay);
 }
 
+void run_fill(struct run *run, uint32_t count)
+{
+	run->count = count;
+	run->unacked = count;
+	run->consumer->next_event += RP_QUEUE_EVENT_STRIDE * count;
+}
+
 struct run *run_new(struct consumer *c, enum run_kind kind, uint64_t first_id, uint32_t count,
 	struct rp_span data)
 {
@@ -136,6 +143,12 @@ void run_plan_record(struct run *run)
 		return;
 	run->changed_ms = (uint32_t)(s->qs->now_ns / RP_NS_PER_MS);
 	rp_list_push_back(&s->backlog.unrecorded, &run->replay);
+}
+
+void run_hasten_record(struct run *run, uint64_t by_ns)
+{
+	run_plan_record(run);
+	run->changed_ms -= by_ns / RP_NS_PER_MS;
 }
 
 /* ---- Runs of chunks ---- */
@@ -252,6 +265,16 @@ void chunks_discard(struct state *s, struct run *run)
 	chunks_return_credit(s, run);
 	STATE_COUNT(s, outputs_discarded, run->count);
 	run_memory_free(s->client_memory, run);
+}
+
+void chunks_return(struct state *s, struct run *run)
+{
+	rp_list_init(&run->replay);
+	run->consumer = NULL;
+	run->since_ns = s->qs->now_ns;
+	rp_list_push_back(&s->replies.returned, &run->link);
+	s->replies.reroute = true;
+	queue_wake(s->qs, s->queue);
 }
 
 /* ---- Written runs ---- */

@@ -43,7 +43,10 @@ enum run_kind {
 	RUN_CHUNKS, /**< Response chunks of one job, which the run itself stores. */
 };
 
-/** Consecutive events of one consumer that a resume may have to repeat. */
+/**
+ * Consecutive events of one consumer that a resume may have to repeat. queue/order writes
+ * `account`. queue/dispatch writes `was_throttled`.
+ */
 struct run {
 	struct rp_list link; /**< A place on consumer.runs, replies.unrouted or replies.returned. */
 	/**
@@ -135,6 +138,9 @@ struct run *run_new(struct consumer *c, enum run_kind kind, uint64_t first_id, u
 /** Gives the next events of a consumer to a run that is on no list. */
 void run_append(struct consumer *c, struct run *run);
 
+/** Gives `count` messages and their events to a consumer's last run, which was created empty. */
+void run_fill(struct run *run, uint32_t count);
+
 /** Returns the consumer's run behind this run, or NULL. */
 struct run *run_next(const struct run *run);
 
@@ -155,6 +161,15 @@ bool run_seek(const struct run *run, uint64_t id, struct log_ref *r);
 
 /** Makes a durable queue record the messages of a run soon; see marks.h. */
 void run_plan_record(struct run *run);
+
+/** Works as run_plan_record(), and brings the record forward by `by_ns`. */
+void run_hasten_record(struct run *run, uint64_t by_ns);
+
+/** Sets the time for which the reply queue has seen no progress of a run's job. */
+static inline void run_set_silence(struct run *run, uint32_t silent_ms)
+{
+	run->silent_ms = silent_ms;
+}
 
 /** Notes that the client's connection has taken a revocation or chunks. The run may be freed. */
 void run_written(struct run *run);
@@ -200,3 +215,6 @@ void *chunks_send(struct state *s, uint64_t node, uint8_t type, uint64_t to, siz
 
 /** Frees and counts a run of unwritten chunks that is on no list. */
 void chunks_discard(struct state *s, struct run *run);
+
+/** Lets a run of chunks wait for another consumer, after run_unlink(). */
+void chunks_return(struct state *s, struct run *run);

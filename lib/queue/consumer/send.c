@@ -13,6 +13,9 @@
 #include <queue/relay/subscriber.h>
 #include <queue/state.h>
 
+/* The most runs that an attach visits in search of the event at which the client resumes. */
+#define RESUME_SEARCH_MAX 64
+
 /* The work of one delivery, and the bytes whose copying counts as one more unit of work. */
 #define DELIVERY_WORK 4
 #define COPY_BYTES_PER_WORK 256
@@ -259,5 +262,34 @@ void consumer_written(struct consumer *c, uint64_t event, uint32_t credit_bytes)
 		run_written(run);
 	}
 	c->unwritten_bytes -= RP_MIN(c->unwritten_bytes, credit_bytes);
+	consumer_update_credit(c);
+}
+
+/*
+ * Returns the first run that has an event at or after `event`, or NULL. If that run is far from the
+ * end, the function returns the oldest run, and consumer_resend_run() skips the older runs.
+ */
+static struct run *first_run_from(struct consumer *c, uint64_t event)
+{
+	struct run *found = NULL;
+	unsigned visited = 0;
+
+	for (struct rp_list *n = c->runs.prev; n != &c->runs; n = n->prev) {
+		if (run_last_event(run_of(n)) < event)
+			break;
+		if (visited == RESUME_SEARCH_MAX)
+			return run_of(c->runs.next);
+		found = run_of(n);
+		visited++;
+	}
+	return found;
+}
+
+void consumer_resend_from(struct consumer *c, uint64_t from)
+{
+	/* The new attach starts with an empty window, and consumer_resend_run() fills it. */
+	c->unwritten_bytes = 0;
+	c->resend_event = from;
+	c->resend = first_run_from(c, from);
 	consumer_update_credit(c);
 }

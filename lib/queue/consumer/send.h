@@ -52,3 +52,6 @@ bool consumer_resend_run(struct consumer *c);
 
 /** Notes that the events up to `event` are written, and opens the window by `credit_bytes`. */
 void consumer_written(struct consumer *c, uint64_t event, uint32_t credit_bytes);
+
+/** Begins to resend the events from the number `from` on, after an attach. */
+void consumer_resend_from(struct consumer *c, uint64_t from);

@@ -23,7 +23,10 @@ enum health_blame {
 	BLAME_PROVEN,
 };
 
-/** The times for which the completed jobs and tasks of one worker have run. */
+/**
+ * The times for which the completed jobs and tasks of one worker have run. queue/health writes the
+ * fields.
+ */
 struct worker_times {
 	uint64_t count;
 	uint64_t mean_ns; /**< Recent runs have the most weight. */
@@ -32,10 +35,10 @@ struct worker_times {
 	uint8_t slow_runs; /**< A bit for each recent run that was slow, the latest lowest. */
 };
 
-/** The health of one consumer. */
+/** The health of one consumer. queue/health writes the fields. queue/ready writes `role`. */
 struct health {
 	uint8_t state;	    /**< An enum health_state. */
-	uint8_t role;	    /**< An enum pool_role, which pool_health.c keeps. */
+	uint8_t role;	    /**< An enum pool_role. */
 	uint8_t holds;	    /**< The holds since the last success or ejection. */
 	uint8_t multiplier; /**< The last ejection time, in units of the base ejection time. */
 	uint8_t blame;	    /**< An enum health_blame. */
@@ -74,6 +77,7 @@ enum trial_role {
 	TRIAL_ROLE_COUNT,
 };
 
+/** queue/health writes `patience_ns` and `review_ns`. */
 struct trials {
 	/** The consumers by their role. The list for TRIAL_NONE stays empty. */
 	struct rp_list consumers[TRIAL_ROLE_COUNT];

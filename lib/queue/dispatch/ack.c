@@ -4,6 +4,7 @@
  * Acks, rejects, retries and gets. See ack.h.
  */
 
+#include <queue/backlog/history.h>
 #include <queue/backlog/trace.h>
 #include <queue/dispatch/ack.h>
 #include <queue/dispatch/common.h>
@@ -231,7 +232,7 @@ static void release_acked(struct entry *e, bool is_fault)
 	} else if (entry_task(e) && !is_fault) {
 		health_record_task_time(e->run->consumer, e->task->delivered_ns);
 	}
-	e->run->consumer->acks++;
+	consumer_count_ack(e->run->consumer);
 	consumer_release(e, /* revoke= */ false);
 }
 
@@ -632,7 +633,7 @@ static enum rp_qstatus retry_late(
 	if (status != RP_Q_OK)
 		return status;
 	e = backlog_entry(s, r);
-	e->deliveries = RP_MAX(e->deliveries, 1u);
+	entry_assume_deliveries(e, 1);
 	if (entry_task(e))
 		entry_keep_error(e, error);
 	entry_seek_group(e);

@@ -99,14 +99,14 @@ struct call *call_for_dead_letter(struct state *s, uint32_t bytes)
 void call_bind(struct call *call, struct entry *e)
 {
 	call->message_id = e->id;
-	e->call = call->request.token;
+	entry_await_call(e, call->request.token);
 }
 
 void call_retry_later(struct entry *e)
 {
 	struct rp_queues *qs = e->owner->qs;
 
-	e->call = 0;
+	entry_await_call(e, 0);
 	queue_timer_set(qs, &e->timer, qs->now_ns + CALL_RETRY_NS);
 }
 

@@ -8,20 +8,6 @@
 #include <queue/dispatch/clearing.h>
 #include <queue/dispatch/dead_letter.h>
 
-void entry_keep_reason(struct entry *e, struct rp_span text)
-{
-	struct memory *memory = e->owner->memory;
-	uint8_t *copy;
-
-	vector_free(memory, &e->reason);
-	if (text.length == 0)
-		return;
-	text.length = RP_MIN(text.length, RP_QUEUE_REASON_BYTES_MAX);
-	copy = vector_append(memory, &e->reason, text.length + 1);
-	rp_span_write(copy, text);
-	copy[text.length] = '\0';
-}
-
 /*
  * Passes a message to the engine's host for publishing, and makes the entry wait for the result. A
  * replay has no `to`, because the dead letter itself names its origin. If the host cannot take the

@@ -12,9 +12,6 @@
 
 #include <queue/state.h>
 
-/** Keeps the reason that a client has given for a failure, cut to RP_QUEUE_REASON_BYTES_MAX. */
-void entry_keep_reason(struct entry *e, struct rp_span text);
-
 /**
  * Starts the call that publishes a message without a reply queue. The message must be in memory.
  * The entry may be freed, if the queue no longer has a dead-letter queue.

@@ -152,8 +152,7 @@ static enum rp_qstatus detach_or_return(
 		return RP_Q_OK;
 	}
 	consumer_written(c, in->event, 0);
-	/* The client may have got the older events through an earlier attach. */
-	c->unseen_event = RP_MAX(in->unseen_event, c->attach_event);
+	consumer_note_unseen(c, in->unseen_event);
 	/* Only a client that may come back keeps its messages for a while. */
 	if (in->how == RP_QUEUE_CLOSE_LEFT)
 		close_consumer(c, FAILURE_LEFT);
@@ -847,7 +846,7 @@ void dispatcher_start_calls(struct state *s)
 		 * A job with a reply queue reports to that queue. Any other message is republished.
 		 */
 		if (e->has_reply) {
-			rp_list_pop_front(&s->backlog.calls_due);
+			backlog_start_call(&s->backlog);
 			job_start_call(e);
 			continue;
 		}
@@ -859,7 +858,7 @@ void dispatcher_start_calls(struct state *s)
 			backlog_remove(s, &r, e->outcome);
 			continue;
 		}
-		rp_list_pop_front(&s->backlog.calls_due);
+		backlog_start_call(&s->backlog);
 		dead_letter_send(e);
 	}
 }

@@ -188,7 +188,7 @@ static void mark_cancelled(struct entry *e)
 {
 	e->cancelled = true;
 	/* The result of an open check is ignored. */
-	e->call = 0;
+	entry_await_call(e, 0);
 	queue_timer_set(e->owner->qs, &e->timer, entry_expiry(e));
 }
 
@@ -222,7 +222,7 @@ void job_fail(struct entry *e, enum rp_queue_outcome outcome)
 
 	if (stays_assigned(e, outcome)) {
 		mark_cancelled(e);
-		e->outcome = outcome;
+		entry_plan_outcome(e, outcome);
 		/* The requester is notified now. The entry does not wait for this call. */
 		if (e->has_reply)
 			call_reply_queue(e, RP_QUEUE_JOB_END);
@@ -266,7 +266,7 @@ void job_settle(struct state *s, struct rp_span key, const struct rp_queue_job_r
 		health_record(e->run->consumer, e->run, result);
 		run_time_record(e, result);
 		if (by_worker)
-			e->run->consumer->acks++;
+			consumer_count_ack(e->run->consumer);
 		consumer_release(e, !by_worker);
 	}
 	/* In this command, `ttl_us` is the time to the job's first chunk. */
@@ -363,6 +363,7 @@ void job_check(struct entry *e)
 	/* The reply queue may fail over, and its requester may resume. One interval has passed. */
 	uint64_t timeout_ns = s->qs->config.dead_after_ns + consumer_resume_ns(s) - interval_ns;
 	uint64_t wait_ns;
+	uint32_t wait_ms;
 
 	if (unanswered_ns >= timeout_ns) {
 		job_fail(e, RP_QUEUE_CANCELLED);
@@ -376,7 +377,8 @@ void job_check(struct entry *e)
 	}
 	/* The wait counts as unanswered in advance, and an answer resets the count. */
 	wait_ns = RP_MIN(interval_ns, timeout_ns - unanswered_ns);
-	e->unanswered_ms += (uint32_t)((wait_ns + RP_NS_PER_MS - 1) / RP_NS_PER_MS);
+	wait_ms = (uint32_t)((wait_ns + RP_NS_PER_MS - 1) / RP_NS_PER_MS);
+	entry_set_unanswered(e, e->unanswered_ms + wait_ms);
 	queue_timer_set(s->qs, &e->timer, RP_MIN(entry_expiry(e), s->qs->now_ns + wait_ns));
 }
 
@@ -387,15 +389,15 @@ void job_check(struct entry *e)
  */
 static void on_check_done(struct entry *e, enum rp_qstatus status)
 {
-	e->call = 0;
+	entry_await_call(e, 0);
 	if (status == RP_Q_EXISTS) {
 		/* The job has made progress since the last check. */
-		e->run->silent_ms = 0;
-		e->unanswered_ms = 0;
+		run_set_silence(e->run, 0);
+		entry_set_unanswered(e, 0);
 	} else if (status == RP_Q_OK) {
 		/* The job is still wanted, but its worker has sent nothing. */
-		e->run->silent_ms += e->unanswered_ms;
-		e->unanswered_ms = 0;
+		run_set_silence(e->run, e->run->silent_ms + e->unanswered_ms);
+		entry_set_unanswered(e, 0);
 	} else if (status == RP_Q_NOT_LIVE && state_is_served(e->owner)) {
 		job_fail(e, RP_QUEUE_CANCELLED);
 	}

@@ -5,6 +5,7 @@
  */
 
 #include <model/dead_letter.h>
+#include <queue/backlog/history.h>
 #include <queue/backlog/trace.h>
 #include <queue/dispatch/common.h>
 #include <queue/dispatch/dead_letter.h>
@@ -467,7 +468,7 @@ static void park_on_arrival(struct state *s, const struct log_ref *r, const stru
 			entry_keep_reason(e, reason.value);
 	}
 	/* The message counts as delivered once, like one that a consumer has had parked. */
-	e->deliveries = 1;
+	entry_assume_deliveries(e, 1);
 	entry_park(e);
 }
 
@@ -863,7 +864,7 @@ static void merge_message(
 	if (mark == 0 || log_desc(&r)->state == DESC_KEPT)
 		return;
 	e = backlog_entry(s, &r);
-	e->deliveries = mark & ~MARK_PARKED;
+	entry_assume_deliveries(e, mark & ~MARK_PARKED);
 	if (mark & MARK_PARKED)
 		entry_park(e);
 	else

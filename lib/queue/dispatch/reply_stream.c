@@ -213,10 +213,10 @@ bool replies_free(struct state *s)
 		work_spend(s->qs, REPLY_FREE_WORK);
 		reply_free(rp_list_entry(replies->all.next, struct reply_stream, link));
 	}
-	rp_list_splice_back(&replies->unrouted, &replies->returned);
+	replies_gather(replies);
 	while (!rp_list_empty(&replies->unrouted) && work_is_left(s->qs)) {
 		work_spend(s->qs, REPLY_FREE_WORK);
-		n = rp_list_pop_front(&replies->unrouted);
+		n = replies_pop_unrouted(replies);
 		chunks_discard(s, rp_list_entry(n, struct run, link));
 	}
 	if (!rp_list_empty(&replies->all) || !rp_list_empty(&replies->unrouted))
@@ -329,10 +329,16 @@ static void reply_finish(struct reply_stream *reply)
 		forget_oldest(s);
 }
 
-void reply_restore_state(struct reply_stream *reply, enum reply_state state)
+void reply_restore(struct reply_stream *reply, const struct frame_reply_stream *in)
 {
 	struct rp_queues *qs = reply->owner->qs;
+	enum reply_state state = in->state;
 
+	reply->paused = in->paused != 0;
+	reply->max_bytes = in->max_bytes;
+	reply->chunk_count = in->chunk_count;
+	reply->fenced_attempt = in->fenced_attempt;
+	reply->outcome = in->outcome;
 	if (state == REPLY_STREAMING) {
 		reply_set_state(reply, REPLY_STREAMING);
 	} else if (state == REPLY_SETTLING) {
@@ -401,7 +407,7 @@ static struct run *chunks_store(struct reply_stream *reply, const struct rp_queu
 		chunks->job_key, chunks->batch);
 
 	/* reply_is_throttled() makes the worker wait while this sum is too large. */
-	reply->unwritten_bytes += run->data_bytes;
+	reply_count_unwritten(reply, run->data_bytes);
 	return run;
 }
 
@@ -446,10 +452,8 @@ static void add_chunks(
 	s->queue->next_id += count;
 	if (!requester) {
 		run = chunks_store(reply, &chunks);
-		rp_list_push_back(&s->replies.unrouted, &run->link);
 		/* A search that is in progress reaches the new run by itself. */
-		if (must_wait && !s->replies.routing)
-			s->replies.reroute = true;
+		replies_add_unrouted(s, run, must_wait && !s->replies.routing);
 		queue_wake(s->qs, s->queue);
 		return;
 	}
@@ -481,10 +485,7 @@ static void route_waiting(struct state *s)
 	if (replies->reroute) {
 		/* The search starts again, with the returned runs in front because they are older.
 		 */
-		replies->reroute = false;
-		/* The two splices leave all runs on `unrouted`. */
-		rp_list_splice_back(&replies->returned, &replies->unrouted);
-		rp_list_splice_back(&replies->unrouted, &replies->returned);
+		replies_gather(replies);
 		replies->routing = replies->unrouted.next;
 	}
 	while (replies->routing && replies->routing != &replies->unrouted) {

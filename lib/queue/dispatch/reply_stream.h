@@ -73,7 +73,7 @@ struct reply_stream *reply_new(struct state *s, uint64_t job_id, struct rp_span 
 	struct rp_span queue, uint64_t left_ns);
 
 /** Moves a new reply stream to any state that the source of a transfer has reported. */
-void reply_restore_state(struct reply_stream *reply, enum reply_state state);
+void reply_restore(struct reply_stream *reply, const struct frame_reply_stream *in);
 
 /**
  * Returns RP_Q_OK if a reply stream accepts chunks. A chunk that is too large ends the job.

@@ -84,7 +84,6 @@ bool health_is_slow(const struct consumer *c)
 /* Adds the run time of a job or a task to the figures of its worker, its pool and its team. */
 static void record_run_time(struct consumer *c, uint64_t run_ns)
 {
-	struct pool_health *p = &c->pool->health;
 	struct worker_times *t = &c->health.times;
 	/* The first runs have equal weights, so that a slow start is soon forgotten. */
 	uint64_t runs = RP_MIN(t->count + 1, (uint64_t)WORKER_MEAN_RUNS);
@@ -100,12 +99,7 @@ static void record_run_time(struct consumer *c, uint64_t run_ns)
 	}
 	t->longest_ns = RP_MAX(t->longest_ns, run_ns);
 
-	if (t->count == 0) {
-		p->means.count++;
-		p->team->means.count++;
-	}
-	p->means.sum_ns += mean_ns - t->mean_ns;
-	p->team->means.sum_ns += mean_ns - t->mean_ns;
+	pool_health_count_mean(c, mean_ns);
 	t->mean_ns = mean_ns;
 	t->count++;
 }

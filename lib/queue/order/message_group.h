@@ -16,16 +16,18 @@
 
 struct state;
 
-/** The messages that have the same attribute `group`. */
+/**
+ * The messages that have the same attribute `group`. queue/ready writes `lists`, `turn` and
+ * `is_limited`. queue/backlog writes `unacked` and `retrying`.
+ */
 struct message_group {
 	struct rp_hmap_node by_digest;
 	struct rp_list by_size; /**< A place on message_groups.by_size. */
-	/** The group's ready lists that have a message. ready.c sets this. */
+	/** The group's ready lists that have a message. */
 	struct rp_list lists;
-	uint8_t *name;	  /**< NULL until a message of the group has been in memory. */
-	struct turn turn; /**< ready.c sets this. */
-	uint32_t ready;	  /**< The messages on `lists`. */
-	/* backlog.c sets the next three fields. */
+	uint8_t *name; /**< NULL until a message of the group has been in memory. */
+	struct turn turn;
+	uint32_t ready;	   /**< The messages on `lists`. */
 	uint32_t entries;  /**< The entries that refer to the group. */
 	uint32_t unacked;  /**< Those among them that a consumer has, and the orphans. */
 	uint32_t retrying; /**< Those among them that have come back, and are not ready yet. */
@@ -53,6 +55,12 @@ void message_group_name(struct state *s, struct message_group *g, struct rp_span
 
 /** Adds to the number of a group's ready messages, and frees a group that is then idle. */
 void message_group_count_ready(struct state *s, struct message_group *g, int delta);
+
+/** Counts a new entry that refers to a group. */
+static inline void message_group_add_entry(struct message_group *g)
+{
+	g->entries++;
+}
 
 /** Counts that an entry no longer refers to a group, and frees a group that is then idle. */
 void message_group_drop_entry(struct state *s, struct message_group *g);

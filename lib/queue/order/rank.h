@@ -66,6 +66,7 @@ enum level {
 /**
  * The place of a message in the order of delivery. A tree of ranks is sorted by level. Within a
  * level, the messages without a group come first, by id, and the others follow by their turns.
+ * queue/ready writes the fields. queue/order writes `node` and `inserted`.
  */
 struct rank {
 	struct tree_node node;

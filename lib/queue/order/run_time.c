@@ -207,6 +207,12 @@ void run_time_distrust(struct run_estimate *estimate)
 	estimate->runs = 0;
 }
 
+void run_time_note_shed(struct run_estimate *estimate, uint64_t now_ns)
+{
+	if (estimate->shedding_since_ns == 0)
+		estimate->shedding_since_ns = now_ns;
+}
+
 static void add_success(struct run_estimate *estimate, uint64_t run_ns)
 {
 	uint64_t mean_ns = estimate->mean_ns;

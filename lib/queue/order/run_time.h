@@ -50,7 +50,7 @@ enum delivery_result {
 struct run_estimate {
 	uint64_t key;	  /**< For a kind's estimate: a digest and the timeout class. */
 	uint64_t mean_ns; /**< 0 while unknown. */
-	/** The time of the first shed job since a run last counted, or 0. shed.c sets this. */
+	/** The time of the first shed job since a run last counted, or 0. */
 	uint64_t shedding_since_ns;
 	uint8_t runs;	   /**< The successful runs in the mean, up to the length of its window. */
 	uint8_t cut_score; /**< Rises with each run that is cut short, and falls with a success. */
@@ -76,6 +76,9 @@ bool run_time_is_often_cut(const struct run_estimate *estimate);
 
 /** Makes the next successful run replace the mean of an estimate that may be out of date. */
 void run_time_distrust(struct run_estimate *estimate);
+
+/** Notes that a job of an estimate's kind is about to be shed. */
+void run_time_note_shed(struct run_estimate *estimate, uint64_t now_ns);
 
 /** Returns the number of a queue's estimates. */
 uint32_t run_time_count(const struct state *s);

@@ -397,6 +397,11 @@ bool share_start_job(struct state *s, struct ready_list *list)
 	return true;
 }
 
+void share_bind_run(struct share_account *account, struct run *run)
+{
+	run->account = account;
+}
+
 void share_end_job(struct state *s, struct run *run)
 {
 	struct share_account *account = run->account;

@@ -53,6 +53,7 @@ struct share_account {
 	bool is_named; /**< The list belongs to a named group. */
 };
 
+/** queue/ready writes `backlog_since_ns`. */
 struct shares {
 	struct rp_hmap by_list;
 	struct rp_list busy;
@@ -83,12 +84,15 @@ bool share_claim_turn(struct state *s, struct ready_list *list);
 bool share_claim_advance(struct state *s, struct ready_list *list, uint64_t debt_max_ns);
 
 /**
- * Charges a list that has an account for a job that is about to be delivered. The caller must store
- * the account in the job's run.
+ * Charges a list that has an account for a job that is about to be delivered. share_bind_run() must
+ * follow.
  *
  * @return True if the caller must end the list's turn.
  */
 bool share_start_job(struct state *s, struct ready_list *list);
+
+/** Lets the account that share_start_job() has charged pay for the job's run. */
+void share_bind_run(struct share_account *account, struct run *run);
 
 /** Stops charging for the job of a run that has an account. */
 void share_end_job(struct state *s, struct run *run);

@@ -17,6 +17,7 @@
 
 struct state;
 
+/** queue/consumer writes `members`. */
 struct consumer_group {
 	struct keyed keyed;
 	struct rp_list link; /**< A place on state.groups. */
@@ -46,6 +47,12 @@ bool group_configure(struct consumer_group *g, const struct rp_consumer_settings
 
 /** Adds to a group's counts `unacked` and `returned`, and wakes its pool if that makes space. */
 void group_count(struct consumer_group *g, int64_t unacked, int64_t returned);
+
+/** Starts the time after which a group without members expires. */
+static inline void group_set_idle_since(struct consumer_group *g, uint64_t since_ns)
+{
+	g->left_ns = since_ns;
+}
 
 /** Returns how many more messages may become pending for a group. */
 static inline uint32_t group_space(const struct consumer_group *g)

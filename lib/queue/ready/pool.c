@@ -282,6 +282,15 @@ void pool_leave(struct consumer *c)
 	c->pool = NULL;
 }
 
+void pool_place(struct consumer *c, bool is_attached)
+{
+	rp_list_remove(&c->in_pool);
+	if (is_attached)
+		rp_list_push_front(&c->pool->members, &c->in_pool);
+	else
+		rp_list_push_back(&c->pool->members, &c->in_pool);
+}
+
 void pool_retire(struct state *s, struct pool *p)
 {
 	struct filter *f = p->filter;

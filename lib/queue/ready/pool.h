@@ -52,7 +52,10 @@ enum credit {
 	CREDIT_NONE,
 };
 
-/** The consumers whose settings accept the same messages. ready.c keeps the edges. */
+/**
+ * The consumers whose settings accept the same messages. ready.c keeps the edges. queue/consumer
+ * writes `with_credit`.
+ */
 struct pool {
 	struct keyed keyed;
 	/** The members that have credit, by enum credit. The member served last is at the end. */
@@ -131,6 +134,9 @@ void pool_join(struct consumer *c);
 
 /** Removes a consumer from its pool, if any. An empty pool is freed by a later step. */
 void pool_leave(struct consumer *c);
+
+/** Moves a member to the front of its pool if the member is attached, and otherwise to the end. */
+void pool_place(struct consumer *c, bool is_attached);
 
 /** Makes the next step look at a pool. */
 void pool_wake(struct state *s, struct pool *p);

@@ -117,3 +117,16 @@ void pool_health_update(struct consumer *c)
 	uncount(c);
 	pool_health_add(c);
 }
+
+void pool_health_count_mean(struct consumer *c, uint64_t mean_ns)
+{
+	const struct worker_times *t = &c->health.times;
+	struct pool_health *p = &c->pool->health;
+
+	if (t->count == 0) {
+		p->means.count++;
+		p->team->means.count++;
+	}
+	p->means.sum_ns += mean_ns - t->mean_ns;
+	p->team->means.sum_ns += mean_ns - t->mean_ns;
+}

@@ -78,3 +78,6 @@ void pool_health_remove(struct consumer *c);
 
 /** Counts a consumer again after a change of its state, its settings or its health. */
 void pool_health_update(struct consumer *c);
+
+/** Counts a member's new mean run time, before the member's own times change. */
+void pool_health_count_mean(struct consumer *c, uint64_t mean_ns);

@@ -55,7 +55,10 @@
 struct entry;
 struct state;
 
-/** Ready messages of one level and one message group that the same consumers may take. */
+/**
+ * Ready messages of one level and one message group that the same consumers may take. queue/order
+ * writes `account`.
+ */
 struct ready_list {
 	struct keyed keyed;
 	struct rank rank;	 /**< A place in one of the trees of struct ready, or in none. */

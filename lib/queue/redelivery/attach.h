@@ -2,9 +2,7 @@
 #pragma once
 
 /*
- * The two ways in which a consumer arrives at a dispatcher: its subscriber attaches, or the
- * previous dispatcher sends the consumer's runs. Both inputs come from other nodes, and are
- * validated.
+ * The attach of a consumer's subscriber. The command comes from another node, and is validated.
  *
  * Only the shard's thread may call these functions.
  */
@@ -21,10 +19,5 @@
 enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct frame_attach *attach,
 	const struct rp_consumer_settings *settings, uint64_t age_ns);
 
-/**
- * Restores the next run of a consumer from the description in a transfer or a handover.
- *
- * @return False if the description does not fit the consumer's events or the queue's messages. The
- *   state is then unchanged.
- */
-bool consumer_restore_run(struct consumer *c, const struct frame_run *in, struct rp_span data);
+/** Notes the first event that a departed client's subscription has not passed on. */
+void consumer_note_unseen(struct consumer *c, uint64_t event);

@@ -201,8 +201,7 @@ static void make_runs_due(struct consumer *c)
 
 		if (!run_has_messages(run))
 			continue;
-		run_plan_record(run);
-		run->changed_ms -= RECORD_DELAY_NS / RP_NS_PER_MS;
+		run_hasten_record(run, RECORD_DELAY_NS);
 	}
 }
 

@@ -4,6 +4,7 @@
  * The deliveries that have outlived their consumers. See orphan.h.
  */
 
+#include <queue/backlog/history.h>
 #include <queue/backlog/trace.h>
 #include <queue/consumer/send.h>
 #include <queue/journal.h>
@@ -34,26 +35,14 @@ void orphan_adopt(struct consumer *c, struct entry *e)
 	struct rp_queues *qs = c->owner->qs;
 	uint64_t timeout_ns = consumer_delivery_timeout_ns(c, e->deliveries);
 	uint64_t left_ns = timeout_ns;
-	uint64_t next_event = c->next_event;
-	struct run *run;
 
 	if (e->wait.kind == WAIT_DEADLINE)
 		left_ns = RP_MIN(left_ns, RP_MAX(orphan_end_ns(e), qs->now_ns) - qs->now_ns);
 	/* The consumer may have other messages, so this delivery is no trial. */
-	e->crashes = RP_MIN((unsigned)e->crashes, CRASHES_OF_SUSPECT - 1);
-	c->next_event = RUN_ADOPTED_EVENT;
-	consumer_assign(c, e);
-	c->next_event = next_event;
-
-	run = e->run;
-	rp_list_remove(&run->link);
-	rp_list_push_front(&c->runs, &run->link);
-	run->since_ns = qs->now_ns + left_ns - timeout_ns;
-	run->extended = true;
+	entry_acquit(e);
+	consumer_adopt(c, e, qs->now_ns + left_ns - timeout_ns);
 	/* The mark must lose the old dispatcher's event number, which a resume could misread. */
 	entry_record(e);
-	/* A search for ack timeouts that is under way would miss the run. */
-	c->timeout_cursor = NULL;
 	if (timeout_ns > 0)
 		queue_timer_by(qs, &c->timer, qs->now_ns + left_ns);
 	consumer_update_credit(c);
@@ -114,20 +103,12 @@ static struct consumer *attached_worker(const struct entry *e)
 static void revoke_orphaned_task(const struct entry *e, struct rp_span key)
 {
 	struct consumer *c = attached_worker(e);
-	struct state *s = e->owner;
-	struct task_revocation *revocation;
 
 	if (c) {
 		revoke_orphan_at(c, e->id, key);
 		return;
 	}
-	revocation = memory_alloc(s->memory, sizeof(*revocation) + key.length);
-	revocation->id = e->id;
-	revocation->until_ns = orphan_end_ns(e);
-	revocation->worker = e->wait.worker;
-	revocation->key_bytes = (uint8_t)key.length;
-	rp_span_write(revocation->key, key);
-	rp_list_push_back(&s->tasks->revocations, &revocation->link);
+	task_revocation_add(e->owner, e->id, key, e->wait.worker, orphan_end_ns(e));
 }
 
 void message_revoke(struct state *s, const struct log_ref *r)

@@ -6,14 +6,12 @@
 
 #include <base/util/assert.h>
 #include <model/name_hash.h>
-#include <queue/backlog/reservation.h>
+#include <queue/backlog/history.h>
 #include <queue/backlog/trace.h>
 #include <queue/base/stats.h>
-#include <queue/consumer/lingering.h>
 #include <queue/consumer/send.h>
 #include <queue/health/health.h>
 #include <queue/journal.h>
-#include <queue/order/share.h>
 #include <queue/ready/group.h>
 #include <queue/ready/ready.h>
 #include <queue/redelivery/requeue.h>
@@ -38,60 +36,6 @@
 #define CONSUMER_FREE_WORK 4
 
 /* ---- Taking a message from its consumer ---- */
-
-void consumer_ack_plain(struct state *s, const struct log_ref *r, uint32_t count)
-{
-	struct run *run = log_desc(r)->owner;
-	struct consumer *c = run->consumer;
-
-	RP_ASSERT(count <= run->unacked);
-	backlog_remove_plain(s, r, count, RP_QUEUE_ACKED);
-	consumer_count_unacked(c, -(int64_t)count);
-	c->acks += count;
-	run->unacked -= count;
-	if (run->unacked == 0)
-		run_free(run);
-	consumer_update_credit(c);
-	/* With ready messages, a step follows, whose deliveries take the reservations over. */
-	if (reservation_spare(&s->backlog) > RESERVATION_SPARE_MAX && s->backlog.ready == 0)
-		reservation_set(s, s->backlog.assigned);
-}
-
-void consumer_release(struct entry *e, bool revoke)
-{
-	struct state *s = e->owner;
-	struct run *run = e->run;
-	struct consumer *c = run->consumer;
-
-	RP_ASSERT(e->state == ENTRY_ASSIGNED);
-	if (e->kind == ENTRY_JOB) {
-		times_record(&s->queue->roles->jobs->run, s->qs->now_ns - run->since_ns);
-		c->jobs--;
-	} else if (entry_task(e)) {
-		c->tasks--;
-	}
-	if (run->account) {
-		if (revoke)
-			lingering_add(c, run->account);
-		share_end_job(s, run);
-	}
-	e->run = NULL;
-	run->unacked--;
-	if (run->unacked == 0)
-		run_free(run);
-	consumer_count_unacked(c, -1);
-	if (entry_is_suspect(e))
-		consumer_set_trial_role(c, TRIAL_NONE);
-	if (revoke) {
-		struct log_ref r = entry_ref(e);
-
-		consumer_revoke(c, e->id, log_summary(&r).key);
-	}
-	/* A revocation is an event, so it can use up the credit of a consumer that pulls. */
-	consumer_update_credit(c);
-	/* A drain of the consumer's node may have been waiting for this job or task. */
-	consumer_check_drain(c);
-}
 
 /* ---- Requeueing ---- */
 
@@ -120,9 +64,9 @@ static void requeue_with_backoff(struct entry *e)
 	uint64_t backoff_ns;
 
 	STATE_COUNT(s, rejected_by_all, 1);
-	e->rejectors.length = 0;
+	entry_forget_rejectors(e);
 	/* The backoff doubles with each round of rejections. */
-	e->backoffs = RP_MIN(e->backoffs + 1u, BACKOFFS_MAX);
+	entry_count_backoff(e);
 	backoff_ns = RP_MIN(REJECTED_NS_MIN << (e->backoffs - 1), REJECTED_NS_MAX);
 	entry_ready_at(e, s->qs->now_ns + backoff_ns);
 	/* A review rejects a message that no consumer has had just now. */
@@ -137,7 +81,7 @@ void consumers_requeue(struct entry *e)
 	/* A task has its own backoff and limit, so all workers may simply try again. */
 	if (entry_task(e) && is_rejected_by_all(e)) {
 		STATE_COUNT(s, rejected_by_all, 1);
-		e->rejectors.length = 0;
+		entry_forget_rejectors(e);
 	}
 	/* A job waits for a worker until its deadline, whichever workers have left. */
 	if (!is_job && is_rejected_by_all(e)) {
@@ -258,48 +202,6 @@ uint64_t task_backoff_ns(const struct entry *e)
 	return longest_ns - rp_rand_below(&e->owner->qs->rand, longest_ns / 2);
 }
 
-/*
- * Counts a crash as one of a task's `limit` attempts. If only one attempt is left, the task becomes
- * a suspect, so that the crash of another task cannot fail this one.
- */
-static void record_task_crash(struct entry *e, uint32_t limit)
-{
-	e->failures++;
-	e->crashes = e->failures + 1 >= limit ? CRASHES_OF_SUSPECT : 0;
-}
-
-/* Notes that a message has been in a crash. `counts` says that the message is to blame. */
-static void record_crash(const struct consumer *c, struct entry *e, bool counts)
-{
-	bool is_job = e->kind == ENTRY_JOB;
-
-	if (entry_task(e)) {
-		record_task_crash(e, failure_limit(c, e));
-		return;
-	}
-	/* Without a limit, there is no use in finding the message to blame. */
-	if (is_job || failure_limit(c, e) > 0)
-		e->crashes = RP_MIN(e->crashes + 1u, CRASHES_MAX);
-	else
-		e->crashes = 0;
-	/* The message has probably also caused the crashes in which it was not alone. */
-	if (counts)
-		e->failures = RP_MAX(e->failures + 1, (uint32_t)e->crashes);
-	/* The requester must not get the reason of an earlier reject as the cause of the failure.
-	 */
-	if (is_job)
-		vector_free(e->owner->memory, &e->reason);
-}
-
-/* Notes that a consumer has survived a message, but has not accepted the message. */
-static void record_refusal(struct entry *e)
-{
-	e->failures++;
-	/* A worker may reject a job without running it, which proves nothing about the job. */
-	if (e->kind == ENTRY_PLAIN)
-		e->crashes = 0;
-}
-
 /* Returns true if a message for which a failure has just been counted gets no further delivery. */
 static bool has_reached_limit(const struct consumer *c, const struct entry *e, enum failure why)
 {
@@ -402,8 +304,8 @@ static void requeue_failed(
 		return;
 	}
 	/* A delivery that no handler has begun does not count. */
-	if (is_undone && e->deliveries > 0)
-		e->deliveries--;
+	if (is_undone)
+		entry_undo_delivery(e);
 	/*
 	 * The message stays pending for the consumer group, unless the member has left on purpose,
 	 * as all members do when the group is deleted.
@@ -415,7 +317,7 @@ static void requeue_failed(
 	 * names the attempt before this one, and thus does not fence the next delivery.
 	 */
 	if (why == FAILURE_RETURNED && e->has_reply) {
-		e->outcome = RP_QUEUE_REJECTED;
+		entry_plan_outcome(e, RP_QUEUE_REJECTED);
 		entry_set_state(e, ENTRY_FENCING);
 		return;
 	}
@@ -424,11 +326,11 @@ static void requeue_failed(
 		return;
 	}
 	if (failure_is_crash(why))
-		record_crash(c, e, counts);
+		entry_count_crash(e, failure_limit(c, e), counts);
 	else if (failure_is_refusal(why))
-		record_refusal(e);
+		entry_count_refusal(e);
 	/* This outcome applies if the reply queue refuses the redelivery. */
-	e->outcome = failure_is_refusal(why) ? RP_QUEUE_REJECTED : RP_QUEUE_WORKER_LOST;
+	entry_plan_outcome(e, failure_is_refusal(why) ? RP_QUEUE_REJECTED : RP_QUEUE_WORKER_LOST);
 	decide_after_failure(c, e, why, counts);
 }
 
@@ -441,13 +343,6 @@ static enum delivery_result failure_result(enum failure why)
 	return why == FAILURE_DISCARD ? DELIVERY_FAILED : DELIVERY_ABANDONED;
 }
 
-static void add_rejector(struct entry *e, const struct consumer *c)
-{
-	void *rejector = vector_append(e->owner->memory, &e->rejectors, RP_UUID_BYTES);
-
-	memcpy(rejector, c->uuid, RP_UUID_BYTES);
-}
-
 void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns, bool is_fault)
 {
 	struct consumer *c = e->run->consumer;
@@ -457,8 +352,8 @@ void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns, bool is
 	/* The retry of a plain message may return to the same consumer, but that of a job may not.
 	 */
 	if (why == FAILURE_REJECT || is_job_retry)
-		add_rejector(e, c);
-	e->until_ns = qs->now_ns + group_retry_ns(c->group, e->deliveries, delay_ns);
+		entry_add_rejector(e, c->uuid);
+	entry_hold_until(e, qs->now_ns + group_retry_ns(c->group, e->deliveries, delay_ns));
 	if (is_fault)
 		health_record(c, e->run, DELIVERY_FAULT);
 	else if (e->kind == ENTRY_JOB)
@@ -519,15 +414,16 @@ void orphan_fail(struct entry *e, enum failure why, uint64_t delay_ns)
 	bool is_undone = why == FAILURE_UNDELIVERED || why == FAILURE_RETURNED;
 	bool is_exhausted = e->wait.is_last && !is_undone;
 
-	e->until_ns = e->owner->qs->now_ns + group_retry_ns(e->group, e->deliveries, delay_ns);
+	entry_hold_until(
+		e, e->owner->qs->now_ns + group_retry_ns(e->group, e->deliveries, delay_ns));
 	/* A lost worker may have had other messages, so only a task or a last delivery counts. */
 	if (is_undone)
-		e->deliveries--;
+		entry_undo_delivery(e);
 	else if (failure_is_crash(why) && entry_task(e))
-		record_task_crash(
+		entry_count_task_crash(
 			e, lower_limit(e->owner->policy->deliveries_max, e->task->attempts));
 	else if (failure_is_refusal(why) || is_exhausted)
-		record_refusal(e);
+		entry_count_refusal(e);
 
 	if (why == FAILURE_DISCARD)
 		entry_discard(e, RP_QUEUE_REJECTED);
@@ -615,7 +511,7 @@ static bool run_fail(struct run *run, uint64_t id, enum failure why, bool was_on
 				.deliveries = e->deliveries);
 			if (entry_task(e) && failure_counts(c, e, why, was_only_message)) {
 				task_note_unanswered(e, why);
-				e->until_ns = s->qs->now_ns + task_backoff_ns(e);
+				entry_hold_until(e, s->qs->now_ns + task_backoff_ns(e));
 			}
 			consumer_release(e, revoke);
 			requeue_failed(c, e, why, was_only_message);
@@ -631,20 +527,6 @@ static bool run_fail(struct run *run, uint64_t id, enum failure why, bool was_on
 }
 
 /* ---- Ack timeouts ---- */
-
-void consumer_extend(struct run *run)
-{
-	run->silent_ms = 0;
-	/* A job has no ack timeout, and its run time counts from `since_ns`. */
-	if (run->reports_progress)
-		return;
-	run->since_ns = run->consumer->owner->qs->now_ns;
-	/* consumer_check_ack_timeout() can no longer assume that the later runs are younger. */
-	run->extended = true;
-	/* Only a mark with a deadline has changed. */
-	if (consumer_ack_timeout_ns(run->consumer) > 0 && !run->consumer->settings.names_deliveries)
-		run_plan_record(run);
-}
 
 /* Returns true if a run has plain messages. A job has a deadline instead of an ack timeout. */
 static bool run_can_time_out(const struct run *run)
@@ -692,7 +574,7 @@ void consumer_check_ack_timeout(struct consumer *c)
 	if (c->timeout_cursor) {
 		/* An interrupted search continues. */
 		n = &c->timeout_cursor->link;
-		c->timeout_cursor = NULL;
+		consumer_set_timeout_cursor(c, NULL);
 	} else {
 		n = c->runs.next;
 		c->timeout_ns = RP_NEVER;
@@ -702,7 +584,7 @@ void consumer_check_ack_timeout(struct consumer *c)
 		uint64_t timeout_ns;
 
 		if (!work_is_left(qs)) {
-			c->timeout_cursor = run;
+			consumer_set_timeout_cursor(c, run);
 			queue_timer_by(qs, &c->timer, qs->now_ns);
 			return;
 		}
@@ -749,12 +631,7 @@ static void chunks_reroute(struct run *run, enum failure why)
 		chunks_discard(s, run);
 		return;
 	}
-	rp_list_init(&run->replay);
-	run->consumer = NULL;
-	run->since_ns = s->qs->now_ns;
-	rp_list_push_back(&s->replies.returned, &run->link);
-	s->replies.reroute = true;
-	queue_wake(s->qs, s->queue);
+	chunks_return(s, run);
 }
 
 /* Records why a consumer is about to lose all its messages, for fail_all_runs(). */
@@ -818,7 +695,7 @@ static bool return_runs(struct consumer *c)
 		if (!work_is_left(s->qs))
 			return false;
 		/* If the run is freed, the cursor moves back to the run's successor. */
-		c->return_cursor = run;
+		consumer_set_return_cursor(c, run);
 		/* Chunks and revocations are meant for this consumer, so a resume resends them. */
 		if (run_has_messages(run)) {
 			uint64_t received = events_between(run->first_event, c->return_event);
@@ -891,11 +768,7 @@ void consumer_return(struct consumer *c, uint64_t first_event)
 	/* The series is only reported, so that an operator can find a client that does not read. */
 	c->recalls = was_recalled_lately(c) ? c->recalls + 1 : 1;
 	c->recalled_ns = s->qs->now_ns;
-	consumer_set_state(c, CONSUMER_BLOCKED);
-	/* The requeueing may take several loop iterations, and starts at the newest run. */
-	c->return_cursor = NULL;
-	c->return_event = first_event;
-	rp_list_push_back(&s->consumers.leaving, &c->in_line);
+	consumer_block(c, first_event);
 	work_allow(s->qs);
 	consumers_requeue_leaving(s);
 }
@@ -906,28 +779,16 @@ void consumer_return(struct consumer *c, uint64_t first_event)
  */
 struct consumer *consumer_restart(struct consumer *c, enum failure why)
 {
-	struct consumer *successor;
 	bool is_done;
 
 	consumer_note_failure(c, why);
 	/* A client that starts afresh need not be told of chunks that have expired. */
-	c->lost_event = 0;
+	consumer_forget_lost_chunks(c);
 	work_allow(c->owner->qs);
 	is_done = fail_all_runs(c);
 	if (is_done)
 		return c;
-
-	/* Forgetting the consumer makes space for its successor. */
-	consumer_forget(c);
-	successor = consumer_new(c->owner, c->uuid, 0);
-	RP_ASSERT(successor);
-	consumer_configure(successor, &c->settings);
-	/* To the client and to an operator, the successor is still the same consumer. */
-	successor->next_event = c->next_event;
-	successor->subscribed_ns = c->subscribed_ns;
-	successor->deliveries = c->deliveries;
-	successor->acks = c->acks;
-	return successor;
+	return consumer_replace(c);
 }
 
 void consumer_close(struct consumer *c, enum failure why)

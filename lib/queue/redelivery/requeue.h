@@ -2,8 +2,8 @@
 #pragma once
 
 /*
- * The ways in which a consumer loses a message: an ack, a reject, an ack timeout, a recall, and the
- * end of the consumer. This module decides whether such a message is requeued, parked or discarded.
+ * The ways in which a consumer loses a message: a reject, an ack timeout, a recall, and the end of
+ * the consumer. This module decides whether such a message is requeued, parked or discarded.
  *
  * Requeueing all messages of a consumer can exceed the work budget. The consumer then waits on
  * consumers.leaving, and the queue delivers nothing until that list is empty, so that no newer
@@ -16,19 +16,9 @@
  * - wait: the part of a mark that has the time of a retry, or the worker and the ack deadline.
  */
 
-#include <queue/consumer/consumer.h>
+#include <queue/consumer/release.h>
 
 /* ---- One message ---- */
-
-/** Removes `count` acked messages in state DESC_ASSIGNED that follow each other in one run. */
-void consumer_ack_plain(struct state *s, const struct log_ref *r, uint32_t count);
-
-/**
- * Takes an assigned entry from its consumer. The caller then gives the entry a new state.
- *
- * @param revoke Also sends the client an event that revokes the message.
- */
-void consumer_release(struct entry *e, bool revoke);
 
 /**
  * Draws the delay after a task's present attempt, whose failure has not been counted yet. The delay
@@ -81,9 +71,6 @@ void orphan_fail(struct entry *e, enum failure why, uint64_t delay_ns);
 void task_note_unanswered(const struct entry *e, enum failure why);
 
 /* ---- Ack timeouts ---- */
-
-/** Executes RP_QUEUE_EXTEND: restarts the ack timeout of the messages in a run. */
-void consumer_extend(struct run *run);
 
 /** Requeues the plain messages that a consumer has had for longer than the ack timeout. */
 void consumer_check_ack_timeout(struct consumer *c);

@@ -5,6 +5,7 @@
  */
 
 #include <base/util/assert.h>
+#include <queue/backlog/history.h>
 #include <queue/backlog/match.h>
 #include <queue/backlog/reservation.h>
 #include <queue/backlog/trace.h>
@@ -86,7 +87,7 @@ static void deliver_run(struct consumer *c, uint64_t first_event, const struct l
 	struct state *s = c->owner;
 
 	consumer_send_messages(c, first_event, r, count, deliveries);
-	c->deliveries += count;
+	consumer_count_deliveries(c, count);
 	if (deliveries == 1)
 		record_waits(s, log_desc(r), count);
 	TRACE(s, log_id(r), count, .step = "delivered", .consumer = c, .deliveries = deliveries);
@@ -117,9 +118,7 @@ static void deliver_entry(struct consumer *c, struct entry *e, const struct log_
 		if (entry_is_suspect(e))
 			STATE_COUNT(s, trials, 1);
 	}
-	e->deliveries++;
-	if (entry_task(e))
-		e->task->delivered_ns = s->qs->now_ns;
+	entry_count_delivery(e);
 	consumer_assign(c, e);
 	if (s->journal)
 		marks_on_delivery(e->run, r);
@@ -183,15 +182,10 @@ static uint32_t deliver_plain(
 		desc_assign(next, run);
 	}
 
-	/* The run was created empty, so run_new() has not taken its event numbers yet. */
-	run->count = count;
-	run->unacked = count;
-	c->next_event += RP_QUEUE_EVENT_STRIDE * count;
+	run_fill(run, count);
 	consumer_count_unacked(c, count);
 	backlog_count_assigned(s, count);
-	/* The next search for a ready message need not pass this run. */
-	if (s->backlog.head_id == run->first_id)
-		s->backlog.head_id += count;
+	backlog_advance_head(&s->backlog, run->first_id, count);
 	if (s->journal)
 		marks_on_delivery(run, r);
 	deliver_run(c, run->first_event, r, count, 1);
@@ -271,7 +265,7 @@ static bool skip_scheduled(struct state *s, struct log_ref *r)
 {
 	while (has_unscheduled_messages(s) && work_is_left(s->qs)) {
 		work_spend(s->qs, 1);
-		s->backlog.cursor_id = log_id(r) + 1;
+		backlog_advance_cursor(&s->backlog, log_id(r) + 1);
 		if (!backlog_seek_ready(s, s->backlog.cursor_id, r))
 			return false;
 		if (!desc_has_own_list(log_desc(r)))
@@ -292,7 +286,7 @@ static bool seek_log_head(struct state *s, struct log_ref *r)
 		return false;
 	/* A cursor that is not ahead of `head_id` has no effect, and need not follow. */
 	if (s->backlog.cursor_id > s->backlog.head_id)
-		s->backlog.cursor_id = log_id(r);
+		backlog_advance_cursor(&s->backlog, log_id(r));
 	/* In a queue with filters, every message is served from a real list. */
 	if (s->pools.filters)
 		return false;
@@ -404,7 +398,7 @@ static void deliver_charged(
 	if (ends_turn)
 		ready_end_turn(c->owner, list, c->pool);
 	deliver_entry(c, e, r);
-	e->run->account = account;
+	share_bind_run(account, e->run);
 }
 
 /* Delivers the message `r` of a list, in a run of at most `limit` messages if there is no entry. */
@@ -448,7 +442,7 @@ static bool is_blocked_task(const struct state *s, const struct log_ref *r)
 static void skip_expired(struct state *s, struct ready_list *list, const struct log_ref *r)
 {
 	if (list == &s->ready.log)
-		s->backlog.cursor_id = log_id(r) + 1;
+		backlog_advance_cursor(&s->backlog, log_id(r) + 1);
 	ready_remove_desc(s, log_desc(r));
 }
 

@@ -69,8 +69,7 @@ static bool try_probe(struct entry *e, uint64_t mean_ns)
 	uint64_t now_ns = e->owner->qs->now_ns;
 	uint64_t interval_ns = PROBE_MEANS * mean_ns;
 
-	if (own->shedding_since_ns == 0)
-		own->shedding_since_ns = now_ns;
+	run_time_note_shed(own, now_ns);
 	if (now_ns < own->shedding_since_ns + interval_ns || now_ns < shedding->probe_ns)
 		return false;
 	shedding->probe_ns = now_ns + interval_ns;

@@ -101,6 +101,12 @@ void task_table_add(struct state *s, const struct log_ref *r, const struct rp_ta
 	work_spend(s->qs, ITEM_ADD_WORK);
 }
 
+void task_table_count(struct state *s, enum rp_task_state state, int sign)
+{
+	s->tasks->counts[RP_TASK_WAITING] -= sign;
+	s->tasks->counts[state] += sign;
+}
+
 static void item_free(struct state *s, struct task_item *item, size_t bytes)
 {
 	rp_hmap_delete(&s->tasks->by_key, &item->by_key);
@@ -210,6 +216,20 @@ void task_revocation_free(struct state *s, struct task_revocation *revocation)
 {
 	rp_list_remove(&revocation->link);
 	memory_free(s->memory, revocation, sizeof(*revocation) + revocation->key_bytes);
+}
+
+void task_revocation_add(
+	struct state *s, uint64_t id, struct rp_span key, uint32_t worker, uint64_t until_ns)
+{
+	struct task_revocation *revocation =
+		memory_alloc(s->memory, sizeof(*revocation) + key.length);
+
+	revocation->id = id;
+	revocation->until_ns = until_ns;
+	revocation->worker = worker;
+	revocation->key_bytes = (uint8_t)key.length;
+	rp_span_write(revocation->key, key);
+	rp_list_push_back(&s->tasks->revocations, &revocation->link);
 }
 
 /* Frees an item of the first chain that has one, or passes an empty chain. */

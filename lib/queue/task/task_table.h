@@ -49,7 +49,7 @@ struct task_revocation {
 	uint8_t key[];
 };
 
-/** An unfinished task. */
+/** An unfinished task. queue/backlog writes `delivered_ns`. */
 struct open_task {
 	struct task_item item;
 	struct task_error *error; /**< NULL if the task has had no error. */
@@ -69,7 +69,7 @@ struct task_table {
 	struct rp_list errors, revocations;
 	uint64_t item_bytes; /**< The memory that the state's account pays for all items. */
 	size_t freed_chains; /**< The progress of task_table_fini(). */
-	/** The backlog keeps these counts. Every unfinished task is in one of the first three. */
+	/** Every unfinished task is in one of the first three. */
 	uint32_t counts[RP_TASK_STATE_COUNT];
 };
 
@@ -98,6 +98,9 @@ static inline struct open_task *task_at(const struct state *s, const struct log_
 /** Adds the item for a task or an outcome whose key has none. A task counts as waiting. */
 void task_table_add(struct state *s, const struct log_ref *r, const struct rp_task_fields *fields);
 
+/** Counts a waiting task in another state if `sign` is 1, and as waiting again if `sign` is -1. */
+void task_table_count(struct state *s, enum rp_task_state state, int sign);
+
 /** Removes the item of the outcome at `r`, if the outcome has one. */
 void task_table_remove_outcome(struct state *s, const struct log_ref *r);
 
@@ -119,6 +122,10 @@ void task_get_error(const struct open_task *task, struct rp_span *code, struct r
 
 /** Frees a revocation of the table. */
 void task_revocation_free(struct state *s, struct task_revocation *revocation);
+
+/** Keeps the revocation of the task `id` for a worker that may return until `until_ns`. */
+void task_revocation_add(
+	struct state *s, uint64_t id, struct rp_span key, uint32_t worker, uint64_t until_ns);
 
 /** Frees the table of a state that has no entries. Returns false if the work budget has run out. */
 bool task_table_fini(struct state *s);

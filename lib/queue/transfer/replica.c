@@ -4,12 +4,13 @@
  * The frames that copy a queue's state, and how a follower applies the frames. See replica.h.
  */
 
+#include <queue/backlog/history.h>
+#include <queue/consumer/restore.h>
 #include <queue/dispatch/common.h>
 #include <queue/dispatch/dead_letter.h>
 #include <queue/dispatch/reply_stream.h>
 #include <queue/dispatch/session.h>
 #include <queue/journal.h>
-#include <queue/redelivery/attach.h>
 #include <queue/redelivery/marks.h>
 #include <queue/transfer/replica.h>
 
@@ -31,8 +32,6 @@
 #define RUN_BYTES_PER_WORK 256
 /* No duration in a frame may be longer, so that adding a duration to the clock cannot overflow. */
 #define DURATION_NS_MAX (1ull << 61)
-/* A higher delivery count could grow into the flag of a mark. */
-#define DELIVERIES_MAX (MARK_PARKED / 2)
 
 /* Starts a frame of a copy, and returns the address of its `bytes` bytes. */
 static void *replica_frame(
@@ -615,7 +614,7 @@ static bool apply_group(struct state *s, const struct frame_group *in, struct rp
 	rp_consumer_settings_decode(&decoded, settings);
 	g = consumers_configure_group(s, &decoded.settings);
 	if (g)
-		g->left_ns = s->qs->now_ns - in->idle_ns;
+		group_set_idle_since(g, s->qs->now_ns - in->idle_ns);
 	return g != NULL;
 }
 
@@ -655,23 +654,6 @@ static bool wait_fits(const struct frame_entry *in, const struct log_ref *r)
 		return false;
 	return wait_is_delivery((union mark_wait){in->wait}) && in->state == ENTRY_DELAYED &&
 	       in->deliveries > 0;
-}
-
-/* Copies the history of a message's deliveries into its entry. */
-static void restore_history(struct entry *e, const struct frame_entry *in, struct rp_span rejectors,
-	struct rp_span reason)
-{
-	struct memory *memory = e->owner->memory;
-
-	e->deliveries = RP_MIN(in->deliveries, DELIVERIES_MAX);
-	e->failures = in->failures;
-	e->backoffs = RP_MIN(in->backoffs, BACKOFFS_MAX);
-	e->outcome = in->outcome;
-	e->crashes = RP_MIN(in->crashes, CRASHES_MAX);
-	e->rejectors.length = 0;
-	if (rejectors.length > 0)
-		append_span(memory, &e->rejectors, rejectors);
-	entry_keep_reason(e, reason);
 }
 
 /* Makes an entry pending for the consumer group that group_name_of() has named, if any. */
@@ -714,7 +696,7 @@ static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp
 	if (!log_find(&s->backlog.log, in->id, &r) || !entry_fits(in, &r) || !wait_fits(in, &r))
 		return false;
 	e = backlog_entry(s, &r);
-	restore_history(e, in, rejectors, rest);
+	entry_restore_history(e, in, rejectors, rest);
 	restore_group(e, group);
 	/* An entry starts as ready or delayed. An assigned entry gets its state from its run. */
 	entry_ready_at(e, restored_ready_ns(e, in));
@@ -764,11 +746,7 @@ static bool apply_consumer(struct state *s, const struct frame_consumer *in, str
 		return false;
 	rp_consumer_settings_decode(&decoded, rest);
 	consumer_configure(c, &decoded.settings);
-	c->attach_id = in->attach_id;
-	c->next_event = in->next_event;
-	c->lost_event = in->lost_event;
-	kept_slots_add_revoked(&c->kept, &c->settings, in->revoked, in->revoked_event);
-	c->subscribed_ns = s->qs->now_ns - in->subscription_age_ns;
+	consumer_restore(c, in);
 	/* The consumer gets no deliveries until its node attaches here. */
 	consumer_detach(c, in->gone ? CONSUMER_DETACHED : CONSUMER_SUSPECT, in->left_ns);
 	return true;
@@ -780,8 +758,6 @@ static bool apply_consumer(struct state *s, const struct frame_consumer *in, str
  */
 static bool apply_run(struct state *s, const struct frame_run *in, struct rp_span data)
 {
-	struct run *run;
-
 	if (!in->unrouted) {
 		/* The run belongs to the consumer that has arrived last. */
 		if (rp_list_empty(&s->consumers.all))
@@ -791,11 +767,7 @@ static bool apply_run(struct state *s, const struct frame_run *in, struct rp_spa
 	}
 	if (!chunks_are_valid(data, in->count))
 		return false;
-	run = chunks_restore(s, in, data);
-	run->since_ns -= in->age_ns;
-	rp_list_push_back(&s->replies.unrouted, &run->link);
-	/* The new dispatcher has to search for a consumer of these chunks. */
-	s->replies.reroute = true;
+	chunks_restore_unrouted(s, in, data);
 	return true;
 }
 
@@ -817,14 +789,9 @@ static bool apply_reply_stream(
 	if (in->job_id == 0 || in->left_ns > DURATION_NS_MAX)
 		return false;
 	reply = reply_new(s, in->job_id, key, rest, in->left_ns);
-	reply->unwritten_bytes = in->unwritten_bytes;
-	reply->blockage.total_ns = RP_MIN(in->blocked_ns, DURATION_NS_MAX);
-	reply->paused = in->paused != 0;
-	reply->max_bytes = in->max_bytes;
-	reply->chunk_count = in->chunk_count;
-	reply->fenced_attempt = in->fenced_attempt;
-	reply->outcome = in->outcome;
-	reply_restore_state(reply, in->state);
+	reply_count_unwritten(reply, in->unwritten_bytes);
+	blockage_restore(&reply->blockage, RP_MIN(in->blocked_ns, DURATION_NS_MAX));
+	reply_restore(reply, in);
 	return true;
 }
 

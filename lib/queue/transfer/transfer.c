@@ -550,7 +550,7 @@ static void merge_end_jobs(struct state *s)
 		 * queue. That queue can also end the job by itself, at the real deadline.
 		 */
 		if (e->kind == ENTRY_JOB)
-			e->deadline_ns = RP_MIN(e->deadline_ns, s->qs->now_ns);
+			entry_end_deadline(e);
 		if (e->state == ENTRY_DISCARDING) {
 			/* Entering the state again starts the call without a further delay. */
 			if (!e->call)

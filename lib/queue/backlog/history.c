@@ -1,0 +1,115 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Updates the history in a message's entry. See history.h. */
+
+#include <queue/backlog/history.h>
+#include <queue/state.h>
+
+/* A higher delivery count could grow into the flag of a mark. */
+#define DELIVERIES_MAX (MARK_PARKED / 2)
+
+void entry_count_delivery(struct entry *e)
+{
+	e->deliveries++;
+	if (entry_task(e))
+		e->task->delivered_ns = e->owner->qs->now_ns;
+}
+
+void entry_undo_delivery(struct entry *e)
+{
+	if (e->deliveries > 0)
+		e->deliveries--;
+}
+
+void entry_assume_deliveries(struct entry *e, uint32_t count)
+{
+	e->deliveries = RP_MAX(e->deliveries, count);
+}
+
+void entry_count_task_crash(struct entry *e, uint32_t limit)
+{
+	e->failures++;
+	e->crashes = e->failures + 1 >= limit ? CRASHES_OF_SUSPECT : 0;
+}
+
+void entry_count_crash(struct entry *e, uint32_t limit, bool counts)
+{
+	bool is_job = e->kind == ENTRY_JOB;
+
+	if (entry_task(e)) {
+		entry_count_task_crash(e, limit);
+		return;
+	}
+	/* Without a limit, there is no use in finding the message to blame. */
+	if (is_job || limit > 0)
+		e->crashes = RP_MIN(e->crashes + 1u, CRASHES_MAX);
+	else
+		e->crashes = 0;
+	/* The message has probably also caused the crashes in which it was not alone. */
+	if (counts)
+		e->failures = RP_MAX(e->failures + 1, (uint32_t)e->crashes);
+	/* The requester must not get the reason of an earlier reject as the cause of the failure.
+	 */
+	if (is_job)
+		vector_free(e->owner->memory, &e->reason);
+}
+
+void entry_count_refusal(struct entry *e)
+{
+	e->failures++;
+	/* A worker may reject a job without running it, which proves nothing about the job. */
+	if (e->kind == ENTRY_PLAIN)
+		e->crashes = 0;
+}
+
+void entry_acquit(struct entry *e)
+{
+	e->crashes = RP_MIN((unsigned)e->crashes, CRASHES_OF_SUSPECT - 1);
+}
+
+void entry_add_rejector(struct entry *e, const uint8_t uuid[RP_UUID_BYTES])
+{
+	void *rejector = vector_append(e->owner->memory, &e->rejectors, RP_UUID_BYTES);
+
+	memcpy(rejector, uuid, RP_UUID_BYTES);
+}
+
+void entry_forget_rejectors(struct entry *e)
+{
+	e->rejectors.length = 0;
+}
+
+void entry_count_backoff(struct entry *e)
+{
+	e->backoffs = RP_MIN(e->backoffs + 1u, BACKOFFS_MAX);
+}
+
+void entry_keep_reason(struct entry *e, struct rp_span text)
+{
+	struct memory *memory = e->owner->memory;
+	uint8_t *copy;
+
+	vector_free(memory, &e->reason);
+	if (text.length == 0)
+		return;
+	text.length = RP_MIN(text.length, RP_QUEUE_REASON_BYTES_MAX);
+	copy = vector_append(memory, &e->reason, text.length + 1);
+	rp_span_write(copy, text);
+	copy[text.length] = '\0';
+}
+
+void entry_restore_history(struct entry *e, const struct frame_entry *in, struct rp_span rejectors,
+	struct rp_span reason)
+{
+	struct memory *memory = e->owner->memory;
+
+	e->deliveries = RP_MIN(in->deliveries, DELIVERIES_MAX);
+	e->failures = in->failures;
+	e->backoffs = RP_MIN(in->backoffs, BACKOFFS_MAX);
+	e->outcome = in->outcome;
+	e->crashes = RP_MIN(in->crashes, CRASHES_MAX);
+	e->rejectors.length = 0;
+	if (rejectors.length > 0)
+		rp_span_write(vector_append(memory, &e->rejectors, rejectors.length), rejectors);
+	entry_keep_reason(e, reason);
+}
