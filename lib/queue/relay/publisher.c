@@ -808,6 +808,21 @@ static bool has_sent_enough(const struct queue *q)
 	return quota && bytes >= (uint64_t)quota->limits[RP_QUOTA_memory_bytes] / SENT_DIVISOR;
 }
 
+/*
+ * Returns true if both the next command and an unanswered one fetch messages from another node. The
+ * results of all queues share that node's stream buffers, so a queue asks for one at a time.
+ */
+static bool is_second_remote_read(const struct rp_queues *qs, const struct publisher *p)
+{
+	if (p->node == qs->config.node || !returns_messages(command_of(p->unsent)))
+		return false;
+	for (struct rp_list *at = p->commands.next; at != p->unsent; at = at->next) {
+		if (returns_messages(command_of(at)))
+			return true;
+	}
+	return false;
+}
+
 /* Returns true if the next command has to wait for a result of an earlier command. */
 static bool awaits_results(const struct rp_queues *qs, const struct queue *q)
 {
@@ -815,7 +830,7 @@ static bool awaits_results(const struct rp_queues *qs, const struct queue *q)
 	const struct workload *w = p->workload;
 
 	if (p->sent < READ_WINDOW)
-		return false;
+		return p->sent > 0 && is_second_remote_read(qs, p);
 	if (returns_messages(command_of(p->unsent)) || has_sent_enough(q))
 		return true;
 	return p->sent >= QUEUE_WINDOW_MIN &&

@@ -46,7 +46,7 @@ def test_reads(cluster):
     near, far = Client(cluster.nodes[0]), Client(cluster.nodes[1])
     consumer = Consumer("large").start(cluster.nodes[0])
     keys = []
-    for _ in range(2):
+    for _ in range(6):
         near.put("/q/large/p/a", bytes(1500000))
         keys.append(consumer.take().key)
     resets = cluster.nodes[0].stat("stream_resets")
@@ -57,7 +57,22 @@ def test_reads(cluster):
     assert cluster.nodes[0].stat("stream_resets") == resets
     acks = [pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key, prev_kv=True)) for key in keys]
     assert status_of(far.kv.Txn, pb.TxnRequest(success=acks)) == "INVALID_ARGUMENT"
-    assert far.delete_batch(keys) == [1, 1]
+    assert far.delete_batch(keys) == [1] * len(keys)
+
+
+@pytest.mark.cluster(config={"max_request_bytes": 8 * MIB + 4096, "stop": {"grace_ms": 100}})
+def test_reads_of_several_queues(cluster):
+    """Concurrent requests for the largest messages of several queues do not overflow the stream either."""
+    near, far = Client(cluster.nodes[0]), Client(cluster.nodes[1])
+    consumers = [Consumer(f"large{i}").start(cluster.nodes[0]) for i in range(10)]
+    requests = []
+    for i, consumer in enumerate(consumers):
+        near.put(f"/q/large{i}/p/a", bytes(8 * MIB))
+        requests.append(pb.RangeRequest(key=consumer.take().key, count_only=True))
+    resets = cluster.nodes[0].stat("stream_resets")
+    gets = [far.kv.Range.future(request, timeout=WAIT_S) for request in requests * 5]
+    assert {status_of(get.result) for get in gets} == {"OK"}
+    assert cluster.nodes[0].stat("stream_resets") == resets
 
 
 @pytest.mark.cluster(config=policies(
