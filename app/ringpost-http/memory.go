@@ -110,7 +110,7 @@ func (x *exchange) chargeBacklog(s *socket) (end func()) {
 // readBody returns the prefix, followed by the request's body. The body may have up to `limit` bytes.
 func (x *exchange) readBody(job *submission, prefix []byte, limit int) ([]byte, error) {
 	declared := x.request.ContentLength // -1 if unknown
-	remedy := "limits.message_bytes on the nodes"
+	remedy := "limits.message_bytes on every node to the body's size plus 128 KiB for headers"
 	if own := x.door.memory.bodyBytesMax(); own < int64(limit) {
 		limit, remedy = int(own), "the front door's --memory-mib"
 	}

@@ -34,6 +34,8 @@ const (
 	// Refused bodies are sent again at this rate, so that they do not fill the connection to the node.
 	resendBytesPerSecond = 32 << 20
 	resendPauseMin       = 100 * time.Millisecond
+	// A task waits this long for space in its queue, which lets a burst pass.
+	taskPatience = 3 * time.Second
 )
 
 // lackOfBytes has the beginnings of the reasons with which a node refuses a job for the size of other jobs.
@@ -184,7 +186,7 @@ func (x *exchange) offer(job *submission, run func(*submission) error) error {
 	patience := x.uploadPatience(job) - x.upload.waited
 	// A backlog of tasks can last for hours, so its submitter must learn that the queue is full.
 	if job.isTask {
-		patience = min(patience, taskWaitMax)
+		patience = min(patience, taskPatience)
 	}
 	ctx, cancel := context.WithTimeout(x.request.Context(), patience)
 	defer cancel()

@@ -274,6 +274,7 @@ def test_a_body_above_the_limit_gets_413(rig, tmp_path):
     for target, *options in [("/q/q/",), ("/jobs/q",), ("/v1/completions",), ("/q/q/", "-H", "Transfer-Encoding: chunked")]:
         output = curl("-w", "%{http_code}", "--data-binary", f"@{tmp_path}/large", *options, door.url + target)
         assert output.endswith(b"413") and b"raise limits.message_bytes" in output, output
+        assert b"plus 128 KiB for headers" in output, output
 
     # This client reads only after it has sent everything.
     reply = fetch(door, "/q/q/", body=bytes(2 * MESSAGE_BYTES))

@@ -54,9 +54,10 @@ def test_uploads_wait_for_a_full_queue(enter, program, start, option):
     rig = Rig(enter, program, start(with_listeners(Cluster(nodes=1, resume_ms=None, config={"limits": {option: "4 MiB"}}))))
     server, door, held = rig.server("--slots=8"), rig.door(), Script(GATE, whole())
     with ThreadPoolExecutor(10) as pool:
-        uploads = [pool.submit(fetch, door, "/q/q/", {**held.fields, **mode}, bytes(MIB)) for mode in [{}, ASYNC] * 5]
+        uploads = [pool.submit(fetch, door, "/q/q/", held.fields, bytes(MIB)) for _ in range(10)]
         wait_until("the queue has refused uploads", lambda: rig.node.stat("queue_refusals") >= 10)
         assert fetch(door, "/q/q/", body=b"small").result == OK
+        assert fetch(door, "/q/q/", ASYNC, bytes(MIB)).error == (429, "OVERLOADED")
         held.open()
-        assert [upload.result().status for upload in uploads] == [200, 202] * 5
+        assert [upload.result().status for upload in uploads] == [200] * 10
     wait_until("each request has run once", lambda: len(server.requests()) == 11)
