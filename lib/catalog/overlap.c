@@ -5,11 +5,10 @@
 #include <errno.h>
 
 #include <base/util/assert.h>
+#include <base/util/cost.h>
 #include <catalog/overlap.h>
 #include <model/subject.h>
 
-/* The cost of a lookup in an index, apart from the length of the result. */
-#define LOOKUP_COST 64
 /* Holds the start of a stored pattern, a token of the wanted pattern, and a dot. */
 #define BOUND_BYTES (RP_DEFINITION_VALUE_BYTES_MAX + RP_MESSAGE_KEY_BYTES_MAX + 1)
 
@@ -100,7 +99,7 @@ int rp_catalog_find_overlap(const struct rp_catalog *c, struct rp_catalog_subjec
 	while (rp_catalog_next_subject(c, index, &at) && rp_span_equal(at.queue, wanted.queue)) {
 		struct mismatch mismatch;
 
-		*work -= LOOKUP_COST + (int64_t)at.subject.length;
+		*work -= RP_COST_STEP + (int64_t)at.subject.length;
 		if (*work < 0)
 			return -E2BIG;
 		if (rp_subject_overlaps(at.subject, wanted.subject)) {

@@ -187,7 +187,7 @@ static void trim_scratch(struct rp_durable *d)
 
 uint64_t rp_durable_flush(struct rp_durable *d, uint64_t now_ns)
 {
-	bool has_freed_all = copy_free_deleted(&d->store, d->qs->config.work_max);
+	bool has_freed_all = copy_free_deleted(&d->store, work_budget(d->qs));
 	uint64_t next_ns;
 
 	d->qs->now_ns = now_ns;

@@ -41,10 +41,6 @@
  */
 #define POLL_STEPS WARM_GROUP
 #define POLL_ROUNDS 4
-/* The work that a timer counts as, besides the work that the handler reports. */
-#define TIMER_WORK 4
-/* The work of applying new settings to a queue, besides their lookup. */
-#define POLICY_WORK 4
 /* The most due timers that a poll passes to their workloads. */
 #define POLL_TIMERS 4096
 /* The most queues that one sweep forgets or wakes. */
@@ -1185,7 +1181,7 @@ static void step_first(struct rp_queues *qs, struct line *line)
 	/* Another tenant may have used up the budget. */
 	if (r->workload->stepped_poll != qs->poll) {
 		r->workload->stepped_poll = qs->poll;
-		work_grant(qs, qs->config.work_max / WORK_TURN_SHARE);
+		work_grant(qs, work_budget(qs) / WORK_TURN_SHARE);
 	}
 	queue_step(qs, r->queue);
 }
@@ -1255,7 +1251,7 @@ static void run_timers(struct rp_queues *qs)
 		rp_wheel_del(&qs->wheel, &t->node);
 		line_end_turn(turns, line);
 		on_timer(qs, t);
-		work_spend(qs, TIMER_WORK);
+		work_spend(qs, RP_COST_ITEM);
 	}
 }
 
@@ -1264,7 +1260,7 @@ bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 	unsigned budget = POLL_STEPS;
 
 	qs->now_ns = now_ns;
-	qs->work_left = qs->config.work_max;
+	qs->work_left = work_budget(qs);
 	qs->work_allowed = 0;
 	qs->poll++;
 	rp_wheel_advance(&qs->wheel, now_ns);
@@ -1356,7 +1352,7 @@ static void queue_on_definition(struct rp_queues *qs, struct queue *q)
 	bool is_moving = r->incoming || !rp_list_empty(&r->transfers);
 
 	if (work_is_left(qs) || is_moving) {
-		work_spend(qs, POLICY_WORK);
+		work_spend(qs, RP_COST_ITEM);
 		queue_on_policy(qs, q);
 		return;
 	}

@@ -94,8 +94,7 @@ struct rp_queues_config {
 	uint64_t dead_after_ns; /**< How long a silent node is waited for. */
 	uint64_t accept_ns;	/**< How long a delivery may wait to be written to its client. */
 	uint64_t pin_ns; /**< How long an only consumer must stay to attract a pinned queue. */
-	/** The work in one rp_queues_poll(), in units of about 150 instructions. 0 is the default.
-	 */
+	/** The work in one rp_queues_poll(), as a multiple of RP_COST_STEP. 0 is the default. */
 	uint32_t work_max;
 	struct rp_queue_limits limits;
 	/** Shared by the shards of a node. If NULL, the shard limits each user by itself. */

@@ -8,14 +8,12 @@
 
 #include <model/alias.h>
 #include <base/util/assert.h>
+#include <base/util/cost.h>
 #include <base/util/protobuf.h>
 #include <etcdserverpb/rpc.pb-c.h>
 
 #include "convert_priv.h"
 #include "outline_priv.h"
-
-/* The work of measuring or writing one item of a list, without its bytes. */
-#define ITEM_WORK (2 * RP_KV_VISIT_WORK)
 
 /* A place in an outline's fields at which bytes are missing. */
 struct etcd_gap {
@@ -213,7 +211,7 @@ static void item_encode(struct etcd_outline *o, struct etcd_gap *g, int64_t *wor
 	if (o->alias)
 		kv.key = rp_rpc_bytes(rp_alias_key(&a, rp_rpc_span(kv.key)));
 	length = g->kind == GAP_KEYS ? kv.key.len : protobuf_c_message_get_packed_size(&kv.base);
-	*work -= ITEM_WORK;
+	*work -= RP_COST_ITEM;
 	if (!o->out.data) {
 		g->bytes += prefix_bytes(length) + length;
 	} else {

@@ -14,7 +14,7 @@
 
 #include "etcd_priv.h"
 
-/** The work of a slice, in the units of RP_KV_VISIT_WORK. A slice takes about 0.2 ms. */
+/** The work of a slice, in the units of base/util/cost.h. A slice takes about 0.2 ms. */
 #define ETCD_SLICE_WORK (1 << 17)
 
 struct etcd_sliced;

@@ -18,6 +18,7 @@
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
+#include <base/util/cost.h>
 #include <kv/snapshot/bolt.h>
 #include <etcdserverpb/rpc.pb-c.h>
 #include <kv/mvcc/lease.h>
@@ -28,8 +29,6 @@
 
 #define SNAPSHOT_CHUNK_BYTES 32768u
 #define SNAPSHOT_HASH_BYTES 32u
-/* The work of planning the place of one version in the file. */
-#define SNAPSHOT_PLAN_WORK (4 * RP_KV_VISIT_WORK)
 /*
  * The most snapshots in progress. Each snapshot keeps alive the versions that later writes replace.
  */
@@ -368,7 +367,7 @@ static void snapshot_step(struct etcd_sliced *sliced, int64_t *work)
 	if (!rp_kv_dump_step(&s->dump, work))
 		return;
 	s->buckets[BUCKET_KEY].count = s->dump.count;
-	error = rp_bolt_writer_plan(s->writer, ETCD_SLICE_WORK / SNAPSHOT_PLAN_WORK);
+	error = rp_bolt_writer_plan(s->writer, ETCD_SLICE_WORK / RP_COST_ITEM);
 	if (error == -EAGAIN)
 		return;
 	RP_ASSERT(error == 0);

@@ -12,14 +12,12 @@
 #include <stdlib.h>
 
 #include <base/util/alloc.h>
+#include <base/util/cost.h>
 #include <etcdserverpb/rpc.pb-c.h>
 
 #include "outline_priv.h"
 #include "sliced_priv.h"
 #include "watch_priv.h"
-
-/* The work of encoding an event, without its bytes. */
-#define EVENT_WORK (8 * RP_KV_VISIT_WORK)
 
 /* A batch does not refer to its watch, which the client may cancel meanwhile. */
 struct batch {
@@ -87,7 +85,7 @@ static bool event_encode(struct batch *b, int64_t *work)
 		key = rp_rpc_bytes(rp_alias_key(&a, rp_rpc_span(key)));
 	etcd_event_fill(&m, kvs, event, rp_rpc_span(key));
 	length = protobuf_c_message_get_packed_size(&m.base);
-	*work -= EVENT_WORK + (int64_t)length;
+	*work -= RP_COST_ITEM + (int64_t)length;
 	/* The event's prefix and the field `fragment` take at most 8 bytes. */
 	fits = first || b->fields.length + length + 8 < b->fragment_bytes;
 	if (fits) {
@@ -144,7 +142,7 @@ static bool batch_release(struct etcd_sliced *sliced, int64_t *work)
 {
 	struct batch *b = RP_CONTAINER_OF(sliced, struct batch, sliced);
 
-	for (; b->next < b->count; *work -= 2 * RP_KV_VISIT_WORK) {
+	for (; b->next < b->count; *work -= RP_COST_STEP) {
 		if (*work <= 0)
 			return false;
 		event_release(b);

@@ -13,13 +13,10 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/cost.h>
 #include <base/util/escape.h>
 #include <base/util/protobuf.h>
 #include <api/gateway/json.h>
-
-/* The work of converting a field, and of each byte of a string or bytes field. */
-#define OUT_FIELD_WORK 256
-#define OUT_BYTE_WORK 3
 
 /* A message whose JSON object is open. */
 struct out_level {
@@ -294,7 +291,7 @@ static int out_next(struct rp_gateway_json_writer *out, int64_t *work)
 	struct rp_pb_field f;
 	int error = 0;
 
-	*work -= OUT_FIELD_WORK;
+	*work -= RP_COST_ITEM;
 	if (!rp_pb_next(&l->reader, &f)) {
 		out_add(out, l->list ? "]" : "");
 		if (l->d->n_fields > 0)
@@ -307,7 +304,7 @@ static int out_next(struct rp_gateway_json_writer *out, int64_t *work)
 	if (!field || is_omitted(out, field))
 		return 0;
 	if (field->type != PROTOBUF_C_TYPE_MESSAGE)
-		*work -= OUT_BYTE_WORK * (int64_t)f.bytes.length;
+		*work -= (int64_t)f.bytes.length;
 	if (field != l->list) {
 		out_add(out, l->list ? "]" : "");
 		l->list = field->label == PROTOBUF_C_LABEL_REPEATED ? field : NULL;

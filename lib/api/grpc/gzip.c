@@ -9,15 +9,13 @@
 #include <stdlib.h>
 #include <zlib.h>
 
+#include <base/util/cost.h>
 #include <base/util/units.h>
 #include "server_priv.h"
 
 /* Adding 16 selects the gzip format instead of the zlib format. */
 #define GZIP_WINDOW_BITS (15 + 16)
 #define GZIP_MEMORY_LEVEL 8
-
-/* The work of compressing one byte that does not compress well. */
-#define GZIP_BYTE_WORK 32
 
 struct deflater {
 	z_stream z;
@@ -66,8 +64,8 @@ int grpc_gzip_deflate(struct rp_grpc_response *r, int64_t *work)
 	r->converter = d;
 	r->converter_free = deflater_free;
 	left = r->length - d->z.total_in;
-	n = RP_MIN(left, (size_t)RP_MAX(*work / GZIP_BYTE_WORK, 1));
-	*work -= (int64_t)n * GZIP_BYTE_WORK;
+	n = RP_MIN(left, (size_t)RP_MAX(*work / RP_COST_PARSED_BYTE, 1));
+	*work -= rp_cost_parse(n);
 	d->z.avail_in = (uInt)n;
 	status = deflate(&d->z, n == left ? Z_FINISH : Z_NO_FLUSH);
 	if (status == Z_OK && d->z.avail_out > 0)

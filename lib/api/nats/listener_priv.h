@@ -19,11 +19,9 @@
 #include <api/nats/mesh/types_priv.h>
 #include <api/nats/protocol/types_priv.h>
 #include <base/util/assert.h>
+#include <base/util/cost.h>
 #include <base/util/log_limit.h>
 #include <base/util/rand.h>
-
-/** Copying or sending this many bytes costs one unit of rp_nats.budget. */
-#define COPIED_BYTES_PER_COST 4
 
 /** The listener of one shard. */
 struct rp_nats {
@@ -32,7 +30,7 @@ struct rp_nats {
 	uint64_t now_ns;
 	uint64_t first_conn_id; /**< Random; see nats_conn_id(). */
 	struct rp_rand rand;
-	/** The work left in the present turn. One unit is about the cost of parsing a byte. */
+	/** The work left in the present turn. See base/util/cost.h. */
 	int64_t budget;
 	uint32_t freed_count;  /**< See rp_free_sorting(). */
 	uint64_t memory_bytes; /**< The memory of all connections; see conn/memory_priv.h. */

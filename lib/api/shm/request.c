@@ -11,11 +11,8 @@
 #include <errno.h>
 
 #include <api/shm/session.h>
+#include <base/util/cost.h>
 
-/* The work of a request, and of each acked message, in the units of shm_requests_run(). */
-#define RECORD_COST 512
-#define ACK_COST 16
-#define REPORT_COST 4096
 /* A subscription or a new prefetch makes the cluster write a record, so their rate is limited. */
 #define SUBSCRIBE_INTERVAL_NS RP_NS_PER_MS
 
@@ -227,7 +224,7 @@ static int on_busy(struct shm_consumer *c, const struct shm_request *r, uint64_t
 
 	if (!settings.exact_slots)
 		return -EPROTO;
-	*work += REPORT_COST;
+	*work += RP_COST_SLOW_ITEM;
 	settings.busy = r->arg;
 	settings.busy_event = r->id;
 	return shm_consumer_configure(c, &settings);
@@ -264,7 +261,7 @@ static int on_ack(
 		total += ranges[i].count;
 	if (total > SHM_ACK_MESSAGES_MAX)
 		return -EPROTO;
-	*work += total * ACK_COST;
+	*work += total * RP_COST_STEP;
 	for (size_t i = 0; i < count && c->subscriber.jobs.count > 0; i++)
 		rp_subscriber_release(&c->subscriber, ranges[i].first_id, ranges[i].count);
 	memcpy(head.consumer, c->subscriber.uuid, RP_UUID_BYTES);
@@ -501,7 +498,7 @@ int64_t shm_requests_run(struct shm_session *s, uint64_t budget)
 			s->large = NULL;
 		}
 		s->request_tail += shm_align(r.bytes);
-		work += RECORD_COST + r.bytes;
+		work += RP_COST_ITEM + r.bytes;
 	}
 	if (work > 0)
 		shm_outbox_touch(s, SHM_WAKE_SPACE);

@@ -9,9 +9,6 @@
 #include <queue/backlog/backlog.h>
 #include <queue/consumer/consumer.h>
 
-/* The work of applying one frame. */
-#define FRAME_WORK 8
-
 /* ---- Sending ---- */
 
 bool handover_send(struct durable_queue *dq, uint64_t node)
@@ -141,7 +138,7 @@ static bool load_summaries(struct durable_queue *dq, const struct frame *frame)
 	for (uint64_t id = range.first_id; seek_in_range(dq->copy, range, id, &ref);
 		id = log_id(&ref) + 1) {
 		log_desc(&ref)->keeps_summary = true;
-		work_spend(dq->d->qs, 1);
+		work_spend(dq->d->qs, RP_COST_STEP);
 		if (!state_fetch_summary(dq->leader->state, &ref, FETCH_SCAN))
 			return false;
 	}
@@ -181,7 +178,7 @@ bool handover_apply(struct durable_queue *dq)
 			wake_now(dq);
 			return false;
 		}
-		work_spend(dq->d->qs, FRAME_WORK);
+		work_spend(dq->d->qs, RP_COST_ITEM);
 		fits = take_frame(&rest, &frame);
 		if (fits) {
 			/* The next step takes the same frame again. */

@@ -9,8 +9,6 @@
 #include <durable/replica/leader.h>
 #include <durable/replica/repair.h>
 
-/* The work of handling a deferred frame, apart from its bytes. */
-#define FRAME_WORK 4
 /* Beyond this size of kept frames, deferred frames are handled at once. */
 #define OVERLOAD_BYTES (KEPT_BYTES_MAX / 2)
 
@@ -178,7 +176,7 @@ static void handle_deferred(struct durable_queue *dq, struct deferred_frame *def
 	const struct frame_durable *frame = (const void *)deferred->bytes.data;
 	size_t checked_bytes = RP_MIN(deferred->bytes.length, slice_bytes(store_of(dq)));
 
-	work_spend(dq->d->qs, FRAME_WORK + checked_bytes / CHECKSUM_BYTES_PER_WORK);
+	work_spend(dq->d->qs, RP_COST_ITEM + rp_cost_copy(checked_bytes));
 	rp_list_unlink(&deferred->link);
 	dq->d->qs->allocator.input = deferred->buffer;
 	/* The stream can no longer be reset for this frame, so only the session ends. */

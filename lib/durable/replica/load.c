@@ -14,8 +14,6 @@
 #include <queue/redelivery/requeue.h>
 #include <queue/consumer/rate.h>
 
-/* The work of adding a stored key to the deduplication window. */
-#define LOADED_KEY_WORK 8
 /* A new queue starts its ids at a random number, so that a late ack cannot match that queue. */
 #define FIRST_SEQUENCE_MAX (1ull << 39)
 /* A takeover continues the sequence, which NATS clients see, unless too few numbers are left. */
@@ -58,7 +56,7 @@ static bool load_keys(struct durable_queue *dq)
 		if (!cache_fetch(dq->copy, SPACE_KEYS, &ref, FETCH_SCAN, UINT64_MAX))
 			return false;
 		load_key(dq, &ref);
-		work_spend(dq->d->qs, LOADED_KEY_WORK);
+		work_spend(dq->d->qs, RP_COST_ITEM);
 		leader->key_load_id = log_id(&ref) + 1;
 	}
 	return true;

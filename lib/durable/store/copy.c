@@ -10,9 +10,6 @@
 #include <queue/redelivery/marks.h>
 
 #define SWEEP_NS RP_NS_PER_S
-/* The work of freeing a segment is this constant, and one unit for so many bytes. */
-#define FREE_WORK 2
-#define FREE_BYTES_PER_WORK 512
 
 /* ---- Creating and deleting ---- */
 
@@ -154,7 +151,7 @@ static bool free_log(struct copy *copy, struct log *log, int64_t *work_left)
 
 		if (*work_left <= 0)
 			return false;
-		*work_left -= FREE_WORK + bytes / FREE_BYTES_PER_WORK;
+		*work_left -= RP_COST_ITEM + rp_cost_copy(bytes);
 		blocks_forget(copy, last);
 		log_remove(log, memory, log->count - 1);
 	}
@@ -210,7 +207,7 @@ static void copy_delete(struct copy *copy)
 {
 	copy_log(copy, CHANGE_DROP, (struct rp_span){0}, (struct rp_span){0});
 	copy_retire(copy);
-	copy_free_deleted(copy->store, copy->store->qs->config.work_max);
+	copy_free_deleted(copy->store, work_budget(copy->store->qs));
 }
 
 bool copy_save(struct copy *copy)
@@ -326,7 +323,7 @@ bool copy_seek_damaged(struct copy *copy, enum space space, uint64_t id, struct 
 uint64_t copy_list(struct copy *copy, enum space space, uint64_t id, struct vector *ranges)
 {
 	struct memory *memory = &copy->store->io_memory;
-	int64_t work_left = copy->store->qs->config.work_max;
+	int64_t work_left = work_budget(copy->store->qs);
 	struct log *log = copy->logs[space];
 	struct log_ref ref;
 
@@ -336,7 +333,7 @@ uint64_t copy_list(struct copy *copy, enum space space, uint64_t id, struct vect
 
 		if (work_left <= 0)
 			return log_id(&ref);
-		work_left--;
+		work_left -= RP_COST_STEP;
 		if (segment_is_dense(segment) && !segment->is_marked) {
 			/* One range describes the rest of the segment. */
 			mark_ranges_add(memory, ranges,
@@ -388,7 +385,7 @@ static void add_item_to(
 		return;
 	}
 	changes_add_items(memory, out, header, item, log_bytes(ref, 1));
-	work_spend(copy->store->qs, 1 + log_size(ref, 1) / CHECKSUM_BYTES_PER_WORK);
+	work_spend(copy->store->qs, RP_COST_STEP + rp_cost_copy(log_size(ref, 1)));
 }
 
 int copy_read(

@@ -49,8 +49,6 @@
 #include <durable/store/checkpoint.h>
 #include <durable/store/window.h>
 
-/** A unit of the engine's work budget pays for the checksum of this many bytes. */
-#define CHECKSUM_BYTES_PER_WORK 128
 /** A compaction must free at least this fraction of a file's size. */
 #define SPARSE_DIVISOR 64
 
@@ -78,7 +76,7 @@ struct store {
 /** Returns the size of a slice of a checksum, which takes a quarter of an iteration's work. */
 static inline size_t slice_bytes(const struct store *store)
 {
-	return (size_t)store->qs->config.work_max * CHECKSUM_BYTES_PER_WORK / 4;
+	return (size_t)work_budget(store->qs) * 1024 / RP_COST_COPIED_KIB / 8;
 }
 
 /**
@@ -92,7 +90,7 @@ static inline bool store_advance_checksum(
 	if (checksum_prepare(buffer, bytes, slice_bytes(store)))
 		return true;
 	work_allow(store->qs);
-	work_spend(store->qs, slice_bytes(store) / CHECKSUM_BYTES_PER_WORK);
+	work_spend(store->qs, rp_cost_copy(slice_bytes(store)));
 	queue_wake(store->qs, q);
 	return false;
 }

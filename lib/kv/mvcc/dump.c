@@ -9,6 +9,7 @@
 
 #include "scan_priv.h"
 #include <base/util/alloc.h>
+#include <base/util/cost.h>
 
 #include "sort_priv.h"
 
@@ -67,7 +68,7 @@ bool rp_kv_dump_step(struct rp_kv_dump *d, int64_t *work)
 		return false;
 	if (!d->subs)
 		d->subs = rp_malloc(((size_t)d->count + 1) * sizeof(d->subs[0]));
-	for (; s->numbered < d->count; s->numbered++, *work -= RP_KV_VISIT_WORK) {
+	for (; s->numbered < d->count; s->numbered++, *work -= RP_COST_STEP) {
 		uint32_t i = s->numbered;
 
 		if (*work <= 0)

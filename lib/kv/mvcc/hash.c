@@ -12,9 +12,6 @@
 
 #include "scan_priv.h"
 
-/* FNV-1a needs a multiplication for each byte. */
-#define HASH_BYTE_WORK 2
-
 struct rp_kv_hash {
 	struct kv_scan scan;
 	uint64_t sum;
@@ -48,7 +45,7 @@ bool rp_kv_hash_step(struct rp_kv_hash *h, int64_t *work, uint32_t *hash)
 		h->sum = rp_fnv1a(h->sum, v->key->bytes, v->key->length);
 		h->sum = rp_fnv1a(h->sum, numbers, sizeof(numbers));
 		h->sum = rp_fnv1a(h->sum, v->value, v->value_length);
-		*work -= HASH_BYTE_WORK * (int64_t)rp_kv_result_bytes(v, false);
+		*work -= (int64_t)rp_kv_result_bytes(v, false);
 		rp_kv_version_unref(v);
 	}
 	*hash = (uint32_t)(h->sum ^ (h->sum >> 32));

@@ -9,6 +9,7 @@
  * accounting of keys and versions.
  */
 
+#include <base/util/cost.h>
 #include <kv/mvcc/share.h>
 
 #include "kv_priv.h"
@@ -300,7 +301,7 @@ void rp_kv_version_unref(struct rp_kv_version *v)
 
 bool rp_kv_versions_release(struct rp_kv_version **items, uint32_t *count, int64_t *work)
 {
-	for (; *count > 0 && *work > 0; *work -= RP_KV_VISIT_WORK)
+	for (; *count > 0 && *work > 0; *work -= RP_COST_STEP)
 		rp_kv_version_unref(items[--*count]);
 	return *count == 0;
 }

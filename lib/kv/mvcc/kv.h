@@ -44,12 +44,10 @@
 struct rp_kv;
 struct rp_kv_key;
 
-/**
+/*
  * A function that works in slices takes a number `*work`, subtracts what it does, and pauses when
- * nothing is left. One unit is the effort of copying a byte, and a visit to a version costs this
- * many units. The store may change between two slices.
+ * nothing is left. base/util/cost.h has the units. The store may change between two slices.
  */
-#define RP_KV_VISIT_WORK 64
 
 /** The errors of store operations. Texts that start with "etcdserver:" are copied from etcd. */
 #define RP_KV_ERRORS(X)                                                                                                                             \

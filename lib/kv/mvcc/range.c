@@ -10,6 +10,7 @@
 
 #include "scan_priv.h"
 #include <base/util/alloc.h>
+#include <base/util/cost.h>
 
 #include "sort_priv.h"
 
@@ -94,7 +95,7 @@ static int range_compare(const struct rp_kv_version *a, const struct rp_kv_versi
 	if (r->sort_target == RP_KV_SORT_VALUE)
 		*work -= RP_MIN(a->value_length, b->value_length);
 	if (c == 0) {
-		*work -= RP_KV_VISIT_WORK + RP_MIN(a->key->length, b->key->length);
+		*work -= RP_COST_STEP + RP_MIN(a->key->length, b->key->length);
 		c = kv_bytes_compare(a->key->bytes, a->key->length, b->key->bytes, b->key->length);
 	}
 	return r->sort_order == RP_KV_SORT_DESCEND ? -c : c;

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 
 #include <base/util/alloc.h>
+#include <base/util/cost.h>
 
 #include "scan_priv.h"
 
@@ -140,7 +141,7 @@ struct rp_kv_version *kv_scan_next(struct kv_scan *s, int64_t *work)
 		struct kv_node *first = s->rescued.root ? kv_tree_first(&s->rescued) : NULL;
 		struct rp_kv_key *k = s->key;
 
-		*work -= RP_KV_VISIT_WORK;
+		*work -= RP_COST_STEP;
 		if (first && (!k || key_compare(rescued_of(first)->version->key, k) <= 0))
 			return rescued_take(s, first);
 		if (s->index >= k->version_count ||

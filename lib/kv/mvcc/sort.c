@@ -4,11 +4,9 @@
 
 #include "sort_priv.h"
 #include <base/util/alloc.h>
+#include <base/util/cost.h>
 
 #include "kv_priv.h"
-
-/* The work of moving one item, without the bytes that its comparison reads. */
-#define SORT_MOVE_WORK 32
 
 bool kv_sort_step(struct kv_sort *s, struct rp_kv_version ***items, uint32_t count,
 	kv_sort_compare_fn compare, const void *ctx, int64_t *work)
@@ -28,7 +26,7 @@ bool kv_sort_step(struct kv_sort *s, struct rp_kv_version ***items, uint32_t cou
 
 			if (*work <= 0)
 				return false;
-			*work -= SORT_MOVE_WORK;
+			*work -= RP_COST_STEP;
 			left = s->right == end ||
 			       (s->left < middle &&
 				       compare(in[s->left], in[s->right], ctx, work) <= 0);

@@ -14,13 +14,12 @@
 #include <stdlib.h>
 
 #include <base/util/alloc.h>
+#include <base/util/cost.h>
 
 #include "kv_priv.h"
 
 /* A txn with read limits may visit twice as many keys as the store has versions, plus this many. */
 #define APPLY_VISITS_BASE 262144
-/* The cost of visiting a key, in the units of rp_kv_compare_pin(). */
-#define VISIT_COST 16
 
 /* The state of a txn during rp_kv_apply(). */
 struct apply {
@@ -168,12 +167,12 @@ static bool compare_eval(struct apply *a, const struct rp_kv_compare *c)
 bool rp_kv_compare_pin(
 	struct rp_kv *kv, const struct rp_kv_compare *c, struct rp_kv_compare *pin, int64_t *work)
 {
-	const struct rp_kv_read_budget budget = {.keys = *work / VISIT_COST, .compared = *work};
+	const struct rp_kv_read_budget budget = {.keys = *work / RP_COST_STEP, .compared = *work};
 	struct apply a = {.kv = kv, .budget = budget};
 	bool holds = compare_eval(&a, c);
 	const struct rp_kv_key *k = a.compared_key;
 
-	*work -= (budget.keys - a.budget.keys) * VISIT_COST + budget.compared - a.budget.compared;
+	*work -= (budget.keys - a.budget.keys) * RP_COST_STEP + budget.compared - a.budget.compared;
 	if (holds) {
 		*pin = *c;
 	} else if (k) {

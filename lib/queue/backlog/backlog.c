@@ -24,21 +24,10 @@
 #define OLDEST_AGE_NS (1ull << 61)
 /* The most elements of the heap of delays that are checked for each new element. */
 #define DELAYS_PRUNE_STEPS 4
-/* A search through descriptors counts this many as one unit of work. */
-#define SEARCH_DESCS_PER_WORK 16
 /* Outcomes expire at multiples of this time, so that one commit has many removals. */
 #define EXPIRY_UNIT_NS (250 * RP_NS_PER_MS)
 /* Memory is plentiful while this many quarters of it are free. */
 #define PLENTIFUL_FREE_QUARTERS 3
-
-/* Work in the units of work_spend(). */
-#define DELAY_END_WORK 2
-#define FREED_BYTES_PER_WORK 512
-#define ENTRY_DISCARD_WORK 4
-#define DISCARD_REPORT_WORK 3 /* A discard that another queue has to learn of. */
-#define ENTRY_FREE_WORK 3
-#define ENTRY_REVIEW_WORK 2
-#define OUTCOME_EXPIRY_WORK 6
 
 _Static_assert(sizeof(struct entry) <= ENTRY_BYTES, "a larger entry would take 512 bytes");
 
@@ -95,13 +84,6 @@ bool backlog_is_early(const struct state *s, const struct log_desc *desc)
 void backlog_wake_after_delay(struct state *s, const struct log_desc *desc)
 {
 	queue_wake_by(s->qs, s->queue, time_at_age(s->qs, desc->born_ns, s->policy->delay_ns));
-}
-
-/* Spends one unit of work on every `descs_per_work`-th descriptor of a walk through the log. */
-static void charge_walk(struct state *s, const struct log_ref *r, uint32_t descs_per_work)
-{
-	if (r->index % descs_per_work == 0)
-		work_spend(s->qs, 1);
 }
 
 static void count_outcome(
@@ -343,7 +325,7 @@ struct entry *backlog_find_job(struct state *s, struct rp_span key, uint64_t job
 	if (!first)
 		return NULL;
 	while (!job_is_sought(e, job_id)) {
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		e = job_after(e);
 		if (e == first)
 			return NULL;
@@ -387,7 +369,7 @@ void entry_seek_group(struct entry *e)
 	 */
 	for (struct rp_list *n = s->groups.prev; n != &s->groups; n = n->prev) {
 		entry_join_group(e, rp_list_entry(n, struct consumer_group, link));
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		if (e->group)
 			return;
 	}
@@ -429,7 +411,7 @@ static bool review_entries(struct state *s)
 	while (rp_list_walk_has_next(walk)) {
 		if (!work_is_left(s->qs))
 			return false;
-		work_spend(s->qs, ENTRY_REVIEW_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 		entry_review(rp_list_entry(rp_list_walk_next(walk), struct entry, all));
 	}
 	return true;
@@ -1196,7 +1178,7 @@ static bool delays_apply_ttl(struct state *s)
 	while (b->old_delays.length > 0 || b->delays_ttl_ns != b->ttl_ns) {
 		if (!work_is_left(s->qs))
 			return false;
-		work_spend(s->qs, DELAY_END_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 		if (b->old_delays.length > 0) {
 			delays_renew_one(s);
 			continue;
@@ -1244,7 +1226,7 @@ void backlog_end_delays(struct state *s)
 			return;
 		heap_remove(&s->backlog.delays, 0);
 		vector_trim(s->memory, &s->backlog.delays);
-		work_spend(qs, DELAY_END_WORK);
+		work_spend(qs, RP_COST_ITEM);
 	}
 }
 
@@ -1394,7 +1376,7 @@ bool backlog_seek_parked(struct state *s, uint64_t id, struct log_ref *r)
 	if (backlog_parked(s) > 0)
 		found = log_seek(&b->log, RP_MAX(id, b->parked_id), r);
 	while (found && !message_is_parked(r)) {
-		charge_walk(s, r, SEARCH_DESCS_PER_WORK);
+		work_spend(s->qs, RP_COST_STEP);
 		/* Every parked message has a mark, so a segment without marks is skipped. */
 		if (!r->segment->is_marked)
 			r->index = r->segment->count - 1;
@@ -1427,7 +1409,7 @@ static uint64_t oldest_delayed(struct state *s, uint64_t end_id)
 		more = log_next(&b->log, &r)) {
 		/* No earlier message is delayed, so the next search starts here. */
 		b->delayed_id = log_id(&r);
-		charge_walk(s, &r, SEARCH_DESCS_PER_WORK);
+		work_spend(s->qs, RP_COST_STEP);
 		if (message_is_delayed(&r))
 			return log_id(&r);
 		log_pass_outcomes(&r);
@@ -1468,7 +1450,7 @@ static void remove_items(struct state *s, const struct log_ref *r, uint32_t coun
 	}
 	/* Freeing a segment returns pages to the kernel. */
 	if (r->segment->live == count && b->log.count > 1)
-		work_spend(s->qs, r->segment->data_bytes / FREED_BYTES_PER_WORK);
+		work_spend(s->qs, rp_cost_copy(r->segment->data_bytes));
 	log_settle(&b->log, s->memory, r, count);
 }
 
@@ -1648,7 +1630,7 @@ void backlog_expire_outcomes(struct state *s)
 			queue_wake(s->qs, s->queue);
 			return;
 		}
-		work_spend(s->qs, OUTCOME_EXPIRY_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 		heap_remove(&b->expiries, 0);
 		vector_trim(s->memory, &b->expiries);
 		/* The heap keeps the element of an outcome that has been purged. */
@@ -1705,7 +1687,7 @@ void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_out
 	struct entry *e = desc_entry(log_desc(r));
 	bool has_reply = e && e->has_reply;
 
-	work_spend(s->qs, e ? ENTRY_DISCARD_WORK : 1);
+	work_spend(s->qs, e ? RP_COST_ITEM : RP_COST_STEP);
 	/* A task has its outcome in place of a dead letter. */
 	if (log_desc(r)->is_task) {
 		discard_task(s, r, outcome);
@@ -1718,7 +1700,6 @@ void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_out
 	}
 	e = backlog_entry(s, r);
 	e->outcome = (uint8_t)outcome;
-	work_spend(s->qs, DISCARD_REPORT_WORK);
 	/* A job that has ended must not run after a failover. */
 	if (s->journal && e->kind == ENTRY_JOB && e->deliveries == 0)
 		s->qs->journal->mark(s, r, 1);
@@ -1855,13 +1836,13 @@ bool backlog_visit_entries(struct state *s, uint64_t *id, void (*visit)(struct e
 		*id = log_id(&r);
 		if (!work_is_left(s->qs))
 			return false;
-		charge_walk(s, &r, SEARCH_DESCS_PER_WORK);
+		work_spend(s->qs, RP_COST_STEP);
 		if (!e) {
 			log_pass_outcomes(&r);
 			more = log_next(log, &r);
 			continue;
 		}
-		work_spend(s->qs, ENTRY_REVIEW_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 		visit(e);
 		/* The visit may have freed the segment. */
 		more = log_seek(log, *id + 1, &r);
@@ -1925,7 +1906,7 @@ void backlog_restore(struct state *s, const struct log_ref *r, uint64_t until_ns
 	backlog_schedule(s, r);
 	/* A job has got its entry. A plain message whose mark says so is parked again. */
 	if (desc->state == DESC_ENTRY) {
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 	} else if (desc->parked) {
 		desc_leave_state(s, desc);
 		desc_park(s, desc);
@@ -1978,7 +1959,7 @@ bool backlog_fini(struct state *s, enum rp_queue_outcome outcome)
 	while (!rp_list_empty(&b->entry_list)) {
 		if (!work_is_left(s->qs))
 			return false;
-		work_spend(s->qs, ENTRY_FREE_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 		entry_free(rp_list_entry(b->entry_list.next, struct entry, all));
 	}
 	/* If log_discard() needs several calls, the later ones find an empty log here. */

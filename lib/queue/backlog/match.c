@@ -11,9 +11,6 @@
 #include <queue/ready/pool.h>
 #include <queue/ready/ready.h>
 
-/* Work in the units of work_spend(). */
-#define ENTRY_MATCH_WORK 2
-
 /*
  * Gets what is needed to put a message on a list: the message's key, and the memory for a list. If
  * either is missing, the function pauses the matching, arranges for a later step and returns false.
@@ -66,7 +63,7 @@ static bool match_log(struct state *s, uint64_t *id, uint64_t end_id, int64_t re
 				return false;
 			ready_add(s, &r, /* needs= */ NULL);
 		}
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		log_pass_outcomes(&r);
 		*id = log_id(&r) + 1;
 	}
@@ -116,7 +113,7 @@ static void pass_match_entry(struct state *s, struct pass *pass)
 		return;
 	pass->next_id = e->id + 1;
 	entry_match(e);
-	work_spend(s->qs, ENTRY_MATCH_WORK);
+	work_spend(s->qs, RP_COST_ITEM);
 }
 
 /* Matches plain messages while more than `reserve` work is left, and may end the stage PASS_LOG. */
@@ -142,7 +139,7 @@ static void pass_release_filter(struct state *s, struct pass *pass)
 
 	rp_list_foreach (n, &f->pools.all) {
 		pool_wake(s, rp_list_entry(n, struct pool, sibling));
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 	}
 }
 

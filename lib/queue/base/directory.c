@@ -20,9 +20,6 @@
 /* The cached blocks are freed when the shard's memory has fallen by this much. */
 #define TRIM_BYTES (1u << 20)
 
-/* Matching this many bytes of a name with a pattern is a unit of work. */
-#define MATCHED_BYTES_PER_WORK 16
-
 static const struct rp_catalog empty_catalog;
 
 void directory_init(struct rp_queues *qs)
@@ -115,7 +112,7 @@ static void keep_names(struct memory *memory, struct merged_policy *merged)
 }
 
 /* Estimates the work that the patterns add to a lookup of a queue's policy. */
-static uint32_t lookup_work(const struct rp_queues *qs, const struct queue *q)
+static int64_t lookup_work(const struct rp_queues *qs, const struct queue *q)
 {
 	uint32_t patterns = qs->catalog->counts[RP_CATALOG_PATTERNS];
 
@@ -124,8 +121,8 @@ static uint32_t lookup_work(const struct rp_queues *qs, const struct queue *q)
 	/* The search for the sources of dead letters looks up many other queues. */
 	if (rp_settings_may_inherit(qs->catalog) &&
 		rp_catalog_is_dead_letter_queue(qs->catalog, queue_name(q)))
-		return qs->config.work_max;
-	return patterns * q->name_bytes / MATCHED_BYTES_PER_WORK;
+		return work_budget(qs);
+	return patterns * rp_cost_parse(q->name_bytes);
 }
 
 /*

@@ -18,6 +18,7 @@
  * Only the shard's thread may use any of this.
  */
 
+#include <base/util/cost.h>
 #include <base/util/hmap.h>
 #include <base/util/list_walk.h>
 #include <base/util/rand.h>
@@ -35,9 +36,8 @@
 
 /** The default of rp_queues_config.work_max, which takes a few hundred microseconds. */
 #define WORK_MAX 4096
-/** work_allow() grants this share of the budget, plus the minimum. */
+/** work_allow() grants this share of the budget, plus the cost of an item. */
 #define WORK_ALLOWANCE_SHARE 64
-#define WORK_ALLOWANCE_MIN 4
 /** The first step of a workload in a poll gets at least this share of the budget. */
 #define WORK_TURN_SHARE 4
 
@@ -309,10 +309,13 @@ struct rp_queues {
 /** Adds `n` to a counter of a queue that has roles, and to the shard's sum. */
 #define COUNT(qs, q, name, n) ((qs)->counters.name += (n), (q)->roles->counters.name += (n))
 
-/**
- * Counts work against the budget of this loop iteration. A unit is about 150 instructions, or one
- * step of a walk through a log, a list or a heap. Costlier operations have named weights.
- */
+/** Returns the work budget of a whole loop iteration. */
+static inline int64_t work_budget(const struct rp_queues *qs)
+{
+	return (int64_t)qs->config.work_max * RP_COST_STEP;
+}
+
+/** Counts a cost from base/util/cost.h against the budget of this loop iteration. */
 static inline void work_spend(struct rp_queues *qs, uint64_t units)
 {
 	qs->work_left -= (int64_t)units;
@@ -338,7 +341,7 @@ static inline void work_grant(struct rp_queues *qs, int64_t units)
 /** Grants a small allowance, so that a queue makes progress after another has used the budget. */
 static inline void work_allow(struct rp_queues *qs)
 {
-	work_grant(qs, (int64_t)qs->config.work_max / WORK_ALLOWANCE_SHARE + WORK_ALLOWANCE_MIN);
+	work_grant(qs, (int64_t)work_budget(qs) / WORK_ALLOWANCE_SHARE + RP_COST_ITEM);
 }
 
 /**
@@ -352,7 +355,7 @@ static inline int64_t work_balance(const struct rp_queues *qs)
 /** Returns true if this poll has spent a second budget through its allowances. */
 static inline bool work_is_overdrawn(const struct rp_queues *qs)
 {
-	return work_balance(qs) < -(int64_t)qs->config.work_max;
+	return work_balance(qs) < -work_budget(qs);
 }
 
 /**
@@ -364,8 +367,7 @@ static inline bool work_admits_command(const struct rp_queues *qs, const struct 
 {
 	if (work_balance(qs) > 0)
 		return true;
-	return r->workload->overdraft_poll != qs->poll ||
-	       r->workload->overdraft < qs->config.work_max;
+	return r->workload->overdraft_poll != qs->poll || r->workload->overdraft < work_budget(qs);
 }
 
 /** Counts a command for work_admits_command(). `balance` is work_balance() before the command. */

@@ -17,9 +17,6 @@
 #include <queue/ready/ready.h>
 #include <queue/state.h>
 
-/* The work of reviewing one consumer. */
-#define CONSUMER_REVIEW_WORK 8
-
 /* ---- Timeouts ---- */
 
 uint64_t consumer_resume_ns(const struct state *s)
@@ -551,7 +548,7 @@ bool consumers_review(struct state *s)
 			queue_wake(s->qs, s->queue);
 			return false;
 		}
-		work_spend(s->qs, CONSUMER_REVIEW_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 		consumer_review(rp_list_entry(rp_list_walk_next(walk), struct consumer, link));
 	}
 	s->consumers.has_new_policy = false;

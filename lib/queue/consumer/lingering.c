@@ -49,7 +49,7 @@ void lingering_settle(struct consumer *c)
 		uint64_t used_ns = RP_MIN(s->qs->now_ns - ended.since_ns, CHARGE_MAX_NS);
 
 		share_charge(s, ended.account_key, used_ns);
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 	}
 	if (lingering_count(c) == 0)
 		vector_free(s->client_memory, &c->lingering);

@@ -9,8 +9,6 @@
 #include <queue/journal.h>
 #include <queue/state.h>
 
-/* Work in the units of work_spend(). */
-#define RUN_FORGET_WORK 2
 /* The most written runs that a new run displaces. */
 #define DISPLACED_RUNS_MAX 8
 
@@ -357,7 +355,7 @@ void consumers_expire_replay(struct rp_queues *qs)
 			queue_timer_by(qs, &qs->sweep, qs->now_ns + 1);
 			return;
 		}
-		work_spend(qs, RUN_FORGET_WORK);
+		work_spend(qs, RP_COST_ITEM);
 		run_forget(oldest);
 	}
 }

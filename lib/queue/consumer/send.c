@@ -16,12 +16,6 @@
 /* The most runs that an attach visits in search of the event at which the client resumes. */
 #define RESUME_SEARCH_MAX 64
 
-/* The work of one delivery, and the bytes whose copying counts as one more unit of work. */
-#define DELIVERY_WORK 4
-#define COPY_BYTES_PER_WORK 256
-/* A protocol encodes each message of a delivery. */
-#define MESSAGES_PER_WORK 4
-
 /* Returns true if the client has been sent all earlier events, so that a new one may follow. */
 static bool consumer_is_caught_up(const struct consumer *c)
 {
@@ -94,8 +88,7 @@ void consumer_send_messages(struct consumer *c, uint64_t event, const struct log
 		delivery.remaining = group_undelivered(c->group, &is_exact);
 	send_delivery(c, &delivery, batch, log_buffer(r));
 	c->unwritten_bytes += batch.length;
-	work_spend(s->qs,
-		DELIVERY_WORK + count / MESSAGES_PER_WORK + batch.length / COPY_BYTES_PER_WORK);
+	work_spend(s->qs, RP_COST_ITEM + count * RP_COST_STEP + rp_cost_copy(batch.length));
 }
 
 /* ---- Revocations ---- */
@@ -135,7 +128,7 @@ void consumer_call_roll(struct consumer *c, uint64_t id)
 static void charge_chunks(struct consumer *c, size_t bytes)
 {
 	c->unwritten_bytes += bytes + CHUNKS_WINDOW_COST;
-	work_spend(c->owner->qs, DELIVERY_WORK + bytes / COPY_BYTES_PER_WORK);
+	work_spend(c->owner->qs, RP_COST_ITEM + rp_cost_copy(bytes));
 }
 
 /* Sends the chunks of a run to its consumer, except the first `skip`. */

@@ -20,7 +20,6 @@
 
 /* A queue may have this many waiting entries before a late retry needs free memory. */
 #define FEW_RETRIES 256
-#define ACK_WORK 2
 /*
  * A message in a result is copied several times. After results with this many bytes, the reads of a
  * workload therefore pause for the polls of one loop iteration.
@@ -313,7 +312,7 @@ static enum rp_qstatus ack_each(
 	 * A transfer during a pause makes the count wrong. The command therefore pauses only after
 	 * it has used a whole budget by itself.
 	 */
-	int64_t pause_below = s->qs->work_left - s->qs->config.work_max;
+	int64_t pause_below = s->qs->work_left - work_budget(s->qs);
 	uint32_t start = 0; /* The number of ids in the earlier ranges. */
 
 	for (size_t i = 0; i < ack->range_count; i++) {
@@ -327,7 +326,7 @@ static enum rp_qstatus ack_each(
 				progress_save(s, progress);
 				return RP_Q_STALL;
 			}
-			work_spend(s->qs, ACK_WORK);
+			work_spend(s->qs, RP_COST_STEP);
 			acked = ack_from(s, ack, range->first_id + done, range->count - done);
 			if (acked == 0)
 				progress->count++;
@@ -484,7 +483,7 @@ static void note_failed_acks(struct state *s, struct rp_span body)
 			if (find_stored(s, ranges[i].first_id + k, &r) && entry_if_any(&r))
 				orphan_set_deadline(entry_if_any(&r));
 		}
-		work_spend(s->qs, count);
+		work_spend(s->qs, count * RP_COST_STEP);
 		left -= count;
 	}
 }

@@ -16,9 +16,6 @@
 #define PAGE_MESSAGES_MAX 1024
 /* The bookmark has rp_queue_import.restore above this many bits with the number of pages. */
 #define POSITION_BITS 32
-#define IMPORT_WORK 4
-/* Copying this many bytes of a page is one unit of work. */
-#define PAGE_BYTES_PER_WORK 512
 /* A retry that is pending for a consumer group keeps its entry, which a whole backlog must not. */
 #define PENDING_RETRIES_MAX 4096
 
@@ -95,7 +92,7 @@ static bool export_page(struct state *s, struct rp_queue_exported *page)
 		if (visited == PAGE_MESSAGES_MAX)
 			return true;
 		visited++;
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		if (log_desc(&r)->state == DESC_SETTLED)
 			continue;
 		if (page->count > 0 && s->qs->found.length + log_size(&r, 1) > PAGE_BYTES_MAX)
@@ -109,7 +106,7 @@ static bool export_page(struct state *s, struct rp_queue_exported *page)
 			fetched = r.segment;
 		}
 		export_message(s, &r, page);
-		work_spend(s->qs, log_size(&r, 1) / PAGE_BYTES_PER_WORK);
+		work_spend(s->qs, rp_cost_copy(log_size(&r, 1)));
 	}
 	page->range.next_id = page->range.end_id;
 	return true;
@@ -255,7 +252,7 @@ static void import_message(
 			qs->journal->mark(s, &r, desc_mark(log_desc(&r)));
 	}
 	backlog_schedule(s, &r);
-	work_spend(qs, IMPORT_WORK + bytes.length / PAGE_BYTES_PER_WORK);
+	work_spend(qs, RP_COST_ITEM + rp_cost_copy(bytes.length));
 	if (log_desc(&r)->state == DESC_KEPT)
 		return;
 	if (saved->outcome != RP_QUEUE_ACKED) {

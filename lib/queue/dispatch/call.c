@@ -15,9 +15,6 @@
  */
 #define TENANT_CALLS_MAX 512
 #define QUEUE_CALLS_MIN 4
-/* The work of a call at both ends, and the bytes of a dead letter that add a unit. */
-#define CALL_WORK 8
-#define CALL_BYTES_PER_WORK 256
 /* Dead letters in transit are copies, and must not use up the shard's limit on pending commands. */
 #define DEAD_LETTER_BYTES_MAX (8u << 20)
 /* If those copies filled a small memory budget, their destination would refuse them. */
@@ -60,7 +57,7 @@ static struct call *call_new(struct state *s, struct rp_queue_request request)
 		call->workload = workload_hold(s->queue->roles->workload);
 		call->workload->call_count++;
 	}
-	work_spend(s->qs, CALL_WORK);
+	work_spend(s->qs, RP_COST_ITEM);
 	rp_hmap_add(&s->qs->calls, &call->by_token, call->request.token);
 	return call;
 }
@@ -92,7 +89,7 @@ struct call *call_for_dead_letter(struct state *s, uint32_t bytes)
 
 	call->dead_letter_bytes = bytes;
 	s->dead_letter_bytes += bytes;
-	work_spend(s->qs, RP_MIN(bytes, (uint32_t)RP_BUFFER_BYTES_MIN) / CALL_BYTES_PER_WORK);
+	work_spend(s->qs, rp_cost_copy(RP_MIN(bytes, (uint32_t)RP_BUFFER_BYTES_MIN)));
 	return call;
 }
 

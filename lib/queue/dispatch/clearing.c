@@ -86,7 +86,7 @@ static void clear_messages(struct state *s)
 				c->open_replays++;
 			backlog_discard(s, &r, c->outcome);
 		}
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 	}
 }
 

@@ -33,14 +33,8 @@
 #define SESSION_KEEP_BYTES 65536
 /* The consumers of a queue that has at most this many attach even if the budget is used up. */
 #define FEW_CONSUMERS 64
-#define ATTACH_WORK 8
 /* A higher revision could overflow as the consumer's events continue from there. */
 #define START_REVISION_MAX (INT64_MAX / 2)
-/* The work of a command in a frame, besides the work that the execution reports. */
-#define COMMAND_WORK 2
-/* The work of a deferred command, apart from its execution, and the bytes that add one unit. */
-#define DEFERRED_WORK 4
-#define DEFERRED_BYTES_PER_WORK 256
 
 struct state *dispatcher_state(struct rp_queues *qs, struct queue *q)
 {
@@ -95,7 +89,7 @@ static enum rp_qstatus attach_consumer(
 		progress_save(s, NULL);
 		return RP_Q_STALL;
 	}
-	work_spend(s->qs, ATTACH_WORK);
+	work_spend(s->qs, RP_COST_ITEM);
 	rp_consumer_settings_decode(&decoded, body);
 	return consumer_attach(s, node, head, &decoded.settings, age_ns);
 }
@@ -582,7 +576,7 @@ void dispatcher_on_command(struct rp_queues *qs, struct queue *q, const struct f
 	/* A command must not overtake the commands that wait. */
 	if (!q || (!q->roles->holds_commands && work_admits_command(qs, q->roles))) {
 		is_answered = run_command(qs, q, f);
-		work_spend(qs, COMMAND_WORK);
+		work_spend(qs, RP_COST_ITEM);
 	}
 	if (q)
 		work_count_command(qs, q->roles, balance);
@@ -654,7 +648,7 @@ void dispatcher_resume(struct rp_queues *qs, struct queue *q)
 				queue_wake(qs, q);
 			return;
 		}
-		work_spend(qs, DEFERRED_WORK + d->rest.length / DEFERRED_BYTES_PER_WORK);
+		work_spend(qs, RP_COST_ITEM + rp_cost_copy(d->rest.length));
 		deferred_free(qs, q, d);
 	}
 }

@@ -13,7 +13,6 @@
 #include <queue/redelivery/requeue.h>
 #include <queue/state.h>
 
-#define JOB_CHECK_WORK 8
 /* A client's own timer may fire this long before a job's deadline, plus a part of the timeout. */
 #define EARLY_TIMER_NS (2 * RP_NS_PER_MS)
 #define EARLY_TIMER_DIVISOR 32
@@ -373,7 +372,7 @@ void job_check(struct entry *e)
 		struct call *call = call_reply_queue(e, RP_QUEUE_JOB_CHECK);
 
 		call_bind(call, e);
-		work_spend(s->qs, JOB_CHECK_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 	}
 	/* The wait counts as unanswered in advance, and an answer resets the count. */
 	wait_ns = RP_MIN(interval_ns, timeout_ns - unanswered_ns);

@@ -27,9 +27,6 @@
 		RP_MESSAGE_ATTRIBUTES)
 /* The flags of a message that is enqueued without a look at its fields. */
 #define SIMPLE_FLAGS (RP_MESSAGE_FINAL | RP_MESSAGE_HEADERS)
-/* The work of enqueueing one message on the slow path. */
-#define ENQUEUE_WORK 16
-#define GROUP_CHECK_WORK 8
 /* A named group leaves this fraction of its own size free below the default limits. */
 #define GROUP_HEADROOM_DIVISOR 3
 
@@ -436,7 +433,7 @@ static enum rp_qstatus check_groups(
 
 		if (digest)
 			group_depth_subtract(s, digest, rp_message_size(&m));
-		work_spend(s->qs, GROUP_CHECK_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 	}
 	return status;
 }
@@ -705,7 +702,7 @@ enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_qu
 	result->flags = head->flags & RP_QUEUE_PUBLISH_WANT_IDS ? FRAME_RESULT_IDS : 0;
 	if (is_slow) {
 		enqueue_each(s, batch, head->flags, born_ns, result);
-		work_spend(s->qs, (uint64_t)head->count * ENQUEUE_WORK);
+		work_spend(s->qs, (uint64_t)head->count * RP_COST_ITEM);
 	} else {
 		backlog_append(s, s->queue->next_id, batch, head->count, born_ns);
 		s->queue->next_id += head->count;
@@ -823,7 +820,6 @@ enum rp_qstatus publish_task(struct state *s, uint64_t node, struct rp_span body
 
 	result->first_id = s->queue->next_id;
 	enqueue_message(s, &m, body, /* flags= */ 0, s->qs->now_ns - age_ns);
-	work_spend(s->qs, ENQUEUE_WORK);
 	if (s->queue->roles->trace_count > 0)
 		trace_enqueued(s, result->first_id, node);
 	return RP_Q_OK;

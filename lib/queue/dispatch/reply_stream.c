@@ -26,12 +26,6 @@
 #define SMALL_CHUNKS_BYTES 4096
 /* An empty inbox keeps a table of up to 2 to this power chains for its next job. */
 #define INBOX_TABLE_BITS_MAX 8
-/* The work of ending a job without a worker, which includes the call to the job's queue. */
-#define FINAL_CHUNK_WORK 48
-#define DEPARTURE_WORK 8
-#define REPLY_FREE_WORK 3
-#define REPLY_EXPIRE_WORK 2
-#define CHUNK_ROUTE_WORK 2
 /* A worker that keeps to its window leaves less than this unwritten, besides one chunk. */
 #define WINDOWED_BYTES_MAX (4 * RP_CHUNK_CREDIT_BYTES)
 /*
@@ -210,12 +204,12 @@ bool replies_free(struct state *s)
 	/* The cursor of route_waiting() must not point to a run that is freed below. */
 	replies->routing = NULL;
 	while (!rp_list_empty(&replies->all) && work_is_left(s->qs)) {
-		work_spend(s->qs, REPLY_FREE_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 		reply_free(rp_list_entry(replies->all.next, struct reply_stream, link));
 	}
 	replies_gather(replies);
 	while (!rp_list_empty(&replies->unrouted) && work_is_left(s->qs)) {
-		work_spend(s->qs, REPLY_FREE_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 		n = replies_pop_unrouted(replies);
 		chunks_discard(s, rp_list_entry(n, struct run, link));
 	}
@@ -382,7 +376,7 @@ void replies_expire(struct rp_queues *qs)
 			queue_timer_by(qs, &qs->sweep, qs->now_ns + 1);
 			return;
 		}
-		work_spend(qs, REPLY_EXPIRE_WORK);
+		work_spend(qs, RP_COST_ITEM);
 		/* The queue may be idle without this reply stream, and a step checks that. */
 		queue_wake(qs, oldest->owner->queue);
 		reply_free(oldest);
@@ -504,7 +498,7 @@ static void route_waiting(struct state *s)
 			rp_list_remove(&run->link);
 			consumer_add_chunks(requester, run, /* is_passed= */ false);
 		}
-		work_spend(s->qs, CHUNK_ROUTE_WORK);
+		work_spend(s->qs, RP_COST_STEP);
 	}
 	replies->routing = NULL;
 }
@@ -534,7 +528,7 @@ static void add_final_chunk(
 		chunk.value = (struct rp_span){(const uint8_t *)text, strlen(text)};
 	}
 	add_chunk(reply, &chunk);
-	work_spend(reply->owner->qs, FINAL_CHUNK_WORK);
+	work_spend(reply->owner->qs, RP_COST_ITEM);
 	reply->outcome = outcome;
 }
 
@@ -623,7 +617,7 @@ void replies_expire_chunks(struct state *s)
 			reply_fail(reply, RP_QUEUE_CANCELLED);
 		rp_list_remove(&oldest->link);
 		chunks_discard(s, oldest);
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 	}
 }
 
@@ -653,7 +647,7 @@ static void departure_visit(struct departure *departure, struct reply_stream *re
 	departure->key_bytes = reply->key_bytes + 1;
 	if (!reply_is_live(reply) || pools_find_requester(s, reply_key(reply)))
 		return;
-	work_spend(s->qs, FINAL_CHUNK_WORK);
+	work_spend(s->qs, RP_COST_ITEM);
 	/* A requester that has left for good needs no final chunk. Any other may return for it. */
 	if (departure->abandons) {
 		reply->outcome = RP_QUEUE_CANCELLED;
@@ -677,7 +671,7 @@ static void cancel_orphans(struct state *s)
 			departure_visit(s->replies.departures, reply);
 		else
 			departure_free(s);
-		work_spend(s->qs, DEPARTURE_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 	}
 }
 

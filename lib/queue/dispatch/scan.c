@@ -14,15 +14,6 @@
 
 /* The number of messages that one purge or search visits. Other commands run in between. */
 #define VISITS_MAX 4096
-/* RP_QUEUE_STAT visits this many messages for one unit of work. */
-#define STAT_VISITS_PER_WORK 4
-#define CANCEL_WORK 4
-#define SEQUENCE_LOOKUP_WORK 4
-
-/* Work in the units of work_spend(). */
-#define KEY_BYTES_PER_WORK 16
-/* Matching a byte of a pattern costs about as much as matching this many bytes of a key. */
-#define PATTERN_BYTE_WEIGHT 4
 
 /*
  * Prepares the visit of a message. Returns RP_Q_OK, or interrupts the command and returns
@@ -61,9 +52,9 @@ static bool apply_filter(struct state *s, const struct log_ref *r, struct rp_spa
 	key = log_summary(r).key;
 	for (struct rp_span rest = filter; rest.data;) {
 		struct rp_span pattern = rp_subject_cut(&rest, ' ');
-		size_t compared_bytes = PATTERN_BYTE_WEIGHT * pattern.length + key.length;
+		size_t compared_bytes = pattern.length + key.length;
 
-		work_spend(s->qs, 1 + compared_bytes / KEY_BYTES_PER_WORK);
+		work_spend(s->qs, RP_COST_STEP + rp_cost_parse(compared_bytes));
 		if (rp_subject_matches(pattern, key))
 			return true;
 	}
@@ -171,12 +162,11 @@ enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
 		/* The outcomes of tasks must not hide the oldest messages. */
 		if (log_desc(&r)->state == DESC_KEPT) {
 			log_pass_outcomes(&r);
-			work_spend(s->qs, 1);
+			work_spend(s->qs, RP_COST_STEP);
 			continue;
 		}
 		progress.visited++;
-		if (progress.visited % STAT_VISITS_PER_WORK == 0)
-			work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		stat_message(s, &r, filter, &progress);
 	}
 	stat_totals(s, filter, progress.count, &progress.stat);
@@ -223,7 +213,6 @@ uint64_t scan_id_of_sequence(struct state *s, uint64_t sequence)
 	const struct rp_queue_search search = {.sequence = sequence, .mode = RP_QUEUE_SEARCH_EXACT};
 	struct log_ref r;
 
-	work_spend(s->qs, SEQUENCE_LOOKUP_WORK);
 	return search_seek(&s->backlog.log, &search, 0, &r) ? log_id(&r) : 0;
 }
 
@@ -264,7 +253,7 @@ enum rp_qstatus scan_search(struct state *s, struct rp_span body)
 		progress.visited++;
 		log_pass_outcomes(&r);
 		progress.next_id = log_id(&r) + 1;
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		matches = apply_filter(s, &r, filter);
 		if (!matches)
 			continue;
@@ -314,7 +303,7 @@ static bool purge_item(struct state *s, const struct log_ref *r, uint8_t act, st
 		if (log_desc(r)->state != DESC_KEPT)
 			return false;
 		backlog_forget_task(s, r, RP_QUEUE_PURGED);
-		work_spend(s->qs, CANCEL_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 		return true;
 	}
 	matches = apply_filter(s, r, filter);
@@ -370,7 +359,7 @@ enum rp_qstatus scan_purge(struct state *s, struct rp_span body, struct frame_re
 			return status;
 		progress.visited++;
 		remaining.first_id = log_id(&r) + 1;
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		is_purged = purge_item(s, &r, in->act, filter);
 		if (is_purged)
 			progress.count++;
@@ -401,14 +390,14 @@ void scan_remove(struct state *s, uint64_t age_ns)
 		if (log_desc(&r)->is_task) {
 			message_revoke(s, &r);
 			backlog_forget_task(s, &r, RP_QUEUE_PURGED);
-			work_spend(s->qs, CANCEL_WORK);
+			work_spend(s->qs, RP_COST_ITEM);
 			progress.count++;
 		} else if (message_is_stored(&r)) {
 			message_revoke(s, &r);
 			backlog_discard(s, &r, RP_QUEUE_PURGED);
 			progress.count++;
 		}
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 	}
 	/* A queue without older messages is probably the new queue, which keeps its window. */
 	if (age_ns > 0 && progress.count == 0)
@@ -435,7 +424,7 @@ enum rp_qstatus scan_cancel(struct state *s, struct rp_span body, struct frame_r
 			break;
 		job_fail(e, RP_QUEUE_CANCELLED);
 		progress.count++;
-		work_spend(s->qs, CANCEL_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 		if (!ref->job_id && !work_is_left(s->qs)) {
 			progress_save(s, &progress);
 			return RP_Q_STALL;

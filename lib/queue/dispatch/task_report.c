@@ -19,9 +19,6 @@
 /* The limits of a page of a listing. */
 #define LIST_VISITS_MAX 1024
 #define LIST_BYTES_MAX 16384
-/* Work in the units of work_spend(). */
-#define REPORT_WORK 4
-#define REPORT_BYTES_PER_WORK 256
 
 /*
  * Completes the failure of a task that only waits for its input, and moves `r` to the outcome.
@@ -74,7 +71,7 @@ static void append_report(struct state *s, const struct rp_task_report *report)
 	out = rp_span_write(out, report->code);
 	out = rp_span_write(out, report->reason);
 	rp_span_write(out, report->result);
-	work_spend(s->qs, REPORT_WORK + bytes / REPORT_BYTES_PER_WORK);
+	work_spend(s->qs, RP_COST_ITEM + rp_cost_copy(bytes));
 }
 
 /* Returns true for an outcome whose value is the reason of its error. */
@@ -320,7 +317,7 @@ enum rp_qstatus task_execute_list(struct state *s, struct rp_span body)
 			}
 			next.rows_left--;
 		}
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		more = log_next(&s->backlog.log, &r);
 	}
 	next.next_id = more ? log_id(&r) : 0;

@@ -126,7 +126,7 @@ static struct consumer *match_idle_consumer(
 
 		if (!c)
 			return NULL;
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		*list = list_to_try(lists, c);
 		if (*list)
 			return c;
@@ -198,7 +198,7 @@ static void candidates_search(struct state *s, struct candidates *found,
 
 			if (found->count == CANDIDATES_MAX)
 				return;
-			work_spend(s->qs, 1);
+			work_spend(s->qs, RP_COST_STEP);
 			if (is_candidate(list, c))
 				candidates_add(found, c);
 		}

@@ -15,10 +15,6 @@
 #define MERGE_KEYS_MAX 512
 /* A longer time in a frame could overflow the clock. */
 #define WINDOW_NS_MAX (1ull << 61)
-/* The work of adding or freeing a key, which misses the cache in a large window. */
-#define KEY_WORK 6
-/* The work of encoding a key, and of storing and sending it with the next batch. */
-#define STORED_KEY_WORK 8
 /* Names stay only while their tenant could still grow by this multiple of their size. */
 #define NAMES_HEADROOM 2
 /* A message's name comes from a header, and therefore cannot start with a line feed. */
@@ -184,7 +180,7 @@ void dedup_store(struct state *s)
 	while (d->unstored && work_is_left(s->qs)) {
 		s->qs->journal->key_add(s, d->unstored);
 		d->unstored = d->unstored->next;
-		work_spend(s->qs, STORED_KEY_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 	}
 }
 
@@ -243,7 +239,7 @@ bool dedup_merge(struct state *s, struct rp_span keys, uint64_t age_ns)
 		key = span_take(&keys, head->key_bytes);
 		if (!key || head->key_bytes == 0 || head->left_ns > WINDOW_NS_MAX)
 			return false;
-		work_spend(s->qs, KEY_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 		/* The key may have expired while its command was on the way. */
 		if (head->left_ns > age_ns)
 			dedup_add_name(s, (struct rp_span){key, head->key_bytes},
@@ -257,7 +253,7 @@ bool dedup_fini(struct state *s)
 	while (s->dedup.oldest) {
 		if (!work_is_left(s->qs))
 			return false;
-		work_spend(s->qs, KEY_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 		drop_oldest(s);
 	}
 	rp_hmap_free(&s->dedup.by_key);
@@ -283,7 +279,7 @@ bool dedup_expire(struct state *s, uint64_t now_ns)
 		if (!work_is_left(s->qs))
 			return false;
 		displace_oldest(s, now_ns);
-		work_spend(s->qs, KEY_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 	}
 	/* An empty window needs no hash table. */
 	if (!d->oldest)

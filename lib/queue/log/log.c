@@ -8,6 +8,7 @@
 
 #include <base/util/assert.h>
 #include <model/name_hash.h>
+#include <base/util/cost.h>
 #include <queue/log/log.h>
 
 /* The first segment is small, so that a queue with a few messages is cheap. */
@@ -25,10 +26,6 @@
 #define PLACES_EXTRA 7
 /* A segment is compacted if its live messages need at most this share of the segment. */
 #define COMPACT_SHARE 4
-/* The bytes that count as one unit of work when they are freed or copied, and the descriptors. */
-#define FREE_BYTES_PER_WORK 512
-#define COPY_BYTES_PER_WORK 256
-#define DESCS_PER_WORK 4
 /* The value of segment.swept that equals no `data_bytes`. */
 #define NEVER_SWEPT INT32_MAX
 
@@ -668,7 +665,7 @@ bool log_compact(struct log *log, struct memory *m, int64_t *work_left)
 
 		if (*work_left <= 0)
 			return false;
-		*work_left -= 1;
+		*work_left -= RP_COST_STEP;
 		log->compacted++;
 		if (!segment_is_sparse(s))
 			continue;
@@ -677,8 +674,8 @@ bool log_compact(struct log *log, struct memory *m, int64_t *work_left)
 			s->swept = s->data_bytes;
 			log->shrinkable = true;
 		} else if (s->live > 0) {
-			*work_left -= s->size / FREE_BYTES_PER_WORK + s->count / DESCS_PER_WORK +
-				      s->live_bytes / COPY_BYTES_PER_WORK;
+			*work_left -=
+				rp_cost_copy(s->size + s->live_bytes) + s->count * RP_COST_STEP;
 			log_shrink(log, m, position);
 		} else {
 			segment_remove(log, m, position);
@@ -697,7 +694,8 @@ bool log_discard(struct log *log, struct memory *m, int64_t *work_left)
 	while (log->count > 0) {
 		if (*work_left <= 0)
 			return false;
-		*work_left -= 1 + log->segments[log->count - 1]->data_bytes / FREE_BYTES_PER_WORK;
+		*work_left -=
+			RP_COST_STEP + rp_cost_copy(log->segments[log->count - 1]->data_bytes);
 		segment_remove(log, m, log->count - 1);
 	}
 	log_free(log, m);

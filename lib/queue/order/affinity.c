@@ -102,7 +102,7 @@ bool affinity_expire(struct state *s)
 			return true;
 		if (!work_is_left(s->qs))
 			return false;
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		affinity_forget_oldest(s);
 	}
 	rp_hmap_free(&table->by_hash);

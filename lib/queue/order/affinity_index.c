@@ -16,10 +16,6 @@
 /* A key takes this many strands to its new owner. Each other strand follows when it is found. */
 #define MOVED_STRANDS_MAX 32
 
-/* Work in the units of work_spend(). */
-#define INDEX_JOB_WORK 6
-#define STRAND_MOVE_WORK 4
-
 /* ---- The orders of the trees ---- */
 
 /* A position in any of the trees. */
@@ -118,7 +114,7 @@ static void strand_move(struct state *s, struct affinity_job *job, uint64_t owne
 {
 	strand_unfile(s->affinity_index, job);
 	strand_file(s->affinity_index, job, owner);
-	work_spend(s->qs, STRAND_MOVE_WORK);
+	work_spend(s->qs, RP_COST_ITEM);
 }
 
 static uint64_t owner_of_consumer(const struct consumer *c)
@@ -180,7 +176,7 @@ static void index_insert(const struct entry *e, const struct log_ref *r)
 	struct index_place place;
 	struct rp_span key;
 
-	work_spend(s->qs, INDEX_JOB_WORK);
+	work_spend(s->qs, RP_COST_ITEM);
 	if (e->kind != ENTRY_JOB)
 		return;
 	key = job_affinity_key(r);
@@ -245,7 +241,7 @@ void affinity_index_remove(struct entry *e)
 			strand_file(index, next, job->owner);
 	}
 	memory_free(s->memory, job, sizeof(*job));
-	work_spend(s->qs, INDEX_JOB_WORK);
+	work_spend(s->qs, RP_COST_ITEM);
 }
 
 void affinity_index_expire(struct state *s)

@@ -105,7 +105,7 @@ enum rp_qstatus group_depths_catch_up(struct state *s)
 		}
 		depths->counted_id = log_id(&r) + 1;
 		visited++;
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 	}
 	return RP_Q_OK;
 }
@@ -132,7 +132,7 @@ bool group_depths_fini(struct state *s)
 	while (!rp_list_empty(&depths->all)) {
 		if (!work_is_left(s->qs))
 			return false;
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		group_depth_free(s, rp_list_entry(depths->all.next, struct group_depth, link));
 	}
 	rp_hmap_free(&depths->by_digest);

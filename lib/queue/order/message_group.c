@@ -12,9 +12,6 @@
 #define GROUPS_MIN 256
 /* The number of groups that message_groups_largest() compares. */
 #define COMPARED_MAX 256
-/* Among this many groups, a new group and its ready list miss the cache a dozen times. */
-#define MANY_GROUPS 4096
-#define CACHE_MISS_WORK 64
 
 struct message_group *message_group_find(const struct state *s, uint64_t digest)
 {
@@ -57,8 +54,6 @@ static struct message_group *message_group_new(struct state *s, uint64_t digest)
 	rp_list_init(&g->lists);
 	rp_list_push_back(&s->message_groups->by_size[0], &g->by_size);
 	rp_hmap_add(&s->message_groups->by_digest, &g->by_digest, digest);
-	if (s->message_groups->by_digest.count > MANY_GROUPS)
-		work_spend(s->qs, CACHE_MISS_WORK);
 	return g;
 }
 

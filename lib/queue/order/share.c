@@ -27,9 +27,6 @@
 #define IDLE_ACCOUNTS_MAX 4096u
 #define IDLE_ACCOUNT_NS (600 * RP_NS_PER_S)
 
-/* Work in the units of work_spend(). */
-#define CLAIM_WORK 2
-
 /* ---- The table ---- */
 
 static struct shares *shares_new(struct state *s)
@@ -70,7 +67,7 @@ static void account_free(struct state *s, struct share_account *account)
 	rp_hmap_delete(&shares->by_list, &account->by_list);
 	rp_list_remove(&account->link);
 	memory_free(s->memory, account, sizeof(*account));
-	work_spend(s->qs, 1);
+	work_spend(s->qs, RP_COST_STEP);
 }
 
 /* Finds or creates the account of a list. A new account is idle. */
@@ -223,7 +220,6 @@ static struct share_account *share_join(struct state *s, struct ready_list *list
 		s->shares = shares_new(s);
 	account = list->account ? list->account : account_open(s, list);
 	account_update(s, account);
-	work_spend(s->qs, CLAIM_WORK);
 	if (list->account)
 		return account;
 	if (account_is_idle(account)) {

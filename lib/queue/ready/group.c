@@ -8,9 +8,6 @@
 #include <queue/ready/group.h>
 #include <queue/state.h>
 
-/* Work in the units of work_spend(). */
-#define GROUP_FREE_WORK 2
-
 /* Builds the scratch key under which the group with a name is found. */
 static void key_of_group(struct state *s, struct rp_span name)
 {
@@ -179,7 +176,7 @@ bool groups_expire(struct state *s)
 		has_empty_group = true;
 		if (!group_is_expendable(g) || !work_is_left(s->qs))
 			continue;
-		work_spend(s->qs, GROUP_FREE_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 		group_free(g);
 		/* A step frees the group's pool. */
 		queue_wake(s->qs, s->queue);
@@ -192,7 +189,7 @@ bool groups_fini(struct state *s)
 	while (!rp_list_empty(&s->groups)) {
 		if (!work_is_left(s->qs))
 			return false;
-		work_spend(s->qs, GROUP_FREE_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 		group_free(rp_list_entry(s->groups.next, struct consumer_group, link));
 	}
 	return true;

@@ -9,10 +9,6 @@
 #include <queue/ready/pool.h>
 #include <queue/state.h>
 
-/* Work in the units of work_spend(). */
-#define HOOK_WORK 2 /* Adding a hook to a trie, or removing one. */
-#define CAPABILITY_BYTES_PER_WORK 16u
-
 /* ---- Hooks ---- */
 
 static bool is_blank_byte(uint8_t byte)
@@ -62,7 +58,7 @@ static void hooks_add(struct state *s, struct vector *hooks, struct trie **root,
 			part = without_blanks(part);
 		hook->owner = owner;
 		trie_add(s->client_memory, root, hook, part, mode);
-		work_spend(s->qs, HOOK_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 	}
 }
 
@@ -70,7 +66,7 @@ static void hooks_remove(struct state *s, struct vector *hooks, struct trie **ro
 {
 	for (size_t at = 0; at < hooks->length; at += sizeof(struct trie_hook)) {
 		trie_remove(s->client_memory, root, (struct trie_hook *)(hooks->data + at));
-		work_spend(s->qs, HOOK_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 	}
 	vector_free(s->client_memory, hooks);
 }
@@ -176,7 +172,7 @@ uint32_t filters_match(struct state *s, const struct rp_message *m)
 	if (!s->pools.filters)
 		return 0;
 	visited = trie_match(s->pools.filters, m->key, on_filter_found, &search);
-	work_spend(s->qs, visited);
+	work_spend(s->qs, visited * RP_COST_STEP);
 	return search.count;
 }
 
@@ -320,7 +316,7 @@ bool pool_compare_needs(struct state *s, const struct pool *p, const struct rp_m
 {
 	if (!needs)
 		return true;
-	work_spend(s->qs, needs->need_count * (1 + p->cap_bytes / CAPABILITY_BYTES_PER_WORK));
+	work_spend(s->qs, needs->need_count * (RP_COST_STEP + rp_cost_parse(p->cap_bytes)));
 	return rp_meta_is_met(needs, keyed_tail(&p->keyed, p->cap_bytes));
 }
 
@@ -361,7 +357,7 @@ static bool visit_capable_pools(struct state *s, const struct trie *capability,
 	rp_list_foreach (n, &capability->exact) {
 		struct pool *p = rp_list_entry(n, struct trie_hook, link)->owner;
 
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		/* A consumer may name a capability twice. */
 		if (p == previous)
 			continue;
@@ -393,7 +389,7 @@ bool pools_find(struct state *s, const struct filter *f, const struct rp_meta *n
 	if (rarest)
 		return visit_capable_pools(s, rarest, needs, fn, ctx);
 	rp_list_foreach (n, &set->all) {
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		if (fn(s, rp_list_entry(n, struct pool, sibling), ctx))
 			return true;
 	}

@@ -33,15 +33,6 @@
 /* The most ids that are checked for each new id. */
 #define IDS_PRUNE_STEPS 4
 
-/* Work in the units of work_spend(). */
-#define LIST_FREE_WORK 2
-#define GROUP_OPEN_WORK 4
-#define LIST_OPEN_WORK 3
-#define LIST_LINK_WORK 2
-#define FILTERS_PER_WORK 16
-#define POOL_DISSOLVE_WORK 8
-#define REJECTOR_BYTES_PER_WORK 256
-
 /* ---- A list's key ---- */
 
 /*
@@ -263,7 +254,7 @@ static void edge_free(struct state *s, struct edge *edge)
 	rp_list_remove(&edge->at_pool);
 	memory_free(s->memory, edge, sizeof(*edge));
 	s->ready.edge_count--;
-	work_spend(s->qs, 1);
+	work_spend(s->qs, RP_COST_STEP);
 }
 
 static struct edge *edge_at_list(const struct rp_list *n)
@@ -309,7 +300,7 @@ static void list_free(struct state *s, struct ready_list *list)
 	for (uint32_t i = 0; i < list_filter_count(list); i++)
 		filter_release(s, list_filters(list)[i]);
 	keyed_free(s, &list->keyed, sizeof(*list));
-	work_spend(s->qs, LIST_FREE_WORK);
+	work_spend(s->qs, RP_COST_ITEM);
 }
 
 void ready_activate(struct state *s, struct ready_list *list)
@@ -363,7 +354,7 @@ static void reactivate_best(struct state *s, struct ranks *tree)
 	list = RP_CONTAINER_OF(best, struct ready_list, rank);
 	ready_deactivate(s, list);
 	ready_activate(s, list);
-	work_spend(s->qs, 1);
+	work_spend(s->qs, RP_COST_STEP);
 }
 
 void ready_retry_starved(struct state *s)
@@ -426,7 +417,7 @@ void ready_recheck_limit(struct state *s, struct message_group *g)
 	g->is_limited = false;
 	rp_list_foreach (n, &g->lists) {
 		ready_activate(s, list_of_place(n));
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 	}
 }
 
@@ -446,7 +437,7 @@ static void recheck_next_limit(struct state *s)
 	struct ready_list *list = rp_list_entry(s->ready.next_limit_check, struct ready_list, link);
 
 	s->ready.next_limit_check = list->link.next;
-	work_spend(s->qs, 1);
+	work_spend(s->qs, RP_COST_STEP);
 	if (list->group)
 		ready_recheck_limit(s, list->group);
 }
@@ -533,7 +524,7 @@ static void ids_remove(struct state *s, struct ready_list *list, size_t at)
 	if (at < last)
 		ids_place(list, at, ids_of(list)[last]);
 	vector_trim(s->memory, &list->ids);
-	work_spend(s->qs, 1);
+	work_spend(s->qs, RP_COST_STEP);
 }
 
 /*
@@ -699,10 +690,9 @@ void ready_add(struct state *s, const struct log_ref *r, const struct rp_meta *n
 		g = message_group_open(s, &schedule);
 		if (!old)
 			s->ready.scheduled_count++;
-		work_spend(s->qs, GROUP_OPEN_WORK);
 	}
 	list = list_open(s, &m, e, needs, priority, g);
-	work_spend(s->qs, LIST_OPEN_WORK);
+	work_spend(s->qs, RP_COST_ITEM);
 	if (list == old)
 		return;
 
@@ -747,7 +737,7 @@ static void edge_new(struct state *s, struct pool *p, struct ready_list *list)
 	rp_list_push_back(&p->edges, &edge->at_pool);
 	s->ready.edge_count++;
 	ready_activate(s, list);
-	work_spend(s->qs, 1);
+	work_spend(s->qs, RP_COST_STEP);
 }
 
 /* A pool_visitor that connects every pool to the list at `ctx`. */
@@ -781,7 +771,7 @@ static void edge_activate(struct state *s, struct edge *edge)
 	rp_list_remove(&edge->at_list);
 	rp_list_push_back(&edge->list->active, &edge->at_list);
 	ready_activate(s, edge->list);
-	work_spend(s->qs, 1);
+	work_spend(s->qs, RP_COST_STEP);
 }
 
 /* Moves an edge to pool.edges or pool.rejected. */
@@ -824,7 +814,7 @@ static void list_link(struct state *s, struct ready_list *list)
 	/* The list's rejectors may be the only consumers that are left. */
 	if (list->rejector_bytes > 0)
 		list_move(list, &s->ready.reviews);
-	work_spend(s->qs, LIST_LINK_WORK + list_filter_count(list));
+	work_spend(s->qs, RP_COST_ITEM + list_filter_count(list) * RP_COST_STEP);
 }
 
 /* Returns true if a filter accepts the messages of a list. */
@@ -856,7 +846,7 @@ static void pool_link_next(struct state *s, struct pool *p)
 	struct ready_list *list = rp_list_entry(p->next_to_link, struct ready_list, link);
 
 	p->next_to_link = list->link.next;
-	work_spend(s->qs, 1 + list_filter_count(list) / FILTERS_PER_WORK);
+	work_spend(s->qs, RP_COST_STEP * (1 + list_filter_count(list)));
 	/* list_link() will find the pool, or has found it. */
 	if (!list_is_linked(list) || list->serial > p->serial)
 		return;
@@ -1023,14 +1013,14 @@ bool ready_fini(struct state *s)
 	while (!rp_list_empty(&s->ready.all)) {
 		if (!work_is_left(s->qs))
 			return false;
-		work_spend(s->qs, LIST_FREE_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 		list_free(s, rp_list_entry(s->ready.all.next, struct ready_list, link));
 	}
 	/* Every pool was woken when it lost its last member or its group. */
 	while (!rp_list_empty(&s->pools.woken)) {
 		if (!work_is_left(s->qs))
 			return false;
-		work_spend(s->qs, POOL_DISSOLVE_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 		pool_dissolve_next(s, pool_of_work(s->pools.woken.next));
 	}
 	return true;
@@ -1135,7 +1125,7 @@ static bool list_enforce_limit(struct state *s, struct ready_list *list)
 		struct ready_list *other = list_of_place(n);
 		struct log_ref r;
 
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		if (!lists_are_siblings(s, list, other) || other->rank.id > list->rank.id)
 			continue;
 		/* The other rank may be out of date, so the list's real first message decides. */
@@ -1172,7 +1162,7 @@ static struct ready_list *list_overtaken(
 	rp_list_foreach (n, &list->group->lists) {
 		struct ready_list *other = list_of_place(n);
 
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		if (other->rank.id >= list->rank.id || !lists_are_siblings(s, list, other))
 			continue;
 		if (turn_before(list->rank.turn, other->rank.turn) && pool_takes(s, p, other))
@@ -1209,7 +1199,7 @@ static void siblings_move_back(
 	rp_list_foreach (n, &list->group->lists) {
 		struct ready_list *other = list_of_place(n);
 
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		if (other == list) {
 			list_set_turn(s, list, turn);
 			continue;
@@ -1262,7 +1252,7 @@ static bool edges_reach_sound_worker(struct state *s, const struct rp_list *edge
 	const struct rp_list *n;
 
 	rp_list_foreach (n, edges) {
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		if (edge_at_list(n)->pool->health.sound_count > 0)
 			return true;
 	}
@@ -1307,7 +1297,7 @@ static void choice_compare(struct state *s, struct choice *choice, struct edge *
 
 			if (list_avoids(s, list, c)) {
 				work_spend(
-					s->qs, 1 + list->rejector_bytes / REJECTOR_BYTES_PER_WORK);
+					s->qs, RP_COST_STEP + rp_cost_copy(list->rejector_bytes));
 				continue;
 			}
 			if (!choice->consumer || consumer_is_preferred(s, c, choice->consumer)) {
@@ -1340,7 +1330,7 @@ static struct choice list_compare_consumers(struct state *s, struct ready_list *
 		} else {
 			edge_wait(edge);
 		}
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		if (choice.count == CHOICE_WIDTH || !work_is_left(s->qs))
 			break;
 	}

@@ -9,13 +9,6 @@
 #include <queue/redelivery/marks.h>
 #include <queue/redelivery/requeue.h>
 
-/* Work in the units of work_spend(). */
-#define RECORD_WORK 2
-#define RESTORE_ENTRY_WORK 8
-#define RESTORE_DESCS_PER_WORK 4
-#define DETACH_WORK 1
-#define DETACH_DESCS_PER_WORK 4
-
 /* ---- Computing marks ---- */
 
 static union mark_wait retry_wait(enum wait_kind kind, uint64_t born_ns, uint64_t until_ns)
@@ -126,7 +119,7 @@ static void run_record(struct run *run)
 		/* A failover ends a job that has been delivered, so a job needs no wait. */
 		if (!e || e->kind != ENTRY_JOB)
 			s->qs->journal->record(s, &r);
-		work_spend(s->qs, RECORD_WORK);
+		work_spend(s->qs, RP_COST_STEP);
 	}
 }
 
@@ -242,7 +235,7 @@ static void restore_entry(
 	else
 		entry_ready_at(e, until_ns);
 	entry_mark(e);
-	work_spend(s->qs, RESTORE_ENTRY_WORK);
+	work_spend(s->qs, RP_COST_ITEM);
 }
 
 /* Returns the wait of a message in a borrowed log. A job or a parked message has none. */
@@ -299,8 +292,7 @@ bool marks_restore(struct state *s, uint64_t *id, bool has_handover)
 			queue_wake(s->qs, s->queue);
 			return false;
 		}
-		if (r.index % RESTORE_DESCS_PER_WORK == 0)
-			work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		if (log_desc(&r)->state == DESC_SETTLED)
 			continue;
 		is_restored = restore_marked(s, &r, has_handover);
@@ -328,13 +320,11 @@ bool marks_detach(struct state *s)
 			s->backlog.detach_id = log_id(&r);
 			return false;
 		}
-		if (r.index % DETACH_DESCS_PER_WORK == 0)
-			work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		if (!r.segment->is_marked) {
 			r.index = r.segment->count - 1;
 		} else if (desc->has_wait && desc->state != DESC_READY) {
 			log_store_mark(log, &r, message_mark(&r));
-			work_spend(s->qs, DETACH_WORK);
 		}
 	}
 	log_forget_owner(log);

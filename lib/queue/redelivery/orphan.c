@@ -14,7 +14,6 @@
 
 /* A dispatcher is at most one gap, and the events that are on their way, ahead of a client. */
 #define UNSEEN_EVENTS_MAX ((EVENT_GAP_MAX + EVENT_GAP_MIN) / RP_QUEUE_EVENT_STRIDE)
-#define ADOPT_WORK 8
 
 bool orphan_belongs_to(const struct entry *e, const uint8_t uuid[RP_UUID_BYTES])
 {
@@ -47,7 +46,7 @@ void orphan_adopt(struct consumer *c, struct entry *e)
 		queue_timer_by(qs, &c->timer, qs->now_ns + left_ns);
 	consumer_update_credit(c);
 	TRACE(c->owner, e->id, 1, .step = "taken over", .consumer = c, .deliveries = e->deliveries);
-	work_spend(qs, ADOPT_WORK);
+	work_spend(qs, RP_COST_ITEM);
 }
 
 /*
@@ -80,7 +79,7 @@ static void send_revocations(struct consumer *c, uint32_t worker)
 			revoke_orphan_at(c, r->id, (struct rp_span){r->key, r->key_bytes});
 		if (r->worker == worker || r->until_ns <= s->qs->now_ns)
 			task_revocation_free(s, r);
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 	}
 }
 
@@ -93,7 +92,7 @@ static struct consumer *attached_worker(const struct entry *e)
 	rp_list_foreach (n, &s->consumers.all) {
 		struct consumer *c = rp_list_entry(n, struct consumer, link);
 
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		if (consumer_is_attached(c) && orphan_belongs_to(e, c->uuid))
 			return c;
 	}
@@ -151,7 +150,7 @@ static void orphan_call_roll(struct consumer *c, struct entry *e)
 	entry_record(e);
 	consumer_call_roll(c, e->id);
 	consumer_update_credit(c);
-	work_spend(c->owner->qs, ADOPT_WORK);
+	work_spend(c->owner->qs, RP_COST_ITEM);
 }
 
 /* Works as orphans_claim() for one orphan. The entry may be freed. */

@@ -17,8 +17,6 @@
 #include <queue/redelivery/requeue.h>
 #include <queue/state.h>
 
-/* The work of requeueing one message. */
-#define REQUEUE_WORK 16
 /* The backoff of a message that every consumer has rejected. */
 #define REJECTED_NS_MIN RP_NS_PER_S
 #define REJECTED_NS_MAX (60 * RP_NS_PER_S)
@@ -28,12 +26,6 @@
 #define TASK_BACKOFF_DOUBLINGS_MAX 7u
 /* Recalls form a series if they are at most this many accept_ns, plus dead_after_ns, apart. */
 #define RECALL_SERIES_PERIODS 3
-
-/* Work in the units of work_spend(). */
-#define REVIEW_WORK 4
-#define RUN_FAIL_WORK 2
-#define CONSUMER_FORGET_WORK 16
-#define CONSUMER_FREE_WORK 4
 
 /* ---- Taking a message from its consumer ---- */
 
@@ -123,7 +115,7 @@ void consumers_review_list(struct state *s, struct ready_list *list)
 	/* Only a list with rejectors is reviewed, and only an entry can have rejectors. */
 	RP_ASSERT(log_desc(&r)->state == DESC_ENTRY);
 	e = log_desc(&r)->owner;
-	work_spend(s->qs, REVIEW_WORK);
+	work_spend(s->qs, RP_COST_ITEM);
 
 	/* A job waits for a new worker until its deadline. */
 	if (e->kind == ENTRY_JOB) {
@@ -516,7 +508,7 @@ static bool run_fail(struct run *run, uint64_t id, enum failure why, bool was_on
 			consumer_release(e, revoke);
 			requeue_failed(c, e, why, was_only_message);
 		}
-		work_spend(s->qs, REQUEUE_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 		if (frees_run)
 			return true;
 		/* return_runs() relies on whole runs for the order of the messages. */
@@ -588,7 +580,7 @@ void consumer_check_ack_timeout(struct consumer *c)
 			queue_timer_by(qs, &c->timer, qs->now_ns);
 			return;
 		}
-		work_spend(qs, 1);
+		work_spend(qs, RP_COST_STEP);
 		n = n->next;
 		if (!run_can_time_out(run))
 			continue;
@@ -669,7 +661,7 @@ static bool fail_all_runs(struct consumer *c)
 			chunks_reroute(run, c->failure);
 		else
 			run_free(run);
-		work_spend(c->owner->qs, RUN_FAIL_WORK);
+		work_spend(c->owner->qs, RP_COST_ITEM);
 	}
 	return true;
 }
@@ -705,7 +697,7 @@ static bool return_runs(struct consumer *c)
 				/* was_only_message= */ false);
 			STATE_COUNT(s, returns, unacked_before - c->unacked);
 		}
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 	}
 }
 
@@ -822,7 +814,7 @@ bool consumers_fini(struct state *s)
 	while (!rp_list_empty(&s->consumers.all)) {
 		if (!work_is_left(s->qs))
 			return false;
-		work_spend(s->qs, CONSUMER_FORGET_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 		consumer_forget(consumers_first(s));
 	}
 	while (!rp_list_empty(leaving)) {
@@ -830,7 +822,7 @@ bool consumers_fini(struct state *s)
 
 		if (!work_is_left(s->qs))
 			return false;
-		work_spend(s->qs, CONSUMER_FREE_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 		if (rp_list_empty(&c->runs))
 			consumer_free(c);
 		else

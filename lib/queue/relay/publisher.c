@@ -35,15 +35,10 @@
  */
 #define TENANT_WINDOW 2048
 #define QUEUE_WINDOW_MIN 8
-/* Work in the units of work_spend(). */
-#define SEND_WORK 2
-#define SENT_BYTES_PER_WORK 512
-#define FAILURE_WORK 4
 /* This many commands fail together even if the work budget is used up. */
 #define FAILURES_MIN 64u
 /* A probe's result releases this many waiting results even if the work budget is used up. */
 #define RELEASES_MIN 16
-#define RELEASE_WORK 2
 /* A job that has long been throttled is probed after this share of that time, up to a limit. */
 #define PROBE_DELAY_SHARE 16
 #define PROBE_DELAY_NS_MAX (500 * RP_NS_PER_MS)
@@ -297,7 +292,7 @@ static void release_waiter(
 		w->done(qs, q, w->token,
 			&(struct rp_queue_result){.status = RP_Q_OK, .count = w->count});
 	memory_free(&q->roles->client_memory, w, sizeof(*w));
-	work_spend(qs, RELEASE_WORK);
+	work_spend(qs, RP_COST_ITEM);
 }
 
 static void throttled_job_free(
@@ -451,7 +446,7 @@ static void fail_commands(
 			queue_wake(qs, q);
 			return;
 		}
-		work_spend(qs, FAILURE_WORK);
+		work_spend(qs, RP_COST_ITEM);
 		c = command_pop(qs, p);
 		/* The queue has no dispatcher. What that means depends on the command. */
 		if (result.status == RP_Q_NOT_FOUND)
@@ -851,7 +846,7 @@ static void send_commands(struct rp_queues *qs, struct queue *q)
 			queue_wait_for_space(qs, q);
 			return;
 		}
-		work_spend(qs, SEND_WORK + c->body_bytes / SENT_BYTES_PER_WORK);
+		work_spend(qs, RP_COST_ITEM + rp_cost_copy(c->body_bytes));
 		send_command(qs, q, name);
 	}
 }

@@ -25,12 +25,6 @@
 #define RECORD_INTERVAL_NS RP_NS_PER_MS
 #define RECORD_BURST 1024
 #define RECORD_RETRY_NS (250 * RP_NS_PER_MS)
-/* The work of looking at a subscription in a walk, and of ending a subscription. */
-#define SUBSCRIPTION_VISIT_WORK 4
-#define SUBSCRIPTION_END_WORK 32
-/* The work of passing on a queued event, and the bytes that add one unit. */
-#define EVENT_WORK 4
-#define EVENT_BYTES_PER_WORK 128
 
 /* The states that may follow each state. A new subscription is attaching. */
 static const bool subscription_transitions[SUBSCRIPTION_STATE_COUNT][SUBSCRIPTION_STATE_COUNT] = {
@@ -508,7 +502,7 @@ static void subscription_apply_resets(struct rp_queues *qs, struct subscription 
 	if (!sub->node)
 		return;
 	if (reset_follows(qs, sub->queue, sub->node, sub->reset_stamp)) {
-		work_spend(qs, REATTACH_WORK);
+		work_spend(qs, RP_COST_ITEM);
 		attach_again(qs, sub);
 	} else {
 		sub->reset_stamp = qs->last_reset;
@@ -740,13 +734,13 @@ static void recheck_subscription(struct rp_queues *qs, struct subscription *sub)
 
 	subscription_apply_resets(qs, sub);
 	if (sub->node && sub->node != queue_dispatcher(qs, q)) {
-		work_spend(qs, REATTACH_WORK);
+		work_spend(qs, RP_COST_ITEM);
 		attach_again(qs, sub);
 		return;
 	}
 	/* An inbox must not take jobs while its requester still waits to attach. */
 	if (sub->state == SUBSCRIPTION_WAITING && q->ownership == OWNERSHIP_LOCAL) {
-		work_spend(qs, REATTACH_WORK);
+		work_spend(qs, RP_COST_ITEM);
 		attach(qs, sub);
 	}
 }
@@ -758,12 +752,12 @@ static void evict_subscription(struct rp_queues *qs, struct subscription *sub)
 	if (sub->state == SUBSCRIPTION_CLOSED || sub->state == SUBSCRIPTION_ATTACHING)
 		return;
 	if (sub->drain == DRAIN_EVICTS && sub->queue->roles->evicts_all) {
-		work_spend(qs, SUBSCRIPTION_END_WORK);
+		work_spend(qs, RP_COST_ITEM);
 		subscription_end(qs, sub, RP_QUEUE_END_DRAINING);
 	} else if (sub->drain == DRAIN_WAITS) {
 		/* The new attach carries the request to the dispatcher. */
 		sub->drain = DRAIN_WAITING;
-		work_spend(qs, REATTACH_WORK);
+		work_spend(qs, RP_COST_ITEM);
 		attach_again(qs, sub);
 	}
 }
@@ -775,7 +769,7 @@ static void walk_subscriptions(struct rp_queues *qs, struct rp_list_walk *walk,
 	if (rp_list_walk_has_next(walk))
 		work_allow(qs);
 	while (rp_list_walk_has_next(walk) && work_is_left(qs)) {
-		work_spend(qs, SUBSCRIPTION_VISIT_WORK);
+		work_spend(qs, RP_COST_ITEM);
 		visit(qs, subscription_of(rp_list_walk_next(walk)));
 	}
 }
@@ -1027,7 +1021,7 @@ static bool retry_first_event(struct rp_queues *qs, struct line *line)
 
 	if (!is_passed)
 		return false;
-	work_spend(qs, EVENT_WORK + e->size / EVENT_BYTES_PER_WORK);
+	work_spend(qs, RP_COST_ITEM + rp_cost_copy(e->size));
 	rp_list_remove(&e->link);
 	queued_event_free(sub, e);
 	/* The subscriptions of a workload take turns too, with one event each. */
@@ -1043,7 +1037,7 @@ void subscribers_retry(struct rp_queues *qs)
 	struct rp_list refused;
 
 	rp_list_init(&refused);
-	work_grant(qs, qs->config.work_max / WORK_TURN_SHARE + 1);
+	work_grant(qs, work_budget(qs) / WORK_TURN_SHARE + 1);
 	while (!rp_list_empty(turns) && work_is_left(qs)) {
 		struct line *line = line_take_turn(turns);
 		bool is_passed;

@@ -14,9 +14,6 @@
 #include <queue/base/directory.h>
 #include <queue/inspect.h>
 
-/** The work of attaching a consumer again, on its node and at its dispatcher together. */
-#define REATTACH_WORK 16
-
 /** Opens a subscription on a queue that is awake. See rp_queue_subscribe(). */
 void subscriber_open(
 	struct rp_queues *qs, struct queue *q, const struct rp_queue_subscription *request);

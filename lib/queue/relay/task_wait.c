@@ -13,7 +13,6 @@
 #define REPEATED_MAX 1024
 /* A queue may have this many waiters, however full the node is. */
 #define WAITERS_MIN 32
-#define QUESTION_WORK 4
 
 static struct task_waiter *waiter_of(const struct rp_list *n)
 {
@@ -404,7 +403,7 @@ void task_waits_step(struct rp_queues *qs, struct queue *q)
 			queue_wake(qs, q);
 			return;
 		}
-		work_spend(qs, QUESTION_WORK);
+		work_spend(qs, RP_COST_ITEM);
 		if (is_stopping)
 			waiter_fail(qs, w, RP_Q_STOPPING);
 		else

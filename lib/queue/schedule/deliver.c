@@ -30,9 +30,6 @@
 /* A run of plain messages stops growing at this size, so that one frame stays small. */
 #define RUN_BYTES_MAX 32768
 
-/* Work in the units of work_spend(). */
-#define AFFINITY_WORK 4
-
 /* Returns true if a message is ready and has no entry, attributes or history, as a run requires. */
 static bool desc_fits_plain_run(const struct log_desc *desc)
 {
@@ -264,7 +261,7 @@ static bool has_unscheduled_messages(const struct state *s)
 static bool skip_scheduled(struct state *s, struct log_ref *r)
 {
 	while (has_unscheduled_messages(s) && work_is_left(s->qs)) {
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		backlog_advance_cursor(&s->backlog, log_id(r) + 1);
 		if (!backlog_seek_ready(s, s->backlog.cursor_id, r))
 			return false;
@@ -358,7 +355,6 @@ static struct consumer *apply_affinity(
 		return chosen;
 	key = affinity_open(s, fields.attributes.affinity);
 	last = consumer_find(s, key->consumer);
-	work_spend(s->qs, AFFINITY_WORK);
 	is_hit = last == chosen;
 	if (last && !is_hit)
 		is_hit = try_other_consumer(list, r, last);
@@ -577,7 +573,7 @@ static bool do_consumer_work(struct state *s)
 	struct consumers *consumers = &s->consumers;
 	struct consumer *c;
 
-	work_spend(s->qs, 1);
+	work_spend(s->qs, RP_COST_STEP);
 	if (!rp_list_empty(&consumers->resuming)) {
 		c = rp_list_entry(consumers->resuming.next, struct consumer, paused);
 		consumer_set_pause(c, PAUSE_NONE);
@@ -715,7 +711,7 @@ static enum dispatch_result dispatch_best_list(struct state *s, uint64_t matched
 
 	if (!list)
 		return matched_id == MATCH_COMPLETE ? DISPATCH_DONE : DISPATCH_WAITING;
-	work_spend(s->qs, 1);
+	work_spend(s->qs, RP_COST_STEP);
 	if (!seek_list_head(s, list, &r)) {
 		if (list->count == 0)
 			ready_deactivate(s, list);

@@ -16,9 +16,6 @@
 /* A job is not overtaken if it has less than this many mean run times left. */
 #define URGENT_MEANS 3
 
-/* Work in the units of work_spend(). */
-#define CANDIDATE_WORK 3
-
 /* ---- Lines ---- */
 
 static struct turn place_on_list(uint64_t id)
@@ -85,7 +82,7 @@ static struct ready_list *next_passed_list(
 	struct state *s = c->owner;
 
 	for (list = group_list_after(e, list); list; list = group_list_after(e, list)) {
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		if (list->rank.id >= e->id || rank_priority(s, &list->rank) != e->priority)
 			continue;
 		/* A strict order also covers the messages that this worker cannot take. */
@@ -151,7 +148,7 @@ static void fill_index(struct state *s)
 
 static struct entry *candidate_entry(struct state *s, const struct affinity_job *job)
 {
-	work_spend(s->qs, CANDIDATE_WORK);
+	work_spend(s->qs, RP_COST_ITEM);
 	return backlog_next_entry(s, affinity_job_id(job));
 }
 

@@ -5,10 +5,6 @@
 #include <queue/state.h>
 #include <queue/task/outcome.h>
 
-/* The bytes whose copying counts as one unit of work. */
-#define OUTCOME_BYTES_PER_WORK 256
-#define OUTCOME_WORK 8
-
 /* The end of a task. `value` is the result, or the reason of the error. */
 struct ending {
 	enum rp_task_state state;
@@ -75,7 +71,7 @@ static uint8_t *outcome_allocate(struct state *s, struct new_outcome *outcome, s
 		out = memory_alloc(s->memory, bytes);
 	}
 	outcome->bytes = (struct rp_span){out, bytes};
-	work_spend(s->qs, OUTCOME_WORK + bytes / OUTCOME_BYTES_PER_WORK);
+	work_spend(s->qs, rp_cost_copy(bytes));
 	return out;
 }
 

@@ -11,8 +11,6 @@
 /* The first bit of task.watchers stands for this node, and the peers share the others. */
 #define WATCHER_SELF 1u
 #define WATCHER_PEER_BITS 31
-/* Work in the units of work_spend(). */
-#define ITEM_ADD_WORK 3
 
 struct rp_task_fields task_fields(const struct log_ref *r)
 {
@@ -98,7 +96,6 @@ void task_table_add(struct state *s, const struct log_ref *r, const struct rp_ta
 	item->id = log_id(r);
 	rp_hmap_add(&s->tasks->by_key, &item->by_key, state_hash(s, log_summary(r).key));
 	s->tasks->counts[fields->state]++;
-	work_spend(s->qs, ITEM_ADD_WORK);
 }
 
 void task_table_count(struct state *s, enum rp_task_state state, int sign)
@@ -257,7 +254,7 @@ bool task_table_fini(struct state *s)
 	while (table->by_key.count > 0 || !rp_list_empty(&table->errors)) {
 		if (!work_is_left(s->qs))
 			return false;
-		work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		if (table->by_key.count > 0)
 			free_next_item(table);
 		else

@@ -17,19 +17,11 @@
 #define ENCODE_BYTES 65536
 /* A message with a side entry or with attributes costs the receiver far more than its bytes do. */
 #define ENCODE_ENTRIES 128
-#define ENTRY_WORK 8
-#define SENT_KEY_WORK 4
 /* The amount that one step may send. */
 #define STEP_FRAMES 4
 #define PART_KEYS 256
 /* Without budget, a step still sends a frame, and then finds out whether that was the last. */
 #define STEP_FRAMES_MIN 2
-/* The work of one item of the delivery state, most of which falls on the follower. */
-#define ITEM_WORK 4
-/* The follower parses the settings of a consumer or a group, and builds the filter. */
-#define SETTINGS_WORK 16
-#define SCANNED_DESCS_PER_WORK 16
-#define RUN_BYTES_PER_WORK 256
 /* No duration in a frame may be longer, so that adding a duration to the clock cannot overflow. */
 #define DURATION_NS_MAX (1ull << 61)
 
@@ -107,7 +99,7 @@ uint64_t replica_encode(struct state *s, uint64_t from_id, uint32_t count_max,
 		if (desc->state == DESC_ENTRY || desc->is_scheduled)
 			entry_count++;
 	}
-	work_spend(s->qs, count + entry_count * ENTRY_WORK);
+	work_spend(s->qs, count * RP_COST_STEP + entry_count * RP_COST_ITEM);
 	((struct frame_records *)out->data)->count = count;
 	append_span(memory, out, contents(batch));
 	return from_id;
@@ -190,7 +182,7 @@ static bool send_keys(struct state *s, const struct replica *to)
 		memcpy(out + 1, k->key, k->length);
 		s->dedup.copied = k;
 	}
-	work_spend(s->qs, count * SENT_KEY_WORK);
+	work_spend(s->qs, count * RP_COST_ITEM);
 	return count > 0;
 }
 
@@ -241,7 +233,7 @@ static void send_group(struct state *s, const struct replica *to, const struct c
 
 	out->idle_ns = s->qs->now_ns - g->left_ns;
 	rp_consumer_settings_encode(&g->settings, out + 1, settings_bytes);
-	work_spend(s->qs, SETTINGS_WORK);
+	work_spend(s->qs, RP_COST_ITEM);
 }
 
 static struct rp_span unknown_group(void)
@@ -302,7 +294,7 @@ static void send_desc(struct state *s, const struct replica *to, const struct lo
 		.deliveries = desc->deliveries,
 		.state = desc->state == DESC_PARKED ? ENTRY_PARKED : ENTRY_DELAYED,
 		.folded = true};
-	work_spend(s->qs, ENTRY_WORK);
+	work_spend(s->qs, RP_COST_ITEM);
 }
 
 /*
@@ -322,8 +314,7 @@ static bool send_descs(struct state *s, struct replica *to, bool all)
 		to->desc_id = log_id(&r);
 		if (!all && !work_is_left(s->qs))
 			return false;
-		if (r.index % SCANNED_DESCS_PER_WORK == 0)
-			work_spend(s->qs, 1);
+		work_spend(s->qs, RP_COST_STEP);
 		if (!r.segment->is_marked)
 			r.index = r.segment->count - 1; /* The rest of the segment is skipped. */
 		else if (desc->state != DESC_ENTRY && desc_mark(desc) > 0)
@@ -363,7 +354,7 @@ static void send_run(struct state *s, const struct replica *to, const struct run
 		.kind = run->kind,
 		.written = run->replay_bytes > 0,
 		.unrouted = run->consumer == NULL};
-	work_spend(s->qs, run->data_bytes / RUN_BYTES_PER_WORK);
+	work_spend(s->qs, rp_cost_copy(run->data_bytes));
 }
 
 /*
@@ -389,7 +380,7 @@ static void send_consumer(struct state *s, const struct replica *to, const struc
 	};
 	memcpy(out->uuid, c->uuid, RP_UUID_BYTES);
 	rp_consumer_settings_encode(&c->settings, out + 1, settings_bytes);
-	work_spend(s->qs, SETTINGS_WORK);
+	work_spend(s->qs, RP_COST_ITEM);
 }
 
 /* Sends the progress of one job's response, followed by the job's key and the name of its queue. */
@@ -498,7 +489,7 @@ static bool send_list(struct state *s, struct replica *to, const struct rp_list 
 		is_complete = send_item(s, to, list);
 		if (is_complete)
 			to->item = to->item->next;
-		work_spend(s->qs, ITEM_WORK);
+		work_spend(s->qs, RP_COST_ITEM);
 	}
 	to->item = NULL;
 	return true;

@@ -451,7 +451,7 @@ static bool redirect_consumers(struct state *s, bool all)
 		if (!all) {
 			if (!work_is_left(s->qs))
 				return false;
-			work_spend(s->qs, REATTACH_WORK);
+			work_spend(s->qs, RP_COST_ITEM);
 		}
 		c = rp_list_entry(rp_list_walk_next(walk), struct consumer, link);
 		if (c->state != CONSUMER_ACTIVE && c->state != CONSUMER_BLOCKED)
@@ -679,7 +679,7 @@ static bool merge_drop_removed(struct rp_queues *qs, struct state *s)
 			backlog_forget_task(s, &r, RP_QUEUE_PURGED);
 		else
 			backlog_remove(s, &r, RP_QUEUE_PURGED);
-		work_spend(qs, 1);
+		work_spend(qs, RP_COST_STEP);
 	}
 	return true;
 }

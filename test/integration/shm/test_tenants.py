@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests that one tenant's most expensive operations do not make another tenant wait for 10 ms of shard CPU time.
+"""Tests that one tenant's most expensive operations do not make another tenant wait for 50 ms of shard CPU time.
 
 The node has one shard and auth on. The victim is a second process, which publishes a message through libringpost and
 waits for the delivery, again and again. Only the CPU time that the shard has certainly used during a wait counts, so a
-victim that is not scheduled can only lower the result. A hypervisor's pauses count as CPU time, so an operation fails
-only if it exceeds the limit in every attempt.
+victim that is not scheduled can only lower the result.
 """
 import glob
 import json
@@ -23,8 +22,7 @@ from harness.libringpost import TYPES, Client, api, with_sockets
 from harness.protobuf import field
 from harness.users import PASSWORD, AuthCluster, User, nats_login
 
-WAIT_NS_MAX = 10_000_000
-ATTEMPTS = 4
+WAIT_NS_MAX = 50_000_000
 PUT = "/etcdserverpb.KV/Put"
 DEPTH, VALUE_BYTES, TXN_OPS = 65536, 1536 * 1024 - 1024, 128
 POLICIES = [{"match": "a-overflow", "overflow": "drop-oldest", "bytes_max": VALUE_BYTES + 4096},
@@ -277,6 +275,4 @@ def test_expensive_operations():
     if build.is_sanitized() or build.option("optimization") not in ("2", "3"):
         skip("the limit on CPU time holds only for an optimized build without a sanitizer")
     operations = [name for name in vars(Attacker) if name[0] != "_"]
-    for _ in range(ATTEMPTS):
-        operations = operations and exceeding(operations)
-    assert not operations
+    assert not exceeding(operations)

@@ -26,12 +26,12 @@ from harness import build
 from harness.common import WAIT_S
 
 MS = 1000000
-LIMIT_NS = 10 * MS
-STEP_NS = MS // 2
+LIMIT_NS = 50 * MS
+STEP_NS = MS
 UNLIMITED = (1 << 64) - 1
-# A request can also wait for a timer, such as Raft's next heartbeat. Near the limit, each step therefore first lets
+# A request can also wait for a timer, such as Raft's next heartbeat. In a long wait, each step therefore first lets
 # this many times its length pass on the clock.
-SLOW_FROM_NS, SLOWDOWN, PAUSE_MAX_S = 6 * MS, 60, 0.15
+SLOW_FROM_NS, SLOWDOWN, PAUSE_MAX_S = 10 * MS, 60, 0.15
 POLL_MIN_S, POLL_MAX_S = 0.0002, 0.004
 
 

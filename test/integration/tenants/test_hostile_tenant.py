@@ -35,12 +35,10 @@ SEED = int(os.environ.get("RP_SEED", 1))
 CHOSEN = list(filter(None, os.environ.get("RP_ATTACKS", "").split(",")))
 GUIDE = (build.ROOT / "docs/how-to/quotas.md").read_text()
 QUOTA = json.loads(re.search(r"etcdctl put /ringpost/quotas/shop- '(.*)'", GUIDE)[1])
-# The first use of a page, or an interrupt, can add milliseconds to any iteration. A fault of the node repeats itself.
-ATTEMPTS = 10
 # These attacks take long, and so run only in the long tier.
 LONG = {"largest_stream_messages", "largest_etcd_jobs", "queues_and_definitions"}
 
-SLOWDOWN = 1 if build.option("optimization") in ("2", "3") and not build.is_sanitized() else 10
+SLOWDOWN = 1 if build.option("optimization") in ("2", "3") and not build.is_sanitized() else 4
 
 
 @dataclasses.dataclass
@@ -140,8 +138,8 @@ class Scene:
             wait_until("the attacker can write again", self.can_attack, pause_max_s=1)
             self.eve.settle()
 
-    def attempt(self, name, action):
-        """Runs an attack once. Returns what an accident could explain: a long wait, or a limit that was not reached."""
+    def check(self, name, action):
+        """Runs an attack, and records refusals, long waits, and limits that the attack has not reached."""
         eve, bob = self.eve, self.bob
         eve.rng, bob.rng = random.Random(f"{self.seed} {name}"), random.Random(f"{self.seed} {name} bob")
         eve.node = target = eve.rng.choice(self.cluster.nodes)
@@ -152,14 +150,8 @@ class Scene:
         figures = [f"{ns / MS:.1f} ms for {what}" for ns, what in longest]
         print(f"{name} at {target.name}:", "; ".join(figures + eve.missed), flush=True)
         self.faults += [f"{name}: the other tenant has failed in {refusal}" for refusal in bob.refusals[:3]]
-        return [text for text, (ns, _) in zip(figures, longest) if ns > LIMIT_NS * SLOWDOWN] + eve.missed
-
-    def check(self, name, action):
-        attempts = []
-        while len(attempts) < ATTEMPTS and (problems := self.attempt(name, action)):
-            attempts.append(problems)
-        if len(attempts) == ATTEMPTS:
-            self.faults.append(f"{name}: each attempt has failed: {attempts}")
+        delays = [text for text, (ns, _) in zip(figures, longest) if ns > LIMIT_NS * SLOWDOWN]
+        self.faults += [f"{name}: {problem}" for problem in delays + eve.missed]
 
     def attack(self, name):
         self.eve.attack(ATTACKS[name])

@@ -5,9 +5,6 @@
 #include <api/nats/conn/limit_priv.h>
 #include <api/nats/conn/user_priv.h>
 
-/* The cost of a search for the node's largest user, in the units of rp_nats.budget. */
-#define SEARCH_COST 512
-
 /* The node's largest user. */
 struct leader {
 	int shard; /* The shard that has published the user, or -1 if no user holds anything. */
@@ -72,7 +69,6 @@ static struct leader find_leader(struct rp_nats *nats, enum rp_nats_limit limit)
 	struct rp_nats_node *node = nats->config.node;
 	struct leader leader = {.shard = -1};
 
-	nats->budget -= SEARCH_COST;
 	nats_limits_publish(nats);
 	for (unsigned shard = 0; shard < nats->config.shards; shard++) {
 		uint64_t id = node->largest[shard][limit];

@@ -13,10 +13,6 @@
 /* Clients choose API subjects and features by the server's version. */
 #define COMPATIBLE_VERSION "2.10.0"
 #define SECONDS_PER_DAY 86400
-/* The cost of formatting a status, in the units of rp_nats.budget. */
-#define STATUS_COST 256
-/* The cost of moving a byte of output to a larger array, including the page faults. */
-#define MOVED_BYTE_COST 1
 /*
  * Output with this many bytes in one array no longer grows, because moving it would take too long.
  */
@@ -237,7 +233,7 @@ void nats_output_grow(struct rp_nats_conn *conn, size_t bytes)
 
 	if (rp_bytebuf_used(b) < CHUNK_BYTES) {
 		/* The arrays of all subscribers to a subject can move for the same message. */
-		conn->nats->budget -= MOVED_BYTE_COST * (int64_t)rp_bytebuf_used(b);
+		conn->nats->budget -= rp_cost_copy(rp_bytebuf_used(b));
 		nats_bytebuf_grow(conn, b, bytes);
 		return;
 	}
@@ -319,7 +315,7 @@ bool nats_output_discard(struct rp_nats_conn *conn)
 	while (nats_output_bytes(conn) > 0 && conn->nats->budget > 0) {
 		size_t bytes = nats_output_front(conn).length;
 
-		conn->nats->budget -= (int64_t)bytes / COPIED_BYTES_PER_COST;
+		conn->nats->budget -= rp_cost_copy(bytes);
 		nats_output_consume(conn, bytes);
 	}
 	return nats_output_bytes(conn) == 0;
@@ -534,7 +530,6 @@ void nats_send_info(struct rp_nats_conn *conn)
 
 void nats_send_refusal(struct rp_nats_conn *conn, struct rp_span line)
 {
-	conn->nats->budget -= VIOLATION_COST;
 	conn->output.refusals++;
 	nats_send(conn, line);
 	nats_send(conn, SPAN("\r\n"));
@@ -568,11 +563,10 @@ void nats_send_reply(struct rp_nats_conn *conn, struct rp_span to, struct rp_spa
 
 char *nats_json_text(struct rp_nats *nats, const json_t *json)
 {
-	const int64_t least_cost = 256, byte_cost = 24;
 	char *text = json_dumps(json, JSON_COMPACT | JSON_ENCODE_ANY);
 
 	RP_ASSERT(text != NULL);
-	nats->budget -= least_cost + byte_cost * (int64_t)strlen(text);
+	nats->budget -= RP_COST_ITEM + rp_cost_parse(strlen(text));
 	return text;
 }
 
@@ -595,7 +589,6 @@ void nats_send_status(struct rp_nats_conn *conn, struct rp_span to, const char *
 
 	if (to.length == 0 || !conn->client.wants_headers)
 		return;
-	conn->nats->budget -= STATUS_COST;
 	va_start(args, format);
 	vsnprintf(status, sizeof(status), format, args);
 	va_end(args);

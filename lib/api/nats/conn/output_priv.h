@@ -17,9 +17,6 @@
 /** The room for a verb, two sizes and the separators. */
 #define FRAMING_BYTES 64
 
-/** The cost of refusing an operation with -ERR, in the units of rp_nats.budget. */
-#define VIOLATION_COST 1024
-
 /** An error of the JetStream API. Clients act on `err_code`, which is that of nats-server. */
 struct nats_error {
 	int code, err_code;

@@ -8,9 +8,8 @@
 #include <api/nats/conn/turn_priv.h>
 #include <base/util/alloc.h>
 
-/* The work of a call of nats_submit_deferred(), and the least cost of a command. */
+/* The work of a call of nats_submit_deferred(). */
 #define DEFERRED_BUDGET (256 << 10)
-#define DEFERRED_COST 256
 
 /* Counts an open command, which keeps the connection from being freed. */
 static void account_add(struct rp_nats_conn *conn, size_t bytes)
@@ -194,8 +193,8 @@ static void serve_deferred(struct rp_nats *nats, struct rp_list *deferred)
 		struct nats_request *r = rp_list_entry(deferred->next, struct nats_request, link);
 		struct rp_nats_conn *conn = r->conn;
 
-		nats->budget -= DEFERRED_COST + r->command.result_cost;
-		nats->budget -= (int64_t)r->command.head.length / COPIED_BYTES_PER_COST;
+		nats->budget -= RP_COST_ITEM + r->command.result_cost;
+		nats->budget -= rp_cost_copy(r->command.head.length);
 		rp_list_unlink(&r->link);
 		/*
 		 * The service is still busy. The request keeps its place, so that the order stays.

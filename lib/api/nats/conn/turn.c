@@ -7,8 +7,6 @@
 #include <api/nats/conn/turn_priv.h>
 #include <api/nats/conn/user_priv.h>
 
-/* The least cost of a timer, in the units of rp_nats.budget. */
-#define TIMER_COST 1024
 /* The most advances of the wheel in a loop iteration, and the most timers sorted per advance. */
 #define WHEEL_PASSES_MAX 16
 #define SORTED_TIMERS_MAX 1024
@@ -83,7 +81,7 @@ static void serve_timers(struct rp_nats *nats, struct rp_list *timers)
 			rp_list_entry(timers->next, struct nats_timer, node.link);
 
 		nats_timer_set(nats, timer, RP_NEVER);
-		nats->budget -= TIMER_COST;
+		nats->budget -= RP_COST_ITEM;
 		timer->fn(timer);
 	}
 }

@@ -124,7 +124,7 @@ struct nats_line {
 
 /**
  * A user's operations that may take a millisecond wait in the user's lane. One connection passes in
- * a loop iteration, and a pause after a slow operation leaves most of the time to other work.
+ * a loop iteration.
  */
 struct nats_lane {
 	struct rp_list waiting;	   /**< Items of type nats_conn_work.lane. */

@@ -6,12 +6,6 @@
 
 #include <api/nats/conn/work_priv.h>
 
-/* A lane pauses for this long for each unit of an operation's cost, which takes about 1 ns. */
-#define LANE_PAUSE_NS_PER_COST 3
-#define LANE_PAUSE_NS_MAX (30 * RP_NS_PER_MS)
-/* An operation that costs less than this needs no pause. */
-#define LANE_QUICK_COST (256 << 10)
-
 /* ---- Held connections ---- */
 
 void nats_hold_input(struct rp_nats_conn *conn)
@@ -77,16 +71,6 @@ bool nats_lane_enter(struct rp_nats_conn *conn)
 	lane->next = NULL;
 	nats_timer_set(conn->nats, &lane->closed, NEXT_ITERATION_NS);
 	return true;
-}
-
-void nats_lane_leave(struct rp_nats_conn *conn, int64_t cost)
-{
-	uint64_t pause_ns;
-
-	if (cost < LANE_QUICK_COST)
-		return;
-	pause_ns = RP_MIN(LANE_PAUSE_NS_PER_COST * (uint64_t)cost, LANE_PAUSE_NS_MAX);
-	nats_timer_set(conn->nats, &conn->work.turns->lane.closed, conn->nats->now_ns + pause_ns);
 }
 
 void nats_lanes_quit(struct rp_nats_conn *conn)

@@ -179,9 +179,6 @@ uint64_t nats_work_deadline(const struct rp_nats *nats);
 /** Passes the lane of the user. Otherwise returns false, and wakes the connection later. */
 bool nats_lane_enter(struct rp_nats_conn *conn);
 
-/** Pauses the lane of the user after an operation that has cost `cost` units of rp_nats.budget. */
-void nats_lane_leave(struct rp_nats_conn *conn, int64_t cost);
-
 /** Takes a connection out of the lane, and out of the line for changes of definitions. */
 void nats_lanes_quit(struct rp_nats_conn *conn);
 

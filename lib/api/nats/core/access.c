@@ -12,9 +12,6 @@
 /* The hexadecimal digits of each of the three numbers in a grant. */
 #define HEX_DIGITS 16
 
-/* A cost in the units of rp_nats.budget. */
-#define SIGNATURE_COST 256
-
 const char *nats_check_publish(const struct rp_nats_conn *conn, struct rp_span subject)
 {
 	uint8_t text[SUBJECT_KEY_BYTES_MAX];
@@ -107,7 +104,6 @@ struct rp_span nats_grant_make(const struct rp_nats_conn *conn, const struct rec
 	/* The requester's shard may have gone while the request was passed on. */
 	if (!shard)
 		shard = conn->nats->mesh.interests.own;
-	conn->nats->budget -= SIGNATURE_COST;
 	p = rp_span_write(text, SPAN(GRANT_PREFIX));
 	p = put_hex(p, shard->by_id.key);
 	p = put_hex(p, from->user);
@@ -136,7 +132,7 @@ static bool verify_signature(
 	nats->budget -= nats->mesh.keyring.count;
 	for (const struct rp_hash_key *key = nats_keyring_next(nats, shard_id, &position); key;
 		key = nats_keyring_next(nats, shard_id, &position)) {
-		nats->budget -= SIGNATURE_COST;
+		nats->budget -= RP_COST_ITEM;
 		if (sign(key, requester, responder, reply) == signature)
 			return true;
 	}

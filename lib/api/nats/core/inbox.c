@@ -19,11 +19,6 @@
 #define TEXT_TOO_MANY \
 	"ringpost: maximum subscriptions exceeded; unsubscribe, or raise nats.memory_bytes"
 
-/* Costs in the units of rp_nats.budget. */
-#define SUBSCRIPTION_COST 256 /* Beginning or ending a subscription. */
-#define SEARCH_STEP_COST 32
-#define RIGHTS_CHECK_COST 256
-
 static uint64_t sid_hash(const struct rp_nats_conn *conn, struct rp_span sid)
 {
 	return rp_hash(&conn->nats->config.node->hash_key, sid.data, sid.length);
@@ -72,7 +67,7 @@ static void count_subscription(struct rp_nats_conn *conn, int change)
 {
 	conn->user->subscription_count += (uint32_t)change;
 	conn->nats->config.node->subscriptions += (uint32_t)change;
-	conn->nats->budget -= SUBSCRIPTION_COST;
+	conn->nats->budget -= RP_COST_ITEM;
 }
 
 bool nats_subscribe(
@@ -208,7 +203,7 @@ static struct nats_inbox *search(struct rp_nats_conn *conn, struct rp_span subje
 		if (branch)
 			inbox = find_at(conn, branch, &steps);
 	}
-	conn->nats->budget -= (SEARCH_STEP_COST + conn->nats->mesh.interests.miss_cost) * steps;
+	conn->nats->budget -= RP_COST_STEP * steps;
 	/* A pattern that starts with a wildcard must not hide the inboxes of later replies. */
 	if (inbox && rp_subject_literal_bytes(inbox->interest->set->pattern) > 0)
 		conn->core.last_inbox = inbox;
@@ -272,7 +267,7 @@ static void check_first_inbox(struct rp_nats_conn *conn)
 		nats_inbox_end(inbox);
 		return;
 	}
-	conn->nats->budget -= RIGHTS_CHECK_COST;
+	conn->nats->budget -= RP_COST_ITEM;
 	rp_list_remove(&inbox->link);
 	rp_list_push_back(&conn->core.inboxes, &inbox->link);
 }

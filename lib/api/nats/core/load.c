@@ -15,9 +15,6 @@
 /* The good answers in a row that end a probation. */
 #define PROBATION_ANSWERS 8
 
-/* A cost in the units of rp_nats.budget. */
-#define SCAN_STEP_COST 8
-
 /* The requests with one reply subject, oldest first. */
 struct reply_subject {
 	struct rp_hmap_node node;
@@ -134,7 +131,7 @@ static struct unanswered *request_find(
 
 		if (request->conn == conn)
 			return request;
-		nats->budget -= SCAN_STEP_COST;
+		nats->budget -= RP_COST_STEP;
 		scanned++;
 		if (scanned == SCAN_MAX)
 			break;

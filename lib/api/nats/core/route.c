@@ -56,18 +56,6 @@
 #define PARKING_BUDGET (256 << 10)
 #define SENDERS_BUDGET (128 << 10)
 
-/* Costs in the units of rp_nats.budget. */
-#define SUSPEND_COST 128
-#define DELIVERY_COST 64 /* Without the bytes that are copied. */
-#define MEMBER_CHOICE_COST 128
-#define MEMBER_SCAN_COST 64 /* For each member that is examined, which can miss the cache. */
-#define GROUP_COST 64
-#define FANOUT_STEP_COST 32
-#define FILTER_COST 16
-#define RECORD_COST 64
-#define HEADER_BYTE_COST 8
-#define NEW_BYTE_COST 1
-
 static void cursor_start(struct nats_cursor *c, struct rp_list *list)
 {
 	*c = (struct nats_cursor){list->next, list};
@@ -86,18 +74,11 @@ static struct rp_list *cursor_next(struct nats_cursor *c)
 
 /* ---- Waiting connections ---- */
 
-/* Makes a connection's parser wait until the held connections of the same user are released. */
-static void suspend(struct rp_nats_conn *conn)
-{
-	conn->nats->budget -= SUSPEND_COST;
-	nats_hold_input(conn);
-}
-
-/* Works as suspend() for a backlog or a pause, whose end no event reports. */
+/* Works as nats_hold_input() for a backlog or a pause, whose end no event reports. */
 static void suspend_briefly(struct rp_nats_conn *conn)
 {
 	nats_release_inputs_in(conn, RECHECK_NS);
-	suspend(conn);
+	nats_hold_input(conn);
 }
 
 static struct nats_pause *pause_of(struct rp_nats *nats, uint64_t user)
@@ -154,7 +135,7 @@ bool nats_route_admit(struct rp_nats_conn *conn, size_t bytes)
 
 	/* A user has only one open fan-out, which keeps the user's messages in order. */
 	if (conn->user->routing.fanout) {
-		suspend(conn);
+		nats_hold_input(conn);
 		return false;
 	}
 	update_congestion(conn, bytes);
@@ -235,13 +216,13 @@ static void on_synced(struct rp_nats *nats, struct record_sync sync)
 bool nats_route_settle(struct rp_nats_conn *conn)
 {
 	if (nats_route_uses(conn)) {
-		suspend(conn);
+		nats_hold_input(conn);
 		return false;
 	}
 	/* Some shard has not confirmed the records that this connection has caused. */
 	if (conn->core.relay_serial > conn->user->routing.synced_serial) {
 		request_sync(conn);
-		suspend(conn);
+		nats_hold_input(conn);
 		return false;
 	}
 	return true;
@@ -335,7 +316,7 @@ static void write_message(struct nats_inbox *inbox, const struct nats_fanout *f)
 	p = nats_put_sizes(p, headers.length, m->payload.length);
 	p = rp_span_write(p, headers);
 	copied_bytes += (size_t)(p - start);
-	conn->nats->budget -= DELIVERY_COST + (int64_t)copied_bytes / COPIED_BYTES_PER_COST;
+	conn->nats->budget -= RP_COST_STEP + rp_cost_copy(copied_bytes);
 	p = nats_output_put(conn, p, m->buffer, m->payload);
 	nats_message_commit(conn, p);
 	/* Published messages do not count towards the unsent responses that pause the parser. */
@@ -392,14 +373,6 @@ static bool admit_despite_shortage(struct rp_nats *nats, const struct nats_fanou
 	return nats->memory_bytes <= bytes_max + bytes_max / MEMORY_EXCESS_PART;
 }
 
-/* Charges for a copy that has joined a growing backlog, whose memory causes page faults. */
-static void charge_new_pages(struct rp_nats *nats, const struct nats_message *m)
-{
-	size_t bytes = m->headers.length + nats_copied_bytes(m->buffer, m->payload);
-
-	nats->budget -= NEW_BYTE_COST * (int64_t)bytes;
-}
-
 /* Gives the message to a subscription of this shard, which may end the subscription. */
 static void deliver(struct nats_inbox *inbox, struct nats_fanout *f)
 {
@@ -422,10 +395,8 @@ static void deliver(struct nats_inbox *inbox, struct nats_fanout *f)
 	}
 	write_message(inbox, f);
 	count_replies(conn, &f->message);
-	if (pending_bytes > OUTPUT_CONGESTED_BYTES) {
-		charge_new_pages(conn->nats, &f->message);
+	if (pending_bytes > OUTPUT_CONGESTED_BYTES)
 		slow_publisher(conn, f, pending_bytes);
-	}
 	conn->nats->counters.core_deliveries++;
 	nats_inbox_count(conn, inbox);
 }
@@ -508,7 +479,7 @@ static void serve_reply_filters(struct rp_nats *nats, struct nats_fanout *f)
 		bool matches = nats_reply_filter_matches(shard, wildcard) ||
 			       nats_reply_filter_matches(shard, literal);
 
-		nats->budget -= FILTER_COST;
+		nats->budget -= RP_COST_STEP;
 		if (matches && may_reach(nats, f, shard))
 			serve_shard(nats, f, shard);
 	}
@@ -605,7 +576,7 @@ static void group_drop(struct rp_nats *nats, struct nats_fanout *f)
 	while (choice) {
 		struct nats_choice *next = choice->next_set;
 
-		nats->budget -= GROUP_COST;
+		nats->budget -= RP_COST_STEP;
 		if (choice != &f->first_choice)
 			free(choice);
 		choice = next;
@@ -635,7 +606,7 @@ static inline bool compare_member(
 	struct nats_interest *member = rp_list_entry(n, struct nats_interest, by_set);
 	uint64_t rank;
 
-	nats->budget -= MEMBER_SCAN_COST + nats->mesh.interests.miss_cost;
+	nats->budget -= RP_COST_STEP;
 	if (!member_may_receive(nats, f, member))
 		return false;
 	rank = rank_of(nats, f, member);
@@ -655,7 +626,6 @@ static void choose_member(struct rp_nats *nats, struct nats_fanout *f, struct na
 	unsigned scanned = 0;
 	struct rp_list *n;
 
-	nats->budget -= MEMBER_CHOICE_COST;
 	rp_list_foreach (n, &set->interests) {
 		bool is_best;
 
@@ -732,7 +702,7 @@ static struct nats_interest *search_substitute(struct rp_nats *nats, struct nats
 		return NULL;
 	}
 	interest = rp_list_entry(n, struct nats_interest, by_set);
-	nats->budget -= MEMBER_SCAN_COST;
+	nats->budget -= RP_COST_STEP;
 	if (!member_may_receive(nats, f, interest))
 		return NULL;
 	search_set(nats, f, /* choice= */ NULL);
@@ -1066,13 +1036,12 @@ static uint64_t copies_made(const struct rp_nats *nats)
  */
 static bool fanout_run(struct rp_nats *nats, struct nats_fanout *f)
 {
-	int64_t step_cost = FANOUT_STEP_COST + nats->mesh.interests.miss_cost;
 	uint64_t earlier_copies = copies_made(nats);
 
 	for (unsigned steps = 0; fanout_advance(nats, f); steps++) {
 		bool is_small;
 
-		nats->budget -= step_cost;
+		nats->budget -= RP_COST_STEP;
 		if (nats->budget > 0)
 			continue;
 		is_small = steps < SMALL_FANOUT_STEPS && copies_made(nats) - earlier_copies <= 1;
@@ -1208,7 +1177,7 @@ void nats_route_publish(struct rp_nats_conn *conn, const struct nats_message *se
 		return;
 	/* A client must not forge the header Nats-Request-Info. */
 	if (m.headers.length > 0) {
-		nats->budget -= HEADER_BYTE_COST * (int64_t)m.headers.length;
+		nats->budget -= rp_cost_parse(m.headers.length);
 		m.headers = nats_headers_screen(&nats->core.header_block, m.headers);
 	}
 	if (!captured)
@@ -1379,7 +1348,7 @@ static void on_message(
 static void on_record(
 	struct rp_nats *nats, const struct nats_record *r, const struct nats_message *m)
 {
-	nats->budget -= RECORD_COST;
+	nats->budget -= RP_COST_STEP;
 	switch (r->type) {
 	case RECORD_MESSAGE:
 		on_message(nats, r, m);
@@ -1453,7 +1422,7 @@ static void serve_sender(struct rp_nats *nats, struct rp_list *link)
 			break;
 		r = nats_block_take(nats, b, &m);
 		if (nats_record_is_void(nats, r, b->epoch))
-			nats->budget -= RECORD_COST;
+			nats->budget -= RP_COST_STEP;
 		else
 			on_record(nats, r, &m);
 	}

@@ -8,9 +8,6 @@
 /* With more bindings than this, some connection is assumed to owe an ack. */
 #define DEBTORS_SCAN_MAX 256
 
-/* A cost in the units of rp_nats.budget. */
-#define BINDING_WAKE_COST 512
-
 static struct nats_binding *binding_at(const struct rp_list *link)
 {
 	return rp_list_entry(link, struct nats_binding, link);
@@ -103,7 +100,7 @@ void nats_bindings_step(struct rp_nats *nats)
 			continue;
 		}
 		binding = binding_at(rp_list_walk_next(&shared->waking));
-		nats->budget -= BINDING_WAKE_COST;
+		nats->budget -= RP_COST_ITEM;
 		binding->ops->on_redefined(binding);
 	}
 }

@@ -12,9 +12,6 @@
 #include <api/nats/definitions/stream_priv.h>
 #include <base/util/alloc.h>
 
-/* A cost in the units of rp_nats.budget. */
-#define BRANCH_VISIT_COST 32
-
 /* Returns true if a definition sorts before a key. */
 static bool is_below(const struct nats_definition *d, struct rp_span key)
 {
@@ -89,7 +86,7 @@ const struct nats_pattern *nats_catalog_route(struct rp_nats *nats, struct rp_sp
 		/* The subjects of streams do not overlap, so the first match is the only one. */
 		if (branch && !rp_list_empty(&branch->entries))
 			return rp_list_entry(branch->entries.next, struct nats_pattern, link);
-		nats->budget -= BRANCH_VISIT_COST;
+		nats->budget -= RP_COST_STEP;
 	}
 	return NULL;
 }

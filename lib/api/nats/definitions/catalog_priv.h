@@ -14,9 +14,7 @@
 /** Returns the cost of parsing and checking a stream or a consumer of `bytes` bytes of JSON. */
 static inline int64_t nats_definition_cost(size_t bytes)
 {
-	const int64_t least_cost = 32768, byte_cost = 32;
-
-	return least_cost + byte_cost * (int64_t)bytes;
+	return RP_COST_SLOW_ITEM + rp_cost_parse(bytes);
 }
 
 /**

@@ -9,12 +9,11 @@
 
 #include <api/nats/definitions/stream_priv.h>
 #include <base/util/alloc.h>
+#include <base/util/cost.h>
 #include <catalog/overlap.h>
 
 /* The subjects of all streams together. */
 #define ROUTES_MAX 8192
-/* The cost of parsing a byte of JSON, in the units of nats_conflicts.work. */
-#define JSON_BYTE_COST 8
 /* Stands in for the name of a stream where only the other options matter. */
 #define ANY_NAME "s"
 
@@ -574,7 +573,7 @@ static bool check_group_count(struct nats_conflicts *c, const struct rp_definiti
 
 	if (c->old || !stream)
 		return true;
-	c->work -= JSON_BYTE_COST * (int64_t)strlen(stream->value);
+	c->work -= rp_cost_parse(strlen(stream->value));
 	value = json_loads(stream->value, 0, NULL);
 	max = nats_positive(json_object_get(value, "stream"), "max_consumers");
 	json_decref(value);

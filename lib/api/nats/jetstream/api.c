@@ -36,11 +36,6 @@
 /* The space for an advisory's subject without the stream and the consumer. */
 #define ADVISORY_PREFIX_BYTES 64
 
-/* Costs in the units of rp_nats.budget. */
-#define RESULT_COST 16384
-#define LIST_STEP_COST 256
-#define SUBJECT_COMPARISON_COST 64
-
 /* What a client must be permitted to do with the queue. */
 enum access {
 	ACCESS_NONE,
@@ -739,7 +734,7 @@ static bool is_listed_stream(
 		return false;
 	if (subject.length == 0)
 		return true;
-	call->nats->budget -= SUBJECT_COMPARISON_COST * d->subject_count;
+	call->nats->budget -= RP_COST_STEP * d->subject_count;
 	return has_subject(d, subject);
 }
 
@@ -757,7 +752,7 @@ static void list_streams(struct nats_call *call, struct page *page)
 		struct rp_span next = rp_rights_next_queue(call->conn->client.rights, d->stream);
 		uint32_t count;
 
-		nats->budget -= LIST_STEP_COST;
+		nats->budget -= RP_COST_ITEM;
 		if (next.length == 0)
 			return;
 		if (nats_is_consumer(d)) {
@@ -1231,7 +1226,7 @@ static void submit(struct nats_call *call, enum rp_queue_command type, const cha
 					.head = head,
 					.rest = nats_span(filter),
 					.done = on_queue_result,
-					.result_cost = RESULT_COST,
+					.result_cost = RP_COST_SLOW_ITEM,
 				});
 }
 

@@ -11,9 +11,6 @@
 #include <api/nats/jetstream/message_priv.h>
 #include <base/util/alloc.h>
 
-/* The cost of queueing a request, in the units of rp_nats.budget. */
-#define ADD_COST 512
-
 struct queued_request {
 	struct rp_list link;
 	struct nats_api_request request;
@@ -72,7 +69,6 @@ void nats_api_queue_add(
 
 	conn->nats->counters.api_requests++;
 	conn->nats->config.node->api_requests++;
-	conn->nats->budget -= ADD_COST;
 	nats_inbox_reserve(conn, m->reply, &q->request.reply);
 	rp_list_push_back(
 		nats_is_message_request(subject) ? &queue->lookups : &queue->calls, &q->link);
@@ -89,11 +85,9 @@ void nats_api_queue_add(
 static void start_call(struct rp_nats_conn *conn, struct queued_request *q)
 {
 	struct rp_nats *nats = conn->nats;
-	int64_t earlier_budget = nats->budget;
 	bool started;
 
 	started = nats_api(conn, &q->request, q->writes || nats_writes_are_free(nats));
-	nats_lane_leave(conn, earlier_budget - nats->budget);
 	if (started) {
 		queued_free(conn, q);
 		return;

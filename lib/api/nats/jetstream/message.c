@@ -23,12 +23,6 @@
 /* A multiple of 3, so that only the last slice has padding in base64. */
 #define SLICE_BYTES (96u << 10)
 
-/* Costs in the units of rp_nats.budget. */
-#define LOOKUP_COST 32768
-#define ENCODED_BYTE_COST 2
-/* A slice is copied several times, often into memory whose pages the kernel has yet to supply. */
-#define SLICE_COST (256 << 10)
-
 /* The status of a direct get for a bad request, in place of CODE_BAD_REQUEST. */
 #define STATUS_DIRECT_BAD_REQUEST 408
 
@@ -89,14 +83,6 @@ static void slices_send(struct rp_nats_conn *conn)
 	uint8_t *p = nats_output_reserve(conn, slices->newest.length + FRAMING_BYTES);
 
 	nats_message_commit(conn, nats_parts_put(conn, p, slices));
-}
-
-/* Returns the cost of the work on `bytes` bytes of a message. */
-static int64_t cost_of(const struct lookup *lookup, size_t bytes)
-{
-	if (lookup->verb == VERB_DIRECT)
-		return (int64_t)bytes / COPIED_BYTES_PER_COST;
-	return (int64_t)bytes * ENCODED_BYTE_COST;
 }
 
 static void end_lookup(struct rp_nats_conn *conn)
@@ -318,7 +304,7 @@ static void read_slice(struct rp_nats_conn *conn, struct rp_span queue, const st
 		.id = lookup->search.found_id, .flags = RP_QUEUE_ANY_STATE};
 	struct rp_queue_slice slice = {.offset = lookup->read_bytes, .bytes = SLICE_BYTES};
 	/* Most messages are small, so the first slice pays nothing in advance. */
-	uint32_t cost = lookup->read_bytes > 0 ? SLICE_COST : 0;
+	uint32_t cost = lookup->read_bytes > 0 ? SLICE_BYTES : 0;
 
 	nats_submit(conn, &(struct nats_command){
 				  .type = RP_QUEUE_GET,
@@ -347,8 +333,7 @@ static void take_slice(
 	else
 		slices_add_encoded(conn, m->value);
 	lookup->read_bytes += (uint32_t)m->value.length;
-	conn->nats->budget -= cost_of(lookup, m->fields.length + m->value.length);
-	nats_lane_leave(conn, cost_of(lookup, m->fields.length + lookup->read_bytes));
+	conn->nats->budget -= (int64_t)(m->fields.length + m->value.length);
 	if (m->value.length == SLICE_BYTES) {
 		read_slice(conn, r->command.queue, lookup);
 		return;
@@ -580,7 +565,6 @@ void nats_message_request(struct rp_nats_conn *conn, const struct nats_api_reque
 	}
 	if (nats_name_is_valid(name))
 		d = nats_catalog_stream(conn->nats, name);
-	conn->nats->budget -= LOOKUP_COST;
 	start(conn, &lookup, d, name, last, request->body);
 	nats_definition_free(conn->nats, d);
 }

@@ -21,19 +21,12 @@
 #define BATCH_BYTES_MAX 32768
 /* The queue copies a larger message straight from the input. */
 #define COPY_BYTES_MAX 4096
-/* The cost of a command, in the units of rp_nats.budget. */
-#define COMMAND_COST 256
-/* The further cost of a publish that is likely to be refused. The result gets no separate turn. */
-#define REFUSAL_COST 2048
 
 #define ACK_SUBJECT_TOKENS 9
 #define NAK_ARGUMENT_BYTES_MAX 128
 #define TERM_REASON_BYTES_MAX 256u
 
 #define ERROR_FULL 503, 10077
-
-/* A cost in the units of rp_nats.budget. */
-#define HEADER_BYTE_COST 2
 
 /* The space for a PubAck without the stream's name. */
 #define PUBACK_JSON_BYTES 96
@@ -77,7 +70,6 @@ static struct rp_span take_reply(struct rp_span *replies)
 static void batch_submit(struct rp_nats_conn *conn, struct nats_batch *b,
 	enum rp_queue_command type, struct rp_span rest, nats_done_fn *done)
 {
-	conn->nats->budget -= COMMAND_COST;
 	nats_submit(conn, &(struct nats_command){
 				  .type = type,
 				  .queue = b->definition->stream,
@@ -89,8 +81,6 @@ static void batch_submit(struct rp_nats_conn *conn, struct nats_batch *b,
 				  .argument = b->count,
 				  .data = rp_bytebuf_span(&b->replies),
 			  });
-	if (conn->nats->now_ns < conn->jetstream.single_until_ns)
-		conn->nats->budget -= REFUSAL_COST;
 	b->count = 0;
 	b->buffer = NULL;
 	b->body.length = 0;
@@ -264,7 +254,6 @@ static bool refuse(struct rp_nats_conn *conn, const struct nats_message *m,
 	conn->nats->counters.publishes_refused++;
 	if (error->code == CODE_DENIED)
 		conn->nats->counters.denials++;
-	conn->nats->budget -= COMMAND_COST;
 	nats_inbox_reserve(conn, m->reply, &reply);
 	if (reply.length == 0)
 		nats_send_violation(conn, "Publish", m->subject, error->text);
@@ -410,7 +399,7 @@ static bool read_headers(struct rp_nats *nats, struct rp_span block, struct rp_s
 	struct rp_span list;
 	struct rp_header h;
 
-	nats->budget -= HEADER_BYTE_COST * (int64_t)block.length;
+	nats->budget -= rp_cost_parse(block.length);
 	if (!nats_headers_parse(parsed, block, error))
 		return false;
 	/* `meta` is large, and only jobs use it. */
@@ -779,7 +768,6 @@ static bool answer_unapplied(struct rp_nats_conn *conn, const struct nats_messag
 {
 	struct nats_reply reply;
 
-	conn->nats->budget -= COMMAND_COST;
 	nats_inbox_reserve(conn, m->reply, &reply);
 	nats_send_no_responders(conn, nats_reply_span(&reply));
 	return reply.length > 0;

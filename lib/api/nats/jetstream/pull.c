@@ -40,14 +40,8 @@
 	"the connections of a node can pull from at most 32768 consumers, and this user has the most; use another node"
 #define LIMIT_REMEDY "; raise limits.queues, or close consumers"
 
-/* Costs in the units of rp_nats.budget. */
-#define PULLER_SCAN_COST 4
-#define PULL_REQUEST_COST 1024
-#define PULL_BODY_BYTE_COST 32
-#define PULL_SCAN_COST 16 /* For each request of a puller that takes a step. */
-#define PULL_END_COST 512
-#define STEP_COST 1024
-#define STEPS_BUDGET (64 * STEP_COST) /* The limit for a call of nats_pullers_step(). */
+/* The work of a call of nats_pullers_step(). */
+#define STEPS_BUDGET (32 << 10)
 
 /* The space for an ack subject's prefix, dots and numbers. */
 #define ACK_SUBJECT_EXTRA_BYTES 96
@@ -225,7 +219,7 @@ static void pull_end(struct nats_pull *pull, const char *status, bool pending)
 	struct nats_inbox *inbox = pull->target.inbox;
 	struct rp_span to = nats_reply_span(&pull->reply);
 
-	conn->nats->budget -= PULL_END_COST;
+	conn->nats->budget -= RP_COST_ITEM;
 	/* A subscriber of a push consumer expects no status, and must only learn of a refusal. */
 	if (pull->push) {
 		if (inbox && is_refusal(status))
@@ -344,7 +338,7 @@ static struct nats_puller *puller_find(struct rp_nats_conn *conn, const struct n
 {
 	struct rp_list *n;
 
-	conn->nats->budget -= PULLER_SCAN_COST * conn->jetstream.puller_count;
+	conn->nats->budget -= RP_COST_STEP * conn->jetstream.puller_count;
 	rp_list_foreach (n, &conn->jetstream.pullers) {
 		if (definition_of(puller_of(n)) == d)
 			return puller_of(n);
@@ -699,7 +693,7 @@ static void serve_pullers(struct rp_nats *nats, struct rp_list *work)
 		struct nats_puller *puller =
 			rp_list_entry(rp_list_pop_front(&due), struct nats_puller, work);
 
-		nats->budget -= STEP_COST + PULL_SCAN_COST * (int64_t)puller->pull_count;
+		nats->budget -= RP_COST_ITEM + RP_COST_STEP * (int64_t)puller->pull_count;
 		puller_step(puller);
 	}
 	nats_work_put_back(&due, work);
@@ -868,7 +862,7 @@ static bool pull_admit(
 
 	if (!d)
 		return false;
-	conn->nats->budget -= PULL_BODY_BYTE_COST * (int64_t)RP_MIN(body.length, REQUEST_BYTES_MAX);
+	conn->nats->budget -= rp_cost_parse(RP_MIN(body.length, REQUEST_BYTES_MAX));
 	status = pull_parse(pull, body);
 	if (status) {
 		nats_send_status(conn, to, "%s", status);
@@ -897,7 +891,6 @@ void nats_pull(
 	struct nats_pull pull = {0};
 
 	conn->nats->counters.pulls++;
-	conn->nats->budget -= PULL_REQUEST_COST;
 	pull.target.inbox = nats_inbox_find(conn, reply, &pull.reply);
 	/* Nobody could receive the messages, or even a status. */
 	if (!pull.target.inbox || conn->state >= CONN_PARTING)
@@ -970,7 +963,7 @@ void nats_flow_confirm(struct rp_nats_conn *conn, struct rp_span key)
 {
 	struct rp_list *n;
 
-	conn->nats->budget -= PULLER_SCAN_COST * conn->jetstream.puller_count;
+	conn->nats->budget -= RP_COST_STEP * conn->jetstream.puller_count;
 	rp_list_foreach (n, &conn->jetstream.pullers) {
 		struct nats_puller *puller = puller_of(n);
 
@@ -1360,7 +1353,7 @@ void nats_pullers_yield(struct rp_nats_conn *conn)
 {
 	struct rp_list *n = conn->jetstream.pullers.prev;
 
-	conn->nats->budget -= PULLER_SCAN_COST * conn->jetstream.puller_count + VIOLATION_COST;
+	conn->nats->budget -= RP_COST_STEP * conn->jetstream.puller_count;
 	while (puller_of(n)->state == PULLER_CLOSING)
 		n = n->prev;
 	/* The client may still ack the messages that were already delivered. */

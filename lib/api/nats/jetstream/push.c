@@ -13,15 +13,11 @@
 /* A consumer with more interests and subscriptions than this needs a search. */
 #define BIND_AT_ONCE_MAX 64
 
-/* Costs in the units of rp_nats.budget. */
-#define BIND_COST 2048
-#define SET_SEARCH_COST 128
-
 static void bind_inbox(struct nats_inbox *inbox, struct nats_definition *d)
 {
 	struct rp_nats *nats = inbox->conn->nats;
 
-	nats->budget -= BIND_COST;
+	nats->budget -= RP_COST_ITEM;
 	/* The other nodes must see that the consumer is in use. */
 	nats_interest_reveal(nats, inbox->interest);
 	if (nats_inbox_is_bound(inbox, d) || inbox->conn->state >= CONN_PARTING)
@@ -124,7 +120,7 @@ void nats_push_step(struct rp_nats *nats)
 	while (nats->budget > 0 && nats_push_has_work(nats)) {
 		struct nats_definition *d = nats_presence_take_unbound(nats);
 
-		nats->budget -= SET_SEARCH_COST;
+		nats->budget -= RP_COST_STEP;
 		if (d)
 			bind_consumer(nats, d);
 		else

@@ -17,10 +17,6 @@
 #define ERROR_CODE_HEADER "Nats-Service-Error-Code"
 #define RETRY_HEADER "Ringpost-Retry"
 
-/* Costs in the units of rp_nats.budget. */
-#define REQUEST_HEADER_BYTE_COST 3
-#define REPLY_HEADER_BYTE_COST 2
-
 /* The space for the headers of an error, without the reason. */
 #define ERROR_BLOCK_EXTRA_BYTES 512
 
@@ -451,7 +447,7 @@ static bool headers_parse(struct rp_nats *nats, struct rp_span block, struct job
 {
 	struct nats_error fault;
 
-	nats->budget -= REQUEST_HEADER_BYTE_COST * (int64_t)block.length;
+	nats->budget -= rp_cost_parse(block.length);
 	if (!nats_headers_parse(&nats->jobs.header_list, block, &fault))
 		return job_fail_with(error, "INVALID_ARGUMENT", "%s", fault.text);
 	return true;
@@ -576,7 +572,7 @@ bool job_reply_read_error(struct rp_nats *nats, struct rp_span block, struct job
 
 	if (block.length == 0)
 		return false;
-	nats->budget -= REPLY_HEADER_BYTE_COST * (int64_t)block.length;
+	nats->budget -= rp_cost_parse(block.length);
 	/* Malformed headers could hide an error, so they fail the job. */
 	if (!nats_headers_parse(&nats->jobs.header_list, block, &fault)) {
 		job_fail_with(error, "WORKER_ERROR", "%s", fault.text);
@@ -665,7 +661,6 @@ void job_send_error_with(struct rp_nats_conn *conn, struct rp_span to,
 		nats_send_violation(conn, "Publish", SPAN(JOB_PREFIX ">"), (const char *)block);
 		return;
 	}
-	conn->nats->budget -= VIOLATION_COST;
 	/* Client libraries recognize an error by a code or a reason that is not empty. */
 	if (is_blank_line(code, UINT8_MAX))
 		code = SPAN("WORKER_ERROR");

@@ -18,10 +18,6 @@
 #define NO_SESSION 0
 #define TEXT_MOVE "the node is draining or cannot serve the session; resume at another node"
 
-/* Costs in the units of rp_nats.budget. */
-#define OPEN_BYTE_COST 4 /* For each byte of JSON in the command `open`. */
-#define SESSION_SCAN_COST 64
-
 static struct job_session *session_of(const struct rp_list *n)
 {
 	return rp_list_entry(n, struct job_session, link);
@@ -85,7 +81,7 @@ static int open_session(
 	uint8_t text[ROLE_BYTES_MAX + 1];
 	struct rp_span role;
 
-	conn->nats->budget -= OPEN_BYTE_COST * (int64_t)payload.length;
+	conn->nats->budget -= rp_cost_parse(payload.length);
 	/*
 	 * The connection is about to leave this node. The code "retry" sends the client elsewhere.
 	 */
@@ -119,11 +115,8 @@ static bool execute_open(struct rp_nats_conn *conn, uint64_t number, const struc
 		nats_send_violation(conn, "Publish", m->subject, "subscribe to $RP.E.> first");
 		return true;
 	}
-	if (is_slow) {
-		if (!nats_lane_enter(conn))
-			return false;
-		nats_lane_leave(conn, OPEN_BYTE_COST * (int64_t)m->payload.length);
-	}
+	if (is_slow && !nats_lane_enter(conn))
+		return false;
 	rc = open_session(conn, number, m->payload, &error);
 	/* The command stays in the input, and the next loop iteration parses it again. */
 	if (rc == -EAGAIN) {
@@ -289,7 +282,7 @@ static void end_sessions(struct rp_nats_conn *conn, bool basic_too, enum rp_queu
 {
 	struct rp_list *n;
 
-	conn->nats->budget -= SESSION_SCAN_COST * (int64_t)conn->jobs.by_key.count;
+	conn->nats->budget -= RP_COST_STEP * (int64_t)conn->jobs.by_key.count;
 	rp_list_foreach (n, &conn->jobs.all) {
 		if (basic_too || !job_session_is_basic(session_of(n)))
 			job_session_end(session_of(n), "retry", TEXT_MOVE, how);
@@ -361,7 +354,7 @@ void nats_jobs_set_silent(struct rp_nats_conn *conn, bool is_silent)
 	if (conn->jobs.is_silent == is_silent)
 		return;
 	conn->jobs.is_silent = is_silent;
-	conn->nats->budget -= SESSION_SCAN_COST * (int64_t)conn->jobs.by_key.count;
+	conn->nats->budget -= RP_COST_STEP * (int64_t)conn->jobs.by_key.count;
 	rp_list_foreach (n, &conn->jobs.all) {
 		if (session_of(n)->role->is_worker)
 			job_worker_reconfigure(session_of(n));
@@ -373,7 +366,7 @@ bool nats_jobs_are_running(const struct rp_nats_conn *conn)
 	const struct rp_list *n;
 
 	rp_list_foreach (n, &conn->jobs.all) {
-		conn->nats->budget -= SESSION_SCAN_COST;
+		conn->nats->budget -= RP_COST_STEP;
 		if (!job_session_is_ending(session_of(n)) &&
 			session_of(n)->role->has_jobs(session_of(n)))
 			return true;

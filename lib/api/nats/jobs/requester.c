@@ -30,10 +30,6 @@
 #define TEXT_BAD_RESUME \
 	"open: a resume needs the earlier inbox, and a list of up to 65536 distinct [job, chunks] pairs"
 
-/* Costs in the units of rp_nats.budget. */
-#define ADOPT_COST 256
-#define RELEASE_COST 128
-
 struct requester {
 	struct job_session session;
 	struct rp_inbox inbox;
@@ -338,7 +334,7 @@ static void check_first_job(struct requester *r)
 	struct rp_job *job = rp_list_entry(r->inbox.jobs.next, struct rp_job, link);
 	struct job_error error;
 
-	r->session.conn->nats->budget -= JOB_COMMAND_COST;
+	r->session.conn->nats->budget -= RP_COST_ITEM;
 	if (check_job(r, submitted_of(job), &error)) {
 		rp_list_remove(&job->link);
 		rp_list_push_back(&r->inbox.jobs, &job->link);
@@ -400,7 +396,7 @@ static bool on_shrink(struct job_session *s)
 {
 	struct requester *r = (struct requester *)s;
 
-	s->conn->nats->budget -= RELEASE_COST * RP_MIN(r->job_count, RELEASES_MAX);
+	s->conn->nats->budget -= RP_COST_STEP * RP_MIN(r->job_count, RELEASES_MAX);
 	if (r->job_count <= RELEASES_MAX)
 		return true;
 	rp_inbox_shrink(&r->inbox, close_kind(s, s->how), RELEASES_MAX);
@@ -485,7 +481,7 @@ static int adopt_jobs(struct requester *r, struct rp_span payload)
 			break;
 		if (!adopt_job(r, pair))
 			return -EINVAL;
-		nats->budget -= ADOPT_COST + (int64_t)(r->list_bytes - list.length);
+		nats->budget -= RP_COST_ITEM + (int64_t)(r->list_bytes - list.length);
 		r->list_at = (size_t)(list.data - payload.data);
 		r->list_bytes = list.length;
 		if (nats->budget <= 0)
@@ -585,7 +581,6 @@ bool job_submission_read(struct rp_nats_conn *conn, struct rp_span queue,
 	const struct rp_nats_config *config = &conn->nats->config;
 	bool is_job = kind == JOB_KIND_JOB;
 
-	conn->nats->budget -= JOB_COMMAND_COST;
 	if (!job_queue_read(conn, queue, name, &request->queue, error))
 		return false;
 	if (!job_request_read(conn, m, kind, request, error))
@@ -703,7 +698,6 @@ static int execute_control(struct requester *r, struct rp_span verb, uint64_t nu
 	bool is_pause = rp_span_equal(verb, SPAN("pause"));
 	struct job_error error;
 
-	r->session.conn->nats->budget -= JOB_COMMAND_COST;
 	if (is_pause || rp_span_equal(verb, SPAN("continue"))) {
 		if (job)
 			rp_job_pause(job, is_pause);

@@ -12,8 +12,6 @@
 #include <base/util/freed.h>
 
 #define SESSIONS_PER_CONNECTION_MAX 16384
-/* The cost of opening or closing a session and its queue state, in the units of rp_nats.budget. */
-#define SESSION_COST (48 * JOB_COMMAND_COST)
 
 #define TEXT_TOO_MANY \
 	"the node has its maximum of requesters and workers, and this user has the most; close some"
@@ -86,7 +84,6 @@ void job_send_closed(struct rp_nats_conn *conn, uint64_t session, uint64_t last_
 	char verb[48];
 	uint8_t *p;
 
-	conn->nats->budget -= VIOLATION_COST;
 	snprintf(verb, sizeof(verb), "closed.%.*s", SPAN_ARGS(error->code));
 	e.verb = nats_span(verb);
 	p = job_event_begin(conn, session, &e, error->reason.length, error->reason.length);
@@ -152,7 +149,7 @@ void *job_session_new(struct rp_nats_conn *conn, const struct job_role *role, ui
 {
 	struct job_session *s;
 
-	conn->nats->budget -= SESSION_COST;
+	conn->nats->budget -= RP_COST_SLOW_ITEM;
 	if (is_counted(role, key)) {
 		if (!count_session(conn, error))
 			return NULL;
@@ -180,7 +177,7 @@ void job_session_free(struct job_session *s, enum rp_queue_close how)
 {
 	struct rp_nats_conn *conn = s->conn;
 
-	conn->nats->budget -= SESSION_COST;
+	conn->nats->budget -= RP_COST_SLOW_ITEM;
 	s->role->close(s, how);
 	rp_hmap_remove(&conn->jobs.by_key, &s->by_key);
 	if (conn->jobs.by_key.count == 0)

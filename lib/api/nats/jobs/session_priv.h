@@ -20,8 +20,6 @@
 #define JOB_LINGER_NS (5 * RP_NS_PER_MS)
 /** The table keys of basic sessions have this bit, which the number of a session must not have. */
 #define JOB_BASIC_KEY (1ull << 63)
-/** The cost of a command, in the units of rp_nats.budget. */
-#define JOB_COMMAND_COST 384
 
 /** The ability of a worker that reports its slots, and of a node that takes such reports. */
 #define JOB_EXACT_SLOTS "exact_slots"

@@ -163,7 +163,7 @@ static void wait_answer(struct wait *w, const struct rp_task_report *report)
 		state, report->attempt);
 	if (report->state == RP_TASK_SUCCEEDED) {
 		snprintf(block, sizeof(block), "NATS/1.0\r\n%s\r\n", lines);
-		conn->nats->budget -= (int64_t)report->result.length / COPIED_BYTES_PER_COST;
+		conn->nats->budget -= rp_cost_copy(report->result.length);
 		job_message_send(
 			conn, wait_reply(w), nats_span(block), /* buffer= */ NULL, report->result);
 		wait_free(w);
@@ -269,7 +269,7 @@ static bool wait_ask(struct wait *w)
 	struct job_error error;
 	int rc;
 
-	nats->budget -= JOB_COMMAND_COST;
+	nats->budget -= RP_COST_ITEM;
 	if (!check_access(r->session.conn, RP_TASK_ACCESS_READ, &task, &error)) {
 		wait_refuse(w, &error);
 		return true;
@@ -312,7 +312,7 @@ static void on_recheck(struct job_session *s, const struct rp_rights *earlier)
 /* Lets an unchecked wait go on, or makes the wait ask again with the client's new rights. */
 static void wait_recheck(struct wait *w)
 {
-	w->reader->session.conn->nats->budget -= JOB_COMMAND_COST;
+	w->reader->session.conn->nats->budget -= RP_COST_ITEM;
 	if (has_other_rights(w)) {
 		wait_stop_asking(w);
 		wait_defer(w, 0);
@@ -543,7 +543,6 @@ static enum execution execute_submit(struct request *r)
  */
 static bool task_read(struct request *r, enum rp_task_access access, uint64_t *wait_ms)
 {
-	r->conn->nats->budget -= JOB_COMMAND_COST;
 	if (!job_queue_read(r->conn, r->queue_tokens, r->name, &r->task.queue, &r->error))
 		return false;
 	if (!job_wait_read(r->conn->nats, r->message->headers, wait_ms, &r->error))

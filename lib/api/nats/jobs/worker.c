@@ -34,9 +34,6 @@
 /* Two numbers of 20 digits, and their separators. */
 #define CONFIRMATION_BYTES_MAX 48
 
-/* A cost in the units of rp_nats.budget. */
-#define CHUNK_COST 8
-
 /* The space for a reply subject's prefix, dots and numbers. */
 #define REPLY_SUBJECT_EXTRA_BYTES 128
 
@@ -319,7 +316,6 @@ static struct command *command_new(struct worker *w, uint64_t id, uint64_t count
 	rp_list_push_back(&w->commands, &c->link);
 	nats_charge(w->session.conn, (int64_t)(sizeof(*c) + body_bytes));
 	w->session.conn->jobs.command_bytes += body_bytes;
-	w->session.conn->nats->budget -= JOB_COMMAND_COST;
 	return c;
 }
 
@@ -523,7 +519,7 @@ static void commands_repeat(struct worker *w)
 		struct rp_list *link = rp_list_pop_front(&due);
 		struct command *c = rp_list_entry(link, struct command, link);
 
-		nats->budget -= JOB_COMMAND_COST;
+		nats->budget -= RP_COST_ITEM;
 		rp_list_push_back(&w->commands, link);
 		if (c->reply)
 			submit_kept_reply(c);
@@ -1409,7 +1405,7 @@ static int execute_chunks(struct worker *w, uint64_t id, struct rp_span verb,
 
 		last_flags = RP_MESSAGE_FINAL | (is_fault ? RP_MESSAGE_FAULT : 0);
 	}
-	nats->budget -= CHUNK_COST * (int64_t)c.count;
+	nats->budget -= RP_COST_STEP * (int64_t)c.count;
 	/* A buffer has no headroom for the chunks of earlier messages. */
 	if (m->buffer)
 		job_chunks_flush(nats);
@@ -1583,7 +1579,6 @@ static int execute_slots(struct worker *w, struct rp_span arguments)
 		return -EINVAL;
 	if (!w->exact_slots || slots > SLOTS_MAX)
 		return -EINVAL;
-	w->session.conn->nats->budget -= JOB_COMMAND_COST;
 	if (!w->has_stopped)
 		w->slots = (int64_t)slots;
 	set_busy(w, busy, event);
@@ -1915,7 +1910,6 @@ bool job_worker_reply(struct rp_nats_conn *conn, struct rp_span address, enum jo
 	struct rp_subscriber *sub;
 	struct basic_reply reply;
 
-	nats->budget -= JOB_COMMAND_COST;
 	reply.message = m;
 	reply.ref = (struct rp_queue_message_ref){0};
 	if (!reply_address_read(conn, address, name, &reply)) {

@@ -18,37 +18,9 @@
 /* The owner of the markers. No client has this user. */
 #define MARKER_USER 0
 
-/* Costs in the units of rp_nats.budget. */
-#define INTEREST_BYTE_COST 3
-#define REANNOUNCE_COST 1024
-#define SHARD_SCAN_COST 8
-#define VISIT_SCAN_COST 16
-#define CACHE_MISS_COST 256
-
-/* A table with more interests and branches than this exceeds the CPU's caches. */
-#define CACHED_ITEMS_MAX 16384
-/* The cache misses of each change in such a table. An addition also pays for the table's growth. */
-#define BRANCH_ADD_MISSES 6
-#define BRANCH_FREE_MISSES 2
-#define INTEREST_ADD_MISSES 8
-#define INTEREST_FREE_MISSES 6
-#define INTEREST_RETIRE_MISSES 3
-
 static const struct rp_hash_key *key_of(const struct rp_nats *nats)
 {
 	return &nats->config.node->hash_key;
-}
-
-static void charge_misses(struct rp_nats *nats, int64_t count)
-{
-	nats->budget -= count * nats->mesh.interests.miss_cost;
-}
-
-static void update_miss_cost(struct nats_interests *table)
-{
-	uint32_t item_count = table->by_id.count + table->tree.literals.count;
-
-	table->miss_cost = item_count > CACHED_ITEMS_MAX ? CACHE_MISS_COST : 0;
 }
 
 /* ---- Shards ---- */
@@ -140,7 +112,7 @@ static void visits_skip(struct rp_nats *nats, const struct rp_list *item)
 	rp_list_foreach (n, &nats->mesh.interests.visits) {
 		struct nats_visit *visit = rp_list_entry(n, struct nats_visit, link);
 
-		nats->budget -= VISIT_SCAN_COST;
+		nats->budget -= RP_COST_STEP;
 		cursor_skip(&visit->sets, item);
 		cursor_skip(&visit->interests, item);
 		cursor_skip(&visit->inboxes, item);
@@ -194,7 +166,7 @@ static struct nats_branch *branch_open(struct rp_nats *nats, struct rp_span patt
 	int64_t earlier_count = tree->literals.count;
 	struct nats_branch *branch = nats_tree_open(tree, pattern, user);
 
-	charge_misses(nats, BRANCH_ADD_MISSES * (tree->literals.count - earlier_count));
+	nats->budget -= RP_COST_ITEM * (tree->literals.count - earlier_count);
 	return branch;
 }
 
@@ -205,7 +177,7 @@ static void branch_prune(struct rp_nats *nats, struct nats_branch *branch)
 	int64_t earlier_count = tree->literals.count;
 
 	nats_tree_prune(tree, branch);
-	charge_misses(nats, BRANCH_FREE_MISSES * (earlier_count - tree->literals.count));
+	nats->budget -= RP_COST_ITEM * (earlier_count - tree->literals.count);
 }
 
 /*
@@ -290,9 +262,7 @@ static struct nats_interest *interest_new(struct rp_nats *nats, struct nats_orig
 	if (!nats_is_this_node(nats, shard->address.node))
 		rp_share_table_add(
 			&table->peer_users, ids.user, &interest->by_user, interest->bytes);
-	nats->budget -= INTEREST_BYTE_COST * interest->bytes;
-	charge_misses(nats, INTEREST_ADD_MISSES);
-	update_miss_cost(table);
+	nats->budget -= RP_COST_ITEM + interest->bytes;
 	return interest;
 }
 
@@ -318,8 +288,7 @@ static void interest_free(struct rp_nats *nats, struct nats_interest *interest)
 		free(shard);
 	if (rp_list_empty(&set->interests))
 		set_free(nats, set);
-	charge_misses(nats, INTEREST_FREE_MISSES);
-	update_miss_cost(&nats->mesh.interests);
+	nats->budget -= RP_COST_ITEM;
 }
 
 /* ---- The interests of this shard ---- */
@@ -480,7 +449,6 @@ static void interest_retire(struct rp_nats *nats, struct nats_interest *interest
 		table->walked_inboxes = (struct rp_list_walk){0};
 	rp_list_remove(&interest->link);
 	rp_list_push_back(&table->retired, &interest->link);
-	charge_misses(nats, INTEREST_RETIRE_MISSES);
 	announce_change(nats, interest, /* change= */ -1, &r, NULL);
 }
 
@@ -540,7 +508,7 @@ static void announce_again(struct rp_nats *nats)
 			if (nats->budget <= 0)
 				return;
 			/* The cost limits the rate, so that the peer can keep pace. */
-			nats->budget -= REANNOUNCE_COST;
+			nats->budget -= RP_COST_ITEM;
 			nats_interest_announce(nats, peer, interest);
 			peer->unannounced = peer->unannounced->next;
 		}
@@ -571,7 +539,7 @@ static void on_forget(struct rp_nats *nats, const struct nats_record *r)
 		uint32_t hash = shard->address.hash;
 		bool is_in_range = r->hashes.first <= hash && hash <= r->hashes.last;
 
-		nats->budget -= SHARD_SCAN_COST;
+		nats->budget -= RP_COST_STEP;
 		if (shard->address.node == r->node && is_in_range) {
 			/*
 			 * The reply subjects that were signed with the shard's key must stay valid.
@@ -658,7 +626,6 @@ void nats_interests_foresee_removal(struct rp_nats *nats, const struct nats_reco
 
 	if (!shard || shard->address.node != r->node)
 		return;
-	charge_misses(nats, 1);
 	interest = nats_interest_find(nats, shard, r->id);
 	/* Unlike the id of a member, that of another interest can be announced again. */
 	if (interest && interest->set->queue.length > 0)

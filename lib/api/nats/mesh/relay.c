@@ -19,9 +19,6 @@
 #define STREAM_CONGESTED_BYTES (256u << 10)
 #define SMALL_CHARGE_BYTES (64u << 10)
 
-/* A cost in the units of rp_nats.budget. */
-#define RECORD_PREPARE_COST 32
-
 /* Returns the lowest queue hash that belongs to a shard; the inverse of rp_hash_pick(). */
 static uint32_t first_hash(uint32_t shard, uint32_t shards)
 {
@@ -164,7 +161,7 @@ static void record_prepare(
 		r->bytes += (uint32_t)(m->subject.length + m->reply.length + m->queue.length +
 				       m->headers.length + m->payload.length);
 	}
-	nats->budget -= RECORD_PREPARE_COST + r->bytes / COPIED_BYTES_PER_COST;
+	nats->budget -= RP_COST_STEP + rp_cost_copy(r->bytes);
 }
 
 static bool is_shared(const struct nats_message *m)

@@ -8,9 +8,6 @@
 #define WORD_BITS 64
 #define BITS_PER_SUBSCRIPTION 3
 
-/* A cost in the units of rp_nats.budget. */
-#define WORD_COST 256
-
 static bool ends_with_wildcard(struct rp_span pattern)
 {
 	return pattern.length >= 2 && memcmp(pattern.data + pattern.length - 2, ".*", 2) == 0;
@@ -70,7 +67,7 @@ struct nats_record nats_reply_filter_record(struct rp_nats *nats, uint32_t index
 	const uint32_t *counts = nats->mesh.interests.reply_counts + index * WORD_BITS;
 	struct nats_record r = {.type = RECORD_REPLY_FILTER, .filter.index = index};
 
-	nats->budget -= WORD_COST;
+	nats->budget -= RP_COST_ITEM;
 	for (unsigned bit = 0; bit < WORD_BITS; bit++) {
 		if (counts[bit] > 0)
 			r.filter.word |= 1ull << bit;

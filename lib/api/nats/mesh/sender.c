@@ -8,11 +8,6 @@
 #include <api/nats/mesh/sender_priv.h>
 #include <base/util/alloc.h>
 
-/* Costs in the units of rp_nats.budget. */
-#define PARK_COST 32
-#define RECORD_SCAN_COST 8
-#define PARKED_BYTES_PER_COST 16
-
 static struct rp_nats_block *block_of(const struct rp_list *n)
 {
 	return rp_list_entry(n, struct rp_nats_block, link);
@@ -84,7 +79,7 @@ static size_t run_end(struct rp_nats *nats, const struct rp_nats_block *b, uint6
 
 		if (r->type != RECORD_MESSAGE || r->message.user != user)
 			break;
-		nats->budget -= RECORD_SCAN_COST;
+		nats->budget -= RP_COST_STEP;
 		at += r->bytes;
 	}
 	return at;
@@ -112,7 +107,7 @@ static void copy_records(struct rp_nats *nats, struct nats_sender *sender, struc
 		b = nats_block_new(nats, records.length);
 		block_add(nats, sender, b);
 	}
-	nats->budget -= (int64_t)records.length / PARKED_BYTES_PER_COST;
+	nats->budget -= rp_cost_copy(records.length);
 	rp_span_write(b->data + b->tail, records);
 	b->tail += records.length;
 }
@@ -125,7 +120,6 @@ void nats_sender_park(struct rp_nats *nats, struct rp_nats_block *b)
 	size_t end = run_end(nats, b, user);
 	struct rp_span records = {b->data + b->head, end - b->head};
 
-	nats->budget -= PARK_COST;
 	if (r->type == RECORD_REMOVE)
 		nats_interests_foresee_removal(nats, r);
 	/*

@@ -169,11 +169,6 @@ struct nats_watch {
  * retired exactly if the interest has no subscription.
  */
 struct nats_interests {
-	/**
-	 * What an access to an arbitrary item costs beyond its instructions, in the units of
-	 * rp_nats.budget. The cost is 0 while the table is small enough for the CPU's caches.
-	 */
-	int64_t miss_cost;
 	struct nats_tree tree;
 	struct rp_hmap sets, sets_by_subject, by_id, shards_by_id, watches;
 	struct rp_list shards;

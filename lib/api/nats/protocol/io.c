@@ -36,14 +36,6 @@
 #define LARGE_READ_BYTES_MAX (256u << 10)
 /* The size of a read that is expected to find the line of a large payload. */
 #define LINE_READ_BYTES 1024
-/* The cost of a system call for a write, in the units of rp_nats.budget. */
-#define WRITE_COST 6144
-#define READ_COST 1024
-#define SHUTDOWN_COST 49152
-#define FREE_COST 8192
-#define TLS_RECHECK_COST 8192
-/* The least cost of a connection in a walk, which is a few cache misses. */
-#define VISIT_COST 128
 /* The most connections that one loop iteration takes from the backlog of handshakes. */
 #define HANDSHAKE_TURNS_MAX 8
 /* A TLS session fails if it owes the client this much, as after a flood of key updates. */
@@ -53,11 +45,6 @@
 #define IPV6_PREFIX_BYTES 8
 /* A client that accepts no output for this long is closed, as by nats-server's write_deadline. */
 #define STALL_NS (10 * RP_NS_PER_S)
-
-/* Reading this many bytes costs one unit of rp_nats.budget. */
-#define READ_BYTES_PER_COST 8
-/* A user who holds more than this gets new memory, for whose page faults each byte costs a unit. */
-#define RECYCLED_BYTES_MAX (32u << 20)
 
 /* Returns true if the connection has a TLS session that the shard may use now. */
 static bool tls_is_here(const struct rp_nats_conn *conn)
@@ -240,7 +227,7 @@ static void conn_free(struct rp_nats_conn *conn)
 	nats_inboxes_free(conn);
 	nats_output_free(conn);
 	nats_work_conn_free(conn);
-	conn->nats->budget -= FREE_COST;
+	conn->nats->budget -= RP_COST_SLOW_ITEM;
 	leave_walks(conn);
 	rp_list_remove(&conn->protocol.link);
 	nats_charge(conn, -(int64_t)conn->memory_bytes);
@@ -295,7 +282,7 @@ static void recheck_tls(struct rp_nats_conn *conn)
 	/* rp_nats_handshake_done() checks a session that is lent. */
 	if (!tls_is_here(conn))
 		return;
-	nats->budget -= TLS_RECHECK_COST;
+	nats->budget -= RP_COST_SLOW_ITEM;
 	if (rp_tls_session_recheck(conn->protocol.tls, nats->protocol.tls))
 		return;
 	nats->counters.protocol_errors++;
@@ -453,7 +440,7 @@ static size_t read_into(struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t 
 		return 0;
 	}
 	b->length += (size_t)n;
-	conn->nats->budget -= n / READ_BYTES_PER_COST;
+	conn->nats->budget -= rp_cost_copy(n);
 	/* This saves the connection a turn in the next loop iteration. */
 	if (has_read_everything(protocol))
 		protocol->readable = false;
@@ -464,11 +451,8 @@ static size_t read_into(struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t 
 static size_t read_large(struct rp_nats_conn *conn)
 {
 	struct rp_bytebuf *large = &conn->protocol.large.bytes;
-	size_t n = read_into(conn, large, RP_MIN(rp_bytebuf_spare(large), LARGE_READ_BYTES_MAX));
 
-	if (conn->user->memory.amount > RECYCLED_BYTES_MAX)
-		conn->nats->budget -= (int64_t)n;
-	return n;
+	return read_into(conn, large, RP_MIN(rp_bytebuf_spare(large), LARGE_READ_BYTES_MAX));
 }
 
 /* Reads once, into the input or into the large payload. Returns as read_into() does. */
@@ -554,7 +538,7 @@ static void queue_handshake(struct rp_nats_conn *conn)
 		nats_conn_close(conn);
 		return;
 	}
-	nats->budget -= READ_COST;
+	nats->budget -= RP_COST_ITEM;
 	nats_conn_set_waiting(conn, /* is_waiting= */ true);
 	rp_tls_backlog_add(&nats->protocol.handshakes, &protocol->handshake, conn->client.source,
 		nats->now_ns);
@@ -611,7 +595,7 @@ static bool awaits_only_login(const struct rp_nats_conn *conn)
 /* Reads further input while a login waits, and abandons the login if the client has left. */
 static void watch_login(struct rp_nats_conn *conn)
 {
-	conn->nats->budget -= READ_COST;
+	conn->nats->budget -= RP_COST_ITEM;
 	read_input(conn);
 	charge_tls(conn);
 	if (conn->protocol.input_ended)
@@ -630,7 +614,7 @@ void nats_conn_read(struct rp_nats_conn *conn)
 		return;
 	}
 	if (nats_yield_holds_input(conn)) {
-		conn->nats->budget -= READ_COST;
+		conn->nats->budget -= RP_COST_ITEM;
 		nats_wake_input(conn);
 		return;
 	}
@@ -643,7 +627,7 @@ void nats_conn_read(struct rp_nats_conn *conn)
 	/* The input may have operations that had to wait, and these go first. */
 	result = nats_parse(conn);
 	if (result == PARSE_STARVED && protocol->readable && !protocol->input_ended) {
-		conn->nats->budget -= READ_COST;
+		conn->nats->budget -= RP_COST_ITEM;
 		result = read_and_parse(conn);
 	}
 	nats_set_paused(conn, result == PARSE_PAUSED);
@@ -714,7 +698,7 @@ static void on_sent(struct rp_nats_conn *conn, size_t bytes)
 {
 	struct nats_conn_protocol *protocol = &conn->protocol;
 
-	conn->nats->budget -= (int64_t)bytes / COPIED_BYTES_PER_COST;
+	conn->nats->budget -= rp_cost_copy(bytes);
 	conn->nats->counters.sent_bytes += bytes;
 	protocol->used_ns = conn->nats->now_ns;
 	if (protocol->tls && protocol->greeting_bytes == 0)
@@ -823,7 +807,7 @@ static void continue_parting(struct rp_nats_conn *conn)
 			rp_tls_close(protocol->tls);
 			send_output(conn);
 		}
-		conn->nats->budget -= SHUTDOWN_COST;
+		conn->nats->budget -= RP_COST_SLOW_ITEM;
 		protocol->ops->shutdown(protocol->io);
 		nats_output_end(conn);
 	}
@@ -861,7 +845,7 @@ void nats_conn_write(struct rp_nats_conn *conn)
 	/* After a change of the rights, the subscriptions are checked over several iterations. */
 	if (!nats_inboxes_check_rights(conn))
 		nats_wake_output(conn);
-	conn->nats->budget -= WRITE_COST;
+	conn->nats->budget -= RP_COST_SLOW_ITEM;
 	has_sent_all = send_output(conn);
 	/*
 	 * An INFO for a crowd of idle clients reuses a few buffers in this way. Thousands of
@@ -897,7 +881,7 @@ static void step_walk(struct rp_nats *nats, enum conn_walk kind)
 	struct rp_list_walk *walk = &nats->protocol.walks[kind];
 
 	while (nats->budget > 0 && rp_list_walk_has_next(walk)) {
-		nats->budget -= VISIT_COST;
+		nats->budget -= RP_COST_STEP;
 		visit[kind](nats_conn_of(rp_list_walk_next(walk)));
 	}
 }

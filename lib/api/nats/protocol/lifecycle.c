@@ -26,14 +26,6 @@
 /* A client that never pauses gets refusals for this long, so that no publish stays unanswered. */
 #define REFUSING_NS (100 * RP_NS_PER_MS)
 #define CLOSING_NS (1 * RP_NS_PER_S)
-/* The cost of closing a socket and of releasing a TLS session, in the units of rp_nats.budget. */
-#define CLOSE_COST 32768
-#define TLS_CLOSE_COST 32768
-
-/* Costs in the units of rp_nats.budget. */
-#define INFO_COST 8192
-#define LOGIN_COST 4096
-#define LOGIN_BYTE_COST 16 /* For each byte of JSON in CONNECT. */
 
 static void set_state(struct rp_nats_conn *conn, enum conn_state state)
 {
@@ -92,7 +84,6 @@ void nats_conn_release_tls(struct rp_nats_conn *conn)
 	struct nats_conn_protocol *protocol = &conn->protocol;
 	struct rp_nats *nats = conn->nats;
 
-	nats->budget -= TLS_CLOSE_COST;
 	nats->config.release(nats->config.ctx, protocol->tls);
 	protocol->tls = NULL;
 	nats_charge(conn, -(int64_t)protocol->tls_bytes);
@@ -107,7 +98,7 @@ static void close_socket(struct rp_nats_conn *conn)
 	conn->nats->config.node->sockets--;
 	if (!protocol->ops->remote)
 		conn->nats->config.node->kernel_sockets--;
-	conn->nats->budget -= CLOSE_COST;
+	conn->nats->budget -= RP_COST_SLOW_ITEM;
 	if (protocol->tls && !protocol->is_lent)
 		nats_conn_release_tls(conn);
 }
@@ -180,7 +171,7 @@ static void update_info(struct rp_nats_conn *conn)
 {
 	if (conn->protocol.info_outdated && conn->protocol.pong_sent && conn->client.wants_info) {
 		conn->protocol.info_outdated = false;
-		conn->nats->budget -= INFO_COST;
+		conn->nats->budget -= RP_COST_SLOW_ITEM;
 		nats_send_info(conn);
 	}
 }
@@ -470,7 +461,7 @@ void nats_conn_log_in(struct rp_nats_conn *conn, struct rp_span text)
 {
 	json_t *options = nats_json_parse(text, LINE_BYTES_MAX);
 
-	conn->nats->budget -= LOGIN_COST + LOGIN_BYTE_COST * (int64_t)text.length;
+	conn->nats->budget -= RP_COST_SLOW_ITEM + rp_cost_parse(text.length);
 	read_options(&conn->client, options);
 	if (json_is_object(options))
 		begin_login(conn, options);

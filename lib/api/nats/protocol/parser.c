@@ -25,10 +25,6 @@
 /* The bit that distinguishes a lower-case letter from its capital in ASCII. */
 #define LOWER_CASE_BIT 0x20
 
-/* Costs in the units of rp_nats.budget. */
-#define OPERATION_COST 16	/* Every operation, besides the bytes of its line. */
-#define OTHER_OPERATION_COST 64 /* An operation that parse_other() handles. */
-
 /* The first line of an operation. */
 struct line {
 	struct rp_span text; /* Without the line break. */
@@ -286,7 +282,6 @@ static enum parse_result parse_unsub(struct rp_nats_conn *conn, const struct lin
 
 static enum parse_result parse_other(struct rp_nats_conn *conn, const struct line *line)
 {
-	conn->nats->budget -= OTHER_OPERATION_COST;
 	if (is_verb(line->words[0], SPAN("SUB")))
 		return parse_sub(conn, line);
 	if (is_verb(line->words[0], SPAN("UNSUB")))
@@ -397,10 +392,9 @@ static enum parse_result parse_next(struct rp_nats_conn *conn)
 		result = parse_operation(conn, input, &line);
 	else
 		nats_work_demote(conn);
-	if (result == PARSE_DONE) {
-		conn->nats->budget -= (int64_t)line.bytes + OPERATION_COST;
+	conn->nats->budget -= (int64_t)line.bytes + RP_COST_ITEM;
+	if (result == PARSE_DONE)
 		rp_bytebuf_consume(&protocol->input, line.bytes);
-	}
 	return result;
 }
 

@@ -11,6 +11,7 @@
 #include <stdio.h>
 
 #include <api/nats/nats.h>
+#include <base/util/cost.h>
 #include <base/util/glob.h>
 #include <node/conf/prefixes.h>
 #include <node/control/catalog/catalog_check.h>
@@ -21,11 +22,6 @@
 #define WORK_MAX (16 << 20)
 /* The same for a txn of a tenant, which is about 2 ms. */
 #define CONFINED_WORK_MAX (384 << 10)
-/* The costs of a step along dead-letter queues, of comparing a name with a pattern, and of a guard.
- */
-#define HOP_COST 256
-#define PATTERN_COST 16
-#define GUARD_COST 1024
 /* The amount that a changed definition adds to control_check.cost_bytes, besides the value. */
 #define CHANGE_BYTES 1024
 /*
@@ -87,7 +83,7 @@ static void guard_add(struct run *r, struct rp_kv_compare compare)
 	out->guards = rp_array_grow(
 		out->guards, &out->guard_size, (uint64_t)out->guard_count + 1, sizeof(compare));
 	out->guards[out->guard_count++] = compare;
-	r->work -= GUARD_COST;
+	r->work -= RP_COST_ITEM;
 }
 
 /* Adds a guard that fails after a put or a delete of one definition. */
@@ -364,7 +360,7 @@ static void resolve(struct run *r, struct rp_span queue, struct rp_catalog_setti
 {
 	int64_t patterns = r->after.counts[RP_CATALOG_PATTERNS];
 
-	r->work -= HOP_COST + patterns * (PATTERN_COST + (int64_t)queue.length);
+	r->work -= RP_COST_ITEM + patterns * (int64_t)queue.length;
 	rp_catalog_resolve(&r->after, queue, out);
 }
 
@@ -440,7 +436,7 @@ static bool check_uncovered(struct run *r, const struct rp_definition *old)
 	/* Every queue in a cycle is a dead-letter queue. */
 	for (queue = rp_catalog_next_dead_letter_queue(&r->after, ""); queue && r->work >= 0;
 		queue = rp_catalog_next_dead_letter_queue(&r->after, queue)) {
-		r->work -= HOP_COST;
+		r->work -= RP_COST_ITEM;
 		if (!rp_glob_match((const char *)old->key.path.data, queue, strlen(queue)))
 			continue;
 		if (!chain_ends(r, rp_span_of(queue)))
