@@ -246,7 +246,7 @@ static void queue_catch_up(struct rp_queues *qs, struct queue *q)
 /* The size of each type's fixed part. A type with the size 0 is unknown. */
 const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
 	[RP_QUEUE_PUBLISH... RP_QUEUE_REMOVE] = sizeof(struct frame_command),
-	[RP_QUEUE_TASK_SUBMIT... RP_QUEUE_TASK_LIST] = sizeof(struct frame_command),
+	[RP_QUEUE_TASK_SUBMIT... RP_QUEUE_REMOVE_OLDER] = sizeof(struct frame_command),
 	[FRAME_RESULT] = sizeof(struct frame_result),
 	[FRAME_REDIRECT] = sizeof(struct frame_redirect),
 	[FRAME_CLOSE] = sizeof(struct frame_close),
@@ -259,7 +259,9 @@ const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
 	[FRAME_LEFT] = sizeof(struct frame_owner),
 	[FRAME_SLOTS] = sizeof(struct frame_slots),
 	[FRAME_WRITTEN] = sizeof(struct frame_written),
-	[FRAME_ACCEPT... FRAME_GRANTED] = sizeof(struct frame_accept),
+	[FRAME_ACCEPT] = sizeof(struct frame_accept),
+	[FRAME_REFUSE] = sizeof(struct frame_refuse),
+	[FRAME_SYNCED... FRAME_GRANTED] = sizeof(struct frame_accept),
 	[FRAME_OFFER] = sizeof(struct frame_offer),
 	[FRAME_ABORT... FRAME_SYNC] = sizeof(struct frame_accept),
 	[FRAME_GRANT] = sizeof(struct frame_grant),
@@ -353,7 +355,6 @@ static void on_missed_removal_result(
 static bool on_removed(struct rp_queues *qs, const struct frame *f)
 {
 	struct queue *q = frame_find(qs, f);
-	uint8_t *only_older;
 	uint64_t age_ns;
 
 	if (f->name.length == 0)
@@ -364,10 +365,7 @@ static bool on_removed(struct rp_queues *qs, const struct frame *f)
 		return true;
 	/* The dispatcher delivers nothing until the command below has its result. */
 	q->roles->missed_removals++;
-	/* A body of one byte limits the removal to the messages that are older than the command. */
-	only_older = publisher_submit(
-		qs, q, RP_QUEUE_REMOVE, 1, age_ns + 1, on_missed_removal_result, 0);
-	*only_older = 1;
+	publisher_submit(qs, q, RP_QUEUE_REMOVE_OLDER, 0, age_ns + 1, on_missed_removal_result, 0);
 	return true;
 }
 

@@ -280,7 +280,7 @@ struct rp_verdict {
 	bool is_fault;	  /**< See RP_QUEUE_FAULT. */
 	bool must_repeat; /**< See RP_QUEUE_REPEAT. */
 	uint32_t delay_ms;
-	uint32_t attempt; /**< 0, or the delivery that has ended; see RP_QUEUE_OF_ATTEMPT. */
+	uint32_t attempt; /**< 0, or the delivery that has ended; see struct rp_queue_retry. */
 	/** For a failure or a retry. Long texts are cut, and an empty code means WORKER_ERROR. */
 	struct rp_span code, reason;
 	struct rp_span result;

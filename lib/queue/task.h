@@ -35,8 +35,6 @@ bool rp_task_id_is_valid(struct rp_span id);
 /** Returns the number that stands for a user's name, which may be empty, on every node. */
 uint64_t rp_task_user(struct rp_span name);
 
-/** The caller may read and cancel the tasks of other users too. */
-#define RP_TASK_ANY_SUBMITTER 0x01
 /** For RP_QUEUE_TASK_GET: the report of a task that has succeeded includes the result. */
 #define RP_TASK_WANT_RESULT 0x02
 /** With RP_TASK_WANT_RESULT: the report may omit a result that is not short. */
@@ -51,11 +49,44 @@ uint64_t rp_task_user(struct rp_span name);
  */
 #define RP_TASK_WANT_LONG 0x80
 
-/** Begins the body of each command for a single task. */
-struct RP_PACKED rp_task_request {
-	uint64_t caller;  /**< rp_task_user() of the client's user. */
-	uint32_t wait_ms; /**< For RP_QUEUE_TASK_GET: the longest wait for the outcome, or 0. */
-	uint8_t flags;	  /**< RP_TASK_ flags. */
+/** Begins each command for one task, and therefore cannot grow. */
+struct RP_PACKED rp_task_caller {
+	uint64_t user;	   /**< rp_task_user() of the client's user. */
+	uint8_t reads_all; /**< Otherwise, a known id of another submitter gives RP_Q_DENIED. */
+};
+
+/** Enqueues a task of the caller unless its id is known. The encoded message follows. */
+struct RP_PACKED rp_queue_task_submit {
+	struct rp_task_caller caller;
+};
+
+/**
+ * Reports the task whose id follows; see rp_task_report_read(). With `wait_ms`, the result comes
+ * when the task has its outcome, or else after that time. The queue's later commands may overtake
+ * such a wait. An unknown id gives RP_Q_NOT_FOUND.
+ */
+struct RP_PACKED rp_queue_task_get {
+	struct rp_task_caller caller;
+	uint32_t wait_ms;
+	uint8_t flags; /**< RP_TASK_ flags. */
+};
+
+/** Cancels the unfinished task whose id follows, revokes its delivery, and reports the task. */
+struct RP_PACKED rp_queue_task_cancel {
+	struct rp_task_caller caller;
+};
+
+/**
+ * Replaces the failure whose id follows with its task, which waits with fresh attempts, and reports
+ * the task. No limit refuses that task.
+ */
+struct RP_PACKED rp_queue_task_retry {
+	struct rp_task_caller caller;
+};
+
+/** Reports the task whose id follows, and then removes its outcome, if any. */
+struct RP_PACKED rp_queue_task_forget {
+	struct rp_task_caller caller;
 };
 
 /** The data of a result. The code and the reason follow, and then the task's result. */
@@ -84,8 +115,11 @@ struct rp_task_report {
  */
 bool rp_task_report_read(struct rp_task_report *out, struct rp_span data);
 
-/** The body of RP_QUEUE_TASK_LIST. */
-struct RP_PACKED rp_task_listing {
+/**
+ * Lists a page of the tasks of all submitters. The result's data is the struct for the next page,
+ * and the rows for rp_task_row_take().
+ */
+struct RP_PACKED rp_queue_task_list {
 	uint64_t next_id; /**< The first message id to visit. In a result, 0 marks the last page. */
 	uint32_t rows_left;
 	uint8_t states; /**< A bit for each enum rp_task_state to list. */
@@ -117,7 +151,7 @@ bool rp_task_is_valid(struct rp_span bytes, uint64_t submitter);
 #define RP_TASK_ERROR_BYTES_MAX (RP_TASK_CODE_BYTES_MAX + 1 + RP_QUEUE_REASON_BYTES_MAX)
 
 /**
- * Encodes the error of a command with RP_QUEUE_ERROR: the code, a line feed and the reason. Long
+ * Encodes the error of a retry or a failure: the code, a line feed and the reason. Long
  * texts are cut. An empty code stands for WORKER_ERROR.
  *
  * @return The encoded bytes, which are in `out`.

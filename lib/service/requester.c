@@ -61,11 +61,10 @@ enum abort_mode {
 static void abort_reply_stream(struct rp_service *service, struct rp_span reply_to, uint64_t job_id,
 	struct rp_span key, enum abort_mode mode)
 {
-	const struct rp_queue_job_ref ref = {.job_id = job_id,
-		.outcome = mode == ABORT_CANCEL ? RP_QUEUE_CANCELLED : RP_QUEUE_ACKED,
-		.key_bytes = (uint8_t)key.length};
+	const struct rp_queue_job_abort head = {
+		.job = {job_id, (uint8_t)key.length}, .was_refused = mode != ABORT_CANCEL};
 
-	command_defer(service, RP_QUEUE_JOB_ABORT, reply_to, SPAN_OF(ref), key);
+	command_defer(service, RP_QUEUE_JOB_ABORT, reply_to, SPAN_OF(head), key);
 }
 
 /* ---- The jobs of an inbox ---- */
@@ -156,13 +155,16 @@ void rp_job_drop(struct rp_job *job)
 
 void rp_job_pause(struct rp_job *job, bool paused)
 {
-	const struct rp_queue_job_ref ref = {
-		.job_id = job->id.key, .key_bytes = RP_INBOX_KEY_BYTES};
+	const struct rp_job_name name = {job->id.key, RP_INBOX_KEY_BYTES};
 	uint8_t key[RP_INBOX_KEY_BYTES];
 
 	rp_inbox_key_write(key, job->id.key);
-	command_defer(job->inbox->service, paused ? RP_QUEUE_JOB_PAUSE : RP_QUEUE_JOB_CONTINUE,
-		SPAN_OF(job->inbox->name), SPAN_OF(ref), SPAN_OF(key));
+	if (paused)
+		command_defer(job->inbox->service, RP_QUEUE_JOB_PAUSE, SPAN_OF(job->inbox->name),
+			SPAN_OF((struct rp_queue_job_pause){name}), SPAN_OF(key));
+	else
+		command_defer(job->inbox->service, RP_QUEUE_JOB_CONTINUE, SPAN_OF(job->inbox->name),
+			SPAN_OF((struct rp_queue_job_continue){name}), SPAN_OF(key));
 }
 
 struct rp_job *rp_inbox_find(const struct rp_inbox *inbox, uint64_t job_id)
@@ -343,7 +345,7 @@ static int submission_start(
 {
 	struct rp_queue_request request = s->step.request;
 	struct RP_PACKED {
-		struct rp_queue_job_ref ref;
+		struct rp_queue_job_open fixed;
 		uint8_t key[RP_MESSAGE_KEY_BYTES_MAX];
 	} head;
 
@@ -356,17 +358,16 @@ static int submission_start(
 	/* The publish comes later, so the step keeps the value alive. */
 	if (r->buffer)
 		s->step.buffer = rp_buffer_get(r->buffer);
-	head.ref = (struct rp_queue_job_ref){.job_id = s->job_id,
+	head.fixed = (struct rp_queue_job_open){.job = {s->job_id, (uint8_t)r->key.length},
 		.ttl_us = r->fields.ttl_us,
 		.max_bytes = r->fields.meta.max_bytes,
-		.attempt = s->resent ? 1 : 0,
-		.key_bytes = (uint8_t)r->key.length};
+		.is_resent = s->resent};
 	rp_span_write(head.key, r->key);
 	request = (struct rp_queue_request){.type = RP_QUEUE_JOB_OPEN,
 		.name = r->fields.meta.reply_to,
 		.hash = rp_queue_hash(s->reply_to.data, s->reply_to.length)};
 	return step_start(&s->step, client, &request,
-		(struct rp_span){(const uint8_t *)&head, sizeof(head.ref) + r->key.length},
+		(struct rp_span){(const uint8_t *)&head, sizeof(head.fixed) + r->key.length},
 		r->queue);
 }
 

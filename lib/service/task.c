@@ -19,10 +19,9 @@ static struct rp_queue_request request_for(enum rp_queue_command type, struct rp
 
 /* ---- Submitters and readers ---- */
 
-static struct rp_task_request task_request_of(const struct rp_task_ref *task)
+static struct rp_task_caller caller_of(const struct rp_task_ref *task)
 {
-	return (struct rp_task_request){.caller = rp_task_user(rp_span_of(task->user)),
-		.flags = task->reads_all ? RP_TASK_ANY_SUBMITTER : 0};
+	return (struct rp_task_caller){rp_task_user(rp_span_of(task->user)), task->reads_all};
 }
 
 int rp_service_submit_task(struct rp_service *service, struct rp_operation *op,
@@ -30,7 +29,7 @@ int rp_service_submit_task(struct rp_service *service, struct rp_operation *op,
 	struct rp_buffer *buffer)
 {
 	struct rp_queue_request request = request_for(RP_QUEUE_TASK_SUBMIT, task->queue);
-	const struct rp_task_request start = task_request_of(task);
+	const struct rp_queue_task_submit start = {caller_of(task)};
 	struct rp_message_header *message;
 	uint8_t *head, *encoded_fields;
 	size_t fields_bytes, head_bytes;
@@ -38,7 +37,7 @@ int rp_service_submit_task(struct rp_service *service, struct rp_operation *op,
 
 	if (fields->task.attempts == 0)
 		fields->task.attempts = RP_TASK_ATTEMPTS_DEFAULT;
-	fields->task.submitter = start.caller;
+	fields->task.submitter = start.caller.user;
 
 	fields_bytes = rp_fields_size(fields);
 	head_bytes = sizeof(start) + sizeof(*message) + task->id.length + fields_bytes;
@@ -60,17 +59,15 @@ int rp_service_get_task(struct rp_service *service, struct rp_operation *op,
 	const struct rp_task_ref *task, uint32_t wait_ms, uint8_t wants)
 {
 	struct rp_queue_request request = request_for(RP_QUEUE_TASK_GET, task->queue);
-	struct rp_task_request head = task_request_of(task);
+	const struct rp_queue_task_get head = {caller_of(task), wait_ms, wants};
 
-	head.wait_ms = wait_ms;
-	head.flags |= wants;
 	return rp_service_submit(service, op, &request, SPAN_OF(head), task->id);
 }
 
 void rp_service_end_wait(
 	struct rp_service *service, struct rp_operation *op, const struct rp_task_ref *task)
 {
-	const struct rp_task_request head = {.flags = RP_TASK_END_WAIT};
+	const struct rp_queue_task_get head = {.flags = RP_TASK_END_WAIT};
 	uint64_t token = op->by_token.key;
 	struct rp_queue_request request;
 
@@ -88,9 +85,16 @@ int rp_service_change_task(struct rp_service *service, struct rp_operation *op,
 	const struct rp_task_ref *task, enum rp_queue_command type)
 {
 	struct rp_queue_request request = request_for(type, task->queue);
-	const struct rp_task_request head = task_request_of(task);
+	const struct rp_queue_task_cancel cancel = {caller_of(task)};
+	const struct rp_queue_task_retry retry = {cancel.caller};
+	const struct rp_queue_task_forget forget = {cancel.caller};
+	struct rp_span head = SPAN_OF(cancel);
 
-	return rp_service_submit(service, op, &request, SPAN_OF(head), task->id);
+	if (type == RP_QUEUE_TASK_RETRY)
+		head = SPAN_OF(retry);
+	else if (type == RP_QUEUE_TASK_FORGET)
+		head = SPAN_OF(forget);
+	return rp_service_submit(service, op, &request, head, task->id);
 }
 
 enum rp_qstatus rp_task_result_read(
@@ -135,35 +139,37 @@ int rp_service_report(
 		[RP_VERDICT_PROGRESS] = RP_QUEUE_EXTEND,
 	};
 	struct rp_queue_request request = request_for(commands[v->kind], v->queue);
-	struct RP_PACKED {
-		struct rp_queue_message_ref ref;
-		struct rp_queue_attempt attempt;
-	} head = {{.id = v->message_id, .delay_ms = v->delay_ms}, {v->attempt}};
-	struct rp_span used_head = SPAN_OF(head.ref);
+	struct rp_queue_message_ref ref = {.id = v->message_id};
+	struct rp_queue_finish finish;
 	uint8_t error[RP_TASK_ERROR_BYTES_MAX];
 	struct rp_span rest = {0};
 
 	if (v->uuid)
-		memcpy(head.ref.consumer, v->uuid, RP_UUID_BYTES);
+		memcpy(ref.consumer, v->uuid, RP_UUID_BYTES);
 	else
-		head.ref.flags |= RP_QUEUE_ANY_CONSUMER;
+		ref.flags |= RP_QUEUE_ANY_CONSUMER;
 	if (v->is_fault)
-		head.ref.flags |= RP_QUEUE_FAULT;
+		ref.flags |= RP_QUEUE_FAULT;
 	if (v->must_repeat)
-		head.ref.flags |= RP_QUEUE_REPEAT;
-	if (v->attempt > 0) {
-		head.ref.flags |= RP_QUEUE_OF_ATTEMPT;
-		if (v->kind == RP_VERDICT_RETRY)
-			used_head = SPAN_OF(head);
-		else
-			head.ref.delay_ms = v->attempt;
+		ref.flags |= RP_QUEUE_REPEAT;
+	if (v->kind == RP_VERDICT_PROGRESS) {
+		const struct rp_queue_extend extend = {ref};
+
+		return rp_service_submit(service, op, &request, SPAN_OF(extend), rest);
 	}
 	if (v->kind == RP_VERDICT_RESULT) {
 		rest = v->result;
 		request.buffer = v->buffer;
-	} else if (v->kind != RP_VERDICT_PROGRESS) {
+	} else {
 		rest = rp_task_error_write(error, v->code, v->reason);
-		head.ref.flags |= RP_QUEUE_ERROR;
 	}
-	return rp_service_submit(service, op, &request, used_head, rest);
+	if (v->kind == RP_VERDICT_RETRY) {
+		const struct rp_queue_retry retry = {
+			ref, v->delay_ms, v->attempt, .has_code = true};
+
+		return rp_service_submit(service, op, &request, SPAN_OF(retry), rest);
+	}
+	finish = (struct rp_queue_finish){
+		ref, v->attempt, .is_failure = v->kind == RP_VERDICT_FAILURE};
+	return rp_service_submit(service, op, &request, SPAN_OF(finish), rest);
 }

@@ -49,7 +49,7 @@ struct check_step {
 	struct step step;
 	uint64_t identity; /* The key of rp_subscriber.by_identity. */
 	uint32_t attempt;
-	struct rp_queue_message_ref ref;
+	struct rp_queue_get get;
 	uint8_t name[];
 };
 
@@ -63,7 +63,7 @@ union command_head {
 		struct rp_queue_ack fixed;
 		struct rp_queue_range range;
 	} ack;
-	struct rp_queue_message_ref ref;
+	struct rp_queue_discard discard;
 };
 
 /* Chunks that wait for the address of their job, and then for their result. */
@@ -77,10 +77,9 @@ struct response_step {
 	uint8_t text[]; /* The name of the job's queue, and the chunks. */
 };
 
-static struct rp_queue_message_ref message_ref(
-	const struct holder *holder, uint64_t id, uint8_t flags)
+static struct rp_queue_message_ref message_ref(const struct holder *holder, uint64_t id)
 {
-	struct rp_queue_message_ref ref = {.id = id, .flags = flags};
+	struct rp_queue_message_ref ref = {.id = id};
 
 	memcpy(ref.consumer, holder->uuid, RP_UUID_BYTES);
 	return ref;
@@ -117,9 +116,11 @@ static void settle_command(const struct holder *holder, const struct rp_response
 
 	out->request = (struct rp_queue_request){.name = holder->name, .hash = holder->hash};
 	if (last.flags & RP_MESSAGE_FAILED) {
-		head->ref = message_ref(holder, response->message_id, flags);
+		head->discard =
+			(struct rp_queue_discard){message_ref(holder, response->message_id)};
+		head->discard.message.flags = flags;
 		out->request.type = RP_QUEUE_DISCARD;
-		out->head = SPAN_OF(head->ref);
+		out->head = SPAN_OF(head->discard);
 		out->rest = rp_message_body(&last);
 		out->rest.length = RP_MIN(out->rest.length, RP_QUEUE_REASON_BYTES_MAX);
 	} else {
@@ -163,10 +164,10 @@ static void response_command(const struct holder *holder, const struct address *
 static void abandon_job(struct rp_service *service, const struct holder *holder, uint64_t id,
 	enum rp_qstatus status)
 {
-	const struct rp_queue_message_ref ref = message_ref(holder, id, RP_QUEUE_RESPONSE_LOST);
+	const struct rp_queue_discard head = {message_ref(holder, id), .is_response_lost = true};
 	const char *reason = rp_qstatus_text(status);
 
-	command_defer(service, RP_QUEUE_DISCARD, holder->name, SPAN_OF(ref), rp_span_of(reason));
+	command_defer(service, RP_QUEUE_DISCARD, holder->name, SPAN_OF(head), rp_span_of(reason));
 }
 
 /* ---- Held jobs ---- */
@@ -223,7 +224,7 @@ static void on_checked(struct rp_operation *op, const struct rp_queue_result *re
 {
 	struct check_step *check = RP_CONTAINER_OF(op, struct check_step, step.op);
 	struct rp_subscriber *sub = find_by_identity(check->step.service, check->identity);
-	struct held_job *job = sub ? held_find(sub, check->ref.id) : NULL;
+	struct held_job *job = sub ? held_find(sub, check->get.message.id) : NULL;
 	bool is_gone = result->status == RP_Q_NOT_FOUND || result->status == RP_Q_NOT_HOLDER;
 
 	/* The answer says nothing about a later delivery of the same job. */
@@ -248,13 +249,14 @@ static void held_check(struct rp_service *service, struct held_job *job)
 	check = step_new(service, sizeof(*check) + holder.name.length);
 	check->identity = job->sub->by_identity.key;
 	check->attempt = job->address.attempt;
-	check->ref = message_ref(&holder, job->by_id.key, RP_QUEUE_WITHOUT_VALUE);
+	check->get =
+		(struct rp_queue_get){message_ref(&holder, job->by_id.key), .omits_value = true};
 	rp_span_write(check->name, holder.name);
 	check->step.op.done = on_checked;
 	check->step.request = (struct rp_queue_request){.type = RP_QUEUE_GET,
 		.name = {check->name, holder.name.length},
 		.hash = holder.hash};
-	check->step.head = SPAN_OF(check->ref);
+	check->step.head = SPAN_OF(check->get);
 	check->step.rest = (struct rp_span){0};
 	step_defer(&check->step);
 }
@@ -452,7 +454,7 @@ int rp_service_respond(struct rp_service *service, struct rp_operation *op, stru
 	struct response_step *r = step_new(service, sizeof(*r) + name.length + copied.length);
 	struct rp_queue_request request = {
 		.type = RP_QUEUE_GET, .name = name, .hash = rp_queue_hash(name.data, name.length)};
-	struct rp_queue_message_ref ref;
+	struct rp_queue_get get = {.omits_value = true};
 
 	memcpy(r->uuid, uuid, RP_UUID_BYTES);
 	rp_span_write(r->text, name);
@@ -464,6 +466,6 @@ int rp_service_respond(struct rp_service *service, struct rp_operation *op, stru
 	else
 		r->response.batch.data = r->text + name.length;
 	r->step.op.done = on_located;
-	ref = message_ref(&r->holder, response->message_id, RP_QUEUE_WITHOUT_VALUE);
-	return step_start(&r->step, op, &request, SPAN_OF(ref), (struct rp_span){0});
+	get.message = message_ref(&r->holder, response->message_id);
+	return step_start(&r->step, op, &request, SPAN_OF(get), (struct rp_span){0});
 }

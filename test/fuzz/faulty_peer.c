@@ -131,14 +131,15 @@ static void tamper(uint8_t *bytes, size_t length)
 
 /* ---- Clients ---- */
 
-static void give_back(
-	uint8_t consumer, uint64_t id, enum rp_queue_command type, uint32_t delay_ms, uint8_t flags)
+static void give_back(uint8_t consumer, uint64_t id, enum rp_queue_command type, bool may_park)
 {
-	const struct rp_queue_message_ref ref = {{consumer}, id, delay_ms, flags};
+	const struct rp_queue_retry retry = {{{consumer}, id}, .delay_ms = 9000};
+	const struct rp_queue_reject reject = {retry.message, may_park};
 	const struct consumer *k = &peer.consumers[consumer];
 
 	cluster_submit(peer.cluster, k->node, k->queue, type,
-		(struct rp_span){(const uint8_t *)&ref, sizeof(ref)}, text("why"), NULL, NULL);
+		type == RP_QUEUE_RETRY ? RP_COMMAND_SPAN(retry) : RP_COMMAND_SPAN(reject),
+		text("why"), NULL, NULL);
 }
 
 /* Sends a chunk, and keeps the job. */
@@ -161,11 +162,11 @@ static void on_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deli
 	if (turn == 0)
 		cluster_ack(peer.cluster, k->node, k->queue, consumer, id, 1, NULL, NULL);
 	else if (turn == 2)
-		give_back(consumer, id, RP_QUEUE_RETRY, 9000, 0);
+		give_back(consumer, id, RP_QUEUE_RETRY, /* may_park= */ false);
 	else if (turn == 4)
-		give_back(consumer, id, RP_QUEUE_REJECT, 0, 0);
+		give_back(consumer, id, RP_QUEUE_REJECT, /* may_park= */ false);
 	else if (turn == 6)
-		give_back(consumer, id, RP_QUEUE_REJECT, 0, RP_QUEUE_MAY_PARK);
+		give_back(consumer, id, RP_QUEUE_REJECT, /* may_park= */ true);
 	else if (m->flags & RP_MESSAGE_JOB)
 		start_job(consumer, m);
 	else if (peer.kept_count < KEPT_MAX)
@@ -194,7 +195,7 @@ static void publish(unsigned node, struct rp_attributes attributes, size_t bytes
 static void submit_tasks(unsigned node)
 {
 	const struct rp_fields f = {.task = {.attempts = 3, .max_bytes = 16, .keep_ms = 12000}};
-	const struct rp_task_request request = {0};
+	const struct rp_queue_task_submit request = {0};
 	const struct rp_span head = {(const uint8_t *)&request, sizeof(request)};
 	uint8_t fields[64], bytes[128];
 	struct rp_message m = {.fields = {fields, rp_fields_size(&f)}, .value = text("task")};
@@ -208,8 +209,9 @@ static void submit_tasks(unsigned node)
 		cluster_submit(peer.cluster, node, "q", RP_QUEUE_TASK_SUBMIT, head,
 			(struct rp_span){bytes, rp_message_size(&m)}, NULL, NULL);
 		if (i == 0)
-			cluster_submit(peer.cluster, node, "q", RP_QUEUE_TASK_CANCEL, head, m.key,
-				NULL, NULL);
+			cluster_submit(peer.cluster, node, "q", RP_QUEUE_TASK_CANCEL,
+				RP_COMMAND_SPAN((struct rp_queue_task_cancel){{0}}), m.key, NULL,
+				NULL);
 	}
 }
 
@@ -268,7 +270,8 @@ static void ack_kept(void *unused)
 void faulty_peer_ack_soon(unsigned node)
 {
 	/* The dispatcher keeps the result of the last command, if that result has data. */
-	cluster_submit(peer.cluster, !node, "qj", RP_QUEUE_STAT, text(""), text(""), NULL, NULL);
+	cluster_submit(peer.cluster, !node, "qj", RP_QUEUE_STAT,
+		RP_COMMAND_SPAN((struct rp_queue_stat){0}), text(""), NULL, NULL);
 	cluster_run(peer.cluster, 10 * MS);
 	peer.ack_node = node;
 	for (unsigned i = 1; i <= 4; i++)

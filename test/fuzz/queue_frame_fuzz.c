@@ -16,6 +16,8 @@
 #include <queue/queue.h>
 #include <queue/task.h>
 
+#include "../unit/queue/message_command.h"
+
 #define WIRE_BYTES (1u << 20)
 #define STEPS_MAX 512
 #define SPAN(text) ((struct rp_span){(const uint8_t *)(text), sizeof(text) - 1})
@@ -120,40 +122,42 @@ static void task_action(struct side *s, enum action action, uint8_t value)
 	const struct rp_fields f = {
 		.task = {.attempts = 2, .max_bytes = 16, .keep_ms = RP_TASK_KEEP_MS_MIN}};
 	const uint8_t id = (uint8_t)('a' + value / 4 % 4);
-	uint8_t body[128], fields[64], *end = body;
+	static const enum rp_queue_command others[] = {RP_QUEUE_TASK_CANCEL, RP_QUEUE_TASK_RETRY,
+		RP_QUEUE_TASK_FORGET, RP_QUEUE_TASK_LIST};
+	enum rp_queue_command type = action == SUBSCRIBE ? RP_QUEUE_TASK_GET : others[value & 3];
+	uint8_t body[128] = {0}, fields[64], *end = body;
 
 	if (action == ACK) {
-		*(struct rp_queue_message_ref *)body = (struct rp_queue_message_ref){
-			.id = s->last_id, .flags = value & 1 ? RP_QUEUE_ERROR : 0};
-		end = rp_span_write(body + sizeof(struct rp_queue_message_ref), SPAN("CODE\nwhy"));
+		const struct rp_queue_retry retry = {{.id = s->last_id}, .has_code = value & 1};
+		const struct rp_queue_finish finish = {retry.message, .is_failure = value & 1};
+
+		end = rp_span_write(
+			end, value & 2 ? RP_COMMAND_SPAN(retry) : RP_COMMAND_SPAN(finish));
+		end = rp_span_write(end, SPAN("CODE\nwhy"));
 		submit(s, value & 2 ? RP_QUEUE_RETRY : RP_QUEUE_FINISH, body, (size_t)(end - body));
 		return;
 	}
-	*(struct rp_task_request *)body = (struct rp_task_request){0};
-	end += sizeof(struct rp_task_request);
 	if (action == PUT) {
+		end = rp_span_write(end, RP_COMMAND_SPAN((struct rp_queue_task_submit){{0}}));
 		end = rp_message_write(
 			end, &(struct rp_message){{&id, 1}, {fields, rp_fields_size(&f)},
 				     SPAN("value"), rp_fields_write(fields, &f)});
 		submit(s, RP_QUEUE_TASK_SUBMIT, body, (size_t)(end - body));
 		return;
 	}
-	if (action == SUBSCRIBE) {
-		*(struct rp_task_request *)body = (struct rp_task_request){
-			.wait_ms = value & 1 ? 5000 : 0, .flags = RP_TASK_WANT_RESULT};
-	}
-	*end++ = id;
-	if (action != SUBSCRIBE && (value & 3) != 0) {
-		/*
-		 * The three commands from RP_QUEUE_TASK_RETRY on. A listing reads the flags
-		 * as states.
-		 */
-		((struct rp_task_request *)body)->flags = value;
-		submit(s, RP_QUEUE_TASK_RETRY + (value & 3) - 1, body, (size_t)(end - body));
+	if (type == RP_QUEUE_TASK_LIST) {
+		const struct rp_queue_task_list list = {.rows_left = 2, .states = value};
+
+		submit(s, type, &list, sizeof(list));
 		return;
 	}
-	submit(s, action == SUBSCRIBE ? RP_QUEUE_TASK_GET : RP_QUEUE_TASK_CANCEL, body,
-		(size_t)(end - body));
+	if (type == RP_QUEUE_TASK_GET) {
+		*(struct rp_queue_task_get *)body = (struct rp_queue_task_get){
+			.wait_ms = value & 1 ? 5000 : 0, .flags = RP_TASK_WANT_RESULT};
+	}
+	end += command_fixed_bytes(type);
+	*end++ = id;
+	submit(s, type, body, (size_t)(end - body));
 }
 
 static void client_action(struct side *s, enum action action, uint8_t value)
@@ -183,7 +187,10 @@ static void client_action(struct side *s, enum action action, uint8_t value)
 		submit(s, RP_QUEUE_ACK, body,
 			sizeof(struct rp_queue_ack) + sizeof(struct rp_queue_range));
 	} else if (action == REJECT) {
-		submit(s, value & 1 ? RP_QUEUE_RETRY : RP_QUEUE_REJECT, &ref, sizeof(ref));
+		enum rp_queue_command type = value & 1 ? RP_QUEUE_RETRY : RP_QUEUE_REJECT;
+		struct rp_span head = message_command(type, ref, 0);
+
+		submit(s, type, head.data, head.length);
 	} else {
 		rp_queues_set_mode(
 			s->qs, value & 1 ? RP_QUEUES_DRAINING : RP_QUEUES_SERVING, now_ns);

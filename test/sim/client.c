@@ -16,6 +16,8 @@
 
 #include "sim_priv.h"
 
+#include "../unit/queue/message_command.h"
+
 #define NAME_BYTES 32
 #define RESPONSE_BYTES_MAX (256u << 10)
 /* The header that carries a job's key, because an inbox chooses the message key. */
@@ -249,66 +251,58 @@ int sim_ack(struct sim *s, unsigned node, const char *queue, uint64_t id,
 	return ack(&s->nodes[node], queue, head, id, token);
 }
 
+static int send_command(struct sim_node *n, enum rp_queue_command type, const char *queue,
+	struct rp_span body, uint64_t token)
+{
+	struct request *r = request_new(n, type, queue, body.length, token);
+
+	if (!r)
+		return -ENOTCONN;
+	rp_span_write(r->bytes, body);
+	return 0;
+}
+
 int sim_settle_late(struct sim *s, unsigned node, const char *queue, enum rp_queue_command type,
 	uint64_t id, uint32_t delay_ms, uint64_t token)
 {
 	const struct rp_queue_message_ref ref = {
-		.id = id, .delay_ms = delay_ms, .flags = RP_QUEUE_ANY_CONSUMER | RP_QUEUE_LATE};
+		.id = id, .flags = RP_QUEUE_ANY_CONSUMER | RP_QUEUE_LATE};
 	struct sim_node *n = &s->nodes[node];
-	struct request *r;
 
 	if (type == RP_QUEUE_ACK)
 		return ack(
 			n, queue, (struct rp_queue_ack){.flags = RP_QUEUE_ANY_CONSUMER}, id, token);
-	r = request_new(n, type, queue, sizeof(ref), token);
-	if (!r)
-		return -ENOTCONN;
-	memcpy(r->bytes, &ref, sizeof(ref));
-	return 0;
+	return send_command(n, type, queue, message_command(type, ref, delay_ms), token);
 }
 
 int sim_requeue(struct sim *s, unsigned node, const char *queue, uint64_t id,
 	const uint8_t uuid[RP_UUID_BYTES], uint32_t delay_ms, uint64_t token)
 {
-	struct rp_queue_message_ref ref = {.id = id, .delay_ms = delay_ms};
-	struct request *r = request_new(&s->nodes[node],
-		delay_ms ? RP_QUEUE_RETRY : RP_QUEUE_REJECT, queue, sizeof(ref), token);
+	enum rp_queue_command type = delay_ms ? RP_QUEUE_RETRY : RP_QUEUE_REJECT;
+	struct rp_queue_message_ref ref = {.id = id};
 
-	if (!r)
-		return -ENOTCONN;
 	memcpy(ref.consumer, uuid, RP_UUID_BYTES);
-	memcpy(r->bytes, &ref, sizeof(ref));
-	return 0;
+	return send_command(
+		&s->nodes[node], type, queue, message_command(type, ref, delay_ms), token);
 }
 
 int sim_return(struct sim *s, unsigned node, const char *queue, uint64_t id,
 	const uint8_t uuid[RP_UUID_BYTES], int64_t revision, uint64_t token)
 {
-	struct rp_queue_message_ref ref = {.id = id, .flags = RP_QUEUE_UNSEEN};
-	const struct rp_queue_unseen unseen = {(uint64_t)revision};
-	struct request *r = request_new(
-		&s->nodes[node], RP_QUEUE_RETRY, queue, sizeof(ref) + sizeof(unseen), token);
+	struct rp_queue_undeliver head = {{.id = id}, (uint64_t)revision, .has_event = true};
 
-	if (!r)
-		return -ENOTCONN;
-	memcpy(ref.consumer, uuid, RP_UUID_BYTES);
-	memcpy(r->bytes, &ref, sizeof(ref));
-	memcpy(r->bytes + sizeof(ref), &unseen, sizeof(unseen));
-	return 0;
+	memcpy(head.message.consumer, uuid, RP_UUID_BYTES);
+	return send_command(
+		&s->nodes[node], RP_QUEUE_UNDELIVER, queue, RP_COMMAND_SPAN(head), token);
 }
 
 int sim_park(struct sim *s, unsigned node, const char *queue, uint64_t id,
 	const uint8_t uuid[RP_UUID_BYTES], uint64_t token)
 {
-	struct rp_queue_message_ref ref = {.id = id, .flags = RP_QUEUE_MAY_PARK};
-	struct request *r =
-		request_new(&s->nodes[node], RP_QUEUE_REJECT, queue, sizeof(ref), token);
+	struct rp_queue_reject head = {{.id = id}, .may_park = true};
 
-	if (!r)
-		return -ENOTCONN;
-	memcpy(ref.consumer, uuid, RP_UUID_BYTES);
-	memcpy(r->bytes, &ref, sizeof(ref));
-	return 0;
+	memcpy(head.message.consumer, uuid, RP_UUID_BYTES);
+	return send_command(&s->nodes[node], RP_QUEUE_REJECT, queue, RP_COMMAND_SPAN(head), token);
 }
 
 static int purge(struct sim_node *n, const char *queue, struct rp_queue_purge range)
@@ -391,9 +385,9 @@ int sim_put_job(struct sim *s, unsigned node, const struct sim_job *job, const c
 
 int sim_cancel(struct sim *s, unsigned node, const char *queue, const char *key, uint64_t token)
 {
-	const struct rp_queue_job_ref ref = {.key_bytes = (uint8_t)strlen(key)};
+	const struct rp_queue_cancel ref = {.job.key_bytes = (uint8_t)strlen(key)};
 	struct request *r = request_new(
-		&s->nodes[node], RP_QUEUE_CANCEL, queue, sizeof(ref) + ref.key_bytes, token);
+		&s->nodes[node], RP_QUEUE_CANCEL, queue, sizeof(ref) + ref.job.key_bytes, token);
 
 	if (!r)
 		return -ENOTCONN;

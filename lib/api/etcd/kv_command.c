@@ -448,31 +448,51 @@ static void ack(struct etcd_call *c)
 static void cancel(struct etcd_call *c)
 {
 	struct rp_span key = c->ops->key.message_key;
-	const struct rp_queue_job_ref ref = {.key_bytes = (uint8_t)key.length};
+	const struct rp_queue_cancel head = {.job.key_bytes = (uint8_t)key.length};
 
-	submit(c, RP_QUEUE_CANCEL, span_of(&ref, &ref + 1), key);
+	submit(c, RP_QUEUE_CANCEL, RP_COMMAND_SPAN(head), key);
 }
 
-/* Submits a get, a reject, a retry, an extension, a result or a failure. */
+static void finish_message(struct etcd_call *c, struct rp_queue_message_ref ref)
+{
+	const struct rp_queue_finish head = {ref, .is_failure = c->ops->code.length > 0};
+	uint8_t error[RP_TASK_ERROR_BYTES_MAX];
+	struct rp_span rest = c->ops->value;
+
+	if (head.is_failure)
+		rest = rp_task_error_write(error, c->ops->code, rest);
+	submit(c, RP_QUEUE_FINISH, RP_COMMAND_SPAN(head), rest);
+}
+
+/* Submits a command for one message. */
 static void refer_to_message(struct etcd_call *c)
 {
 	const struct etcd_queue_op *op = c->ops;
-	struct rp_queue_message_ref ref = {.id = op->key.message_id,
-		.delay_ms = op->delay_ms,
-		.flags = flags_of(op) | op->retry_flags};
-	struct rp_span rest = {op->value.data, RP_MIN(op->value.length, RP_QUEUE_REASON_BYTES_MAX)};
-	uint8_t error[RP_TASK_ERROR_BYTES_MAX];
+	struct rp_queue_message_ref ref = {.id = op->key.message_id, .flags = flags_of(op)};
+	struct rp_span reason = {
+		op->value.data, RP_MIN(op->value.length, RP_QUEUE_REASON_BYTES_MAX)};
+	const struct rp_span none = {0};
 
-	if (op->retry_flags & RP_QUEUE_UNSEEN) {
-		rest = span_of(&op->returned, &op->returned + 1);
-	} else if (op->code.length > 0) {
-		ref.flags |= RP_QUEUE_ERROR;
-		rest = rp_task_error_write(error, op->code, op->value);
-	} else if (op->command == RP_QUEUE_FINISH) {
-		rest = op->value;
-	}
 	memcpy(ref.consumer, op->key.uuid, RP_UUID_BYTES);
-	submit(c, op->command, span_of(&ref, &ref + 1), rest);
+	if (op->is_fault)
+		ref.flags |= RP_QUEUE_FAULT;
+	if (op->command == RP_QUEUE_GET) {
+		submit(c, op->command, RP_COMMAND_SPAN((struct rp_queue_get){ref}), none);
+	} else if (op->command == RP_QUEUE_EXTEND) {
+		submit(c, op->command, RP_COMMAND_SPAN((struct rp_queue_extend){ref}), none);
+	} else if (op->command == RP_QUEUE_REJECT) {
+		submit(c, op->command, RP_COMMAND_SPAN((struct rp_queue_reject){ref}), reason);
+	} else if (op->command == RP_QUEUE_RETRY) {
+		const struct rp_queue_retry head = {ref, .delay_ms = op->delay_ms};
+
+		submit(c, op->command, RP_COMMAND_SPAN(head), reason);
+	} else if (op->command == RP_QUEUE_UNDELIVER) {
+		const struct rp_queue_undeliver head = {ref, op->returned_event, .has_event = true};
+
+		submit(c, op->command, RP_COMMAND_SPAN(head), none);
+	} else {
+		finish_message(c, ref);
+	}
 }
 
 /* ---- Tasks ---- */

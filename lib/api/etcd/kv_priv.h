@@ -54,11 +54,11 @@ struct etcd_queue_op {
 	struct rp_span value;	   /**< A message, a chunk, a result, or a reason. */
 	struct rp_span code; /**< The code with which RP_QUEUE_FINISH fails a message, or empty. */
 	uint32_t delay_ms;
-	uint8_t retry_flags;		 /**< RP_QUEUE_UNSEEN for a return, or RP_QUEUE_FAULT. */
-	struct rp_queue_unseen returned; /**< The delivery that a return names. */
-	bool wants_message;		 /**< The response includes the message. */
-	struct etcd_task *task;		 /**< NULL unless the key is that of a task. */
-	struct etcd_scan *scan;		 /**< The result of etcd_command_scan(), or NULL. */
+	bool is_fault;		 /**< The worker marks a retry as its own fault. */
+	uint64_t returned_event; /**< The delivery that a return names. */
+	bool wants_message;	 /**< The response includes the message. */
+	struct etcd_task *task;	 /**< NULL unless the key is that of a task. */
+	struct etcd_scan *scan;	 /**< The result of etcd_command_scan(), or NULL. */
 };
 
 /** A KV call that waits for a write, a queue operation or a compaction. */

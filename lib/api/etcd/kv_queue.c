@@ -66,8 +66,8 @@ static int return_op_of(struct etcd_queue_op *out, const char **message)
 			"queue key: a return must name the mod_revision of the delivery, as in `return:1234`";
 		return RP_GRPC_INVALID_ARGUMENT;
 	}
-	out->retry_flags = RP_QUEUE_UNSEEN;
-	out->returned.event = revision;
+	out->command = RP_QUEUE_UNDELIVER;
+	out->returned_event = revision;
 	return RP_GRPC_OK;
 }
 
@@ -122,7 +122,7 @@ static int put_op_of(struct etcd_queue_op *out, const struct rp_kv_put *p, const
 	if (take_word(&out->value, "return", strlen("return")))
 		return return_op_of(out, message);
 	if (take_word(&out->value, "fault", strlen("fault")))
-		out->retry_flags = RP_QUEUE_FAULT;
+		out->is_fault = true;
 	if (!take_word(&out->value, "retry", strlen("retry")))
 		*message =
 			"queue key: only `reject[:<reason>]`, `[fault:]retry[:<ms>][:<reason>]`, `return:<revision>`, `result:<bytes>`, `fail:<code>[:<reason>]` or `extend` can be put on a delivered message";

@@ -19,8 +19,8 @@
 #define BODY_BYTES_MAX \
 	(sizeof(struct rp_queue_ack) + SHM_ACK_RANGES_MAX * sizeof(struct rp_queue_range))
 
-_Static_assert(sizeof(struct rp_queue_message_ref) + SHM_REJECT_REASON_BYTES_MAX <= BODY_BYTES_MAX,
-	"a reject fits");
+_Static_assert(sizeof(struct rp_queue_retry) + SHM_REJECT_REASON_BYTES_MAX <= BODY_BYTES_MAX,
+	"a retry fits");
 
 struct operation {
 	struct rp_operation base;

@@ -271,21 +271,30 @@ static int on_ack(
 /* Handles a retry or a reject with its reason, or a return with the number of its event. */
 static int on_requeue(struct shm_consumer *c, const struct shm_request *r, struct rp_span body)
 {
-	struct rp_queue_message_ref head = {
-		.id = r->id, .delay_ms = RP_MIN(r->arg, RP_QUEUE_RETRY_MS_MAX)};
+	struct rp_queue_message_ref ref = {.id = r->id};
 
 	if (body.length > SHM_REJECT_REASON_BYTES_MAX)
 		return -EPROTO;
-	if (r->type == SHM_RETURN && body.length != sizeof(struct rp_queue_unseen))
+	if (r->type == SHM_RETURN && body.length != sizeof(uint64_t))
 		return -EPROTO;
-	if (r->type == SHM_RETURN)
-		head.flags = RP_QUEUE_UNSEEN;
-	else if (r->type == SHM_RETRY)
-		head.flags = fault_flag(r);
-	memcpy(head.consumer, c->subscriber.uuid, RP_UUID_BYTES);
+	memcpy(ref.consumer, c->subscriber.uuid, RP_UUID_BYTES);
 	rp_subscriber_release(&c->subscriber, r->id, 1);
-	return submit_for(c, r, r->type == SHM_REJECT ? RP_QUEUE_REJECT : RP_QUEUE_RETRY,
-		shm_span(&head, sizeof(head)), body);
+	if (r->type == SHM_RETURN) {
+		struct rp_queue_undeliver head = {ref, .has_event = true};
+
+		memcpy(&head.event, body.data, sizeof(head.event));
+		return submit_for(
+			c, r, RP_QUEUE_UNDELIVER, RP_COMMAND_SPAN(head), (struct rp_span){0});
+	}
+	if (r->type == SHM_RETRY) {
+		struct rp_queue_retry head = {
+			ref, .delay_ms = RP_MIN(r->arg, RP_QUEUE_RETRY_MS_MAX)};
+
+		head.message.flags = fault_flag(r);
+		return submit_for(c, r, RP_QUEUE_RETRY, RP_COMMAND_SPAN(head), body);
+	}
+	return submit_for(
+		c, r, RP_QUEUE_REJECT, RP_COMMAND_SPAN((struct rp_queue_reject){ref}), body);
 }
 
 /* ---- Response chunks ---- */

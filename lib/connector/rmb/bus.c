@@ -383,16 +383,15 @@ static void job_take(struct rp_rmb *bus, const struct rp_queue_delivery *d,
 /* Discards a plain message, which has nobody to answer to. */
 static void message_discard(struct rp_rmb *bus, uint64_t id)
 {
-	struct rp_queue_message_ref ref = {.id = id};
+	struct rp_queue_discard discard = {.message.id = id};
 
 	bus->counters.malformed++;
-	memcpy(ref.consumer, worker_uuid, RP_UUID_BYTES);
+	memcpy(discard.message.consumer, worker_uuid, RP_UUID_BYTES);
 	rp_service_submit(bus->config.service, NULL,
 		&(struct rp_queue_request){.type = RP_QUEUE_DISCARD,
 			.name = bus->worker.name,
 			.hash = bus->worker.hash},
-		(struct rp_span){(const uint8_t *)&ref, sizeof(ref)},
-		rp_span_of("the queue of an rmb twin takes only jobs"));
+		RP_COMMAND_SPAN(discard), rp_span_of("the queue of an rmb twin takes only jobs"));
 }
 
 static uint32_t on_deliver(

@@ -304,7 +304,7 @@ static void cancel_ask(
 {
 	struct rp_span name = {(const uint8_t *)q->queue, strlen(q->queue)};
 	struct rp_span key = {(const uint8_t *)q->key, strlen(q->key)};
-	const struct rp_queue_job_ref ref = {.job_id = q->job, .key_bytes = (uint8_t)key.length};
+	const struct rp_queue_cancel cancel = {.job = {q->job, (uint8_t)key.length}};
 	struct clear_call *x;
 
 	if (!rp_queue_name_is_valid(name) || key.length == 0 ||
@@ -315,7 +315,7 @@ static void cancel_ask(
 	}
 	x = clear_new(admin, call, q->queue);
 	snprintf(x->key, sizeof(x->key), "%s", q->key);
-	clear_submit(x, RP_QUEUE_CANCEL, &ref, sizeof(ref));
+	clear_submit(x, RP_QUEUE_CANCEL, &cancel, sizeof(cancel));
 }
 
 static void on_cancel_job(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)

@@ -143,7 +143,7 @@ static void listing_reply(struct task_call *x, uint64_t cursor)
 static void on_page(struct rp_operation *op, const struct rp_queue_result *result)
 {
 	struct task_call *x = RP_CONTAINER_OF(op, struct task_call, op);
-	const struct rp_task_listing *next = (const void *)result->data.data;
+	const struct rp_queue_task_list *next = (const void *)result->data.data;
 	struct rp_task_row row;
 	struct rp_span rows;
 
@@ -167,7 +167,7 @@ static void on_page(struct rp_operation *op, const struct rp_queue_result *resul
 
 static void listing_ask(struct task_call *x, const Ringpost__V1__TasksRequest *q)
 {
-	struct rp_task_listing listing = {.next_id = q->cursor, .rows_left = x->capacity};
+	struct rp_queue_task_list listing = {.next_id = q->cursor, .rows_left = x->capacity};
 
 	for (unsigned state = 0; state < RP_TASK_STATE_COUNT; state++) {
 		if (q->state[0] == '\0' || strcmp(q->state, rp_task_state_word(state)) == 0)
@@ -226,7 +226,7 @@ static void on_report(struct rp_operation *op, const struct rp_queue_result *res
 
 static void task_ask(struct task_call *x, const Ringpost__V1__TaskRequest *q)
 {
-	struct rp_task_request request = {.flags = RP_TASK_ANY_SUBMITTER};
+	const struct rp_task_caller caller = {.reads_all = true};
 
 	x->op.done = on_report;
 	snprintf(x->id, sizeof(x->id), "%s", q->id);
@@ -234,11 +234,17 @@ static void task_ask(struct task_call *x, const Ringpost__V1__TaskRequest *q)
 		task_call_fail(x, RP_GRPC_INVALID_ARGUMENT,
 			"ringpost: id: expected 1 to 255 bytes without a slash");
 	} else if (strcmp(q->act, "input") == 0) {
-		request.flags |= RP_TASK_WANT_INPUT | RP_TASK_WANT_LONG;
+		const struct rp_queue_task_get request = {
+			caller, .flags = RP_TASK_WANT_INPUT | RP_TASK_WANT_LONG};
+
 		task_call_submit(x, RP_QUEUE_TASK_GET, &request, sizeof(request));
 	} else if (strcmp(q->act, "retry") == 0) {
+		const struct rp_queue_task_retry request = {caller};
+
 		task_call_submit(x, RP_QUEUE_TASK_RETRY, &request, sizeof(request));
 	} else if (strcmp(q->act, "forget") == 0) {
+		const struct rp_queue_task_forget request = {caller};
+
 		task_call_submit(x, RP_QUEUE_TASK_FORGET, &request, sizeof(request));
 	} else {
 		task_call_fail(x, RP_GRPC_INVALID_ARGUMENT,

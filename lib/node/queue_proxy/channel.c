@@ -91,7 +91,8 @@ static void count_command(
 		c->queue_acks += ((const struct rp_queue_range *)(body.data + at))->count;
 	c->queue_puts += type == RP_QUEUE_TASK_SUBMIT;
 	c->queue_gets += type == RP_QUEUE_GET;
-	c->queue_rejects += type == RP_QUEUE_REJECT || type == RP_QUEUE_RETRY;
+	c->queue_rejects +=
+		type == RP_QUEUE_REJECT || type == RP_QUEUE_RETRY || type == RP_QUEUE_UNDELIVER;
 	c->queue_cancels += type == RP_QUEUE_CANCEL;
 }
 

@@ -11,7 +11,7 @@
 
 #include <base/util/span.h>
 #include <model/record.h>
-#include <queue/command.h>
+#include <queue/task.h>
 
 struct RP_PACKED frame_header {
 	uint32_t bytes; /**< The size of the whole frame. */
@@ -45,7 +45,7 @@ enum frame_type {
 
 	/* From the target of a transfer to the source, addressed by transfer id. */
 	FRAME_ACCEPT,  /**< struct frame_accept. */
-	FRAME_REFUSE,  /**< struct frame_accept, and perhaps a struct frame_shortage. */
+	FRAME_REFUSE,  /**< struct frame_refuse. */
 	FRAME_SYNCED,  /**< struct frame_accept: everything before FRAME_SYNC is applied. */
 	FRAME_GRANTED, /**< struct frame_accept: the target has become the dispatcher. */
 
@@ -93,6 +93,39 @@ enum frame_type {
 static inline bool frame_is_command(uint8_t type)
 {
 	return type < FRAME_RESULT || type >= RP_QUEUE_TASK_SUBMIT;
+}
+
+/** Returns the size of the struct of a command for one message, job or task. */
+static inline size_t command_fixed_bytes(uint8_t type)
+{
+	static const uint8_t sizes[UINT8_MAX + 1] = {
+		[RP_QUEUE_GET] = sizeof(struct rp_queue_get),
+		[RP_QUEUE_REJECT] = sizeof(struct rp_queue_reject),
+		[RP_QUEUE_RETRY] = sizeof(struct rp_queue_retry),
+		[RP_QUEUE_UNDELIVER] = sizeof(struct rp_queue_undeliver),
+		[RP_QUEUE_EXTEND] = sizeof(struct rp_queue_extend),
+		[RP_QUEUE_DISCARD] = sizeof(struct rp_queue_discard),
+		[RP_QUEUE_FINISH] = sizeof(struct rp_queue_finish),
+		[RP_QUEUE_CANCEL] = sizeof(struct rp_queue_cancel),
+		[RP_QUEUE_JOB_OPEN] = sizeof(struct rp_queue_job_open),
+		[RP_QUEUE_JOB_ABORT] = sizeof(struct rp_queue_job_abort),
+		[RP_QUEUE_JOB_END] = sizeof(struct rp_queue_job_end),
+		[RP_QUEUE_JOB_REDELIVER] = sizeof(struct rp_queue_job_redeliver),
+		[RP_QUEUE_JOB_SETTLE] = sizeof(struct rp_queue_job_settle),
+		[RP_QUEUE_JOB_PROBE] = sizeof(struct rp_queue_job_probe),
+		[RP_QUEUE_JOB_CHECK] = sizeof(struct rp_queue_job_check),
+		[RP_QUEUE_JOB_PAUSE] = sizeof(struct rp_queue_job_pause),
+		[RP_QUEUE_JOB_CONTINUE] = sizeof(struct rp_queue_job_continue),
+		[RP_QUEUE_JOB_SEEK] = sizeof(struct rp_queue_job_seek),
+		[RP_QUEUE_JOB_THROTTLED] = sizeof(struct rp_queue_job_throttled),
+		[RP_QUEUE_TASK_SUBMIT] = sizeof(struct rp_queue_task_submit),
+		[RP_QUEUE_TASK_GET] = sizeof(struct rp_queue_task_get),
+		[RP_QUEUE_TASK_CANCEL] = sizeof(struct rp_queue_task_cancel),
+		[RP_QUEUE_TASK_RETRY] = sizeof(struct rp_queue_task_retry),
+		[RP_QUEUE_TASK_FORGET] = sizeof(struct rp_queue_task_forget),
+	};
+
+	return sizes[type];
 }
 
 /** Returns true for a command with which a client adds new messages. */
@@ -172,7 +205,8 @@ struct RP_PACKED frame_owner {
 /** The size of the events that a dispatcher may send before the subscriber returns credit. */
 #define CONSUMER_WINDOW_BYTES (1u << 20)
 
-struct RP_PACKED frame_attach {
+/** Connects a consumer to a subscription. The settings follow. */
+struct RP_PACKED rp_queue_attach {
 	uint8_t consumer[RP_UUID_BYTES];
 	uint64_t attach_id;
 	uint64_t start_revision;
@@ -189,14 +223,28 @@ enum drain_state {
 	DRAIN_ENDED,   /**< The jobs have ended, and the dispatcher has ended the subscription. */
 };
 
-struct RP_PACKED frame_detach {
+/** Reports that a consumer's client has disconnected. */
+struct RP_PACKED rp_queue_detach {
 	uint8_t consumer[RP_UUID_BYTES];
 	uint64_t attach_id;
-	uint64_t event; /**< For a detach, the last event written; for a return, the first dropped.
-			 */
-	uint8_t how;	/**< For a detach, an enum rp_queue_close. */
-	/** For a detach: the client cannot have got this event or a later one. */
-	uint64_t unseen_event;
+	uint64_t written_event;
+	uint64_t unseen_event; /**< The client cannot have got this event or a later one. */
+	uint8_t how;	       /**< An enum rp_queue_close. */
+};
+
+/** Gives back the deliveries from `first_event` on, which could not be written. */
+struct RP_PACKED rp_queue_return {
+	uint8_t consumer[RP_UUID_BYTES];
+	uint64_t attach_id;
+	uint64_t first_event;
+};
+
+/**
+ * Enqueues the messages of a split brain's loser. A struct frame_record for each message follows,
+ * and then the batch.
+ */
+struct RP_PACKED rp_queue_merge {
+	uint32_t count;
 };
 
 struct RP_PACKED frame_deliver {
@@ -260,10 +308,10 @@ struct RP_PACKED frame_offer {
 	uint8_t is_last_resort; /**< Not 0 in the second round of a drain; see target.h. */
 };
 
-/** Says that an offer is refused only for lack of memory. */
-struct RP_PACKED frame_shortage {
-	/** The memory that the target would give to the queue, apart from the quota. */
+struct RP_PACKED frame_refuse {
+	/** With `lacks_memory`: what the target would give to the queue, apart from the quota. */
 	uint64_t free_bytes;
+	uint8_t lacks_memory; /**< The offer is refused for no other reason. */
 };
 
 /** The sender's message memory. */
@@ -298,7 +346,7 @@ struct RP_PACKED frame_dedup {
 	uint64_t id;
 };
 
-/** The key follows. An RP_QUEUE_MERGE without messages has a list of these. */
+/** The key follows. RP_QUEUE_MERGE_KEYS has a list of these. */
 struct RP_PACKED frame_merged_key {
 	uint64_t left_ns;
 	uint64_t id;

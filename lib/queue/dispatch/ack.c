@@ -15,7 +15,6 @@
 #include <queue/journal.h>
 #include <queue/redelivery/orphan.h>
 #include <queue/redelivery/requeue.h>
-#include <queue/slice.h>
 #include <queue/task/outcome_space.h>
 
 /* A queue may have this many waiting entries before a late retry needs free memory. */
@@ -164,17 +163,17 @@ static void report_found(struct state *s, const struct log_ref *r, bool with_mes
 }
 
 /* Makes a message with a part of its value the data of the result, which must be empty so far. */
-static void report_slice(struct state *s, const struct log_ref *r, struct rp_queue_slice slice)
+static void report_slice(struct state *s, const struct log_ref *r, size_t offset, size_t bytes)
 {
 	struct rp_message m = log_message(r);
-	size_t offset = RP_MIN((size_t)slice.offset, m.value.length);
 	struct rp_queue_found *found;
 	uint8_t *out;
 
+	offset = RP_MIN(offset, m.value.length);
 	m.value.data += offset;
-	m.value.length = RP_MIN((size_t)slice.bytes, m.value.length - offset);
+	m.value.length = RP_MIN(bytes, m.value.length - offset);
 	/* The fields can be as large as a slice, so only the last slice has them. */
-	if (slice.bytes > 0 && m.value.length == slice.bytes)
+	if (bytes > 0 && m.value.length == bytes)
 		m = (struct rp_message){.key = m.key, .value = m.value};
 	report_found(s, r, /* with_message= */ false);
 	out = vector_append(&s->qs->memory, &s->qs->found, rp_message_size(&m));
@@ -554,23 +553,42 @@ enum rp_qstatus ack_execute(struct state *s, uint64_t node, const struct rp_queu
 
 /* ---- The commands for one message ---- */
 
+struct message_command {
+	enum rp_queue_command type;
+	union {
+		const struct rp_queue_message_ref *ref; /* Valid for every type. */
+		const struct rp_queue_get *get;
+		const struct rp_queue_reject *reject;
+		const struct rp_queue_retry *retry;
+		const struct rp_queue_undeliver *undeliver;
+		const struct rp_queue_extend *extend;
+		const struct rp_queue_discard *discard;
+	};
+	struct rp_span reason;
+};
+
 /* The error that a consumer reports. The code concerns only a task. */
 struct error {
 	struct rp_span code, reason;
 	bool is_final; /* The error ends a task, whose outcome keeps the reason. */
 };
 
-/* Reads the error of a command from the rest of its body. */
-static struct error error_of(enum rp_queue_command type, uint8_t flags, struct rp_span rest)
+/* Returns the error of a reject, a retry or a discard. */
+static struct error error_of(const struct message_command *in)
 {
-	bool may_have_code = type == RP_QUEUE_RETRY || type == RP_QUEUE_FINISH;
-	struct error error = {rp_span_of(RP_CODE_WORKER_ERROR), rest, type == RP_QUEUE_FINISH};
+	struct error error = {.code = rp_span_of(RP_CODE_WORKER_ERROR), .reason = in->reason};
 
-	if (!may_have_code)
+	if (in->type != RP_QUEUE_RETRY)
 		error.code = rp_span_of(rp_process_code_name(RP_PROCESS_REJECTED));
-	else if (flags & RP_QUEUE_ERROR)
-		rp_task_error_read(rest, &error.code, &error.reason);
+	else if (in->retry->has_code)
+		rp_task_error_read(in->reason, &error.code, &error.reason);
 	return error;
+}
+
+/* Returns true if a command names an earlier attempt, and so must not end the present one. */
+static bool is_stale_attempt(const struct log_ref *r, uint32_t attempt)
+{
+	return attempt != 0 && message_deliveries(r) > attempt;
 }
 
 static void entry_keep_error(struct entry *e, struct error error)
@@ -664,18 +682,18 @@ static void extend_late(struct state *s, const struct log_ref *r)
  * This happens if a client answers after its ack timeout or after a failover. Other commands, and a
  * retry of a parked message, succeed without effect.
  */
-static enum rp_qstatus execute_late(struct state *s, const struct log_ref *r,
-	enum rp_queue_command type, uint32_t delay_ms, struct error error)
+static enum rp_qstatus execute_late(
+	struct state *s, const struct log_ref *r, const struct message_command *in)
 {
-	if (type == RP_QUEUE_RETRY && !message_is_parked(r))
-		return retry_late(s, r, delay_ms, error);
-	if (type == RP_QUEUE_DISCARD) {
+	if (in->type == RP_QUEUE_RETRY && !message_is_parked(r))
+		return retry_late(s, r, in->retry->delay_ms, error_of(in));
+	if (in->type == RP_QUEUE_DISCARD) {
 		struct entry *e = backlog_entry(s, r);
 
 		STATE_COUNT(s, rejects, 1);
-		entry_keep_error(e, error);
+		entry_keep_error(e, error_of(in));
 		backlog_discard(s, r, RP_QUEUE_REJECTED);
-	} else if (type == RP_QUEUE_EXTEND) {
+	} else if (in->type == RP_QUEUE_EXTEND) {
 		extend_late(s, r);
 	}
 	return RP_Q_OK;
@@ -708,22 +726,19 @@ enum rp_qstatus ack_admit_read(struct state *s, const struct log_ref *r)
 	return RP_Q_OK;
 }
 
-/*
- * Makes a message the data of the result, or interrupts the command until the message is read. A
- * `slice` of NULL stands for the whole value.
- */
+/* Makes a message the data of the result, or interrupts the command until the message is read. */
 static enum rp_qstatus get_message(
-	struct state *s, const struct log_ref *r, uint8_t flags, const struct rp_queue_slice *slice)
+	struct state *s, const struct log_ref *r, const struct rp_queue_get *in)
 {
-	bool wants_value = !(flags & RP_QUEUE_WITHOUT_VALUE);
+	bool wants_value = !in->omits_value;
 	enum rp_qstatus status = wants_value ? ack_admit_read(s, r) : await_message(s, r);
 
 	if (status != RP_Q_OK)
 		return status;
 	if (!wants_value) {
-		report_slice(s, r, (struct rp_queue_slice){0});
-	} else if (slice) {
-		report_slice(s, r, *slice);
+		report_slice(s, r, /* offset= */ 0, /* bytes= */ 0);
+	} else if (in->slice_bytes > 0) {
+		report_slice(s, r, in->slice_offset, in->slice_bytes);
 		ack_count_read(s, s->qs->found.length);
 	} else {
 		report_found(s, r, /* with_message= */ true);
@@ -745,50 +760,44 @@ static void fail_delivery(struct entry *e, enum failure why, uint64_t delay_ns, 
  * and its flags select the kind of failure, by which consumer_fail() decides what becomes of the
  * message.
  */
-static void nack(struct entry *e, enum rp_queue_command type,
-	const struct rp_queue_message_ref *ref, struct rp_span reason)
+static void nack(struct entry *e, const struct message_command *in)
 {
 	struct state *s = e->owner;
-	/* In a reject, the bit of RP_QUEUE_FAULT has another meaning. */
-	bool is_fault = type != RP_QUEUE_REJECT && (ref->flags & RP_QUEUE_FAULT);
+	bool is_fault = in->ref->flags & RP_QUEUE_FAULT;
 	bool must_park;
 
-	entry_keep_error(e, error_of(type, ref->flags, reason));
+	entry_keep_error(e, error_of(in));
 	/* A part of the job's response is lost, so the job fails instead of being rejected. */
-	if (type == RP_QUEUE_DISCARD && (ref->flags & RP_QUEUE_RESPONSE_LOST)) {
+	if (in->type == RP_QUEUE_DISCARD && in->discard->is_response_lost) {
 		job_fail(e, RP_QUEUE_FAILED);
 		return;
 	}
-	TRACE(s, e->id, 1, type == RP_QUEUE_REJECT ? "rejected" : "retry",
+	TRACE(s, e->id, 1, in->type == RP_QUEUE_REJECT ? "rejected" : "retry",
 		(const char *)e->reason.data, e->run ? e->run->consumer : NULL, e->deliveries, 0);
-	if (type == RP_QUEUE_RETRY) {
+	if (in->type == RP_QUEUE_RETRY) {
 		STATE_COUNT(s, retries, 1);
-		fail_delivery(e, FAILURE_RETRY, retry_delay_ns(e, ref->delay_ms), is_fault);
+		fail_delivery(e, FAILURE_RETRY, retry_delay_ns(e, in->retry->delay_ms), is_fault);
 		return;
 	}
 	STATE_COUNT(s, rejects, 1);
-	if (type == RP_QUEUE_DISCARD) {
+	if (in->type == RP_QUEUE_DISCARD) {
 		fail_delivery(e, FAILURE_DISCARD, 0, is_fault);
 		return;
 	}
 	/* The client may ask for parking as a substitute for a missing dead-letter queue. */
-	must_park = (ref->flags & RP_QUEUE_MAY_PARK) && e->kind == ENTRY_PLAIN &&
-		    !has_dead_letter_queue(s);
+	must_park = in->reject->may_park && e->kind == ENTRY_PLAIN && !has_dead_letter_queue(s);
 	fail_delivery(e, must_park ? FAILURE_PARK : FAILURE_REJECT, task_backoff_ns(e), is_fault);
 }
 
-/*
- * Executes RP_QUEUE_RETRY with RP_QUEUE_UNSEEN, which undoes a delivery that no handler has begun.
- * The next delivery of a job gets the same attempt number.
- */
-static enum rp_qstatus undo_delivery(struct state *s, const struct log_ref *r, struct rp_span body)
+/* Executes RP_QUEUE_UNDELIVER. The next delivery of a job gets the same attempt number. */
+static enum rp_qstatus undo_delivery(
+	struct state *s, const struct log_ref *r, const struct rp_queue_undeliver *in)
 {
-	const struct rp_queue_unseen *unseen = span_take(&body, sizeof(*unseen));
 	const struct run *run = message_run(r);
 
 	/* The command is a repetition, and a handler may be running for the present delivery. */
-	if (unseen && !run_is_adopted(run) &&
-		unseen->event != run_event(run, log_id(r) - run->first_id))
+	if (in->has_event && !run_is_adopted(run) &&
+		in->event != run_event(run, log_id(r) - run->first_id))
 		return RP_Q_EXISTS;
 	STATE_COUNT(s, returns, 1);
 	consumer_keep_returned_slot(run->consumer);
@@ -797,66 +806,64 @@ static enum rp_qstatus undo_delivery(struct state *s, const struct log_ref *r, s
 }
 
 /* Executes a command for a message that a consumer has, if the sender may act for that consumer. */
-static enum rp_qstatus execute_unacked(struct state *s, const struct log_ref *r,
-	enum rp_queue_command type, const struct rp_queue_message_ref *ref, struct rp_span reason)
+static enum rp_qstatus execute_unacked(
+	struct state *s, const struct log_ref *r, const struct message_command *in)
 {
 	struct run *run = message_run(r);
 	struct entry *e;
 
-	if (!(ref->flags & RP_QUEUE_ANY_CONSUMER) &&
-		memcmp(run->consumer->uuid, ref->consumer, RP_UUID_BYTES) != 0) {
-		if (type != RP_QUEUE_GET)
+	if (!(in->ref->flags & RP_QUEUE_ANY_CONSUMER) &&
+		memcmp(run->consumer->uuid, in->ref->consumer, RP_UUID_BYTES) != 0) {
+		if (in->type != RP_QUEUE_GET)
 			STATE_COUNT(s, acks_refused, 1);
 		return RP_Q_NOT_HOLDER;
 	}
-	if (type == RP_QUEUE_GET)
-		return get_message(s, r, ref->flags, /* slice= */ NULL);
-	if (type == RP_QUEUE_EXTEND) {
+	if (in->type == RP_QUEUE_GET)
+		return get_message(s, r, in->get);
+	if (in->type == RP_QUEUE_EXTEND) {
 		consumer_extend(run);
 		return RP_Q_OK;
 	}
-	if (type == RP_QUEUE_RETRY && (ref->flags & RP_QUEUE_UNSEEN))
-		return undo_delivery(s, r, reason);
+	if (in->type == RP_QUEUE_UNDELIVER)
+		return undo_delivery(s, r, in->undeliver);
 	e = backlog_entry(s, r);
-	nack(e, type, ref, reason);
+	nack(e, in);
 	return RP_Q_OK;
 }
 
 /* Executes a command for an orphan. An attached consumer of the orphan's worker adopts it first. */
-static enum rp_qstatus execute_orphaned(struct state *s, const struct log_ref *r,
-	enum rp_queue_command type, const struct rp_queue_message_ref *ref, struct rp_span reason)
+static enum rp_qstatus execute_orphaned(
+	struct state *s, const struct log_ref *r, const struct message_command *in)
 {
 	struct entry *e = entry_if_any(r);
 
-	if (!(ref->flags & RP_QUEUE_ANY_CONSUMER)) {
-		struct consumer *c = consumer_find(s, ref->consumer);
+	if (!(in->ref->flags & RP_QUEUE_ANY_CONSUMER)) {
+		struct consumer *c = consumer_find(s, in->ref->consumer);
 
-		if (!orphan_belongs_to(e, ref->consumer))
+		if (!orphan_belongs_to(e, in->ref->consumer))
 			return RP_Q_NOT_HOLDER;
 		if (c && consumer_is_attached(c)) {
 			orphan_adopt(c, e);
-			return execute_unacked(s, r, type, ref, reason);
+			return execute_unacked(s, r, in);
 		}
 	}
-	if (type == RP_QUEUE_GET)
-		return get_message(s, r, ref->flags, /* slice= */ NULL);
-	if (type == RP_QUEUE_EXTEND)
-		orphan_extend(e, ref->delay_ms * RP_NS_PER_MS);
-	else if (type == RP_QUEUE_RETRY && (ref->flags & RP_QUEUE_UNSEEN))
+	if (in->type == RP_QUEUE_GET)
+		return get_message(s, r, in->get);
+	if (in->type == RP_QUEUE_EXTEND)
+		orphan_extend(e, in->extend->ack_timeout_ms * RP_NS_PER_MS);
+	else if (in->type == RP_QUEUE_UNDELIVER)
 		orphan_fail(e, FAILURE_RETURNED, 0);
 	else
-		nack(e, type, ref, reason);
+		nack(e, in);
 	return RP_Q_OK;
 }
 
-/*
- * Finds the message of a get, reject, retry, extend or discard, and executes the command according
- * to whether a consumer has the message. The rest of the body is the client's reason.
- */
+/* Finds the message, and executes the command according to whether a consumer has the message. */
 enum rp_qstatus ack_execute_for_message(
 	struct state *s, uint64_t node, enum rp_queue_command type, struct rp_span body)
 {
-	const struct rp_queue_message_ref *ref = span_take(&body, sizeof(*ref));
+	const struct rp_queue_message_ref *ref = span_take(&body, command_fixed_bytes(type));
+	const struct message_command in = {.type = type, .ref = ref, .reason = body};
 	struct log_ref r;
 	bool is_found;
 	uint64_t id;
@@ -864,28 +871,13 @@ enum rp_qstatus ack_execute_for_message(
 	if (!ref)
 		return RP_Q_INVALID;
 	progress_forget(s);
-	id = ref->id;
-	/* In a get, the bit of RP_QUEUE_ANY_EPOCH has another meaning. */
-	if (type != RP_QUEUE_GET)
-		id = resolve_id(s, id, ref->flags);
+	id = resolve_id(s, ref->id, ref->flags);
 	is_found = find_stored(s, id, &r);
 
-	if (type == RP_QUEUE_RETRY && (ref->flags & RP_QUEUE_OF_ATTEMPT)) {
-		const struct rp_queue_attempt *attempt = span_take(&body, sizeof(*attempt));
-
-		if (!attempt)
-			return RP_Q_INVALID;
-		/* The command is a repetition, which must not fail the next attempt too. */
-		if (is_found && message_deliveries(&r) > attempt->deliveries)
-			return RP_Q_EXISTS;
-	}
-	if (type == RP_QUEUE_GET && (ref->flags & RP_QUEUE_ANY_STATE)) {
-		const struct rp_queue_slice *slice = span_take(&body, sizeof(*slice));
-
-		if (!is_found)
-			return RP_Q_NOT_FOUND;
-		return get_message(s, &r, ref->flags, slice);
-	}
+	if (is_found && type == RP_QUEUE_RETRY && is_stale_attempt(&r, in.retry->attempt))
+		return RP_Q_EXISTS;
+	if (type == RP_QUEUE_GET && in.get->in_any_state)
+		return is_found ? get_message(s, &r, in.get) : RP_Q_NOT_FOUND;
 	/* The result may confirm a task's failure, whose outcome contains the input. */
 	if (is_found && log_desc(&r)->is_task &&
 		(type == RP_QUEUE_DISCARD || type == RP_QUEUE_REJECT)) {
@@ -895,12 +887,12 @@ enum rp_qstatus ack_execute_for_message(
 			return status;
 	}
 	if (is_found && message_run(&r))
-		return execute_unacked(s, &r, type, ref, body);
+		return execute_unacked(s, &r, &in);
 	if (is_found && message_is_orphan(&r))
-		return execute_orphaned(s, &r, type, ref, body);
+		return execute_orphaned(s, &r, &in);
 	/* No consumer of this dispatcher has the message. */
 	if (is_found && (ref->flags & RP_QUEUE_LATE) && accepts_late_ack(s, &r))
-		return execute_late(s, &r, type, ref->delay_ms, error_of(type, ref->flags, body));
+		return execute_late(s, &r, &in);
 	if (may_be_elsewhere(s, id, consumer_find(s, ref->consumer), node))
 		return RP_Q_NO_DISPATCHER;
 	return RP_Q_NOT_FOUND;
@@ -960,23 +952,22 @@ static void refuse_result(
 		rp_span_of("OVERLOADED\nthe kept outcomes of tasks left no space for the result");
 	const struct run *run = message_run(r);
 	const struct consumer *c = run ? run->consumer : consumer_find(s, sender->consumer);
-	struct rp_queue_message_ref ref = *sender;
-	enum rp_queue_command type = RP_QUEUE_EXTEND;
+	const struct rp_queue_extend extend = {.message = *sender};
+	struct rp_queue_retry retry = {
+		.message = *sender, .delay_ms = RP_QUEUE_RETRY_DEFAULT, .has_code = true};
+	struct message_command in = {.type = RP_QUEUE_EXTEND, .extend = &extend};
 
 	/* The delivery of an absent worker ends by itself. */
 	if (!c || c->state == CONSUMER_CLOSED)
 		return;
-	ref.flags &= RP_QUEUE_ANY_CONSUMER;
-	ref.delay_ms = 0;
 	if (!c->settings.names_deliveries) {
-		type = RP_QUEUE_RETRY;
-		ref.flags |= RP_QUEUE_ERROR;
-		ref.delay_ms = RP_QUEUE_RETRY_DEFAULT;
+		retry.message.flags &= RP_QUEUE_ANY_CONSUMER;
+		in = (struct message_command){RP_QUEUE_RETRY, .retry = &retry, .reason = error};
 	}
 	if (run)
-		execute_unacked(s, r, type, &ref, error);
+		execute_unacked(s, r, &in);
 	else if (message_is_orphan(r))
-		execute_orphaned(s, r, type, &ref, error);
+		execute_orphaned(s, r, &in);
 }
 
 static enum rp_qstatus finish_task(struct state *s, const struct log_ref *r,
@@ -1009,14 +1000,16 @@ static enum rp_qstatus finish_task(struct state *s, const struct log_ref *r,
 
 enum rp_qstatus ack_execute_finish(struct state *s, uint64_t node, struct rp_span body)
 {
-	const struct rp_queue_message_ref *ref = span_take(&body, sizeof(*ref));
+	const struct rp_queue_finish *in = span_take(&body, sizeof(*in));
+	const struct rp_queue_message_ref *ref;
 	struct ack ack = {.node = node};
 	bool is_fault;
 	struct log_ref r;
 
 	progress_forget(s);
-	if (!ref)
+	if (!in)
 		return RP_Q_INVALID;
+	ref = &in->message;
 	ack.consumer = consumer_find(s, ref->consumer);
 	ack.flags = ref->flags & RP_QUEUE_FAULT;
 	is_fault = ack.flags != 0;
@@ -1029,11 +1022,14 @@ enum rp_qstatus ack_execute_finish(struct state *s, uint64_t node, struct rp_spa
 		STATE_COUNT(s, acks_refused, 1);
 		return RP_Q_NOT_HOLDER;
 	}
-	if ((ref->flags & RP_QUEUE_OF_ATTEMPT) && message_deliveries(&r) > ref->delay_ms)
+	if (is_stale_attempt(&r, in->attempt))
 		return RP_Q_EXISTS;
-	if (ref->flags & RP_QUEUE_ERROR)
-		return finish_with_error(
-			s, &r, error_of(RP_QUEUE_FINISH, ref->flags, body), is_fault);
+	if (in->is_failure) {
+		struct error error = {.is_final = true};
+
+		rp_task_error_read(body, &error.code, &error.reason);
+		return finish_with_error(s, &r, error, is_fault);
+	}
 	if (log_desc(&r)->is_task)
 		return finish_task(s, &r, ref, body);
 	ack_from(s, &ack, ref->id, /* limit= */ 1);

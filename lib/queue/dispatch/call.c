@@ -63,18 +63,18 @@ static struct call *call_new(struct state *s, struct rp_queue_request request)
 }
 
 struct call *call_about_job(struct state *s, enum rp_queue_command type, struct rp_span queue,
-	struct rp_queue_job_ref ref, struct rp_span key, struct rp_span reason)
+	struct rp_span head, struct rp_span key, struct rp_span reason)
 {
 	const struct rp_queue_request request = {.type = type,
 		.name = queue,
 		.hash = rp_queue_hash(queue.data, queue.length),
-		.body_bytes = (uint32_t)(sizeof(ref) + key.length + reason.length)};
+		.body_bytes = (uint32_t)(head.length + key.length + reason.length)};
 	struct call *call = call_new(s, request);
 	uint8_t *out;
 
-	ref.key_bytes = (uint8_t)key.length;
-	memcpy(call->body, &ref, sizeof(ref));
-	out = rp_span_write(call->body + sizeof(ref), key);
+	out = rp_span_write(call->body, head);
+	((struct rp_job_name *)call->body)->key_bytes = (uint8_t)key.length;
+	out = rp_span_write(out, key);
 	out = rp_span_write(out, reason);
 	/* The call can outlive the caller's copy of the name. */
 	rp_span_write(out, queue);

@@ -41,10 +41,10 @@ struct call {
  * Opens a call with one of the RP_QUEUE_JOB_ commands, which rp_queues_poll() will submit.
  *
  * @param queue The name of the queue to call.
- * @param ref, key, reason The parts of the command's body. The function sets `ref.key_bytes`.
+ * @param head, key, reason The parts of the body. The function sets rp_job_name.key_bytes.
  */
 struct call *call_about_job(struct state *s, enum rp_queue_command type, struct rp_span queue,
-	struct rp_queue_job_ref ref, struct rp_span key, struct rp_span reason);
+	struct rp_span head, struct rp_span key, struct rp_span reason);
 
 /** Opens a call for a dead letter of `bytes` bytes, which the caller submits. */
 struct call *call_for_dead_letter(struct state *s, uint32_t bytes);

@@ -75,7 +75,7 @@ static void close_consumer(struct consumer *c, enum failure why)
 static enum rp_qstatus attach_consumer(
 	struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns)
 {
-	const struct frame_attach *head = span_take(&body, sizeof(*head));
+	const struct rp_queue_attach *head = span_take(&body, sizeof(*head));
 	struct rp_decoded_settings decoded;
 
 	if (!head || body.length > RP_RECORD_BYTES_MAX || head->start_revision > START_REVISION_MAX)
@@ -123,15 +123,24 @@ static bool is_same_subscription(uint64_t attach_id, uint64_t other_id)
 	return (attach_id & ~ATTACH_SERIAL_MASK) == (other_id & ~ATTACH_SERIAL_MASK);
 }
 
-/*
- * Executes a report from a consumer's node: RP_QUEUE_DETACH if the client has gone, or
- * RP_QUEUE_RETURN if the client does not read. The body's `event` is the last written event for a
- * detach, and the first event to take back for a return.
- */
-static enum rp_qstatus detach_or_return(
-	struct state *s, uint64_t node, enum rp_queue_command type, struct rp_span body)
+static enum rp_qstatus execute_return(struct state *s, uint64_t node, struct rp_span body)
 {
-	const struct frame_detach *in = span_take(&body, sizeof(*in));
+	const struct rp_queue_return *in = span_take(&body, sizeof(*in));
+	struct consumer *c;
+
+	if (!in)
+		return RP_Q_INVALID;
+	c = consumer_find(s, in->consumer);
+	if (!c || c->node != node || c->attach_id != in->attach_id)
+		return RP_Q_OK;
+	if (c->state == CONSUMER_ACTIVE)
+		consumer_return(c, in->first_event);
+	return RP_Q_OK;
+}
+
+static enum rp_qstatus execute_detach(struct state *s, uint64_t node, struct rp_span body)
+{
+	const struct rp_queue_detach *in = span_take(&body, sizeof(*in));
 	struct consumer *c;
 
 	if (!in)
@@ -140,12 +149,7 @@ static enum rp_qstatus detach_or_return(
 	/* The consumer may have attached through another subscription in the meantime. */
 	if (!c || c->node != node || !is_same_subscription(c->attach_id, in->attach_id))
 		return RP_Q_OK;
-	if (type == RP_QUEUE_RETURN) {
-		if (c->state == CONSUMER_ACTIVE && c->attach_id == in->attach_id)
-			consumer_return(c, in->event);
-		return RP_Q_OK;
-	}
-	consumer_written(c, in->event, 0);
+	consumer_written(c, in->written_event, 0);
 	consumer_note_unseen(c, in->unseen_event);
 	/* Only a client that may come back keeps its messages for a while. */
 	if (in->how == RP_QUEUE_CLOSE_LEFT)
@@ -271,20 +275,24 @@ static enum rp_qstatus execute(struct state *s, const struct frame *f, struct fr
 		return publish_once(s, f->node, f->rest, command->age_ns, result);
 	case RP_QUEUE_MERGE:
 		return publish_merge(s, f->node, f->rest, command->age_ns);
+	case RP_QUEUE_MERGE_KEYS:
+		return publish_merge_keys(s, f->rest, command->age_ns);
 	case RP_QUEUE_ACK:
 		head = span_take(&rest, sizeof(struct rp_queue_ack));
 		return ack_execute(s, f->node, head, rest, result, /* has_session= */ true);
 	case RP_QUEUE_GET:
 	case RP_QUEUE_REJECT:
 	case RP_QUEUE_RETRY:
+	case RP_QUEUE_UNDELIVER:
 	case RP_QUEUE_EXTEND:
 	case RP_QUEUE_DISCARD:
 		return ack_execute_for_message(s, f->node, type, f->rest);
 	case RP_QUEUE_ATTACH:
 		return attach_consumer(s, f->node, f->rest, command->age_ns);
 	case RP_QUEUE_DETACH:
+		return execute_detach(s, f->node, f->rest);
 	case RP_QUEUE_RETURN:
-		return detach_or_return(s, f->node, type, f->rest);
+		return execute_return(s, f->node, f->rest);
 	case RP_QUEUE_PULL:
 		return execute_pull(s, f->node, f->rest, result);
 	case RP_QUEUE_PIN:
@@ -297,10 +305,11 @@ static enum rp_qstatus execute(struct state *s, const struct frame *f, struct fr
 	case RP_QUEUE_PURGE:
 		return scan_purge(s, f->rest, result);
 	case RP_QUEUE_REMOVE:
-		/* A body marks a removal that this node had missed, which spares newer messages. */
-		scan_remove(s, f->rest.length > 0 ? command->age_ns : 0);
-		if (f->rest.length == 0)
-			removal_note(s->qs, queue_name(s->queue));
+		scan_remove(s, /* age_ns= */ 0);
+		removal_note(s->qs, queue_name(s->queue));
+		return RP_Q_OK;
+	case RP_QUEUE_REMOVE_OLDER:
+		scan_remove(s, command->age_ns);
 		return RP_Q_OK;
 	case RP_QUEUE_CANCEL:
 		return scan_cancel(s, f->rest, result);
@@ -319,6 +328,8 @@ static enum rp_qstatus execute(struct state *s, const struct frame *f, struct fr
 	case RP_QUEUE_JOB_CHECK:
 	case RP_QUEUE_JOB_PAUSE:
 	case RP_QUEUE_JOB_CONTINUE:
+	case RP_QUEUE_JOB_SEEK:
+	case RP_QUEUE_JOB_THROTTLED:
 		return job_execute(s, type, f->rest, command->age_ns, result);
 	case RP_QUEUE_TASK_SUBMIT:
 		return publish_task(s, f->node, f->rest, command->age_ns, result);
@@ -735,11 +746,11 @@ static enum rp_qstatus execute_for_job(struct state *s, enum rp_queue_command ty
 
 void dispatcher_settle(struct state *s, struct reply_stream *reply)
 {
-	const struct rp_queue_job_ref ref = reply_settlement(reply);
+	const struct rp_queue_job_settle settle = reply_settlement(reply);
 	struct state *reply_state = reply->owner;
 
 	queue_wake(s->qs, s->queue);
-	job_settle(s, reply_key(reply), &ref, (struct rp_span){0});
+	job_settle(s, reply_key(reply), &settle, (struct rp_span){0});
 	reply_on_call_done(reply, RP_Q_OK);
 	if (reply_needs_step(reply_state))
 		queue_wake(s->qs, reply_state->queue);
@@ -887,7 +898,7 @@ void dispatcher_on_call_done(struct rp_queues *qs, uint64_t token, enum rp_qstat
 	if (s) {
 		if (call->reply)
 			reply_on_call_done(call->reply, status);
-		else if (call->request.type == RP_QUEUE_JOB_PROBE)
+		else if (call->request.type == RP_QUEUE_JOB_SEEK)
 			reply_on_sought(s, call, status);
 		else
 			on_entry_call_done(s, call, status);

@@ -124,10 +124,9 @@ static uint32_t blocked_ms_max(const struct entry *e)
  * Opens a call to the reply queue that a job names in its fields. The caller uses call_bind() if
  * the entry has to wait for the result.
  */
-static struct call *call_reply_queue(struct entry *e, enum rp_queue_command type)
+static struct call *call_reply_queue(
+	struct entry *e, enum rp_queue_command type, struct rp_span head)
 {
-	struct rp_queue_job_ref ref = {
-		.job_id = e->job_id, .attempt = e->deliveries, .outcome = e->outcome};
 	struct log_ref r = entry_ref(e);
 	struct rp_message job = log_summary(&r);
 	char text[RP_QUEUE_REASON_BYTES_MAX];
@@ -138,9 +137,14 @@ static struct call *call_reply_queue(struct entry *e, enum rp_queue_command type
 	rp_fields_read(&fields, &job);
 	if (type == RP_QUEUE_JOB_END)
 		reason = explain_failure(e, &fields, text);
-	else if (type == RP_QUEUE_JOB_CHECK)
-		ref.max_bytes = blocked_ms_max(e);
-	return call_about_job(e->owner, type, fields.meta.reply_to, ref, job.key, reason);
+	return call_about_job(e->owner, type, fields.meta.reply_to, head, job.key, reason);
+}
+
+static struct call *report_end(struct entry *e)
+{
+	const struct rp_queue_job_end end = {.job.id = e->job_id, .outcome = e->outcome};
+
+	return call_reply_queue(e, RP_QUEUE_JOB_END, RP_COMMAND_SPAN(end));
 }
 
 void job_announce_deadline(struct entry *e)
@@ -148,25 +152,24 @@ void job_announce_deadline(struct entry *e)
 	struct state *s = e->owner;
 	uint64_t left_us = (e->deadline_ns - s->qs->now_ns) / RP_NS_PER_US;
 	/* The added 1 keeps a short time from being 0, which means that nothing has changed. */
-	const struct rp_queue_job_ref ref = {.job_id = e->job_id, .ttl_us = left_us + 1};
-	struct log_ref r = entry_ref(e);
-	struct rp_message job = log_summary(&r);
-	struct rp_fields fields;
+	const struct rp_queue_job_check check = {.job.id = e->job_id, .left_us = left_us + 1};
 
 	/* No call starts shortly before a transfer. */
 	if (!e->has_reply || s->phase != PHASE_SERVING)
 		return;
-	rp_fields_read(&fields, &job);
-	call_about_job(
-		s, RP_QUEUE_JOB_CHECK, fields.meta.reply_to, ref, job.key, (struct rp_span){0});
+	call_reply_queue(e, RP_QUEUE_JOB_CHECK, RP_COMMAND_SPAN(check));
 }
 
 void job_start_call(struct entry *e)
 {
-	enum rp_queue_command type =
-		e->state == ENTRY_FENCING ? RP_QUEUE_JOB_REDELIVER : RP_QUEUE_JOB_END;
-	struct call *call = call_reply_queue(e, type);
+	const struct rp_queue_job_redeliver redeliver = {
+		.job.id = e->job_id, .attempt = e->deliveries};
+	struct call *call;
 
+	if (e->state == ENTRY_FENCING)
+		call = call_reply_queue(e, RP_QUEUE_JOB_REDELIVER, RP_COMMAND_SPAN(redeliver));
+	else
+		call = report_end(e);
 	call_bind(call, e);
 }
 
@@ -224,7 +227,7 @@ void job_fail(struct entry *e, enum rp_queue_outcome outcome)
 		entry_plan_outcome(e, outcome);
 		/* The requester is notified now. The entry does not wait for this call. */
 		if (e->has_reply)
-			call_reply_queue(e, RP_QUEUE_JOB_END);
+			report_end(e);
 		return;
 	}
 	if (e->run && e->kind == ENTRY_JOB) {
@@ -244,23 +247,23 @@ void job_fail(struct entry *e, enum rp_queue_outcome outcome)
 	backlog_discard(e->owner, &r, outcome);
 }
 
-void job_settle(struct state *s, struct rp_span key, const struct rp_queue_job_ref *ref,
+void job_settle(struct state *s, struct rp_span key, const struct rp_queue_job_settle *in,
 	struct rp_span code)
 {
-	struct entry *e = ref->job_id ? backlog_find_job(s, key, ref->job_id) : NULL;
+	struct entry *e = in->job.id ? backlog_find_job(s, key, in->job.id) : NULL;
 	struct log_ref r;
 
 	if (!e)
 		return;
-	if (stays_assigned(e, ref->outcome)) {
+	if (stays_assigned(e, in->outcome)) {
 		mark_cancelled(e);
 		return;
 	}
 	if (e->run) {
 		/* A worker that has sent the final chunk needs no revocation. */
 		bool by_worker =
-			ref->outcome == RP_QUEUE_COMPLETED || ref->outcome == RP_QUEUE_FAILED;
-		enum delivery_result result = delivery_result_of(e, ref->outcome, ref->is_fault);
+			in->outcome == RP_QUEUE_COMPLETED || in->outcome == RP_QUEUE_FAILED;
+		enum delivery_result result = delivery_result_of(e, in->outcome, in->is_fault);
 
 		health_record(e->run->consumer, e->run, result);
 		run_time_record(e, result);
@@ -268,24 +271,19 @@ void job_settle(struct state *s, struct rp_span key, const struct rp_queue_job_r
 			consumer_count_ack(e->run->consumer);
 		consumer_release(e, !by_worker);
 	}
-	/* In this command, `ttl_us` is the time to the job's first chunk. */
-	if (ref->ttl_us)
-		times_record(&s->queue->roles->jobs->first_chunk, ref->ttl_us * RP_NS_PER_US);
+	if (in->first_chunk_us)
+		times_record(
+			&s->queue->roles->jobs->first_chunk, in->first_chunk_us * RP_NS_PER_US);
 	r = entry_ref(e);
-	backlog_remove_entry(e, &r, ref->outcome, code);
+	backlog_remove_entry(e, &r, in->outcome, code);
 }
 
-/*
- * Executes RP_QUEUE_JOB_PAUSE for a job of this queue, whose worker then is not to blame for a
- * timeout. Returns false if the queue has no such job, and is therefore the job's reply queue.
- */
-static bool note_throttled(struct state *s, struct rp_span key, uint64_t job_id)
+static void note_throttled(struct state *s, struct rp_span key, uint64_t job_id)
 {
 	struct entry *e = job_id ? backlog_find_job(s, key, job_id) : NULL;
 
 	if (e && e->run)
 		e->run->was_throttled = true;
-	return e != NULL;
 }
 
 bool job_note_response(struct state *s, uint64_t id, uint32_t attempt)
@@ -307,45 +305,43 @@ bool job_note_response(struct state *s, uint64_t id, uint32_t attempt)
 	return true;
 }
 
-const struct rp_queue_job_ref *job_ref_read(struct rp_span *body, struct rp_span *key)
+const void *job_command_read(enum rp_queue_command type, struct rp_span *body, struct rp_span *key)
 {
-	const struct rp_queue_job_ref *ref = span_take(body, sizeof(*ref));
+	const struct rp_job_name *job = span_take(body, command_fixed_bytes(type));
 
-	if (!ref || ref->key_bytes == 0 || ref->outcome >= RP_QUEUE_OUTCOME_COUNT)
+	if (!job || job->key_bytes == 0)
 		return NULL;
-	key->data = span_take(body, ref->key_bytes);
-	key->length = ref->key_bytes;
-	return key->data ? ref : NULL;
+	key->data = span_take(body, job->key_bytes);
+	key->length = job->key_bytes;
+	return key->data ? job : NULL;
 }
 
-/*
- * Parses the job's reference, and passes the command to the job's queue or to the reply queue,
- * whichever role this state has for the command.
- */
 enum rp_qstatus job_execute(struct state *s, enum rp_queue_command type, struct rp_span body,
 	uint64_t age_ns, struct frame_result *result)
 {
 	struct rp_span key;
-	const struct rp_queue_job_ref *ref = job_ref_read(&body, &key);
+	const void *fixed = job_command_read(type, &body, &key);
+	const struct rp_job_name *job = fixed;
+	const struct rp_queue_job_settle *settle = fixed;
 
-	if (!ref)
+	if (!fixed)
 		return RP_Q_INVALID;
-	if (type == RP_QUEUE_JOB_SETTLE) {
-		job_settle(s, key, ref, body);
+	switch ((int)type) {
+	case RP_QUEUE_JOB_SETTLE:
+		if (settle->outcome >= RP_QUEUE_OUTCOME_COUNT)
+			return RP_Q_INVALID;
+		job_settle(s, key, settle, body);
 		return RP_Q_OK;
+	case RP_QUEUE_JOB_SEEK:
+		return backlog_find_job(s, key, job->id) ? RP_Q_OK : RP_Q_NOT_FOUND;
+	case RP_QUEUE_JOB_THROTTLED:
+		note_throttled(s, key, job->id);
+		return RP_Q_OK;
+	case RP_QUEUE_JOB_OPEN:
+		return reply_open(s, fixed, key, body, age_ns);
+	default:
+		return reply_execute(s, type, fixed, key, body, result);
 	}
-	if (type == RP_QUEUE_JOB_PROBE && ref->attempt == PROBE_SEEKS_JOB)
-		return backlog_find_job(s, key, ref->job_id) ? RP_Q_OK : RP_Q_NOT_FOUND;
-	if (type == RP_QUEUE_JOB_PAUSE) {
-		bool is_own_job = note_throttled(s, key, ref->job_id);
-
-		if (is_own_job)
-			return RP_Q_OK;
-	}
-	/* The other commands are addressed to the reply queue. */
-	if (type == RP_QUEUE_JOB_OPEN)
-		return reply_open(s, ref, key, body, age_ns);
-	return reply_execute(s, type, ref, key, body, result);
 }
 
 /* ---- Checks and results ---- */
@@ -369,7 +365,9 @@ void job_check(struct entry *e)
 		return;
 	}
 	if (!e->call) {
-		struct call *call = call_reply_queue(e, RP_QUEUE_JOB_CHECK);
+		const struct rp_queue_job_check check = {
+			.job.id = e->job_id, .blocked_ms_max = blocked_ms_max(e)};
+		struct call *call = call_reply_queue(e, RP_QUEUE_JOB_CHECK, RP_COMMAND_SPAN(check));
 
 		call_bind(call, e);
 		work_spend(s->qs, RP_COST_ITEM);

@@ -24,8 +24,8 @@
 
 struct entry;
 
-/** Takes a job's reference and its key from a command's body. Returns NULL if they are invalid. */
-const struct rp_queue_job_ref *job_ref_read(struct rp_span *body, struct rp_span *key);
+/** Takes a command's struct and the job's key from a body. Returns NULL if they are invalid. */
+const void *job_command_read(enum rp_queue_command type, struct rp_span *body, struct rp_span *key);
 
 /**
  * Executes RP_QUEUE_JOB_SETTLE: removes a job that has ended at its reply queue. A job that is
@@ -33,7 +33,7 @@ const struct rp_queue_job_ref *job_ref_read(struct rp_span *body, struct rp_span
  *
  * @param code The worker's error code, for the statistics.
  */
-void job_settle(struct state *s, struct rp_span key, const struct rp_queue_job_ref *ref,
+void job_settle(struct state *s, struct rp_span key, const struct rp_queue_job_settle *in,
 	struct rp_span code);
 
 /**

@@ -737,18 +737,14 @@ static enum rp_qstatus confirm_duplicate(
 	return RP_Q_OK;
 }
 
-/*
- * Publishes a message unless the deduplication window has the name that the producer has given to
- * it. The body is a struct rp_queue_once, the name, and the body of RP_QUEUE_PUBLISH.
- */
 enum rp_qstatus publish_once(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns,
 	struct frame_result *result)
 {
-	const struct rp_queue_once *once = span_take(&body, sizeof(*once));
+	const struct rp_queue_publish_once *once = span_take(&body, sizeof(*once));
 	/* Names share the window with message keys, so a one-byte prefix keeps them apart. */
 	uint8_t text[1 + RP_QUEUE_ONCE_BYTES_MAX] = DEDUP_NAME_PREFIX;
 	const struct dedup_key *original;
-	const struct rp_queue_publish *head;
+	struct rp_queue_publish head = {.count = 1};
 	enum rp_qstatus status;
 	const uint8_t *name;
 	struct rp_span key;
@@ -764,8 +760,8 @@ enum rp_qstatus publish_once(struct state *s, uint64_t node, struct rp_span body
 	if (original)
 		return confirm_duplicate(s, original->id, result);
 
-	head = span_take(&body, sizeof(*head));
-	status = publish_batch(s, node, head, body, age_ns, result);
+	head.flags = once->flags;
+	status = publish_batch(s, node, &head, body, age_ns, result);
 	/* A message that was skipped for its key has no id to remember. */
 	if (status == RP_Q_OK && result->count == 0)
 		dedup_add_name(s, key, once->window_ms * RP_NS_PER_MS, result->first_id);
@@ -800,17 +796,17 @@ static enum rp_qstatus admit_task(struct state *s, const struct rp_message *m, s
 enum rp_qstatus publish_task(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns,
 	struct frame_result *result)
 {
-	const struct rp_task_request *request = span_take(&body, sizeof(*request));
+	const struct rp_queue_task_submit *request = span_take(&body, sizeof(*request));
 	enum rp_qstatus status;
 	struct rp_message m;
 	struct log_ref known;
 
 	progress_forget(s);
-	if (!request || !rp_task_is_valid(body, request->caller) || s->queue->is_inbox)
+	if (!request || !rp_task_is_valid(body, request->caller.user) || s->queue->is_inbox)
 		return RP_Q_INVALID;
 	m = rp_message_read(body.data);
 	if (task_table_find(s, m.key, &known)) {
-		if (!task_is_visible(&known, request))
+		if (!task_is_visible(&known, &request->caller))
 			return RP_Q_DENIED;
 		return confirm_duplicate(s, log_id(&known), result);
 	}
@@ -889,24 +885,13 @@ static bool is_superfluous(struct state *s, struct rp_span bytes, uint64_t age_n
  */
 enum rp_qstatus publish_merge(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns)
 {
-	const struct frame_records *head = span_take(&body, sizeof(*head));
+	const struct rp_queue_merge *head = span_take(&body, sizeof(*head));
 	uint64_t removal_ns = removal_age_ns(s->qs, queue_name(s->queue));
 	const struct frame_record *records;
 	enum rp_qstatus status = RP_Q_OK;
 
 	if (!head)
 		return RP_Q_INVALID;
-	/* A command without messages has the keys of the loser's deduplication window. */
-	if (head->count == 0) {
-		bool is_valid;
-
-		/* The keys may belong to the removed queue, and would then swallow new messages. */
-		if (removal_ns != RP_NEVER)
-			return RP_Q_OK;
-		is_valid = dedup_merge(s, body, age_ns);
-		return is_valid ? RP_Q_OK : RP_Q_INVALID;
-	}
-
 	records = span_take(&body, (uint64_t)head->count * sizeof(*records));
 	if (!records || !is_plain_batch(body, head->count))
 		return RP_Q_INVALID;
@@ -930,4 +915,15 @@ enum rp_qstatus publish_merge(struct state *s, uint64_t node, struct rp_span bod
 			merge_message(s, id, bytes, message_age_ns, records[i].deliveries);
 	}
 	return RP_Q_OK;
+}
+
+enum rp_qstatus publish_merge_keys(struct state *s, struct rp_span keys, uint64_t age_ns)
+{
+	bool is_valid;
+
+	/* The keys may belong to a removed queue, and would then swallow new messages. */
+	if (removal_age_ns(s->qs, queue_name(s->queue)) != RP_NEVER)
+		return RP_Q_OK;
+	is_valid = dedup_merge(s, keys, age_ns);
+	return is_valid ? RP_Q_OK : RP_Q_INVALID;
 }

@@ -34,3 +34,6 @@ enum rp_qstatus publish_task(struct state *s, uint64_t node, struct rp_span body
 
 /** Executes RP_QUEUE_MERGE from `node`, and returns its status. */
 enum rp_qstatus publish_merge(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns);
+
+/** Executes RP_QUEUE_MERGE_KEYS, and returns its status. */
+enum rp_qstatus publish_merge_keys(struct state *s, struct rp_span keys, uint64_t age_ns);

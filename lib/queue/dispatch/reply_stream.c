@@ -226,18 +226,16 @@ bool replies_are_running(const struct state *s)
 
 /* ---- Settling and finishing ---- */
 
-struct rp_queue_job_ref reply_settlement(const struct reply_stream *reply)
+struct rp_queue_job_settle reply_settlement(const struct reply_stream *reply)
 {
-	struct rp_queue_job_ref ref = {
-		.job_id = reply->job_id, .outcome = reply->outcome, .is_fault = reply->is_fault};
+	struct rp_queue_job_settle settle = {
+		.job.id = reply->job_id, .outcome = reply->outcome, .is_fault = reply->is_fault};
 
-	/*
-	 * In this command, `ttl_us` has the time to the first chunk, which the job's queue records.
-	 * The added 1 keeps a short time from being 0, which means unknown.
-	 */
+	/* The added 1 keeps a short time from being 0, which means unknown. */
 	if (reply->opened_ns && reply->first_chunk_ns)
-		ref.ttl_us = (reply->first_chunk_ns - reply->opened_ns) / RP_NS_PER_US + 1;
-	return ref;
+		settle.first_chunk_us =
+			(reply->first_chunk_ns - reply->opened_ns) / RP_NS_PER_US + 1;
+	return settle;
 }
 
 /*
@@ -246,6 +244,7 @@ struct rp_queue_job_ref reply_settlement(const struct reply_stream *reply)
  */
 static void reply_settle_with(struct reply_stream *reply, struct rp_span code)
 {
+	const struct rp_queue_job_settle settle = reply_settlement(reply);
 	struct state *s = reply->owner;
 	struct call *call;
 
@@ -258,7 +257,7 @@ static void reply_settle_with(struct reply_stream *reply, struct rp_span code)
 	}
 	queue_timer_set(s->qs, &reply->timer, RP_NEVER);
 	call = call_about_job(s, RP_QUEUE_JOB_SETTLE, reply_job_queue(reply),
-		reply_settlement(reply), reply_key(reply), code);
+		RP_COMMAND_SPAN(settle), reply_key(reply), code);
 	/* dispatcher_on_call_done() then passes the result to reply_on_call_done(). */
 	call->reply = reply;
 }
@@ -545,7 +544,7 @@ static void reply_fail(struct reply_stream *reply, enum rp_queue_outcome outcome
  */
 static void reply_seek_job(struct reply_stream *reply)
 {
-	const struct rp_queue_job_ref ref = {.job_id = reply->job_id, .attempt = PROBE_SEEKS_JOB};
+	const struct rp_queue_job_seek seek = {.job.id = reply->job_id};
 	struct state *s = reply->owner;
 
 	if (reply->miss_count == MISSES_MAX) {
@@ -562,17 +561,17 @@ static void reply_seek_job(struct reply_stream *reply)
 	if (!reply->is_sought || s->phase != PHASE_SERVING)
 		return;
 	if (calls_may_open(s))
-		call_about_job(s, RP_QUEUE_JOB_PROBE, reply_job_queue(reply), ref, reply_key(reply),
-			(struct rp_span){0});
+		call_about_job(s, RP_QUEUE_JOB_SEEK, reply_job_queue(reply), RP_COMMAND_SPAN(seek),
+			reply_key(reply), (struct rp_span){0});
 	else /* A random delay spreads the jobs that were submitted together. */
 		reply_arm(reply, 1 + rp_rand_below(&s->qs->rand, s->qs->config.dead_after_ns));
 }
 
 void reply_on_sought(struct state *s, const struct call *call, enum rp_qstatus status)
 {
-	const struct rp_queue_job_ref *ref = (const void *)call->body;
-	const struct rp_span key = {call->body + sizeof(*ref), ref->key_bytes};
-	struct reply_stream *reply = reply_find(s, key, ref->job_id);
+	const struct rp_queue_job_seek *seek = (const void *)call->body;
+	const struct rp_span key = {call->body + sizeof(*seek), seek->job.key_bytes};
+	struct reply_stream *reply = reply_find(s, key, seek->job.id);
 
 	if (!reply_is_live(reply))
 		return;
@@ -755,7 +754,7 @@ static struct rp_span failure_code(struct rp_span batch)
 /* Counts that a worker has to wait for its requester, and tells the job's queue the first time. */
 static void reply_report_throttled(struct reply_stream *reply)
 {
-	struct rp_queue_job_ref ref = {.job_id = reply->job_id};
+	const struct rp_queue_job_throttled throttled = {.job.id = reply->job_id};
 	struct state *s = reply->owner;
 
 	STATE_COUNT(s, outputs_throttled, 1);
@@ -763,8 +762,8 @@ static void reply_report_throttled(struct reply_stream *reply)
 	if (reply->was_throttled || s->phase != PHASE_SERVING)
 		return;
 	reply->was_throttled = true;
-	call_about_job(s, RP_QUEUE_JOB_PAUSE, reply_job_queue(reply), ref, reply_key(reply),
-		(struct rp_span){0});
+	call_about_job(s, RP_QUEUE_JOB_THROTTLED, reply_job_queue(reply),
+		RP_COMMAND_SPAN(throttled), reply_key(reply), (struct rp_span){0});
 }
 
 /*
@@ -998,11 +997,10 @@ static bool knows_earlier_jobs(const struct state *s)
  * Creates the reply stream for a job that is being submitted, so that the worker's chunks have a
  * destination. Refuses a duplicate, an overdue job, and a job for which the node lacks memory.
  */
-enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_ref *ref, struct rp_span key,
+enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_open *in, struct rp_span key,
 	struct rp_span queue, uint64_t age_ns)
 {
-	uint64_t ttl_ns = ref->ttl_us * RP_NS_PER_US;
-	bool is_resent = ref->attempt != 0;
+	uint64_t ttl_ns = in->ttl_us * RP_NS_PER_US;
 	const struct reply_stream *old;
 	struct reply_stream *reply;
 	enum rp_qstatus status;
@@ -1010,14 +1008,14 @@ enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_ref *ref, 
 
 	if (queue.length == 0 || queue.length > RP_NAME_BYTES_MAX)
 		return RP_Q_INVALID;
-	if (ref->job_id == 0 || ref->ttl_us > RP_PROCESS_LEFT_US_MAX)
+	if (in->job.id == 0 || in->ttl_us > RP_PROCESS_LEFT_US_MAX)
 		return RP_Q_INVALID;
 	/* The first submission may have run, and this inbox could not tell. */
-	if (is_resent && !knows_earlier_jobs(s))
+	if (in->is_resent && !knows_earlier_jobs(s))
 		return RP_Q_NOT_LIVE;
 	/* A new job may reuse the key of a job that has ended, but a resent job must not rerun. */
-	old = find_predecessor(s, key, ref->job_id);
-	if (old && (is_resent || reply_is_live(old))) {
+	old = find_predecessor(s, key, in->job.id);
+	if (old && (in->is_resent || reply_is_live(old))) {
 		STATE_COUNT(s, refused_exists, 1);
 		return RP_Q_EXISTS;
 	}
@@ -1030,8 +1028,8 @@ enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_ref *ref, 
 	status = memory_admit(s->memory, sizeof(*reply), use);
 	if (status != RP_Q_OK)
 		return status;
-	reply = reply_new(s, ref->job_id, key, queue, ttl_ns - age_ns);
-	reply->max_bytes = ref->max_bytes;
+	reply = reply_new(s, in->job.id, key, queue, ttl_ns - age_ns);
+	reply->max_bytes = in->max_bytes;
 	/* reply_settle_with() measures the time to the first chunk from the submission. */
 	reply->opened_ns = s->qs->now_ns - age_ns;
 	STATE_COUNT(s, reply_streams, 1);
@@ -1103,26 +1101,26 @@ static enum rp_qstatus reply_fence(struct reply_stream *reply, uint32_t attempt)
 	return RP_Q_OK;
 }
 
-/*
- * Finds a job's reply stream and applies a control command to it. _PROBE asks whether the worker
- * must still wait, _PAUSE and _CONTINUE are the requester's flow control, _END reports an end that
- * the job's queue has seen, and _ABORT withdraws the job.
- */
-enum rp_qstatus reply_execute(struct state *s, enum rp_queue_command type,
-	const struct rp_queue_job_ref *ref, struct rp_span key, struct rp_span reason,
-	struct frame_result *result)
+enum rp_qstatus reply_execute(struct state *s, enum rp_queue_command type, const void *fixed,
+	struct rp_span key, struct rp_span reason, struct frame_result *result)
 {
+	const struct rp_job_name *job = fixed;
 	struct reply_stream *reply = NULL;
 
 	if (s->replies.by_key.count > 0)
-		reply = reply_find(s, key, ref->job_id);
+		reply = reply_find(s, key, job->id);
 	if (type == RP_QUEUE_JOB_CHECK) {
-		if (ref->ttl_us && reply_is_live(reply))
-			reply_shorten(reply, ref->ttl_us);
-		return reply_report_progress(reply, ref->max_bytes);
+		const struct rp_queue_job_check *in = fixed;
+
+		if (in->left_us && reply_is_live(reply))
+			reply_shorten(reply, in->left_us);
+		return reply_report_progress(reply, in->blocked_ms_max);
 	}
-	if (type == RP_QUEUE_JOB_REDELIVER)
-		return reply_fence(reply, ref->attempt);
+	if (type == RP_QUEUE_JOB_REDELIVER) {
+		const struct rp_queue_job_redeliver *in = fixed;
+
+		return reply_fence(reply, in->attempt);
+	}
 	/* The remaining commands succeed without effect once the job has ended. */
 	if (!reply_is_live(reply))
 		return RP_Q_OK;
@@ -1132,14 +1130,20 @@ enum rp_qstatus reply_execute(struct state *s, enum rp_queue_command type,
 	} else if (type == RP_QUEUE_JOB_PAUSE || type == RP_QUEUE_JOB_CONTINUE) {
 		reply->paused = type == RP_QUEUE_JOB_PAUSE;
 	} else if (type == RP_QUEUE_JOB_END) {
+		const struct rp_queue_job_end *in = fixed;
+
+		if (in->outcome >= RP_QUEUE_OUTCOME_COUNT)
+			return RP_Q_INVALID;
 		/* The job's queue is the sender, so no call has to settle the job. */
-		add_final_chunk(reply, ref->outcome, reason);
+		add_final_chunk(reply, in->outcome, reason);
 		reply_finish(reply);
 	} else if (type == RP_QUEUE_JOB_ABORT) {
-		if (ref->outcome == RP_QUEUE_CANCELLED)
-			reply_fail(reply, RP_QUEUE_CANCELLED);
+		const struct rp_queue_job_abort *in = fixed;
+
+		if (in->was_refused)
+			reply_free(reply);
 		else
-			reply_free(reply); /* The job's queue has refused the job. */
+			reply_fail(reply, RP_QUEUE_CANCELLED);
 	}
 	return RP_Q_OK;
 }

@@ -20,11 +20,6 @@
 
 /** The reply queue fails a job this long after the deadline, if the job's queue has not done so. */
 #define DEADLINE_GRACE_NS (3 * RP_NS_PER_S)
-/**
- * With this `attempt`, RP_QUEUE_JOB_PROBE goes to the job's queue, which answers RP_Q_NOT_FOUND if
- * it lacks the job. An older node answers RP_Q_OK.
- */
-#define PROBE_SEEKS_JOB 1
 
 /* ---- All reply streams of a state ---- */
 
@@ -96,7 +91,7 @@ void reply_on_timer(struct reply_stream *reply);
 struct rp_span reply_job_queue(const struct reply_stream *reply);
 
 /** Returns what RP_QUEUE_JOB_SETTLE tells the job's queue about a job that has ended. */
-struct rp_queue_job_ref reply_settlement(const struct reply_stream *reply);
+struct rp_queue_job_settle reply_settlement(const struct reply_stream *reply);
 
 /** Calls the job's queue to settle a job that has ended. */
 void reply_settle(struct reply_stream *reply);
@@ -104,24 +99,24 @@ void reply_settle(struct reply_stream *reply);
 /** Handles the result of the call that settles the job. The reply stream may be freed. */
 void reply_on_call_done(struct reply_stream *reply, enum rp_qstatus status);
 
-/** Handles the result of a call with PROBE_SEEKS_JOB, whose reply stream may be gone. */
+/** Handles the result of RP_QUEUE_JOB_SEEK, whose reply stream may be gone. */
 void reply_on_sought(struct state *s, const struct call *call, enum rp_qstatus status);
 
 /* ---- Commands ---- */
 
 /** Executes RP_QUEUE_JOB_OPEN, sent `age_ns` ago, for a job of the queue with the name `queue`. */
-enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_ref *ref, struct rp_span key,
+enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_open *in, struct rp_span key,
 	struct rp_span queue, uint64_t age_ns);
 
 /**
- * Executes an RP_QUEUE_JOB_ command other than _OPEN and _SETTLE, and returns its status.
+ * Executes any other RP_QUEUE_JOB_ command to a reply queue, and returns its status.
  *
+ * @param fixed The command's struct.
  * @param reason The part of the body after the key.
  * @param result Receives the flags.
  */
-enum rp_qstatus reply_execute(struct state *s, enum rp_queue_command type,
-	const struct rp_queue_job_ref *ref, struct rp_span key, struct rp_span reason,
-	struct frame_result *result);
+enum rp_qstatus reply_execute(struct state *s, enum rp_queue_command type, const void *fixed,
+	struct rp_span key, struct rp_span reason, struct frame_result *result);
 
 /** Executes RP_QUEUE_RESPOND, and returns its status. `result` receives the count and the flags. */
 enum rp_qstatus reply_respond(struct state *s, struct rp_span body, struct frame_result *result);

@@ -68,7 +68,7 @@ static bool apply_filter(struct state *s, const struct log_ref *r, struct rp_spa
  * consumer group where those are reliable. `g` may be NULL.
  */
 static void stat_group(
-	const struct consumer_group *g, struct rp_span filter, struct rp_queue_stat *stat)
+	const struct consumer_group *g, struct rp_span filter, struct rp_queue_counts *stat)
 {
 	uint32_t undelivered;
 	bool exact;
@@ -91,7 +91,7 @@ static void stat_group(
 static void stat_message(struct state *s, const struct log_ref *r, struct rp_span filter,
 	struct command_progress *progress)
 {
-	struct rp_queue_stat *stat = &progress->stat;
+	struct rp_queue_counts *stat = &progress->stat;
 	bool matches;
 
 	if (!message_is_stored(r))
@@ -113,8 +113,8 @@ static void stat_message(struct state *s, const struct log_ref *r, struct rp_spa
 
 /* Completes the counts of a scan, which has left out `excluded` messages, with the queue's totals.
  */
-static void stat_totals(
-	const struct state *s, struct rp_span filter, uint32_t excluded, struct rp_queue_stat *stat)
+static void stat_totals(const struct state *s, struct rp_span filter, uint32_t excluded,
+	struct rp_queue_counts *stat)
 {
 	const struct backlog *b = &s->backlog;
 	uint32_t staying;
@@ -137,18 +137,20 @@ static void stat_totals(
 
 /*
  * Counts the messages that match a filter. The scan examines only the oldest messages, and
- * stat_totals() accounts for the rest. The body is "filter;group;copies", of which each part is
- * optional. A third part asks for the state of a durable queue's copies.
+ * stat_totals() accounts for the rest.
  */
 enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
 {
-	struct rp_span filter = rp_subject_cut(&body, ';');
-	struct rp_span group = rp_subject_cut(&body, ';');
-	bool wants_copies = body.length > 0;
+	const struct rp_queue_stat *in = span_take(&body, sizeof(*in));
+	struct rp_span filter, group = body;
 	struct command_progress progress = progress_resume(s);
 	struct log *log = &s->backlog.log;
 	struct log_ref r;
 
+	if (!in || in->filter_bytes > body.length)
+		return RP_Q_INVALID;
+	filter.data = span_take(&group, in->filter_bytes);
+	filter.length = in->filter_bytes;
 	if (filter.length > RP_QUEUE_FILTER_BYTES_MAX || group.length > RP_NAME_BYTES_MAX)
 		return RP_Q_INVALID;
 	for (bool more = log_seek(log, progress.next_id, &r);
@@ -173,7 +175,7 @@ enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
 	if (group.length > 0)
 		stat_group(group_find(s, group), filter, &progress.stat);
 	found_append(s->qs, &progress.stat, sizeof(progress.stat));
-	if (wants_copies && s->journal)
+	if (in->wants_copies && s->journal)
 		s->qs->journal->report_copies(s);
 	return RP_Q_OK;
 }
@@ -412,20 +414,20 @@ enum rp_qstatus scan_cancel(struct state *s, struct rp_span body, struct frame_r
 {
 	struct command_progress progress = progress_resume(s);
 	struct rp_span key;
-	const struct rp_queue_job_ref *ref = job_ref_read(&body, &key);
+	const struct rp_queue_cancel *in = job_command_read(RP_QUEUE_CANCEL, &body, &key);
 
-	if (!ref)
+	if (!in)
 		return RP_Q_INVALID;
 	/* Without a job id, each round finds the next job with the key that has not ended. */
 	for (;;) {
-		struct entry *e = backlog_find_job(s, key, ref->job_id);
+		struct entry *e = backlog_find_job(s, key, in->job.id);
 
 		if (!e || e->state == ENTRY_DISCARDING || e->cancelled)
 			break;
 		job_fail(e, RP_QUEUE_CANCELLED);
 		progress.count++;
 		work_spend(s->qs, RP_COST_ITEM);
-		if (!ref->job_id && !work_is_left(s->qs)) {
+		if (!in->job.id && !work_is_left(s->qs)) {
 			progress_save(s, &progress);
 			return RP_Q_STALL;
 		}

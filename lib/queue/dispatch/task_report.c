@@ -41,14 +41,14 @@ static enum rp_qstatus complete_failure(struct state *s, struct rp_span id, stru
 }
 
 /* Finds the task or the outcome with an id, if the caller may know about that task. */
-static enum rp_qstatus find_for_caller(struct state *s, const struct rp_task_request *request,
-	struct rp_span id, struct log_ref *r)
+static enum rp_qstatus find_for_caller(
+	struct state *s, const struct rp_task_caller *caller, struct rp_span id, struct log_ref *r)
 {
-	if (!request || id.length == 0 || id.length > RP_MESSAGE_KEY_BYTES_MAX)
+	if (id.length == 0 || id.length > RP_MESSAGE_KEY_BYTES_MAX)
 		return RP_Q_INVALID;
 	if (!task_table_find(s, id, r))
 		return RP_Q_NOT_FOUND;
-	if (!task_is_visible(r, request))
+	if (!task_is_visible(r, caller))
 		return RP_Q_DENIED;
 	return complete_failure(s, id, r);
 }
@@ -161,12 +161,14 @@ static enum rp_qstatus report_unchanged(struct state *s, const struct log_ref *r
 
 enum rp_qstatus task_execute_get(struct state *s, uint64_t node, struct rp_span body)
 {
-	const struct rp_task_request *request = span_take(&body, sizeof(*request));
+	const struct rp_queue_task_get *request = span_take(&body, sizeof(*request));
 	enum rp_qstatus status;
 	struct log_ref r;
 
 	progress_forget(s);
-	status = find_for_caller(s, request, body, &r);
+	if (!request)
+		return RP_Q_INVALID;
+	status = find_for_caller(s, &request->caller, body, &r);
 	if (status != RP_Q_OK)
 		return status;
 	if (log_desc(&r)->state == DESC_KEPT || request->wait_ms == 0)
@@ -178,12 +180,14 @@ enum rp_qstatus task_execute_get(struct state *s, uint64_t node, struct rp_span 
 
 enum rp_qstatus task_execute_cancel(struct state *s, struct rp_span body)
 {
-	const struct rp_task_request *request = span_take(&body, sizeof(*request));
+	const struct rp_queue_task_cancel *request = span_take(&body, sizeof(*request));
 	enum rp_qstatus status;
 	struct log_ref r;
 
 	progress_forget(s);
-	status = find_for_caller(s, request, body, &r);
+	if (!request)
+		return RP_Q_INVALID;
+	status = find_for_caller(s, &request->caller, body, &r);
 	if (status != RP_Q_OK)
 		return status;
 	if (log_desc(&r)->state != DESC_KEPT) {
@@ -199,12 +203,14 @@ enum rp_qstatus task_execute_cancel(struct state *s, struct rp_span body)
 enum rp_qstatus task_execute_retry(
 	struct state *s, struct rp_span body, struct frame_result *result)
 {
-	const struct rp_task_request *request = span_take(&body, sizeof(*request));
+	const struct rp_queue_task_retry *request = span_take(&body, sizeof(*request));
 	enum rp_qstatus status;
 	struct log_ref r;
 
 	progress_forget(s);
-	status = find_for_caller(s, request, body, &r);
+	if (!request)
+		return RP_Q_INVALID;
+	status = find_for_caller(s, &request->caller, body, &r);
 	if (status != RP_Q_OK)
 		return status;
 	if (!task_can_be_retried(s, &r))
@@ -220,12 +226,14 @@ enum rp_qstatus task_execute_retry(
 enum rp_qstatus task_execute_forget(
 	struct state *s, struct rp_span body, struct frame_result *result)
 {
-	const struct rp_task_request *request = span_take(&body, sizeof(*request));
+	const struct rp_queue_task_forget *request = span_take(&body, sizeof(*request));
 	enum rp_qstatus status;
 	struct log_ref r;
 
 	progress_forget(s);
-	status = find_for_caller(s, request, body, &r);
+	if (!request)
+		return RP_Q_INVALID;
+	status = find_for_caller(s, &request->caller, body, &r);
 	if (status != RP_Q_OK)
 		return status;
 	status = report_unchanged(s, &r, /* flags= */ 0);
@@ -286,8 +294,8 @@ static bool append_row(struct state *s, const struct log_ref *r)
 
 enum rp_qstatus task_execute_list(struct state *s, struct rp_span body)
 {
-	const struct rp_task_listing *in = span_take(&body, sizeof(*in));
-	struct rp_task_listing next;
+	const struct rp_queue_task_list *in = span_take(&body, sizeof(*in));
+	struct rp_queue_task_list next;
 	struct log_ref r;
 	bool more;
 

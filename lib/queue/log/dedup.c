@@ -11,7 +11,7 @@
 
 /* Names of this size may remain in a window however large the tenant is. */
 #define SMALL_WINDOW_BYTES 65536u
-/* The number of keys in one RP_QUEUE_MERGE. */
+/* The number of keys in one RP_QUEUE_MERGE_KEYS. */
 #define MERGE_KEYS_MAX 512
 /* A longer time in a frame could overflow the clock. */
 #define WINDOW_NS_MAX (1ull << 61)

@@ -77,7 +77,7 @@ void dedup_store(struct state *s);
 void dedup_discard(struct memory *m, struct dedup *d);
 
 /**
- * Appends the keys for one RP_QUEUE_MERGE to `out`.
+ * Appends the keys for one RP_QUEUE_MERGE_KEYS to `out`.
  *
  * @param after The last key of the previous command, or NULL.
  * @return The last key that has been encoded so far.
@@ -85,7 +85,7 @@ void dedup_discard(struct memory *m, struct dedup *d);
 struct dedup_key *dedup_encode(const struct state *s, struct dedup_key *after, struct vector *out);
 
 /**
- * Adds the keys of an RP_QUEUE_MERGE that has the age `age_ns`.
+ * Adds the keys of an RP_QUEUE_MERGE_KEYS that has the age `age_ns`.
  *
  * @return False if the keys are malformed.
  */

@@ -11,7 +11,7 @@
 
 /* Returns true if an attach comes from the subscription that the consumer already has. */
 static bool attach_is_same_subscription(
-	const struct consumer *c, uint64_t node, const struct frame_attach *attach)
+	const struct consumer *c, uint64_t node, const struct rp_queue_attach *attach)
 {
 	/* The attach ids of one subscription differ only in their serial. */
 	return c->node == node && (c->attach_id ^ attach->attach_id) <= ATTACH_SERIAL_MASK;
@@ -22,7 +22,7 @@ static bool attach_is_same_subscription(
  * client has then probably moved on to the newer one.
  */
 static bool attach_is_superseded(
-	const struct consumer *c, const struct frame_attach *attach, uint64_t age_ns)
+	const struct consumer *c, const struct rp_queue_attach *attach, uint64_t age_ns)
 {
 	uint64_t present_age_ns = c->owner->qs->now_ns - c->subscribed_ns;
 
@@ -133,8 +133,9 @@ static enum rp_qstatus admit_attach(const struct state *s, const struct consumer
 	return status == RP_Q_QUEUE_BUFFERS ? RP_Q_LIMIT : status;
 }
 
-enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct frame_attach *attach,
-	const struct rp_consumer_settings *settings, uint64_t age_ns)
+enum rp_qstatus consumer_attach(struct state *s, uint64_t node,
+	const struct rp_queue_attach *attach, const struct rp_consumer_settings *settings,
+	uint64_t age_ns)
 {
 	struct consumer *c = consumer_find(s, attach->consumer);
 	bool is_same = c && attach_is_same_subscription(c, node, attach);

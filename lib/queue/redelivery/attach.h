@@ -16,8 +16,9 @@
  *
  * @return RP_Q_OK, or RP_Q_LIMIT if the shard has too many consumers.
  */
-enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct frame_attach *attach,
-	const struct rp_consumer_settings *settings, uint64_t age_ns);
+enum rp_qstatus consumer_attach(struct state *s, uint64_t node,
+	const struct rp_queue_attach *attach, const struct rp_consumer_settings *settings,
+	uint64_t age_ns);
 
 /** Notes the first event that a departed client's subscription has not passed on. */
 void consumer_note_unseen(struct consumer *c, uint64_t event);

@@ -66,6 +66,7 @@ static enum claim claim_of(uint8_t type)
 	switch (type) {
 	/* These messages have no other dispatcher left. */
 	case RP_QUEUE_MERGE:
+	case RP_QUEUE_MERGE_KEYS:
 		return CLAIM_ALWAYS;
 	/* These commands create the queue if it does not exist. */
 	case RP_QUEUE_PUBLISH:
@@ -81,6 +82,7 @@ static enum claim claim_of(uint8_t type)
 	case RP_QUEUE_SEARCH:
 	case RP_QUEUE_PURGE:
 	case RP_QUEUE_REMOVE:
+	case RP_QUEUE_REMOVE_OLDER:
 	case RP_QUEUE_EXPORT:
 	case RP_QUEUE_RESPOND:
 	case RP_QUEUE_TASK_GET:
@@ -239,7 +241,7 @@ uint64_t publisher_pending_bytes(const struct queue *q)
 static bool settles_delivery(enum rp_queue_command type)
 {
 	return type == RP_QUEUE_ACK || type == RP_QUEUE_REJECT || type == RP_QUEUE_RETRY ||
-	       type == RP_QUEUE_DISCARD || type == RP_QUEUE_FINISH;
+	       type == RP_QUEUE_UNDELIVER || type == RP_QUEUE_DISCARD || type == RP_QUEUE_FINISH;
 }
 
 /*
@@ -324,9 +326,9 @@ static void command_complete(struct rp_queues *qs, struct queue *q, struct comma
 static bool returns_messages(const struct command *c)
 {
 	if (c->type == RP_QUEUE_GET) {
-		const struct rp_queue_message_ref *ref = (const void *)body_of(c).data;
+		const struct rp_queue_get *get = (const void *)body_of(c).data;
 
-		return c->body_bytes >= sizeof(*ref) && !(ref->flags & RP_QUEUE_WITHOUT_VALUE);
+		return c->body_bytes >= sizeof(*get) && !get->omits_value;
 	}
 	if (c->type == RP_QUEUE_ACK) {
 		const struct rp_queue_ack *head = (const void *)body_of(c).data;
@@ -334,7 +336,7 @@ static bool returns_messages(const struct command *c)
 		return c->body_bytes >= sizeof(*head) && (head->flags & RP_QUEUE_WANT_MESSAGE);
 	}
 	if (c->type == RP_QUEUE_TASK_GET) {
-		const struct rp_task_request *request = (const void *)body_of(c).data;
+		const struct rp_queue_task_get *request = (const void *)body_of(c).data;
 
 		return c->body_bytes >= sizeof(*request) && (request->flags & RP_TASK_WANT_LONG);
 	}
@@ -348,6 +350,7 @@ static bool follows_delivery(const struct command *c)
 	case RP_QUEUE_ACK:
 	case RP_QUEUE_REJECT:
 	case RP_QUEUE_RETRY:
+	case RP_QUEUE_UNDELIVER:
 	case RP_QUEUE_FINISH:
 	case RP_QUEUE_RESPOND:
 		return true;
@@ -452,7 +455,7 @@ static void fail_commands(
 		if (result.status == RP_Q_NOT_FOUND)
 			result.status = vacant_status(qs, c);
 		/* Only the jobs of a durable queue outlive their dispatcher. */
-		if (c->type == RP_QUEUE_JOB_PROBE && result.status == RP_Q_NO_DISPATCHER &&
+		if (c->type == RP_QUEUE_JOB_SEEK && result.status == RP_Q_NO_DISPATCHER &&
 			!q->durable)
 			result.status = RP_Q_NOT_FOUND;
 		if (result.status != RP_Q_NOT_FOUND && must_repeat(qs, q, c)) {
@@ -546,7 +549,7 @@ static struct throttled_job *throttled_job_get(
 	struct rp_queues *qs, struct queue *q, struct rp_span key)
 {
 	struct publisher *p = q->roles->publisher;
-	const struct rp_queue_job_ref ref = {.key_bytes = (uint8_t)key.length};
+	const struct rp_queue_job_probe head = {.job.key_bytes = (uint8_t)key.length};
 	uint64_t hash = rp_hash(&qs->config.hash_key, key.data, key.length);
 	struct rp_hmap_node *n = rp_hmap_find(&p->throttled_jobs, hash);
 	struct throttled_job *job;
@@ -561,11 +564,11 @@ static struct throttled_job *throttled_job_get(
 	qs->throttled_count++;
 	rp_hmap_add(&p->throttled_jobs, &job->by_key, hash);
 
-	probe = command_new(qs, q, RP_QUEUE_JOB_PROBE, (uint32_t)(sizeof(ref) + key.length),
+	probe = command_new(qs, q, RP_QUEUE_JOB_PROBE, (uint32_t)(sizeof(head) + key.length),
 		/* done= */ NULL, 0);
 	probe->job = job;
-	memcpy(probe->body, &ref, sizeof(ref));
-	rp_span_write(probe->body + sizeof(ref), key);
+	memcpy(probe->body, &head, sizeof(head));
+	rp_span_write(probe->body + sizeof(head), key);
 	job->probe = probe;
 	probe_later(qs, job);
 	return job;

@@ -193,6 +193,8 @@ struct task_waiter {
 	struct queue *queue;
 	struct rp_hmap_node by_token; /**< The key is the token of the client's request. */
 	uint32_t round;		      /**< The value of task_waits.round at the last question. */
+	uint8_t flags; /**< For the next struct rp_queue_task_get, as is `wait_ms`. */
+	uint32_t wait_ms;
 	uint16_t body_bytes;
 	uint8_t type;	  /**< See command_reports_task(). */
 	uint8_t question; /**< An enum question. */

@@ -163,15 +163,13 @@ static void subscription_free(struct rp_queues *qs, struct subscription *sub)
 	memory_free(memory_of_subscription(sub), sub, sizeof(*sub));
 }
 
-/* Submits RP_QUEUE_DETACH or RP_QUEUE_RETURN. struct frame_detach explains `event` and `how`. */
-static void send_detach(struct rp_queues *qs, struct subscription *sub, enum rp_queue_command type,
-	uint64_t event, enum rp_queue_close how)
+static void send_detach(struct rp_queues *qs, struct subscription *sub, enum rp_queue_close how)
 {
-	struct frame_detach *out =
-		publisher_submit(qs, sub->queue, type, sizeof(*out), 0, /* done= */ NULL, 0);
+	struct rp_queue_detach *out = publisher_submit(
+		qs, sub->queue, RP_QUEUE_DETACH, sizeof(*out), 0, /* done= */ NULL, 0);
 
-	*out = (struct frame_detach){.attach_id = sub->attach_id,
-		.event = event,
+	*out = (struct rp_queue_detach){.attach_id = sub->attach_id,
+		.written_event = sub->written_event,
 		.how = (uint8_t)how,
 		.unseen_event = sub->dropped_event ? sub->dropped_event : sub->next_event};
 	memcpy(out->consumer, sub->uuid, RP_UUID_BYTES);
@@ -241,7 +239,7 @@ static void subscription_close(
 	const struct rp_queue_policy *policy = queue_policy(qs, sub->queue);
 	uint64_t resume_ns = policy->resume_ns ? policy->resume_ns : qs->config.limits.resume_ns;
 
-	send_detach(qs, sub, RP_QUEUE_DETACH, sub->written_event, how);
+	send_detach(qs, sub, how);
 	if (how == RP_QUEUE_CLOSE_LEFT || how == RP_QUEUE_CLOSE_CRASHED) {
 		set_presence(qs, sub, RP_QUEUE_CONSUMER_LEFT);
 		subscription_free(qs, sub);
@@ -454,7 +452,7 @@ static void on_attached(struct rp_queues *qs, struct queue *q, uint64_t attach_i
 static void attach(struct rp_queues *qs, struct subscription *sub)
 {
 	size_t settings_bytes = rp_consumer_settings_encoded_bytes(&sub->settings);
-	struct frame_attach *out;
+	struct rp_queue_attach *out;
 
 	/* Repeated attempts share one timeout. */
 	if (!awaits_dispatcher(sub))
@@ -474,7 +472,7 @@ static void attach(struct rp_queues *qs, struct subscription *sub)
 	out = publisher_submit(qs, sub->queue, RP_QUEUE_ATTACH,
 		(uint32_t)(sizeof(*out) + settings_bytes), qs->now_ns - sub->opened_ns, on_attached,
 		sub->attach_id);
-	*out = (struct frame_attach){.attach_id = sub->attach_id,
+	*out = (struct rp_queue_attach){.attach_id = sub->attach_id,
 		.start_revision = sub->next_event,
 		.again = sub->was_attached,
 		.drain = sub->drain};
@@ -678,7 +676,7 @@ static void on_consumer_record_deleted(struct rp_queues *qs, struct subscription
 	 * detach releases the consumer's messages.
 	 */
 	if (sub->disconnected) {
-		send_detach(qs, sub, RP_QUEUE_DETACH, sub->written_event, RP_QUEUE_CLOSE_LEFT);
+		send_detach(qs, sub, RP_QUEUE_CLOSE_LEFT);
 		subscription_free(qs, sub);
 	}
 }
@@ -1155,6 +1153,7 @@ static void check_blocked_later(struct rp_queues *qs, struct subscription *sub)
 void subscriber_recalled(struct rp_queues *qs, uint64_t handle, uint64_t first_dropped)
 {
 	struct subscription *sub = find_by_handle(qs, handle);
+	struct rp_queue_return *out;
 
 	if (!sub)
 		return;
@@ -1169,7 +1168,11 @@ void subscriber_recalled(struct rp_queues *qs, uint64_t handle, uint64_t first_d
 		sub->next_event = first_dropped - RP_QUEUE_EVENT_STRIDE + 1;
 		sub->passed_event = sub->written_event;
 	}
-	send_detach(qs, sub, RP_QUEUE_RETURN, sub->next_event, 0);
+	out = publisher_submit(
+		qs, sub->queue, RP_QUEUE_RETURN, sizeof(*out), 0, /* done= */ NULL, 0);
+	*out = (struct rp_queue_return){
+		.attach_id = sub->attach_id, .first_event = sub->next_event};
+	memcpy(out->consumer, sub->uuid, RP_UUID_BYTES);
 	subscription_set_state(sub, SUBSCRIPTION_BLOCKED);
 	check_blocked_later(qs, sub);
 }

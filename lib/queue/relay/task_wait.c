@@ -19,11 +19,6 @@ static struct task_waiter *waiter_of(const struct rp_list *n)
 	return rp_list_entry(n, struct task_waiter, link);
 }
 
-static struct rp_task_request *request_of(struct task_waiter *w)
-{
-	return (struct rp_task_request *)w->body;
-}
-
 static uint64_t hash_of_id(const struct rp_queues *qs, struct rp_span id)
 {
 	return rp_hash(&qs->config.hash_key, id.data, id.length);
@@ -52,7 +47,7 @@ static void ring_index(struct task_waits *waits, struct task_waiter *w, uint64_t
 
 static void ring_join(struct rp_queues *qs, struct task_waits *waits, struct task_waiter *w)
 {
-	const size_t head_bytes = sizeof(struct rp_task_request);
+	const size_t head_bytes = sizeof(struct rp_queue_task_get);
 	uint64_t hash =
 		hash_of_id(qs, (struct rp_span){w->body + head_bytes, w->body_bytes - head_bytes});
 	struct rp_hmap_node *first = rp_hmap_find(&waits->by_id, hash);
@@ -195,11 +190,11 @@ void task_waits_on_synced(struct rp_queues *qs, struct queue *q, bool is_current
 /* ---- Questions ---- */
 
 /* Returns true if a report lacks the result that the waiter has asked for. */
-static bool lacks_result(const struct rp_task_request *request, const struct rp_task_report *report)
+static bool lacks_result(const struct task_waiter *w, const struct rp_task_report *report)
 {
-	if (!(request->flags & RP_TASK_WANT_RESULT))
+	if (!(w->flags & RP_TASK_WANT_RESULT))
 		return false;
-	if (request->flags & (RP_TASK_WANT_LONG | RP_TASK_ONLY_SHORT))
+	if (w->flags & (RP_TASK_WANT_LONG | RP_TASK_ONLY_SHORT))
 		return false;
 	return report->result.length < report->result_bytes;
 }
@@ -209,7 +204,6 @@ static void on_answer(
 {
 	struct task_waiter *w = (struct task_waiter *)(uintptr_t)token;
 	struct task_waits *waits = q->roles->task_waits;
-	struct rp_task_request *request = request_of(w);
 	struct rp_task_report report;
 
 	if (w->question == QUESTION_REPEATED)
@@ -218,7 +212,7 @@ static void on_answer(
 	if (!rp_list_empty(&waits->woken))
 		queue_wake(qs, q);
 
-	if (result->status == RP_Q_UNREACHABLE && request->wait_ms > 0) {
+	if (result->status == RP_Q_UNREACHABLE && w->wait_ms > 0) {
 		/* The question changes nothing, so the next dispatcher may get the question too. */
 		waiter_wake(qs, w);
 	} else if (result->status == RP_Q_NOT_FOUND && w->may_lack_record) {
@@ -227,10 +221,10 @@ static void on_answer(
 		waiter_complete(qs, w, result);
 	} else if (!rp_task_report_read(&report, result->data)) {
 		waiter_fail(qs, w, RP_Q_INVALID);
-	} else if (lacks_result(request, &report)) {
-		request->flags |= RP_TASK_WANT_LONG;
+	} else if (lacks_result(w, &report)) {
+		w->flags |= RP_TASK_WANT_LONG;
 		waiter_wake(qs, w);
-	} else if (rp_task_is_finished(report.state) || request->wait_ms == 0) {
+	} else if (rp_task_is_finished(report.state) || w->wait_ms == 0) {
 		waiter_complete(qs, w, result);
 	} else {
 		waiter_sleep(qs, w);
@@ -244,6 +238,12 @@ static void waiter_ask(struct rp_queues *qs, struct task_waiter *w, enum questio
 		publisher_submit(qs, w->queue, w->type, w->body_bytes, 0, on_answer, (uintptr_t)w);
 
 	memcpy(body, w->body, w->body_bytes);
+	if (w->type == RP_QUEUE_TASK_GET) {
+		struct rp_queue_task_get *get = body;
+
+		get->wait_ms = w->wait_ms;
+		get->flags = w->flags;
+	}
 	ring_leave(waits, w);
 	waiter_move(w, &waits->asking);
 	w->question = question;
@@ -254,9 +254,9 @@ static void waiter_ask(struct rp_queues *qs, struct task_waiter *w, enum questio
 }
 
 /* Copies the start of a body that has two parts, and at least the size of the copy. */
-static struct rp_task_request request_read(struct rp_span head, struct rp_span rest)
+static struct rp_queue_task_get request_read(struct rp_span head, struct rp_span rest)
 {
-	struct rp_task_request request;
+	struct rp_queue_task_get request;
 
 	head.length = RP_MIN(head.length, sizeof(request));
 	rest.length = sizeof(request) - head.length;
@@ -284,7 +284,6 @@ static struct task_waiter *waiter_new(struct rp_queues *qs, struct queue *q,
 {
 	struct roles *r = q->roles;
 	struct task_waiter *w = memory_alloc(&r->client_memory, sizeof(*w) + request->body_bytes);
-	uint32_t wait_ms;
 
 	if (!r->task_waits)
 		r->task_waits = waits_new(qs, q);
@@ -297,10 +296,6 @@ static struct task_waiter *waiter_new(struct rp_queues *qs, struct queue *q,
 	rp_list_init(&w->link);
 	rp_list_init(&w->same_id);
 	queue_timer_init(&w->timer, TIMER_TASK_WAIT);
-
-	wait_ms = RP_MIN(request_of(w)->wait_ms, RP_TASK_WAIT_MS_MAX);
-	if (wait_ms > 0)
-		queue_timer_set(qs, &w->timer, qs->now_ns + wait_ms * RP_NS_PER_MS);
 	return w;
 }
 
@@ -314,8 +309,8 @@ static void wait_end(struct rp_queues *qs, struct queue *q, uint64_t token)
 	if (!n)
 		return;
 	w = RP_CONTAINER_OF(n, struct task_waiter, by_token);
-	request_of(w)->wait_ms = 0;
-	request_of(w)->flags |= RP_TASK_ONLY_SHORT;
+	w->wait_ms = 0;
+	w->flags |= RP_TASK_ONLY_SHORT;
 	if (w->question == QUESTION_NONE)
 		waiter_fail(qs, w, RP_Q_DEADLINE);
 }
@@ -323,21 +318,28 @@ static void wait_end(struct rp_queues *qs, struct queue *q, uint64_t token)
 enum task_wait_start task_wait_submit(struct rp_queues *qs, struct queue *q,
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
 {
-	const size_t head_bytes = sizeof(struct rp_task_request);
+	const size_t head_bytes = command_fixed_bytes(request->type);
 	size_t bytes = head.length + rest.length;
-	struct rp_task_request start;
+	struct rp_queue_task_get start = {0};
+	struct task_waiter *w;
 
 	/* The dispatcher refuses such a body. */
 	if (bytes <= head_bytes || bytes > head_bytes + RP_MESSAGE_KEY_BYTES_MAX)
 		return TASK_WAIT_NEEDLESS;
-	start = request_read(head, rest);
+	if (request->type == RP_QUEUE_TASK_GET)
+		start = request_read(head, rest);
 	if (start.flags & RP_TASK_END_WAIT) {
 		wait_end(qs, q, request->token);
 		return TASK_WAIT_ENDED;
 	}
 	if (start.wait_ms == 0 && !(start.flags & RP_TASK_WANT_RESULT) && !may_lack_record(qs, q))
 		return TASK_WAIT_NEEDLESS;
-	waiter_ask(qs, waiter_new(qs, q, request, head, rest), QUESTION_FIRST);
+	w = waiter_new(qs, q, request, head, rest);
+	w->flags = start.flags;
+	w->wait_ms = RP_MIN(start.wait_ms, RP_TASK_WAIT_MS_MAX);
+	if (w->wait_ms > 0)
+		queue_timer_set(qs, &w->timer, qs->now_ns + w->wait_ms * RP_NS_PER_MS);
+	waiter_ask(qs, w, QUESTION_FIRST);
 	return TASK_WAIT_STARTED;
 }
 
@@ -351,7 +353,7 @@ void task_wait_on_timer(struct rp_queues *qs, struct timer *t)
 {
 	struct task_waiter *w = RP_CONTAINER_OF(t, struct task_waiter, timer);
 
-	request_of(w)->wait_ms = 0;
+	w->wait_ms = 0;
 	if (w->question == QUESTION_NONE)
 		waiter_wake(qs, w);
 }

@@ -77,10 +77,9 @@ struct task_table {
 struct rp_task_fields task_fields(const struct log_ref *r);
 
 /** Returns true if the caller of a command may know about the task or the outcome at `r`. */
-static inline bool task_is_visible(const struct log_ref *r, const struct rp_task_request *request)
+static inline bool task_is_visible(const struct log_ref *r, const struct rp_task_caller *caller)
 {
-	return (request->flags & RP_TASK_ANY_SUBMITTER) ||
-	       task_fields(r).submitter == request->caller;
+	return caller->reads_all || task_fields(r).submitter == caller->user;
 }
 
 /** Returns the item with a key and stores the position of its message in `r`, or returns NULL. */

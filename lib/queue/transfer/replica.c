@@ -65,7 +65,7 @@ static struct frame_record record_of(const struct state *s, const struct log_ref
 	return record;
 }
 
-uint64_t replica_encode(struct state *s, uint64_t from_id, uint32_t count_max,
+uint32_t replica_encode(struct state *s, uint64_t *from_id, uint32_t count_max,
 	bool (*select)(const struct log_ref *r), struct vector *out)
 {
 	struct memory *memory = s->memory;
@@ -77,8 +77,7 @@ uint64_t replica_encode(struct state *s, uint64_t from_id, uint32_t count_max,
 
 	out->length = 0;
 	batch->length = 0;
-	vector_append(memory, out, sizeof(struct frame_records));
-	for (bool more = log_seek(log, from_id, &r); more; more = log_next(log, &r)) {
+	for (bool more = log_seek(log, *from_id, &r); more; more = log_next(log, &r)) {
 		const struct log_desc *desc = log_desc(&r);
 		struct frame_record record;
 
@@ -88,7 +87,7 @@ uint64_t replica_encode(struct state *s, uint64_t from_id, uint32_t count_max,
 		/* In a transfer, send_large_message() sends such a message without a copy. */
 		if (!select && count > 0 && log_buffer(&r))
 			break;
-		from_id = log_id(&r) + 1;
+		*from_id = log_id(&r) + 1;
 		if (desc->state == DESC_SETTLED || (select && !select(&r)))
 			continue;
 		record = record_of(s, &r);
@@ -100,9 +99,8 @@ uint64_t replica_encode(struct state *s, uint64_t from_id, uint32_t count_max,
 			entry_count++;
 	}
 	work_spend(s->qs, count * RP_COST_STEP + entry_count * RP_COST_ITEM);
-	((struct frame_records *)out->data)->count = count;
 	append_span(memory, out, contents(batch));
-	return from_id;
+	return count;
 }
 
 void replica_rewind(struct state *s)
@@ -154,17 +152,17 @@ static bool send_large_message(struct state *s, const struct replica *to)
 static bool send_log(struct state *s, const struct replica *to)
 {
 	struct vector encoded = {0};
-	bool has_messages;
+	uint32_t count = replica_encode(s, &s->backlog.copied_id, UINT32_MAX, NULL, &encoded);
 
-	s->backlog.copied_id = replica_encode(s, s->backlog.copied_id, UINT32_MAX, NULL, &encoded);
-	has_messages = encoded.length > sizeof(struct frame_records);
-	if (has_messages) {
-		uint8_t *out = replica_frame(s, to, FRAME_APPEND, encoded.length);
+	if (count > 0) {
+		struct frame_records *out =
+			replica_frame(s, to, FRAME_APPEND, sizeof(*out) + encoded.length);
 
-		rp_span_write(out, contents(&encoded));
+		out->count = count;
+		rp_span_write((uint8_t *)(out + 1), contents(&encoded));
 	}
 	vector_free(s->memory, &encoded);
-	return has_messages;
+	return count > 0;
 }
 
 /* Sends the next keys of the deduplication window. Returns false if there were none. */

@@ -48,13 +48,13 @@ bool replica_send_delivery_state(struct state *s, struct replica *to, bool all);
 bool replica_apply(struct state *s, const struct frame *f);
 
 /**
- * Encodes messages as struct frame_records, an array of struct frame_record, and a batch.
+ * Encodes messages as an array of struct frame_record, and a batch.
  *
- * @param from_id The search starts at this id.
+ * @param from_id The search starts at this id, which moves past the last examined message.
  * @param count_max The largest number of messages to encode.
  * @param select Chooses among the live messages. NULL chooses all.
  * @param out Receives the encoding, which has about 64 KiB at most unless one message is larger.
- * @return The id after the last message that was examined.
+ * @return The number of messages.
  */
-uint64_t replica_encode(struct state *s, uint64_t from_id, uint32_t count_max,
+uint32_t replica_encode(struct state *s, uint64_t *from_id, uint32_t count_max,
 	bool (*select)(const struct log_ref *r), struct vector *out);

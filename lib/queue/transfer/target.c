@@ -177,8 +177,7 @@ uint64_t target_choose(const struct rp_queues *qs, const struct queue *q)
 	return best_node;
 }
 
-void target_on_shortage(
-	struct state *s, struct peer *p, uint64_t bytes, const struct frame_shortage *shortage)
+void target_on_shortage(struct state *s, struct peer *p, uint64_t bytes, uint64_t free_bytes)
 {
 	struct search *search = &s->search;
 	size_t index = (size_t)(p - s->qs->peers);
@@ -186,8 +185,8 @@ void target_on_shortage(
 	withdraw_offer(p, bytes);
 	search->refused[index / 8] |= (uint8_t)(1u << index % 8);
 	search->refused_ns = s->qs->now_ns;
-	if (search->best.node == 0 || shortage->free_bytes > search->best.free_bytes)
-		search->best = (struct search_result){p->node, shortage->free_bytes};
+	if (search->best.node == 0 || free_bytes > search->best.free_bytes)
+		search->best = (struct search_result){p->node, free_bytes};
 }
 
 bool target_next_round(struct state *s)

@@ -57,8 +57,7 @@ uint64_t target_choose(const struct rp_queues *qs, const struct queue *q);
 void target_on_offer(struct peer *p, uint64_t bytes);
 
 /** Notes that a peer has refused an offer of `bytes` for a state, for lack of memory. */
-void target_on_shortage(
-	struct state *s, struct peer *p, uint64_t bytes, const struct frame_shortage *shortage);
+void target_on_shortage(struct state *s, struct peer *p, uint64_t bytes, uint64_t free_bytes);
 
 /**
  * Begins the next round of a draining node's search, which has no peer left.

@@ -184,15 +184,21 @@ static bool offer_fits(const struct queue *q, const struct frame_offer *offer)
 	return memory_fits(&q->roles->memory, offer->bytes, MEMORY_NEW_WORK);
 }
 
+static void send_refusal(struct rp_queues *qs, uint32_t hash, const struct frame *f)
+{
+	struct frame_refuse *out = frame_send_raw(
+		qs, f->node, hash, FRAME_REFUSE, f->to, (struct rp_span){0}, sizeof(*out));
+
+	*out = (struct frame_refuse){0};
+}
+
 /* Sends the FRAME_REFUSE for an offer that does not fit. */
 static void send_shortage(struct rp_queues *qs, const struct queue *q, const struct frame *f)
 {
-	const struct frame_shortage shortage = {memory_space_bytes(&q->roles->memory)};
-	struct frame_accept *out =
-		frame_send(qs, q, f->node, FRAME_REFUSE, f->to, sizeof(*out) + sizeof(shortage));
+	uint64_t free_bytes = memory_space_bytes(&q->roles->memory);
+	struct frame_refuse *out = frame_send(qs, q, f->node, FRAME_REFUSE, f->to, sizeof(*out));
 
-	out->incarnation = qs->incarnation;
-	memcpy(out + 1, &shortage, sizeof(shortage));
+	*out = (struct frame_refuse){.free_bytes = free_bytes, .lacks_memory = true};
 }
 
 /* Answers FRAME_OFFER. An accepted offer has a new follower. */
@@ -208,7 +214,7 @@ static void answer_offer(struct rp_queues *qs, struct queue *q, const struct fra
 		return;
 	}
 	if (!may_follow(qs, q, f)) {
-		send_signal(qs, queue_hash(q), f->node, FRAME_REFUSE, f->to);
+		send_refusal(qs, queue_hash(q), f);
 		return;
 	}
 	/* A new offer replaces the copy of any earlier one. */
@@ -274,7 +280,7 @@ static void follower_promote(struct rp_queues *qs, struct queue *q, const struct
 static void follower_refuse(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	follower_drop(qs, q);
-	send_signal(qs, queue_hash(q), f->node, FRAME_REFUSE, f->to);
+	send_refusal(qs, queue_hash(q), f);
 }
 
 /*
@@ -582,7 +588,7 @@ static void merge_start(struct rp_queues *qs, struct transfer *t)
 }
 
 /*
- * Receives the result of a transfer's open RP_QUEUE_MERGE, which has either messages or keys of the
+ * Receives the result of a transfer's open merge command, which has either messages or keys of the
  * deduplication window. What the winner has accepted is done. After a refusal, the merge pauses and
  * then tries again. The size of the next command doubles or halves accordingly.
  */
@@ -591,27 +597,24 @@ static void on_merged(
 {
 	struct transfer *t =
 		RP_CONTAINER_OF(rp_hmap_find(&qs->transfers, token), struct transfer, by_id);
-	const struct frame_records *head = (const void *)t->merging.data;
-	const struct frame_record *records = (const void *)(head + 1);
-	bool has_keys = head->count == 0;
+	const struct frame_record *records = (const void *)t->merging.data;
 	struct log_ref r;
 
-	/* A winner with an earlier version finds the keys invalid, and then does without them. */
-	if (has_keys && (result->status == RP_Q_OK || result->status == RP_Q_INVALID))
-		t->merged_key = t->merging_key;
 	if (result->status == RP_Q_OK) {
-		for (uint32_t i = 0; i < head->count; i++) {
+		if (t->merging_count == 0)
+			t->merged_key = t->merging_key;
+		for (uint32_t i = 0; i < t->merging_count; i++) {
 			if (log_find(&t->state->backlog.log, records[i].id, &r))
 				backlog_remove(t->state, &r, RP_QUEUE_MERGED);
 		}
-		t->merge_count = 2 * head->count;
+		t->merge_count = 2 * t->merging_count;
 		t->progress_ns = qs->now_ns;
 	} else {
 		/* A winner that is nearly full may still have space for fewer messages. */
-		t->merge_count = head->count / 2;
+		t->merge_count = t->merging_count / 2;
 		t->progress_ns = qs->now_ns + RETRY_NS;
 	}
-	t->merging.length = 0;
+	t->is_merge_open = false;
 	queue_wake(qs, q);
 }
 
@@ -622,30 +625,30 @@ static void on_merge_opened(
 	struct transfer *t =
 		RP_CONTAINER_OF(rp_hmap_find(&qs->transfers, token), struct transfer, by_id);
 
-	/* A winner with an earlier version finds the command invalid. */
-	t->has_heard_winner = result->status == RP_Q_OK || result->status == RP_Q_INVALID;
+	t->has_heard_winner = result->status == RP_Q_OK;
 	if (!t->has_heard_winner)
 		t->progress_ns = qs->now_ns + RETRY_NS;
-	t->merging.length = 0;
+	t->is_merge_open = false;
 	queue_wake(qs, q);
 }
 
-static void submit_merge(struct rp_queues *qs, struct transfer *t)
+static void submit_merge(
+	struct rp_queues *qs, struct transfer *t, enum rp_queue_command type, struct rp_span head)
 {
-	void *body = publisher_submit(qs, t->queue, RP_QUEUE_MERGE, (uint32_t)t->merging.length, 0,
-		t->has_heard_winner ? on_merged : on_merge_opened, t->to.id);
+	const struct rp_span rest = {t->merging.data, t->merging.length};
+	uint8_t *body = publisher_submit(
+		qs, t->queue, type, (uint32_t)(head.length + rest.length), 0, on_merged, t->to.id);
 
-	memcpy(body, t->merging.data, t->merging.length);
+	body = rp_span_write(body, head);
+	rp_span_write(body, rest);
+	t->is_merge_open = true;
 }
 
 /* Sends an empty command, whose result follows the removals that this node has missed. */
 static void merge_open(struct rp_queues *qs, struct transfer *t)
 {
-	struct frame_records *head =
-		vector_append(&t->queue->roles->memory, &t->merging, sizeof(*head));
-
-	head->count = 0;
-	submit_merge(qs, t);
+	publisher_submit(qs, t->queue, RP_QUEUE_MERGE_KEYS, 0, 0, on_merge_opened, t->to.id);
+	t->is_merge_open = true;
 }
 
 /* Returns true for a message or an outcome that a merge passes to the winner. */
@@ -687,12 +690,21 @@ static bool merge_drop_removed(struct rp_queues *qs, struct state *s)
 /* The keys follow the messages, so that a key never confirms a message that the winner lacks. */
 static void merge_keys(struct rp_queues *qs, struct transfer *t)
 {
-	struct frame_records *head =
-		vector_append(&t->queue->roles->memory, &t->merging, sizeof(*head));
-
-	head->count = 0;
+	t->merging.length = 0;
+	t->merging_count = 0;
 	t->merging_key = dedup_encode(t->state, t->merged_key, &t->merging);
-	submit_merge(qs, t);
+	submit_merge(qs, t, RP_QUEUE_MERGE_KEYS, (struct rp_span){0});
+}
+
+static void merge_messages(struct rp_queues *qs, struct transfer *t)
+{
+	struct rp_queue_merge merge = {0};
+	uint64_t from_id = 0;
+
+	merge.count = replica_encode(
+		t->state, &from_id, RP_MAX(t->merge_count, 1u), is_merged, &t->merging);
+	t->merging_count = merge.count;
+	submit_merge(qs, t, RP_QUEUE_MERGE, RP_COMMAND_SPAN(merge));
 }
 
 /* Submits the next merge command, or ends a merge that is complete. */
@@ -703,7 +715,7 @@ static void merge_step(struct rp_queues *qs, struct transfer *t)
 	dispatcher_start_calls(s);
 	/* Only one merge command is open at a time, so that a refusal cannot reorder the messages.
 	 */
-	if (t->merging.length > 0)
+	if (t->is_merge_open)
 		return;
 	if (!merge_drop_removed(qs, s)) {
 		queue_wake(qs, t->queue);
@@ -723,8 +735,7 @@ static void merge_step(struct rp_queues *qs, struct transfer *t)
 	} else if (s->backlog.log.live > s->backlog.entries[ENTRY_DISCARDING]) {
 		/* The messages that are being discarded are not merged, but leave by their calls.
 		 */
-		replica_encode(s, 0, RP_MAX(t->merge_count, 1u), is_merged, &t->merging);
-		submit_merge(qs, t);
+		merge_messages(qs, t);
 	}
 }
 
@@ -997,9 +1008,8 @@ static void source_on_accept(
 
 /* Handles FRAME_REFUSE from the peer `p`, which may be NULL. The transfer may be freed. */
 static void source_on_refuse(
-	struct rp_queues *qs, struct transfer *t, struct peer *p, struct rp_span rest)
+	struct rp_queues *qs, struct transfer *t, struct peer *p, const struct frame_refuse *in)
 {
-	const struct frame_shortage *shortage = span_take(&rest, sizeof(*shortage));
 
 	if (p && !p->refusing_ns)
 		p->refusing_ns = qs->now_ns;
@@ -1009,8 +1019,8 @@ static void source_on_refuse(
 		return;
 	}
 	/* The peer lacks the memory for this queue, but may well take the others. */
-	if (p && shortage && t->stage == TRANSFER_OFFERED) {
-		target_on_shortage(t->state, p, t->offered_bytes, shortage);
+	if (p && in->lacks_memory && t->stage == TRANSFER_OFFERED) {
+		target_on_shortage(t->state, p, t->offered_bytes, in->free_bytes);
 		transfer_abort(qs, t, 0);
 		return;
 	}
@@ -1041,7 +1051,7 @@ static void source_on_frame(struct rp_queues *qs, struct transfer *t, const stru
 	queue_wake(qs, t->queue);
 	t->progress_ns = qs->now_ns;
 	if (f->type == FRAME_REFUSE) {
-		source_on_refuse(qs, t, p, f->rest);
+		source_on_refuse(qs, t, p, f->fixed);
 		return;
 	}
 	if (p)
@@ -1210,7 +1220,7 @@ static bool on_offer(struct rp_queues *qs, const struct frame *f)
 	if (q)
 		answer_offer(qs, q, f);
 	else
-		send_signal(qs, hash, f->node, FRAME_REFUSE, f->to);
+		send_refusal(qs, hash, f);
 	return true;
 }
 

@@ -40,9 +40,11 @@ struct transfer {
 	uint64_t progress_ns;
 	uint64_t offered_bytes; /**< The size in the last offer. */
 	struct frame_grant grant;
-	bool has_heard_winner; /**< The merge's opening command has been answered. */
-	struct vector merging; /**< The messages of the merge command that is open, if any. */
-	uint32_t merge_count;  /**< The most messages in the next merge command. */
+	bool has_heard_winner;	/**< The merge's opening command has been answered. */
+	bool is_merge_open;	/**< A merge command waits for its result. */
+	struct vector merging;	/**< The variable part of that command. */
+	uint32_t merging_count; /**< Its messages, or 0 for RP_QUEUE_MERGE_KEYS. */
+	uint32_t merge_count;	/**< The most messages in the next merge command. */
 	/** The last key of the window that has been merged, and the last key of the open command.
 	 */
 	struct dedup_key *merged_key, *merging_key;

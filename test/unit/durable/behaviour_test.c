@@ -200,7 +200,7 @@ static void a_purge_reaches_the_messages_on_disk(void **state)
 static void reject_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
 	const struct rp_message *m)
 {
-	struct rp_queue_message_ref ref = {{1}, id, .flags = RP_QUEUE_MAY_PARK};
+	struct rp_queue_reject ref = {{{1}, id}, .may_park = true};
 
 	if (deliveries > 0)
 		cluster_submit(c, 0, "q", RP_QUEUE_REJECT,
@@ -1949,8 +1949,7 @@ static unsigned put_tiny(const char *queue, unsigned count)
 static void on_event_with_retry(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
 	const struct rp_message *m)
 {
-	const struct rp_queue_message_ref ref = {
-		{1}, id, 1000 * (RETRY_DELAY_S + (uint32_t)(id % 7))};
+	const struct rp_queue_retry ref = {{{1}, id}, 1000 * (RETRY_DELAY_S + (uint32_t)(id % 7))};
 
 	if (deliveries == 0)
 		return;
@@ -2107,8 +2106,8 @@ static void fail_over_with_a_kept_message(const char *settings, struct rp_attrib
 
 static void retry_late(uint32_t delay_ms)
 {
-	const struct rp_queue_message_ref ref = {
-		{0}, kept_id, delay_ms, RP_QUEUE_ANY_CONSUMER | RP_QUEUE_LATE};
+	const struct rp_queue_retry ref = {
+		{{0}, kept_id, RP_QUEUE_ANY_CONSUMER | RP_QUEUE_LATE}, delay_ms};
 
 	cluster_submit(c, 0, "q", RP_QUEUE_RETRY,
 		(struct rp_span){(const uint8_t *)&ref, sizeof(ref)}, text(""), on_done, NULL);

@@ -105,10 +105,10 @@ static void put(void)
 static enum rp_qstatus send_for(
 	unsigned worker, unsigned node, enum rp_queue_command type, uint64_t delay_ns)
 {
-	const struct rp_queue_message_ref ref = {{worker}, workers[FIRST].id, delay_ns / MS};
+	const struct rp_queue_message_ref ref = {{worker}, workers[FIRST].id};
 
-	cluster_submit(c, node, "q", type, (struct rp_span){(const uint8_t *)&ref, sizeof(ref)},
-		text(""), on_done, NULL);
+	cluster_submit(c, node, "q", type, message_command(type, ref, delay_ns / MS), text(""),
+		on_done, NULL);
 	return await();
 }
 

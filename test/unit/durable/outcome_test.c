@@ -36,7 +36,7 @@ struct answer {
 	uint32_t attempt;
 	size_t result_bytes;
 	char code[RP_TASK_CODE_BYTES_MAX + 1], reason[RP_QUEUE_REASON_BYTES_MAX + 1], result[32];
-	struct rp_queue_stat stat;
+	struct rp_queue_counts stat;
 };
 
 static struct cluster *const c = &world;
@@ -139,7 +139,7 @@ static struct rp_span encode(const char *id)
 
 static enum rp_qstatus submit(const char *id)
 {
-	const struct rp_task_request request = {.caller = fields.task.submitter};
+	const struct rp_queue_task_submit request = {.caller.user = fields.task.submitter};
 
 	return command(RP_QUEUE_TASK_SUBMIT, span_of(&request, sizeof(request)), encode(id));
 }
@@ -155,7 +155,7 @@ static const char *id_of(unsigned number)
 /* Submits the tasks from `first` up to `end`, without waiting for each confirmation. */
 static void submit_range(unsigned first, unsigned end)
 {
-	const struct rp_task_request request = {.caller = ALICE};
+	const struct rp_queue_task_submit request = {.caller.user = ALICE};
 
 	for (unsigned i = first; i < end; i++) {
 		if (i % 200 == 0 || i + 1 == end)
@@ -166,30 +166,34 @@ static void submit_range(unsigned first, unsigned end)
 	}
 }
 
-static void ask(unsigned node, enum rp_queue_command type, struct rp_task_request request,
+static void ask(unsigned node, enum rp_queue_command type, struct rp_queue_task_get request,
 	const char *id, struct answer *a)
 {
+	const struct rp_queue_task_cancel cancel = {request.caller};
+	struct rp_span head =
+		type == RP_QUEUE_TASK_GET ? RP_COMMAND_SPAN(request) : RP_COMMAND_SPAN(cancel);
+
 	a->is_done = false;
-	cluster_submit(
-		c, node, "q", type, span_of(&request, sizeof(request)), text(id), on_report, a);
+	cluster_submit(c, node, "q", type, head, text(id), on_report, a);
 }
 
 static void start_wait(unsigned node, const char *id, struct answer *a)
 {
 	ask(node, RP_QUEUE_TASK_GET,
-		(struct rp_task_request){ALICE, RP_TASK_WAIT_MS_MAX, RP_TASK_WANT_RESULT}, id, a);
+		(struct rp_queue_task_get){{ALICE}, RP_TASK_WAIT_MS_MAX, RP_TASK_WANT_RESULT}, id,
+		a);
 }
 
 static enum rp_qstatus get(const char *id)
 {
-	ask(home, RP_QUEUE_TASK_GET, (struct rp_task_request){ALICE, 0, RP_TASK_WANT_RESULT}, id,
-		&last);
+	ask(home, RP_QUEUE_TASK_GET, (struct rp_queue_task_get){{ALICE}, 0, RP_TASK_WANT_RESULT},
+		id, &last);
 	return await(&last);
 }
 
 static enum rp_qstatus cancel(const char *id)
 {
-	ask(home, RP_QUEUE_TASK_CANCEL, (struct rp_task_request){ALICE}, id, &last);
+	ask(home, RP_QUEUE_TASK_CANCEL, (struct rp_queue_task_get){{ALICE}}, id, &last);
 	return await(&last);
 }
 
@@ -203,12 +207,18 @@ static enum rp_qstatus cancel(const char *id)
 
 /* Sends a command of the worker about its latest delivery. */
 static enum rp_qstatus respond(
-	enum rp_queue_command type, uint8_t flags, uint32_t delay_ms, struct rp_span rest)
+	enum rp_queue_command type, bool has_code, uint32_t delay_ms, struct rp_span rest)
 {
 	const struct rp_queue_message_ref ref = {
-		{WORKER}, delivered[(delivered_count - 1) % DELIVERIES_MAX], delay_ms, flags};
+		{WORKER}, delivered[(delivered_count - 1) % DELIVERIES_MAX]};
+	const struct rp_queue_retry retry = {ref, delay_ms, .has_code = has_code};
+	const struct rp_queue_finish finish = {ref, .is_failure = has_code};
 
-	return command(type, span_of(&ref, sizeof(ref)), rest);
+	if (type == RP_QUEUE_RETRY)
+		return command(type, RP_COMMAND_SPAN(retry), rest);
+	if (type == RP_QUEUE_FINISH)
+		return command(type, RP_COMMAND_SPAN(finish), rest);
+	return command(type, message_command(type, ref, 0), rest);
 }
 
 static enum rp_qstatus complete(struct rp_span result)
@@ -396,7 +406,7 @@ static void an_exhausted_task_fails_with_its_last_error(void **state)
 	assert_int_equal(submit("a"), RP_Q_OK);
 	cluster_run(c, 100 * MS);
 	assert_int_equal(
-		respond(RP_QUEUE_RETRY, RP_QUEUE_ERROR, 5000, text("BUSY\nlater")), RP_Q_OK);
+		respond(RP_QUEUE_RETRY, /* has_code= */ true, 5000, text("BUSY\nlater")), RP_Q_OK);
 	assert_task("a", RP_TASK_DELAYED, 1, "BUSY");
 	assert_string_equal(last.reason, "later");
 	assert_int_equal(info().tasks[RP_TASK_DELAYED], 1);
@@ -424,7 +434,8 @@ static void every_other_end_of_a_task_gives_an_outcome(void **state)
 
 	assert_int_equal(submit("bad"), RP_Q_OK);
 	cluster_run(c, 100 * MS);
-	assert_int_equal(respond(RP_QUEUE_FINISH, RP_QUEUE_ERROR, 0, text("BAD\ninput")), RP_Q_OK);
+	assert_int_equal(
+		respond(RP_QUEUE_FINISH, /* has_code= */ true, 0, text("BAD\ninput")), RP_Q_OK);
 	assert_task("bad", RP_TASK_FAILED, 1, "BAD");
 	assert_string_equal(last.reason, "input");
 
@@ -482,7 +493,8 @@ static void a_plain_message_that_fails_for_good_is_parked(void **state)
 	start_worker("");
 	cluster_publish(c, home, "q", &(struct rp_message){.key = text("m")}, NULL, NULL);
 	cluster_run(c, SEC);
-	assert_int_equal(respond(RP_QUEUE_FINISH, RP_QUEUE_ERROR, 0, text("BAD\ninput")), RP_Q_OK);
+	assert_int_equal(
+		respond(RP_QUEUE_FINISH, /* has_code= */ true, 0, text("BAD\ninput")), RP_Q_OK);
 	assert_int_equal(info().parked, 1);
 	cluster_publish(c, home, "q", &(struct rp_message){.key = text("n")}, NULL, NULL);
 	cluster_run(c, SEC);
@@ -494,18 +506,20 @@ static void a_plain_message_that_fails_for_good_is_parked(void **state)
 static void a_task_belongs_to_its_submitter_and_cannot_be_forged(void **state)
 {
 	const struct rp_queue_publish publish = {.count = 1};
-	const struct rp_task_request bob = {BOB};
+	const struct rp_queue_task_get bob = {{BOB}};
 
 	assert_int_equal(submit("a"), RP_Q_OK);
 	ask(home, RP_QUEUE_TASK_GET, bob, "a", &last);
 	assert_int_equal(await(&last), RP_Q_DENIED);
 	ask(home, RP_QUEUE_TASK_CANCEL, bob, "a", &last);
 	assert_int_equal(await(&last), RP_Q_DENIED);
-	ask(home, RP_QUEUE_TASK_GET, (struct rp_task_request){BOB, 0, RP_TASK_ANY_SUBMITTER}, "a",
+	ask(home, RP_QUEUE_TASK_GET, (struct rp_queue_task_get){{BOB, .reads_all = true}}, "a",
 		&last);
 	assert_int_equal(await(&last), RP_Q_OK);
 
-	assert_int_equal(command(RP_QUEUE_TASK_SUBMIT, span_of(&bob, sizeof(bob)), encode("b")),
+	assert_int_equal(
+		command(RP_QUEUE_TASK_SUBMIT,
+			RP_COMMAND_SPAN((struct rp_queue_task_submit){bob.caller}), encode("b")),
 		RP_Q_INVALID);
 	assert_int_equal(command(RP_QUEUE_PUBLISH, span_of(&publish, sizeof(publish)), encode("b")),
 		RP_Q_INVALID);
@@ -537,7 +551,9 @@ static void a_purge_cancels_tasks_and_only_its_own_act_removes_outcomes(void **s
 	rp_queue_list_messages(cluster_engine(c, dispatcher(&unused), "q"), &page,
 		RP_QUEUE_LIST_ALL, count_row, &rows);
 	assert_int_equal(rows, 1);
-	assert_int_equal(command(RP_QUEUE_STAT, text(""), text("")), RP_Q_OK);
+	assert_int_equal(
+		command(RP_QUEUE_STAT, RP_COMMAND_SPAN((struct rp_queue_stat){0}), text("")),
+		RP_Q_OK);
 	assert_int_equal(last.stat.depth, 1);
 	assert_int_equal(last.stat.undelivered, 1);
 	assert_int_equal(last.stat.bytes, encode("waits").length);
@@ -585,7 +601,7 @@ static void a_wait_ends_at_its_timeout_with_the_present_state(void **state)
 	struct answer wait;
 
 	assert_int_equal(submit("a"), RP_Q_OK);
-	ask(1, RP_QUEUE_TASK_GET, (struct rp_task_request){ALICE, .wait_ms = 5000}, "a", &wait);
+	ask(1, RP_QUEUE_TASK_GET, (struct rp_queue_task_get){{ALICE}, .wait_ms = 5000}, "a", &wait);
 	cluster_run(c, SEC);
 	start_worker("");
 	assert_false(wait.is_done);
@@ -624,7 +640,8 @@ static void tasks_outcomes_errors_and_waits_move_with_the_queue(void **state)
 	assert_int_equal(complete(text("kept")), RP_Q_OK);
 	assert_int_equal(submit("retried"), RP_Q_OK);
 	assert_int_equal(submit("running"), RP_Q_OK);
-	assert_int_equal(respond(RP_QUEUE_RETRY, RP_QUEUE_ERROR, HOUR_MS, text("BUSY\n")), RP_Q_OK);
+	assert_int_equal(
+		respond(RP_QUEUE_RETRY, /* has_code= */ true, HOUR_MS, text("BUSY\n")), RP_Q_OK);
 	for (unsigned node = 0; node < 3; node++)
 		start_wait(node, "running", &waits[node]);
 	cluster_run(c, SEC);
@@ -702,7 +719,8 @@ static void a_failover_keeps_outcomes_running_tasks_and_waits(void **state)
 	assert_int_equal(submit("failed"), RP_Q_OK);
 	crashed = leave_dispatcher();
 	start_worker("");
-	assert_int_equal(respond(RP_QUEUE_FINISH, RP_QUEUE_ERROR, 0, text("BAD\ninput")), RP_Q_OK);
+	assert_int_equal(
+		respond(RP_QUEUE_FINISH, /* has_code= */ true, 0, text("BAD\ninput")), RP_Q_OK);
 	assert_int_equal(submit("running"), RP_Q_OK);
 	start_wait(3 - crashed - home, "running", &wait);
 	cluster_run(c, 2 * SEC);
@@ -726,7 +744,7 @@ static void a_failover_keeps_outcomes_running_tasks_and_waits(void **state)
 /* After a restart, the inputs are only in the files when the tasks fail and are retried. */
 static void a_failure_keeps_an_input_that_is_only_on_disk(void **state)
 {
-	const struct rp_task_request input = {ALICE, 0, RP_TASK_WANT_INPUT | RP_TASK_WANT_LONG};
+	const struct rp_queue_task_get input = {{ALICE}, 0, RP_TASK_WANT_INPUT | RP_TASK_WANT_LONG};
 	const struct rp_queue_purge all = {0, UINT64_MAX, RP_QUEUE_RETRY_FAILED};
 
 	fields.attributes.delay_ms = HOUR_MS;
@@ -924,7 +942,7 @@ static void an_in_sync_copy_never_lacks_both_a_task_and_its_outcome(void **state
 
 	c->cut[home][follower] = c->cut[follower][home] = true;
 	for (unsigned i = 0; i < count; i++) {
-		const struct rp_queue_message_ref ref = {{WORKER}, delivered[i]};
+		const struct rp_queue_finish ref = {{{WORKER}, delivered[i]}};
 
 		cluster_submit(c, home, "q", RP_QUEUE_FINISH, span_of(&ref, sizeof(ref)),
 			span_of(large, LARGE_BYTES), NULL, NULL);
@@ -1133,7 +1151,7 @@ static void a_result_without_space_counts_as_progress_until_outcomes_expire(void
 	start_worker(";names_deliveries;prefetch=100");
 	for (unsigned second = 0; second < 40; second++) {
 		for (unsigned i = 0; i < count; i++) {
-			const struct rp_queue_message_ref ref = {{WORKER}, delivered[i]};
+			const struct rp_queue_finish ref = {{{WORKER}, delivered[i]}};
 
 			command(RP_QUEUE_FINISH, span_of(&ref, sizeof(ref)),
 				span_of(large, LARGE_BYTES));

@@ -105,7 +105,7 @@ static void ack_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t del
 static void retry_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
 	const struct rp_message *m)
 {
-	const struct rp_queue_message_ref ref = {{1}, id, 100 * 1000};
+	const struct rp_queue_retry ref = {{{1}, id}, 100 * 1000};
 
 	cluster_submit(c, consumer_node, "q-eve", RP_QUEUE_RETRY,
 		(struct rp_span){(const uint8_t *)&ref, sizeof(ref)}, text(""), NULL, NULL);

@@ -34,8 +34,8 @@ static struct cluster cluster, *const c = &cluster;
 static struct rp_queue_policy policy;
 static struct rp_queue_result last;
 static union {
-	struct rp_queue_stat stat;
-	uint8_t bytes[sizeof(struct rp_queue_stat)];
+	struct rp_queue_counts stat;
+	uint8_t bytes[sizeof(struct rp_queue_counts)];
 } last_data;
 
 static void on_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
@@ -144,9 +144,9 @@ static enum rp_qstatus ack(uint8_t k, uint64_t id, uint32_t count)
 
 static enum rp_qstatus requeue(enum rp_queue_command type, uint8_t k, uint32_t delay_ms)
 {
-	struct rp_queue_message_ref ref = {{k}, last_id(k), delay_ms};
+	struct rp_queue_message_ref ref = {{k}, last_id(k)};
 
-	cluster_submit(c, 0, "q", type, (struct rp_span){(uint8_t *)&ref, sizeof(ref)}, text("why"),
+	cluster_submit(c, 0, "q", type, message_command(type, ref, delay_ms), text("why"),
 		keep_result, NULL);
 	return status();
 }
@@ -686,7 +686,7 @@ static enum rp_qstatus pull(unsigned node, uint8_t k, uint64_t count)
 
 static void test_a_pulling_consumer_gets_only_its_credit(void **state)
 {
-	struct rp_queue_message_ref unseen = {{1}, .flags = RP_QUEUE_UNSEEN};
+	struct rp_queue_undeliver unseen = {{{1}}};
 
 	start(2, (struct rp_queue_policy){0}, 0);
 	put("abacab");
@@ -695,8 +695,8 @@ static void test_a_pulling_consumer_gets_only_its_credit(void **state)
 	assert_int_equal(pull(1, 1, 2), RP_Q_OK);
 	assert_int_equal(last.first_id, clients[1].last_event + 2);
 	RECEIVED(1, "a b");
-	unseen.id = last_id(1);
-	submit(1, RP_QUEUE_RETRY, &unseen, sizeof(unseen), "");
+	unseen.message.id = last_id(1);
+	submit(1, RP_QUEUE_UNDELIVER, &unseen, sizeof(unseen), "");
 	pull(1, 1, 1);
 	RECEIVED(1, "b");
 	assert_int_equal(clients[1].deliveries, 1);
@@ -742,12 +742,22 @@ static void test_a_consumer_sets_its_own_timeout_and_delivery_limit(void **state
 	assert_int_equal(info(0, "q").counters.outcomes[RP_QUEUE_REJECTED], 1);
 }
 
+static struct rp_queue_counts stat_of(unsigned node, const char *filter, const char *group)
+{
+	const struct rp_queue_stat stat = {.filter_bytes = (uint32_t)strlen(filter)};
+	char rest[64];
+
+	snprintf(rest, sizeof(rest), "%s%s", filter, group);
+	assert_int_equal(submit(node, RP_QUEUE_STAT, &stat, sizeof(stat), rest), RP_Q_OK);
+	return last_data.stat;
+}
+
 /* Lets consumer 1 fail the messages that it has. A failure with a reason keeps its entry. */
 static void fail_each(unsigned node, uint32_t count, const char *reason)
 {
 	for (uint32_t i = clients[1].count - count, end = clients[1].count; i < end; i++)
-		submit(node, RP_QUEUE_RETRY, &(struct rp_queue_message_ref){{1}, clients[1].ids[i]},
-			sizeof(struct rp_queue_message_ref), reason);
+		submit(node, RP_QUEUE_RETRY, &(struct rp_queue_retry){{{1}, clients[1].ids[i]}},
+			sizeof(struct rp_queue_retry), reason);
 }
 
 /* Returns the number of parked messages that the act has applied to. */
@@ -767,15 +777,15 @@ static void test_parked_messages_wait_for_an_operator(void **state)
 	fail_each(0, 2, "");
 	fail_each(0, 1, "why");
 	RECEIVED(1, "a b a b c");
-	submit(0, RP_QUEUE_RETRY, &(struct rp_queue_message_ref){{1}, clients[1].ids[0]},
-		sizeof(struct rp_queue_message_ref), "");
+	submit(0, RP_QUEUE_RETRY, &(struct rp_queue_retry){{{1}, clients[1].ids[0]}},
+		sizeof(struct rp_queue_retry), "");
 	cluster_run(c, 100 * SEC);
 	RECEIVED(1, "");
 	assert_int_equal(info(0, "q").parked, 2);
 	assert_int_equal(info(0, "q").unacked, 1);
 	assert_int_equal(put("d"), RP_Q_QUEUE_DEPTH);
 	ack(1, last_id(1), 1);
-	submit(0, RP_QUEUE_STAT, "", 0, "");
+	stat_of(0, "", "");
 	assert_int_equal(last_data.stat.depth, 2);
 	assert_int_equal(last_data.stat.delivered + last_data.stat.undelivered, 0);
 
@@ -856,18 +866,12 @@ static void test_parked_and_requeued_messages_move_with_the_queue(void **state)
 	RECEIVED(2, "c d");
 }
 
-static struct rp_queue_stat stat_of(unsigned node, const char *selection)
-{
-	assert_int_equal(submit(node, RP_QUEUE_STAT, "", 0, selection), RP_Q_OK);
-	return last_data.stat;
-}
-
 static void settle_late(enum rp_queue_command type, uint64_t id, uint32_t delay_ms)
 {
-	struct rp_queue_message_ref ref = {
-		{0}, id, delay_ms, RP_QUEUE_ANY_CONSUMER | RP_QUEUE_LATE};
+	struct rp_queue_message_ref ref = {{0}, id, RP_QUEUE_ANY_CONSUMER | RP_QUEUE_LATE};
+	struct rp_span head = message_command(type, ref, delay_ms);
 
-	assert_int_equal(submit(0, type, &ref, sizeof(ref), ""), RP_Q_OK);
+	assert_int_equal(submit(0, type, head.data, head.length, ""), RP_Q_OK);
 }
 
 static void test_a_sequence_number_names_a_message_only_with_any_epoch(void **state)
@@ -883,12 +887,12 @@ static void test_a_sequence_number_names_a_message_only_with_any_epoch(void **st
 	RECEIVED(1, "a b");
 	body.range.first_id = rp_route_idx_sequence(last_id(1));
 	assert_int_equal(submit(0, RP_QUEUE_ACK, &body, sizeof(body), ""), RP_Q_OK);
-	assert_int_equal(stat_of(0, "").depth, 2);
+	assert_int_equal(stat_of(0, "", "").depth, 2);
 
 	body.head.flags |= RP_QUEUE_ANY_EPOCH;
 	assert_int_equal(submit(0, RP_QUEUE_ACK, &body, sizeof(body), ""), RP_Q_OK);
-	assert_int_equal(stat_of(0, "").depth, 1);
-	assert_int_equal(stat_of(0, "a").delivered, 1);
+	assert_int_equal(stat_of(0, "", "").depth, 1);
+	assert_int_equal(stat_of(0, "a", "").delivered, 1);
 }
 
 static void test_a_group_limits_the_pending_messages_of_all_members(void **state)
@@ -900,8 +904,8 @@ static void test_a_group_limits_the_pending_messages_of_all_members(void **state
 	RECEIVED(1, "a b");
 	requeue(RP_QUEUE_RETRY, 1, 1000);
 	RECEIVED(2, "");
-	assert_int_equal(stat_of(0, ";g").delivered, 2);
-	assert_int_equal(stat_of(0, ";g").undelivered, 2);
+	assert_int_equal(stat_of(0, "", "g").delivered, 2);
+	assert_int_equal(stat_of(0, "", "g").undelivered, 2);
 	cluster_run(c, SEC);
 	RECEIVED(2, "b");
 	ack(2, last_id(2), 1);
@@ -927,17 +931,17 @@ static void test_a_group_without_members_moves_with_the_queue(void **state)
 		rp_queues_set_mode(c->nodes[0].shards[i].qs, RP_QUEUES_DRAINING, c->now_ns);
 	cluster_run(c, SEC);
 	assert_true(info(1, "q").local);
-	assert_int_equal(stat_of(1, "a b;g").undelivered, 1);
+	assert_int_equal(stat_of(1, "a b", "g").undelivered, 1);
 	subscribe(1, "q", 2, settings);
 	RECEIVED(2, "");
 	cluster_run(c, 30 * SEC);
 	RECEIVED(2, "a");
 	cluster_unsubscribe(c, 1, "q", 2, RP_QUEUE_CLOSE_LEFT);
 	status();
-	assert_int_equal(stat_of(1, "a b;g").undelivered, 2);
+	assert_int_equal(stat_of(1, "a b", "g").undelivered, 2);
 	/* Only the group knows that the message is no longer pending. */
 	cluster_run(c, 62 * SEC);
-	assert_int_equal(stat_of(1, "a b;g").undelivered, 1);
+	assert_int_equal(stat_of(1, "a b", "g").undelivered, 1);
 }
 
 static void test_a_restored_retry_is_pending_for_its_group(void **state)
@@ -1015,7 +1019,7 @@ static void test_stat_counts_messages_that_wait_for_the_dead_letter_queue(void *
 	cluster_set_policies(c, 0, policies, 2);
 	put("abc");
 	cluster_run(c, 1100 * MS);
-	assert_int_equal(submit(0, RP_QUEUE_STAT, "", 0, ""), RP_Q_OK);
+	stat_of(0, "", "");
 	assert_int_equal(last_data.stat.depth, 2);
 	assert_int_equal(last_data.stat.undelivered, 0);
 }
@@ -1027,7 +1031,7 @@ static void test_stat_and_purge_reach_a_remote_dispatcher(void **state)
 	start(2, (struct rp_queue_policy){0}, 0);
 	subscribe(0, "q", 1, ";prefetch=1");
 	put("aabab");
-	assert_int_equal(submit(1, RP_QUEUE_STAT, "a", 1, ""), RP_Q_OK);
+	stat_of(1, "a", "");
 	assert_int_equal(last_data.stat.depth, 5);
 	assert_int_equal(last_data.stat.delivered, 1);
 	assert_int_equal(last_data.stat.undelivered, 2);
@@ -1104,7 +1108,7 @@ static void expect_success(
 static void test_a_merge_behind_an_unannounced_removal_brings_nothing(void **state)
 {
 	struct RP_PACKED {
-		struct frame_records head;
+		struct rp_queue_merge head;
 		struct frame_record record;
 		uint8_t message[32];
 	} body = {{.count = 1}, {.age_ns = SEC}};
@@ -1137,7 +1141,7 @@ static void test_commands_keep_their_order_behind_an_interrupted_scan(void **sta
 	cluster_submit(c, 1, "q", RP_QUEUE_PURGE, (struct rp_span){(uint8_t *)&all, sizeof(all)},
 		text("a"), NULL, NULL);
 	cluster_publish(c, 1, "q", &(struct rp_message){.key = text("a")}, NULL, NULL);
-	assert_int_equal(submit(1, RP_QUEUE_STAT, "a", 1, ""), RP_Q_OK);
+	stat_of(1, "a", "");
 	assert_int_equal(last_data.stat.undelivered, 1);
 }
 
@@ -1150,7 +1154,9 @@ static void test_a_scan_is_repeated_after_a_reset_or_a_transfer(void **state)
 	put(keys);
 	for (unsigned transfer = 0; transfer < 2; transfer++) {
 		last_data.stat.undelivered = 0;
-		cluster_submit(c, 1, "q", RP_QUEUE_STAT, text("a"), text(""), keep_result, NULL);
+		cluster_submit(c, 1, "q", RP_QUEUE_STAT,
+			RP_COMMAND_SPAN((struct rp_queue_stat){.filter_bytes = 1}), text("a"),
+			keep_result, NULL);
 		cluster_run(c, 500 * RP_NS_PER_US);
 		assert_int_equal(last_data.stat.undelivered, 0);
 		if (transfer)
@@ -1186,11 +1192,10 @@ static void test_a_pull_reports_no_end_before_its_filter_has_seen_the_backlog(vo
 static enum rp_qstatus put_once(unsigned node, uint8_t name)
 {
 	struct RP_PACKED {
-		struct rp_queue_once once;
+		struct rp_queue_publish_once once;
 		uint8_t name;
-		struct rp_queue_publish publish;
 		struct rp_message_header header;
-	} body = {{60000, 1}, name, {1}, {.key_bytes = 1}};
+	} body = {{60000, 1}, name, {.key_bytes = 1}};
 
 	return submit(node, RP_QUEUE_PUBLISH_ONCE, &body, sizeof(body), "k");
 }
@@ -1218,11 +1223,10 @@ static void test_a_named_message_is_published_once_across_a_transfer(void **stat
 static uint32_t put_named(const char *queue, uint32_t first, uint32_t count)
 {
 	struct RP_PACKED {
-		struct rp_queue_once once;
+		struct rp_queue_publish_once once;
 		uint32_t name;
-		struct rp_queue_publish publish;
 		struct rp_message_header header;
-	} body = {{600000, sizeof(body.name)}, first, {1}, {.key_bytes = 1}};
+	} body = {{600000, sizeof(body.name)}, first, {.key_bytes = 1}};
 	uint64_t before = info(0, queue).counters.deduplicated;
 
 	for (; count > 0; count--, body.name++)
@@ -1518,7 +1522,7 @@ static void test_ages_and_limits_apply_after_a_transfer(void **state)
 
 static void test_cancel_and_overflow_end_jobs(void **state)
 {
-	struct rp_queue_job_ref ref = {.key_bytes = 1};
+	struct rp_queue_cancel ref = {.job.key_bytes = 1};
 
 	start_jobs();
 	policy.depth_max = 2;

@@ -208,7 +208,7 @@ static void test_ack_timeouts_are_found_behind_many_extended_deliveries(void **s
 	start(&policy, ";prefetch=5000");
 	cluster_run(c, 4 * SEC);
 	for (unsigned i = 0; i < MESSAGES - 1; i++) {
-		const struct rp_queue_message_ref ref = {.consumer = {1}, .id = ids[i]};
+		const struct rp_queue_extend ref = {{.consumer = {1}, .id = ids[i]}};
 
 		cluster_submit(c, 0, "q", RP_QUEUE_EXTEND,
 			(struct rp_span){(const uint8_t *)&ref, sizeof(ref)}, (struct rp_span){0},

@@ -212,7 +212,7 @@ struct job_submission {
 	unsigned node;
 	const char *queue, *reply;
 	char key[32];
-	struct rp_queue_job_ref ref;
+	struct rp_queue_job_open open;
 	cluster_done *done;
 	void *ctx;
 };
@@ -220,12 +220,12 @@ struct job_submission {
 static void on_job_published(void *ctx, const struct rp_queue_result *result)
 {
 	struct job_submission *j = ctx;
+	const struct rp_queue_job_abort abort = {j->open.job, .was_refused = true};
 
 	if (result->status != RP_Q_OK && result->status != RP_Q_UNREACHABLE &&
 		result->status != RP_Q_EXISTS)
 		cluster_submit(j->cluster, j->node, j->reply, RP_QUEUE_JOB_ABORT,
-			(struct rp_span){(uint8_t *)&j->ref, sizeof(j->ref)}, text(j->key), NULL,
-			NULL);
+			RP_COMMAND_SPAN(abort), text(j->key), NULL, NULL);
 	if (j->done)
 		j->done(j->ctx, result);
 	free(j);
@@ -235,7 +235,7 @@ static void on_job_opened(void *ctx, const struct rp_queue_result *result)
 {
 	struct job_submission *j = ctx;
 	uint8_t headers[sizeof(struct rp_job_header) + RP_META_BYTES_MAX];
-	struct rp_job_header job = {j->ref.job_id, j->ref.ttl_us, RP_PRIORITY_DEFAULT};
+	struct rp_job_header job = {j->open.job.id, j->open.ttl_us, RP_PRIORITY_DEFAULT};
 
 	if (result->status != RP_Q_OK) {
 		on_job_published(j, result);
@@ -257,13 +257,12 @@ void cluster_submit_job(struct cluster *c, unsigned node, const char *queue, con
 	char rest[96];
 
 	*j = (struct job_submission){c, node, queue, reply, .done = done, .ctx = ctx,
-		.ref = {.job_id = job_id,
-			.ttl_us = ttl_ns / RP_NS_PER_US,
-			.key_bytes = (uint8_t)strlen(key)}};
+		.open = {{job_id, (uint8_t)strlen(key)}, .ttl_us = ttl_ns / RP_NS_PER_US}};
 	snprintf(j->key, sizeof(j->key), "%s", key);
 	snprintf(rest, sizeof(rest), "%s%s", key, queue);
 	cluster_submit(c, node, reply, RP_QUEUE_JOB_OPEN,
-		(struct rp_span){(uint8_t *)&j->ref, sizeof(j->ref)}, text(rest), on_job_opened, j);
+		(struct rp_span){(uint8_t *)&j->open, sizeof(j->open)}, text(rest), on_job_opened,
+		j);
 }
 
 /* ---- Calls between shards ---- */

@@ -15,6 +15,8 @@
 #include <queue/fields.h>
 #include <queue/queue.h>
 
+#include "message_command.h"
+
 #define CLUSTER_NODES_MAX 5
 #define CLUSTER_SHARDS 2
 #define CLUSTER_RECORDS_MAX 1024

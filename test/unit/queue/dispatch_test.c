@@ -183,7 +183,7 @@ static void leave(unsigned k)
 static void finish(struct message *m, bool reject)
 {
 	uint16_t uuid = consumers[m->holder].uuid;
-	struct rp_queue_message_ref ref = {{(uint8_t)uuid, (uint8_t)(uuid >> 8)}, m->id};
+	struct rp_queue_reject ref = {{{(uint8_t)uuid, (uint8_t)(uuid >> 8)}, m->id}};
 
 	/* The model knows no ejection, so no worker rejects enough jobs to count as failing. */
 	if (reject && m->job) {

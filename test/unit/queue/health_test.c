@@ -71,7 +71,7 @@ static void ack(const struct task *t, uint8_t flags)
 
 static void reject(const struct task *t)
 {
-	struct rp_queue_message_ref ref = {{t->worker + 1}, t->id};
+	struct rp_queue_reject ref = {{{t->worker + 1}, t->id}};
 
 	cluster_submit(c, 0, "q", RP_QUEUE_REJECT, (struct rp_span){(uint8_t *)&ref, sizeof(ref)},
 		text(""), NULL, NULL);
@@ -80,10 +80,11 @@ static void reject(const struct task *t)
 /* Submits a command about a job to the reply queue, as the job's requester. */
 static void command_job(enum rp_queue_command type, const char *key)
 {
-	struct rp_queue_job_ref ref = {
-		.outcome = RP_QUEUE_CANCELLED, .key_bytes = (uint8_t)strlen(key)};
+	const struct rp_queue_job_pause pause = {.job.key_bytes = (uint8_t)strlen(key)};
+	const struct rp_queue_job_abort abort = {pause.job};
 
-	cluster_submit(c, 0, "replies", type, (struct rp_span){(uint8_t *)&ref, sizeof(ref)},
+	cluster_submit(c, 0, "replies", type,
+		type == RP_QUEUE_JOB_PAUSE ? RP_COMMAND_SPAN(pause) : RP_COMMAND_SPAN(abort),
 		text(key), NULL, NULL);
 }
 
@@ -522,13 +523,12 @@ static void keep_delivery(uint64_t handle, uint64_t event, uint64_t id, uint32_t
 /* Submits a task, which worker 0 finishes after `run_ns`, with a progress report halfway. */
 static void run_task(const char *key, uint64_t run_ns)
 {
-	static const struct rp_task_request request;
+	static const struct rp_queue_task_submit request;
 	const struct rp_fields f = {.task = {.attempts = 1, .max_bytes = 16, .keep_ms = 1000}};
 	uint8_t fields[64], bytes[128];
 	const struct rp_message m = {
 		text(key), {fields, rp_fields_size(&f)}, text("data"), rp_fields_write(fields, &f)};
 	struct rp_queue_message_ref ref = {{1}};
-	const struct rp_span head = {(uint8_t *)&ref, sizeof(ref)};
 
 	rp_message_write(bytes, &m);
 	cluster_submit(c, 0, "q", RP_QUEUE_TASK_SUBMIT,
@@ -536,9 +536,11 @@ static void run_task(const char *key, uint64_t run_ns)
 		(struct rp_span){bytes, rp_message_size(&m)}, NULL, NULL);
 	cluster_run(c, run_ns / 2);
 	ref.id = delivered_id;
-	cluster_submit(c, 0, "q", RP_QUEUE_EXTEND, head, text(""), NULL, NULL);
+	cluster_submit(c, 0, "q", RP_QUEUE_EXTEND, RP_COMMAND_SPAN((struct rp_queue_extend){ref}),
+		text(""), NULL, NULL);
 	cluster_run(c, run_ns / 2);
-	cluster_submit(c, 0, "q", RP_QUEUE_FINISH, head, text("result"), NULL, NULL);
+	cluster_submit(c, 0, "q", RP_QUEUE_FINISH, RP_COMMAND_SPAN((struct rp_queue_finish){ref}),
+		text("result"), NULL, NULL);
 	cluster_run(c, 100 * MS);
 }
 

@@ -89,10 +89,10 @@ static void ack(uint8_t k, uint64_t id)
 
 static void requeue(enum rp_queue_command type, uint8_t k, uint32_t delay_ms)
 {
-	struct rp_queue_message_ref ref = {{k}, last_id, delay_ms};
+	struct rp_queue_message_ref ref = {{k}, last_id};
 
-	cluster_submit(c, 0, "q", type, (struct rp_span){(uint8_t *)&ref, sizeof(ref)},
-		text("busy"), NULL, NULL);
+	cluster_submit(
+		c, 0, "q", type, message_command(type, ref, delay_ms), text("busy"), NULL, NULL);
 	cluster_run(c, 10 * MS);
 }
 

@@ -258,10 +258,10 @@ static void rejected_start(void)
 	put("q", "k");
 	subscribe("q", 2, ";prefetch=1");
 	for (unsigned i = 0; i < count; i++) {
-		struct rp_queue_message_ref ref = {{2}};
+		struct rp_queue_reject ref = {{{2}}};
 
 		put("q", "k");
-		ref.id = last_id;
+		ref.message.id = last_id;
 		cluster_submit(c, 0, "q", RP_QUEUE_REJECT,
 			(struct rp_span){(uint8_t *)&ref, sizeof(ref)}, text(""), expect_ok, NULL);
 	}
@@ -271,10 +271,10 @@ static void delayed_start(void)
 {
 	subscribe("q", 1, "");
 	for (unsigned i = 0; i < count; i++) {
-		struct rp_queue_message_ref ref = {{1}, .delay_ms = 60000 + i};
+		struct rp_queue_retry ref = {{{1}}, .delay_ms = 60000 + i};
 
 		put("q", "k");
-		ref.id = last_id;
+		ref.message.id = last_id;
 		cluster_submit(c, 0, "q", RP_QUEUE_RETRY,
 			(struct rp_span){(uint8_t *)&ref, sizeof(ref)}, text(""), expect_ok, NULL);
 	}
@@ -345,11 +345,10 @@ static void chunks_round(void)
 
 static void task_command(enum rp_queue_command type, struct rp_span rest)
 {
-	static const struct rp_task_request request;
+	static const uint8_t zeros[UINT8_MAX];
 
-	cluster_submit(c, 0, "q", type,
-		(struct rp_span){(const uint8_t *)&request, sizeof(request)}, rest, expect_ok,
-		NULL);
+	cluster_submit(c, 0, "q", type, (struct rp_span){zeros, command_fixed_bytes(type)}, rest,
+		expect_ok, NULL);
 	cluster_run(c, 4 * RP_NS_PER_US);
 }
 
@@ -403,7 +402,7 @@ static void outcomes_round(void)
 /* ---- Scans. One round causes the scan and checks its result. ---- */
 
 static struct rp_queue_result last;
-static struct rp_queue_stat last_stat;
+static struct rp_queue_counts last_stat;
 
 static void keep_result(void *ctx, const struct rp_queue_result *result)
 {
@@ -475,7 +474,9 @@ static void filter_scan(void)
 
 static void stat_scan(void)
 {
-	submit_and_wait(RP_QUEUE_STAT, NULL, 0, long_key('b'));
+	const struct rp_queue_stat stat = {.filter_bytes = (uint32_t)strlen(long_key('b'))};
+
+	submit_and_wait(RP_QUEUE_STAT, &stat, sizeof(stat), long_key('b'));
 	RP_ASSERT(last_stat.depth == count && last_stat.undelivered == 0);
 }
 
@@ -501,7 +502,7 @@ static void jobs_start(void)
 
 static void cancel_scan(void)
 {
-	struct rp_queue_job_ref ref = {.key_bytes = 1};
+	struct rp_queue_cancel ref = {.job.key_bytes = 1};
 
 	submit_and_wait(RP_QUEUE_CANCEL, &ref, sizeof(ref), "k");
 	RP_ASSERT(last.count == count && info().depth == 0);

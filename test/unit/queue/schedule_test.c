@@ -374,6 +374,7 @@ static void finish(struct message *m, enum rp_queue_command how)
 {
 	uint16_t uuid = consumers[m->holder].uuid;
 	struct rp_queue_message_ref ref = {{(uint8_t)uuid, (uint8_t)(uuid >> 8)}, m->id};
+	uint32_t delay_ms = 0;
 
 	/* The model knows no ejection, so no worker rejects enough jobs to count as failing. */
 	if (m->job && how != RP_QUEUE_ACK) {
@@ -384,16 +385,16 @@ static void finish(struct message *m, enum rp_queue_command how)
 	/* The retry of a job counts as a reject. The model does not delay a rejected message. */
 	if (how == RP_QUEUE_REJECT || (how == RP_QUEUE_RETRY && m->job))
 		m->rejectors |= 1u << m->holder;
-	else if (how == RP_QUEUE_RETRY && !m->rejectors && (ref.delay_ms = below(2) * below(200)))
-		m->ready_ns = c->now_ns + ref.delay_ms * MS;
+	else if (how == RP_QUEUE_RETRY && !m->rejectors && (delay_ms = below(2) * below(200)))
+		m->ready_ns = c->now_ns + delay_ms * MS;
 	consumers[m->holder].unacked--;
 	m->holder = 0;
 	m->gone = how == RP_QUEUE_ACK || (m->rejectors && !has_consumer(m));
 	if (how == RP_QUEUE_ACK)
 		cluster_ack(c, 0, "q", uuid, m->id, 1, expect_ok, NULL);
 	else
-		cluster_submit(c, 0, "q", how, (struct rp_span){(uint8_t *)&ref, sizeof(ref)},
-			text(""), expect_ok, NULL);
+		cluster_submit(c, 0, "q", how, message_command(how, ref, delay_ms), text(""),
+			expect_ok, NULL);
 }
 
 static void finish_any(void)

@@ -109,7 +109,7 @@ static void report_busy(void *job)
 static void cancel(void *ctx)
 {
 	struct job *job = ctx;
-	const struct rp_queue_job_ref ref = {.job_id = (uint64_t)(job - jobs) + 1, .key_bytes = 1};
+	const struct rp_queue_cancel ref = {{(uint64_t)(job - jobs) + 1, .key_bytes = 1}};
 
 	cluster_submit(c, 0, "q", RP_QUEUE_CANCEL,
 		(struct rp_span){(const uint8_t *)&ref, sizeof(ref)}, text("k"), expect_ok, NULL);

@@ -148,7 +148,7 @@ static void submit_jobs(unsigned count)
 
 static void cancel(const char *key)
 {
-	const struct rp_queue_job_ref ref = {.key_bytes = 1};
+	const struct rp_queue_cancel ref = {.job.key_bytes = 1};
 
 	assert_int_equal(
 		execute(DISPATCHER, "q", RP_QUEUE_CANCEL, BYTES_OF(ref), text(key)), RP_Q_OK);
@@ -156,10 +156,10 @@ static void cancel(const char *key)
 
 static enum rp_qstatus give_back(struct event delivery)
 {
-	const struct rp_queue_message_ref ref = {{WORKER}, delivery.id, .flags = RP_QUEUE_UNSEEN};
-	const struct rp_queue_unseen unseen = {delivery.number};
+	const struct rp_queue_undeliver ref = {
+		{{WORKER}, delivery.id}, delivery.number, .has_event = true};
 
-	return execute(WORKER_NODE, "q", RP_QUEUE_RETRY, BYTES_OF(ref), BYTES_OF(unseen));
+	return execute(WORKER_NODE, "q", RP_QUEUE_UNDELIVER, BYTES_OF(ref), text(""));
 }
 
 /* Sends the only chunk of the job with the id `job`. An error has a code. */
@@ -407,12 +407,12 @@ static void a_job_that_was_on_its_way_to_a_lost_worker_is_no_attempt(void **stat
 
 static void a_rejected_job_waits_for_a_worker_that_is_not_ready(void **state)
 {
-	struct rp_queue_message_ref ref = {{OTHER}};
+	struct rp_queue_reject ref = {{{OTHER}}};
 
 	subscribe(WORKER, 0, ";exact_slots;prefetch=0");
 	subscribe(OTHER, 0, "");
 	submit_jobs(1);
-	ref.id = last_event(&clients[OTHER])->id;
+	ref.message.id = last_event(&clients[OTHER])->id;
 	assert_int_equal(
 		execute(WORKER_NODE, "q", RP_QUEUE_REJECT, BYTES_OF(ref), text("")), RP_Q_OK);
 	cluster_run(c, SEC);
@@ -421,7 +421,7 @@ static void a_rejected_job_waits_for_a_worker_that_is_not_ready(void **state)
 	assert_int_equal(last_event(worker)->attempt, 2);
 
 	/* With the last worker's rejection, the requester gets its answer at once. */
-	ref.consumer[0] = WORKER;
+	ref.message.consumer[0] = WORKER;
 	assert_int_equal(
 		execute(WORKER_NODE, "q", RP_QUEUE_REJECT, BYTES_OF(ref), text("")), RP_Q_OK);
 	assert_int_equal(clients[REQUESTER].count, 1);
@@ -458,13 +458,13 @@ static void a_fault_reaches_the_dispatcher_of_the_job(void **state)
 static void an_ack_and_a_retry_can_be_marked_as_faults(void **state)
 {
 	const struct rp_queue_ack ack = {{WORKER}, RP_QUEUE_FAULT};
-	struct rp_queue_message_ref ref = {{WORKER}, .flags = RP_QUEUE_FAULT};
+	struct rp_queue_retry ref = {{{WORKER}, .flags = RP_QUEUE_FAULT}};
 	struct rp_queue_range range = {.count = 1};
 
 	subscribe(WORKER, 0, "");
 	put(2);
 	range.first_id = worker->events[0].id;
-	ref.id = worker->events[1].id;
+	ref.message.id = worker->events[1].id;
 	assert_int_equal(
 		execute(WORKER_NODE, "q", RP_QUEUE_ACK, BYTES_OF(ack), BYTES_OF(range)), RP_Q_OK);
 	assert_int_equal(

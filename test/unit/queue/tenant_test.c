@@ -184,8 +184,8 @@ static void test_consumers_empty_a_quota_that_a_drain_has_overfilled(void **stat
 /* Opens the reply stream of the job `id`, and returns the status. */
 static enum rp_qstatus open_job(const char *reply_queue, uint64_t id)
 {
-	const struct rp_queue_job_ref ref = {
-		.job_id = id, .ttl_us = 1000 * SEC / RP_NS_PER_US, .key_bytes = RP_INBOX_KEY_BYTES};
+	const struct rp_queue_job_open ref = {
+		{id, RP_INBOX_KEY_BYTES}, .ttl_us = 1000 * SEC / RP_NS_PER_US};
 	uint8_t rest[RP_INBOX_KEY_BYTES + 1] = {[RP_INBOX_KEY_BYTES] = 'q'};
 
 	rp_inbox_key_write(rest, id);

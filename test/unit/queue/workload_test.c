@@ -337,7 +337,7 @@ static uint64_t deliver_large(const char *queue)
 
 static void get(const char *queue, uint64_t id)
 {
-	const struct rp_queue_message_ref ref = {.id = id, .flags = RP_QUEUE_ANY_CONSUMER};
+	const struct rp_queue_get ref = {{.id = id, .flags = RP_QUEUE_ANY_CONSUMER}};
 
 	submit(queue, RP_QUEUE_GET, (struct rp_span){(const uint8_t *)&ref, sizeof(ref)},
 		(struct rp_span){0});

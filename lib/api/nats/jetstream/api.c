@@ -226,7 +226,9 @@ static bool check_room(struct nats_call *call, int err_code)
 /* The items of an entry in nats_call.uncounted. */
 enum uncounted_item {
 	UNCOUNTED_QUEUE,
-	UNCOUNTED_SELECTION, /* The body of RP_QUEUE_STAT. */
+	UNCOUNTED_SELECTION, /* The filter, and then the name of the consumer group. */
+	UNCOUNTED_FILTER_BYTES,
+	UNCOUNTED_IS_REPLICATED,
 	UNCOUNTED_INFO,
 	UNCOUNTED_MAY_START, /* True for a replicated stream, until start_queue() has been tried. */
 };
@@ -244,11 +246,11 @@ static void count_later(struct nats_call *call, const char *queue, const char *f
 	const char *group, const json_t *stream_config, json_t *info)
 {
 	bool replicated = is_replicated(stream_config);
-	json_t *selection =
-		json_sprintf("%s;%s%s", filter, group, replicated ? RP_QUEUE_STAT_COPIES : "");
+	json_t *selection = json_sprintf("%s%s", filter, group);
 
 	json_array_append_new(
-		call->uncounted, json_pack("[s,o,O,b]", queue, selection, info, replicated));
+		call->uncounted, json_pack("[s,o,i,b,O,b]", queue, selection, (int)strlen(filter),
+					 replicated, info, replicated));
 }
 
 /* Returns a new object with a stream's info, whose counts are filled in later. */
@@ -298,7 +300,7 @@ static json_t *describe_consumer(
 }
 
 /* Returns the sequence number of the newest message that a queue has ever had, or 0. */
-static uint64_t last_sequence(const struct rp_queue_stat *stat)
+static uint64_t last_sequence(const struct rp_queue_counts *stat)
 {
 	uint64_t next = rp_route_idx_sequence(stat->next_id);
 
@@ -306,7 +308,7 @@ static uint64_t last_sequence(const struct rp_queue_stat *stat)
 }
 
 /* Returns the sequence number of the oldest message. An empty queue reports the next one, or 0. */
-static uint64_t first_sequence(const struct rp_queue_stat *stat)
+static uint64_t first_sequence(const struct rp_queue_counts *stat)
 {
 	uint64_t last = last_sequence(stat);
 
@@ -317,7 +319,7 @@ static uint64_t first_sequence(const struct rp_queue_stat *stat)
 
 /* Writes a queue's statistics into the member `state` of a stream's info. */
 static void fill_stream_state(
-	const struct rp_nats *nats, json_t *state, const struct rp_queue_stat *stat)
+	const struct rp_nats *nats, json_t *state, const struct rp_queue_counts *stat)
 {
 	json_t *first_time = stat->first_id ? nats_time_json(nats, stat->first_age_ns)
 					    : json_string(TIME_UNKNOWN);
@@ -336,7 +338,7 @@ static json_t *place_json(uint64_t sequence)
 	return json_pack("{s:i,s:I}", "consumer_seq", 0, "stream_seq", (json_int_t)sequence);
 }
 
-static void fill_consumer_counts(json_t *info, const struct rp_queue_stat *stat)
+static void fill_consumer_counts(json_t *info, const struct rp_queue_counts *stat)
 {
 	uint64_t first = first_sequence(stat);
 	uint64_t last = last_sequence(stat);
@@ -349,7 +351,8 @@ static void fill_consumer_counts(json_t *info, const struct rp_queue_stat *stat)
 }
 
 /* Completes the description of a stream, which has the member `state`, or of a consumer. */
-static void fill_counts(const struct rp_nats *nats, json_t *info, const struct rp_queue_stat *stat)
+static void fill_counts(
+	const struct rp_nats *nats, json_t *info, const struct rp_queue_counts *stat)
 {
 	json_t *state = json_object_get(info, "state");
 
@@ -1230,6 +1233,17 @@ static void submit(struct nats_call *call, enum rp_queue_command type, const cha
 				});
 }
 
+static void submit_stat(struct nats_call *call, const json_t *part)
+{
+	const json_t *filter_bytes = json_array_get(part, UNCOUNTED_FILTER_BYTES);
+	const struct rp_queue_stat stat = {
+		.filter_bytes = (uint32_t)json_integer_value(filter_bytes),
+		.wants_copies = json_is_true(json_array_get(part, UNCOUNTED_IS_REPLICATED))};
+
+	submit(call, RP_QUEUE_STAT, json_string_value(json_array_get(part, UNCOUNTED_QUEUE)),
+		SPAN_OF(stat), json_string_value(json_array_get(part, UNCOUNTED_SELECTION)));
+}
+
 /* Returns the part of the response that is counted next, or NULL. */
 static json_t *last_uncounted(const struct nats_call *call)
 {
@@ -1277,10 +1291,7 @@ static void advance(struct nats_call *call)
 		submit(call, RP_QUEUE_PURGE, call->stream, SPAN_OF(call->range),
 			nats_string(call->request, "filter"));
 	} else if (part && call->conn->state != CONN_CLOSED) {
-		submit(call, RP_QUEUE_STAT,
-			json_string_value(json_array_get(part, UNCOUNTED_QUEUE)),
-			(struct rp_span){0},
-			json_string_value(json_array_get(part, UNCOUNTED_SELECTION)));
+		submit_stat(call, part);
 	} else if (has_steps_left(call) && call->conn->state != CONN_CLOSED) {
 		/* The counts of many lists can arrive together, and results have no budget. */
 		nats_timer_set(call->nats, &call->step, NEXT_ITERATION_NS);
@@ -1324,9 +1335,9 @@ static void on_counted(struct nats_call *call, const struct rp_queue_result *res
 	json_t *part = last_uncounted(call);
 	json_t *info = json_array_get(part, UNCOUNTED_INFO);
 	bool may_start = json_is_true(json_array_get(part, UNCOUNTED_MAY_START));
-	bool exists = result->data.length >= sizeof(struct rp_queue_stat);
+	bool exists = result->data.length >= sizeof(struct rp_queue_counts);
 	bool has_copies = nats->settings.replicas_max > 0;
-	struct rp_queue_stat stat = {0};
+	struct rp_queue_counts stat = {0};
 	struct rp_span copies = {0};
 
 	/* The part stays on the list, and is counted again once the queue exists. */

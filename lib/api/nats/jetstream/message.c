@@ -15,7 +15,6 @@
 #include <api/nats/jetstream/message_priv.h>
 #include <base/util/alloc.h>
 #include <base/util/base64.h>
-#include <queue/slice.h>
 
 #define REQUEST_BYTES_MAX 1024
 /* How often a search starts again because a consumer has acked the message that was found. */
@@ -300,9 +299,10 @@ static nats_done_fn on_read;
 
 static void read_slice(struct rp_nats_conn *conn, struct rp_span queue, const struct lookup *lookup)
 {
-	struct rp_queue_message_ref ref = {
-		.id = lookup->search.found_id, .flags = RP_QUEUE_ANY_STATE};
-	struct rp_queue_slice slice = {.offset = lookup->read_bytes, .bytes = SLICE_BYTES};
+	const struct rp_queue_get get = {.message.id = lookup->search.found_id,
+		.slice_offset = lookup->read_bytes,
+		.slice_bytes = SLICE_BYTES,
+		.in_any_state = true};
 	/* Most messages are small, so the first slice pays nothing in advance. */
 	uint32_t cost = lookup->read_bytes > 0 ? SLICE_BYTES : 0;
 
@@ -310,8 +310,7 @@ static void read_slice(struct rp_nats_conn *conn, struct rp_span queue, const st
 				  .type = RP_QUEUE_GET,
 				  .queue = queue,
 				  .hash = rp_queue_hash(queue.data, queue.length),
-				  .head = SPAN_OF(ref),
-				  .rest = SPAN_OF(slice),
+				  .head = SPAN_OF(get),
 				  .done = on_read,
 				  .result_cost = cost,
 				  .data = {(const uint8_t *)lookup, sizeof(*lookup)},

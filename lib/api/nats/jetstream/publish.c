@@ -462,14 +462,23 @@ static bool admit_message(struct rp_nats_conn *conn, const struct nats_message *
 	return true;
 }
 
-/* Starts the body of RP_QUEUE_PUBLISH_ONCE, which then continues as that of RP_QUEUE_PUBLISH. */
-static void append_once(struct nats_batch *b, struct rp_span id)
+/* Starts the body of RP_QUEUE_PUBLISH, or of RP_QUEUE_PUBLISH_ONCE for a message with an id. */
+static void start_body(struct nats_batch *b, struct rp_span id)
 {
-	struct rp_queue_once *once =
-		nats_bytebuf_append(/* conn= */ NULL, &b->body, sizeof(*once) + id.length);
+	const uint8_t flags = RP_QUEUE_PUBLISH_WANT_IDS | RP_QUEUE_PUBLISH_STREAM;
 
-	*once = (struct rp_queue_once){b->definition->window_ms, (uint8_t)id.length};
-	rp_span_write((uint8_t *)(once + 1), id);
+	if (id.length > 0) {
+		const struct rp_queue_publish_once once = {
+			b->definition->window_ms, (uint8_t)id.length, flags};
+
+		nats_bytebuf_write(/* conn= */ NULL, &b->body, SPAN_OF(once));
+		nats_bytebuf_write(/* conn= */ NULL, &b->body, id);
+	} else {
+		/* publishes_flush() sets the count when the batch is complete. */
+		const struct rp_queue_publish publish = {.flags = flags};
+
+		nats_bytebuf_write(/* conn= */ NULL, &b->body, SPAN_OF(publish));
+	}
 }
 
 /* Adds a message without its payload to a batch. `fields` is valid if the message has headers. */
@@ -480,14 +489,6 @@ static void append_message(
 	struct rp_message_header *header;
 	uint8_t *p;
 
-	if (b->count == 0) {
-		struct rp_queue_publish *start =
-			nats_bytebuf_append(/* conn= */ NULL, &b->body, sizeof(*start));
-
-		/* publishes_flush() replaces the count when the batch is complete. */
-		*start = (struct rp_queue_publish){
-			/* count= */ 1, RP_QUEUE_PUBLISH_WANT_IDS | RP_QUEUE_PUBLISH_STREAM};
-	}
 	b->count++;
 	header = nats_bytebuf_append(
 		/* conn= */ NULL, &b->body, sizeof(*header) + m->subject.length + fields_bytes);
@@ -541,8 +542,8 @@ bool nats_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 	/*
 	 * With Nats-Msg-Id, the queue drops the message if it has seen that id within the window.
 	 */
-	if (has_id)
-		append_once(b, headers.id);
+	if (b->count == 0)
+		start_body(b, headers.id);
 	append_message(b, m, &headers.fields);
 	/*
 	 * The payload then follows as the rest of the command, or is copied if the batch stays
@@ -733,21 +734,27 @@ static bool settle(struct rp_nats_conn *conn, uint64_t id, const struct nats_mes
 	 */
 	struct rp_queue_message_ref ref = {
 		.id = id, .flags = RP_QUEUE_ANY_CONSUMER | RP_QUEUE_ANY_EPOCH | RP_QUEUE_LATE};
-	struct rp_span argument = m->payload, reason = {0};
+	struct rp_queue_retry retry = {ref};
+	struct rp_queue_discard discard = {ref};
+	struct rp_queue_extend extend = {ref};
+	struct rp_span argument = m->payload, head, reason = {0};
 	struct nats_batch *b = &conn->nats->jetstream.acks;
 	enum rp_queue_command type;
 
 	if (nats_skip(&argument, SPAN("-NAK"))) {
 		type = RP_QUEUE_RETRY;
-		ref.delay_ms = nak_delay_ms(argument);
+		head = SPAN_OF(retry);
+		retry.delay_ms = nak_delay_ms(argument);
 	} else if (nats_skip(&argument, SPAN("+TERM"))) {
 		type = RP_QUEUE_DISCARD;
+		head = SPAN_OF(discard);
 		reason = trim(argument);
 		reason.length = RP_MIN(reason.length, TERM_REASON_BYTES_MAX);
 	} else if (rp_span_equal(argument, SPAN("+WPI"))) {
 		type = RP_QUEUE_EXTEND;
+		head = SPAN_OF(extend);
 		/* A new dispatcher knows the consumer's settings only after a pull request. */
-		ref.delay_ms = b->definition->settings.ack_timeout_ms;
+		extend.ack_timeout_ms = b->definition->settings.ack_timeout_ms;
 	} else {
 		return false;
 	}
@@ -757,7 +764,7 @@ static bool settle(struct rp_nats_conn *conn, uint64_t id, const struct nats_mes
 	}
 	/* The command follows the earlier acks, and then uses their empty batch. */
 	acks_flush(conn);
-	nats_bytebuf_write(/* conn= */ NULL, &b->body, SPAN_OF(ref));
+	nats_bytebuf_write(/* conn= */ NULL, &b->body, head);
 	batch_add_reply(conn, b, m->reply);
 	batch_submit(conn, b, type, reason, on_acked);
 	return true;

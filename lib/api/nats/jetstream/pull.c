@@ -1152,14 +1152,14 @@ static void on_returned(const struct nats_request *r, const struct rp_queue_resu
 /* Returns a message to the queue, without counting its delivery. */
 static void give_back(struct nats_puller *puller, uint64_t id)
 {
-	struct rp_queue_message_ref ref = {.id = id, .flags = RP_QUEUE_UNSEEN};
+	struct rp_queue_undeliver head = {.message.id = id};
 
-	memcpy(ref.consumer, puller->subscriber.uuid, RP_UUID_BYTES);
+	memcpy(head.message.consumer, puller->subscriber.uuid, RP_UUID_BYTES);
 	nats_submit(puller->conn, &(struct nats_command){
-					  .type = RP_QUEUE_RETRY,
+					  .type = RP_QUEUE_UNDELIVER,
 					  .queue = puller->subscriber.name,
 					  .hash = puller->subscriber.hash,
-					  .head = SPAN_OF(ref),
+					  .head = SPAN_OF(head),
 					  .done = on_returned,
 				  });
 }

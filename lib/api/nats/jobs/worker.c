@@ -467,15 +467,15 @@ static int submit_ack(struct rp_service *service, struct rp_operation *op, struc
 	return rp_service_submit(service, op, &request, SPAN_OF(ack), SPAN_OF(range));
 }
 
-/* Submits RP_QUEUE_RETRY or RP_QUEUE_REJECT. Returns 0 or -EAGAIN. */
-static int submit_requeue(struct rp_service *service, struct rp_operation *op,
-	enum rp_queue_command type, struct rp_span queue, const struct rp_queue_message_ref *ref,
-	struct rp_span reason)
+/* Rejects a message. Returns 0 or -EAGAIN. */
+static int submit_reject(struct rp_service *service, struct rp_operation *op, struct rp_span queue,
+	const struct rp_queue_message_ref *ref, struct rp_span reason)
 {
-	struct rp_queue_request request = queue_request(type, queue);
+	struct rp_queue_request request = queue_request(RP_QUEUE_REJECT, queue);
+	const struct rp_queue_reject reject = {.message = *ref};
 
 	reason.length = RP_MIN(reason.length, RP_QUEUE_REASON_BYTES_MAX);
-	return rp_service_submit(service, op, &request, SPAN_OF(*ref), reason);
+	return rp_service_submit(service, op, &request, SPAN_OF(reject), reason);
 }
 
 /* Ends a command that the service cannot take now, so that the command is sent again. */
@@ -612,20 +612,20 @@ static struct rp_span basic_headers(
  * Returns a message that a basic worker has not got to its queue, without counting the delivery.
  * The caller is a callback of the service, so the command is deferred.
  *
- * @param unseen Nothing, or a struct rp_queue_unseen.
+ * @param event The delivery to undo, or 0 for any.
  */
-static void give_back(struct worker *w, uint64_t id, struct rp_span unseen)
+static void give_back(struct worker *w, uint64_t id, uint64_t event)
 {
-	struct rp_queue_message_ref ref = {.id = id, .flags = RP_QUEUE_UNSEEN};
+	struct rp_queue_undeliver head = {
+		.message.id = id, .event = event, .has_event = event != 0};
 	struct rp_nats *nats = w->session.conn->nats;
 	bool was_in_callback = nats_callback_begin(nats);
 
-	memcpy(ref.consumer, w->subscriber.uuid, RP_UUID_BYTES);
-	nats_submit(w->session.conn, &(struct nats_command){.type = RP_QUEUE_RETRY,
+	memcpy(head.message.consumer, w->subscriber.uuid, RP_UUID_BYTES);
+	nats_submit(w->session.conn, &(struct nats_command){.type = RP_QUEUE_UNDELIVER,
 					     .queue = w->subscriber.name,
 					     .hash = w->subscriber.hash,
-					     .head = SPAN_OF(ref),
-					     .rest = unseen});
+					     .head = SPAN_OF(head)});
 	nats_callback_end(nats, was_in_callback);
 }
 
@@ -762,7 +762,7 @@ static uint32_t on_deliver(
 		if (w->unsubscribed) {
 			/* A remembered job would keep the worker and a drain waiting. */
 			w->subscriber.holds_jobs = false;
-			give_back(w, d->first_id + i, SPAN(""));
+			give_back(w, d->first_id + i, /* event= */ 0);
 		} else {
 			deliver(w, d, i, &m);
 		}
@@ -775,15 +775,14 @@ static uint32_t on_deliver(
 /* Returns the task of a roll call if its delivery to a basic worker was lost in a failover. */
 static void answer_roll_call(struct worker *w, uint64_t event, struct rp_span key)
 {
-	/* No delivery has this event, so the command cannot undo a later one. */
-	const struct rp_queue_unseen unseen = {.event = event};
 	uint64_t id;
 
 	memcpy(&id, key.data, sizeof(id));
 	if (w->running.may_lack_tasks || running_find_assigned(&w->running, id))
 		return;
+	/* No delivery has this event, so the command cannot undo a later one. */
 	if (!question_find(w, id))
-		give_back(w, id, SPAN_OF(unseen));
+		give_back(w, id, event);
 }
 
 /* Answers a revocation with a report, in the place of a basic worker, which cannot be told. */
@@ -901,7 +900,7 @@ static void check_oldest_task(struct worker *w)
 {
 	struct rp_queue_request request = queue_request(RP_QUEUE_GET, w->subscriber.name);
 	struct rp_service *service = w->session.conn->nats->config.service;
-	struct rp_queue_message_ref ref = {.flags = RP_QUEUE_WITHOUT_VALUE};
+	struct rp_queue_get get = {.omits_value = true};
 	const struct running_task *t = running_oldest(&w->running);
 	struct command *c;
 	int rc;
@@ -912,11 +911,11 @@ static void check_oldest_task(struct worker *w)
 	/* The previous question may still be open. */
 	if (!rp_list_empty(&w->commands))
 		return;
-	ref.id = t->by_id.key;
-	memcpy(ref.consumer, w->subscriber.uuid, RP_UUID_BYTES);
-	c = command_new(w, ref.id, COUNT_END, 0);
+	get.message.id = t->by_id.key;
+	memcpy(get.message.consumer, w->subscriber.uuid, RP_UUID_BYTES);
+	c = command_new(w, get.message.id, COUNT_END, 0);
 	c->op.done = on_task_checked;
-	rc = rp_service_submit(service, &c->op, &request, SPAN_OF(ref), SPAN(""));
+	rc = rp_service_submit(service, &c->op, &request, SPAN_OF(get), SPAN(""));
 	if (rc != 0)
 		refuse_for_now(c);
 }
@@ -1448,8 +1447,7 @@ static void execute_settle(
 	if (type == RP_QUEUE_ACK)
 		rc = submit_ack(nats->config.service, &c->op, w->subscriber.name, &ref);
 	else
-		rc = submit_requeue(
-			nats->config.service, &c->op, type, w->subscriber.name, &ref, reason);
+		rc = submit_reject(nats->config.service, &c->op, w->subscriber.name, &ref, reason);
 	if (rc != 0)
 		refuse_for_now(c);
 }
@@ -1544,24 +1542,23 @@ static void execute_progress(struct worker *w, uint64_t id)
 /* Executes "return.ID.EVENT". Returns 0, or -EINVAL for a malformed command. */
 static int execute_return(struct worker *w, uint64_t id, struct rp_span arguments)
 {
-	struct rp_queue_message_ref ref = {.id = id, .flags = RP_QUEUE_UNSEEN};
+	struct rp_queue_request request = queue_request(RP_QUEUE_UNDELIVER, w->subscriber.name);
+	struct rp_queue_undeliver head = {.message.id = id, .has_event = true};
 	struct rp_nats *nats = w->session.conn->nats;
-	struct rp_queue_unseen unseen;
 	struct command *c;
 	uint64_t event;
 	int rc;
 
 	if (!job_take_number(&arguments, &event))
 		return -EINVAL;
-	unseen.event = event;
+	head.event = event;
 	job_chunks_flush(nats);
-	memcpy(ref.consumer, w->subscriber.uuid, RP_UUID_BYTES);
+	memcpy(head.message.consumer, w->subscriber.uuid, RP_UUID_BYTES);
 	/* If the command is a late repetition, the service looks the reply address up again. */
 	rp_subscriber_release(&w->subscriber, id, 1);
 	c = command_new(w, id, COUNT_END, 0);
 	c->op.done = on_returned;
-	rc = submit_requeue(nats->config.service, &c->op, RP_QUEUE_RETRY, w->subscriber.name, &ref,
-		SPAN_OF(unseen));
+	rc = rp_service_submit(nats->config.service, &c->op, &request, SPAN_OF(head), SPAN(""));
 	if (rc != 0)
 		refuse_for_now(c);
 	return 0;

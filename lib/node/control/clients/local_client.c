@@ -552,13 +552,13 @@ static void host_acks(void *consumer, const uint64_t *message_ids, unsigned coun
 static void host_reject(void *consumer, uint64_t message_id, const char *reason)
 {
 	struct local_consumer *k = consumer;
-	struct rp_queue_message_ref ref = {.id = message_id, .flags = RP_QUEUE_MAY_PARK};
+	struct rp_queue_reject head = {.message.id = message_id, .may_park = true};
 	size_t length = strnlen(reason, RP_QUEUE_REASON_BYTES_MAX);
 	struct client_call *x = command_new(
-		k->owner, RP_QUEUE_REJECT, k->subscriber.name, sizeof(ref) + length, NULL, NULL);
+		k->owner, RP_QUEUE_REJECT, k->subscriber.name, sizeof(head) + length, NULL, NULL);
 
-	memcpy(ref.consumer, control_sink_uuid, RP_UUID_BYTES);
-	memcpy(mempcpy(x->bytes, &ref, sizeof(ref)), reason, length);
+	memcpy(head.message.consumer, control_sink_uuid, RP_UUID_BYTES);
+	memcpy(mempcpy(x->bytes, &head, sizeof(head)), reason, length);
 	op_start(x);
 }
 

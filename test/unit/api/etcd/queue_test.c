@@ -184,9 +184,9 @@ static void test_retry(void **state)
 		rig_put(r, CONSUMER "/1/t1", rows[i].value);
 		assert_int_equal(r->code, RP_GRPC_OK);
 		assert_int_equal(r->node.last_op.type, RP_QUEUE_RETRY);
-		assert_int_equal(((struct rp_queue_message_ref *)r->node.last_body)->delay_ms,
-			rows[i].delay_ms);
-		assert_int_equal(r->node.last_op.body_bytes - sizeof(struct rp_queue_message_ref),
+		assert_int_equal(
+			((struct rp_queue_retry *)r->node.last_body)->delay_ms, rows[i].delay_ms);
+		assert_int_equal(r->node.last_op.body_bytes - sizeof(struct rp_queue_retry),
 			rows[i].reason_length);
 	}
 	rig_put(r, CONSUMER "/1/t1", "retry:99999999999999999999999");

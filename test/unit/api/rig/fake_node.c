@@ -265,7 +265,8 @@ static void queue_take(struct fake_node *n, const struct rp_queue_request *r,
 	struct fake_message *m = message_find(n, r->name, ref->id);
 
 	a->status = queue_find(m, ref->consumer, ref->flags, &a->data);
-	if (a->status == RP_Q_OK && (r->type == RP_QUEUE_REJECT || r->type == RP_QUEUE_RETRY)) {
+	if (a->status == RP_Q_OK && (r->type == RP_QUEUE_REJECT || r->type == RP_QUEUE_RETRY ||
+					    r->type == RP_QUEUE_UNDELIVER)) {
 		struct fake_consumer *c = consumer_find(n, m->name, m->uuid);
 
 		if (c)
@@ -275,7 +276,7 @@ static void queue_take(struct fake_node *n, const struct rp_queue_request *r,
 }
 
 static uint32_t queue_cancel(
-	struct fake_node *n, struct rp_span name, const struct rp_queue_job_ref *ref)
+	struct fake_node *n, struct rp_span name, const struct rp_queue_cancel *ref)
 {
 	struct rp_list *l, *t;
 	uint32_t count = 0;
@@ -285,7 +286,7 @@ static uint32_t queue_cancel(
 		struct rp_span key = rp_message_read(m->bytes).key;
 		struct fake_consumer *c;
 
-		if (!name_is(m->name, name) || key.length != ref->key_bytes ||
+		if (!name_is(m->name, name) || key.length != ref->job.key_bytes ||
 			memcmp(key.data, ref + 1, key.length) != 0)
 			continue;
 		c = m->sent ? consumer_find(n, m->name, m->uuid) : NULL;

@@ -90,9 +90,8 @@ struct fake_node {
 	int64_t asked_lease;
 	uint32_t asked, asked_renew;
 	struct rp_queue_request last_op;
-	uint8_t last_body[sizeof(
-		struct rp_queue_message_ref)]; /* The start of that command's body. */
-	struct rp_api_caller last_caller;      /* the caller in the latest access check */
+	uint8_t last_body[sizeof(struct rp_queue_retry)]; /* The start of that command's body. */
+	struct rp_api_caller last_caller; /* the caller in the latest access check */
 	uint32_t ops, closes, records;
 	enum rp_queue_close last_close;
 	int64_t last_written; /* The latest event that was reported as written. */

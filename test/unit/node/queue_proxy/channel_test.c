@@ -313,7 +313,7 @@ static void submit_job(struct outcome *o)
 
 static void test_job_opens_its_reply_stream_first(void **state)
 {
-	const struct rp_queue_job_ref *ref;
+	const struct rp_queue_job_open *ref;
 	struct outcome o;
 
 	submit_job(&o);
@@ -322,7 +322,7 @@ static void test_job_opens_its_reply_stream_first(void **state)
 	assert_string_equal((const char *)(ref + 1), "keyq");
 	respond_and_flush(RP_Q_OK);
 	assert_int_equal(published(last_posted()).flags, RP_MESSAGE_JOB);
-	assert_memory_equal(published(last_posted()).fields.data, &ref->job_id, sizeof(uint64_t));
+	assert_memory_equal(published(last_posted()).fields.data, &ref->job.id, sizeof(uint64_t));
 	assert_int_equal(o.calls, 0);
 	respond_and_flush(RP_Q_OK);
 	assert_int_equal(o.calls, 1);
