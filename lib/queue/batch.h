@@ -21,8 +21,6 @@
 #include <base/util/units.h>
 #include <model/job_output.h>
 
-#define RP_PACKED __attribute__((packed))
-
 /** The message is a job, and has the fields of a job. */
 #define RP_MESSAGE_JOB 0x01
 /** If the message is a response chunk, the chunk ends its job. */

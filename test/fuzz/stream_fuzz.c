@@ -43,7 +43,7 @@ static int link_send(void *ctx, uint64_t node, uint32_t hash, struct rte_mbuf *f
 
 	if (n->refuse)
 		return -EAGAIN;
-	if (hash == 0)
+	if (hash == 0 && !rp_frame_has_payload(*rte_pktmbuf_mtod(frame, uint8_t *)))
 		rp_mbuf_copy_out(frame, RP_FRAME_HEADER_BYTES, &n->id, sizeof(n->id));
 	rte_pktmbuf_free(frame);
 	return 0;
@@ -116,8 +116,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 		length = (uint32_t)RP_MIN((size_t)length, rp_reader_left(&r));
 		memcpy(frame, rp_read_bytes(&r, length), length);
 		if (options & REPAIR) {
+			size_t to_at = rp_frame_has_payload(frame[0])
+					       ? offsetof(struct rp_frame_data, to)
+					       : offsetof(struct rp_frame_open, to);
+
 			memcpy(frame + 8, &(uint32_t){length - RP_FRAME_HEADER_BYTES}, 4);
-			memcpy(frame + RP_FRAME_HEADER_BYTES + 4, &n.id, sizeof(n.id));
+			memcpy(frame + RP_FRAME_HEADER_BYTES + to_at, &n.id, sizeof(n.id));
 		}
 		if ((options & LARGE) && frame[0] == RP_FRAME_DATA)
 			frame[0] = RP_FRAME_LARGE;

@@ -95,25 +95,25 @@ static void show_handshake(struct node *from, struct rp_reader *r)
 		field(r, 8, "acceptor");
 		field(r, 8, "boot id of the dialer");
 		field(r, 8, "epoch of the bundle");
-		line(r, 32, "nonce of the dialer, with its flags");
+		line(r, 32, "nonce of the dialer");
 		field(r, 1, "k");
 		field(r, 1, "link");
 		field(r, 1, "mode");
-		line(r, 1, "reserved");
+		field(r, 1, "wants the checksum");
 	} else if (dials) {
 		show_message(r, "Finish");
 		line(r, 32, "MAC of the dialer");
 		from->hears = true;
 	} else if (step == 0) {
 		show_message(r, "Challenge");
+		line(r, 32, "MAC of the acceptor");
 		field(r, 8, "acceptor");
 		field(r, 8, "boot id of the acceptor");
-		line(r, 32, "nonce of the acceptor, with its flags");
-		line(r, 32, "MAC of the acceptor");
+		line(r, 32, "nonce of the acceptor");
+		field(r, 1, "wants the checksum");
 	} else {
 		show_message(r, "Verdict");
 		field(r, 1, "refusal (0: accepted)");
-		line(r, 3, "reserved");
 		from->hears = true;
 	}
 }
@@ -121,11 +121,11 @@ static void show_handshake(struct node *from, struct rp_reader *r)
 static const char *type_name(uint8_t type)
 {
 	switch (type) {
-#define X(name, number) \
-	case number:    \
+#define LINK_FRAME(name, number, ...) \
+	case number:                  \
 		return #name;
-		RP_FRAME_TYPES(X)
-#undef X
+#include <cluster/link/frames.def>
+#undef LINK_FRAME
 	default:
 		return "?";
 	}
@@ -200,8 +200,8 @@ static void show_frame(struct rp_reader *r)
 			"4 sender's id,4 receiver's id,1 lowest version,1 highest version,1 shards,"
 			"1 links,4 last hash,4 window");
 	else
-		fields(&body, "4 sender's id,4 receiver's id,4 sequence,4 frames processed,"
-			      "4 bytes processed");
+		fields(&body, "1 size of these fields,4 sender's id,4 receiver's id,4 sequence,"
+			      "4 frames processed,4 bytes processed");
 	while (rp_reader_left(&body) > 0)
 		show_queue_frame(&body);
 }

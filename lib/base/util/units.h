@@ -58,3 +58,6 @@ struct rp_span {
 	const uint8_t *data;
 	size_t length;
 };
+
+/** Gives a struct no padding, as on the wire and on disk. */
+#define RP_PACKED __attribute__((packed))

@@ -32,9 +32,8 @@
 #include <model/name_hash.h>
 #include <net/tcp/anchor.h>
 
-/* The size of the fields that follow the header. Every stream frame has this many. */
-#define FIELDS_BYTES 20
-#define HEAD_BYTES (RP_FRAME_HEADER_BYTES + FIELDS_BYTES)
+/* The bytes before the payload in the frames that this version sends. */
+#define HEAD_BYTES ((uint32_t)(RP_FRAME_HEADER_BYTES + sizeof(struct rp_frame_data)))
 /* A receiver without data of its own returns credit after this many bytes or frames. */
 #define CREDIT_BYTES (RP_STREAM_WINDOW_BYTES_MIN / 2)
 #define CREDIT_FRAMES (RP_STREAM_WINDOW_FRAMES / 4)
@@ -142,13 +141,6 @@ struct rp_streams {
 	struct rp_rand rand;
 	struct rp_log_limit violation_log;
 	struct rp_stream_counters counters;
-};
-
-/* The fields of OPEN and OPENED. */
-struct handshake {
-	uint32_t from, to;
-	uint8_t version_min, version_max, shards, links;
-	uint32_t last_hash, window_bytes;
 };
 
 /* ---- The memory of a peer ---- */
@@ -815,9 +807,9 @@ static bool frame_share(
 	}
 }
 
-/* Builds a frame from `head` and a payload. Returns NULL without mbufs. */
+/* Builds a frame from a header, a struct and a payload. Returns NULL without mbufs. */
 static struct rte_mbuf *frame_build(
-	struct stream *s, const uint8_t head[HEAD_BYTES], struct payload p)
+	struct stream *s, const struct rp_frame_header *h, struct rp_span fixed, struct payload p)
 {
 	struct rte_mempool *pool = s->peer->ss->config.pool;
 	struct rte_mbuf *frame = rte_pktmbuf_alloc(pool);
@@ -825,8 +817,8 @@ static struct rte_mbuf *frame_build(
 
 	if (unlikely(!frame))
 		return NULL;
-	memcpy(rte_pktmbuf_mtod(frame, uint8_t *), head, HEAD_BYTES);
-	frame->data_len = HEAD_BYTES;
+	rp_frame_write(rte_pktmbuf_mtod(frame, uint8_t *), h, fixed.data, fixed.length);
+	frame->data_len = (uint16_t)(RP_FRAME_HEADER_BYTES + fixed.length);
 	is_built = frame_copy(pool, frame, p.copied);
 	if (likely(is_built) && p.buffer)
 		is_built = frame_share(s, frame, p.buffer, p.shared);
@@ -836,19 +828,19 @@ static struct rte_mbuf *frame_build(
 	return NULL;
 }
 
-/* Passes a frame to the peer's path. `head` lacks the header. A failure schedules a retry. */
+/* Passes a frame to the peer's path. A failure schedules a retry. */
 static bool frame_send(
-	struct stream *s, enum rp_frame_type type, uint8_t head[HEAD_BYTES], struct payload p)
+	struct stream *s, enum rp_frame_type type, struct rp_span fixed, struct payload p)
 {
 	uint32_t bytes = (uint32_t)(p.copied.length + p.shared.length);
-	const struct rp_frame_header h = {(uint8_t)type, s->first_hash, FIELDS_BYTES + bytes};
+	const struct rp_frame_header h = {
+		(uint8_t)type, s->first_hash, (uint32_t)fixed.length + bytes};
 	struct rp_streams *ss = s->peer->ss;
 	bool link = s->peer->path == RP_STREAM_PATH_LINK, is_shared;
 	struct rte_mbuf *frame;
 	int rc = -ENOBUFS;
 
-	rp_frame_header_write(&h, head);
-	frame = frame_build(s, head, p);
+	frame = frame_build(s, &h, fixed, p);
 	is_shared = p.buffer && frame && frame->next && RTE_MBUF_HAS_EXTBUF(frame->next);
 	if (!frame)
 		ss->counters.no_buffers++;
@@ -878,18 +870,19 @@ static bool send_handshake(struct stream *s)
 {
 	const struct rp_streams_config *config = &s->peer->ss->config;
 	enum rp_frame_type type = s->state == STREAM_OPEN ? RP_FRAME_OPENED : RP_FRAME_OPEN;
-	uint8_t head[HEAD_BYTES];
-	struct rp_writer w = rp_writer_of(head + RP_FRAME_HEADER_BYTES, FIELDS_BYTES);
+	const struct rp_frame_open open = {
+		.from = s->id,
+		.to = s->remote_id,
+		.version_min = RP_STREAM_VERSION_MIN,
+		.version_max = RP_STREAM_VERSION_MAX,
+		.shards = (uint8_t)config->shards,
+		.links = (uint8_t)config->links,
+		.last_hash = s->last_hash,
+		.window_bytes = config->window_bytes,
+	};
+	const struct rp_span fixed = {(const uint8_t *)&open, sizeof(open)};
 
-	rp_write_le32(&w, s->id);
-	rp_write_le32(&w, s->remote_id);
-	rp_write_u8(&w, RP_STREAM_VERSION_MIN);
-	rp_write_u8(&w, RP_STREAM_VERSION_MAX);
-	rp_write_u8(&w, (uint8_t)config->shards);
-	rp_write_u8(&w, (uint8_t)config->links);
-	rp_write_le32(&w, s->last_hash);
-	rp_write_le32(&w, config->window_bytes);
-	if (!frame_send(s, type, head, (struct payload){0}))
+	if (!frame_send(s, type, fixed, (struct payload){0}))
 		return false;
 	s->handshake_due = false;
 	return true;
@@ -956,15 +949,17 @@ static uint32_t payload_bytes(struct stream *s, size_t wanted)
 static bool send_payload(struct stream *s, enum rp_frame_type type, struct payload p)
 {
 	uint32_t bytes = (uint32_t)(p.copied.length + p.shared.length);
-	uint8_t head[HEAD_BYTES];
-	struct rp_writer w = rp_writer_of(head + RP_FRAME_HEADER_BYTES, FIELDS_BYTES);
+	const struct rp_frame_data data = {
+		.fixed_bytes = sizeof(data),
+		.from = s->id,
+		.to = s->remote_id,
+		.sequence = s->sent.frames,
+		.processed_frames = s->received.frames,
+		.processed_bytes = s->received.bytes,
+	};
+	const struct rp_span fixed = {(const uint8_t *)&data, sizeof(data)};
 
-	rp_write_le32(&w, s->id);
-	rp_write_le32(&w, s->remote_id);
-	rp_write_le32(&w, s->sent.frames);
-	rp_write_le32(&w, s->received.frames);
-	rp_write_le32(&w, s->received.bytes);
-	if (!frame_send(s, type, head, p))
+	if (!frame_send(s, type, fixed, p))
 		return false;
 	s->reported = s->received;
 	s->sent.frames += bytes > 0;
@@ -1134,7 +1129,7 @@ void rp_streams_fallback_done(struct rp_streams *ss, uint64_t node, uint32_t has
 /* ---- Receiving ---- */
 
 /* Checks the versions in a handshake, and gives up on a peer that has no version in common. */
-static bool versions_agree(struct stream_peer *p, const struct handshake *k)
+static bool versions_agree(struct stream_peer *p, const struct rp_frame_open *k)
 {
 	if (k->version_min <= RP_STREAM_VERSION_MAX && k->version_max >= RP_STREAM_VERSION_MIN)
 		return true;
@@ -1149,7 +1144,7 @@ static bool versions_agree(struct stream_peer *p, const struct handshake *k)
 	return false;
 }
 
-static bool handshake_is_valid(const struct handshake *k)
+static bool handshake_is_valid(const struct rp_frame_open *k)
 {
 	if (k->shards == 0 || k->shards > RP_SHARDS_MAX)
 		return false;
@@ -1158,7 +1153,7 @@ static bool handshake_is_valid(const struct handshake *k)
 	return k->from != 0 && k->window_bytes >= RP_STREAM_WINDOW_BYTES_MIN;
 }
 
-static void stream_open(struct stream *s, const struct handshake *k)
+static void stream_open(struct stream *s, const struct rp_frame_open *k)
 {
 	struct stream_peer *p = s->peer;
 	struct rp_streams *ss = p->ss;
@@ -1176,19 +1171,13 @@ static void stream_open(struct stream *s, const struct handshake *k)
 	ss->ops->reachable(ss->ctx, p->by_node.key, true, ss->now_ns);
 }
 
-static void on_handshake(struct stream *s, const struct rp_frame_header *h, struct rp_reader *r)
+static void on_handshake(
+	struct stream *s, const struct rp_frame_header *h, const struct rte_mbuf *frame)
 {
 	struct stream_peer *p = s->peer;
-	struct handshake k;
+	struct rp_frame_open k;
 
-	k.from = rp_read_le32(r);
-	k.to = rp_read_le32(r);
-	k.version_min = rp_read_u8(r);
-	k.version_max = rp_read_u8(r);
-	k.shards = rp_read_u8(r);
-	k.links = rp_read_u8(r);
-	k.last_hash = rp_read_le32(r);
-	k.window_bytes = rp_read_le32(r);
+	rp_frame_read(frame, h, &k, sizeof(k));
 	if (!versions_agree(p, &k))
 		return;
 	if (!handshake_is_valid(&k)) {
@@ -1224,7 +1213,7 @@ static void deliver(struct stream *s, const struct rte_mbuf *frame, uint32_t byt
 {
 	struct rp_streams *ss = s->peer->ss;
 	bool in_place = rp_bytebuf_used(&s->in) == 0 && !frame->next;
-	uint32_t offset = HEAD_BYTES;
+	uint32_t offset = frame->pkt_len - bytes;
 	int64_t taken = 0;
 	uint8_t *at;
 
@@ -1281,17 +1270,19 @@ static void large_refuse(struct stream *s)
 }
 
 /* Copies the payload of a LARGE frame to its buffer, and passes a complete record to the user. */
-static void deliver_large(struct stream *s, const struct rte_mbuf *frame)
+static void deliver_large(struct stream *s, const struct rte_mbuf *frame, uint32_t bytes)
 {
 	struct rp_streams *ss = s->peer->ss;
 	struct large_lane *lane = &s->large;
-	uint32_t offset = HEAD_BYTES + (lane->in ? 0 : SIZE_BYTES), bytes = frame->pkt_len - offset;
+	uint32_t offset = frame->pkt_len - bytes;
 	struct rp_span record;
 	int64_t taken;
 
 	if (!lane->in) {
-		if (!large_begin(s, frame, HEAD_BYTES))
+		if (!large_begin(s, frame, offset))
 			return;
+		offset += SIZE_BYTES;
+		bytes -= SIZE_BYTES;
 	}
 	if (bytes > lane->in_bytes - lane->in_received_bytes) {
 		large_refuse(s);
@@ -1309,22 +1300,26 @@ static void deliver_large(struct stream *s, const struct rte_mbuf *frame)
 		large_refuse(s);
 }
 
-static void on_data(struct stream *s, enum rp_stream_path path, bool is_large,
-	const struct rte_mbuf *frame, struct rp_reader *r)
+static void on_data(struct stream *s, enum rp_stream_path path, const struct rp_frame_header *h,
+	const struct rte_mbuf *frame)
 {
 	struct rp_streams *ss = s->peer->ss;
-	uint32_t from = rp_read_le32(r), to = rp_read_le32(r), sequence = rp_read_le32(r);
-	uint32_t bytes = frame->pkt_len - HEAD_BYTES;
+	struct rp_frame_data data;
 	struct position acked;
+	uint32_t bytes;
 
-	acked.frames = rp_read_le32(r);
-	acked.bytes = rp_read_le32(r);
-	if (unlikely(s->state != STREAM_OPEN || to != s->id)) {
+	if (unlikely(!rp_frame_read(frame, h, &data, sizeof(data)))) {
+		violation(ss, node_of(s), NULL, "a stream frame is malformed");
+		return;
+	}
+	bytes = h->length - data.fixed_bytes;
+	acked = (struct position){data.processed_frames, data.processed_bytes};
+	if (unlikely(s->state != STREAM_OPEN || data.to != s->id)) {
 		ss->counters.frames_stale++;
 		return;
 	}
 	/* A frame was lost, or a delayed handshake frame has given this end an old id. */
-	if (unlikely(from != s->remote_id || sequence != s->received.frames)) {
+	if (unlikely(data.from != s->remote_id || data.sequence != s->received.frames)) {
 		stream_reset(s, true);
 		return;
 	}
@@ -1343,8 +1338,8 @@ static void on_data(struct stream *s, enum rp_stream_path path, bool is_large,
 		ss->counters.fallback_received_bytes += bytes;
 	if (unsent_bytes(s) > 0 || credit_is_due(s))
 		stream_wake(s);
-	if (unlikely(is_large))
-		deliver_large(s, frame);
+	if (unlikely(h->type == RP_FRAME_LARGE))
+		deliver_large(s, frame, bytes);
 	else if (bytes > 0)
 		deliver(s, frame, bytes);
 }
@@ -1354,21 +1349,19 @@ bool rp_streams_on_frame(struct rp_streams *ss, uint64_t node, enum rp_stream_pa
 {
 	struct stream_peer *p = peer_find(ss, node);
 	struct rp_frame_header h = {0};
-	uint8_t copy[HEAD_BYTES];
+	uint8_t copy[RP_FRAME_HEADER_BYTES];
 	const uint8_t *head = rte_pktmbuf_mtod(frame, const uint8_t *);
-	struct rp_reader r;
 	struct stream *s;
 	uint64_t refused = ss->counters.frames_stale + ss->counters.violations;
 
 	ss->now_ns = now_ns;
 	ss->counters.frames_received++;
-	if (unlikely(frame->data_len < HEAD_BYTES)) {
-		rp_mbuf_copy_out(frame, 0, copy, HEAD_BYTES);
+	if (unlikely(frame->data_len < RP_FRAME_HEADER_BYTES)) {
+		rp_mbuf_copy_out(frame, 0, copy, RP_FRAME_HEADER_BYTES);
 		head = copy;
 	}
-	if (likely(frame->pkt_len >= HEAD_BYTES))
+	if (likely(frame->pkt_len >= RP_FRAME_HEADER_BYTES))
 		rp_frame_header_read(&h, head);
-	r = rp_reader_of(head + RP_FRAME_HEADER_BYTES, FIELDS_BYTES);
 	s = stream_find(p, h.hash);
 	if (unlikely(s && s->state == STREAM_BROKEN))
 		stream_reset(s, false);
@@ -1378,10 +1371,10 @@ bool rp_streams_on_frame(struct rp_streams *ss, uint64_t node, enum rp_stream_pa
 	else if (unlikely(!s || !rp_frame_is_stream(h.type) ||
 			  h.length != frame->pkt_len - RP_FRAME_HEADER_BYTES))
 		violation(ss, node, NULL, "a stream frame is malformed");
-	else if (likely(h.type >= RP_FRAME_DATA))
-		on_data(s, path, h.type == RP_FRAME_LARGE, frame, &r);
+	else if (likely(rp_frame_has_payload(h.type)))
+		on_data(s, path, &h, frame);
 	else
-		on_handshake(s, &h, &r);
+		on_handshake(s, &h, frame);
 	rp_mbuf_free(frame);
 	return refused == ss->counters.frames_stale + ss->counters.violations;
 }

@@ -16,50 +16,25 @@
 
 #include <base/util/assert.h>
 #include <base/util/crc32c.h>
-#include <base/util/log.h>
 #include <base/util/mbuf.h>
-#include <base/util/node_name.h>
 
 #include "link_priv.h"
 
 #define CRC_BYTES 4
 
-/*
- * A nonce ends with the marker and a byte of flags, much as in RFC 8446, section 4.1.3. The MAC
- * covers both, and a node of version 0.4 takes them for random bytes.
- */
-static const uint8_t nonce_marker[7] = {'R', 'P', 'F', 'L', 'A', 'G', 'S'};
-#define NONCE_FLAGS_AT (LINK_NONCE_BYTES - 1)
-#define NONCE_MARKER_AT (NONCE_FLAGS_AT - sizeof(nonce_marker))
-#define NONCE_WANTS_CHECKSUM 1
-
 _Static_assert(RP_FRAME_LENGTH_MAX <= UINT16_MAX, "a checked header has 16 bits for the length");
 
-void link_checksum_offer(const struct rp_links *l, uint8_t nonce[LINK_NONCE_BYTES])
-{
-	memcpy(nonce + NONCE_MARKER_AT, nonce_marker, sizeof(nonce_marker));
-	nonce[NONCE_FLAGS_AT] = l->config.skip_checksum ? 0 : NONCE_WANTS_CHECKSUM;
-}
-
-void link_checksum_begin(struct link_conn *c, uint64_t now_ns)
+void link_checksum_begin(struct link_conn *c)
 {
 	bool dialed = c->hello.dialer == c->links->config.node;
 	const uint8_t *own = dialed ? c->hello.dialer_nonce : c->hello.acceptor_nonce;
 	const uint8_t *other = dialed ? c->hello.acceptor_nonce : c->hello.dialer_nonce;
-	bool is_wanted = !c->links->config.skip_checksum;
 
 	if (c->tls)
 		return;
-	if (memcmp(other + NONCE_MARKER_AT, nonce_marker, sizeof(nonce_marker)) == 0) {
-		c->is_checked = is_wanted || (other[NONCE_FLAGS_AT] & NONCE_WANTS_CHECKSUM);
-		c->sent_crc = rp_crc32c(0, own, LINK_NONCE_BYTES);
-		c->received_crc = rp_crc32c(0, other, LINK_NONCE_BYTES);
-	} else if (is_wanted && rp_log_limit_allow(&c->links->checksum_log, RP_LOG_LINK,
-					"link checksums", now_ns)) {
-		RP_LOG(RP_LOG_LINK, RP_LOG_WARNING,
-			"the link to node %s has no checksum, because that node's version lacks links.checksum; upgrade that node",
-			RP_NODE_TEXT(c->line->peer->node));
-	}
+	c->is_checked = c->hello.dialer_wants_checksum || c->hello.acceptor_wants_checksum;
+	c->sent_crc = rp_crc32c(0, own, LINK_NONCE_BYTES);
+	c->received_crc = rp_crc32c(0, other, LINK_NONCE_BYTES);
 }
 
 static uint8_t guard_of(uint32_t length)

@@ -3,8 +3,8 @@
 /*
  * The transport callbacks of a link connection, and the handshake that they drive.
  *
- * Both nodes prove that they know the cluster secret by a MAC over both nonces; hello_priv.h lists
- * the messages. In each state, a connection waits for a message of a fixed size, and a step_*()
+ * Both nodes prove that they know the cluster secret by a MAC over both nonces; messages.def lists
+ * the messages. In each state, a connection waits for one type of message, and a step_*()
  * function processes that message. With TLS, the TLS handshake runs between the preamble and the
  * hello.
  *
@@ -161,7 +161,8 @@ static void step_hello(struct link_conn *c, const uint8_t *bytes, uint64_t now_n
 {
 	struct rp_links *l = c->links;
 	const struct link_hello preamble = c->hello;
-	uint8_t mac[LINK_MAC_BYTES], out[LINK_CHALLENGE_BYTES];
+	uint8_t out[LINK_CHALLENGE_BYTES];
+	uint8_t *mac = out + LINK_CHALLENGE_MAC_AT;
 
 	if (!link_hello_read(&c->hello, bytes) || c->hello.dialer != preamble.dialer ||
 		c->hello.k != preamble.k || c->hello.link != preamble.link ||
@@ -172,12 +173,12 @@ static void step_hello(struct link_conn *c, const uint8_t *bytes, uint64_t now_n
 	c->refusal = hello_check(c);
 	c->hello.acceptor_boot = l->config.boot;
 	l->ops.random(l->ctx, c->hello.acceptor_nonce, LINK_NONCE_BYTES);
-	link_checksum_offer(l, c->hello.acceptor_nonce);
+	c->hello.acceptor_wants_checksum = !l->config.skip_checksum;
+	link_challenge_write(&c->hello, out);
 	if (!link_tls_binding(c, c->hello.binding) || !own_mac(c, LINK_FROM_ACCEPTOR, mac)) {
 		link_handshake_fail(c, RP_LINK_REFUSAL_GONE, now_ns);
 		return;
 	}
-	link_challenge_write(&c->hello, mac, out);
 	c->state = LINK_FINISH;
 	if (!send_bytes(c, out, sizeof(out), now_ns))
 		link_handshake_fail(c, RP_LINK_REFUSAL_GONE, now_ns);
@@ -272,21 +273,31 @@ static void step_verdict(struct link_conn *c, const uint8_t *bytes, uint64_t now
 static bool handshake_step(struct link_conn *c, uint64_t now_ns)
 {
 	static const struct {
-		uint32_t length;
+		enum link_message type; /* 0 for the preamble, which has no head */
 		void (*step)(struct link_conn *c, const uint8_t *bytes, uint64_t now_ns);
 	} steps[] = {
-		[LINK_PREAMBLE] = {LINK_PREAMBLE_BYTES, step_preamble},
-		[LINK_HELLO] = {LINK_HELLO_BYTES, step_hello},
-		[LINK_FINISH] = {LINK_FINISH_BYTES, step_finish},
-		[LINK_CHALLENGE] = {LINK_CHALLENGE_BYTES, step_challenge},
-		[LINK_VERDICT] = {LINK_VERDICT_BYTES, step_verdict},
+		[LINK_PREAMBLE] = {0, step_preamble},
+		[LINK_HELLO] = {LINK_MESSAGE_HELLO, step_hello},
+		[LINK_FINISH] = {LINK_MESSAGE_FINISH, step_finish},
+		[LINK_CHALLENGE] = {LINK_MESSAGE_CHALLENGE, step_challenge},
+		[LINK_VERDICT] = {LINK_MESSAGE_VERDICT, step_verdict},
 	};
 	uint8_t bytes[LINK_MESSAGE_BYTES_MAX];
 	enum link_state state = c->state;
+	struct link_head head = {.bytes = LINK_PREAMBLE_BYTES};
 
 	if (state >= RP_ARRAY_SIZE(steps) || !steps[state].step)
 		return false;
-	if (!take(c, bytes, steps[state].length, now_ns))
+	if (state != LINK_PREAMBLE) {
+		if (!c->rx || c->rx->pkt_len < sizeof(head))
+			return false;
+		rp_mbuf_copy_out(c->rx, 0, &head, sizeof(head));
+		if (!link_head_is_valid(&head, steps[state].type)) {
+			link_handshake_fail(c, RP_LINK_REFUSAL_MALFORMED, now_ns);
+			return false;
+		}
+	}
+	if (!take(c, bytes, head.bytes, now_ns))
 		return false;
 	steps[state].step(c, bytes, now_ns);
 	return true;
@@ -347,10 +358,10 @@ static void on_open(void *ctx, struct rp_conn *conn, uint64_t now_ns)
 		.k = c->hello.k,
 		.link = c->line->link,
 		.mode = mode_of(l),
+		.dialer_wants_checksum = !l->config.skip_checksum,
 	};
 	memcpy(c->hello.cluster_uuid, l->config.cluster_uuid, RP_UUID_BYTES);
 	l->ops.random(l->ctx, c->hello.dialer_nonce, LINK_NONCE_BYTES);
-	link_checksum_offer(l, c->hello.dialer_nonce);
 	link_preamble_write(
 		&(struct link_preamble){
 			.version = LINK_VERSION,

@@ -39,129 +39,153 @@ bool link_preamble_read(struct link_preamble *p, const uint8_t in[LINK_PREAMBLE_
 	return memcmp(magic, preamble_magic, sizeof(preamble_magic)) == 0;
 }
 
-/* Writes the header of every message after the preamble: type, version and total length. */
-static struct rp_writer message_begin(uint8_t *out, enum link_message type, uint16_t length)
-{
-	struct rp_writer w = rp_writer_of(out, length);
+static const uint16_t fixed_bytes[] = {
+#define LINK_MESSAGE(name, number, version, type, ...) [number] = sizeof(struct type),
+#include <cluster/link/messages.def>
+#undef LINK_MESSAGE
+};
 
-	rp_write_u8(&w, (uint8_t)type);
-	rp_write_u8(&w, LINK_VERSION);
-	rp_write_le16(&w, length);
-	return w;
+bool link_head_is_valid(const struct link_head *head, enum link_message type)
+{
+	if (head->type != type || head->version != LINK_VERSION)
+		return false;
+	return head->bytes >= sizeof(*head) && head->bytes <= LINK_MESSAGE_BYTES_MAX;
 }
 
-/*
- * Returns a reader for a message's body. The reader is marked bad if the header is not as expected.
- */
-static struct rp_reader message_read(const uint8_t *in, enum link_message type, uint16_t length)
+static void message_write(uint8_t *out, enum link_message type, const void *fixed)
 {
-	struct rp_reader r = rp_reader_of(in, length);
+	const struct link_head head = {type, LINK_VERSION, sizeof(head) + fixed_bytes[type]};
 
-	if (rp_read_u8(&r) != type)
-		r.bad = true;
-	if (rp_read_u8(&r) != LINK_VERSION)
-		r.bad = true;
-	if (rp_read_le16(&r) != length)
-		r.bad = true;
-	return r;
+	memcpy(out, &head, sizeof(head));
+	memcpy(out + sizeof(head), fixed, fixed_bytes[type]);
+	rp_grown_fill(out, head.bytes);
 }
 
-static void read_into(struct rp_reader *r, uint8_t *out, size_t n)
+/* Reads a complete message into the struct of `type`. Returns false if the head is wrong. */
+static bool message_read(const uint8_t *in, enum link_message type, void *fixed)
 {
-	const uint8_t *p = rp_read_bytes(r, n);
+	const struct link_head *head = (const void *)in;
 
-	if (p)
-		memcpy(out, p, n);
+	if (!link_head_is_valid(head, type))
+		return false;
+	rp_fixed_read(fixed, fixed_bytes[type], head + 1, head->bytes - sizeof(*head));
+	return true;
 }
 
-void link_hello_write(const struct link_hello *h, uint8_t out[LINK_HELLO_BYTES])
+/* Computes the digest of a message from `offset` on. */
+static void message_digest(const uint8_t *message, size_t offset, uint8_t digest[LINK_DIGEST_BYTES])
 {
-	struct rp_writer w = message_begin(out, LINK_MESSAGE_HELLO, LINK_HELLO_BYTES);
+	const struct link_head *head = (const void *)message;
+	int rc;
 
-	rp_write_bytes(&w, h->cluster_uuid, RP_UUID_BYTES);
-	rp_write_le64(&w, h->dialer);
-	rp_write_le64(&w, h->acceptor);
-	rp_write_le64(&w, h->dialer_boot);
-	rp_write_le64(&w, h->epoch);
-	rp_write_bytes(&w, h->dialer_nonce, LINK_NONCE_BYTES);
-	rp_write_u8(&w, h->k);
-	rp_write_u8(&w, h->link);
-	rp_write_u8(&w, h->mode);
-	rp_write_u8(&w, 0);
-	RP_ASSERT(!w.bad && w.pos == w.end);
+	RP_ASSERT(offset <= head->bytes);
+	rc = mbedtls_md(mbedtls_md_info_from_type(MBEDTLS_MD_SHA256), message + offset,
+		head->bytes - offset, digest);
+	RP_ASSERT(rc == 0);
 }
 
-bool link_hello_read(struct link_hello *h, const uint8_t in[LINK_HELLO_BYTES])
+void link_hello_write(struct link_hello *h, uint8_t out[LINK_HELLO_BYTES])
 {
-	struct rp_reader r = message_read(in, LINK_MESSAGE_HELLO, LINK_HELLO_BYTES);
+	struct link_message_hello m = {
+		.dialer = h->dialer,
+		.acceptor = h->acceptor,
+		.boot = h->dialer_boot,
+		.epoch = h->epoch,
+		.k = h->k,
+		.link = h->link,
+		.mode = h->mode,
+		.wants_checksum = h->dialer_wants_checksum,
+	};
 
-	read_into(&r, h->cluster_uuid, RP_UUID_BYTES);
-	h->dialer = rp_read_le64(&r);
-	h->acceptor = rp_read_le64(&r);
-	h->dialer_boot = rp_read_le64(&r);
-	h->epoch = rp_read_le64(&r);
-	read_into(&r, h->dialer_nonce, LINK_NONCE_BYTES);
-	h->k = rp_read_u8(&r);
-	h->link = rp_read_u8(&r);
-	h->mode = rp_read_u8(&r);
-	return rp_read_u8(&r) == 0 && !r.bad && h->dialer_boot != 0 && h->epoch != 0;
+	memcpy(m.cluster_uuid, h->cluster_uuid, RP_UUID_BYTES);
+	memcpy(m.nonce, h->dialer_nonce, LINK_NONCE_BYTES);
+	message_write(out, LINK_MESSAGE_HELLO, &m);
+	message_digest(out, 0, h->hello_digest);
 }
 
-void link_challenge_write(const struct link_hello *h, const uint8_t mac[LINK_MAC_BYTES],
-	uint8_t out[LINK_CHALLENGE_BYTES])
+bool link_hello_read(struct link_hello *h, const uint8_t *in)
 {
-	struct rp_writer w = message_begin(out, LINK_MESSAGE_CHALLENGE, LINK_CHALLENGE_BYTES);
+	struct link_message_hello m;
 
-	rp_write_le64(&w, h->acceptor);
-	rp_write_le64(&w, h->acceptor_boot);
-	rp_write_bytes(&w, h->acceptor_nonce, LINK_NONCE_BYTES);
-	rp_write_bytes(&w, mac, LINK_MAC_BYTES);
-	RP_ASSERT(!w.bad && w.pos == w.end);
+	if (!message_read(in, LINK_MESSAGE_HELLO, &m))
+		return false;
+	memcpy(h->cluster_uuid, m.cluster_uuid, RP_UUID_BYTES);
+	h->dialer = m.dialer;
+	h->acceptor = m.acceptor;
+	h->dialer_boot = m.boot;
+	h->epoch = m.epoch;
+	memcpy(h->dialer_nonce, m.nonce, LINK_NONCE_BYTES);
+	h->k = m.k;
+	h->link = m.link;
+	h->mode = m.mode;
+	h->dialer_wants_checksum = m.wants_checksum;
+	message_digest(in, 0, h->hello_digest);
+	return m.boot != 0 && m.epoch != 0;
 }
 
-bool link_challenge_read(struct link_hello *h, uint64_t *acceptor, uint8_t mac[LINK_MAC_BYTES],
-	const uint8_t in[LINK_CHALLENGE_BYTES])
+void link_challenge_write(struct link_hello *h, uint8_t out[LINK_CHALLENGE_BYTES])
 {
-	struct rp_reader r = message_read(in, LINK_MESSAGE_CHALLENGE, LINK_CHALLENGE_BYTES);
+	struct link_message_challenge m = {
+		.acceptor = h->acceptor,
+		.boot = h->acceptor_boot,
+		.wants_checksum = h->acceptor_wants_checksum,
+	};
 
-	*acceptor = rp_read_le64(&r);
-	h->acceptor_boot = rp_read_le64(&r);
-	read_into(&r, h->acceptor_nonce, LINK_NONCE_BYTES);
-	read_into(&r, mac, LINK_MAC_BYTES);
-	return !r.bad && h->acceptor_boot != 0;
+	memcpy(m.nonce, h->acceptor_nonce, LINK_NONCE_BYTES);
+	message_write(out, LINK_MESSAGE_CHALLENGE, &m);
+	message_digest(out, LINK_CHALLENGE_MAC_AT + LINK_MAC_BYTES, h->challenge_digest);
+}
+
+bool link_challenge_read(
+	struct link_hello *h, uint64_t *acceptor, uint8_t mac[LINK_MAC_BYTES], const uint8_t *in)
+{
+	struct link_message_challenge m;
+
+	if (!message_read(in, LINK_MESSAGE_CHALLENGE, &m))
+		return false;
+	/* This also refuses a message that ends within its MAC. */
+	if (m.boot == 0)
+		return false;
+	memcpy(mac, m.mac, LINK_MAC_BYTES);
+	*acceptor = m.acceptor;
+	h->acceptor_boot = m.boot;
+	memcpy(h->acceptor_nonce, m.nonce, LINK_NONCE_BYTES);
+	h->acceptor_wants_checksum = m.wants_checksum;
+	message_digest(in, LINK_CHALLENGE_MAC_AT + LINK_MAC_BYTES, h->challenge_digest);
+	return true;
 }
 
 void link_finish_write(const uint8_t mac[LINK_MAC_BYTES], uint8_t out[LINK_FINISH_BYTES])
 {
-	struct rp_writer w = message_begin(out, LINK_MESSAGE_FINISH, LINK_FINISH_BYTES);
+	struct link_message_finish m = {0};
 
-	rp_write_bytes(&w, mac, LINK_MAC_BYTES);
-	RP_ASSERT(!w.bad && w.pos == w.end);
+	memcpy(m.mac, mac, LINK_MAC_BYTES);
+	message_write(out, LINK_MESSAGE_FINISH, &m);
 }
 
-bool link_finish_read(uint8_t mac[LINK_MAC_BYTES], const uint8_t in[LINK_FINISH_BYTES])
+bool link_finish_read(uint8_t mac[LINK_MAC_BYTES], const uint8_t *in)
 {
-	struct rp_reader r = message_read(in, LINK_MESSAGE_FINISH, LINK_FINISH_BYTES);
+	struct link_message_finish m;
 
-	read_into(&r, mac, LINK_MAC_BYTES);
-	return !r.bad;
+	if (!message_read(in, LINK_MESSAGE_FINISH, &m))
+		return false;
+	memcpy(mac, m.mac, LINK_MAC_BYTES);
+	return true;
 }
 
 void link_verdict_write(uint8_t refusal, uint8_t out[LINK_VERDICT_BYTES])
 {
-	struct rp_writer w = message_begin(out, LINK_MESSAGE_VERDICT, LINK_VERDICT_BYTES);
-
-	rp_write_u8(&w, refusal);
-	rp_write_bytes(&w, (const uint8_t[3]){0}, 3);
-	RP_ASSERT(!w.bad && w.pos == w.end);
+	message_write(out, LINK_MESSAGE_VERDICT, &(struct link_message_verdict){refusal});
 }
 
-bool link_verdict_read(uint8_t *refusal, const uint8_t in[LINK_VERDICT_BYTES])
+bool link_verdict_read(uint8_t *refusal, const uint8_t *in)
 {
-	struct rp_reader r = message_read(in, LINK_MESSAGE_VERDICT, LINK_VERDICT_BYTES);
+	struct link_message_verdict m;
 
-	*refusal = rp_read_u8(&r);
-	return !r.bad;
+	if (!message_read(in, LINK_MESSAGE_VERDICT, &m))
+		return false;
+	*refusal = m.refusal;
+	return true;
 }
 
 bool link_mac(const struct link_hello *h, enum link_direction direction, const void *key,
@@ -171,17 +195,8 @@ bool link_mac(const struct link_hello *h, enum link_direction direction, const v
 	struct rp_writer w = rp_writer_of(text, sizeof(text));
 
 	rp_write_bytes(&w, mac_tag, sizeof(mac_tag));
-	rp_write_bytes(&w, h->cluster_uuid, RP_UUID_BYTES);
-	rp_write_le64(&w, h->dialer);
-	rp_write_le64(&w, h->acceptor);
-	rp_write_le64(&w, h->dialer_boot);
-	rp_write_le64(&w, h->acceptor_boot);
-	rp_write_le64(&w, h->epoch);
-	rp_write_bytes(&w, h->dialer_nonce, LINK_NONCE_BYTES);
-	rp_write_bytes(&w, h->acceptor_nonce, LINK_NONCE_BYTES);
-	rp_write_u8(&w, h->k);
-	rp_write_u8(&w, h->link);
-	rp_write_u8(&w, h->mode);
+	rp_write_bytes(&w, h->hello_digest, LINK_DIGEST_BYTES);
+	rp_write_bytes(&w, h->challenge_digest, LINK_DIGEST_BYTES);
 	rp_write_bytes(&w, h->binding, sizeof(h->binding));
 	rp_write_u8(&w, (uint8_t)direction);
 	RP_ASSERT(!w.bad);

@@ -5,13 +5,8 @@
  * The messages of the link handshake and their MAC. See "Handshake" in
  * docs/reference/wire-protocol.md.
  *
- *   dialer   -> acceptor   preamble   version and mode; always plaintext
- *   dialer   -> acceptor   hello      identities, epoch and a nonce
- *   acceptor -> dialer     challenge  a nonce and the acceptor's MAC
- *   dialer   -> acceptor   finish     the dialer's MAC
- *   acceptor -> dialer     verdict    acceptance, or a refusal code
- *
- * Every message has a fixed size. The functions have no state; handshake.c runs the exchange.
+ * The preamble is plaintext and never changes. Each message of messages.def is a head and a struct
+ * that can grow (base/util/growth.h). handshake.c runs the exchange.
  *
  * The functions keep no state and run on any thread.
  */
@@ -20,29 +15,69 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include <base/util/bytes.h>
+#include <base/util/growth.h>
 #include <base/util/units.h>
 
 /** The version of the handshake and the frame header. Streams negotiate the queue protocol. */
-#define LINK_VERSION 2
+#define LINK_VERSION 3
 #define LINK_MODE_PLAIN 0
 #define LINK_MODE_TLS 1
 #define LINK_NONCE_BYTES 32
 #define LINK_MAC_BYTES 32
+#define LINK_DIGEST_BYTES 32
 #define LINK_BINDING_BYTES 32
 
 #define LINK_PREAMBLE_BYTES 16
-#define LINK_HELLO_BYTES 88
-#define LINK_CHALLENGE_BYTES 84
-#define LINK_FINISH_BYTES 36
-#define LINK_VERDICT_BYTES 8
-#define LINK_MESSAGE_BYTES_MAX 192
+/* The sizes of the messages that this version sends. */
+#define LINK_HELLO_BYTES (sizeof(struct link_head) + sizeof(struct link_message_hello))
+#define LINK_CHALLENGE_BYTES (sizeof(struct link_head) + sizeof(struct link_message_challenge))
+#define LINK_FINISH_BYTES (sizeof(struct link_head) + sizeof(struct link_message_finish))
+#define LINK_VERDICT_BYTES (sizeof(struct link_head) + sizeof(struct link_message_verdict))
+/** The limit on the messages of any version. */
+#define LINK_MESSAGE_BYTES_MAX 512
 
 enum link_message {
-	LINK_MESSAGE_HELLO = 1,
-	LINK_MESSAGE_CHALLENGE = 2,
-	LINK_MESSAGE_FINISH = 3,
-	LINK_MESSAGE_VERDICT = 4,
+#define LINK_MESSAGE(name, number, ...) LINK_MESSAGE_##name = number,
+#include <cluster/link/messages.def>
+#undef LINK_MESSAGE
 };
+
+struct RP_PACKED link_head {
+	uint8_t type, version;
+	uint16_t bytes; /**< The size of the message, including this head. */
+};
+
+struct RP_PACKED link_message_hello {
+	uint8_t cluster_uuid[RP_UUID_BYTES];
+	uint64_t dialer, acceptor;
+	uint64_t boot, epoch;
+	uint8_t nonce[LINK_NONCE_BYTES];
+	uint8_t k, link, mode;
+	uint8_t wants_checksum;
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED link_message_challenge {
+	uint8_t mac[LINK_MAC_BYTES];
+	uint64_t acceptor, boot;
+	uint8_t nonce[LINK_NONCE_BYTES];
+	uint8_t wants_checksum;
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED link_message_finish {
+	uint8_t mac[LINK_MAC_BYTES];
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED link_message_verdict {
+	uint8_t refusal; /**< An enum rp_link_refusal. 0 accepts the link. */
+	RP_GROWN_FIELD;
+};
+
+/** The position of the MAC in an encoded challenge. */
+#define LINK_CHALLENGE_MAC_AT sizeof(struct link_head)
 
 /**
  * The first bytes on a connection. `link` is the index in a bundle of `k` links, and `node` is the
@@ -61,6 +96,9 @@ struct link_hello {
 	uint64_t epoch;
 	uint8_t dialer_nonce[LINK_NONCE_BYTES], acceptor_nonce[LINK_NONCE_BYTES];
 	uint8_t k, link, mode;
+	bool dialer_wants_checksum, acceptor_wants_checksum;
+	/** The SHA-256 of each message as it has travelled, with any fields of a later version. */
+	uint8_t hello_digest[LINK_DIGEST_BYTES], challenge_digest[LINK_DIGEST_BYTES];
 	uint8_t binding[LINK_BINDING_BYTES]; /**< the TLS channel binding; zeros without TLS */
 };
 
@@ -81,18 +119,17 @@ void link_preamble_write(const struct link_preamble *p, uint8_t out[LINK_PREAMBL
  */
 bool link_preamble_read(struct link_preamble *p, const uint8_t in[LINK_PREAMBLE_BYTES]);
 
-/**
- * Encodes the dialer's fields of `h` as a hello message. The function fills all LINK_HELLO_BYTES
- * bytes of `out`.
- */
-void link_hello_write(const struct link_hello *h, uint8_t out[LINK_HELLO_BYTES]);
+/** Returns true if an untrusted head begins a message of `type` with a possible size. */
+bool link_head_is_valid(const struct link_head *head, enum link_message type);
+
+/** Encodes the dialer's fields of `h` as a hello message, and records its digest. */
+void link_hello_write(struct link_hello *h, uint8_t out[LINK_HELLO_BYTES]);
 
 /** Decodes a hello into the dialer's fields of `h`. Returns false if the message is malformed. */
-bool link_hello_read(struct link_hello *h, const uint8_t in[LINK_HELLO_BYTES]);
+bool link_hello_read(struct link_hello *h, const uint8_t *in);
 
-/** Encodes the acceptor's fields of `h` and the acceptor's MAC as a challenge message. */
-void link_challenge_write(const struct link_hello *h, const uint8_t mac[LINK_MAC_BYTES],
-	uint8_t out[LINK_CHALLENGE_BYTES]);
+/** Encodes the acceptor's fields of `h` as a challenge without its MAC, and records its digest. */
+void link_challenge_write(struct link_hello *h, uint8_t out[LINK_CHALLENGE_BYTES]);
 
 /**
  * Decodes a challenge into the acceptor's boot id and nonce in `h`.
@@ -100,8 +137,8 @@ void link_challenge_write(const struct link_hello *h, const uint8_t mac[LINK_MAC
  * @param acceptor Receives the node id in the message, for the caller to compare with h->acceptor.
  * @return False if the message is malformed.
  */
-bool link_challenge_read(struct link_hello *h, uint64_t *acceptor, uint8_t mac[LINK_MAC_BYTES],
-	const uint8_t in[LINK_CHALLENGE_BYTES]);
+bool link_challenge_read(
+	struct link_hello *h, uint64_t *acceptor, uint8_t mac[LINK_MAC_BYTES], const uint8_t *in);
 
 /**
  * Encodes the dialer's MAC as a finish message. The function fills all LINK_FINISH_BYTES bytes of
@@ -110,7 +147,7 @@ bool link_challenge_read(struct link_hello *h, uint64_t *acceptor, uint8_t mac[L
 void link_finish_write(const uint8_t mac[LINK_MAC_BYTES], uint8_t out[LINK_FINISH_BYTES]);
 
 /** Extracts the dialer's MAC from a finish message. Returns false if the message is malformed. */
-bool link_finish_read(uint8_t mac[LINK_MAC_BYTES], const uint8_t in[LINK_FINISH_BYTES]);
+bool link_finish_read(uint8_t mac[LINK_MAC_BYTES], const uint8_t *in);
 
 /** Encodes a verdict. `refusal` is an enum rp_link_refusal, and 0 accepts the link. */
 void link_verdict_write(uint8_t refusal, uint8_t out[LINK_VERDICT_BYTES]);
@@ -118,7 +155,7 @@ void link_verdict_write(uint8_t refusal, uint8_t out[LINK_VERDICT_BYTES]);
 /**
  * Extracts the unvalidated refusal code from a verdict. Returns false if the message is malformed.
  */
-bool link_verdict_read(uint8_t *refusal, const uint8_t in[LINK_VERDICT_BYTES]);
+bool link_verdict_read(uint8_t *refusal, const uint8_t *in);
 
 /**
  * Computes the HMAC-SHA-256 of a protocol tag, the transcript `h` and the direction.

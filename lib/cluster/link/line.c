@@ -29,8 +29,7 @@
 #include <cluster/link/chain.h>
 #include "link_priv.h"
 
-#define PING_BODY_BYTES 8
-#define HEARTBEAT_BYTES (RP_FRAME_HEADER_BYTES + PING_BODY_BYTES)
+#define HEARTBEAT_BYTES (RP_FRAME_HEADER_BYTES + sizeof(struct rp_frame_heartbeat))
 /*
  * Frames are delivered after this many bytes have been decrypted or verified, so that the stream
  * layer copies the bytes while they are in the CPU's cache.
@@ -72,12 +71,13 @@ void link_line_up(struct link_line *line, uint64_t now_ns)
 		RP_NODE_TEXT(line->peer->node), line->conn->conn->transport->name);
 }
 
-static bool header_ok(const struct rp_frame_header *h)
+static bool header_ok(const struct link_conn *c, const struct rp_frame_header *h)
 {
-	if (rp_frame_is_stream(h->type))
-		return h->length <= RP_FRAME_LENGTH_MAX;
-	return (h->type == RP_FRAME_PING || h->type == RP_FRAME_PONG) &&
-	       h->length == PING_BODY_BYTES;
+	if (h->length > RP_FRAME_LENGTH_MAX)
+		return false;
+	if (rp_frame_is_stream(h->type) || rp_frame_is_heartbeat(h->type))
+		return true;
+	return rp_frame_is_monitor(h->type) && link_is_monitor(c->line->link);
 }
 
 /* Processes a PING or PONG. Returns false for a PONG whose PING cannot have been sent. */
@@ -135,7 +135,7 @@ static bool decrypt_received(struct link_conn *c, size_t enough_bytes, uint64_t 
 /* What is at the start of c->rx, or why burst_cut() stopped. */
 enum line_next {
 	LINE_INCOMPLETE, /* no complete frame */
-	LINE_STREAM,	 /* a frame of the stream layer */
+	LINE_STREAM,	 /* a frame of the stream layer or of a monitor */
 	LINE_HEARTBEAT,	 /* a PING or PONG */
 	LINE_BAD,	 /* an invalid header */
 	LINE_DAMAGED,	 /* a frame that fails the checksum */
@@ -177,11 +177,11 @@ static enum line_next frame_peek(const struct link_conn *c, struct line_frame *f
 		rp_frame_header_read(&f->header, head);
 		f->crc = 0;
 	}
-	if (!header_ok(&f->header))
+	if (!header_ok(c, &f->header))
 		return LINE_BAD;
 	if (c->rx->pkt_len < RP_FRAME_HEADER_BYTES + f->header.length)
 		return LINE_INCOMPLETE;
-	return rp_frame_is_stream(f->header.type) ? LINE_STREAM : LINE_HEARTBEAT;
+	return rp_frame_is_heartbeat(f->header.type) ? LINE_HEARTBEAT : LINE_STREAM;
 }
 
 /* Moves stream frames from c->rx into the burst. With LINE_HEARTBEAT, `f` is that heartbeat. */
@@ -210,19 +210,17 @@ static enum line_next burst_cut(struct link_conn *c, struct line_burst *b, struc
 /* Consumes and processes the PING or PONG at the start of c->rx, which may end the probe. */
 static void heartbeat_receive(struct link_conn *c, struct line_frame f, uint64_t now_ns)
 {
-	uint8_t body[PING_BODY_BYTES] = {0};
-	struct rp_reader r = rp_reader_of(body, sizeof(body));
-	uint64_t value;
+	uint32_t bytes = RP_FRAME_HEADER_BYTES + f.header.length;
+	struct rp_frame_heartbeat beat;
 
-	rp_mbuf_copy_out(c->rx, RP_FRAME_HEADER_BYTES, body, sizeof(body));
-	value = rp_read_le64(&r);
-	rp_chain_skip(&c->rx, HEARTBEAT_BYTES);
+	rp_frame_read(c->rx, &f.header, &beat, sizeof(beat));
+	rp_chain_skip(&c->rx, bytes);
 	c->received_crc = f.crc;
-	consumed(c, HEARTBEAT_BYTES, now_ns);
-	if (!heartbeat_frame(c->line, &f.header, value, now_ns) && link_conn_established(c))
+	consumed(c, bytes, now_ns);
+	if (!heartbeat_frame(c->line, &f.header, beat.time_ns, now_ns) && link_conn_established(c))
 		link_owner_lost(c, RP_LINK_DOWN_VIOLATION, now_ns);
 	else if (c->state == LINK_PROBING && f.header.type == RP_FRAME_PONG &&
-		 value == c->line->last_ping_ns)
+		 beat.time_ns == c->line->last_ping_ns)
 		link_owner_proven(c, now_ns);
 }
 
@@ -287,7 +285,7 @@ void link_line_probe(struct link_conn *c, uint64_t boot, uint64_t now_ns)
 	struct rp_links *l = c->links;
 
 	c->peer_boot = boot;
-	link_checksum_begin(c, now_ns);
+	link_checksum_begin(c);
 	if (l->config.probe_bytes == 0) {
 		link_owner_proven(c, now_ns);
 		return;
@@ -403,12 +401,11 @@ static bool batch_heartbeat(struct link_line *line, struct rp_chain_batch *batch
 	enum rp_frame_type type, uint64_t value)
 {
 	uint8_t bytes[HEARTBEAT_BYTES];
-	struct rp_writer w = rp_writer_of(bytes + RP_FRAME_HEADER_BYTES, PING_BODY_BYTES);
-	const struct rp_frame_header h = {.type = (uint8_t)type, .length = PING_BODY_BYTES};
+	const struct rp_frame_heartbeat beat = {.time_ns = value};
+	const struct rp_frame_header h = {.type = (uint8_t)type, .length = sizeof(beat)};
 	struct rte_mbuf *m;
 
-	rp_frame_header_write(&h, bytes);
-	rp_write_le64(&w, value);
+	rp_frame_write(bytes, &h, &beat, sizeof(beat));
 	m = rp_mbuf_from(line->peer->links->config.pool, bytes, sizeof(bytes));
 	if (!m) {
 		line->peer->links->counters.no_buffers++;

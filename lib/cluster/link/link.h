@@ -50,7 +50,6 @@ struct rte_mbuf;
 struct rte_mempool;
 struct rp_links;
 
-#define RP_LINK_PATHS_MAX 16
 #define RP_LINK_SECRET_BYTES_MIN 32
 #define RP_LINK_SECRET_BYTES_MAX 256
 /** A value of rp_links_config.probe_bytes that fills a packet of the largest supported MTU. */
@@ -173,11 +172,6 @@ struct rp_link_path {
 	struct rp_transport *transport; /**< borrowed */
 	struct rp_endpoint endpoint;	/**< the peer's link address */
 	uint8_t port, peer_port;	/**< the indexes of the ports at both ends, for display */
-};
-
-/** The dialer's view of a path, in the layout that the acceptor receives. */
-struct rp_link_path_report {
-	uint8_t state, dialer_port, acceptor_port, loss_percent;
 };
 
 /** The ports between which damaged bytes have travelled. */

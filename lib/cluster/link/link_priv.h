@@ -313,7 +313,6 @@ struct rp_links {
 	bool stopping;
 	struct rp_link_counters counters;
 	struct rp_log_limit refusal_log; /* Anyone who reaches the link port can cause a refusal. */
-	struct rp_log_limit checksum_log;
 };
 
 /** Looks up a peer by node id. Returns NULL if the peer is unknown. */
@@ -517,11 +516,8 @@ void link_monitor_on_frames(
 void link_monitors_close(struct link_peer *p, uint64_t now_ns);
 
 /* checksum.c */
-/** Writes into the end of this node's random nonce whether this node wants the checksum. */
-void link_checksum_offer(const struct rp_links *l, uint8_t nonce[LINK_NONCE_BYTES]);
-
-/** Decides from the nonces of a complete handshake whether the link is checked. */
-void link_checksum_begin(struct link_conn *c, uint64_t now_ns);
+/** Decides after the handshake whether the link is checked. */
+void link_checksum_begin(struct link_conn *c);
 
 /** Gives a frame its checked header. Frames must be sent in the order of these calls. */
 void link_checksum_seal(struct link_conn *c, struct rte_mbuf *frame);

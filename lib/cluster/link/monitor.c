@@ -21,27 +21,6 @@
 /* A monitor with a black hole tries full-sized packets again after this many tests. */
 #define BLACK_HOLE_RETRY_TESTS 20
 
-enum path_message {
-	PATH_PADDING,
-	PATH_TEST,
-	PATH_RESPONSE,
-};
-
-/* The fixed fields of a test and of a response, and the size of a test with all its paths. */
-#define MESSAGE_BYTES 24
-#define MESSAGE_BYTES_MAX (MESSAGE_BYTES + RP_LINK_PATHS_MAX * sizeof(struct rp_link_path_report))
-
-/* A decoded test or response. */
-struct path_fields {
-	uint8_t type;
-	uint8_t count, current; /* test: the number of paths, and the bundle's path */
-	uint8_t black_hole;	/* response: the acceptor's full-sized packets are dropped */
-	uint32_t gaps;		/* response: the gaps that the acceptor has seen on this monitor */
-	uint64_t time_ns;	/* the test's send time, or 0 if no response is wanted */
-	uint64_t drain_epoch;	/* test: the epoch of a bundle that is about to move, or 0 */
-	struct rp_link_path_report paths[RP_LINK_PATHS_MAX];
-};
-
 /* Returns the connection of a path's monitor on the dialer, or NULL. */
 static struct link_conn *monitor_of(const struct link_peer *p, unsigned index)
 {
@@ -52,14 +31,12 @@ static struct link_conn *monitor_of(const struct link_peer *p, unsigned index)
 
 /* ---- messages ---- */
 
-/* Queues a frame whose body of `length` bytes follows the space for the header in `bytes`. */
-static bool send_frame(struct link_conn *c, uint8_t *bytes, uint32_t length)
+/* Queues an encoded frame whose body has `length` bytes. */
+static bool send_frame(struct link_conn *c, const uint8_t *bytes, uint32_t length)
 {
-	const struct rp_frame_header h = {.type = RP_FRAME_DATA, .length = length};
-	struct rte_mbuf *frame;
+	struct rte_mbuf *frame =
+		rp_mbuf_from(c->links->config.data_pool, bytes, RP_FRAME_HEADER_BYTES + length);
 
-	rp_frame_header_write(&h, bytes);
-	frame = rp_mbuf_from(c->links->config.data_pool, bytes, RP_FRAME_HEADER_BYTES + length);
 	if (!frame) {
 		c->links->counters.no_buffers++;
 		return false;
@@ -76,7 +53,9 @@ static void send_padding(struct link_conn *c)
 
 	while (left > 0) {
 		uint32_t n = RP_MIN(left, (uint32_t)RP_FRAME_CHUNK_BYTES);
+		const struct rp_frame_header h = {.type = RP_FRAME_PADDING, .length = n};
 
+		rp_frame_header_write(&h, bytes);
 		if (!send_frame(c, bytes, n))
 			return;
 		left -= n;
@@ -84,66 +63,40 @@ static void send_padding(struct link_conn *c)
 }
 
 /* Sends a test or a response. Returns false if the frame could not be queued. */
-static bool send_fields(struct link_conn *c, const struct path_fields *f)
+static bool send_message(struct link_conn *c, enum rp_frame_type type, const void *fixed,
+	uint8_t size, bool is_padded)
 {
-	uint8_t bytes[RP_FRAME_HEADER_BYTES + MESSAGE_BYTES_MAX];
-	struct rp_writer w = rp_writer_of(bytes + RP_FRAME_HEADER_BYTES, MESSAGE_BYTES_MAX);
-	uint32_t paths_bytes = f->count * (uint32_t)sizeof(f->paths[0]);
+	const struct rp_frame_header h = {.type = (uint8_t)type, .length = size};
+	uint8_t bytes[RP_FRAME_HEADER_BYTES + UINT8_MAX];
 
 	/* A peer that sends tests but reads no responses must not fill the queue. */
 	if (c->line->waiting > LINK_MONITOR_FRAMES / 4)
 		return false;
-	rp_write_u8(&w, f->type);
-	rp_write_u8(&w, f->count);
-	rp_write_u8(&w, f->current);
-	rp_write_u8(&w, f->black_hole);
-	rp_write_le32(&w, f->gaps);
-	rp_write_le64(&w, f->time_ns);
-	rp_write_le64(&w, f->drain_epoch);
-	rp_write_bytes(&w, f->paths, paths_bytes);
-	if (f->time_ns != 0)
+	if (is_padded)
 		send_padding(c);
-	return send_frame(c, bytes, MESSAGE_BYTES + paths_bytes);
+	rp_frame_write(bytes, &h, fixed, size);
+	return send_frame(c, bytes, size);
 }
 
-/* Decodes and frees a frame. Returns false for padding, and for a malformed message. */
-static bool read_fields(struct path_fields *f, struct rte_mbuf *frame)
+static bool test_is_valid(const struct rp_frame_test *test)
 {
-	uint8_t bytes[MESSAGE_BYTES_MAX];
-	struct rp_reader r = rp_reader_of(
-		bytes, rp_mbuf_copy_out(frame, RP_FRAME_HEADER_BYTES, bytes, sizeof(bytes)));
-
-	rte_pktmbuf_free(frame);
-	*f = (struct path_fields){.type = rp_read_u8(&r)};
-	f->count = rp_read_u8(&r);
-	f->current = rp_read_u8(&r);
-	f->black_hole = rp_read_u8(&r);
-	f->gaps = rp_read_le32(&r);
-	f->time_ns = rp_read_le64(&r);
-	f->drain_epoch = rp_read_le64(&r);
-	if (f->count > RP_LINK_PATHS_MAX)
-		return false;
-	for (struct rp_link_path_report *path = f->paths; path < f->paths + f->count; path++) {
-		path->state = rp_read_u8(&r);
-		path->dialer_port = rp_read_u8(&r);
-		path->acceptor_port = rp_read_u8(&r);
-		path->loss_percent = rp_read_u8(&r);
-		r.bad |= path->state >= RP_LINK_PATH_STATE_COUNT;
+	for (unsigned i = 0; i < RP_LINK_PATHS_MAX; i++) {
+		if (test->paths[i].state >= RP_LINK_PATH_STATE_COUNT)
+			return false;
 	}
-	return !r.bad && f->type != PATH_PADDING;
+	return test->path_count <= RP_LINK_PATHS_MAX;
 }
 
 /* Sends the dialer's view on a monitor. With a `time_ns` other than 0, the message is a test. */
 static bool send_view(struct link_conn *c, uint64_t time_ns)
 {
 	const struct link_peer *p = c->line->peer;
-	struct path_fields f = {.type = PATH_TEST,
-		.current = p->lead.path,
+	struct rp_frame_test test = {.bundle_path = p->lead.path,
 		.time_ns = time_ns,
 		.drain_epoch = p->lead.move_at_ns != 0 ? p->lead.epoch : 0};
 
-	f.count = link_paths_report(p, f.paths);
-	return send_fields(c, &f);
+	test.path_count = link_paths_report(p, test.paths);
+	return send_message(c, RP_FRAME_TEST, &test, sizeof(test), /* is_padded= */ time_ns != 0);
 }
 
 static uint32_t gaps_of(const struct link_conn *c)
@@ -170,25 +123,27 @@ static bool has_black_hole(struct link_conn *c, uint64_t now_ns)
 }
 
 /* Responds to a test, and passes the dialer's view to the lead. */
-static void on_test(struct link_conn *c, const struct path_fields *f, uint64_t now_ns)
+static void on_test(struct link_conn *c, const struct rp_frame_test *f, uint64_t now_ns)
 {
 	struct rp_link_msg m = {.type = LINK_MSG_PATHS,
 		.node = c->line->peer->node,
-		.link = f->count,
-		.path = f->current,
+		.link = f->path_count,
+		.path = f->bundle_path,
 		.epoch = f->drain_epoch,
 		.boot = c->peer_boot};
 
-	if (f->time_ns != 0)
-		send_fields(c, &(struct path_fields){.type = PATH_RESPONSE,
-				       .black_hole = has_black_hole(c, now_ns),
-				       .gaps = gaps_of(c),
-				       .time_ns = f->time_ns});
+	if (f->time_ns != 0) {
+		struct rp_frame_tested response = {.time_ns = f->time_ns, .gaps = gaps_of(c)};
+
+		response.has_black_hole = has_black_hole(c, now_ns);
+		send_message(
+			c, RP_FRAME_TESTED, &response, sizeof(response), /* is_padded= */ true);
+	}
 	memcpy(m.paths, f->paths, sizeof(m.paths));
 	link_post(c->links, c->links->config.lead, &m, now_ns);
 }
 
-static void on_response(struct link_conn *c, const struct path_fields *f, uint64_t now_ns)
+static void on_response(struct link_conn *c, const struct rp_frame_tested *f, uint64_t now_ns)
 {
 	struct link_peer *p = c->line->peer;
 	struct link_path *path = &p->paths[c->line->link - LINK_MONITOR_FIRST];
@@ -196,23 +151,38 @@ static void on_response(struct link_conn *c, const struct path_fields *f, uint64
 
 	if (path->asked_ns == 0 || f->time_ns != path->asked_ns)
 		return;
-	link_path_on_response(p, path, totals, has_black_hole(c, now_ns) || f->black_hole, now_ns);
+	link_path_on_response(
+		p, path, totals, has_black_hole(c, now_ns) || f->has_black_hole, now_ns);
+}
+
+/* Handles a test or a response, and ignores any other frame. */
+static void on_frame(struct link_conn *c, const struct rte_mbuf *frame, uint64_t now_ns)
+{
+	bool dialed = c->links->config.node < c->line->peer->node;
+	struct rp_frame_header h;
+
+	rp_frame_header_read(&h, rte_pktmbuf_mtod(frame, const void *));
+	if (dialed && h.type == RP_FRAME_TESTED) {
+		struct rp_frame_tested response;
+
+		rp_frame_read(frame, &h, &response, sizeof(response));
+		on_response(c, &response, now_ns);
+	} else if (!dialed && h.type == RP_FRAME_TEST) {
+		struct rp_frame_test test;
+
+		rp_frame_read(frame, &h, &test, sizeof(test));
+		if (test_is_valid(&test))
+			on_test(c, &test, now_ns);
+	}
 }
 
 void link_monitor_on_frames(
 	struct link_conn *c, struct rte_mbuf **frames, unsigned n, uint64_t now_ns)
 {
-	bool dialed = c->links->config.node < c->line->peer->node;
-
 	for (unsigned i = 0; i < n; i++) {
-		struct path_fields f;
-
-		if (!read_fields(&f, frames[i]) || c->state != LINK_UP)
-			continue;
-		if (dialed && f.type == PATH_RESPONSE)
-			on_response(c, &f, now_ns);
-		else if (!dialed && f.type == PATH_TEST)
-			on_test(c, &f, now_ns);
+		if (c->state == LINK_UP)
+			on_frame(c, frames[i], now_ns);
+		rte_pktmbuf_free(frames[i]);
 	}
 }
 

@@ -28,6 +28,8 @@ RESULT, ELECT, LOOKUP, ELECTED, DELIVER, REFUSE, OFFER = 32, 35, 36, 37, 39, 45,
 # The layouts of a command's common fields, of a result and of a delivery.
 COMMAND, RESULT_FIELDS, DELIVER_FIELDS = struct.Struct("<5Q3IB"), struct.Struct("<4QIBB"), struct.Struct("<3Q3I")
 OK = 0
+# Stands for the fields of a later version, which a node must skip.
+LATER = b"later"
 
 
 def crc32c(data, crc=0):
@@ -78,12 +80,12 @@ class Stream:
         if self.handshake_due:
             self.handshake_due = False
             return (OPENED if self.open else OPEN,
-                    struct.pack("<IIBBBBII", self.id, self.remote, VERSION, VERSION, 1, 1, self.last, WINDOW))
+                    struct.pack("<IIBBBBII", self.id, self.remote, VERSION, VERSION, 1, 1, self.last, WINDOW) + LATER)
         credit = self.window - (self.sent[1] - self.acked[1]) if self.sent[0] - self.acked[0] < 256 else 0
         payload = self.out[:min(credit, 65536)]
         if not payload and self.received[0] - self.reported[0] < 64 and self.received[1] - self.reported[1] < 32768:
             return None
-        body = struct.pack("<5I", self.id, self.remote, self.sent[0], *self.received) + payload
+        body = struct.pack("<B5I", 21 + len(LATER), self.id, self.remote, self.sent[0], *self.received) + LATER + payload
         self.out, self.reported = self.out[len(payload):], self.received
         self.sent = [self.sent[0] + bool(payload), self.sent[1] + len(payload)]
         return DATA, body
@@ -118,12 +120,12 @@ class Stream:
         return True
 
     def on_data(self, body):
-        sender, receiver, sequence, *acked = struct.unpack_from("<5I", body)
+        fixed, sender, receiver, sequence, *acked = struct.unpack_from("<B5I", body)
         if not self.open or (sender, receiver) != (self.remote, self.id):
             return False
         assert sequence == self.received[0]
-        self.acked, self.buffered = acked, self.buffered + body[20:]
-        self.received = [self.received[0] + (len(body) > 20), self.received[1] + len(body) - 20]
+        self.acked, self.buffered = acked, self.buffered + body[fixed:]
+        self.received = [self.received[0] + (len(body) > fixed), self.received[1] + len(body) - fixed]
         while len(self.buffered) >= 14:
             size, kind, name_length, to = struct.unpack_from("<IBBQ", self.buffered)
             if size > len(self.buffered):
@@ -140,25 +142,34 @@ class Stream:
 
 
 class Link:
-    """A dialed link without TLS, to a node that wants the checksum. Without `checked`, the dialer acts like version 0.4."""
+    """A dialed link without TLS, to a node that wants the checksum. Each message ends with `later`."""
 
-    def __init__(self, peer, node, address, epoch, checked):
-        self.checked, self.socket = checked, socket.create_connection(address, timeout=60)
+    def __init__(self, peer, node, address, epoch, later):
+        self.socket = socket.create_connection(address, timeout=60)
         self.read = self.socket.makefile("rb").read
-        nonce = os.urandom(24) + b"RPFLAGS\1" if checked else os.urandom(32)
-        ids = peer.cluster.bytes + struct.pack("<QQQ", peer.node, node, peer.boot)
-        self.socket.sendall(struct.pack("<4s4BQ", b"RPLK", 2, 0, 0, 1, peer.node)
-                            + struct.pack("<BBH40sQ32s4B", 1, 2, 88, ids, epoch, nonce, 1, 0, 0, 0))
-        boot, their_nonce, mac = struct.unpack("<12xQ32s32s", self.read(84))
-        text = b"ringpost link 1\0" + ids + struct.pack("<QQ32s32s3B32x", boot, epoch, nonce, their_nonce, 1, 0, 0)
-        assert mac == hmac.digest(peer.secret, text + b"\1", "sha256") and their_nonce.endswith(b"RPFLAGS\1")
-        self.socket.sendall(struct.pack("<BBH", 3, 2, 36) + hmac.digest(peer.secret, text + b"\0", "sha256"))
-        assert self.read(8)[4] == 0
+        nonce = os.urandom(32)
+        self.socket.sendall(struct.pack("<4s4BQ", b"RPLK", 3, 0, 0, 1, peer.node))
+        # The hello ends with k, because the fields after k are 0.
+        hello = struct.pack("<16s4Q32sB", peer.cluster.bytes, peer.node, node, peer.boot, epoch, nonce, 1)
+        hello = self.send_message(1, hello + bytes(3) + later if later else hello)
+        challenge = self.receive_message()
+        mac, their_nonce, wants_checksum = struct.unpack_from("<32s16x32sB", challenge)
+        text = b"ringpost link 1\0" + hashlib.sha256(hello).digest() + hashlib.sha256(challenge[32:]).digest() + bytes(32)
+        assert mac == hmac.digest(peer.secret, text + b"\1", "sha256") and wants_checksum
+        self.send_message(3, hmac.digest(peer.secret, text + b"\0", "sha256") + later)
+        assert self.receive_message()[0] == 0
         self.sent_crc, self.received_crc = crc32c(nonce), crc32c(their_nonce)
 
+    def send_message(self, kind, body):
+        message = struct.pack("<BBH", kind, 3, 4 + len(body)) + body
+        self.socket.sendall(message)
+        return message
+
+    def receive_message(self):
+        _, _, length = struct.unpack("<BBH", self.read(4))
+        return self.read(length - 4)
+
     def encode(self, kind, body):
-        if not self.checked:
-            return struct.pack("<III", kind, 0, len(body)) + body
         rest = struct.pack("<BBHI", kind, len(body) % 256 ^ len(body) // 256, len(body), 0) + body
         self.sent_crc = crc32c(rest, self.sent_crc)
         return struct.pack("<I", self.sent_crc) + rest
@@ -166,9 +177,6 @@ class Link:
     def receive(self):
         """Returns the type and the body of the next frame."""
         header = self.read(12)
-        if not self.checked:
-            kind, _, length = struct.unpack("<III", header)
-            return kind, self.read(length)
         crc, kind, guard, length, _ = struct.unpack("<IBBHI", header)
         assert guard == header[6] ^ header[7]
         body = self.read(length)
@@ -357,7 +365,7 @@ class Peer:
         with self.lock:
             other, taken = self.others.get(self.callers.get(context.peer())), False
             if other and kind != DATA:
-                sender, receiver, lowest, highest, shards, links, last, window = struct.unpack("<IIBBBBII", frame[12:])
+                sender, receiver, lowest, highest, shards, links, last, window = struct.unpack_from("<II4BII", frame, 12)
                 assert lowest <= VERSION <= highest
                 if not other.streams:
                     other.divide(shards, links)

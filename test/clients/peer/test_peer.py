@@ -180,12 +180,11 @@ def test_python_node_dials_links(cluster, messages):
     # The node with the lower id dials.
     peer = wire.Peer(messages, uuid.UUID(cluster.uuid), pathlib.Path(cluster.secret).read_bytes(), uuid.UUID(int=1))
     join(peer, cluster.nodes)
-    for epoch, checked in ((1, False), (2, True)):
-        link = wire.Link(peer, node.node_id, ("127.0.0.1", node.link_port), epoch, checked)
+    for epoch, later in ((1, b""), (2, wire.LATER)):
+        link = wire.Link(peer, node.node_id, ("127.0.0.1", node.link_port), epoch, later)
         assert {link.receive()[0] for _ in range(481)} == {wire.PING}
-        link.socket.sendall(link.encode(wire.PING, b"my clock"))
+        link.socket.sendall(link.encode(wire.PING, b"my clock" + later))
         assert link.receive() == (wire.PONG, b"my clock")
-    node.wait_log("has no checksum")
     link.socket.sendall(link.encode(wire.PING, b"my clock").replace(b"clock", b"block"))
     node.wait_stat("link_checksum_errors", 1)
     peer.stop()

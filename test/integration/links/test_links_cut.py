@@ -22,11 +22,11 @@ LINKS = {"per_peer": 2, "heartbeat_ms": 100, "dead_after_ms": 2000, "handshake_g
 DEFAULT_GRACE_S = 10
 STRANGERS, HANDSHAKES_MAX = 300, 256
 # A valid preamble, and invalid ones by the reason for their refusal.
-PREAMBLE = b"RPLK\x02\x00\x00\x02" + b"\x01" * 8
+PREAMBLE = b"RPLK\x03\x00\x00\x02" + b"\x01" * 8
 WRONG = {
     "malformed": b"GET / HTTP/1.1\r\n\r\n",
-    "unknown_version": b"RPLK\x01" + PREAMBLE[5:],
-    "tls_mismatch": b"RPLK\x02\x01" + PREAMBLE[6:],
+    "unknown_version": b"RPLK\x02" + PREAMBLE[5:],
+    "tls_mismatch": b"RPLK\x03\x01" + PREAMBLE[6:],
     "closed_early": PREAMBLE[:9],
 }
 CHALLENGE_BYTES = 84

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tests the encoding of the frame header. */
+/* Tests the encoding of the frame header, and the growth of frames. */
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -28,10 +28,38 @@ static void header_golden(void **state)
 	assert_int_equal(back.length, h.length);
 }
 
+static bool read_data(uint8_t fixed_bytes, uint32_t length, struct rp_frame_data *data)
+{
+	const struct rp_frame_header h = {.type = RP_FRAME_DATA, .length = length};
+	uint8_t bytes[100];
+	const struct rte_mbuf m = {
+		.buf_addr = bytes, .data_len = sizeof(bytes), .pkt_len = sizeof(bytes)};
+
+	memset(bytes, 0xff, sizeof(bytes));
+	bytes[RP_FRAME_HEADER_BYTES] = fixed_bytes;
+	return rp_frame_read(&m, &h, data, sizeof(*data));
+}
+
+static void missing_fields_read_as_zero(void **state)
+{
+	const uint8_t older_bytes = offsetof(struct rp_frame_data, processed_bytes);
+	struct rp_frame_data data;
+
+	for (uint32_t length = older_bytes; length < 50; length++) {
+		assert_true(read_data(older_bytes, length, &data));
+		assert_int_equal(data.processed_frames, UINT32_MAX);
+		assert_int_equal(data.processed_bytes, 0);
+	}
+	assert_true(read_data(50, 50, &data));
+	assert_false(read_data(51, 50, &data));
+	assert_false(read_data(0, 50, &data));
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(header_golden),
+		cmocka_unit_test(missing_fields_read_as_zero),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -205,7 +205,7 @@ static void replays_and_old_epochs_are_refused(void **state)
 	raw_dial(&again);
 	raw_send(&again, out, LINK_PREAMBLE_BYTES + LINK_HELLO_BYTES);
 	assert_int_equal(again.in_length, LINK_CHALLENGE_BYTES);
-	link_finish_write(again.in + LINK_CHALLENGE_BYTES - LINK_MAC_BYTES, out);
+	link_finish_write(again.in + LINK_CHALLENGE_MAC_AT, out);
 	raw_send(&again, out, LINK_FINISH_BYTES);
 	assert_true(again.closed);
 	assert_int_equal(COUNTERS(1)->refused[RP_LINK_REFUSAL_MAC], 2);
@@ -394,7 +394,7 @@ static void garbage_closes_only_its_own_connection(void **state)
 		for (size_t j = 0; j < n; j++)
 			bytes[j] = (uint8_t)rp_rand_u64(&rand);
 		if (i % 3 == 1)
-			memcpy(bytes, "RPLK\2\0\0\1", 8);
+			memcpy(bytes, "RPLK\3\0\0\1", 8);
 		raw_dial(&r);
 		raw_send(&r, bytes, n);
 		if (!r.closed) {
@@ -405,18 +405,33 @@ static void garbage_closes_only_its_own_connection(void **state)
 		turn();
 	}
 	assert_true(COUNTERS(1)->refused[RP_LINK_REFUSAL_MALFORMED] > 100);
-	memcpy(bytes, "RPLK\1\0\0\1", 8);
+	memcpy(bytes, "RPLK\2\0\0\1", 8);
 	struct raw r;
 	raw_dial(&r);
 	raw_send(&r, bytes, LINK_PREAMBLE_BYTES);
 	assert_int_equal(COUNTERS(1)->refused[RP_LINK_REFUSAL_VERSION], 1);
-	memcpy(bytes, "RPLK\2\1\0\1", 8);
+	memcpy(bytes, "RPLK\3\1\0\1", 8);
 	raw_dial(&r);
 	raw_send(&r, bytes, LINK_PREAMBLE_BYTES);
 	assert_int_equal(COUNTERS(1)->refused[RP_LINK_REFUSAL_MODE], 1);
 	assert_int_equal(nodes[0].downs + nodes[1].downs, 0);
 	assert_int_equal(rp_links_handshakes(nodes[1].links), 0);
 	world_end();
+}
+
+static void the_mac_covers_the_fields_of_a_later_version(void **state)
+{
+	struct link_hello h = hello_of(NODE_A, 100, 1);
+	uint8_t out[LINK_HELLO_BYTES + 1], macs[2][LINK_MAC_BYTES];
+
+	link_hello_write(&h, out);
+	((struct link_head *)out)->bytes++;
+	for (uint8_t value = 0; value < 2; value++) {
+		out[LINK_HELLO_BYTES] = value;
+		assert_true(link_hello_read(&h, out));
+		assert_true(link_mac(&h, LINK_FROM_DIALER, secret_1, 32, macs[value]));
+	}
+	assert_false(link_mac_equal(macs[0], macs[1]));
 }
 
 static void assert_hex(const uint8_t *bytes, size_t n, const char *want)
@@ -431,9 +446,9 @@ static void assert_hex(const uint8_t *bytes, size_t n, const char *want)
 /* docs/reference/wire-protocol.md shows these bytes. */
 static void golden_bytes(void **state)
 {
-	static const char *const preamble_hex = "52504c4b020000010a00000000000000";
+	static const char *const preamble_hex = "52504c4b030000010a00000000000000";
 	static const char *const hello_hex =
-		"01025800"
+		"01035800"
 		"636c7573746572000000000000000000"
 		"0a00000000000000"
 		"1400000000000000"
@@ -443,15 +458,16 @@ static void golden_bytes(void **state)
 		"01000000";
 	/* The MACs were computed with another implementation of HMAC-SHA-256. */
 	static const char *const challenge_hex =
-		"02025400"
+		"02035500"
+		"05bc154c6c877b4d69b106a645ac3f5ff3f0193ed8de20278a5a823ceb69c029"
 		"1400000000000000"
 		"6500000000000000"
 		"4242424242424242424242424242424242424242424242424242424242424242"
-		"5197a7fe682245cdd93f61b7f77e9808e7b615d894218c949d185a38b6e5e0d9";
+		"00";
 	static const char *const finish_hex =
-		"03022400"
-		"3ec717907080bb6ac7967d9e3a69e1b167f1fa2ab8622cad8db3a55e5877a49a";
-	static const char *const verdict_hex = "0402080004000000";
+		"03032400"
+		"179c9af670ed52dba350d49ccb981394b883fc86dcd8601ca1c354aa7a4871bc";
+	static const char *const verdict_hex = "0403050004";
 	struct link_hello h = hello_of(NODE_A, 100, 1), back;
 	const struct link_preamble p = {.version = LINK_VERSION, .k = 1, .node = NODE_A};
 	uint8_t out[LINK_MESSAGE_BYTES_MAX], mac[LINK_MAC_BYTES];
@@ -465,8 +481,8 @@ static void golden_bytes(void **state)
 	assert_hex(out, LINK_HELLO_BYTES, hello_hex);
 	assert_true(link_hello_read(&back, out));
 	assert_true(back.epoch == 1 && back.dialer_boot == 100 && back.acceptor == NODE_B);
-	assert_true(link_mac(&h, LINK_FROM_ACCEPTOR, secret_1, 32, mac));
-	link_challenge_write(&h, mac, out);
+	link_challenge_write(&h, out);
+	assert_true(link_mac(&h, LINK_FROM_ACCEPTOR, secret_1, 32, out + LINK_CHALLENGE_MAC_AT));
 	assert_hex(out, LINK_CHALLENGE_BYTES, challenge_hex);
 	assert_true(link_mac(&h, LINK_FROM_DIALER, secret_1, 32, mac));
 	link_finish_write(mac, out);
@@ -479,6 +495,7 @@ int main(int argc, char **argv)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(golden_bytes),
+		cmocka_unit_test(the_mac_covers_the_fields_of_a_later_version),
 		cmocka_unit_test(only_authenticated_dialers_learn_the_reason),
 		cmocka_unit_test(replays_and_old_epochs_are_refused),
 		cmocka_unit_test(an_older_epoch_changes_nothing),

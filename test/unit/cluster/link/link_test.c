@@ -507,7 +507,7 @@ static void bad_frames_close_the_bundle(void **state)
 		{.type = 0, .length = 1},
 		{.type = RP_FRAME_LARGE + 1, .length = 1},
 		{.type = 200, .length = 1},
-		{.type = RP_FRAME_PING, .length = 9},
+		{.type = RP_FRAME_PING, .length = RP_FRAME_LENGTH_MAX + 1},
 		{.type = RP_FRAME_DATA, .length = RP_FRAME_LENGTH_MAX + 1},
 		{.type = RP_FRAME_PONG, .length = 8},
 	};
