@@ -98,10 +98,10 @@ static void pause_publisher(struct rp_nats *nats, uint64_t conn_id)
 
 static void on_slow(struct rp_nats *nats, const struct nats_record *r)
 {
-	uint64_t user = r->interest.user;
+	uint64_t user = r->slow.user;
 
 	if (user == 0)
-		pause_publisher(nats, r->id);
+		pause_publisher(nats, r->slow.conn);
 	else
 		*pause_of(nats, user) = (struct nats_pause){user, nats->now_ns + SLOW_PAUSE_NS};
 }
@@ -333,7 +333,8 @@ static void ask_for_pause(struct rp_nats *nats, const struct nats_fanout *f)
 		return;
 	if (shard)
 		nats_relay_send(nats, shard->address,
-			&(struct nats_record){.type = RECORD_SLOW, .id = f->from.conn}, NULL);
+			&(struct nats_record){.type = RECORD_SLOW, .slow.conn = f->from.conn},
+			NULL);
 }
 
 /*
@@ -1353,15 +1354,8 @@ static void on_record(
 	case RECORD_MESSAGE:
 		on_message(nats, r, m);
 		break;
-	case RECORD_REMOVE:
-		/*
-		 * With the id 0, which no interest has, the record carries the position of a push
-		 * consumer.
-		 */
-		if (r->id == 0)
-			nats_position_apply(nats, r, m);
-		else
-			nats_interests_apply(nats, r, m);
+	case RECORD_POSITION:
+		nats_position_apply(nats, r, m);
 		break;
 	case RECORD_SLOW:
 		on_slow(nats, r);

@@ -25,8 +25,7 @@ void nats_position_announce(
 	struct rp_nats *nats, struct nats_definition *d, struct nats_position position)
 {
 	const struct nats_message names = {.subject = d->stream, .queue = d->consumer};
-	/* The position travels as the removal of the interest 0, which older nodes ignore. */
-	struct nats_record r = {.type = RECORD_REMOVE};
+	struct nats_record r = {.type = RECORD_POSITION};
 
 	r.position = (struct record_position){
 		.created = creation_hash(d),

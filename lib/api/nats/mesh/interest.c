@@ -235,7 +235,7 @@ struct nats_interest *nats_interest_find(
 
 /* Adds an interest of any shard to the table. `branch` is that of `pattern`. */
 static struct nats_interest *interest_new(struct rp_nats *nats, struct nats_origin *shard,
-	struct record_interest ids, struct nats_branch *branch, struct rp_span pattern,
+	struct record_add ids, struct nats_branch *branch, struct rp_span pattern,
 	struct rp_span queue)
 {
 	struct nats_interests *table = &nats->mesh.interests;
@@ -326,7 +326,7 @@ static void announce_change(struct rp_nats *nats, const struct nats_interest *in
 static struct nats_record add_record_of(const struct nats_interest *interest)
 {
 	return (struct nats_record){
-		.type = RECORD_ADD, .interest = {interest->id, interest->user, interest->conn}};
+		.type = RECORD_ADD, .add = {interest->id, interest->user, interest->conn}};
 }
 
 static struct nats_message names_of(const struct nats_interest *interest)
@@ -382,7 +382,7 @@ static struct nats_interest *interest_open(struct rp_nats *nats, uint64_t user, 
 {
 	struct nats_interests *table = &nats->mesh.interests;
 	struct nats_branch *branch = branch_open(nats, pattern, user);
-	struct record_interest ids = {.user = user};
+	struct record_add ids = {.user = user};
 	struct nats_interest *interest;
 
 	/* Subscriptions share an interest, except for the members of a queue group. */
@@ -434,7 +434,7 @@ struct nats_interest *nats_interest_mark(
 static void interest_retire(struct rp_nats *nats, struct nats_interest *interest)
 {
 	struct nats_interests *table = &nats->mesh.interests;
-	struct nats_record r = {.type = RECORD_REMOVE, .interest = {interest->id, interest->user}};
+	struct nats_record r = {.type = RECORD_REMOVE, .remove = {interest->id, interest->user}};
 	struct rp_list *n;
 
 	/* A peer's place in the list of unannounced interests must not point to this one. */
@@ -553,7 +553,7 @@ static void on_forget(struct rp_nats *nats, const struct nats_record *r)
 static void on_hello(struct rp_nats *nats, struct nats_origin *shard, const struct nats_record *r,
 	const struct nats_message *m)
 {
-	shard->key = (struct rp_hash_key){{r->key[0], r->key[1]}};
+	shard->key = (struct rp_hash_key){{r->hello.key[0], r->hello.key[1]}};
 	nats_keyring_import(nats, m->payload);
 }
 
@@ -602,15 +602,15 @@ static void on_add(struct rp_nats *nats, struct nats_origin *shard, const struct
 	/* The subscriptions of this node were counted against the limit at the time of the SUB. */
 	if (!nats_is_this_node(nats, r->node)) {
 		size_t bytes = nats_interest_bytes(m->subject, m->queue);
-		bool has_room = make_room_for_peer(nats, r->interest.user, bytes);
+		bool has_room = make_room_for_peer(nats, r->add.user, bytes);
 
 		if (!has_room) {
 			count_ignored(nats, r->node);
 			return;
 		}
 	}
-	branch = branch_open(nats, m->subject, r->interest.user);
-	interest_new(nats, shard, r->interest, branch, m->subject, m->queue);
+	branch = branch_open(nats, m->subject, r->add.user);
+	interest_new(nats, shard, r->add, branch, m->subject, m->queue);
 }
 
 /* Returns the known shard that has sent a record, or NULL. */
@@ -626,7 +626,7 @@ void nats_interests_foresee_removal(struct rp_nats *nats, const struct nats_reco
 
 	if (!shard || shard->address.node != r->node)
 		return;
-	interest = nats_interest_find(nats, shard, r->id);
+	interest = nats_interest_find(nats, shard, r->remove.id);
 	/* Unlike the id of a member, that of another interest can be announced again. */
 	if (interest && interest->set->queue.length > 0)
 		interest->is_withdrawn = true;
@@ -669,7 +669,8 @@ void nats_interests_apply(
 		return;
 	}
 	/* An announcement may be repeated, and a withdrawal may concern an ignored interest. */
-	interest = nats_interest_find(nats, shard, r->id);
+	interest =
+		nats_interest_find(nats, shard, r->type == RECORD_ADD ? r->add.id : r->remove.id);
 	if (r->type == RECORD_ADD && !interest)
 		on_add(nats, shard, r, m);
 	else if (r->type == RECORD_REMOVE && interest)

@@ -3,25 +3,18 @@
 
 /*
  * The records that the listeners of different shards exchange, within a node and between nodes.
- * docs/reference/wire-protocol.md describes the records. Integers are little-endian.
+ * Within a node, a record begins with struct nats_record. Between nodes, it begins with struct
+ * record_head and the struct of its type, which can grow (base/util/growth.h). The subject, the
+ * reply subject, the queue group, the headers and the payload follow.
  */
 
+#include <base/util/growth.h>
 #include <queue/command.h>
 
 enum record_type {
-	RECORD_HELLO = 1, /**< `key`, and record_keys. Precedes the sender's other records. */
-	RECORD_ADD,	  /**< `interest`, the pattern, and the name of the queue group. */
-	/**
-	 * `interest`, without `conn`. With the id 0: `position`, a stream and a consumer.
-	 */
-	RECORD_REMOVE,
-	/** `message`, the subject, the reply subject, the queue group, headers and payload. */
-	RECORD_MESSAGE,
-	/**
-	 * `id`: a publisher who is too fast. With `interest.user`: a user who subscribes too fast.
-	 */
-	RECORD_SLOW,
-	RECORD_REPLY_FILTER, /**< `filter`: a word of the sender's filter of reply subscriptions. */
+#define NATS_RECORD(name, number, ...) RECORD_##name = number,
+#include <api/nats/mesh/records.def>
+#undef NATS_RECORD
 
 	/* These records stay within a node. */
 	RECORD_FORGET, /**< `hashes`: the records of those shards of `node` may have been lost. */
@@ -36,16 +29,39 @@ struct RP_PACKED record_key {
 	uint64_t left_ns; /**< The time for which the key stays valid. */
 };
 
-struct RP_PACKED record_interest {
-	uint64_t id, user;
-	uint64_t conn; /**< The connection of a member of a queue group, or 0. */
+struct RP_PACKED record_hello {
+	uint64_t key[2]; /**< Signs the grants for the shard's requests. */
+	RP_GROWN_FIELD;
 };
 
-/** A node of version 0.3.0 reads this record as the end of an unknown interest, and ignores it. */
+struct RP_PACKED record_add {
+	uint64_t id, user;
+	uint64_t conn; /**< The connection of a member of a queue group, or 0. */
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED record_remove {
+	uint64_t id, user;
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED record_slow {
+	uint64_t conn; /**< A publisher who is too fast, or 0. */
+	uint64_t user; /**< A user who subscribes too fast, or 0. */
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED record_filter {
+	uint64_t word;
+	uint32_t index;
+	RP_GROWN_FIELD;
+};
+
+/** The subject names the stream, and the queue group names the consumer. */
 struct RP_PACKED record_position {
-	uint64_t zero;
 	uint64_t created; /**< A hash of the consumer's time of creation. */
 	uint64_t sequence, message_id;
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED record_sync {
@@ -69,33 +85,38 @@ struct RP_PACKED record_message {
 	uint32_t header_bytes;
 	uint8_t flags;	/**< MESSAGE_ECHO, MESSAGE_REDIRECT and MESSAGE_LEAVING. */
 	uint8_t passes; /**< How often the chosen member had gone, so that another was chosen. */
+	RP_GROWN_FIELD;
+};
+
+/** struct nats_record explains the other fields. */
+struct RP_PACKED record_head {
+	uint8_t type;
+	uint8_t fixed_bytes; /**< The size of the sender's struct for the type. */
+	uint8_t subject_bytes, reply_bytes, queue_bytes;
+	uint32_t from, to;
 };
 
 struct RP_PACKED nats_record {
 	uint32_t bytes; /**< The size of the whole record. */
 	uint8_t type;
 	uint8_t subject_bytes, reply_bytes, queue_bytes;
-	uint64_t node; /**< The sender's node. The receiving node fills in this field. */
+	uint64_t node; /**< The sender's node. */
 	/** The first hashes of the sending shard, and of the shard that a message is for. */
 	uint32_t from, to;
 	union RP_PACKED {
-		uint64_t key[2];
-		uint64_t id;
-		struct record_interest interest;
+		struct record_hello hello;
+		struct record_add add;
+		struct record_remove remove;
+		struct record_slow slow;
+		struct record_filter filter;
 		struct record_message message;
 		struct record_position position;
 		struct record_sync sync;
 		struct RP_PACKED {
 			uint32_t first, last;
 		} hashes;
-		struct RP_PACKED {
-			uint64_t word;
-			uint32_t index;
-		} filter;
 	};
 };
-
-_Static_assert(sizeof(struct nats_record) == 70, "the size is part of the peer protocol");
 
 /**
  * Returns true if a record belongs to a user, and has to stay behind that user's earlier records.
@@ -103,9 +124,9 @@ _Static_assert(sizeof(struct nats_record) == 70, "the size is part of the peer p
  */
 static inline bool nats_record_has_user(const struct nats_record *r)
 {
-	if (r->type == RECORD_REMOVE)
-		return r->id != 0;
-	return r->type == RECORD_MESSAGE || r->type == RECORD_ADD || r->type == RECORD_SYNC;
+	if (r->type == RECORD_ADD || r->type == RECORD_REMOVE)
+		return true;
+	return r->type == RECORD_MESSAGE || r->type == RECORD_SYNC;
 }
 
 /** Returns the nats_client.user of a record, or 0 unless nats_record_has_user(). */
@@ -115,5 +136,7 @@ static inline uint64_t nats_record_user(const struct nats_record *r)
 		return r->message.user;
 	if (r->type == RECORD_SYNC)
 		return r->sync.user;
-	return nats_record_has_user(r) ? r->interest.user : 0;
+	if (r->type == RECORD_ADD)
+		return r->add.user;
+	return r->type == RECORD_REMOVE ? r->remove.user : 0;
 }

@@ -7,6 +7,7 @@
 #include <api/nats/mesh/keyring_priv.h>
 #include <api/nats/mesh/relay_priv.h>
 #include <base/util/alloc.h>
+#include <base/util/bytes.h>
 
 #define BLOCK_BYTES_MIN 4096
 #define BLOCK_BYTES_MAX 65536
@@ -147,6 +148,15 @@ bool nats_relay_flush(struct rp_nats *nats)
 
 /* ---- Encoding ---- */
 
+/* The position of the union in struct nats_record. */
+#define FIXED_AT offsetof(struct nats_record, hello)
+
+static const uint8_t fixed_bytes[] = {
+#define NATS_RECORD(name, number, version, type, ...) [number] = sizeof(struct type),
+#include <api/nats/mesh/records.def>
+#undef NATS_RECORD
+};
+
 /* Fills in the sizes and the sender. `m` may be NULL. */
 static void record_prepare(
 	struct rp_nats *nats, struct nats_record *r, const struct nats_message *m)
@@ -169,17 +179,25 @@ static bool is_shared(const struct nats_message *m)
 	return m && nats_shares(m->buffer, m->payload);
 }
 
-/*
- * Writes a prepared record and the parts of `m`, which may be NULL, at `p`. A payload that stays in
- * its shared buffer is left out.
- */
-static void record_write(
-	uint8_t *p, const struct nats_record *r, const struct nats_message *m, bool with_payload)
+/* Writes the start of a prepared record for a peer, and returns the address of the parts. */
+static uint8_t *head_write(uint8_t *p, const struct nats_record *r)
 {
-	memcpy(p, r, sizeof(*r));
+	const struct record_head head = {r->type, fixed_bytes[r->type], r->subject_bytes,
+		r->reply_bytes, r->queue_bytes, r->from, r->to};
+
+	memcpy(p, &head, sizeof(head));
+	p += sizeof(head);
+	memcpy(p, (const uint8_t *)r + FIXED_AT, head.fixed_bytes);
+	rp_grown_fill(p, head.fixed_bytes);
+	return p + head.fixed_bytes;
+}
+
+/* Writes the parts of `m`, which may be NULL. A payload that stays in its buffer is left out. */
+static void parts_write(uint8_t *p, const struct nats_message *m, bool with_payload)
+{
 	if (!m)
 		return;
-	p = rp_span_write(p + sizeof(*r), m->subject);
+	p = rp_span_write(p, m->subject);
 	p = rp_span_write(p, m->reply);
 	p = rp_span_write(p, m->queue);
 	p = rp_span_write(p, m->headers);
@@ -192,16 +210,16 @@ static size_t header_bytes_of(const struct nats_record *r)
 	return r->type == RECORD_MESSAGE ? r->message.header_bytes : 0;
 }
 
-/* Returns the variable parts that follow a record whose sizes are valid. */
-static struct nats_message parts_of(const struct nats_record *r)
+/* Returns the variable parts, which begin at `start`, of a record whose sizes are valid. */
+static struct nats_message parts_of(const struct nats_record *r, const uint8_t *start)
 {
-	struct nats_message m = {.subject = {(const uint8_t *)(r + 1), r->subject_bytes}};
+	struct nats_message m = {.subject = {start, r->subject_bytes}};
 
 	m.reply = (struct rp_span){m.subject.data + m.subject.length, r->reply_bytes};
 	m.queue = (struct rp_span){m.reply.data + m.reply.length, r->queue_bytes};
 	m.headers = (struct rp_span){m.queue.data + m.queue.length, header_bytes_of(r)};
 	m.payload.data = m.headers.data + m.headers.length;
-	m.payload.length = r->bytes - (size_t)(m.payload.data - (const uint8_t *)r);
+	m.payload.length = r->bytes - sizeof(*r) - (size_t)(m.payload.data - start);
 	return m;
 }
 
@@ -280,7 +298,8 @@ static void to_shard(struct rp_nats *nats, unsigned shard, const struct nats_rec
 		p = block_share(nats, shard, r->bytes, m);
 	else
 		p = block_append(nats, shard, r->bytes);
-	record_write(p, r, m, !shares);
+	memcpy(p, r, sizeof(*r));
+	parts_write(p + sizeof(*r), m, !shares);
 }
 
 static void to_all_shards(
@@ -312,9 +331,11 @@ static void stream_append(struct rp_nats *nats, struct nats_peer *peer, struct n
 	const struct rp_nats_mesh *mesh = nats->config.mesh;
 	void *ctx = nats->config.mesh_ctx;
 	bool shares = is_shared(m) && mesh->send_shared;
+	uint32_t bytes;
 	uint8_t *p;
 
 	record_prepare(nats, r, m);
+	bytes = r->bytes - sizeof(*r) + sizeof(struct record_head) + fixed_bytes[r->type];
 	peer_update_backlog(nats, peer);
 	if (is_charged(r, peer, peer->backlog_bytes)) {
 		uint64_t charge_bytes = rp_share_table_amount(&peer->senders, r->message.user);
@@ -327,14 +348,15 @@ static void stream_append(struct rp_nats *nats, struct nats_peer *peer, struct n
 	}
 	if (shares)
 		p = mesh->send_shared(ctx, peer->node.key, r->from,
-			r->bytes - (uint32_t)m->payload.length, m->buffer, m->payload);
+			bytes - (uint32_t)m->payload.length, m->buffer, m->payload);
 	else
-		p = mesh->send(ctx, peer->node.key, r->from, r->bytes);
+		p = mesh->send(ctx, peer->node.key, r->from, bytes);
 	if (!p) {
 		count_drop(nats, r);
 		return;
 	}
-	record_write(p, r, m, !shares);
+	p = head_write(p, r);
+	parts_write(p, m, !shares);
 	peer->backlog_bytes += r->bytes;
 }
 
@@ -342,7 +364,8 @@ static struct nats_record hello(const struct rp_nats *nats)
 {
 	const struct rp_hash_key *key = &nats->mesh.relay.key;
 
-	return (struct nats_record){.type = RECORD_HELLO, .key = {key->words[0], key->words[1]}};
+	return (struct nats_record){
+		.type = RECORD_HELLO, .hello.key = {key->words[0], key->words[1]}};
 }
 
 static void greet(struct rp_nats *nats, struct nats_peer *peer)
@@ -558,7 +581,7 @@ const struct nats_record *nats_block_take(
 
 	b->head += r->bytes;
 	end_charge(nats, r);
-	*m = parts_of(r);
+	*m = parts_of(r, (const uint8_t *)(r + 1));
 	m->buffer = b->buffer;
 	if (b->buffer)
 		m->payload.data = b->payload;
@@ -575,24 +598,38 @@ static bool is_word(struct rp_span text)
 	return true;
 }
 
-/* Returns true if a frame of `bytes` bytes from a peer is a well-formed record. */
-static bool record_is_valid(const struct nats_record *r, size_t bytes)
+/* Reads a record from `node`, and finds its parts in the frame. Returns false if malformed. */
+static bool record_read(
+	struct nats_record *r, struct nats_message *m, uint64_t node, struct rp_span frame)
 {
-	struct nats_message m;
+	struct rp_reader reader = rp_reader_of(frame.data, frame.length);
+	const struct record_head *head = (const void *)rp_read_bytes(&reader, sizeof(*head));
+	const uint8_t *fixed;
 	size_t part_bytes;
 
-	if (bytes < sizeof(*r) || r->bytes != bytes)
+	if (!head || head->type < RECORD_HELLO || head->type >= RP_ARRAY_SIZE(fixed_bytes))
 		return false;
-	/* The types from RECORD_FORGET on stay within a node. */
-	if (r->type < RECORD_HELLO || r->type >= RECORD_FORGET)
+	fixed = rp_read_bytes(&reader, head->fixed_bytes);
+	if (!fixed)
 		return false;
+	*r = (struct nats_record){
+		.bytes = (uint32_t)(sizeof(*r) + rp_reader_left(&reader)),
+		.type = head->type,
+		.subject_bytes = head->subject_bytes,
+		.reply_bytes = head->reply_bytes,
+		.queue_bytes = head->queue_bytes,
+		.node = node,
+		.from = head->from,
+		.to = head->to,
+	};
+	rp_fixed_read((uint8_t *)r + FIXED_AT, fixed_bytes[r->type], fixed, head->fixed_bytes);
 	part_bytes = header_bytes_of(r) + r->subject_bytes + r->reply_bytes + r->queue_bytes;
-	if (part_bytes > bytes - sizeof(*r))
+	if (part_bytes > rp_reader_left(&reader))
 		return false;
+	*m = parts_of(r, reader.pos);
 	if (r->type != RECORD_ADD && r->type != RECORD_MESSAGE)
 		return true;
-	m = parts_of(r);
-	return rp_subject_is_valid(m.subject, /* wildcards= */ true) && is_word(m.reply);
+	return rp_subject_is_valid(m->subject, /* wildcards= */ true) && is_word(m->reply);
 }
 
 /*
@@ -626,7 +663,8 @@ static void relay_message(
 		return;
 	if (*charge_of(nats, shard, r->message.user) > SMALL_CHARGE_BYTES)
 		nats_relay_send(nats, (struct nats_address){r->node, r->from},
-			&(struct nats_record){.type = RECORD_SLOW, .id = r->message.conn}, NULL);
+			&(struct nats_record){.type = RECORD_SLOW, .slow.conn = r->message.conn},
+			NULL);
 }
 
 /*
@@ -650,22 +688,17 @@ static void relay_announcement(
 	}
 	if (is_too_fast && user != 0)
 		nats_relay_send(nats, (struct nats_address){r->node, r->from},
-			&(struct nats_record){.type = RECORD_SLOW, .interest.user = user}, NULL);
+			&(struct nats_record){.type = RECORD_SLOW, .slow.user = user}, NULL);
 }
 
 bool rp_nats_on_frame(
 	struct rp_nats *nats, uint64_t node, struct rp_span frame, struct rp_buffer *buffer)
 {
-	const struct nats_record *received = (const void *)frame.data;
 	struct nats_message m;
 	struct nats_record r;
 
-	if (!record_is_valid(received, frame.length) || nats_is_this_node(nats, node))
+	if (!record_read(&r, &m, node, frame) || nats_is_this_node(nats, node))
 		return false;
-	r = *received;
-	/* The sender is the authenticated peer, whatever the record claims. */
-	r.node = node;
-	m = parts_of(received);
 	m.buffer = buffer;
 	if (r.type == RECORD_MESSAGE) {
 		r.message.flags &= ~MESSAGE_CHARGED;

@@ -76,7 +76,11 @@ static void mesh_post(void *ctx, unsigned shard, struct rp_nats_block *block)
 
 static uint8_t *mesh_send(void *ctx, uint64_t node, uint32_t hash, uint32_t bytes)
 {
-	return nats_bytebuf_append(NULL, &((struct shard *)ctx)->streams[node - 1], bytes);
+	struct shard *s = ctx;
+	uint8_t *p = nats_bytebuf_append(NULL, &s->streams[node - 1], sizeof(bytes) + bytes);
+
+	memcpy(p, &bytes, sizeof(bytes));
+	return p + sizeof(bytes);
 }
 
 static bool mesh_congested(void *ctx, uint64_t node, uint32_t hash)
@@ -106,10 +110,12 @@ static void pass_frames(struct shard *s, unsigned node)
 {
 	for (struct rp_bytebuf *b = &s->streams[node]; b->length && !entry_of(s, node)->stopped;) {
 		struct rp_span frame = rp_bytebuf_span(b);
+		uint32_t bytes;
 
-		frame.length = ((const struct nats_record *)frame.data)->bytes;
+		memcpy(&bytes, frame.data, sizeof(bytes));
+		frame = (struct rp_span){frame.data + sizeof(bytes), bytes};
 		assert_true(rp_nats_on_frame(entry_of(s, node)->nats, s->node + 1, frame, NULL));
-		rp_bytebuf_consume(b, frame.length);
+		rp_bytebuf_consume(b, sizeof(bytes) + bytes);
 	}
 }
 
@@ -1491,16 +1497,19 @@ static void a_pattern_or_a_header_block_that_is_too_costly_is_refused(void **sta
 static void a_malformed_record_is_refused(void **state)
 {
 	struct RP_PACKED {
-		struct nats_record r;
+		struct record_head r;
+		struct record_message message;
+		uint8_t field_of_a_later_version;
 		char text[4];
-	} good = {{sizeof(good), RECORD_MESSAGE, 2, 2}, {'a', 'b', 'c', 'd'}}, bad[7];
+	} good = {{RECORD_MESSAGE, sizeof(good.message) + 1, 2, 2}, .text = {'a', 'b', 'c', 'd'}},
+	  bad[7];
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(bad); i++)
 		bad[i] = good;
-	bad[0].r.bytes--;
+	bad[0].r.fixed_bytes = UINT8_MAX;
 	bad[1].r.type = RECORD_SYNCED;
 	bad[2].r.queue_bytes = 1;
-	bad[3].r.message.header_bytes = UINT32_MAX;
+	bad[3].message.header_bytes = UINT32_MAX;
 	bad[4].r.subject_bytes = 0;
 	bad[5].text[1] = ' ';
 	bad[6].text[3] = '\n';
