@@ -27,7 +27,7 @@ static uint64_t lacking_bytes(const struct durable_queue *dq, const struct remot
 	uint64_t bytes = copy_message_bytes(dq->copy);
 	bool has_messages = remote->state == REMOTE_FILLED ||
 			    record_has(&dq->record, remote->node, remote->incarnation);
-	bool is_moving = dq->copy->on_disk && (remote->flags & FLAG_IN_MEMORY);
+	bool is_moving = dq->copy->on_disk && (remote->flags & STORED_IN_MEMORY);
 
 	if (has_messages && !is_moving)
 		return 0;
@@ -193,7 +193,7 @@ static enum rp_copy_standing standing_elsewhere(
 	const struct answer *answer = election_answer(dq, member.node);
 
 	/* The node has told this node's election that it no longer has the copy of the record. */
-	if (answer && answer->frame.incarnation != member.incarnation)
+	if (answer && answer->status.incarnation != member.incarnation)
 		return RP_COPY_INCOMPLETE;
 	if (!reaches(dq, member.node))
 		return RP_COPY_UNCONFIRMED;

@@ -38,7 +38,7 @@ static uint8_t copies_with_successor(const struct durable_queue *dq)
 	unsigned needed = TWO_COPIES;
 
 	foreach_remote (remote, dq->leader) {
-		if (remote->flags & FLAG_DRAINING)
+		if (remote->flags & STORED_DRAINING)
 			needed++;
 	}
 	return (uint8_t)RP_MIN(needed, most);
@@ -75,7 +75,7 @@ static bool is_usable_target(const struct durable_queue *dq, uint64_t node)
 		return true;
 	if (remote->is_cramped || remote_is_full(dq, remote))
 		return false;
-	return !(remote->flags & FLAG_DRAINING);
+	return !(remote->flags & STORED_DRAINING);
 }
 
 /* Returns true if the dispatcher can still carry out the record's move. */
@@ -111,7 +111,7 @@ static bool has_caught_up(const struct durable_queue *dq, const struct remote_co
 		return false;
 	if (remote_is_slow(dq, remote))
 		return false;
-	return !record_is_on_disk(dq) || !(remote->flags & FLAG_IN_MEMORY);
+	return !record_is_on_disk(dq) || !(remote->flags & STORED_IN_MEMORY);
 }
 
 /* Returns true if a follower on a fit node is in the copy set, or could join at once. */
@@ -326,12 +326,11 @@ void copy_set_move_to_disk(struct durable_queue *dq)
 		return;
 	}
 	foreach_remote (remote, dq->leader) {
-		if (!(remote->flags & FLAG_IN_MEMORY))
+		if (!(remote->flags & STORED_IN_MEMORY))
 			continue;
 		if (is_due(dq, remote->ask_after_ns)) {
 			remote->ask_after_ns = now_of(dq) + TO_DISK_NS;
-			durable_send(
-				dq, remote->node, DURABLE_TO_DISK, (struct frame_durable){0}, 0);
+			durable_send(dq, remote->node, (struct durable_frame){DURABLE_TO_DISK});
 		}
 		wake_at(dq, remote->ask_after_ns);
 	}
@@ -344,7 +343,7 @@ static bool is_set_on_disk(const struct durable_queue *dq, const struct rp_durab
 		if (!record_has_node(record, remote->node))
 			continue;
 		/* The flags mean something only after the first report. */
-		if (!remote_has_position(remote) || (remote->flags & FLAG_IN_MEMORY))
+		if (!remote_has_position(remote) || (remote->flags & STORED_IN_MEMORY))
 			return false;
 	}
 	return copy_is_on_disk(dq->copy);

@@ -57,10 +57,10 @@ struct answer *election_answer(const struct durable_queue *dq, uint64_t node)
 uint8_t election_memory_flag(const struct queue *q)
 {
 	if (has_memory_state(q))
-		return FLAG_IN_MEMORY;
+		return STATUS_MEMORY_QUEUE;
 	/* The state is on its way to this node, or from this node. */
 	if (q->roles->incoming || transfer_has_messages(q))
-		return FLAG_IN_MEMORY;
+		return STATUS_MEMORY_QUEUE;
 	return 0;
 }
 
@@ -80,53 +80,50 @@ static bool has_sick_disk(const struct durable_queue *dq)
  * Returns this node's DURABLE_STATUS for the queue with a uid: what its copy has, and the flags by
  * which other nodes decide who takes over.
  */
-static struct frame_durable own_status(const struct durable_queue *dq, uint64_t uid)
+static struct durable_status own_status(const struct durable_queue *dq, uint64_t uid)
 {
-	/* In this frame, `session` carries the version of the sender's record. */
-	struct frame_durable frame = {.uid = uid, .session = dq->record.version};
+	struct durable_status status = {.record_version = dq->record.version};
 	const struct rp_durable_space space = place_own_space(dq->d);
 
-	frame.bytes = place_pressure(&space, (struct rp_durable_size){0});
-	frame.refusals[MEMORY_NEW_WORK] = (uint8_t)account_refusal(
+	status.pressure = place_pressure(&space, (struct rp_durable_size){0});
+	status.refusal = (uint8_t)account_refusal(
 		store_of(dq), dq->q, record_is_on_disk(dq), (struct copy_size){0}, MEMORY_NEW_WORK);
 	if (dq->leader)
-		frame.flags |= FLAG_LEADING;
+		status.flags |= STATUS_LEADING;
 	if (dq->copy && copy_uid(dq->copy) == uid) {
-		frame.incarnation = dq->copy->incarnation;
-		frame.position = dq->copy->position;
+		status.incarnation = dq->copy->incarnation;
+		status.position = dq->copy->position;
+		status.messages = copy_message_count(dq->copy);
+		status.lost_messages = dq->copy->lost_messages;
+		status.origin = copy_origin(dq->copy);
 		if (copy_is_unverified(dq->copy))
-			frame.flags |= FLAG_RECOVERED;
+			status.flags |= STATUS_RECOVERED;
 		if (repair_is_salvaging(dq))
-			frame.flags |= FLAG_SALVAGING;
+			status.flags |= STATUS_SALVAGING;
 	}
 	/* A node that would create the record must know whether the memory queue is here. */
 	if (dq->q->roles->awaits_record)
-		frame.flags |= election_memory_flag(dq->q);
+		status.flags |= election_memory_flag(dq->q);
 	/* The next step gives the kept window a state. */
 	if (is_downgrading(dq) && dq->downgrade.is_to_memory)
-		frame.flags |= FLAG_IN_MEMORY;
+		status.flags |= STATUS_MEMORY_QUEUE;
 	/* A node with a sick disk leaves the takeover to others, as a draining node does. */
 	if (node_is_leaving(dq) || has_sick_disk(dq))
-		frame.flags |= FLAG_DRAINING;
-	return frame;
+		status.flags |= STATUS_DRAINING;
+	return status;
 }
 
 struct answer election_own_answer(const struct durable_queue *dq, uint64_t uid)
 {
-	struct answer answer = {self_of(dq), own_status(dq, uid)};
-	const struct copy *copy = dq->copy;
-
-	if (copy && copy_uid(copy) == uid)
-		answer.holding = (struct holding){
-			copy_message_count(copy), copy->lost_messages, copy_origin(copy)};
-	return answer;
+	return (struct answer){self_of(dq), own_status(dq, uid)};
 }
 
-void election_on_probe(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
+void election_on_probe(struct durable_queue *dq, uint64_t node, const struct durable_frame *frame)
 {
-	const struct answer own = election_own_answer(dq, frame->uid);
+	const struct durable_frame answer = {
+		DURABLE_STATUS, .uid = frame->uid, .status = own_status(dq, frame->uid)};
 
-	durable_send_body(dq, node, DURABLE_STATUS, own.frame, BYTES_OF(own.holding));
+	durable_send(dq, node, answer);
 }
 
 /* Returns true if a live dispatcher, whose record has `version`, has no use for this node's copy.
@@ -160,10 +157,8 @@ static void confirm_dispatcher(struct durable_queue *dq, uint64_t version)
 		discard_own_copy(dq, "other nodes have all the copies that the queue needs");
 }
 
-void election_on_status(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame,
-	struct rp_span rest)
+void election_on_status(struct durable_queue *dq, uint64_t node, const struct durable_frame *frame)
 {
-	const struct holding *holding = span_take(&rest, sizeof(*holding));
 	const struct rp_durable_record *record = &dq->record;
 	struct answer *answer;
 
@@ -176,8 +171,8 @@ void election_on_status(struct durable_queue *dq, uint64_t node, const struct fr
 		/* A dispatcher that has not seen its own record yet will lead in a moment. */
 		if (frame->epoch < record->epoch)
 			return;
-		if (frame->epoch == record->epoch && (frame->flags & FLAG_LEADING)) {
-			confirm_dispatcher(dq, frame->session);
+		if (frame->epoch == record->epoch && (frame->status.flags & STATUS_LEADING)) {
+			confirm_dispatcher(dq, frame->status.record_version);
 			return;
 		}
 		/* The dispatcher does not lead, so its answer is kept like any other. */
@@ -187,9 +182,7 @@ void election_on_status(struct durable_queue *dq, uint64_t node, const struct fr
 	if (!answer)
 		answer = vector_append(
 			transit_memory_of(dq), &dq->election.answers, sizeof(*answer));
-	*answer = (struct answer){node, *frame};
-	if (holding)
-		answer->holding = *holding;
+	*answer = (struct answer){node, frame->status};
 }
 
 /* Returns true if the search needs the status of another node. */
@@ -221,7 +214,7 @@ static void probe(struct durable_queue *dq)
 		uint64_t node = settings->nodes[i];
 
 		if (reaches_peer(dq, node) && needs_status_of(dq, node))
-			durable_send(dq, node, DURABLE_PROBE, (struct frame_durable){0}, 0);
+			durable_send(dq, node, (struct durable_frame){DURABLE_PROBE});
 	}
 }
 
@@ -303,7 +296,7 @@ static bool other_node_may_have_state(const struct durable_queue *dq)
 
 		if (!reaches_peer(dq, settings->nodes[i]))
 			continue;
-		if (!answer || (answer->frame.flags & FLAG_IN_MEMORY))
+		if (!answer || (answer->status.flags & STATUS_MEMORY_QUEUE))
 			return true;
 	}
 	return false;
@@ -376,7 +369,7 @@ static bool is_eligible(const struct durable_queue *dq)
 	return !dq->copy || has_copy_of_record(dq);
 }
 
-void election_on_request(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
+void election_on_request(struct durable_queue *dq, uint64_t node, const struct durable_frame *frame)
 {
 	if (!is_following(dq) || frame->session != dq->follower.session)
 		return;
@@ -391,12 +384,11 @@ void election_on_request(struct durable_queue *dq, uint64_t node, const struct f
 
 /* Orders copies with the same position. The highest rank takes over first. */
 static uint64_t rank_of(
-	const struct durable_queue *dq, uint64_t node, const struct frame_durable *status)
+	const struct durable_queue *dq, uint64_t node, const struct durable_status *status)
 {
-	uint64_t rank =
-		place_rank(dq, node, status->refusals[MEMORY_NEW_WORK] == RP_Q_OK, status->bytes);
+	uint64_t rank = place_rank(dq, node, status->refusal == RP_Q_OK, status->pressure);
 
-	if (!(status->flags & FLAG_DRAINING))
+	if (!(status->flags & STATUS_DRAINING))
 		rank |= RANK_STAYS;
 	if (node == dq->record.dispatcher)
 		rank |= RANK_WAS_DISPATCHER;
@@ -411,7 +403,7 @@ bool election_is_complete(const struct durable_queue *dq, struct rp_durable_copy
 		return record_has_own_copy(dq);
 	if (!answer || !reaches(dq, member.node))
 		return false;
-	return answer->frame.incarnation == member.incarnation;
+	return answer->status.incarnation == member.incarnation;
 }
 
 /* The state of the copy set, including this node's copy. */
@@ -427,12 +419,12 @@ struct survey {
 
 /* Adds the complete copy on `node` to a survey. */
 static void survey_add(const struct durable_queue *dq, struct survey *survey, uint64_t node,
-	const struct frame_durable *status, const struct frame_durable *own)
+	const struct durable_status *status, const struct durable_status *own)
 {
 	bool is_behind = position_after(own->position, status->position);
 
 	survey->complete++;
-	if (!(status->flags & FLAG_RECOVERED))
+	if (!(status->flags & STATUS_RECOVERED))
 		survey->has_current = true;
 	if (position_after(status->position, own->position))
 		survey->has_later = true;
@@ -446,7 +438,7 @@ static void survey_add(const struct durable_queue *dq, struct survey *survey, ui
  */
 static struct survey survey_copies(const struct durable_queue *dq)
 {
-	const struct frame_durable own = own_status(dq, dq->record.uid);
+	const struct durable_status own = own_status(dq, dq->record.uid);
 	struct survey survey = {0};
 
 	for (unsigned i = 0; i < dq->record.count; i++) {
@@ -461,7 +453,7 @@ static struct survey survey_copies(const struct durable_queue *dq)
 		} else if (!answer) {
 			survey.silent++;
 		} else if (election_is_complete(dq, member)) {
-			survey_add(dq, &survey, member.node, &answer->frame, &own);
+			survey_add(dq, &survey, member.node, &answer->status, &own);
 		}
 	}
 	return survey;
@@ -600,9 +592,7 @@ static void replace_dispatcher(struct durable_queue *dq)
 /* Returns true if the record's dispatcher has chosen this node as its successor. */
 static bool has_received_handover(const struct durable_queue *dq)
 {
-	const struct frame_durable *last = &dq->handover.last_frame;
-
-	return last->uid == dq->record.uid && last->epoch == dq->record.epoch;
+	return dq->handover.uid == dq->record.uid && dq->handover.epoch == dq->record.epoch;
 }
 
 /* Returns true if the zone rules keep this node from the queue, and it cannot take over either. */

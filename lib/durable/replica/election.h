@@ -16,14 +16,13 @@
 
 struct queue;
 
-/** After FLAG_SOON, all nodes leave the takeover to the successor for this long. */
+/** All nodes leave the takeover to a chosen successor for this long. */
 #define SUCCESSOR_NS RP_NS_PER_S
 
 /** The answer of a node to DURABLE_PROBE. */
 struct answer {
 	uint64_t node;
-	struct frame_durable frame;
-	struct holding holding;
+	struct durable_status status;
 };
 
 /** What a node that neither leads nor follows knows about the dispatcher. */
@@ -41,7 +40,7 @@ struct election {
 /** Forgets what is known about the dispatcher, so that the next step asks the other nodes. */
 void election_restart(struct durable_queue *dq);
 
-/** Returns FLAG_IN_MEMORY if this node has or is receiving the state of a memory queue, or 0. */
+/** Returns STATUS_MEMORY_QUEUE if this node has or is receiving the state of a memory queue, or 0. */
 uint8_t election_memory_flag(const struct queue *q);
 
 /**
@@ -64,12 +63,11 @@ bool election_is_complete(const struct durable_queue *dq, struct rp_durable_copy
 void election_step(struct durable_queue *dq);
 
 /** Handles DURABLE_PROBE. */
-void election_on_probe(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame);
+void election_on_probe(struct durable_queue *dq, uint64_t node, const struct durable_frame *frame);
 
 /** Handles DURABLE_STATUS. */
-void election_on_status(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame,
-	struct rp_span rest);
+void election_on_status(struct durable_queue *dq, uint64_t node, const struct durable_frame *frame);
 
 /** Proposes a takeover, because the dispatcher on `node` has asked this follower for one. */
 void election_on_request(
-	struct durable_queue *dq, uint64_t node, const struct frame_durable *frame);
+	struct durable_queue *dq, uint64_t node, const struct durable_frame *frame);

@@ -134,16 +134,16 @@ void follower_review_promise(struct durable_queue *dq)
 /* ---- Opening a session ---- */
 
 /* `shortage` is RP_Q_OK unless the reason is a lack of space. */
-static void refuse(struct durable_queue *dq, uint64_t node, uint64_t session, uint8_t flags,
+static void refuse(struct durable_queue *dq, uint64_t node, uint64_t session, bool is_brief,
 	enum rp_qstatus shortage)
 {
-	struct frame_durable frame = {.session = session, .flags = flags};
+	const struct durable_frame frame = {
+		DURABLE_REFUSE, .session = session, .refuse = {shortage, is_brief}};
 
 	/* follower_is_candidate() then knows that no refill is to be expected. */
 	if (shortage != RP_Q_OK)
 		dq->follower.was_full = true;
-	frame.refusals[MEMORY_PROGRESS] = (uint8_t)shortage;
-	durable_send(dq, node, DURABLE_REFUSE, frame, 0);
+	durable_send(dq, node, frame);
 }
 
 /*
@@ -153,15 +153,11 @@ static void refuse(struct durable_queue *dq, uint64_t node, uint64_t session, ui
  */
 static void send_contents(struct durable_queue *dq, struct list_cursor cursor)
 {
-	const struct frame_durable frame = {
-		.session = dq->follower.session, .incarnation = dq->follower.incarnation};
+	struct durable_frame frame = {DURABLE_CONTENTS, .session = dq->follower.session};
 	struct vector *body = &dq->d->changes;
 	struct memory *memory = io_memory_of(dq);
 
-	/* The body begins with the cursor at which the lists end, which is known only afterwards.
-	 */
 	body->length = 0;
-	vector_append(memory, body, sizeof(cursor));
 	for (unsigned space = 0; space < SPACE_COUNT; space++) {
 		struct vector ranges = {0};
 
@@ -171,14 +167,15 @@ static void send_contents(struct durable_queue *dq, struct list_cursor cursor)
 			vector_span(&ranges));
 		vector_free(memory, &ranges);
 	}
-	memcpy(body->data, &cursor, sizeof(cursor));
-	changes_sign(body, sizeof(cursor));
-	durable_send_body(dq, dq->record.dispatcher, DURABLE_CONTENTS, frame, vector_span(body));
+	changes_sign(body, 0);
+	frame.contents = (struct durable_contents){dq->follower.incarnation, cursor};
+	frame.rest = vector_span(body);
+	durable_send(dq, dq->record.dispatcher, frame);
 }
 
 /* Returns true if a frame comes from the dispatcher and the epoch that this node's record names. */
 static bool is_from_dispatcher(
-	const struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
+	const struct durable_queue *dq, uint64_t node, const struct durable_frame *frame)
 {
 	return node == dq->record.dispatcher && frame->epoch == dq->record.epoch;
 }
@@ -217,34 +214,34 @@ static bool must_follow(const struct durable_queue *dq, bool is_in_set)
 	return is_in_set && dq->copy;
 }
 
-/* Handles DURABLE_OPEN, which replaces any earlier session. `size` is what a full copy takes. */
-static void on_open(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame,
-	struct copy_size size)
+/* Handles DURABLE_OPEN, which replaces any earlier session. */
+static void on_open(struct durable_queue *dq, uint64_t node, const struct durable_frame *frame)
 {
+	struct copy_size size = {frame->open.memory_bytes, frame->open.disk_bytes};
 	struct follower_role *follower = &dq->follower;
 	bool matches_record = frame->uid == dq->record.uid && is_from_dispatcher(dq, node, frame);
-	bool is_in_set = frame->flags & FLAG_IN_SET;
+	bool is_in_set = frame->open.is_in_set;
 	enum rp_qstatus shortage = RP_Q_OK;
 	bool needs_space;
 
 	/* Either this node or the sender has yet to learn of the present record. */
 	if (!dq->d->ready || !matches_record) {
-		refuse(dq, node, frame->session, FLAG_SOON, RP_Q_OK);
+		refuse(dq, node, frame->session, /* is_brief= */ true, RP_Q_OK);
 		return;
 	}
 	follower->session = 0;
 	/* A refill would remove the messages that only this copy has, before they are set aside. */
 	if (record_has_passed_over_copy(dq)) {
-		refuse(dq, node, frame->session, FLAG_SOON, RP_Q_OK);
+		refuse(dq, node, frame->session, /* is_brief= */ true, RP_Q_OK);
 		return;
 	}
-	follower->is_needed = frame->flags & FLAG_NEEDED;
+	follower->is_needed = frame->open.is_needed;
 	follower_drop_parts(dq);
 	follower_review_promise(dq);
-	if (!is_in_set && should_start_afresh(dq, frame->bytes))
+	if (!is_in_set && should_start_afresh(dq, frame->open.message_bytes))
 		discard_own_copy(dq, "this node needs the space for a new copy");
 	if (!can_follow(dq)) {
-		refuse(dq, node, frame->session, 0, RP_Q_OK);
+		refuse(dq, node, frame->session, /* is_brief= */ false, RP_Q_OK);
 		return;
 	}
 	/* Only a disk that the record asks for has been checked, and can be promised. */
@@ -254,7 +251,7 @@ static void on_open(struct durable_queue *dq, uint64_t node, const struct frame_
 	if (needs_space)
 		shortage = refusal_of_size(dq, size);
 	if (shortage != RP_Q_OK) {
-		refuse(dq, node, frame->session, 0, shortage);
+		refuse(dq, node, frame->session, /* is_brief= */ false, shortage);
 		return;
 	}
 
@@ -267,20 +264,9 @@ static void on_open(struct durable_queue *dq, uint64_t node, const struct frame_
 	follower->incarnation = dq->copy->incarnation;
 	dq->copy->followed_epoch = dq->record.epoch;
 	/* The dispatcher knows nothing in a new session, so the next report counts as news. */
-	follower->reported = (struct frame_durable){0};
+	follower->reported = (struct durable_stored){0};
 	dq->copy->applied = (struct progress){.session = frame->session};
 	send_contents(dq, (struct list_cursor){0});
-}
-
-/* Handles DURABLE_LIST. Returns false if the frame is malformed. */
-static bool on_list(struct durable_queue *dq, struct rp_span rest)
-{
-	const struct list_cursor *cursor = span_take(&rest, sizeof(*cursor));
-
-	if (!cursor)
-		return false;
-	send_contents(dq, *cursor);
-	return true;
 }
 
 /* ---- Changes ---- */
@@ -390,7 +376,7 @@ static void on_to_disk(struct durable_queue *dq)
 {
 	copy_move_to_disk(dq->copy);
 	dq->follower.disk_full_until_ns = dq->copy->on_disk ? 0 : now_of(dq) + MOVE_REFUSAL_NS;
-	dq->follower.reported = (struct frame_durable){0};
+	dq->follower.reported = (struct durable_stored){0};
 }
 
 /* Returns true if the copy has lost data since the start of the session. */
@@ -399,15 +385,10 @@ static bool has_lost_copy(const struct durable_queue *dq)
 	return dq->copy->incarnation != dq->follower.incarnation;
 }
 
-bool follower_on_frame(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
-	const struct frame_durable *frame, struct rp_span rest)
+bool follower_on_frame(struct durable_queue *dq, uint64_t node, const struct durable_frame *frame)
 {
-	if (type == DURABLE_OPEN) {
-		const struct rp_durable_size *size = span_take(&rest, sizeof(*size));
-
-		if (!size)
-			return false;
-		on_open(dq, node, frame, (struct copy_size){size->memory_bytes, size->disk_bytes});
+	if (frame->type == DURABLE_OPEN) {
+		on_open(dq, node, frame);
 		return true;
 	}
 	/* A frame for an earlier epoch or session is not malformed, but only late. */
@@ -417,23 +398,25 @@ bool follower_on_frame(struct durable_queue *dq, uint64_t node, enum durable_fra
 		return true;
 
 	/* These two frames belong to the epoch, and name no session. */
-	if (type == DURABLE_TO_DISK) {
+	if (frame->type == DURABLE_TO_DISK) {
 		on_to_disk(dq);
 		return true;
 	}
-	if (type == DURABLE_HANDOVER) {
-		handover_receive(dq, frame, rest);
+	if (frame->type == DURABLE_HANDOVER) {
+		handover_receive(dq, frame);
 		return true;
 	}
 	if (frame->session != dq->follower.session)
 		return true;
-	if (type == DURABLE_LIST)
-		return on_list(dq, rest);
-	account_set_takeover(dq->copy, frame->bytes);
+	if (frame->type == DURABLE_LIST) {
+		send_contents(dq, frame->list.start);
+		return true;
+	}
+	account_set_takeover(dq->copy, frame->changes.takeover_bytes);
 	queue_charge_outcomes(store_of(dq)->qs, dq->q,
-		(uint64_t)frame->outcome_kib[RP_MEDIUM_MEMORY] << 10,
-		(uint64_t)frame->outcome_kib[RP_MEDIUM_DISK] << 10);
-	return on_changes(dq, rest, frame->flags & FLAG_MORE);
+		(uint64_t)frame->changes.outcome_kib[RP_MEDIUM_MEMORY] << 10,
+		(uint64_t)frame->changes.outcome_kib[RP_MEDIUM_DISK] << 10);
+	return on_changes(dq, frame->rest, frame->changes.has_more);
 }
 
 /* ---- Reports ---- */
@@ -450,31 +433,30 @@ static bool must_give_up_refill(const struct durable_queue *dq)
 }
 
 /* Returns the DURABLE_STORED that describes the copy now. */
-static struct frame_durable make_report(const struct durable_queue *dq)
+static struct durable_stored make_report(const struct durable_queue *dq)
 {
 	const struct copy *copy = dq->copy;
-	struct frame_durable frame = {
-		.session = dq->follower.session, .safe_bytes = copy_safe_bytes(copy)};
+	struct durable_stored frame = {.safe_bytes = copy_safe_bytes(copy)};
 
 	for (unsigned use = 0; use < MEMORY_USE_COUNT; use++)
 		frame.refusals[use] = (uint8_t)refusal_of(dq, use);
 	if (dq->follower.is_behind)
-		frame.flags |= FLAG_BEHIND;
+		frame.flags |= STORED_BEHIND;
 	/* A node that cannot read its copy is no better a successor than one that drains. */
 	if (node_is_leaving(dq) || is_due(dq, copy_unreadable_at(copy)))
-		frame.flags |= FLAG_DRAINING;
+		frame.flags |= STORED_DRAINING;
 	if (!copy_is_on_disk(copy))
-		frame.flags |= FLAG_IN_MEMORY;
+		frame.flags |= STORED_IN_MEMORY;
 	/* Until the first sync of this session, copy.stored describes an earlier session. */
-	if (copy->stored.session == frame.session) {
+	if (copy->stored.session == dq->follower.session) {
 		frame.bytes = copy->stored.bytes;
-		frame.position.sequence = copy->stored.sequence;
+		frame.sequence = copy->stored.sequence;
 	}
 	return frame;
 }
 
 /* Returns true if a report tells the dispatcher something that the last report has not. */
-static bool is_news(const struct frame_durable *report, const struct frame_durable *last)
+static bool is_news(const struct durable_stored *report, const struct durable_stored *last)
 {
 	if (report->bytes != last->bytes || report->flags != last->flags)
 		return true;
@@ -484,12 +466,13 @@ static bool is_news(const struct frame_durable *report, const struct frame_durab
 void follower_step(struct durable_queue *dq)
 {
 	struct follower_role *follower = &dq->follower;
-	struct frame_durable report;
+	struct durable_stored report;
 
 	account_update(dq->copy);
 	review_checkpoint(dq);
 	if (has_lost_copy(dq) || must_give_up_refill(dq)) {
-		refuse(dq, dq->record.dispatcher, follower->session, 0, refill_refusal(dq));
+		refuse(dq, dq->record.dispatcher, follower->session, /* is_brief= */ false,
+			refill_refusal(dq));
 		follower->session = 0;
 		return;
 	}
@@ -502,14 +485,15 @@ void follower_step(struct durable_queue *dq)
 	wake_at(dq, copy_unreadable_at(dq->copy));
 	if (!is_news(&report, &follower->reported) || !node_may_confirm(dq))
 		return;
-	if (report.position.sequence > 0)
-		dq->copy->commit_bound =
-			(struct position){dq->record.epoch, report.position.sequence};
+	if (report.sequence > 0)
+		dq->copy->commit_bound = (struct position){dq->record.epoch, report.sequence};
 	/*
 	 * The dispatchers of the tenant's other queues must learn of the refusal before they send.
 	 */
 	if (report.refusals[MEMORY_NEW_WORK] != follower->reported.refusals[MEMORY_NEW_WORK])
 		window_wake_tenant(dq->copy);
 	follower->reported = report;
-	durable_send(dq, dq->record.dispatcher, DURABLE_STORED, report, 0);
+	durable_send(dq, dq->record.dispatcher,
+		(struct durable_frame){
+			DURABLE_STORED, .session = follower->session, .stored = report});
 }

@@ -12,23 +12,22 @@
 struct follower_role {
 	uint64_t session;     /**< 0 if this node does not follow. */
 	uint64_t incarnation; /**< That of the copy at the start. The session ends if it changes. */
-	struct frame_durable reported; /**< The last DURABLE_STORED. */
-	struct vector parts;	       /**< An array of struct follower_part. */
-	uint64_t disk_full_until_ns;   /**< Until then, the follower reports no space for a move. */
-	bool is_needed;		       /**< The last DURABLE_OPEN has had FLAG_NEEDED. */
-	bool is_behind;		       /**< The next report has FLAG_BEHIND. */
+	struct durable_stored reported; /**< The last DURABLE_STORED. */
+	struct vector parts;		/**< An array of struct follower_part. */
+	uint64_t disk_full_until_ns; /**< Until then, the follower reports no space for a move. */
+	bool is_needed;		     /**< As in the last DURABLE_OPEN. */
+	bool is_behind;		     /**< The next report has STORED_BEHIND. */
 	bool was_full; /**< This node has refused or given up its last refill for lack of space. */
 };
 
-/** The checked changes of a frame with FLAG_MORE, which wait for the rest of their batch. */
+/** The checked changes of a frame with `has_more`, which wait for the rest of their batch. */
 struct follower_part {
 	struct rp_buffer *buffer;
 	struct rp_span changes;
 };
 
 /** Handles a frame from the dispatcher. Returns false if the frame is malformed. */
-bool follower_on_frame(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
-	const struct frame_durable *frame, struct rp_span rest);
+bool follower_on_frame(struct durable_queue *dq, uint64_t node, const struct durable_frame *frame);
 
 /** Reports the follower's progress, or ends a session that cannot continue. */
 void follower_step(struct durable_queue *dq);

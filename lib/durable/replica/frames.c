@@ -1,54 +1,93 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Sends the frames of durable queues. See frames.h.
- */
+/* Reads and sends the frames of durable queues. See frames.h. */
 
 #include <durable/replica/durable_queue.h>
 
-/* The type and struct frame_durable. */
-#define HEAD_BYTES (1 + sizeof(struct frame_durable))
+/* The position of the union in struct durable_frame. */
+#define FIXED_AT offsetof(struct durable_frame, open)
 
-/* Writes the start of a frame at `out`, and returns the address of the rest. */
-static uint8_t *head_write(const struct durable_queue *dq, uint8_t *out,
-	enum durable_frame_type type, struct frame_durable frame)
+static const uint8_t fixed_bytes[] = {
+#define DURABLE_FRAME(name, number, version, type, ...) [number] = sizeof(struct type),
+#include <durable/replica/frames.def>
+#undef DURABLE_FRAME
+};
+
+static bool fields_are_valid(const struct durable_frame *frame)
 {
-	if (frame.uid == 0)
-		frame.uid = dq->record.uid;
-	if (frame.epoch == 0)
-		frame.epoch = dq->record.epoch;
-	if (node_is_leaving(dq))
-		frame.flags |= FLAG_DRAINING;
-	out[0] = (uint8_t)type;
-	memcpy(out + 1, &frame, sizeof(frame));
-	return out + HEAD_BYTES;
+	if (frame->type == DURABLE_OPEN || frame->type == DURABLE_CLOSE)
+		return frame->session != 0;
+	if (frame->type == DURABLE_FETCH)
+		return frame->fetch.range.space < SPACE_COUNT;
+	if (frame->type == DURABLE_ITEMS)
+		return frame->items.left.space < SPACE_COUNT;
+	return true;
 }
 
-void *durable_send(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
-	struct frame_durable frame, size_t extra)
+bool durable_frame_read(struct durable_frame *frame, struct rp_span bytes)
 {
-	uint8_t *out = frame_send_raw(dq->d->qs, node, queue_hash(dq->q), FRAME_DURABLE, 0,
-		queue_name(dq->q), HEAD_BYTES + extra);
+	const struct durable_head *head = span_take(&bytes, sizeof(*head));
+	const void *fixed;
 
-	return head_write(dq, out, type, frame);
+	if (!head || head->type >= RP_ARRAY_SIZE(fixed_bytes))
+		return false;
+	fixed = span_take(&bytes, head->fixed_bytes);
+	if (!fixed)
+		return false;
+	*frame = (struct durable_frame){
+		head->type, head->epoch, head->uid, head->session, .rest = bytes};
+	rp_fixed_read(
+		(uint8_t *)frame + FIXED_AT, fixed_bytes[head->type], fixed, head->fixed_bytes);
+	return fields_are_valid(frame);
 }
 
-void durable_send_body(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
-	struct frame_durable frame, struct rp_span body)
+static size_t encoded_bytes(const struct durable_frame *frame)
 {
-	uint8_t *out = durable_send(dq, node, type, frame, body.length);
-
-	rp_span_write(out, body);
+	return sizeof(struct durable_head) + fixed_bytes[frame->type] + frame->rest.length;
 }
 
-void *durable_send_large(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
-	struct frame_durable frame, size_t extra, const struct large_change *large)
+static void encode(uint8_t *out, const struct durable_frame *frame)
 {
-	uint8_t *out = frame_send_shared(dq->d->qs, node, queue_hash(dq->q), FRAME_DURABLE, 0,
-		queue_name(dq->q), HEAD_BYTES + extra + sizeof(large->head), large->buffer,
-		large->message);
+	const struct durable_head head = {
+		frame->type, fixed_bytes[frame->type], frame->epoch, frame->uid, frame->session};
 
-	out = head_write(dq, out, type, frame);
-	memcpy(out + extra, &large->head, sizeof(large->head));
-	return out;
+	out = rp_span_write(out, BYTES_OF(head));
+	memcpy(out, (const uint8_t *)frame + FIXED_AT, head.fixed_bytes);
+	rp_grown_fill(out, head.fixed_bytes);
+	rp_span_write(out + head.fixed_bytes, frame->rest);
+}
+
+static void complete_from_record(const struct durable_queue *dq, struct durable_frame *frame)
+{
+	if (frame->uid == 0)
+		frame->uid = dq->record.uid;
+	if (frame->epoch == 0)
+		frame->epoch = dq->record.epoch;
+}
+
+void durable_send_named(
+	struct rp_queues *qs, uint64_t node, struct rp_span name, const struct durable_frame *frame)
+{
+	uint32_t hash = rp_queue_hash(name.data, name.length);
+	uint8_t *out = frame_send_raw(qs, node, hash, FRAME_DURABLE, 0, name, encoded_bytes(frame));
+
+	encode(out, frame);
+}
+
+void durable_send(struct durable_queue *dq, uint64_t node, struct durable_frame frame)
+{
+	complete_from_record(dq, &frame);
+	durable_send_named(dq->d->qs, node, queue_name(dq->q), &frame);
+}
+
+void durable_send_large(struct durable_queue *dq, uint64_t node, struct durable_frame frame,
+	const struct large_change *large)
+{
+	uint8_t *out;
+
+	complete_from_record(dq, &frame);
+	frame.rest = BYTES_OF(large->head);
+	out = frame_send_shared(dq->d->qs, node, queue_hash(dq->q), FRAME_DURABLE, 0,
+		queue_name(dq->q), encoded_bytes(&frame), large->buffer, large->message);
+	encode(out, &frame);
 }

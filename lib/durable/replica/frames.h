@@ -2,86 +2,24 @@
 #pragma once
 
 /*
- * The frames that nodes exchange about a durable queue. The type is the fixed part of
- * FRAME_DURABLE, and struct frame_durable follows.
+ * The frames that nodes exchange about a durable queue, which frames.def lists. Each travels in a
+ * FRAME_DURABLE, as struct durable_head, the struct of its type, and any further bytes.
+ *
+ * The struct of a type can grow at its end (base/util/growth.h), but the structs and arrays within
+ * it cannot. Neither can a change, whose bytes a follower writes to its disk: a version that must
+ * store more adds an enum change_type.
  */
 
-#include <durable/format/format.h>
+#include <base/util/growth.h>
+#include <durable/store/copy.h>
 #include <queue/base/admission.h>
 
 struct durable_queue;
 
 enum durable_frame_type {
-	/** The dispatcher starts a session with a follower. A struct rp_durable_size follows. */
-	DURABLE_OPEN,
-	/** The dispatcher asks for the follower's ids from a struct list_cursor on. */
-	DURABLE_LIST,
-	/** The follower lists ids: the cursor at which the list ends, and a CHANGE_DELIVERY for
-	   each space. */
-	DURABLE_CONTENTS,
-	DURABLE_CHANGES, /**< The dispatcher sends changes. */
-	DURABLE_STORED,	 /**< The follower has stored `bytes` of changes, and reached `position`. */
-	DURABLE_REFUSE,	 /**< The follower ends the session, and names any lack of space. */
-	DURABLE_CLOSE,	 /**< The dispatcher ends the session, or with session 0 its epoch. */
-	/**
-	 * The dispatcher sends its delivery state from the offset `bytes` on. Only the last part
-	 * has a `position`. With FLAG_SOON, the frame only asks the follower to take over.
-	 */
-	DURABLE_HANDOVER,
-	DURABLE_PROBE, /**< A node asks for DURABLE_STATUS. */
-	/** A node describes its copy. `session` is its record's version. A struct holding follows.
-	 */
-	DURABLE_STATUS,
-	DURABLE_FETCH, /**< A node asks for the items of a struct fetch_range. */
-	DURABLE_ITEMS, /**< The range that is left to ask for, and CHANGE_ITEMS changes. */
-	/** The dispatcher asks a follower to move its copy to disk, and to report. */
-	DURABLE_TO_DISK,
-	DURABLE_TYPE_COUNT
-};
-
-/** In DURABLE_CLOSE: the epoch takes no further command, but the followers are still needed. */
-#define SESSION_FROZEN UINT64_MAX
-
-#define FLAG_IN_SET 0x01    /**< The follower's copy is in the copy set. */
-#define FLAG_SALVAGING 0x02 /**< The sender's copy is still collecting items; see repair.h. */
-#define FLAG_DRAINING 0x04  /**< The sender is draining, or cannot use its disk. */
-#define FLAG_LEADING 0x08   /**< The sender is the dispatcher of `epoch`. */
-#define FLAG_SOON 0x10	    /**< The sender lacks the record, or a successor is about to claim. */
-#define FLAG_RECOVERED 0x20 /**< The sender's copy is copy_is_unverified(). */
-#define FLAG_MORE 0x40	    /**< The changes count only together with those of the next frame. */
-/** The follower's copy is not on disk. In DURABLE_STATUS, the sender has the memory queue. */
-#define FLAG_IN_MEMORY 0x80
-/** In DURABLE_OPEN: the queue cannot go on without this copy, so a quota is no limit. */
-#define FLAG_NEEDED FLAG_RECOVERED
-/** In DURABLE_STORED: new messages must wait until a checkpoint of the follower has caught up. */
-#define FLAG_BEHIND FLAG_MORE
-
-struct RP_PACKED frame_durable {
-	uint64_t uid, session;
-	union {
-		uint64_t incarnation;
-		uint64_t safe_bytes; /**< In DURABLE_STORED: the result of copy_safe_bytes(). */
-	};
-	/**
-	 * In DURABLE_OPEN: the size of the messages. In DURABLE_CHANGES: what a takeover needs. In
-	 * DURABLE_STATUS: the sender's place_pressure().
-	 */
-	uint64_t bytes;
-	union RP_PACKED {
-		struct position position;
-		/** In DURABLE_CHANGES: the size of the outcomes of tasks. */
-		uint32_t outcome_kib[RP_MEDIUM_COUNT];
-	};
-	uint32_t epoch;
-	uint8_t flags;
-	/** An enum rp_qstatus for each enum memory_use: why a follower takes no new messages. */
-	uint8_t refusals[MEMORY_USE_COUNT];
-};
-
-/** What a node's copy has, for an operator who must accept a loss. struct copy has the fields. */
-struct RP_PACKED holding {
-	uint64_t messages, lost_messages;
-	uint8_t origin;
+#define DURABLE_FRAME(name, number, ...) DURABLE_##name = number,
+#include <durable/replica/frames.def>
+#undef DURABLE_FRAME
 };
 
 /** The value of list_cursor.id for a space that has been listed completely. */
@@ -98,18 +36,157 @@ static inline bool cursor_has_reached(const struct list_cursor *cursor, enum spa
 	return space == SPACE_MESSAGES || cursor->id[SPACE_MESSAGES] == LIST_DONE;
 }
 
-/**
- * Sends a frame. A uid or an epoch of 0 is replaced by that of the record.
- *
- * @return The space for `extra` bytes after the frame, which the caller fills.
- */
-void *durable_send(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
-	struct frame_durable frame, size_t extra);
+_Static_assert(SPACE_COUNT == 2 && MEMORY_USE_COUNT == 2 && RP_MEDIUM_COUNT == 2,
+	"a longer array would move the later fields of a frame");
 
-/** Works as durable_send(), and copies `body` behind the frame. */
-void durable_send_body(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
-	struct frame_durable frame, struct rp_span body);
+struct RP_PACKED durable_head {
+	uint8_t type;
+	uint8_t fixed_bytes; /**< The size of the sender's struct for the type. */
+	uint32_t epoch;
+	uint64_t uid;
+	uint64_t session; /**< The follower's session, or 0 if the frame belongs to none. */
+};
 
-/** Works as durable_send() for a frame that ends with one change, which travels by reference. */
-void *durable_send_large(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
-	struct frame_durable frame, size_t extra, const struct large_change *large);
+struct RP_PACKED durable_open {
+	uint64_t message_bytes;		   /**< The size of the queue's messages. */
+	uint64_t memory_bytes, disk_bytes; /**< What a full copy takes. */
+	uint8_t is_in_set;		   /**< The follower's copy is in the copy set. */
+	uint8_t is_needed; /**< The queue cannot go on without the copy, so a quota is no limit. */
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED durable_list {
+	struct list_cursor start;
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED durable_contents {
+	uint64_t incarnation;
+	struct list_cursor end;
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED durable_changes {
+	uint64_t takeover_bytes;	       /**< The memory that a takeover needs. */
+	uint32_t outcome_kib[RP_MEDIUM_COUNT]; /**< The size of the outcomes of tasks. */
+	uint8_t has_more; /**< The changes count only together with those of the next frame. */
+	RP_GROWN_FIELD;
+};
+
+#define STORED_DRAINING 0x1  /**< The follower is draining, or cannot read its copy. */
+#define STORED_IN_MEMORY 0x2 /**< The follower's copy is not on disk. */
+#define STORED_BEHIND 0x4    /**< New messages must wait until a checkpoint has caught up. */
+
+struct RP_PACKED durable_stored {
+	uint64_t bytes;	     /**< The size of the session's changes that the follower has stored. */
+	uint64_t sequence;   /**< That of the copy's position, or 0. */
+	uint64_t safe_bytes; /**< The result of copy_safe_bytes(). */
+	/** An enum rp_qstatus for each enum memory_use: why the follower takes no new messages. */
+	uint8_t refusals[MEMORY_USE_COUNT];
+	uint8_t flags;
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED durable_refuse {
+	uint8_t shortage; /**< An enum rp_qstatus: the lack of space, if that is the reason. */
+	uint8_t is_brief; /**< The reason will soon be gone, as when the sender lacks the record. */
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED durable_close {
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED durable_handover {
+	uint64_t offset;	  /**< The size of the earlier parts. */
+	struct position position; /**< Zero except in the last part. */
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED durable_probe {
+	RP_GROWN_FIELD;
+};
+
+#define STATUS_LEADING 0x01	 /**< The sender is the dispatcher of the frame's epoch. */
+#define STATUS_DRAINING 0x02	 /**< The sender is draining, or cannot use its disk. */
+#define STATUS_RECOVERED 0x04	 /**< The sender's copy is copy_is_unverified(). */
+#define STATUS_SALVAGING 0x08	 /**< The sender's copy is still collecting items; see repair.h. */
+#define STATUS_MEMORY_QUEUE 0x10 /**< The sender has the memory queue. */
+
+struct RP_PACKED durable_status {
+	uint64_t record_version;
+	uint64_t pressure; /**< The sender's place_pressure(). */
+	/* struct copy explains these fields, which are 0 without a copy. */
+	uint64_t incarnation;
+	struct position position;
+	uint64_t messages, lost_messages;
+	uint8_t origin;
+
+	uint8_t refusal; /**< An enum rp_qstatus: why the sender takes no new messages. */
+	uint8_t flags;
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED durable_fetch {
+	uint64_t token; /**< Identifies the request. */
+	struct fetch_range range;
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED durable_items {
+	uint64_t token;		 /**< That of the request. */
+	struct fetch_range left; /**< The range that is left to ask for. */
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED durable_to_disk {
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED durable_take_over {
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED durable_frozen {
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED durable_ended {
+	uint8_t has_successor; /**< A chosen successor is about to claim the queue. */
+	RP_GROWN_FIELD;
+};
+
+/** A frame that has been read, or that is to be sent. */
+struct durable_frame {
+	enum durable_frame_type type;
+	uint32_t epoch;
+	uint64_t uid, session;
+	union {
+		struct durable_open open;
+		struct durable_list list;
+		struct durable_contents contents;
+		struct durable_changes changes;
+		struct durable_stored stored;
+		struct durable_refuse refuse;
+		struct durable_handover handover;
+		struct durable_status status;
+		struct durable_fetch fetch;
+		struct durable_items items;
+		struct durable_ended ended;
+	};
+	struct rp_span rest; /**< The bytes after the type's struct. */
+};
+
+/** Reads untrusted bytes, into which frame->rest then points. Returns false if malformed. */
+bool durable_frame_read(struct durable_frame *frame, struct rp_span bytes);
+
+/** Sends a frame about a queue that this node need not have. */
+void durable_send_named(struct rp_queues *qs, uint64_t node, struct rp_span name,
+	const struct durable_frame *frame);
+
+/** Sends a frame. A uid or an epoch of 0 is replaced by that of the record. */
+void durable_send(struct durable_queue *dq, uint64_t node, struct durable_frame frame);
+
+/** Works as durable_send() with one change, which travels by reference, in place of frame.rest. */
+void durable_send_large(struct durable_queue *dq, uint64_t node, struct durable_frame frame,
+	const struct large_change *large);

@@ -14,7 +14,7 @@
 bool handover_send(struct durable_queue *dq, uint64_t node)
 {
 	struct leader *leader = dq->leader;
-	struct frame_durable frame = {0};
+	struct durable_frame frame = {DURABLE_HANDOVER};
 	bool is_done;
 
 	/* Any earlier frame would become a part of the handover. */
@@ -32,14 +32,14 @@ bool handover_send(struct durable_queue *dq, uint64_t node)
 	/* The engine's frames for the successor are held like any others, and form the next part.
 	 */
 	is_done = replica_send_delivery_state(leader->state, &leader->successor, /* all= */ false);
-	/* `bytes` is the offset of this part, and only the last part has a position. */
-	frame.bytes = leader->handed_bytes;
+	frame.rest = vector_span(&leader->held);
+	frame.handover.offset = leader->handed_bytes;
 	if (is_done) {
-		frame.position = dq->copy->position;
+		frame.handover.position = dq->copy->position;
 		COUNT(dq->d->qs, dq->q, transfers_out, 1);
 	}
 	if (is_done || leader->held.length > 0)
-		durable_send_body(dq, node, DURABLE_HANDOVER, frame, vector_span(&leader->held));
+		durable_send(dq, node, frame);
 	leader->handed_bytes += leader->held.length;
 	leader->held.length = 0;
 	wake_now(dq);
@@ -48,12 +48,12 @@ bool handover_send(struct durable_queue *dq, uint64_t node)
 
 /* ---- Receiving ---- */
 
-void handover_receive(
-	struct durable_queue *dq, const struct frame_durable *frame, struct rp_span part)
+void handover_receive(struct durable_queue *dq, const struct durable_frame *frame)
 {
 	struct handover *handover = &dq->handover;
-	bool is_first_part = frame->bytes == 0;
-	bool is_last_part = frame->position.epoch != 0;
+	const struct durable_handover *part = &frame->handover;
+	bool is_first_part = part->offset == 0;
+	bool is_last_part = part->position.epoch != 0;
 
 	handover_invalidate(handover);
 	if (is_first_part) {
@@ -61,12 +61,15 @@ void handover_receive(
 		handover->started_ns = now_of(dq);
 	}
 	/* After a gap or beyond the limit, the handover never becomes complete. */
-	if (frame->bytes != handover->bytes.length || frame->bytes > RP_QUEUE_FRAME_BYTES_MAX)
+	if (part->offset != handover->bytes.length || part->offset > RP_QUEUE_FRAME_BYTES_MAX)
 		return;
-	if (part.length > 0)
-		vector_add_span(transit_memory_of(dq), &handover->bytes, part);
-	if (is_last_part)
-		handover->last_frame = *frame;
+	if (frame->rest.length > 0)
+		vector_add_span(transit_memory_of(dq), &handover->bytes, frame->rest);
+	if (is_last_part) {
+		handover->uid = frame->uid;
+		handover->epoch = frame->epoch;
+		handover->position = part->position;
+	}
 }
 
 void handover_discard(struct durable_queue *dq)

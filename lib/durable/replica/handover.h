@@ -15,20 +15,22 @@
 /** The delivery state that a follower has received. */
 struct handover {
 	struct vector bytes;
-	struct frame_durable last_frame; /**< The uid is 0 unless the handover is complete. */
-	uint64_t started_ns;		 /**< When the first part arrived. */
+	uint64_t uid;		  /**< The queue's uid, or 0 unless the handover is complete. */
+	uint32_t epoch;		  /**< The sender's epoch. */
+	struct position position; /**< That of the sender's copy. */
+	uint64_t started_ns;	  /**< When the first part arrived. */
 };
 
 /** Returns true if all parts of a handover have arrived, and nothing speaks against its use. */
 static inline bool handover_is_usable(const struct handover *handover)
 {
-	return handover->last_frame.uid != 0;
+	return handover->uid != 0;
 }
 
 /** Makes sure that a handover is not used. */
 static inline void handover_invalidate(struct handover *handover)
 {
-	handover->last_frame.uid = 0;
+	handover->uid = 0;
 }
 
 /**
@@ -39,8 +41,7 @@ static inline void handover_invalidate(struct handover *handover)
 bool handover_send(struct durable_queue *dq, uint64_t node);
 
 /** Keeps the part in a DURABLE_HANDOVER. */
-void handover_receive(
-	struct durable_queue *dq, const struct frame_durable *frame, struct rp_span part);
+void handover_receive(struct durable_queue *dq, const struct durable_frame *frame);
 
 /**
  * Applies the handover to the state that is being loaded, and invalidates a handover that does not

@@ -57,7 +57,7 @@ void inbox_on_reset(struct queue *q, uint64_t node)
 
 /* Remembers that an epoch takes no more commands. The frame can arrive before the epoch's record.
  */
-static void note_ended_epoch(struct durable_queue *dq, const struct frame_durable *frame)
+static void note_ended_epoch(struct durable_queue *dq, const struct durable_frame *frame)
 {
 	if (frame->uid == dq->ended_uid && frame->epoch <= dq->ended_epoch)
 		return;
@@ -65,15 +65,12 @@ static void note_ended_epoch(struct durable_queue *dq, const struct frame_durabl
 	dq->ended_epoch = frame->epoch;
 }
 
-/*
- * Handles DURABLE_CLOSE. The frame's `session` says what has ended: with 0 the dispatcher's epoch,
- * with SESSION_FROZEN only its service of commands, and otherwise that session with this node.
- */
-static void on_close(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
+/* Handles the end of a session (DURABLE_CLOSE) or of an epoch (DURABLE_ENDED). */
+static void on_close(struct durable_queue *dq, uint64_t node, const struct durable_frame *frame)
 {
-	bool ends_epoch = frame->session == 0;
+	bool ends_epoch = frame->type == DURABLE_ENDED;
 
-	if (ends_epoch || frame->session == SESSION_FROZEN)
+	if (ends_epoch)
 		note_ended_epoch(dq, frame);
 	if (node != dq->record.dispatcher)
 		return;
@@ -82,49 +79,46 @@ static void on_close(struct durable_queue *dq, uint64_t node, const struct frame
 	if (!ends_epoch && frame->session != dq->follower.session)
 		return;
 	lose_dispatcher(dq);
-	if (frame->flags & FLAG_SOON)
+	if (ends_epoch && frame->ended.has_successor)
 		/* The dispatcher has chosen a successor, which gets a head start. */
 		dq->election.claim_after_ns = now_of(dq) + SUCCESSOR_NS;
 }
 
-/* Passes a frame to its role. `rest` starts with struct frame_durable. Returns false if malformed.
- */
-static bool handle_frame(
-	struct durable_queue *dq, uint64_t node, enum durable_frame_type type, struct rp_span rest)
+/* Passes a frame to its role. Returns false if the frame is malformed. */
+static bool handle_frame(struct durable_queue *dq, uint64_t node, const struct durable_frame *frame)
 {
-	const struct frame_durable *frame = span_take(&rest, sizeof(*frame));
-
 	if (dq->is_suspended)
 		return true;
-	switch (type) {
+	switch (frame->type) {
 	case DURABLE_CONTENTS:
 	case DURABLE_STORED:
 	case DURABLE_REFUSE:
-		return leader_on_frame(dq, node, type, frame, rest);
-	case DURABLE_HANDOVER:
-		if (!(frame->flags & FLAG_SOON))
-			return follower_on_frame(dq, node, type, frame, rest);
+		return leader_on_frame(dq, node, frame);
+	case DURABLE_TAKE_OVER:
 		election_on_request(dq, node, frame);
 		return true;
 	case DURABLE_OPEN:
 	case DURABLE_LIST:
 	case DURABLE_CHANGES:
+	case DURABLE_HANDOVER:
 	case DURABLE_TO_DISK:
-		return follower_on_frame(dq, node, type, frame, rest);
+		return follower_on_frame(dq, node, frame);
 	case DURABLE_FETCH:
 	case DURABLE_ITEMS:
-		return repair_on_frame(dq, node, type, frame, rest);
+		return repair_on_frame(dq, node, frame);
+	case DURABLE_FROZEN:
+		note_ended_epoch(dq, frame);
+		return true;
 	case DURABLE_CLOSE:
+	case DURABLE_ENDED:
 		on_close(dq, node, frame);
 		return true;
 	case DURABLE_PROBE:
 		election_on_probe(dq, node, frame);
 		return true;
 	case DURABLE_STATUS:
-		election_on_status(dq, node, frame, rest);
+		election_on_status(dq, node, frame);
 		return true;
-	case DURABLE_TYPE_COUNT:
-		break;
 	}
 	return false;
 }
@@ -133,24 +127,14 @@ static bool handle_frame(
  * Computes the next slice of the checksum of a frame's large change, if the frame has one. Returns
  * true if the frame can be handled now. `buffer` may be NULL.
  */
-static bool advance_checksum(struct durable_queue *dq, enum durable_frame_type type,
-	struct rp_buffer *buffer, struct rp_span bytes)
+static bool advance_checksum(
+	struct durable_queue *dq, const struct durable_frame *frame, struct rp_buffer *buffer)
 {
-	size_t head_bytes = sizeof(struct frame_durable);
-
-	if (!buffer)
+	if (frame->type != DURABLE_CHANGES && frame->type != DURABLE_ITEMS)
 		return true;
-	if (type == DURABLE_ITEMS)
-		head_bytes += sizeof(struct fetch_range);
-	else if (type != DURABLE_CHANGES)
+	if (!buffer || !changes_are_large(frame->rest))
 		return true;
-	/* The role will reject a frame that is too short. */
-	if (bytes.length < head_bytes)
-		return true;
-	span_take(&bytes, head_bytes);
-	if (!changes_are_large(bytes))
-		return true;
-	return store_advance_checksum(store_of(dq), dq->q, buffer, bytes);
+	return store_advance_checksum(store_of(dq), dq->q, buffer, frame->rest);
 }
 
 /* A frame cannot be dropped, so a shard with very many deferred frames ignores the work budget. */
@@ -167,25 +151,25 @@ static bool prepare_deferred(struct durable_queue *dq, const struct deferred_fra
 		return true;
 	if (!work_is_left(dq->d->qs))
 		return false;
-	return advance_checksum(dq, deferred->type, deferred->buffer, deferred->bytes);
+	return advance_checksum(dq, &deferred->frame, deferred->buffer);
 }
 
 /* Handles and frees a deferred frame. The frame's buffer becomes the engine's input. */
 static void handle_deferred(struct durable_queue *dq, struct deferred_frame *deferred)
 {
-	const struct frame_durable *frame = (const void *)deferred->bytes.data;
-	size_t checked_bytes = RP_MIN(deferred->bytes.length, slice_bytes(store_of(dq)));
+	const struct durable_frame *frame = &deferred->frame;
+	size_t checked_bytes = RP_MIN(frame->rest.length, slice_bytes(store_of(dq)));
 
 	work_spend(dq->d->qs, RP_COST_ITEM + rp_cost_copy(checked_bytes));
 	rp_list_unlink(&deferred->link);
 	dq->d->qs->allocator.input = deferred->buffer;
 	/* The stream can no longer be reset for this frame, so only the session ends. */
-	if (!handle_frame(dq, deferred->node, deferred->type, deferred->bytes)) {
+	if (!handle_frame(dq, deferred->node, frame)) {
 		QUEUE_LOG(dq, RP_LOG_WARNING,
 			"dropped a damaged frame from node %s, whose data is sent again; if this repeats, check the network and the memory of both hosts",
 			RP_NODE_TEXT(deferred->node));
-		durable_send(dq, deferred->node, DURABLE_REFUSE,
-			(struct frame_durable){.session = frame->session}, 0);
+		durable_send(dq, deferred->node,
+			(struct durable_frame){DURABLE_REFUSE, .session = frame->session});
 		inbox_on_reset(dq->q, deferred->node);
 	}
 	deferred_free(dq, deferred);
@@ -210,16 +194,16 @@ void inbox_resume(struct durable_queue *dq)
 	qs->allocator.input = present_input;
 }
 
-/* Keeps a received frame for inbox_resume(). */
-static void defer(
-	struct durable_queue *dq, uint64_t node, enum durable_frame_type type, struct rp_span bytes)
+/* Keeps a frame, which has been read from `bytes`, for inbox_resume(). */
+static void defer(struct durable_queue *dq, uint64_t node, const struct durable_frame *frame,
+	struct rp_span bytes)
 {
 	struct rp_durable *d = dq->d;
 	struct deferred_frame *deferred = memory_alloc(transit_memory_of(dq), sizeof(*deferred));
 
-	*deferred = (struct deferred_frame){.node = node, .type = type, .bytes = bytes};
-	deferred->buffer =
-		rp_buffer_share(/* pool= */ NULL, d->qs->allocator.input, &deferred->bytes);
+	*deferred = (struct deferred_frame){.node = node, .frame = *frame};
+	deferred->buffer = rp_buffer_share(/* pool= */ NULL, d->qs->allocator.input, &bytes);
+	deferred->frame.rest.data = bytes.data + bytes.length - frame->rest.length;
 	memory_charge(transit_memory_of(dq), deferred->buffer->size);
 	d->kept_bytes += deferred->buffer->size;
 	rp_list_push_back(&dq->deferred, &deferred->link);
@@ -229,54 +213,50 @@ static void defer(
 
 /* Answers a frame about a queue that this node does not know as durable. `q` may be NULL. */
 static void answer_without_record(struct rp_queues *qs, const struct queue *q,
-	const struct frame *received, enum durable_frame_type answer_type)
+	const struct frame *received, const struct durable_frame *frame)
 {
-	const struct frame_durable *frame = (const void *)received->rest.data;
-	struct frame_durable answer = {
-		.uid = frame->uid, .session = frame->session, .flags = FLAG_SOON};
-	uint32_t hash = rp_queue_hash(received->name.data, received->name.length);
-	uint8_t *out;
+	struct durable_frame answer = {.uid = frame->uid, .session = frame->session};
 
-	if (q)
-		answer.flags |= election_memory_flag(q);
-	out = frame_send_raw(
-		qs, received->node, hash, FRAME_DURABLE, 0, received->name, 1 + sizeof(answer));
-	/* The first byte of FRAME_DURABLE is the type. */
-	out[0] = (uint8_t)answer_type;
-	memcpy(out + 1, &answer, sizeof(answer));
+	/* Only these two frames have a sender that waits. */
+	if (frame->type == DURABLE_OPEN) {
+		answer.type = DURABLE_REFUSE;
+		answer.refuse = (struct durable_refuse){.is_brief = true};
+	} else if (frame->type == DURABLE_PROBE) {
+		answer.type = DURABLE_STATUS;
+		answer.status = (struct durable_status){.flags = q ? election_memory_flag(q) : 0};
+	} else {
+		return;
+	}
+	durable_send_named(qs, received->node, received->name, &answer);
 }
 
 bool inbox_on_frame(struct rp_queues *qs, struct queue *q, const struct frame *received)
 {
-	enum durable_frame_type type = *(const uint8_t *)received->fixed;
-	const struct frame_durable *frame = (const void *)received->rest.data;
+	const uint8_t *start = received->fixed;
+	const uint8_t *end = received->rest.data + received->rest.length;
+	const struct rp_span bytes = {start, (size_t)(end - start)};
 	struct durable_queue *dq = q ? q->durable : NULL;
+	struct durable_frame frame;
 
-	if (received->rest.length < sizeof(*frame) || type >= DURABLE_TYPE_COUNT)
-		return false;
-	if (type == DURABLE_OPEN && frame->session == 0)
+	if (!durable_frame_read(&frame, bytes))
 		return false;
 	/* The zone rules keep the sender from this queue, so its frame is ignored. */
 	if (q && queue_isolated(qs, q, received->node))
 		return true;
 	/* The sender of a probe without a uid wants to create the record. */
-	if (q && type == DURABLE_PROBE && frame->uid == 0)
+	if (q && frame.type == DURABLE_PROBE && frame.uid == 0)
 		election_expect_record(qs, q);
 	if (!dq) {
-		/* Only these two frames have a sender that waits. */
-		if (type == DURABLE_OPEN)
-			answer_without_record(qs, q, received, DURABLE_REFUSE);
-		else if (type == DURABLE_PROBE)
-			answer_without_record(qs, q, received, DURABLE_STATUS);
+		answer_without_record(qs, q, received, &frame);
 		return true;
 	}
 	/* A frame must not overtake the deferred ones. */
 	if (rp_list_empty(&dq->deferred)) {
-		bool is_ready = advance_checksum(dq, type, qs->allocator.input, received->rest);
+		bool is_ready = advance_checksum(dq, &frame, qs->allocator.input);
 
 		if (is_ready)
-			return handle_frame(dq, received->node, type, received->rest);
+			return handle_frame(dq, received->node, &frame);
 	}
-	defer(dq, received->node, type, received->rest);
+	defer(dq, received->node, &frame, bytes);
 	return true;
 }

@@ -14,9 +14,8 @@
 struct deferred_frame {
 	struct rp_list link; /**< A place on durable_queue.deferred. */
 	uint64_t node;
-	enum durable_frame_type type;
-	struct rp_buffer *buffer;
-	struct rp_span bytes; /**< The bytes of the frame, which start with struct frame_durable. */
+	struct durable_frame frame;
+	struct rp_buffer *buffer; /**< Contains frame.rest. */
 };
 
 /* These functions implement the journal_ops of the same names. */

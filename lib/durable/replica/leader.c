@@ -30,7 +30,7 @@
 void leader_start(struct durable_queue *dq)
 {
 	struct leader *leader = memory_alloc(memory_of(dq), sizeof(*leader));
-	const struct position handed_over = dq->handover.last_frame.position;
+	const struct position handed_over = dq->handover.position;
 	struct copy *copy = dq->copy;
 
 	RP_ASSERT(!dq->leader && has_copy_of_record(dq));
@@ -78,31 +78,31 @@ void leader_free(struct durable_queue *dq)
 	handover_discard(dq);
 }
 
-/* Sends DURABLE_CLOSE to all reachable nodes, because any of them may be sending commands. */
-static void close_all(struct durable_queue *dq, struct frame_durable frame)
+/* Sends a frame to all reachable nodes, because any of them may be sending commands. */
+static void send_to_all(struct durable_queue *dq, struct durable_frame frame)
 {
 	const struct rp_queues *qs = dq->d->qs;
 
 	for (uint32_t i = 0; i < qs->peer_count; i++) {
 		if (reaches(dq, qs->peers[i].node))
-			durable_send(dq, qs->peers[i].node, DURABLE_CLOSE, frame, 0);
+			durable_send(dq, qs->peers[i].node, frame);
 	}
 }
 
-void leader_stop(struct durable_queue *dq, uint8_t flags)
+void leader_stop(struct durable_queue *dq, bool has_successor)
 {
 	/* The record may describe a later epoch or queue already. */
-	const struct frame_durable frame = {
-		.uid = copy_uid(dq->copy), .epoch = dq->leader->epoch, .flags = flags};
+	const struct durable_frame frame = {DURABLE_ENDED, .uid = copy_uid(dq->copy),
+		.epoch = dq->leader->epoch, .ended = {has_successor}};
 
 	load_finish(dq);
 	/* The copy in memory has the pending changes already, and the disk must agree. */
 	commit_flush_locally(dq);
 	serve_stop(dq);
-	close_all(dq, frame);
+	send_to_all(dq, frame);
 	leader_free(dq);
 	dq->election.claim_after_ns = now_of(dq);
-	if (flags & FLAG_SOON)
+	if (has_successor)
 		/* The successor gets a head start before this node may claim the queue again. */
 		dq->election.claim_after_ns += SUCCESSOR_NS;
 	serve_follow_record(dq);
@@ -110,8 +110,7 @@ void leader_stop(struct durable_queue *dq, uint8_t flags)
 
 /* ---- Frames ---- */
 
-bool leader_on_frame(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
-	const struct frame_durable *frame, struct rp_span rest)
+bool leader_on_frame(struct durable_queue *dq, uint64_t node, const struct durable_frame *frame)
 {
 	struct remote_copy *remote;
 
@@ -124,12 +123,12 @@ bool leader_on_frame(struct durable_queue *dq, uint64_t node, enum durable_frame
 	if (remote->state == REMOTE_CLOSED || frame->session != remote->session)
 		return true;
 
-	if (type == DURABLE_STORED)
-		return remote_on_report(dq, remote, frame);
-	if (type == DURABLE_CONTENTS && remote->is_listing)
-		return refill_on_contents(dq, remote, frame, rest);
-	if (type == DURABLE_REFUSE)
-		remote_on_refusal(dq, remote, frame);
+	if (frame->type == DURABLE_STORED)
+		return remote_on_report(dq, remote, &frame->stored);
+	if (frame->type == DURABLE_CONTENTS && remote->is_listing)
+		return refill_on_contents(dq, remote, frame);
+	if (frame->type == DURABLE_REFUSE)
+		remote_on_refusal(dq, remote, &frame->refuse);
 	return true;
 }
 
@@ -234,10 +233,10 @@ static void ask_for_takeover(struct durable_queue *dq)
 	leader->ask_after_ns = now_of(dq) + TAKEOVER_ASK_NS;
 	wake_at(dq, leader->ask_after_ns);
 	foreach_remote (remote, leader) {
-		const struct frame_durable frame = {.session = remote->session, .flags = FLAG_SOON};
+		const struct durable_frame frame = {DURABLE_TAKE_OVER, .session = remote->session};
 
 		if (remote_has_position(remote) && !remote_is_slow(dq, remote))
-			durable_send(dq, remote->node, DURABLE_HANDOVER, frame, 0);
+			durable_send(dq, remote->node, frame);
 	}
 }
 
@@ -344,7 +343,7 @@ static void end_queue(struct durable_queue *dq)
 		dedup_move(&dq->downgrade.window, &dq->leader->state->dedup);
 	dq->downgrade.epoch = next.epoch;
 	dq->downgrade.is_to_memory = next.storage.durability == RP_QUEUE_MEMORY;
-	leader_stop(dq, FLAG_SOON);
+	leader_stop(dq, /* has_successor= */ true);
 
 	/* Without a window to keep, the record is simply deleted. */
 	if (!is_downgrading(dq)) {
@@ -417,7 +416,7 @@ static void quiesce(struct durable_queue *dq)
 	}
 	serve_freeze(dq);
 	/* A redirected command would return in a session that the successor lacks. */
-	close_all(dq, (struct frame_durable){.session = SESSION_FROZEN});
+	send_to_all(dq, (struct durable_frame){DURABLE_FROZEN});
 }
 
 /* Sends the delivery state of a frozen state once everything is committed, and then stops. */
@@ -429,9 +428,9 @@ static void finish_handover(struct durable_queue *dq)
 		return;
 	/* Without a successor, only a new epoch can make the queue serve again. */
 	if (!successor)
-		leader_stop(dq, 0);
+		leader_stop(dq, /* has_successor= */ false);
 	else if (handover_send(dq, successor->node))
-		leader_stop(dq, FLAG_SOON);
+		leader_stop(dq, /* has_successor= */ true);
 }
 
 /* Passes the queue and its delivery state on, if the node drains, cannot read or yields. */
@@ -475,7 +474,7 @@ static void review_epoch(struct durable_queue *dq)
 	uint64_t end_ns;
 
 	if (is_due(dq, resign_ns)) {
-		leader_stop(dq, 0);
+		leader_stop(dq, /* has_successor= */ false);
 		return;
 	}
 	wake_at(dq, resign_ns);
@@ -489,7 +488,7 @@ static void review_epoch(struct durable_queue *dq)
 	/* The copies are back, but the sessions and consumers are gone, which a new epoch
 	 * announces. */
 	if (dq->leader->service == SERVICE_STOPPED) {
-		leader_stop(dq, 0);
+		leader_stop(dq, /* has_successor= */ false);
 		return;
 	}
 

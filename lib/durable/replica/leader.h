@@ -11,8 +11,8 @@
 /** Starts to lead in the epoch of the record. */
 void leader_start(struct durable_queue *dq);
 
-/** Stops leading, and tells the other nodes. `flags` are those of DURABLE_CLOSE. */
-void leader_stop(struct durable_queue *dq, uint8_t flags);
+/** Stops leading, and tells the other nodes. A chosen successor gets a head start. */
+void leader_stop(struct durable_queue *dq, bool has_successor);
 
 /** Frees a leader whose state is gone, without sending a frame. */
 void leader_free(struct durable_queue *dq);
@@ -21,8 +21,7 @@ void leader_free(struct durable_queue *dq);
 void leader_step(struct durable_queue *dq);
 
 /** Handles a frame from a follower. Returns false if the frame is malformed. */
-bool leader_on_frame(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
-	const struct frame_durable *frame, struct rp_span rest);
+bool leader_on_frame(struct durable_queue *dq, uint64_t node, const struct durable_frame *frame);
 
 /** Ends the session with a node whose frames may have been lost. */
 void leader_on_reset(struct durable_queue *dq, uint64_t node);

@@ -35,7 +35,7 @@ struct remote_copy {
 	uint64_t ask_after_ns;	/**< No DURABLE_TO_DISK is sent before this time. */
 	uint64_t safe_bytes;	/**< The follower's copy_safe_bytes(). */
 	uint64_t join_after_ns; /**< The copy does not join the set before this time. */
-	uint64_t behind_ns; /**< While the follower reports FLAG_BEHIND: the first such report. */
+	uint64_t behind_ns; /**< While the follower reports STORED_BEHIND: the first such report. */
 	uint64_t announced_bytes; /**< The copy_account.takeover_bytes that was last sent. */
 	bool is_cramped; /**< The node has refused or ended the last session for lack of space. */
 

@@ -332,7 +332,7 @@ static void follow_record(struct durable_queue *dq)
 	bool needs_first_copy;
 
 	if (dq->leader && leader_is_deposed(dq))
-		leader_stop(dq, 0);
+		leader_stop(dq, /* has_successor= */ false);
 	/* Until the records are current, a missing record proves nothing. */
 	if (!dq->d->ready || dq->leader)
 		return;
@@ -362,7 +362,7 @@ static void suspend(struct durable_queue *dq)
 		"run the same version on all nodes");
 	leave_memory_queue(dq);
 	if (dq->leader)
-		leader_stop(dq, 0);
+		leader_stop(dq, /* has_successor= */ false);
 	election_restart(dq);
 	dq->follower.session = 0;
 	dq->claim = 0;
@@ -404,12 +404,12 @@ static void enter_epoch(struct durable_queue *dq, const struct rp_durable_record
 	dq->election.surplus_ns = RP_NEVER;
 	/* A claim and a handover apply only to the direct successor of the record they were made
 	 * for. */
-	if (!is_own_claim || dq->handover.last_frame.uid != record->uid)
+	if (!is_own_claim || dq->handover.uid != record->uid)
 		handover_discard(dq);
 	if (!is_own_claim)
 		dq->claim = 0;
 	if (dq->leader)
-		leader_stop(dq, 0);
+		leader_stop(dq, /* has_successor= */ false);
 	election_restart(dq);
 	serve_follow_record(dq);
 	follow_record(dq);
@@ -555,7 +555,7 @@ static void step_copy(struct durable_queue *dq)
 	bool is_beyond_repair = repair_step(dq);
 
 	if (is_beyond_repair) {
-		leader_stop(dq, 0);
+		leader_stop(dq, /* has_successor= */ false);
 		repair_give_up(dq);
 	}
 	if (dq->copy)

@@ -24,21 +24,22 @@ struct answers {
 
 static bool has_copy(const struct answer *answer)
 {
-	return answer->frame.incarnation != 0;
+	return answer->status.incarnation != 0;
 }
 
 static enum rp_durable_condition condition_of(
 	const struct durable_queue *dq, const struct answer *answer)
 {
-	const struct rp_durable_copy_id copy = {answer->node, answer->frame.incarnation};
+	const struct rp_durable_copy_id copy = {answer->node, answer->status.incarnation};
 
-	return record_condition(&dq->record, copy, answer->holding.origin);
+	return record_condition(&dq->record, copy, answer->status.origin);
 }
 
 /* Returns true if an answer describes a copy that the copy set names with its incarnation. */
 static bool is_in_sync(const struct durable_queue *dq, const struct answer *answer)
 {
-	return has_copy(answer) && record_has(&dq->record, answer->node, answer->frame.incarnation);
+	return has_copy(answer) &&
+	       record_has(&dq->record, answer->node, answer->status.incarnation);
 }
 
 /* Returns true if a copy is of no use while an in-sync copy exists, whatever their positions. */
@@ -47,19 +48,19 @@ static bool has_lost_data(const struct durable_queue *dq, const struct answer *a
 	if (is_in_sync(dq, answer))
 		return false;
 	return record_has_node(&dq->record, answer->node) ||
-	       (answer->holding.origin & ORIGIN_REBUILT);
+	       (answer->status.origin & ORIGIN_REBUILT);
 }
 
 static bool is_emptied(const struct durable_queue *dq, const struct answer *answer)
 {
-	return has_lost_data(dq, answer) && answer->holding.messages == 0;
+	return has_lost_data(dq, answer) && answer->status.messages == 0;
 }
 
 /* Returns true if the queue should rather continue with the copy of `a` than with that of `b`. */
 static bool is_better(
 	const struct durable_queue *dq, const struct answer *a, const struct answer *b)
 {
-	bool are_positions_known = a->frame.position.epoch != 0 && b->frame.position.epoch != 0;
+	bool are_positions_known = a->status.position.epoch != 0 && b->status.position.epoch != 0;
 
 	if (!has_copy(a) || !has_copy(b))
 		return has_copy(a);
@@ -72,13 +73,13 @@ static bool is_better(
 	if (is_emptied(dq, a) != is_emptied(dq, b))
 		return is_emptied(dq, b);
 	/* A copy loses its position with the write-ahead log. */
-	if (are_positions_known && position_after(a->frame.position, b->frame.position))
+	if (are_positions_known && position_after(a->status.position, b->status.position))
 		return true;
-	if (are_positions_known && position_after(b->frame.position, a->frame.position))
+	if (are_positions_known && position_after(b->status.position, a->status.position))
 		return false;
 	if (is_in_sync(dq, a) != is_in_sync(dq, b))
 		return is_in_sync(dq, a);
-	return a->holding.messages > b->holding.messages;
+	return a->status.messages > b->status.messages;
 }
 
 /* Collects the answers, and chooses the best. Returns 0 or an error of loss_accept(). */
@@ -107,7 +108,7 @@ static int collect_answers(const struct durable_queue *dq, struct answers *answe
 		answers->count++;
 	}
 	/* The best copy is still collecting messages from the other damaged copies. */
-	return answers->best->frame.flags & FLAG_SALVAGING ? -EAGAIN : 0;
+	return answers->best->status.flags & STATUS_SALVAGING ? -EAGAIN : 0;
 }
 
 /* ---- The report ---- */
@@ -116,7 +117,7 @@ static struct rp_durable_found describe_copy(
 	const struct durable_queue *dq, const struct answer *answer)
 {
 	return (struct rp_durable_found){
-		answer->node, answer->holding.messages, condition_of(dq, answer)};
+		answer->node, answer->status.messages, condition_of(dq, answer)};
 }
 
 /* Adds a node to the list of silent nodes, unless the node has answered or is listed already. */
@@ -160,9 +161,9 @@ static void count_lost(
 		return;
 	}
 	/* The dispatcher has counted its damaged messages, and no later dispatcher has had more. */
-	if (used->holding.lost_messages > 0 && used->frame.position.epoch == dq->record.epoch) {
+	if (used->status.lost_messages > 0 && used->status.position.epoch == dq->record.epoch) {
 		loss->is_counted = true;
-		loss->lost_messages = used->holding.lost_messages;
+		loss->lost_messages = used->status.lost_messages;
 	}
 }
 
@@ -179,7 +180,7 @@ int loss_plan(const struct durable_queue *dq, struct rp_durable_loss *loss)
 		count_lost(dq, answers.best, loss);
 	}
 	for (const struct answer *other = answers.at; other < answers.at + answers.count; other++) {
-		if (other->node == loss->used.node || other->holding.messages == 0)
+		if (other->node == loss->used.node || other->status.messages == 0)
 			continue;
 		loss->unused[loss->unused_count] = describe_copy(dq, other);
 		loss->unused_count++;
@@ -201,7 +202,7 @@ int loss_accept(struct durable_queue *dq)
 	if (rc != 0)
 		return rc;
 	for (uint32_t i = 0; i < answers.count; i++)
-		last_epoch = RP_MAX(last_epoch, answers.at[i].frame.position.epoch);
+		last_epoch = RP_MAX(last_epoch, answers.at[i].status.position.epoch);
 	/* The new epoch fences a dispatcher that is merely cut off. */
 	next.epoch = epoch_after(dq->d->qs, last_epoch);
 	if (next.epoch == 0)
@@ -214,12 +215,12 @@ int loss_accept(struct durable_queue *dq)
 	next.claim = 0;
 	next.move = (struct rp_durable_move){0};
 	next.count = has_copy(best) ? 1 : 0;
-	next.copy_set[0] = (struct rp_durable_copy_id){best->node, best->frame.incarnation};
+	next.copy_set[0] = (struct rp_durable_copy_id){best->node, best->status.incarnation};
 	if (has_copy(best))
 		QUEUE_LOG(dq, RP_LOG_WARNING,
 			"an operator has accepted the loss of messages; continuing with the most recent copy, which is %s and has %ju messages",
 			rp_durable_condition_word(condition_of(dq, best)),
-			(uintmax_t)best->holding.messages);
+			(uintmax_t)best->status.messages);
 	else
 		QUEUE_LOG(dq, RP_LOG_WARNING,
 			"an operator has accepted the loss of messages; continuing without messages, because no copy was found");

@@ -184,18 +184,18 @@ static void log_removed_items(const struct durable_queue *dq, const struct remot
 		RP_NODE_TEXT(remote->node));
 }
 
-bool refill_on_contents(struct durable_queue *dq, struct remote_copy *remote,
-	const struct frame_durable *frame, struct rp_span rest)
+bool refill_on_contents(
+	struct durable_queue *dq, struct remote_copy *remote, const struct durable_frame *frame)
 {
-	const struct list_cursor *end = span_take(&rest, sizeof(*end));
+	const struct list_cursor *end = &frame->contents.end;
 	struct vector *corrections = &dq->d->changes;
 	struct rp_span lists[SPACE_COUNT];
 
-	if (!end || frame->incarnation == 0)
+	if (frame->contents.incarnation == 0)
 		return false;
 	if (!list_advances(&remote->compared, end))
 		return false;
-	if (!read_lists(rest, lists))
+	if (!read_lists(frame->rest, lists))
 		return false;
 
 	/* The comparison reads the engine's log, which has the pending changes already. */
@@ -203,7 +203,7 @@ bool refill_on_contents(struct durable_queue *dq, struct remote_copy *remote,
 	if (remote->state == REMOTE_OPENING)
 		remote_set_state(remote, REMOTE_FILLING);
 	remote->is_listing = false;
-	remote->incarnation = frame->incarnation;
+	remote->incarnation = frame->contents.incarnation;
 	remote->progress_ns = now_of(dq);
 
 	/* The follower gets these corrections now. refill_step() sends the missing items. */
@@ -340,8 +340,9 @@ static void finish_part(
 		return;
 	}
 	remote->is_listing = true;
-	durable_send_body(dq, remote->node, DURABLE_LIST,
-		(struct frame_durable){.session = remote->session}, BYTES_OF(remote->compared));
+	durable_send(dq, remote->node,
+		(struct durable_frame){
+			DURABLE_LIST, .session = remote->session, .list = {remote->compared}});
 }
 
 /*

@@ -16,8 +16,8 @@
 
 /** Handles the DURABLE_CONTENTS that the leader waits for. Returns false if the frame is malformed.
  */
-bool refill_on_contents(struct durable_queue *dq, struct remote_copy *remote,
-	const struct frame_durable *frame, struct rp_span rest);
+bool refill_on_contents(
+	struct durable_queue *dq, struct remote_copy *remote, const struct durable_frame *frame);
 
 /** Sends the next missing items to a follower in state REMOTE_FILLING. No change may be pending. */
 void refill_step(struct durable_queue *dq, struct remote_copy *remote);

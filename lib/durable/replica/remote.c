@@ -166,7 +166,7 @@ enum successor_rank { RANK_NONE, RANK_UNFIT, RANK_FIT, RANK_MOVE_TARGET };
 static enum successor_rank rank_as_successor(
 	const struct durable_queue *dq, const struct remote_copy *remote)
 {
-	if (!remote_is_in_sync(dq, remote) || (remote->flags & FLAG_DRAINING))
+	if (!remote_is_in_sync(dq, remote) || (remote->flags & STORED_DRAINING))
 		return RANK_NONE;
 	if (remote->node == dq->record.move.to)
 		return RANK_MOVE_TARGET;
@@ -243,8 +243,8 @@ void remote_reset(struct durable_queue *dq, struct remote_copy *remote, uint64_t
 void remote_close(struct durable_queue *dq, struct remote_copy *remote)
 {
 	if (remote->state != REMOTE_CLOSED)
-		durable_send(dq, remote->node, DURABLE_CLOSE,
-			(struct frame_durable){.session = remote->session}, 0);
+		durable_send(dq, remote->node,
+			(struct durable_frame){DURABLE_CLOSE, .session = remote->session});
 	remote_reset(dq, remote, 0);
 }
 
@@ -275,7 +275,7 @@ static bool needs_copy(const struct durable_queue *dq)
  */
 static void remote_open(struct durable_queue *dq, struct remote_copy *remote)
 {
-	struct frame_durable frame = {.bytes = copy_message_bytes(dq->copy)};
+	struct durable_frame frame = {DURABLE_OPEN};
 	const struct rp_durable_size size = place_size(dq);
 
 	remote_set_state(remote, REMOTE_OPENING);
@@ -284,12 +284,16 @@ static void remote_open(struct durable_queue *dq, struct remote_copy *remote)
 	remote->open_after_ns = now_of(dq);
 	remote->is_listing = true;
 	frame.session = remote->session;
-	if (remote_node_is_required(dq, remote))
-		frame.flags = FLAG_IN_SET;
+	frame.open = (struct durable_open){
+		.message_bytes = copy_message_bytes(dq->copy),
+		.memory_bytes = size.memory_bytes,
+		.disk_bytes = size.disk_bytes,
+		.is_in_set = remote_node_is_required(dq, remote),
+	};
 	/* A node exceeds the quota only at a second request, after no other node has accepted. */
 	if (remote->is_cramped && !remotes_have_recruit(dq) && needs_copy(dq))
-		frame.flags |= FLAG_NEEDED;
-	durable_send_body(dq, remote->node, DURABLE_OPEN, frame, BYTES_OF(size));
+		frame.open.is_needed = true;
+	durable_send(dq, remote->node, frame);
 }
 
 void remotes_open(struct durable_queue *dq)
@@ -313,12 +317,12 @@ void remotes_open(struct durable_queue *dq)
 }
 
 void remote_on_refusal(
-	struct durable_queue *dq, struct remote_copy *remote, const struct frame_durable *frame)
+	struct durable_queue *dq, struct remote_copy *remote, const struct durable_refuse *frame)
 {
 	/* A follower that only lacks the record will have it in a moment, unless it has had time.
 	 */
-	bool is_brief = (frame->flags & FLAG_SOON) && !remote_is_slow(dq, remote);
-	enum rp_qstatus refusal = frame->refusals[MEMORY_PROGRESS];
+	bool is_brief = frame->is_brief && !remote_is_slow(dq, remote);
+	enum rp_qstatus refusal = frame->shortage;
 
 	remote->is_cramped = refusal != RP_Q_OK;
 	if (remote->is_cramped) {
@@ -352,18 +356,16 @@ static void count_sent(const struct durable_queue *dq, struct remote_copy *remot
 }
 
 /* Returns a DURABLE_CHANGES for a follower. Each such frame announces what a takeover needs. */
-static struct frame_durable announce(
-	const struct durable_queue *dq, struct remote_copy *remote, uint8_t flags)
+static struct durable_frame announce(const struct durable_queue *dq, struct remote_copy *remote)
 {
-	struct frame_durable frame = {.session = remote->session,
-		.bytes = dq->copy->account.takeover_bytes,
-		.flags = flags};
+	struct durable_frame frame = {DURABLE_CHANGES, .session = remote->session};
 
-	remote->announced_bytes = frame.bytes;
+	frame.changes.takeover_bytes = dq->copy->account.takeover_bytes;
+	remote->announced_bytes = frame.changes.takeover_bytes;
 	for (unsigned medium = 0; medium < RP_MEDIUM_COUNT; medium++) {
 		uint64_t kib = dq->q->roles->outcome_bytes[medium] >> 10;
 
-		frame.outcome_kib[medium] = (uint32_t)RP_MIN(kib, (uint64_t)UINT32_MAX);
+		frame.changes.outcome_kib[medium] = (uint32_t)RP_MIN(kib, (uint64_t)UINT32_MAX);
 	}
 	return frame;
 }
@@ -378,23 +380,28 @@ void remotes_announce_state(struct durable_queue *dq)
 		uint64_t error_bytes = RP_MAX(bytes, known_bytes) - RP_MIN(bytes, known_bytes);
 
 		if (remote->state == REMOTE_FILLED && error_bytes > tolerated_bytes)
-			durable_send(dq, remote->node, DURABLE_CHANGES, announce(dq, remote, 0), 0);
+			durable_send(dq, remote->node, announce(dq, remote));
 	}
 }
 
 /* Sends changes that are not large in one frame, if there are any. */
 static void send_small(
-	struct durable_queue *dq, struct remote_copy *remote, struct rp_span changes, uint8_t flags)
+	struct durable_queue *dq, struct remote_copy *remote, struct rp_span changes, bool has_more)
 {
+	struct durable_frame frame;
+
 	if (changes.length == 0)
 		return;
 	count_sent(dq, remote, changes.length);
-	durable_send_body(dq, remote->node, DURABLE_CHANGES, announce(dq, remote, flags), changes);
+	frame = announce(dq, remote);
+	frame.changes.has_more = has_more;
+	frame.rest = changes;
+	durable_send(dq, remote->node, frame);
 }
 
 /*
  * Sends a list of changes to a follower. Each large message takes a separate frame. All frames
- * but the last have FLAG_MORE, so that the follower applies the list as a whole.
+ * but the last set `has_more`, so that the follower applies the list as a whole.
  */
 static void send_list(
 	struct durable_queue *dq, struct remote_copy *remote, const struct change_list *list)
@@ -403,16 +410,17 @@ static void send_list(
 	size_t done = 0;
 
 	foreach_large (large, list) {
-		struct frame_durable frame = announce(dq, remote, 0);
+		struct durable_frame frame = announce(dq, remote);
 
-		send_small(dq, remote, changes_between(list, done, large->offset), FLAG_MORE);
+		send_small(dq, remote, changes_between(list, done, large->offset),
+			/* has_more= */ true);
 		count_sent(dq, remote, large->head.change.bytes);
-		if (remote->sent_bytes < end_bytes)
-			frame.flags = FLAG_MORE;
-		durable_send_large(dq, remote->node, DURABLE_CHANGES, frame, 0, large);
+		frame.changes.has_more = remote->sent_bytes < end_bytes;
+		durable_send_large(dq, remote->node, frame, large);
 		done = large->offset;
 	}
-	send_small(dq, remote, changes_between(list, done, list->bytes.length), 0);
+	send_small(
+		dq, remote, changes_between(list, done, list->bytes.length), /* has_more= */ false);
 }
 
 void remote_send(
@@ -432,18 +440,18 @@ void remote_send(
 
 /* Returns true if a follower reports only what the dispatcher has sent in this session. */
 static bool report_fits(const struct leader *leader, const struct remote_copy *remote,
-	const struct frame_durable *frame)
+	const struct durable_stored *frame)
 {
 	/* A position says that the copy is complete, so the first position follows the refill. */
 	uint64_t sent_sequence = remote->state == REMOTE_FILLED ? leader->sequence : 0;
 
 	if (remote->state == REMOTE_OPENING)
 		return false;
-	return frame->bytes <= remote->sent_bytes && frame->position.sequence <= sent_sequence;
+	return frame->bytes <= remote->sent_bytes && frame->sequence <= sent_sequence;
 }
 
 bool remote_on_report(
-	struct durable_queue *dq, struct remote_copy *remote, const struct frame_durable *frame)
+	struct durable_queue *dq, struct remote_copy *remote, const struct durable_stored *frame)
 {
 	if (!report_fits(dq->leader, remote, frame))
 		return false;
@@ -460,6 +468,6 @@ bool remote_on_report(
 	if (frame->bytes > remote->stored_bytes)
 		remote->progress_ns = now_of(dq);
 	remote->stored_bytes = frame->bytes;
-	remote->sequence = frame->position.sequence;
+	remote->sequence = frame->sequence;
 	return true;
 }

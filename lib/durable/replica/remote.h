@@ -35,7 +35,7 @@ static inline bool remote_is_awaited(const struct remote_copy *remote)
  */
 static inline bool remote_is_behind(const struct remote_copy *remote)
 {
-	return remote->flags & FLAG_BEHIND;
+	return remote->flags & STORED_BEHIND;
 }
 
 /** Returns the follower on a node, or NULL. */
@@ -106,8 +106,8 @@ void remotes_announce_state(struct durable_queue *dq);
 
 /** Handles DURABLE_REFUSE. */
 void remote_on_refusal(
-	struct durable_queue *dq, struct remote_copy *remote, const struct frame_durable *frame);
+	struct durable_queue *dq, struct remote_copy *remote, const struct durable_refuse *frame);
 
 /** Handles DURABLE_STORED. Returns false if the follower reports what it was never sent. */
 bool remote_on_report(
-	struct durable_queue *dq, struct remote_copy *remote, const struct frame_durable *frame);
+	struct durable_queue *dq, struct remote_copy *remote, const struct durable_stored *frame);

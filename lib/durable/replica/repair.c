@@ -27,22 +27,16 @@ struct request {
  */
 static void send_items(struct durable_queue *dq, const struct request *request)
 {
-	const struct frame_durable frame = {.session = request->token};
+	struct durable_frame frame = {DURABLE_ITEMS, .items = {request->token, request->range}};
 	struct change_list *items = &dq->d->items;
-	uint8_t *out;
 
 	if (items->large_bytes > 0) {
-		const struct large_change *large = (const void *)items->large.data;
-
-		out = durable_send_large(
-			dq, request->node, DURABLE_ITEMS, frame, sizeof(request->range), large);
+		durable_send_large(dq, request->node, frame, (const void *)items->large.data);
 	} else {
-		out = durable_send(dq, request->node, DURABLE_ITEMS, frame,
-			sizeof(request->range) + items->bytes.length);
+		changes_sign(&items->bytes, 0);
+		frame.rest = vector_span(&items->bytes);
+		durable_send(dq, request->node, frame);
 	}
-	out = rp_span_write(out, BYTES_OF(request->range));
-	changes_sign(&items->bytes, 0);
-	rp_span_write(out, vector_span(&items->bytes));
 	changes_clear(items);
 }
 
@@ -232,8 +226,8 @@ static void ask(struct durable_queue *dq)
 	repair->token = random_id(dq->d->qs);
 	repair->next_ns = now_of(dq) + dead_after_of(dq);
 	wake_at(dq, repair->next_ns);
-	durable_send_body(dq, repair->node, DURABLE_FETCH,
-		(struct frame_durable){.session = repair->token}, BYTES_OF(repair->range));
+	durable_send(dq, repair->node,
+		(struct durable_frame){DURABLE_FETCH, .fetch = {repair->token, repair->range}});
 }
 
 /*
@@ -493,28 +487,23 @@ static bool on_items(struct durable_queue *dq, struct fetch_range rest, struct r
 
 /* Returns true if a frame from `node` answers the open request. */
 static bool is_expected(
-	const struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
+	const struct durable_queue *dq, uint64_t node, const struct durable_frame *frame)
 {
 	if (!dq->copy || dq->copy->repair.token == 0)
 		return false;
-	return frame->session == dq->copy->repair.token && node == dq->copy->repair.node;
+	return frame->items.token == dq->copy->repair.token && node == dq->copy->repair.node;
 }
 
-bool repair_on_frame(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
-	const struct frame_durable *frame, struct rp_span rest)
+bool repair_on_frame(struct durable_queue *dq, uint64_t node, const struct durable_frame *frame)
 {
-	const struct fetch_range *range = span_take(&rest, sizeof(*range));
-
-	if (!range || range->space >= SPACE_COUNT)
-		return false;
 	/* The frame is about an earlier or a later queue with the same name. */
 	if (frame->uid != dq->record.uid)
 		return true;
-	if (type == DURABLE_FETCH) {
-		on_fetch(dq, (struct request){node, frame->session, *range});
+	if (frame->type == DURABLE_FETCH) {
+		on_fetch(dq, (struct request){node, frame->fetch.token, frame->fetch.range});
 		return true;
 	}
 	if (!is_expected(dq, node, frame))
 		return true;
-	return on_items(dq, *range, rest);
+	return on_items(dq, frame->items.left, frame->rest);
 }

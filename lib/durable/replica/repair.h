@@ -29,5 +29,4 @@ void repair_give_up(struct durable_queue *dq);
 bool repair_is_salvaging(const struct durable_queue *dq);
 
 /** Handles DURABLE_FETCH and DURABLE_ITEMS. Returns false if the frame is malformed. */
-bool repair_on_frame(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
-	const struct frame_durable *frame, struct rp_span rest);
+bool repair_on_frame(struct durable_queue *dq, uint64_t node, const struct durable_frame *frame);

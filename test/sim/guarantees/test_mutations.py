@@ -117,7 +117,7 @@ MUTATIONS = [
      "RP_MIN(own_sequence(dq), stored_by_all(dq, &dq->record))",
      "RP_MIN(leader->sequence, stored_by_all(dq, &dq->record))"),
     (None, "a follower reports changes before their sync", "durable/replica/follower.c",
-     "frame.position.sequence = copy->stored.sequence;", "frame.position.sequence = copy->applied.sequence;"),
+     "frame.sequence = copy->stored.sequence;", "frame.sequence = copy->applied.sequence;"),
     (None, "a commit ignores the old set while a swap is open", "durable/replica/commit.c",
      "RP_MIN(sequence, stored_by_all(dq, &leader->proposal))",
      "RP_MIN(own_sequence(dq), stored_by_all(dq, &leader->proposal))"),

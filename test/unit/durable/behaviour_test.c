@@ -2168,9 +2168,8 @@ static void a_late_retry_joins_a_consumer_group_that_has_returned(void **state)
 static bool has_lied;
 
 /*
- * Returns the start of the first durable frame of a type, or NULL. `end` receives the frame's end.
- */
-static struct frame_durable *find_frame(uint8_t *bytes, size_t length, uint8_t type, uint8_t **end)
+ * Returns the rest of the first durable frame of a type, or NULL. `end` receives its end. */
+static uint8_t *find_frame(uint8_t *bytes, size_t length, uint8_t type, uint8_t **end)
 {
 	const struct frame_header *h;
 
@@ -2181,7 +2180,8 @@ static struct frame_durable *find_frame(uint8_t *bytes, size_t length, uint8_t t
 		body = bytes + at + sizeof(*h) + h->name_bytes;
 		*end = bytes + at + h->bytes;
 		if (h->type == FRAME_DURABLE && body[0] == type)
-			return (struct frame_durable *)(body + 1);
+			return body + sizeof(struct durable_head) +
+			       ((struct durable_head *)body)->fixed_bytes;
 	}
 	return NULL;
 }
@@ -2190,8 +2190,7 @@ static struct frame_durable *find_frame(uint8_t *bytes, size_t length, uint8_t t
 static void forge_id(uint8_t *bytes, size_t length)
 {
 	uint8_t *end;
-	struct frame_durable *frame = find_frame(bytes, length, DURABLE_CHANGES, &end);
-	struct change *change = frame ? (void *)(frame + 1) : NULL;
+	struct change *change = (void *)find_frame(bytes, length, DURABLE_CHANGES, &end);
 
 	if (has_lied || !change || change->type != CHANGE_ITEMS)
 		return;
@@ -2218,11 +2217,10 @@ static void a_follower_refuses_an_id_of_a_later_epoch(void **state)
 static void forge_run(uint8_t *bytes, size_t length)
 {
 	uint8_t *end;
-	struct frame_durable *frame = find_frame(bytes, length, DURABLE_HANDOVER, &end);
+	uint8_t *part = find_frame(bytes, length, DURABLE_HANDOVER, &end);
 	struct held *h;
 
-	for (uint8_t *at = frame ? (uint8_t *)(frame + 1) : end; frame && at < end;
-		at += sizeof(*h) + h->bytes) {
+	for (uint8_t *at = part; part && at < end; at += sizeof(*h) + h->bytes) {
 		struct frame_run *run;
 
 		h = (struct held *)at;

@@ -6,9 +6,6 @@
 
 #include "frames.h"
 
-/* A body starts with the type and with struct frame_durable. */
-#define HEAD_BYTES (1 + sizeof(struct frame_durable))
-
 static const uint8_t types[] = {DURABLE_CHANGES, DURABLE_HANDOVER, DURABLE_CONTENTS, DURABLE_STORED,
 	DURABLE_LIST, DURABLE_ITEMS, DURABLE_FETCH, DURABLE_OPEN, DURABLE_STATUS};
 
@@ -25,14 +22,10 @@ unsigned frames_kind_of(const struct frame_header *h, const uint8_t *body)
 
 void frames_sign(uint8_t *body, struct rp_span intact)
 {
-	uint8_t type = intact.data[0];
-	size_t at = HEAD_BYTES;
+	const struct durable_head *head = (const void *)intact.data;
+	size_t at = sizeof(*head) + head->fixed_bytes;
 
-	if (type == DURABLE_CONTENTS)
-		at += sizeof(struct list_cursor);
-	else if (type == DURABLE_ITEMS)
-		at += sizeof(struct fetch_range);
-	else if (type != DURABLE_CHANGES)
+	if (head->type == DURABLE_HANDOVER)
 		return;
 	while (at < intact.length) {
 		uint32_t bytes = ((const struct change *)(intact.data + at))->bytes;
