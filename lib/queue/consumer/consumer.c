@@ -406,7 +406,7 @@ void consumer_start_events(struct consumer *c, uint64_t first_event)
 	c->kept = (struct kept_slots){0};
 }
 
-void consumer_activate(struct consumer *c, uint64_t node, const struct frame_attach *attach)
+void consumer_activate(struct consumer *c, uint64_t node, const struct rp_queue_attach *attach)
 {
 	/* The attach id indexes an attached consumer, which is therefore detached meanwhile. */
 	consumer_set_state(c, CONSUMER_SUSPECT);

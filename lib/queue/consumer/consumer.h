@@ -264,7 +264,7 @@ void consumer_suspect(struct consumer *c);
 void consumer_start_events(struct consumer *c, uint64_t first_event);
 
 /** Makes a consumer CONSUMER_ACTIVE with a subscription on `node`. */
-void consumer_activate(struct consumer *c, uint64_t node, const struct frame_attach *attach);
+void consumer_activate(struct consumer *c, uint64_t node, const struct rp_queue_attach *attach);
 
 /** Sets the time at which a consumer's subscription was opened. */
 static inline void consumer_date_subscription(struct consumer *c, uint64_t at_ns)
