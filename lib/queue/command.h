@@ -236,8 +236,8 @@ struct RP_PACKED rp_queue_finish {
  * the credit allows before the result.
  *
  * The credit is an event number, so that the command can be repeated. A dispatcher may forget the
- * credit when the consumer attaches. After every attach, the consumer therefore gets a revocation
- * with id 0, and must send the credit again.
+ * credit when the consumer attaches. After every attach, the consumer therefore gets a greeting,
+ * and must send the credit again.
  */
 struct RP_PACKED rp_queue_pull {
 	uint8_t consumer[RP_UUID_BYTES];
@@ -355,9 +355,10 @@ struct RP_PACKED rp_queue_import {
 };
 
 struct RP_PACKED rp_queue_imported {
-	uint64_t messages; /**< All messages in the queue. */
-	uint32_t position; /**< The number of pages that the queue has from this restore. */
-	uint8_t has_begun; /**< The queue has a count for this restore. */
+	uint64_t messages;  /**< All messages in the queue. */
+	uint32_t position;  /**< The number of pages that the queue has from this restore. */
+	uint8_t has_begun;  /**< The queue has a count for this restore. */
+	uint8_t durability; /**< An enum rp_queue_durability. */
 };
 
 /** The longest name of a message, and the number of names that a queue remembers. */

@@ -129,16 +129,22 @@ struct rp_queue_request {
 struct rp_queue_result {
 	/** RP_Q_UNREACHABLE means that the command may or may not have been executed. */
 	enum rp_qstatus status;
-	/**
-	 * For a publish, the number of duplicates that were skipped. For an ack, the number of ids
-	 * that were not found. For a cancel, purge or replay, the number of messages removed.
-	 */
-	uint32_t count;
+	/** The command's type selects the member of each union. */
+	union {
+		uint32_t duplicates; /**< The messages that a publish has skipped. */
+		uint32_t missing;    /**< The ids that an ack has not found. */
+		uint32_t changed;    /**< What was cancelled, removed, requeued or retried. */
+		uint32_t next_chunk; /**< After RP_Q_GAP, or a response without chunks. */
+		uint32_t count;	     /**< Any of these, for code that serves all commands. */
+	};
 	uint32_t kept;		 /**< For a replay, the number of dead letters that were refused. */
 	enum rp_qstatus refusal; /**< For a replay, the reason for the last refusal. */
 	uint32_t published;	 /**< For a publish that has succeeded, the number of messages. */
 	uint64_t node;		 /**< The dispatcher that answered, or 0. */
-	uint64_t first_id;	 /**< For a publish, the first message's id, or 0 if unknown. */
+	union {
+		uint64_t first_id;   /**< The first message of a publish, or 0 if unknown. */
+		uint64_t next_event; /**< The consumer's event after a pull, or 0 if unknown. */
+	};
 	/**
 	 * A sequence of struct rp_queue_found. A get returns one. An ack lists the messages that it
 	 * removed if the messages were requested or if some id was not found.
@@ -152,6 +158,23 @@ struct rp_queue_result {
  * notifications.
  */
 #define RP_QUEUE_EVENT_STRIDE UINT64_C(2)
+
+enum rp_notice_kind {
+	/** The queue has taken a message back. */
+	RP_NOTICE_REVOCATION,
+	/** The dispatcher tells a client that has attached the present event number. */
+	RP_NOTICE_GREETING,
+	/** The dispatcher asks whether a worker has a message; see orphan.h. */
+	RP_NOTICE_ROLL_CALL,
+};
+
+/** An event of a consumer that carries no message. */
+struct rp_queue_notice {
+	enum rp_notice_kind kind;
+	uint64_t event;
+	uint64_t id;	    /**< The message, or 0 in a greeting. */
+	struct rp_span key; /**< The key of a revoked message. */
+};
 
 /**
  * Messages for one consumer, or response chunks of one job, with consecutive ids and consecutive
@@ -269,14 +292,8 @@ struct rp_queue_ops {
 	 * owner may return RP_QUEUE_WRITTEN in place of 0, so that chunks need not be stored.
 	 */
 	int (*deliver)(void *ctx, uint64_t handle, const struct rp_queue_delivery *delivery);
-	/**
-	 * Tells a client that a message has been revoked. An id of 0 only advances the client's
-	 * revision, as a progress notification does, unless the event has a key. Such a *roll call*
-	 * asks a worker with `names_deliveries` to name the message whose 8-byte id is the key.
-	 * The listener of a basic worker returns that message if the worker lacks it.
-	 * Returns as deliver() does.
-	 */
-	int (*revoke)(void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key);
+	/** Passes an event without a message to a client. Returns as deliver() does. */
+	int (*notify)(void *ctx, uint64_t handle, const struct rp_queue_notice *notice);
 	/** Asks the owner to drop a client's unwritten events, and to call rp_queue_recalled(). */
 	void (*recall)(void *ctx, uint64_t handle);
 	/** Reports that a subscription has ended. The owner drops its unwritten events and handle.

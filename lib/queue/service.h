@@ -115,10 +115,10 @@ struct rp_subscriber_ops {
 	uint32_t (*deliver)(struct rp_subscriber *sub, const struct rp_queue_delivery *deliveries,
 		uint32_t count);
 	/**
-	 * Tells the client that the message `id` has been taken back; see rp_queue_ops.revoke().
+	 * Passes an event without a message to the client.
 	 * The event needs no report. Returns false to wait for rp_subscriber_writable().
 	 */
-	bool (*revoke)(struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key);
+	bool (*notify)(struct rp_subscriber *sub, const struct rp_queue_notice *notice);
 	/**
 	 * Reports that the subscription is no longer open. The protocol either opens the
 	 * subscription again later, or calls rp_subscriber_close(), which this callback may do on
@@ -225,7 +225,7 @@ static inline uint64_t rp_job_left_us(const struct rp_fields *job, uint64_t age_
 struct rp_response {
 	uint64_t message_id; /**< The id under which the worker has received the job. */
 	uint32_t number;     /**< The first chunk's number, from 0. */
-	/** Up to RP_CHUNKS_MAX. With 0, the result's `count` says how many chunks have arrived. */
+	/** Up to RP_CHUNKS_MAX. With 0, the result only tells the `next_chunk`. */
 	uint32_t count;
 	uint8_t flags;	      /**< See rp_queue_respond.flags. */
 	struct rp_span batch; /**< The chunks, which must pass rp_chunks_check(). Copied. */

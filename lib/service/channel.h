@@ -33,8 +33,8 @@ struct rp_channel_client {
 	 * message. Returns true if the client already has the messages; see RP_QUEUE_WRITTEN.
 	 */
 	bool (*deliver)(void *ctx, uint64_t handle, const struct rp_queue_delivery *delivery);
-	/** See rp_queue_ops.revoke(). A revocation is an event, which written() also reports. */
-	void (*revoke)(void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key);
+	/** See rp_queue_ops.notify(). A notice is an event, which written() also reports. */
+	void (*notify)(void *ctx, uint64_t handle, const struct rp_queue_notice *notice);
 	/** Asks the protocol to drop a subscription's unwritten events, and to call recalled(). */
 	void (*recall)(void *ctx, uint64_t handle);
 	/** Reports that a subscription has ended. The protocol drops its events and the handle. */

@@ -424,10 +424,10 @@ static uint32_t on_chunks(
 }
 
 /*
- * Handles the revocation with which a dispatcher begins if it does not know the inbox's consumer.
+ * Handles the greeting with which a dispatcher begins if it does not know the inbox's consumer.
  * Any greeting after the first therefore means that the reply queue has lost its state.
  */
-static bool on_greeting(struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key)
+static bool on_greeting(struct rp_subscriber *sub, const struct rp_queue_notice *notice)
 {
 	struct rp_inbox *inbox = inbox_of(sub);
 

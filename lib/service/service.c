@@ -22,7 +22,7 @@ static void on_result(void *ctx, uint64_t token, const struct rp_queue_result *r
 const struct rp_channel_client rp_service_callbacks = {
 	.result = on_result,
 	.deliver = subscriber_on_deliver,
-	.revoke = subscriber_on_revoke,
+	.notify = subscriber_on_notice,
 	.recall = subscriber_on_recall,
 	.ended = subscriber_on_ended,
 };

@@ -149,8 +149,7 @@ int subscription_open(struct rp_service *service, struct rp_subscriber *sub,
 
 /* These functions implement the callbacks of struct rp_channel_client. `ctx` is the service. */
 bool subscriber_on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery *delivery);
-void subscriber_on_revoke(
-	void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key);
+void subscriber_on_notice(void *ctx, uint64_t handle, const struct rp_queue_notice *notice);
 void subscriber_on_recall(void *ctx, uint64_t handle);
 void subscriber_on_ended(void *ctx, uint64_t handle, enum rp_queue_end reason);
 

@@ -24,8 +24,9 @@ struct event {
 	struct rp_list link;
 	uint64_t *account, size; /* See rp_subscriber.backlog_bytes. */
 	uint64_t updated_ns;	 /* The time at which `rest` had its age. */
-	/* The remaining messages. A revocation has a count of 0, and its key in `batch`. */
+	/* The remaining messages. A notice has a count of 0, and its key in `batch`. */
 	struct rp_queue_delivery rest;
+	enum rp_notice_kind notice_kind;
 	uint8_t bytes[];
 };
 
@@ -93,7 +94,7 @@ static struct event *event_of(const struct rp_list *n)
 	return rp_list_entry(n, struct event, link);
 }
 
-static bool is_revocation(const struct event *e)
+static bool is_notice(const struct event *e)
 {
 	return e->rest.count == 0;
 }
@@ -283,27 +284,30 @@ static void on_taken(struct rp_subscriber *sub, const struct rp_queue_delivery *
 		worker_hold(sub, d);
 }
 
-/* Offers the revocation at the front of `events`. Returns the subscriber if it is still open. */
-static struct rp_subscriber *offer_revocation(struct rp_subscriber *sub, struct rp_list *events)
+/* Offers the notice at the front of `events`. Returns the subscriber if it is still open. */
+static struct rp_subscriber *offer_notice(struct rp_subscriber *sub, struct rp_list *events)
 {
 	const struct rp_service *service = sub->service;
 	const struct rp_queue_delivery *d = &event_of(events->next)->rest;
 	uint64_t handle = sub->by_handle.key;
-	bool taken = sub->ops->revoke(sub, d->first_event, d->first_id, d->batch);
+	const struct rp_queue_notice notice = {
+		event_of(events->next)->notice_kind, d->first_event, d->first_id, d->batch};
+	bool taken = sub->ops->notify(sub, &notice);
 
 	if (!subscriber_by_handle(service, handle))
 		return NULL;
 	sub->blocked = !taken;
 	if (taken) {
 		sub->next_event = d->first_event + 1;
-		rp_subscriber_release(sub, d->first_id, 1);
+		if (notice.kind == RP_NOTICE_REVOCATION)
+			rp_subscriber_release(sub, notice.id, 1);
 		make_due(sub);
 		event_free_first(events);
 	}
 	return sub;
 }
 
-/* Copies up to `limit` deliveries that precede the first revocation, with their present ages. */
+/* Copies up to `limit` deliveries that precede the first notice, with their present ages. */
 static uint32_t collect_deliveries(
 	struct rp_list *events, uint64_t now_ns, struct rp_queue_delivery *out, uint32_t limit)
 {
@@ -312,7 +316,7 @@ static uint32_t collect_deliveries(
 	for (struct rp_list *n = events->next; n != events && count < limit; n = n->next) {
 		struct event *e = event_of(n);
 
-		if (is_revocation(e))
+		if (is_notice(e))
 			break;
 		e->rest.age_ns += now_ns - e->updated_ns;
 		e->updated_ns = now_ns;
@@ -366,8 +370,8 @@ static struct rp_subscriber *offer_backlog(struct rp_subscriber *sub)
 	rp_list_init(&events);
 	rp_list_splice_back(&events, &sub->backlog);
 	while (!sub->blocked && !rp_list_empty(&events)) {
-		if (is_revocation(event_of(events.next)))
-			sub = offer_revocation(sub, &events);
+		if (is_notice(event_of(events.next)))
+			sub = offer_notice(sub, &events);
 		else
 			sub = offer_deliveries(sub, &events);
 		if (!sub) {
@@ -389,7 +393,8 @@ void rp_subscriber_writable(struct rp_subscriber *sub)
 }
 
 /* Adds an event to the backlog, and offers the backlog now or in the flush. */
-static void keep(struct rp_subscriber *sub, const struct rp_queue_delivery *d)
+static void keep(struct rp_subscriber *sub, const struct rp_queue_delivery *d,
+	enum rp_notice_kind notice_kind)
 {
 	size_t size = sizeof(struct event) + d->job_key.length + d->batch.length;
 	/* A batch in a shared buffer is not copied, but counts for the size of the backlog. */
@@ -402,6 +407,7 @@ static void keep(struct rp_subscriber *sub, const struct rp_queue_delivery *d)
 		*e->account += size;
 	e->updated_ns = service_now(sub->service);
 	e->rest = *d;
+	e->notice_kind = notice_kind;
 	e->rest.job_key.data = e->bytes;
 	rp_span_write(e->bytes, d->job_key);
 	if (d->buffer) {
@@ -425,7 +431,7 @@ static void keep_rest(struct rp_subscriber *sub, const struct rp_queue_delivery 
 	struct rp_queue_delivery rest = *d;
 
 	rp_delivery_skip(&rest, taken);
-	keep(sub, &rest);
+	keep(sub, &rest, /* notice_kind= */ 0);
 }
 
 bool subscriber_on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery *d)
@@ -454,14 +460,16 @@ bool subscriber_on_deliver(void *ctx, uint64_t handle, const struct rp_queue_del
 	return false;
 }
 
-void subscriber_on_revoke(
-	void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key)
+void subscriber_on_notice(void *ctx, uint64_t handle, const struct rp_queue_notice *notice)
 {
 	struct rp_subscriber *sub = subscriber_by_handle(ctx, handle);
 
 	if (sub)
-		keep(sub, &(struct rp_queue_delivery){
-				  .first_event = event, .first_id = id, .batch = key});
+		keep(sub,
+			&(struct rp_queue_delivery){.first_event = notice->event,
+				.first_id = notice->id,
+				.batch = notice->key},
+			notice->kind);
 }
 
 void subscriber_on_recall(void *ctx, uint64_t handle)

@@ -62,9 +62,9 @@ static int on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery
 	return 0;
 }
 
-static int on_revoke(void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key)
+static int on_notice(void *ctx, uint64_t handle, const struct rp_queue_notice *notice)
 {
-	RP_ASSERT(key.length <= RP_MESSAGE_KEY_BYTES_MAX);
+	RP_ASSERT(notice->key.length <= RP_MESSAGE_KEY_BYTES_MAX);
 	return 0;
 }
 
@@ -235,7 +235,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 		.congested = on_congested,
 		.result = on_result,
 		.deliver = on_deliver,
-		.revoke = on_revoke,
+		.notify = on_notice,
 		.recall = on_recall,
 		.ended = on_ended,
 		.dead_letter = on_dead_letter,

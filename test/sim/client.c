@@ -711,15 +711,17 @@ static uint32_t on_deliver(
 	return taken;
 }
 
-static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key)
+static bool on_notice(struct rp_subscriber *sub, const struct rp_queue_notice *notice)
 {
 	struct socket *s = &consumer_of(sub)->socket;
-	struct sim_delivery d = {.revision = (int64_t)event, .message_id = id};
+	struct sim_delivery d = {.revision = (int64_t)notice->event};
 
 	if (!socket_has_space(s))
 		return false;
-	if (id == 0 && key.length == sizeof(d.called_id))
-		memcpy(&d.called_id, key.data, key.length);
+	if (notice->kind == RP_NOTICE_ROLL_CALL)
+		d.called_id = notice->id;
+	else
+		d.message_id = notice->id;
 	socket_add(s, d);
 	return true;
 }
@@ -744,7 +746,7 @@ int sim_consumer_resume(struct sim *s, unsigned node, const char *queue,
 	const uint8_t uuid[RP_UUID_BYTES], uint64_t consumer, int64_t start_revision,
 	const char *settings)
 {
-	static const struct rp_subscriber_ops ops = {on_deliver, on_revoke, on_ended};
+	static const struct rp_subscriber_ops ops = {on_deliver, on_notice, on_ended};
 	struct sim_node *n = &s->nodes[node];
 	struct consumer *k;
 

@@ -155,7 +155,7 @@ struct sim_hooks {
 	/** A delivery was revoked. A `message_id` of 0 only advances the revision. */
 	void (*withdrawn)(
 		void *ctx, unsigned node, uint64_t consumer, uint64_t message_id, int64_t revision);
-	/** The dispatcher asks `consumer` to name a delivery; see rp_queue_ops.revoke(). */
+	/** The dispatcher asks `consumer` to name a delivery; see rp_queue_ops.notify(). */
 	void (*roll_called)(void *ctx, uint64_t consumer, uint64_t message_id);
 	void (*ended)(void *ctx, unsigned node, uint64_t consumer, enum sim_end reason);
 	/** A chunk has reached the requester of an inbox. A final chunk ends the job. */

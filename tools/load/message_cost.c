@@ -134,9 +134,9 @@ static uint32_t on_deliver(
 	return d->count;
 }
 
-static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key)
+static bool on_notice(struct rp_subscriber *sub, const struct rp_queue_notice *notice)
 {
-	if (id != 0)
+	if (notice->kind == RP_NOTICE_REVOCATION)
 		die("a message was revoked");
 	return true;
 }
@@ -390,7 +390,7 @@ static void make_pair(void)
 
 static void subscribe(struct node *n, unsigned index)
 {
-	static const struct rp_subscriber_ops ops = {on_deliver, on_revoke, on_ended};
+	static const struct rp_subscriber_ops ops = {on_deliver, on_notice, on_ended};
 	struct queue *q = &queues[index];
 	struct rp_queue_subscription request = {.settings = {.prefetch = 1024}};
 

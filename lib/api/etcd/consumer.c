@@ -442,29 +442,29 @@ static uint32_t on_deliver(
 }
 
 /*
- * Sends a DELETE event for a delivered message, or a progress notification if `id` is 0. Both are
+ * Sends a DELETE event for a revocation, or a progress notification for another notice. Both are
  * sent even if the stream is short of space.
  */
-static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key)
+static bool on_notice(struct rp_subscriber *sub, const struct rp_queue_notice *notice)
 {
 	struct etcd_watch *w = consumer_of(sub)->watch;
 	struct consumer_response r;
 
 	response_init(&r, w);
-	if (id == 0)
-		r.header.revision = rp_revision_of_progress((int64_t)event);
-	else if (response_add(&r, w, id, key, (int64_t)event))
+	if (notice->kind != RP_NOTICE_REVOCATION)
+		r.header.revision = rp_revision_of_progress((int64_t)notice->event);
+	else if (response_add(&r, w, notice->id, notice->key, (int64_t)notice->event))
 		r.events[0].type = MVCCPB__EVENT__EVENT_TYPE__DELETE;
 	else
 		return true;
 	etcd_stream_send(w->stream, &r.message);
-	w->last_revision = (int64_t)event;
+	w->last_revision = (int64_t)notice->event;
 	w->sent = true;
 	return true;
 }
 
 static const struct rp_subscriber_ops consumer_ops = {
 	.deliver = on_deliver,
-	.revoke = on_revoke,
+	.notify = on_notice,
 	.ended = on_ended,
 };

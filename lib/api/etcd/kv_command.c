@@ -97,13 +97,13 @@ bool etcd_command_check(
 		c->e->rpc->stats.jobs += c->submits_job;
 		*rest = *result;
 		if (c->ops->command == RP_QUEUE_ACK)
-			rest->count = c->op_count - RP_MIN(result->count, c->op_count);
+			rest->changed = c->op_count - RP_MIN(result->missing, c->op_count);
 		return true;
 	}
 	if (status == RP_Q_GAP)
 		snprintf(text, sizeof(text), "queue \"%.*s\": %s; the next chunk is %u",
 			(int)name.length, (const char *)name.data, rp_qstatus_text(status),
-			result->count);
+			result->next_chunk);
 	else if (result->node == 0 && result->data.length > 0)
 		snprintf(text, sizeof(text), "%.*s", (int)result->data.length,
 			(const char *)result->data.data);

@@ -272,9 +272,9 @@ static uint32_t take_share(struct rp_arena *a, const struct etcd_queue_op *op,
 	if (rest->status != RP_Q_OK)
 		return 0;
 	if (op->command == RP_QUEUE_CANCEL)
-		return rest->count;
+		return rest->changed;
 	if (op->command == RP_QUEUE_RESPOND) {
-		snprintf(text, sizeof(text), "%u", rest->count);
+		snprintf(text, sizeof(text), "%u", rest->next_chunk);
 		*kvs = kvs_new(a, op);
 		(**kvs)->value =
 			arena_copy(a, (struct rp_span){(const uint8_t *)text, strlen(text)});
@@ -282,9 +282,9 @@ static uint32_t take_share(struct rp_arena *a, const struct etcd_queue_op *op,
 	}
 	found = rp_result_next(&data, &m);
 	/* An ack that has found all its messages lists them only on request. */
-	if (found ? found->id != op->key.message_id : rest->count == 0)
+	if (found ? found->id != op->key.message_id : rest->changed == 0)
 		return 0;
-	rest->count -= rest->count > 0;
+	rest->changed -= rest->changed > 0;
 	rest->data = data;
 	if (found && op->wants_message) {
 		*kvs = kvs_new(a, op);

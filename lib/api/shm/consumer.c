@@ -74,16 +74,17 @@ static uint32_t on_deliver(
 	return d->count;
 }
 
-static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key)
+static bool on_notice(struct rp_subscriber *sub, const struct rp_queue_notice *notice)
 {
 	struct shm_consumer *c = consumer_of(sub);
-	const struct shm_event revoked = {
-		.type = SHM_REVOKED, .consumer = c->id, .id = id, .event = event};
+	struct shm_event revoked = {.type = SHM_REVOKED, .consumer = c->id, .event = notice->event};
 
-	/* An id of 0 comes from a new dispatcher, which matters only for the count of handlers. */
-	if (id == 0 && !c->settings.exact_slots)
+	/* Another notice comes from a new dispatcher, and matters only for the handlers' count. */
+	if (notice->kind == RP_NOTICE_REVOCATION)
+		revoked.id = notice->id;
+	else if (!c->settings.exact_slots)
 		return true;
-	return shm_outbox_offer(c->session, &c->waiter, revoked, &key, 1, NULL);
+	return shm_outbox_offer(c->session, &c->waiter, revoked, &notice->key, 1, NULL);
 }
 
 /* ---- Subscribing ---- */
@@ -162,7 +163,7 @@ static const char *fault_of(const struct shm_session *s, struct rp_span name,
 void shm_consumer_open(struct shm_session *s, uint32_t id, const uint8_t uuid[RP_UUID_BYTES],
 	struct rp_span name, const struct rp_consumer_settings *settings)
 {
-	static const struct rp_subscriber_ops ops = {on_deliver, on_revoke, on_ended};
+	static const struct rp_subscriber_ops ops = {on_deliver, on_notice, on_ended};
 	enum rp_client_status status;
 	const char *fault = fault_of(s, name, uuid, &status);
 	struct shm_consumer *c;

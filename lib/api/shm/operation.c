@@ -185,7 +185,7 @@ static void on_result(struct rp_operation *base, const struct rp_queue_result *r
 		repeat_later(p, op);
 		return;
 	}
-	if (op->type == RP_QUEUE_ACK && status == RP_Q_OK && result->count > 0)
+	if (op->type == RP_QUEUE_ACK && status == RP_Q_OK && result->missing > 0)
 		status = RP_Q_NOT_FOUND;
 	/* The delivery that a return names has ended, and the consumer has a later one. */
 	if (op->request.type == SHM_RETURN && status == RP_Q_EXISTS)

@@ -413,12 +413,12 @@ static uint32_t on_deliver(
 	return 1;
 }
 
-static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key)
+static bool on_notice(struct rp_subscriber *sub, const struct rp_queue_notice *notice)
 {
 	struct rp_rmb *bus = RP_CONTAINER_OF(sub, struct rp_rmb, worker);
-	struct rp_hmap_node *n = rp_hmap_find(&bus->by_message, id);
+	struct rp_hmap_node *n = rp_hmap_find(&bus->by_message, notice->id);
 
-	if (n)
+	if (n && notice->kind == RP_NOTICE_REVOCATION)
 		incoming_withdraw(bus, RP_CONTAINER_OF(n, struct incoming, by_message));
 	return true;
 }
@@ -565,7 +565,7 @@ struct rp_rmb *rp_rmb_create(const struct rp_rmb_config *config)
 {
 	static const struct rmb_storage_ops storage_ops = {
 		on_local, on_forward, on_reply, on_dropped, on_idle};
-	static const struct rp_subscriber_ops worker_ops = {on_deliver, on_revoke, on_ended};
+	static const struct rp_subscriber_ops worker_ops = {on_deliver, on_notice, on_ended};
 	static const struct rp_inbox_ops inbox_ops = {on_chunks, on_lost, on_released, NULL};
 	struct rp_rmb *bus = calloc(1, sizeof(*bus));
 

@@ -124,10 +124,11 @@ struct rp_ring_delivery {
 	struct rp_queue_delivery delivery; /**< The receiver points the spans to the bytes. */
 };
 
-/** REVOKE takes back a delivered message; see rp_queue_ops.revoke(). bytes: the message key. */
-struct rp_ring_revoke {
+/** NOTICE carries a struct rp_queue_notice. bytes: the message key. */
+struct rp_ring_notice {
 	uint64_t handle;
 	uint64_t event, id;
+	enum rp_notice_kind kind;
 };
 
 /** RECALL asks the client to drop a subscription's unwritten events. RECALLED responds. */
@@ -440,7 +441,7 @@ enum rp_ring_send_flags {
 	/* The shard of a queue to a client. */                                                    \
 	X(RESULT,            RP_RING_RESERVE)           /* result */                               \
 	X(DELIVERY,          RP_RING_NORMAL)            /* delivery */                             \
-	X(REVOKE,            RP_RING_NORMAL)            /* revoke */                               \
+	X(NOTICE,            RP_RING_NORMAL)            /* notice */                               \
 	X(RECALL,            RP_RING_RESERVE)           /* recall -> RECALLED */                   \
 	X(ENDED,             RP_RING_RESERVE)           /* ended */                                \
 	/* Control thread to shard. */                                                             \
@@ -558,7 +559,7 @@ struct rp_ring_msg {
 		struct rp_ring_progress progress;
 		struct rp_ring_result result;
 		struct rp_ring_delivery delivery;
-		struct rp_ring_revoke revoke;
+		struct rp_ring_notice notice;
 		struct rp_ring_recall recall;
 		struct rp_ring_ended ended;
 

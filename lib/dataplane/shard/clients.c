@@ -116,17 +116,17 @@ int datapath_client_deliver(void *ctx, uint64_t handle, const struct rp_queue_de
 		       : 0;
 }
 
-int datapath_client_revoke(
-	void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key)
+int datapath_client_notify(void *ctx, uint64_t handle, const struct rp_queue_notice *notice)
 {
 	struct rp_datapath *dp = ctx;
 
 	if (thread_of(handle) != dp->shard)
 		return offer(dp, thread_of(handle),
-			&(struct rp_ring_msg){.type = RP_RING_MSG_REVOKE,
-				.bytes = rp_ring_bytes_join(&key, 1),
-				.revoke = {without_thread(handle), event, id}});
-	rp_service_callbacks.revoke(dp->service, handle & ID_MASK, event, id, key);
+			&(struct rp_ring_msg){.type = RP_RING_MSG_NOTICE,
+				.bytes = rp_ring_bytes_join(&notice->key, 1),
+				.notice = {without_thread(handle), notice->event, notice->id,
+					notice->kind}});
+	rp_service_callbacks.notify(dp->service, handle & ID_MASK, notice);
 	return 0;
 }
 
@@ -412,9 +412,10 @@ void datapath_on_client_message(struct rp_datapath *dp, unsigned from, const str
 	case RP_RING_MSG_DELIVERY:
 		on_delivery(dp, self, m);
 		break;
-	case RP_RING_MSG_REVOKE:
-		datapath_client_revoke(dp, self | m->revoke.handle, m->revoke.event, m->revoke.id,
-			rp_ring_msg_body(m));
+	case RP_RING_MSG_NOTICE:
+		datapath_client_notify(dp, self | m->notice.handle,
+			&(struct rp_queue_notice){m->notice.kind, m->notice.event, m->notice.id,
+				rp_ring_msg_body(m)});
 		break;
 	case RP_RING_MSG_RECALL:
 		datapath_client_recall(dp, self | m->recall.handle);

@@ -223,8 +223,7 @@ void datapath_on_client_message(struct rp_datapath *dp, unsigned from, const str
 /* These functions implement the rp_queue_ops of the same names. `ctx` is the datapath. */
 void datapath_client_result(void *ctx, uint64_t token, const struct rp_queue_result *result);
 int datapath_client_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery *delivery);
-int datapath_client_revoke(
-	void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key);
+int datapath_client_notify(void *ctx, uint64_t handle, const struct rp_queue_notice *notice);
 void datapath_client_recall(void *ctx, uint64_t handle);
 void datapath_client_ended(void *ctx, uint64_t handle, enum rp_queue_end reason);
 int datapath_client_call(void *ctx, const struct rp_queue_request *request, const uint8_t *body);

@@ -153,7 +153,7 @@ void rp_datapath_on_message(
 	case RP_RING_MSG_RECALLED:
 	case RP_RING_MSG_RESULT:
 	case RP_RING_MSG_DELIVERY:
-	case RP_RING_MSG_REVOKE:
+	case RP_RING_MSG_NOTICE:
 	case RP_RING_MSG_RECALL:
 	case RP_RING_MSG_ENDED:
 		datapath_on_client_message(

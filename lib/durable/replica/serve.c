@@ -363,8 +363,8 @@ static bool is_denial(const struct held *held)
 
 	if (held->node == 0 || held->type != FRAME_RESULT)
 		return false;
-	/* The count of an ack is the number of messages that were not found. */
-	if (result->count > 0)
+	/* A count of missing ids, for example, may be out of date at a replaced dispatcher. */
+	if (result->count > 0 || (result->flags & FRAME_RESULT_NEEDS_COMMIT))
 		return true;
 	return result->status == RP_Q_NOT_FOUND || result->status == RP_Q_NOT_HOLDER;
 }

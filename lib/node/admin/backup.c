@@ -123,7 +123,7 @@ static void on_imported(struct rp_operation *op, const struct rp_queue_result *r
 		page_fail(x, result->status ?: RP_Q_INVALID);
 	} else {
 		memcpy(&progress, result->data.data, sizeof(progress));
-		r.durability = result->count;
+		r.durability = progress.durability;
 		r.begun = progress.has_begun;
 		r.position = progress.position;
 		r.messages = progress.messages;

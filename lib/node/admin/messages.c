@@ -162,7 +162,7 @@ static void cancel_reply(
 	r.node = admin->config.self.node;
 	r.queue = x->queue;
 	r.key = x->key;
-	r.jobs = answer->count;
+	r.jobs = answer->changed;
 	admin_reply(x->call, &r.base);
 }
 
@@ -222,14 +222,14 @@ static void on_result(struct rp_operation *op, const struct rp_queue_result *ans
 		rp_grpc_call_finish(x->call, RP_GRPC_ABORTED,
 			"the queue is being purged, replayed or transferred; try again");
 	} else if (answer->data.length == sizeof(struct rp_queue_purge)) {
-		x->count += answer->count;
+		x->count += answer->changed;
 		clear_submit(x, RP_QUEUE_PURGE, answer->data.data, answer->data.length);
 		return;
 	} else {
 		r.node = admin->config.self.node;
 		r.queue = x->queue;
 		r.act = (char *)x->act->name;
-		r.messages = x->count + answer->count;
+		r.messages = x->count + answer->changed;
 		r.kept = answer->kept;
 		r.reason = (char *)kept_reason(answer);
 		admin_reply(x->call, &r.base);

@@ -217,7 +217,7 @@ static void on_report(struct rp_operation *op, const struct rp_queue_result *res
 	item_fill(&item, &row);
 	r.node = x->admin->config.self.node;
 	r.task = &item.view;
-	r.changed = result->count > 0;
+	r.changed = result->changed > 0;
 	r.input.data = (uint8_t *)row.report.result.data;
 	r.input.len = row.report.result.length;
 	admin_reply(x->call, &r.base);

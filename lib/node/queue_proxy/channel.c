@@ -189,10 +189,11 @@ void queue_proxy_on_service_message(struct rp_queue_proxy *b, const struct rp_ri
 		delivery.batch = rp_ring_msg_body(m);
 		b->counters.deliveries += delivery.count;
 		ops->deliver(service, m->delivery.handle, &delivery);
-	} else if (m->type == RP_RING_MSG_REVOKE) {
-		b->counters.withdrawals += m->revoke.id != 0;
-		ops->revoke(service, m->revoke.handle, m->revoke.event, m->revoke.id,
-			rp_ring_msg_body(m));
+	} else if (m->type == RP_RING_MSG_NOTICE) {
+		b->counters.withdrawals += m->notice.kind == RP_NOTICE_REVOCATION;
+		ops->notify(service, m->notice.handle,
+			&(struct rp_queue_notice){m->notice.kind, m->notice.event, m->notice.id,
+				rp_ring_msg_body(m)});
 	} else if (m->type == RP_RING_MSG_RECALL) {
 		ops->recall(service, m->recall.handle);
 	} else {

@@ -176,7 +176,7 @@ void rp_queue_proxy_on_message(struct rp_queue_proxy *b, unsigned shard,
 	switch ((enum rp_ring_msg_type)m->type) {
 	case RP_RING_MSG_RESULT:
 	case RP_RING_MSG_DELIVERY:
-	case RP_RING_MSG_REVOKE:
+	case RP_RING_MSG_NOTICE:
 	case RP_RING_MSG_RECALL:
 	case RP_RING_MSG_ENDED:
 		queue_proxy_on_service_message(b, m);

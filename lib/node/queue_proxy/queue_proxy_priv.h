@@ -232,7 +232,7 @@ struct queue_proxy_channel {
 
 /** Creates the service, which reads the time at `now_ns`. */
 void queue_proxy_channel_init(struct rp_queue_proxy *b, const uint64_t *now_ns);
-/** Passes a RESULT, DELIVERY, REVOKE, RECALL or ENDED to the service. */
+/** Passes a RESULT, DELIVERY, NOTICE, RECALL or ENDED to the service. */
 void queue_proxy_on_service_message(struct rp_queue_proxy *b, const struct rp_ring_msg *m);
 /** Frees the service without completing its operations. */
 void queue_proxy_channel_free(struct rp_queue_proxy *b);

@@ -164,12 +164,19 @@ struct RP_PACKED frame_command {
 #define FRAME_RESULT_THROTTLED 0x01
 /** The publisher needs the message ids, so the result is not plain success and is kept. */
 #define FRAME_RESULT_IDS 0x02
+/** The result waits for a commit, which a replaced dispatcher cannot get. */
+#define FRAME_RESULT_NEEDS_COMMIT 0x04
 
 struct RP_PACKED frame_result {
 	uint64_t session, sequence;
 	uint64_t from; /**< The dispatcher's queue id, which replaces the name in later commands. */
-	uint64_t first_id;
-	uint32_t count;
+		       /* struct rp_queue_result explains both unions. */
+	union {
+		uint64_t first_id, next_event;
+	};
+	union {
+		uint32_t duplicates, missing, changed, next_chunk, count;
+	};
 	uint8_t status; /**< An enum rp_qstatus. */
 	uint8_t flags;
 };
@@ -265,6 +272,7 @@ struct RP_PACKED frame_chunks {
 
 struct RP_PACKED frame_revoke {
 	uint64_t event, id;
+	uint8_t kind; /**< An enum rp_notice_kind. */
 };
 
 struct RP_PACKED frame_exhausted {
@@ -386,6 +394,7 @@ struct RP_PACKED frame_run {
 	uint32_t count;
 	uint8_t kind, written;
 	uint8_t unrouted; /**< The run consists of chunks that wait for a consumer. */
+	uint8_t notice_kind;
 };
 
 struct RP_PACKED frame_reply_stream {

@@ -309,10 +309,13 @@ void consumer_extend(struct run *run)
 
 bool consumer_has_greeting(const struct consumer *c)
 {
+	const struct run *run;
+
 	if (rp_list_empty(&c->unwritten))
 		return false;
-	/* A greeting is the only event with the message id 0. */
-	return rp_list_entry(c->unwritten.next, struct run, replay)->first_id == 0;
+	run = rp_list_entry(c->unwritten.next, struct run, replay);
+	/* A roll call, too, is among the first events of an attach. */
+	return run->kind == RUN_NOTICE && run->notice_kind != RP_NOTICE_REVOCATION;
 }
 
 bool consumer_has_arrived(const struct consumer *c)

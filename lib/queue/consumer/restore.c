@@ -85,7 +85,7 @@ static bool run_fits(const struct consumer *c, const struct frame_run *in, struc
 		return plain_run_fits(log, in);
 	case RUN_ENTRY:
 		return in->count == 1 && entry_for_run(log, in);
-	case RUN_REVOKE:
+	case RUN_NOTICE:
 		return in->count == 1 && data.length <= RP_MESSAGE_KEY_BYTES_MAX;
 	case RUN_CHUNKS:
 		return chunks_are_valid(data, in->count);
@@ -129,8 +129,8 @@ bool consumer_restore_run(struct consumer *c, const struct frame_run *in, struct
 		restore_plain_run(c, in);
 	else if (in->kind == RUN_ENTRY)
 		consumer_assign(c, entry_for_run(&s->backlog.log, in));
-	else if (in->kind == RUN_REVOKE)
-		run_new(c, RUN_REVOKE, in->first_id, 1, data);
+	else if (in->kind == RUN_NOTICE)
+		run_new(c, RUN_NOTICE, in->first_id, 1, data);
 	else
 		run_append(c, chunks_restore(s, in, data));
 	c->next_event = next_event;

@@ -72,6 +72,15 @@ struct run *run_new(struct consumer *c, enum run_kind kind, uint64_t first_id, u
 	return run;
 }
 
+struct run *run_new_notice(
+	struct consumer *c, enum rp_notice_kind kind, uint64_t id, struct rp_span key)
+{
+	struct run *run = run_new(c, RUN_NOTICE, id, 1, key);
+
+	run->notice_kind = (uint8_t)kind;
+	return run;
+}
+
 struct run *run_next(const struct run *run)
 {
 	return run->link.next == &run->consumer->runs ? NULL : run_of(run->link.next);

@@ -33,13 +33,9 @@ struct consumer;
 #define RUN_ADOPTED_EVENT 0
 
 enum run_kind {
-	RUN_PLAIN, /**< First deliveries of plain messages with consecutive ids. */
-	RUN_ENTRY, /**< The delivery of one message that has an entry. */
-	/**
-	 * An event that takes a message back. With id 0, the event is a *greeting*, which only
-	 * tells the client the present event number.
-	 */
-	RUN_REVOKE,
+	RUN_PLAIN,  /**< First deliveries of plain messages with consecutive ids. */
+	RUN_ENTRY,  /**< The delivery of one message that has an entry. */
+	RUN_NOTICE, /**< An event without a message. */
 	RUN_CHUNKS, /**< Response chunks of one job, which the run itself stores. */
 };
 
@@ -63,6 +59,7 @@ struct run {
 	uint32_t unacked;
 	uint32_t replay_bytes; /**< Not 0 once the run is written. */
 	uint8_t kind;	       /**< An enum run_kind. */
+	uint8_t notice_kind;   /**< For RUN_NOTICE, an enum rp_notice_kind. */
 	bool extended;	       /**< `since_ns` was moved, so later runs may time out earlier. */
 	bool is_shared; /**< In `data`, a reference to a buffer replaces the batch of chunks. */
 	bool reports_progress; /**< The run is a job whose reply queue reports the progress. */
@@ -134,6 +131,10 @@ static inline void desc_assign(struct log_desc *desc, struct run *run)
 /** Creates a run with a copy of `data`, and gives the run the next events of a consumer. */
 struct run *run_new(struct consumer *c, enum run_kind kind, uint64_t first_id, uint32_t count,
 	struct rp_span data);
+
+/** Works as run_new() for a notice. */
+struct run *run_new_notice(
+	struct consumer *c, enum rp_notice_kind kind, uint64_t id, struct rp_span key);
 
 /** Gives the next events of a consumer to a run that is on no list. */
 void run_append(struct consumer *c, struct run *run);

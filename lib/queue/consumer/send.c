@@ -93,33 +93,32 @@ void consumer_send_messages(struct consumer *c, uint64_t event, const struct log
 
 /* ---- Revocations ---- */
 
-static void send_revoke(const struct run *run)
+static void send_notice(const struct run *run)
 {
 	const struct consumer *c = run->consumer;
 	struct frame_revoke *out = state_send(
 		c->owner, c->node, FRAME_REVOKE, c->attach_id, sizeof(*out) + run->data_bytes);
 
-	*out = (struct frame_revoke){run->first_event, run->first_id};
+	*out = (struct frame_revoke){run->first_event, run->first_id, run->notice_kind};
 	memcpy(out + 1, run->data, run->data_bytes);
 }
 
 void consumer_revoke(struct consumer *c, uint64_t id, struct rp_span key)
 {
-	const struct run *run = run_new(c, RUN_REVOKE, id, 1, key);
+	const struct run *run = run_new_notice(c, RP_NOTICE_REVOCATION, id, key);
 
 	STATE_COUNT(c->owner, revocations, 1);
 	kept_slots_add_revoked(&c->kept, &c->settings, 1, run->first_event);
 	if (consumer_is_caught_up(c))
-		send_revoke(run);
+		send_notice(run);
 }
 
 void consumer_call_roll(struct consumer *c, uint64_t id)
 {
-	const struct rp_span key = {(const uint8_t *)&id, sizeof(id)};
-	const struct run *run = run_new(c, RUN_REVOKE, 0, 1, key);
+	const struct run *run = run_new_notice(c, RP_NOTICE_ROLL_CALL, id, (struct rp_span){0});
 
 	if (consumer_is_caught_up(c))
-		send_revoke(run);
+		send_notice(run);
 }
 
 /* ---- Chunks ---- */
@@ -238,8 +237,8 @@ bool consumer_resend_run(struct consumer *c)
 		return true;
 	if (run_has_messages(run))
 		return resend_messages(run, received);
-	if (run->kind == RUN_REVOKE)
-		send_revoke(run);
+	if (run->kind == RUN_NOTICE)
+		send_notice(run);
 	else
 		send_chunks(run, (uint32_t)received);
 	return true;

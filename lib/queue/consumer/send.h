@@ -25,7 +25,7 @@ void consumer_send_messages(struct consumer *c, uint64_t event, const struct log
 /** Adds an event that tells the client that it no longer has an entry's message. */
 void consumer_revoke(struct consumer *c, uint64_t id, struct rp_span key);
 
-/** Adds a roll call for the message `id`; see rp_queue_ops.revoke(). */
+/** Adds a roll call for the message `id`. */
 void consumer_call_roll(struct consumer *c, uint64_t id);
 
 /**

@@ -418,7 +418,7 @@ static uint64_t ack_count(struct rp_span body)
 
 /*
  * Executes any ack. All ranges are checked first, so that a refused ack changes nothing.
- * `result->count` receives the number of ids that were not found. With RP_QUEUE_ACK_EACH, a message
+ * `result->missing` receives the number of ids that were not found. With RP_QUEUE_ACK_EACH, a message
  * of another consumer counts as not found instead of refusing the whole ack.
  */
 static enum rp_qstatus ack_ranges(struct state *s, uint64_t node, const struct rp_queue_ack *head,
@@ -463,8 +463,8 @@ static enum rp_qstatus ack_ranges(struct state *s, uint64_t node, const struct r
 	status = ack_each(s, &ack, &progress);
 	if (status != RP_Q_OK)
 		return status;
-	result->count = progress.count;
-	STATE_COUNT(s, acks_unknown, result->count);
+	result->missing = progress.count;
+	STATE_COUNT(s, acks_unknown, result->missing);
 	return RP_Q_OK;
 }
 

@@ -17,7 +17,7 @@
  *
  * @param head NULL if the body was too short.
  * @param ranges The rest of the body.
- * @param result Its `count` receives the number of ids that were not found.
+ * @param result Its `missing` receives the number of ids that were not found.
  * @param has_session If false, an ack that the work budget could interrupt is not started, and has
  *   the status RP_Q_STALL.
  */

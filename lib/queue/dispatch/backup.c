@@ -155,8 +155,7 @@ enum rp_qstatus backup_export(struct state *s, struct rp_span body, struct frame
 		}
 	}
 	memcpy(s->qs->found.data, &page, sizeof(page));
-	/* A result with a count waits for a commit, which a replaced dispatcher cannot get. */
-	result->count = 1;
+	result->flags = FRAME_RESULT_NEEDS_COMMIT;
 	return RP_Q_OK;
 }
 
@@ -343,8 +342,7 @@ enum rp_qstatus backup_import(struct state *s, struct rp_span body, struct frame
 	progress_forget(s);
 	if (!in || s->queue->is_inbox)
 		return RP_Q_INVALID;
-	/* In this command, `count` tells the client how durable the queue is. */
-	result->count = durability_of(s);
+	result->flags = FRAME_RESULT_NEEDS_COMMIT;
 	progress = progress_of(s, in->restore);
 	if (in->position == progress.position) {
 		enum rp_qstatus status = import_page(s, in, body);
@@ -353,6 +351,7 @@ enum rp_qstatus backup_import(struct state *s, struct rp_span body, struct frame
 			return status;
 		progress = progress_of(s, in->restore);
 	}
+	progress.durability = durability_of(s);
 	memcpy(vector_append(&s->qs->memory, &s->qs->found, sizeof(progress)), &progress,
 		sizeof(progress));
 	return RP_Q_OK;

@@ -94,10 +94,7 @@ static enum rp_qstatus attach_consumer(
 	return consumer_attach(s, node, head, &decoded.settings, age_ns);
 }
 
-/*
- * Executes RP_QUEUE_PULL, with which a consumer asks for deliveries up to an event number. The
- * result's `first_id` is no message id here: it receives the consumer's next event number.
- */
+/* Executes RP_QUEUE_PULL, with which a consumer asks for deliveries up to an event number. */
 static enum rp_qstatus execute_pull(
 	struct state *s, uint64_t node, struct rp_span body, struct frame_result *result)
 {
@@ -113,7 +110,7 @@ static enum rp_qstatus execute_pull(
 	/* The next event is reported only if no ready message is still to follow. */
 	is_complete = consumer_pull(c, in->end_event);
 	if (is_complete)
-		result->first_id = c->next_event;
+		result->next_event = c->next_event;
 	return RP_Q_OK;
 }
 

@@ -555,7 +555,7 @@ static void enqueue_each(struct state *s, struct rp_span batch, uint8_t flags, u
 				published = (struct rp_queue_published){
 					original->id, /* duplicate= */ true};
 				STATE_COUNT(s, deduplicated, 1);
-				result->count++;
+				result->duplicates++;
 			} else if (exceeds_ttl_max(s, &m)) {
 				enqueue_capped(s, &m, bytes, flags, born_ns);
 			} else {
@@ -732,7 +732,7 @@ static enum rp_qstatus confirm_duplicate(
 	}
 	STATE_COUNT(s, deduplicated, 1);
 	/* The count of a publish is the number of duplicates. */
-	result->count = 1;
+	result->duplicates = 1;
 	result->first_id = original_id;
 	return RP_Q_OK;
 }
@@ -763,7 +763,7 @@ enum rp_qstatus publish_once(struct state *s, uint64_t node, struct rp_span body
 	head.flags = once->flags;
 	status = publish_batch(s, node, &head, body, age_ns, result);
 	/* A message that was skipped for its key has no id to remember. */
-	if (status == RP_Q_OK && result->count == 0)
+	if (status == RP_Q_OK && result->duplicates == 0)
 		dedup_add_name(s, key, once->window_ms * RP_NS_PER_MS, result->first_id);
 	return status;
 }

@@ -837,7 +837,7 @@ bool reply_add_message(struct reply_stream *reply, const struct rp_message *m)
 static enum rp_qstatus report_chunk_count(
 	struct reply_stream *reply, const struct rp_queue_respond *in, struct frame_result *result)
 {
-	result->count = reply->chunk_count;
+	result->next_chunk = reply->chunk_count;
 	if (in->count > 0)
 		STATE_COUNT(reply->owner, outputs_refused, 1);
 	if (!reply_is_live(reply))

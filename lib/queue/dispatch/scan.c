@@ -366,7 +366,7 @@ enum rp_qstatus scan_purge(struct state *s, struct rp_span body, struct frame_re
 		if (is_purged)
 			progress.count++;
 	}
-	result->count = progress.count;
+	result->changed = progress.count;
 	return RP_Q_OK;
 }
 
@@ -432,6 +432,6 @@ enum rp_qstatus scan_cancel(struct state *s, struct rp_span body, struct frame_r
 			return RP_Q_STALL;
 		}
 	}
-	result->count = progress.count;
+	result->changed = progress.count;
 	return RP_Q_OK;
 }

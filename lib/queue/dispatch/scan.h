@@ -26,12 +26,12 @@ enum rp_qstatus scan_search(struct state *s, struct rp_span body);
 /**
  * Executes RP_QUEUE_PURGE, and appends the result's data to rp_queues.found.
  *
- * @param result Its `count` receives the number of messages that were removed.
+ * @param result Its `changed` receives the number of messages that were removed.
  */
 enum rp_qstatus scan_purge(struct state *s, struct rp_span body, struct frame_result *result);
 
 /** Executes RP_QUEUE_REMOVE for the messages of at least `age_ns`, or for all with 0. */
 void scan_remove(struct state *s, uint64_t age_ns);
 
-/** Executes RP_QUEUE_CANCEL. `result->count` receives the number of jobs that were cancelled. */
+/** Executes RP_QUEUE_CANCEL. `result->changed` receives the number of jobs that were cancelled. */
 enum rp_qstatus scan_cancel(struct state *s, struct rp_span body, struct frame_result *result);

@@ -218,7 +218,7 @@ enum rp_qstatus task_execute_retry(
 	status = task_prepare_retry(s, &r, /* progress= */ NULL);
 	if (status != RP_Q_OK)
 		return status;
-	result->count = backlog_retry_task(s, &r);
+	result->changed = backlog_retry_task(s, &r);
 	task_table_find(s, body, &r);
 	return report_task(s, &r, /* flags= */ 0);
 }
@@ -240,7 +240,7 @@ enum rp_qstatus task_execute_forget(
 	if (status != RP_Q_OK || log_desc(&r)->state != DESC_KEPT)
 		return status;
 	backlog_forget_task(s, &r, RP_QUEUE_PURGED);
-	result->count = 1;
+	result->changed = 1;
 	/* A delivery may be waiting for the outcome's space. */
 	queue_wake(s->qs, s->queue);
 	return RP_Q_OK;

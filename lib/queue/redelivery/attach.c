@@ -41,7 +41,7 @@ static uint64_t event_after_gap(struct rp_queues *qs, uint64_t event)
 /* Adds an event that only tells the client the present event number. */
 static void consumer_greet(struct consumer *c)
 {
-	run_new(c, RUN_REVOKE, 0, 1, (struct rp_span){0});
+	run_new_notice(c, RP_NOTICE_GREETING, /* id= */ 0, (struct rp_span){0});
 }
 
 /* Returns true if a consumer that attaches must get an event even if no message is ready. */

@@ -865,20 +865,18 @@ static bool pass_messages(struct rp_queues *qs, struct subscription *sub,
 	return true;
 }
 
-/*
- * Tells the owner that a delivered message has been taken back. Returns false if the owner cannot
- * take the event now.
- */
-static bool pass_revocation(struct rp_queues *qs, struct subscription *sub,
-	const struct frame_revoke *revoke, struct rp_span key)
+/* Returns false if the owner cannot take the notice now. */
+static bool pass_notice(struct rp_queues *qs, struct subscription *sub,
+	const struct frame_revoke *in, struct rp_span key)
 {
-	int rc = qs->ops->revoke(qs->ctx, sub->by_handle.key, revoke->event, revoke->id, key);
+	const struct rp_queue_notice notice = {in->kind, in->event, in->id, key};
+	int rc = qs->ops->notify(qs->ctx, sub->by_handle.key, &notice);
 
 	if (rc != 0)
 		return false;
-	sub->passed_event = revoke->event;
-	/* The dispatcher keeps a revocation until it hears that the event is written. */
-	sub->report_event = revoke->event;
+	sub->passed_event = in->event;
+	/* The dispatcher keeps a notice until it hears that the event is written. */
+	sub->report_event = in->event;
 	return true;
 }
 
@@ -905,7 +903,7 @@ static bool pass_event(struct rp_queues *qs, struct subscription *sub, uint8_t t
 	bool is_passed;
 
 	if (type == FRAME_REVOKE)
-		is_passed = pass_revocation(qs, sub, fixed, rest);
+		is_passed = pass_notice(qs, sub, fixed, rest);
 	else if (type == FRAME_CHUNKS)
 		is_passed = pass_chunks(qs, sub, fixed, rest, buffer);
 	else
@@ -1063,11 +1061,13 @@ static bool has_separate_batch(const struct frame *f)
 /* Checks the variable part of FRAME_DELIVER, FRAME_REVOKE or FRAME_CHUNKS. */
 static bool event_is_valid(const struct frame *f)
 {
+	const struct frame_revoke *notice = f->fixed;
 	const struct frame_deliver *d = f->fixed;
 	struct rp_batch_summary summary;
 
 	if (f->type == FRAME_REVOKE)
-		return f->rest.length <= RP_MESSAGE_KEY_BYTES_MAX;
+		return notice->kind <= RP_NOTICE_ROLL_CALL &&
+		       f->rest.length <= RP_MESSAGE_KEY_BYTES_MAX;
 	if (f->type == FRAME_CHUNKS)
 		return has_separate_batch(f) || chunks_are_valid(f->rest, d->count);
 	return d->count > 0 && rp_batch_check(f->rest, d->count, &summary);

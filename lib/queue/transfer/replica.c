@@ -350,6 +350,7 @@ static void send_run(struct state *s, const struct replica *to, const struct run
 		.age_ns = s->qs->now_ns - run->since_ns,
 		.count = run->count,
 		.kind = run->kind,
+		.notice_kind = run->notice_kind,
 		.written = run->replay_bytes > 0,
 		.unrouted = run->consumer == NULL};
 	work_spend(s->qs, rp_cost_copy(run->data_bytes));

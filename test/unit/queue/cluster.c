@@ -379,16 +379,16 @@ static int on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery
 	return 0;
 }
 
-static int on_revoke(void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key)
+static int on_notice(void *ctx, uint64_t handle, const struct rp_queue_notice *notice)
 {
-	struct rp_message m = {.key = key};
+	struct rp_message m = {.key = notice->key};
 	struct event *e;
 
 	if (refuses(ctx))
 		return -EAGAIN;
 	e = event_new(ctx, handle, rp_message_size(&m));
-	e->number = event;
-	e->id = id;
+	e->number = notice->event;
+	e->id = notice->kind == RP_NOTICE_REVOCATION ? notice->id : 0;
 	rp_message_write(e->message, &m);
 	return 0;
 }
@@ -796,7 +796,7 @@ void cluster_start(struct cluster *c, unsigned node)
 		.isolated = on_isolated,
 		.result = on_result,
 		.deliver = on_deliver,
-		.revoke = on_revoke,
+		.notify = on_notice,
 		.recall = on_recall,
 		.ended = on_ended,
 		.call = on_call,

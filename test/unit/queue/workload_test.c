@@ -84,7 +84,7 @@ static int on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery
 	return 0;
 }
 
-static int on_revoke(void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key)
+static int on_notice(void *ctx, uint64_t handle, const struct rp_queue_notice *notice)
 {
 	return 0;
 }
@@ -195,7 +195,7 @@ static int start(void **state)
 		.congested = on_congested,
 		.result = on_result,
 		.deliver = on_deliver,
-		.revoke = on_revoke,
+		.notify = on_notice,
 		.dead_letter = on_dead_letter,
 		.claimed = on_claimed,
 		.presence = on_presence,

@@ -75,9 +75,9 @@ static int on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery
 	return rp_service_callbacks.deliver(service, handle, d) ? RP_QUEUE_WRITTEN : 0;
 }
 
-static int on_revoke(void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key)
+static int on_notice(void *ctx, uint64_t handle, const struct rp_queue_notice *notice)
 {
-	rp_service_callbacks.revoke(service, handle, event, id, key);
+	rp_service_callbacks.notify(service, handle, notice);
 	return 0;
 }
 
@@ -156,10 +156,9 @@ static uint32_t worker_deliver(
 	return 1;
 }
 
-static bool worker_revoke(
-	struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key)
+static bool worker_revoke(struct rp_subscriber *sub, const struct rp_queue_notice *notice)
 {
-	worker.revoked += id != 0;
+	worker.revoked += notice->kind == RP_NOTICE_REVOCATION;
 	return true;
 }
 
@@ -236,7 +235,7 @@ static int start(void **state)
 {
 	static const struct rp_queue_ops ops = {.result = on_result,
 		.deliver = on_deliver,
-		.revoke = on_revoke,
+		.notify = on_notice,
 		.recall = on_recall,
 		.ended = on_ended,
 		.claimed = on_claimed,

@@ -1389,7 +1389,7 @@ static void on_removed(struct nats_call *call)
 
 static void on_purged(struct nats_call *call, const struct rp_queue_result *result)
 {
-	call->purged += result->count;
+	call->purged += result->changed;
 	nats_set_number(call->response, "purged", call->purged);
 	/* The queue purges in bounded steps, and returns the range that is left, if any. */
 	call->purges = result->data.length == sizeof(call->range);

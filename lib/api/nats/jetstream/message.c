@@ -376,7 +376,7 @@ static void on_purged(const struct nats_request *r, const struct rp_queue_result
 	struct lookup lookup = lookup_of(r);
 
 	/* The count of a purge is the number of messages that were removed. */
-	if (result->status != RP_Q_OK || result->count == 0) {
+	if (result->status != RP_Q_OK || result->changed == 0) {
 		refuse_status(r, &lookup, result->status);
 		return;
 	}

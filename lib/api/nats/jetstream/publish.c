@@ -205,7 +205,7 @@ static void on_published(const struct nats_request *r, const struct rp_queue_res
 	bool is_listed = result->data.length == batch_count * sizeof(*listed);
 	/* The result counts the duplicates. Without a list, all messages share one verdict. */
 	struct rp_queue_published outcome = {
-		.id = result->first_id, .duplicate = result->count >= batch_count};
+		.id = result->first_id, .duplicate = result->duplicates >= batch_count};
 	struct rp_span replies = r->command.data;
 	uint8_t text[RP_NAME_BYTES_MAX + PUBACK_JSON_BYTES];
 	uint8_t *number;

@@ -487,7 +487,7 @@ static void on_pull_result(const struct nats_request *r, const struct rp_queue_r
 	/*
 	 * The deliveries before this event may still be on their way. puller_step() waits for them.
 	 */
-	puller->settled_event = result->first_id;
+	puller->settled_event = result->next_event;
 	if (result->status == RP_Q_OK) {
 		puller_continue(puller, PULLER_SETTLING);
 		return;
@@ -1259,17 +1259,14 @@ static uint32_t on_deliver(
 	return d->count;
 }
 
-/*
- * Takes an event without a message: the start of the subscription if `id` is 0, and otherwise the
- * loss of an unacked message. Returns false if the event must come again.
- */
-static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key)
+/* Returns false if the notice must come again. */
+static bool on_notice(struct rp_subscriber *sub, const struct rp_queue_notice *notice)
 {
 	struct nats_puller *puller = puller_of_subscriber(sub);
 
 	if (puller->state == PULLER_DETACHED)
 		return false;
-	if (id == 0) {
+	if (notice->kind != RP_NOTICE_REVOCATION) {
 		/* This event follows every attach, after which the dispatcher has no credit. */
 		puller->end_event = 0;
 		if (puller->state != PULLER_PULLING)
@@ -1303,7 +1300,7 @@ static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
 }
 
 static const struct rp_subscriber_ops subscriber_ops = {
-	.deliver = on_deliver, .revoke = on_revoke, .ended = on_ended};
+	.deliver = on_deliver, .notify = on_notice, .ended = on_ended};
 
 /* ---- All pullers of a connection ---- */
 

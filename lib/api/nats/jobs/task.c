@@ -493,7 +493,7 @@ static void command_refuse(const struct nats_request *r, enum rp_qstatus status)
 static void on_submitted(const struct nats_request *r, const struct rp_queue_result *result)
 {
 	uint8_t text[RP_TASK_JSON_BYTES_MAX];
-	bool was_known = result->count > 0;
+	bool was_known = result->duplicates > 0;
 	uint8_t *p;
 
 	if (result->status != RP_Q_OK) {

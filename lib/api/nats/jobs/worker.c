@@ -185,17 +185,14 @@ static void send_resend(struct worker *w, uint64_t id, const char *reason)
 	job_event_send(&w->session, &e, nats_span(reason));
 }
 
-/* Passes on a revocation or a roll call; see rp_queue_ops.revoke(). */
-static void send_queue_event(struct worker *w, uint64_t event, uint64_t id, struct rp_span key)
+/* In the protocol, a greeting is a revocation of the id 0. */
+static void send_notice(struct worker *w, const struct rp_queue_notice *notice)
 {
-	uint64_t called_id;
-
-	if (id != 0 || key.length != sizeof(called_id)) {
-		send_revoked(w, id, event, /* reason= */ NULL);
-		return;
-	}
-	memcpy(&called_id, key.data, sizeof(called_id));
-	send_resend(w, called_id, "the dispatcher asks whether the worker has the delivery");
+	if (notice->kind == RP_NOTICE_ROLL_CALL)
+		send_resend(
+			w, notice->id, "the dispatcher asks whether the worker has the delivery");
+	else
+		send_revoked(w, notice->id, notice->event, /* reason= */ NULL);
 }
 
 /* ---- Commands ---- */
@@ -258,7 +255,7 @@ static void report_result(const struct command *c, const struct rp_queue_result 
 
 		if (c->is_query || c->count == COUNT_END)
 			/* The result counts the chunks that the reply stream has. */
-			confirm(c, has_answer ? result->count : c->count);
+			confirm(c, has_answer ? result->next_chunk : c->count);
 	} else if (is_permanent(status)) {
 		/*
 		 * The worker must give the job up. No event of the queue stands behind this, hence
@@ -773,11 +770,8 @@ static uint32_t on_deliver(
 }
 
 /* Returns the task of a roll call if its delivery to a basic worker was lost in a failover. */
-static void answer_roll_call(struct worker *w, uint64_t event, struct rp_span key)
+static void answer_roll_call(struct worker *w, uint64_t event, uint64_t id)
 {
-	uint64_t id;
-
-	memcpy(&id, key.data, sizeof(id));
 	if (w->running.may_lack_tasks || running_find_assigned(&w->running, id))
 		return;
 	/* No delivery has this event, so the command cannot undo a later one. */
@@ -793,22 +787,19 @@ static void revoke_basic(struct worker *w, uint64_t event, uint64_t id)
 	job_worker_reconfigure(&w->session);
 }
 
-/*
- * Tells a worker that the queue has taken the message `id` away. Returns false if the service must
- * repeat the event later.
- */
-static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key)
+/* Returns false if the service must repeat the notice later. */
+static bool on_notice(struct rp_subscriber *sub, const struct rp_queue_notice *notice)
 {
 	struct worker *w = worker_of(sub);
 
 	if (!job_session_admit(&w->session))
 		return false;
 	if (!job_session_is_basic(&w->session))
-		send_queue_event(w, event, id, key);
-	else if (id == 0 && key.length == sizeof(id))
-		answer_roll_call(w, event, key);
+		send_notice(w, notice);
+	else if (notice->kind == RP_NOTICE_ROLL_CALL)
+		answer_roll_call(w, notice->event, notice->id);
 	else
-		revoke_basic(w, event, id);
+		revoke_basic(w, notice->event, notice->id);
 	return true;
 }
 
@@ -823,7 +814,7 @@ static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
 		job_session_on_ended(&w->session, reason);
 }
 
-static const struct rp_subscriber_ops subscriber_ops = {on_deliver, on_revoke, on_ended};
+static const struct rp_subscriber_ops subscriber_ops = {on_deliver, on_notice, on_ended};
 
 /* ---- Sessions ---- */
 

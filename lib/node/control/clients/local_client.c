@@ -628,12 +628,12 @@ static uint32_t on_deliver(
 	return deliveries[0].count;
 }
 
-static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key)
+static bool on_notice(struct rp_subscriber *sub, const struct rp_queue_notice *notice)
 {
 	struct local_consumer *k = consumer_of(sub);
 
-	if (id != 0)
-		k->ops.withdrawn(k->ctx, id);
+	if (notice->kind == RP_NOTICE_REVOCATION)
+		k->ops.withdrawn(k->ctx, notice->id);
 	return true;
 }
 
@@ -663,7 +663,7 @@ static int prefetch_put(
 static void *host_consume(void *ctx, struct rp_span queue, uint32_t prefetch,
 	const struct rp_sink_consumer_ops *ops, void *ops_ctx)
 {
-	static const struct rp_subscriber_ops subscriber_ops = {on_deliver, on_revoke, on_ended};
+	static const struct rp_subscriber_ops subscriber_ops = {on_deliver, on_notice, on_ended};
 	struct rp_queue_subscription request = {.client.address = "internal"};
 	struct control_local_client *client = ctx;
 	struct local_consumer *k;

@@ -297,8 +297,8 @@ static void test_batches(void **state)
 	assert_int_equal(next(r, c)->n_events, 1);
 	assert_int_equal(written(r, c), 16);
 	/* A withdrawal without a message is a progress notification. */
-	rp_service_callbacks.revoke(
-		r->node.backend.service, first_handle(r), 100, 0, (struct rp_span){0});
+	rp_service_callbacks.notify(r->node.backend.service, first_handle(r),
+		&(struct rp_queue_notice){RP_NOTICE_GREETING, .event = 100});
 	assert_int_equal(written(r, c), 100);
 	m = next(r, c);
 	assert_int_equal(m->n_events, 0);

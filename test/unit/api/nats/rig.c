@@ -157,9 +157,9 @@ static int on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery
 	return rp_service_callbacks.deliver(ctx, handle, delivery) ? RP_QUEUE_WRITTEN : 0;
 }
 
-static int on_revoke(void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key)
+static int on_notice(void *ctx, uint64_t handle, const struct rp_queue_notice *notice)
 {
-	rp_service_callbacks.revoke(ctx, handle, event, id, key);
+	rp_service_callbacks.notify(ctx, handle, notice);
 	return 0;
 }
 
@@ -230,7 +230,7 @@ static void start_queues(void)
 		.written = written,
 		.recalled = recalled};
 	static struct rp_queue_ops ops = {.deliver = on_deliver,
-		.revoke = on_revoke,
+		.notify = on_notice,
 		.exhausted = on_exhausted,
 		.claimed = on_claimed,
 		.released = on_released,

@@ -291,8 +291,9 @@ static uint32_t queue_cancel(
 			continue;
 		c = m->sent ? consumer_find(n, m->name, m->uuid) : NULL;
 		if (c)
-			rp_service_callbacks.revoke(n->backend.service, c->handle,
-				(uint64_t)(n->clock_us += 2), m->idx, key);
+			rp_service_callbacks.notify(n->backend.service, c->handle,
+				&(struct rp_queue_notice){RP_NOTICE_REVOCATION,
+					(uint64_t)(n->clock_us += 2), m->idx, key});
 		message_remove(n, m);
 		count++;
 	}

@@ -180,7 +180,7 @@ static uint32_t on_deliver(
 	return count;
 }
 
-static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key)
+static bool on_notice(struct rp_subscriber *sub, const struct rp_queue_notice *notice)
 {
 	struct client *c = RP_CONTAINER_OF(sub, struct client, sub);
 
@@ -196,7 +196,7 @@ static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
 /* Opens a subscription, and returns the subscription's handle. */
 static uint64_t open_consumer(struct client *c, const char *queue)
 {
-	static const struct rp_subscriber_ops ops = {on_deliver, on_revoke, on_ended};
+	static const struct rp_subscriber_ops ops = {on_deliver, on_notice, on_ended};
 	struct rp_queue_subscription request = {0};
 
 	c->sub = (struct rp_subscriber){.ops = &ops, .name = span(queue), .collects = true};
@@ -396,7 +396,7 @@ static void test_deliveries_are_collected(void **state)
 
 	deliver(&c, 'a');
 	deliver(&c, 'b');
-	receive(0, (struct rp_ring_msg){.type = RP_RING_MSG_REVOKE, .revoke = {handle, 1000, 'a'}});
+	receive(0, (struct rp_ring_msg){.type = RP_RING_MSG_NOTICE, .notice = {handle, 1000, 'a'}});
 	rp_service_flush(f.service);
 	assert_string_equal(c.values, "ab-");
 	assert_int_equal(c.calls, 1);

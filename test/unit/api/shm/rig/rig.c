@@ -93,9 +93,9 @@ static int on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery
 	return rp_service_callbacks.deliver(ctx, handle, d) ? RP_QUEUE_WRITTEN : 0;
 }
 
-static int on_revoke(void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key)
+static int on_notice(void *ctx, uint64_t handle, const struct rp_queue_notice *notice)
 {
-	rp_service_callbacks.revoke(ctx, handle, event, id, key);
+	rp_service_callbacks.notify(ctx, handle, notice);
 	return 0;
 }
 
@@ -138,7 +138,7 @@ static struct rp_queues *engine_create(void)
 
 	ops = (struct rp_queue_ops){.result = rp_service_callbacks.result,
 		.deliver = on_deliver,
-		.revoke = on_revoke,
+		.notify = on_notice,
 		.recall = rp_service_callbacks.recall,
 		.ended = rp_service_callbacks.ended,
 		.claimed = on_claimed,
