@@ -86,6 +86,8 @@ static bool run_fits(const struct consumer *c, const struct frame_run *in, struc
 	case RUN_ENTRY:
 		return in->count == 1 && entry_for_run(log, in);
 	case RUN_NOTICE:
+		if (in->notice_kind > RP_NOTICE_ROLL_CALL)
+			return false;
 		return in->count == 1 && data.length <= RP_MESSAGE_KEY_BYTES_MAX;
 	case RUN_CHUNKS:
 		return chunks_are_valid(data, in->count);
@@ -130,7 +132,7 @@ bool consumer_restore_run(struct consumer *c, const struct frame_run *in, struct
 	else if (in->kind == RUN_ENTRY)
 		consumer_assign(c, entry_for_run(&s->backlog.log, in));
 	else if (in->kind == RUN_NOTICE)
-		run_new(c, RUN_NOTICE, in->first_id, 1, data);
+		run_new_notice(c, in->notice_kind, in->first_id, data);
 	else
 		run_append(c, chunks_restore(s, in, data));
 	c->next_event = next_event;
