@@ -16,6 +16,8 @@
 
 /* The work of one search, in comparisons with a definition or a pattern. */
 #define SEARCH_WORK_MAX 32768
+/* The work of finding a definition in an index. */
+#define LOOKUP_WORK 8
 
 struct search {
 	const struct rp_catalog *catalog;
@@ -118,7 +120,8 @@ static void visit_queue(struct search *s, struct rp_span queue, struct rp_span t
 {
 	struct rp_catalog_settings settings;
 
-	s->work_left -= 1 + s->catalog->counts[RP_CATALOG_PATTERNS] + s->catalog->policy_count;
+	s->work_left -=
+		LOOKUP_WORK + s->catalog->counts[RP_CATALOG_PATTERNS] + s->catalog->policy_count;
 	if (s->work_left < 0)
 		return;
 	rp_catalog_resolve(s->catalog, queue, &settings);

@@ -163,9 +163,9 @@ static void test_a_higher_group_limit_releases_the_groups_within_the_budget(void
 	qs = cluster_engine(c, 0, "q");
 	work_left = qs->work_left;
 	cluster_set_policies(c, 0, &two, 1);
-	assert_true(work_left - qs->work_left < 100);
+	assert_true(work_left - qs->work_left < 100 * RP_COST_STEP);
 	rp_queues_poll(qs, c->now_ns);
-	assert_true(qs->work_left > -100);
+	assert_true(qs->work_left > -100 * RP_COST_STEP);
 	cluster_run(c, SEC);
 	assert_int_equal(delivered, 3 * MESSAGES);
 }

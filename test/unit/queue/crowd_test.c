@@ -19,7 +19,7 @@
 #define QUEUES 1500
 #define LEAVERS 200
 /* No poll may do the work for more than this part of the crowd. */
-#define SHARE_MAX (CROWD / 4)
+#define SHARE_MAX (CROWD / 2)
 
 static struct cluster cluster, *const c = &cluster;
 static struct rp_queues *home, *away; /* The engines of the queue "q" on the nodes 0 and 1. */

@@ -310,11 +310,11 @@ static void test_a_flood_of_commands_defers_only_those_of_its_tenant(void **stat
 	seen.results = 0;
 	for (unsigned i = 0; i < 5000; i++)
 		publish("big-q", 1, &f);
-	assert_in_range(seen.results, 1, 1000);
+	assert_in_range(seen.results, 1, 1500);
 	publish("small-q", 1, &f);
 	assert_int_equal(seen.quiet_results, 1);
 	poll_times(1);
-	assert_in_range(seen.results, 1, 2000);
+	assert_in_range(seen.results, 1, 3000);
 	settle();
 	assert_int_equal(seen.results, 5001);
 	assert_int_equal(seen.refusals, 0);

@@ -84,10 +84,8 @@ void nats_api_queue_add(
  */
 static void start_call(struct rp_nats_conn *conn, struct queued_request *q)
 {
-	struct rp_nats *nats = conn->nats;
-	bool started;
+	bool started = nats_api(conn, &q->request, q->writes || nats_writes_are_free(conn->nats));
 
-	started = nats_api(conn, &q->request, q->writes || nats_writes_are_free(nats));
 	if (started) {
 		queued_free(conn, q);
 		return;

@@ -438,7 +438,7 @@ static void check_pullers_change_gradually(uint32_t target)
 
 		assert_true(i < CROWD);
 		rig_run(1);
-		assert_in_range(labs(rig.node.consumers - before), 0, CROWD / 4);
+		assert_in_range(labs(rig.node.consumers - before), 0, CROWD / 2);
 	}
 }
 

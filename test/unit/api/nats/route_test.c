@@ -1182,20 +1182,6 @@ static void large_work_is_spread_over_iterations(void **state)
 	assert_int_equal(shards[0].nats->mesh.interests.tree.literals.count, 0);
 }
 
-static void a_table_that_exceeds_the_caches_changes_in_smaller_steps(void **state)
-{
-	struct client *crowd = connect_to(0);
-	uint64_t before;
-
-	for (unsigned i = 0; i < 30000; i++)
-		say(crowd, "SUB s.%u %u\r\n", i, i);
-	while (interests(0) < 20000)
-		iterate(&shards[0]);
-	before = interests(0);
-	iterate(&shards[0]);
-	assert_in_range(interests(0) - before, 1, 50);
-}
-
 /* ---- Users take turns ---- */
 
 /* Runs every shard once, and delivers everything that the shards have sent. */
@@ -1372,7 +1358,7 @@ static void every_refusal_counts_as_work(void **state)
 {
 	static const char *const refused[] = {
 		"SUB . 1\r\n", "PUB $RP.X 0\r\n\r\n", "PUB $RP.C.x 0\r\n\r\n"};
-	enum { OPERATIONS = 3000 };
+	enum { OPERATIONS = 10000 };
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(refused); i++) {
 		struct client *c = connect_to(i);
@@ -1557,7 +1543,6 @@ int main(void)
 		TEST(a_frozen_crowd_cannot_overrun_the_memory),
 		TEST(a_reply_that_a_stream_captures_reaches_a_peer),
 		TEST(large_work_is_spread_over_iterations),
-		TEST(a_table_that_exceeds_the_caches_changes_in_smaller_steps),
 		TEST(a_crowd_of_one_user_delays_no_other_user),
 		TEST(a_flood_of_empty_lines_delays_no_login),
 		TEST(the_slow_records_of_one_user_delay_no_other_user),

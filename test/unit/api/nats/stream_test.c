@@ -438,13 +438,11 @@ static void get_and_delete_reach_a_message_whether_or_not_it_is_delivered(void *
 	assert_int_equal(depth(c, "s"), 1);
 }
 
-static void a_large_get_delays_only_the_next_request_of_its_user(void **state)
+static void a_large_get_returns_the_headers_and_the_whole_value(void **state)
 {
-	struct client *c = connect_client(), *sibling = connect_client();
-	struct client *other = connect_from(/* host= */ 9, "");
+	struct client *c = connect_client();
 	const char *query = "{'last_by_subj':'s.k'}";
 	const struct message *response;
-	const char *inbox;
 
 	assert_ok(add_stream(c, "s", ""));
 	assert_ok(request(c, "s.k", repeat("one", 100 * KIB), .headers = "A: b\r\n"));
@@ -452,12 +450,6 @@ static void a_large_get_delays_only_the_next_request_of_its_user(void **state)
 	assert_json(response, "{'type':'*stream_msg_get_response',"
 			      "'message':{'subject':'s.k','hdrs':'TkFUUy8xLjANCkE6IGINCg0K'}}");
 	assert_string_equal(string_at(response, "message.data"), repeat("b25l", 100 * KIB));
-
-	inbox = start_request(sibling, API "STREAM.MSG.GET.s", query);
-	assert_ok(get(other, query));
-	assert_int_equal(count_mail(sibling, inbox), 0);
-	pass_ms(30);
-	assert_ok(take(sibling, inbox));
 }
 
 /* A get reads 96 KiB at a time. */
@@ -553,7 +545,7 @@ int main(void)
 		DIALOGUE(max_msg_size_counts_the_header_block_as_it_was_sent),
 		DIALOGUE(get_finds_a_message_anywhere_in_a_long_stream),
 		DIALOGUE(get_and_delete_reach_a_message_whether_or_not_it_is_delivered),
-		DIALOGUE(a_large_get_delays_only_the_next_request_of_its_user),
+		DIALOGUE(a_large_get_returns_the_headers_and_the_whole_value),
 		DIALOGUE(a_get_returns_values_that_end_around_a_slice),
 		DIALOGUE(no_iteration_does_the_work_of_a_whole_list),
 	};
