@@ -60,7 +60,7 @@ static struct rp_kv_version *first_of(
 	if (rp_kv_range(e->kv, r, &result) != RP_KV_OK)
 		return NULL;
 	/* The search costs about 16 visits, and each visit compares a key with the range's end. */
-	*work += (16 + (uint64_t)result.count) * (1 + r->key.length / 256);
+	*work += RP_COST_ITEM + result.count * (RP_COST_STEP + rp_cost_copy(r->key.length));
 	if (result.item_count > 0)
 		v = rp_kv_version_ref(result.items[0]);
 	rp_kv_range_result_clear(&result);

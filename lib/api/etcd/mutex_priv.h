@@ -22,9 +22,9 @@
 
 /**
  * The scan work that woken waiters may cause in one loop iteration, and likewise observers. The
- * unit is a visit to a short key. The scan that exceeds the budget is the last of its iteration.
+ * scan that exceeds the budget is the last of its iteration.
  */
-#define ETCD_MUTEX_SCAN_BUDGET 16384
+#define ETCD_MUTEX_SCAN_BUDGET (1 << 20)
 
 /** The step that a contender has reached. In every state except WAIT, a write is in progress. */
 enum etcd_mutex_state {

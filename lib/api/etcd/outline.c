@@ -211,7 +211,7 @@ static void item_encode(struct etcd_outline *o, struct etcd_gap *g, int64_t *wor
 	if (o->alias)
 		kv.key = rp_rpc_bytes(rp_alias_key(&a, rp_rpc_span(kv.key)));
 	length = g->kind == GAP_KEYS ? kv.key.len : protobuf_c_message_get_packed_size(&kv.base);
-	*work -= RP_COST_ITEM;
+	*work -= RP_COST_STEP;
 	if (!o->out.data) {
 		g->bytes += prefix_bytes(length) + length;
 	} else {

@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include <base/util/cost.h>
 #include <kv/mvcc/image.h>
 
 #include "kv_test_util.h"
@@ -80,7 +81,7 @@ static void disturb(struct rp_kv **kv)
 
 static int64_t *slice(int64_t *work)
 {
-	*work = 1 + pick(8 * RP_KV_VISIT_WORK);
+	*work = 1 + pick(8 * RP_COST_STEP);
 	return work;
 }
 
