@@ -25,7 +25,9 @@ dep_queue = declare_dependency(link_with: lib_queue, dependencies: [dep_util, de
 
 # Only tests and the sanitizer build link the invariant checker.
 lib_queue_check = static_library('rp_queue_check',
-	'check/base.c', 'check/check.c', 'check/dispatch.c', 'check/log.c', 'check/memory.c', 'check/relay.c', 'check/schedule.c', 'check/task.c', 'check/tools.c', 'check/transfer.c',
+	'check/backlog.c', 'check/base.c', 'check/check.c', 'check/consumer.c', 'check/dispatch.c', 'check/health.c', 'check/log.c',
+	'check/memory.c', 'check/order.c', 'check/ready.c', 'check/relay.c', 'check/schedule.c', 'check/task.c', 'check/tools.c',
+	'check/transfer.c',
 	dependencies: dep_queue,
 	gnu_symbol_visibility: 'hidden',
 	build_by_default: false,

@@ -20,6 +20,8 @@
 
 #include <queue/check/check.h>
 
+#define ONE_PLACE "every message is in exactly one place"
+
 enum tally_kind {
 	TALLY_ENTRY,
 	TALLY_RUN,
@@ -97,6 +99,81 @@ void check_relay(struct check *c, const struct roles *r);
 
 /** Checks the shard's recent removals. */
 void check_removals(struct check *c);
+
+/** Returns the key of a ready list, or NULL for the list of the log. */
+static inline const struct key_head *list_key(const struct ready_list *l)
+{
+	return (const struct key_head *)l->keyed.key.data;
+}
+
+/** Returns the number of filters that accept a list's messages. */
+static inline uint32_t filter_count_of(const struct ready_list *l)
+{
+	return list_key(l) ? list_key(l)->filter_count : 0;
+}
+
+/** Returns one of those filters. */
+static inline const struct filter *filter_at(const struct ready_list *l, uint32_t i)
+{
+	return ((const struct filter *const *)(list_key(l) + 1))[i];
+}
+
+/** Works as log_find(), but leaves the log's hint alone. */
+const struct log_desc *check_find_desc(const struct state *s, uint64_t id);
+
+/** Adds a state's message groups, accounts and affinity keys. */
+void order_inventory(struct check *c, const struct state *s);
+
+/** Checks the objects of order_inventory(), after all tallies are complete. */
+void check_order(struct check *c, const struct state *s);
+
+/** Adds a state's filters, pools, consumer groups and ready lists. */
+void ready_inventory(struct check *c, const struct state *s);
+
+/** Checks the order of a ready list's heap of ids, and notes its messages for check_listed(). */
+void check_id_heap(struct check *c, const struct state *s, const struct ready_list *l);
+
+/**
+ * Checks every pool: those without a filter, those with one, and the retired ones. Together they
+ * must have all edges, and all the consumers that check_consumers() has found to have credit.
+ */
+void check_pools(struct check *c, const struct state *s, uint64_t consumers_with_credit);
+
+/** Checks every ready list, and compares the state's counters and trees with the lists. */
+void check_ready(struct check *c, const struct state *s);
+
+/** Compares the consumer groups with their tallies, which must be complete. */
+void check_consumer_groups(struct check *c, const struct state *s);
+
+/** Adds the entries of a backlog, and counts its messages in the shard's totals. */
+void backlog_inventory(struct check *c, const struct backlog *b);
+
+/**
+ * Checks the order of the heap of delays, and notes the messages that the heap will wake in time.
+ * check_message() requires that note of every delayed message.
+ */
+void check_delay_heap(struct check *c, const struct state *s);
+
+/**
+ * Checks every live message, and compares the backlog's counters and lists with what was found. A
+ * durable queue may not have restored the messages from `restored_id` on, which count as ready.
+ */
+void check_backlog(struct check *c, const struct state *s, uint64_t restored_id);
+
+/** Adds all consumers, and the runs of chunks that belong to no consumer. */
+void consumer_inventory(struct check *c, const struct state *s);
+
+/**
+ * Checks all consumers, compares the state's counters with the consumers, and then checks the
+ * pools.
+ */
+void check_consumers(struct check *c, const struct state *s);
+
+/** Checks that a team counts its members by their health. */
+void check_team(struct check *c, const struct pool_set *set);
+
+/** Checks the lists of the consumers that have a role in the trials, of which there are `count`. */
+void check_trials(struct check *c, const struct state *s, uint64_t count);
 
 /** Makes the inventory of a state's messages, consumers, pools, lists and groups. */
 void schedule_inventory(struct check *c, const struct state *s);

@@ -213,3 +213,11 @@ struct tally *tally_of(struct check *c, const void *object, enum tally_kind kind
 		tally_names[kind], object);
 	return t;
 }
+
+const struct log_desc *check_find_desc(const struct state *s, uint64_t id)
+{
+	struct log copy = s->backlog.log;
+	struct log_ref r;
+
+	return log_find(&copy, id, &r) ? log_desc(&r) : NULL;
+}
