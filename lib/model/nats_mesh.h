@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * The interface between a shard's NATS listener and the shard datapath, which carries the
+ * The interface between a shard's NATS listener and the datapath, which carries the
  * listener's records to the other shards and nodes. Both sides run on the shard's thread.
  */
 

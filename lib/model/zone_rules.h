@@ -12,16 +12,16 @@
 #include <model/policy.h>
 
 /** The zone of a peer, relative to this node. */
-struct datapath_zone {
+struct rp_peer_zone {
 	uint64_t node;
 	bool same; /**< True if the peer is known to be in this node's zone. */
 };
 
 /** The prefix policy together with the first `count` entries of `nodes`. */
-struct datapath_rules {
+struct rp_zone_rules {
 	struct rp_policy *policy; /**< The snapshot holds a reference. NULL restricts nothing. */
 	uint32_t count;
-	struct datapath_zone nodes[RP_PEERS_MAX];
+	struct rp_peer_zone nodes[RP_PEERS_MAX];
 };
 
 /**
@@ -33,8 +33,8 @@ struct datapath_rules {
  *   not isolated.
  * @return True if the queue's records and messages must not go to the peer.
  */
-static inline bool datapath_rules_part(
-	const struct datapath_rules *rules, struct rp_span name, uint64_t node)
+static inline bool rp_zone_rules_isolate(
+	const struct rp_zone_rules *rules, struct rp_span name, uint64_t node)
 {
 	for (uint32_t i = 0; rules && i < rules->count; i++) {
 		if (rules->nodes[i].node == node)

@@ -65,7 +65,7 @@ def call_graph(folder):
 
 def counter_module(path):
     """Returns the prefix of the metrics that the counters of a file become."""
-    prefixes = {"ip": "net", "broadcast": "repl", "queue_proxy": "control"}
+    prefixes = {"ip": "net", "broadcast": "repl", "deliver": "stream", "queue_proxy": "control"}
     if path.parent.name == "sink":
         return path.stem
     return prefixes.get(path.parent.name, path.parent.name)

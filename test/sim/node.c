@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * A simulated node. This file configures the real queue proxy and shard datapaths, and implements
+ * A simulated node. This file configures the real queue proxy and datapaths, and implements
  * their callbacks. A ring message or gRPC call becomes a delayed event.
  */
 

@@ -182,29 +182,29 @@ static void check_invariants(struct sim_node *n, unsigned shard)
 /* Runs one loop iteration of a shard and schedules the next iteration. */
 static void run_shard(struct sim_node *n, unsigned shard)
 {
-	struct rp_datapath *e = n->shards[shard].datapath;
+	struct rp_datapath *dp = n->shards[shard].datapath;
 	struct rte_mbuf *out[BURST];
 	uint64_t begin = sim_cycles_now(n);
 	unsigned got;
-	bool busy = rp_datapath_poll(e, n->sim->now_ns);
+	bool busy = rp_datapath_poll(dp, n->sim->now_ns);
 	uint64_t due_ns =
 		n->sim->hooks.shard_polled ? n->sim->hooks.shard_polled(n->index, shard) : RP_NEVER;
 
 	sim_add_cycles(&n->shards[shard].cycles, begin);
 	check_invariants(n, shard);
 
-	if (rp_datapath_tcp(e, 0) && (n->sim->options.stacks != SIM_STACKS_REDIRECT ||
-					     shard == sim_link_shard(&n->options))) {
+	if (rp_datapath_tcp(dp, 0) && (n->sim->options.stacks != SIM_STACKS_REDIRECT ||
+					      shard == sim_link_shard(&n->options))) {
 		for (unsigned port = 0; port < n->options.ports; port += got == 0) {
 			begin = sim_cycles_now(n);
-			got = rp_datapath_tx(e, port, out, BURST);
+			got = rp_datapath_tx(dp, port, out, BURST);
 			sim_add_cycles(&n->shards[shard].cycles, begin);
 			for (unsigned i = 0; i < got; i++)
 				transmit(n, port, out[i]);
 		}
 	}
 	/* An iteration takes at least a microsecond, so time advances even for a busy shard. */
-	due_ns = busy ? 0 : RP_MIN(due_ns, rp_datapath_next_deadline(e));
+	due_ns = busy ? 0 : RP_MIN(due_ns, rp_datapath_next_deadline(dp));
 	sim_wake_shard(n, shard, RP_MAX(due_ns, n->sim->now_ns + 1000 + n->slow_ns));
 }
 

@@ -4,7 +4,7 @@
 /*
  * A deterministic simulator that runs a whole cluster in one thread.
  *
- * Each simulated node consists of the real queue proxy and the real shard datapaths, including TCP,
+ * Each simulated node consists of the real queue proxy and the real datapaths, including TCP,
  * links, streams, queues and replication. The simulator replaces the clock, the rings, the network
  * between the ports, and the gRPC calls between the control threads. All randomness derives from
  * one seed, so a failing seed can be replayed exactly.
@@ -22,10 +22,10 @@
 
 #include <base/util/impair.h>
 #include <base/util/list.h>
-#include <model/inbox.h>
-#include <node/queue_proxy/queue_proxy.h>
-#include <node/queue_proxy/catalog_feed.h>
 #include <dataplane/shard/datapath.h>
+#include <model/inbox.h>
+#include <node/queue_proxy/catalog_feed.h>
+#include <node/queue_proxy/queue_proxy.h>
 #include <queue/check/pace.h>
 #include <queue/service.h>
 #include <queue/task.h>

@@ -133,7 +133,7 @@ struct sim_node {
 	uint64_t fallback_call_id_last;
 };
 
-/** The context of a shard datapath's callbacks. */
+/** The context of a datapath's callbacks. */
 struct shard_ctx {
 	struct sim_node *node;
 	unsigned shard;
@@ -183,7 +183,7 @@ void sim_wake_control(struct sim_node *n, uint64_t at_ns);
 unsigned sim_link_shard(const struct sim_options *o);
 
 /**
- * Creates the queue proxy and the shard datapaths of a node, for the first start or after a crash.
+ * Creates the queue proxy and the datapaths of a node, for the first start or after a crash.
  */
 void sim_node_new(struct sim *s, unsigned index);
 

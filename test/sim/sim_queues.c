@@ -287,12 +287,12 @@ static void check_idle(struct run *r, const struct parameters *p)
 {
 	for (unsigned n = 0; n < p->nodes; n++)
 		for (unsigned s = 0; s < p->shards; s++) {
-			struct rp_datapath *e = sim_datapath(r->sim, n, s);
+			struct rp_datapath *dp = sim_datapath(r->sim, n, s);
 			struct rp_queues_totals t;
 
-			rp_queues_totals(rp_datapath_queues(e), &t);
+			rp_queues_totals(rp_datapath_queues(dp), &t);
 			if (t.messages > 0 || t.pending > 0 ||
-				!rp_streams_idle(rp_datapath_streams(e)))
+				!rp_streams_idle(rp_datapath_streams(dp)))
 				fail(r,
 					"node %u shard %u still has %" PRIu64
 					" messages and %u requests at the end",

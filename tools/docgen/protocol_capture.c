@@ -10,8 +10,8 @@
 
 #include <base/util/bytes.h>
 #include <base/util/log.h>
-#include <cluster/link/link.h>
 #include <cluster/deliver/stream.h>
+#include <cluster/link/link.h>
 #include <queue/base/frame.h>
 #include <queue/queue.h>
 

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * Measures the engine-only CPU cost of a message. The producer and the consumer call the shard
- * datapath directly (queue/service.h), so no client connection is included. One thread alternately
- * polls two datapaths, which are joined by a pair of net_ring ports.
+ * Measures the engine-only CPU cost of a message. The producer and the consumer call the datapath
+ * directly (queue/service.h), so no client connection is included. One thread alternately polls two
+ * datapaths, which are joined by a pair of net_ring ports.
  *
  *   message_cost deliver [MESSAGES [QUEUES]]  64-byte messages to the other node, 256 in flight
  *   message_cost rr [REQUESTS]                a request and a reply through two queues
@@ -25,8 +25,8 @@
 
 #include <base/util/log.h>
 #include <base/util/rand.h>
-#include <net/port/port.h>
 #include <dataplane/shard/datapath.h>
+#include <net/port/port.h>
 #include <queue/service.h>
 
 #include "../../test/eal.h"

@@ -7,8 +7,8 @@
 #include <rte_mbuf.h>
 
 #include <base/util/assert.h>
-#include <model/nats_mesh.h>
 #include <dataplane/ring/message.h>
+#include <model/nats_mesh.h>
 
 unsigned rp_ring_msg_send_flags(enum rp_ring_msg_type type)
 {

@@ -32,16 +32,16 @@
 
 #include <base/util/units.h>
 #include <cluster/link/link.h>
+#include <dataplane/ring/bytes.h>
 #include <durable/durable.h>
 #include <model/login_msg.h>
 #include <model/record.h>
 #include <model/shm_msg.h>
 #include <net/ip/net.h>
-#include <dataplane/ring/bytes.h>
 #include <queue/service.h>
 #include <service/channel.h>
 
-struct datapath_rules;
+struct rp_zone_rules;
 struct rp_raft_adapter_query;
 struct rp_catalog;
 struct rp_datapath_snapshot;
@@ -570,7 +570,7 @@ struct rp_ring_msg {
 		struct rp_ring_set_peer set_peer;
 		struct rp_ring_set_fallback set_fallback;
 		/** The shard borrows the rules until its response to the next SET_ZONE_RULES. */
-		const struct datapath_rules *zone_rules;
+		const struct rp_zone_rules *zone_rules;
 		struct rp_ring_set_limits set_limits;
 		struct rp_ring_set_tls set_tls;
 		struct rp_ring_snapshot snapshot;

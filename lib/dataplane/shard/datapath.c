@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Creation of the shard datapath, and the poll functions that run its layers in order.
+ * Creation of the datapath, and the poll functions that run its layers in order.
  *
  * The other files of the datapath are:
  *
@@ -22,8 +22,8 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#include <net/tcp/guest.h>
 #include <dataplane/shard/datapath_priv.h>
+#include <net/tcp/guest.h>
 
 /* ---- creation ---- */
 

@@ -2,12 +2,12 @@
 #pragma once
 
 /*
- * The shard datapath: everything that a shard does, except I/O.
+ * The datapath: everything that a shard does, except I/O.
  *
- * The datapath creates and connects the layers of the data path: a TCP stack for each port
- * (net/tcp), the links to peers (cluster/link), the streams on the links (cluster/deliver) and the
- * queues (queue). The datapath reads no clock and touches no device or ring. The loop in shard.c,
- * the simulator and ringperf supply its input and carry out its output.
+ * The datapath creates and connects a shard's layers: a TCP stack for each port (net/tcp), the
+ * links to peers (cluster/link), the streams on the links (cluster/deliver) and the queues (queue).
+ * The datapath reads no clock and touches no device or ring. The loop in shard.c, the simulator and
+ * ringperf supply its input and carry out its output.
  *
  * A queue belongs to the shard that the hash of its name selects, and a link belongs to the shard
  * that has its TCP connection. When the two shards differ, frames cross a ring as FRAME_OUT or

@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * The state of the shard datapath, and the functions that the datapath's files share. datapath.c
+ * The state of the datapath, and the functions that the datapath's files share. datapath.c
  * lists the files. Only the datapath's thread calls these functions.
  */
 
@@ -65,7 +65,7 @@ struct rp_datapath {
 	struct rp_nats *nats; /**< The NATS listener, or NULL. */
 	const struct rp_datapath_nats_ops *nats_ops;
 	/** The zone rules, borrowed from the control thread. May be NULL. */
-	const struct datapath_rules *rules;
+	const struct rp_zone_rules *rules;
 	struct rp_hmap peers;
 	struct rp_hmap_node *peer_chains[1u << DATAPATH_PEER_BITS];
 	struct datapath_peer peer_entries[RP_PEERS_MAX];

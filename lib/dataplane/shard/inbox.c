@@ -79,7 +79,7 @@ static void on_set_secrets(struct rp_datapath *dp, const struct rp_ring_msg *m)
 
 static void on_set_zone_rules(struct rp_datapath *dp, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	const struct datapath_rules *rules = m->zone_rules;
+	const struct rp_zone_rules *rules = m->zone_rules;
 	struct rp_ring_msg applied = {.type = RP_RING_MSG_ZONE_RULES_APPLIED, .zone_rules = rules};
 
 	dp->rules = rules->policy ? rules : NULL;

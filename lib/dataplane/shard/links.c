@@ -15,8 +15,8 @@
 
 #include <rte_mbuf.h>
 
-#include <model/name_hash.h>
 #include <dataplane/shard/datapath_priv.h>
+#include <model/name_hash.h>
 
 /* The limit for received frames that wait for the ring to one shard. */
 #define OUTBOX_FRAMES_MAX (16 * RP_STREAM_WINDOW_FRAMES)

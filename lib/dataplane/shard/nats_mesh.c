@@ -82,7 +82,7 @@ static bool mesh_congested(void *ctx, uint64_t node, uint32_t hash)
 
 static bool mesh_isolated(void *ctx, struct rp_span key, uint64_t node)
 {
-	const struct datapath_rules *rules = ((struct rp_datapath *)ctx)->rules;
+	const struct rp_zone_rules *rules = ((struct rp_datapath *)ctx)->rules;
 
 	for (uint32_t i = 0; rules && i < rules->count; i++) {
 		if (rules->nodes[i].node == node)

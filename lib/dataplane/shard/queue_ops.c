@@ -18,7 +18,7 @@ static bool queue_isolated(void *ctx, struct rp_span name, uint64_t node)
 {
 	const struct rp_datapath *dp = ctx;
 
-	return datapath_rules_part(dp->rules, name, node);
+	return rp_zone_rules_isolate(dp->rules, name, node);
 }
 
 static struct rp_span text_span(const char *text)

@@ -19,10 +19,10 @@
 #include <rte_mbuf.h>
 
 #include <base/util/log.h>
+#include <dataplane/shard/shard.h>
 #include <durable/durable.h>
 #include <net/port/quiesce.h>
 #include <net/port/tap.h>
-#include <dataplane/shard/shard.h>
 #include <queue/check/pace.h>
 #ifdef RP_CHECK_INVARIANTS
 #include <durable/check/check.h>

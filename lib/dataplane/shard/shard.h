@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * A shard: the loop that runs one shard datapath (datapath.h) on one lcore.
+ * A shard: the loop that runs one datapath (datapath.h) on one lcore.
  *
  * The loop does all of the shard's I/O. It reads the clock, the rings and the ports, passes their
  * input to the datapath, and transmits the datapath's output. The control thread manages a shard in

@@ -16,8 +16,8 @@
 #include <stdint.h>
 
 #include <base/util/units.h>
-#include <cluster/link/link.h>
 #include <cluster/deliver/stream.h>
+#include <cluster/link/link.h>
 #include <model/attributes.h>
 #include <model/client_usage.h>
 #include <net/tcp/tcp.h>

@@ -14,8 +14,8 @@
 
 #include <protobuf-c/protobuf-c.h>
 
-#include <node/admin/admin.h>
 #include <dataplane/shard/ranking.h>
+#include <node/admin/admin.h>
 
 /** The most rankings in one scan. */
 #define ADMIN_SCAN_RANKINGS_MAX 2

@@ -29,51 +29,51 @@ static struct rp_queue_proxy *queue_proxy_of(struct rp_channel *channel)
 
 static void send_by_hash(struct rp_channel *channel, uint32_t hash, const struct rp_ring_msg *m)
 {
-	struct rp_queue_proxy *b = queue_proxy_of(channel);
+	struct rp_queue_proxy *proxy = queue_proxy_of(channel);
 
-	queue_proxy_send(b, rp_hash_pick(hash, b->shards), m);
+	queue_proxy_send(proxy, rp_hash_pick(hash, proxy->shards), m);
 }
 
 /* ---- Backpressure ---- */
 
 /* Returns the group of a queue. A client cannot choose a name in the group of another queue. */
-static unsigned group_of(const struct rp_queue_proxy *b, struct rp_span name)
+static unsigned group_of(const struct rp_queue_proxy *proxy, struct rp_span name)
 {
-	return rp_hash(&b->hash_key, name.data, name.length) % QUEUE_PROXY_QUEUE_GROUPS;
+	return rp_hash(&proxy->hash_key, name.data, name.length) % QUEUE_PROXY_QUEUE_GROUPS;
 }
 
-static void charge_add(struct rp_queue_proxy *b, const struct rp_queue_request *request)
+static void charge_add(struct rp_queue_proxy *proxy, const struct rp_queue_request *request)
 {
 	struct charge *c = rp_zalloc(sizeof(*c));
 
-	c->group = group_of(b, request->name);
+	c->group = group_of(proxy, request->name);
 	c->bytes = request->body_bytes;
-	b->channel.pending_bytes[c->group] += c->bytes;
-	rp_hmap_add(&b->channel.charges, &c->by_token, request->token);
+	proxy->channel.pending_bytes[c->group] += c->bytes;
+	rp_hmap_add(&proxy->channel.charges, &c->by_token, request->token);
 }
 
 static void charge_remove(struct rp_hmap_node *n, void *ctx)
 {
 	struct charge *c = RP_CONTAINER_OF(n, struct charge, by_token);
-	struct rp_queue_proxy *b = ctx;
+	struct rp_queue_proxy *proxy = ctx;
 
-	b->channel.pending_bytes[c->group] -= c->bytes;
-	rp_hmap_remove(&b->channel.charges, n);
+	proxy->channel.pending_bytes[c->group] -= c->bytes;
+	rp_hmap_remove(&proxy->channel.charges, n);
 	free(c);
 }
 
 static bool channel_has_space(struct rp_channel *channel, const struct rp_queue_request *request)
 {
-	struct rp_queue_proxy *b = queue_proxy_of(channel);
+	struct rp_queue_proxy *proxy = queue_proxy_of(channel);
 	bool publishes = request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_TASK_SUBMIT;
 
-	if (queue_proxy_can_post(b, rp_hash_pick(request->hash, b->shards),
+	if (queue_proxy_can_post(proxy, rp_hash_pick(request->hash, proxy->shards),
 		    publishes || request->type == RP_QUEUE_RESPOND ? RP_RING_MSG_PUBLISH
 								   : RP_RING_MSG_COMMAND) &&
-		(!publishes || b->channel.pending_bytes[group_of(b, request->name)] <
+		(!publishes || proxy->channel.pending_bytes[group_of(proxy, request->name)] <
 				       GROUP_PENDING_BYTES_MAX))
 		return true;
-	b->counters.queue_waits++;
+	proxy->counters.queue_waits++;
 	return false;
 }
 
@@ -99,13 +99,13 @@ static void count_command(
 static void channel_follow_up(struct rp_channel *channel, const struct rp_queue_request *request,
 	struct rp_span head, struct rp_span rest)
 {
-	struct rp_queue_proxy *b = queue_proxy_of(channel);
+	struct rp_queue_proxy *proxy = queue_proxy_of(channel);
 	struct rp_ring_msg m;
 
 	rp_ring_msg_command(&m, /* spares= */ NULL, request, head, rest);
-	count_command(&b->counters, request->type, rp_ring_msg_body(&m));
+	count_command(&proxy->counters, request->type, rp_ring_msg_body(&m));
 	if (m.type == RP_RING_MSG_PUBLISH && request->token)
-		charge_add(b, request);
+		charge_add(proxy, request);
 	send_by_hash(channel, request->hash, &m);
 }
 
@@ -131,16 +131,16 @@ static void channel_clear(struct rp_channel *channel, uint64_t token, struct rp_
 static int channel_subscribe(
 	struct rp_channel *channel, const struct rp_queue_subscription *request)
 {
-	struct rp_queue_proxy *b = queue_proxy_of(channel);
+	struct rp_queue_proxy *proxy = queue_proxy_of(channel);
 	struct rp_queue_subscription own = *request;
 	struct rp_ring_msg m;
 
 	if (rp_consumer_settings_are_default(&own.settings))
-		own.settings = queue_proxy_recorded_settings(b, own.name, own.uuid);
+		own.settings = queue_proxy_recorded_settings(proxy, own.name, own.uuid);
 	rp_ring_msg_subscribe(&m, &own);
 	send_by_hash(channel, rp_queue_hash(own.name.data, own.name.length), &m);
 	if (!own.reconfigure)
-		b->counters.consumers_opened++;
+		proxy->counters.consumers_opened++;
 	return 0;
 }
 
@@ -169,17 +169,18 @@ static void channel_recalled(
 
 /* ---- Messages from the shards ---- */
 
-void queue_proxy_on_service_message(struct rp_queue_proxy *b, const struct rp_ring_msg *m)
+void queue_proxy_on_service_message(struct rp_queue_proxy *proxy, const struct rp_ring_msg *m)
 {
 	const struct rp_channel_client *ops = &rp_service_callbacks;
-	struct rp_service *service = b->channel.service;
+	struct rp_service *service = proxy->channel.service;
 
 	if (m->type == RP_RING_MSG_RESULT) {
-		struct rp_hmap_node *charge = rp_hmap_find(&b->channel.charges, m->result.token);
+		struct rp_hmap_node *charge =
+			rp_hmap_find(&proxy->channel.charges, m->result.token);
 		struct rp_queue_result result = m->result.result;
 
 		if (charge)
-			charge_remove(charge, b);
+			charge_remove(charge, proxy);
 		result.data = rp_ring_msg_body(m);
 		ops->result(service, m->result.token, &result);
 	} else if (m->type == RP_RING_MSG_DELIVERY) {
@@ -187,10 +188,10 @@ void queue_proxy_on_service_message(struct rp_queue_proxy *b, const struct rp_ri
 
 		delivery.job_key = rp_ring_msg_name(m);
 		delivery.batch = rp_ring_msg_body(m);
-		b->counters.deliveries += delivery.count;
+		proxy->counters.deliveries += delivery.count;
 		ops->deliver(service, m->delivery.handle, &delivery);
 	} else if (m->type == RP_RING_MSG_NOTICE) {
-		b->counters.withdrawals += m->notice.kind == RP_NOTICE_REVOCATION;
+		proxy->counters.withdrawals += m->notice.kind == RP_NOTICE_REVOCATION;
 		ops->notify(service, m->notice.handle,
 			&(struct rp_queue_notice){m->notice.kind, m->notice.event, m->notice.id,
 				rp_ring_msg_body(m)});
@@ -204,18 +205,18 @@ void queue_proxy_on_service_message(struct rp_queue_proxy *b, const struct rp_ri
 
 /* ---- The service ---- */
 
-void queue_proxy_channel_init(struct rp_queue_proxy *b, const uint64_t *now_ns)
+void queue_proxy_channel_init(struct rp_queue_proxy *proxy, const uint64_t *now_ns)
 {
 	/* The key determines the job ids, which must differ between nodes and between starts. */
-	const uint64_t seed[] = {b->self.node, b->self.boot};
-	const uint64_t word = rp_hash(&b->hash_key, seed, sizeof(seed));
-	const struct rp_service_config config = {.channel = &b->channel.calls,
+	const uint64_t seed[] = {proxy->self.node, proxy->self.boot};
+	const uint64_t word = rp_hash(&proxy->hash_key, seed, sizeof(seed));
+	const struct rp_service_config config = {.channel = &proxy->channel.calls,
 		.now_ns = now_ns,
-		.node = b->self.node,
-		.shards = b->shards,
-		.hash_key = {{word, rp_hash_u64(&b->hash_key, word)}}};
+		.node = proxy->self.node,
+		.shards = proxy->shards,
+		.hash_key = {{word, rp_hash_u64(&proxy->hash_key, word)}}};
 
-	b->channel.calls = (struct rp_channel){.submit = channel_submit,
+	proxy->channel.calls = (struct rp_channel){.submit = channel_submit,
 		.follow_up = channel_follow_up,
 		.has_space = channel_has_space,
 		.clear = channel_clear,
@@ -223,17 +224,17 @@ void queue_proxy_channel_init(struct rp_queue_proxy *b, const uint64_t *now_ns)
 		.unsubscribe = channel_unsubscribe,
 		.written = channel_written,
 		.recalled = channel_recalled};
-	b->channel.service = rp_service_create(&config);
+	proxy->channel.service = rp_service_create(&config);
 }
 
-void queue_proxy_channel_free(struct rp_queue_proxy *b)
+void queue_proxy_channel_free(struct rp_queue_proxy *proxy)
 {
-	rp_service_destroy(b->channel.service);
-	rp_hmap_each(&b->channel.charges, charge_remove, b);
-	rp_hmap_free(&b->channel.charges);
+	rp_service_destroy(proxy->channel.service);
+	rp_hmap_each(&proxy->channel.charges, charge_remove, proxy);
+	rp_hmap_free(&proxy->channel.charges);
 }
 
-struct rp_service *rp_queue_proxy_service(struct rp_queue_proxy *b)
+struct rp_service *rp_queue_proxy_service(struct rp_queue_proxy *proxy)
 {
-	return b->channel.service;
+	return proxy->channel.service;
 }

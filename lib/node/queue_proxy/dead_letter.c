@@ -53,21 +53,21 @@ struct queue_proxy_relay {
 /* ---- Relays ---- */
 
 static void respond(
-	struct rp_queue_proxy *b, unsigned shard, uint64_t token, enum rp_qstatus status)
+	struct rp_queue_proxy *proxy, unsigned shard, uint64_t token, enum rp_qstatus status)
 {
 	const struct rp_ring_msg m = {.type = RP_RING_MSG_DEAD_LETTER_DONE,
 		.dead_letter_done = {.token = token, .status = status}};
 
-	queue_proxy_send(b, shard, &m);
+	queue_proxy_send(proxy, shard, &m);
 }
 
-void queue_proxy_relays_free(struct rp_queue_proxy *b)
+void queue_proxy_relays_free(struct rp_queue_proxy *proxy)
 {
 	struct rp_list *n;
 
-	while ((n = rp_list_pop_front(&b->relays.pending)))
+	while ((n = rp_list_pop_front(&proxy->relays.pending)))
 		free(rp_list_entry(n, struct queue_proxy_relay, node));
-	while ((n = rp_list_pop_front(&b->relays.postponed))) {
+	while ((n = rp_list_pop_front(&proxy->relays.postponed))) {
 		struct postponed_letter *p = rp_list_entry(n, struct postponed_letter, node);
 
 		rp_ring_bytes_free(p->m.bytes);
@@ -105,7 +105,7 @@ static json_t *text_of(struct rp_span text)
 }
 
 /* Formats the header line of a dead letter, and returns the length including the newline. */
-static size_t write_header(struct rp_queue_proxy *b, const struct rp_ring_msg *m,
+static size_t write_header(struct rp_queue_proxy *proxy, const struct rp_ring_msg *m,
 	struct rp_span name, struct rp_span key, struct rp_span detail,
 	char head[RP_LETTER_HEAD_BYTES_MAX])
 {
@@ -118,7 +118,7 @@ static size_t write_header(struct rp_queue_proxy *b, const struct rp_ring_msg *m
 	json_t *o;
 	size_t n;
 
-	snprintf(node, sizeof(node), "%" PRIu64, b->self.node);
+	snprintf(node, sizeof(node), "%" PRIu64, proxy->self.node);
 	o = json_pack("{s:i, s:{s:o, s:o, s:s, s:I, s:I, s:s}}", "v", 1, "dead_letter", "queue",
 		text_of(name), "key", text_of(key), "reason", reasons[m->dead_letter.outcome],
 		"age_ms", (json_int_t)(m->dead_letter.age_ns / RP_NS_PER_MS), "deliveries",
@@ -138,33 +138,34 @@ static size_t write_header(struct rp_queue_proxy *b, const struct rp_ring_msg *m
 
 /* ---- Dead letters ---- */
 
-static void count_result(struct rp_queue_proxy *b, enum rp_qstatus status)
+static void count_result(struct rp_queue_proxy *proxy, enum rp_qstatus status)
 {
 	if (status == RP_Q_OK)
-		b->counters.dead_letters++;
+		proxy->counters.dead_letters++;
 	else
-		b->counters.dead_letters_refused++;
+		proxy->counters.dead_letters_refused++;
 }
 
 static void on_dead_letter_result(struct rp_operation *op, const struct rp_queue_result *result)
 {
 	struct queue_proxy_relay *relay = RP_CONTAINER_OF(op, struct queue_proxy_relay, op);
-	struct rp_queue_proxy *b = relay->queue_proxy;
+	struct rp_queue_proxy *proxy = relay->queue_proxy;
 
-	count_result(b, result->status);
-	if (result->status != RP_Q_OK && b->now.ns - b->relays.warned_ns >= WARN_INTERVAL_NS) {
-		b->relays.warned_ns = b->now.ns;
+	count_result(proxy, result->status);
+	if (result->status != RP_Q_OK &&
+		proxy->now.ns - proxy->relays.warned_ns >= WARN_INTERVAL_NS) {
+		proxy->relays.warned_ns = proxy->now.ns;
 		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
 			"a dead letter was refused by its destination and stays where it is: %s",
 			rp_qstatus_text(result->status));
 	}
-	respond(b, relay->shard, relay->token, result->status);
+	respond(proxy, relay->shard, relay->token, result->status);
 	rp_list_unlink(&relay->node);
 	free(relay);
 }
 
 /* Publishes `message` to the queue `to`, with `head` in front of the value. */
-static void publish(struct rp_queue_proxy *b, unsigned shard, uint64_t token, struct rp_span to,
+static void publish(struct rp_queue_proxy *proxy, unsigned shard, uint64_t token, struct rp_span to,
 	const struct rp_message *message, struct rp_span head)
 {
 	struct queue_proxy_relay *relay = rp_zalloc(sizeof(*relay));
@@ -185,23 +186,26 @@ static void publish(struct rp_queue_proxy *b, unsigned shard, uint64_t token, st
 	*out = (struct rp_queue_publish){.count = 1, .flags = RP_QUEUE_PUBLISH_DEAD_LETTER};
 	rp_message_write((uint8_t *)(out + 1), &start);
 	((struct rp_message_header *)(out + 1))->value_bytes += (uint32_t)message->value.length;
-	*relay = (struct queue_proxy_relay){
-		.op.done = on_dead_letter_result, .queue_proxy = b, .shard = shard, .token = token};
-	rp_list_push_back(&b->relays.pending, &relay->node);
-	rp_service_submit(b->channel.service, &relay->op, &request,
+	*relay = (struct queue_proxy_relay){.op.done = on_dead_letter_result,
+		.queue_proxy = proxy,
+		.shard = shard,
+		.token = token};
+	rp_list_push_back(&proxy->relays.pending, &relay->node);
+	rp_service_submit(proxy->channel.service, &relay->op, &request,
 		(struct rp_span){(const uint8_t *)out, bytes}, message->value);
 	free(out);
 }
 
 /* Returns false if readonly_prefix covers the key on which a replayed message would be put. */
-static bool replay_allowed(const struct rp_queue_proxy *b, struct rp_span queue, struct rp_span key)
+static bool replay_allowed(
+	const struct rp_queue_proxy *proxy, struct rp_span queue, struct rp_span key)
 {
 	uint8_t full_key[RP_CANONICAL_BYTES_MAX];
 	int length = rp_route_key_produce(queue, key, full_key, sizeof(full_key));
 
 	return length > 0 &&
-	       (!b->ops->writable ||
-		       b->ops->writable(b->ctx, (struct rp_span){full_key, (size_t)length}));
+	       (!proxy->ops->writable || proxy->ops->writable(proxy->ctx,
+						 (struct rp_span){full_key, (size_t)length}));
 }
 
 /*
@@ -209,8 +213,8 @@ static bool replay_allowed(const struct rp_queue_proxy *b, struct rp_span queue,
  * delay. The value of a job becomes its envelope. A raw job whose envelope would be too large keeps
  * its bare data. The fields are written to `scratch`. Returns a block that the caller frees.
  */
-static void *make_plain(
-	const struct rp_queue_proxy *b, struct rp_message *m, uint8_t scratch[RP_FIELDS_BYTES_MAX])
+static void *make_plain(const struct rp_queue_proxy *proxy, struct rp_message *m,
+	uint8_t scratch[RP_FIELDS_BYTES_MAX])
 {
 	const struct rp_message original = *m;
 	struct rp_fields fields;
@@ -220,7 +224,7 @@ static void *make_plain(
 		fields = (struct rp_fields){0};
 	if (fields.job_id)
 		block = rp_job_to_json(&m->value, &original, &fields, fields.ttl_us);
-	if (!(m->flags & RP_MESSAGE_ENCODED) && m->value.length > b->message_bytes)
+	if (!(m->flags & RP_MESSAGE_ENCODED) && m->value.length > proxy->message_bytes)
 		m->value = original.value;
 	fields.job_id = fields.attributes.delay_ms = 0;
 	m->flags = rp_fields_write(scratch, &fields);
@@ -228,7 +232,7 @@ static void *make_plain(
 	return block;
 }
 
-static void relay_letter(struct rp_queue_proxy *b, unsigned shard, const struct rp_ring_msg *m)
+static void relay_letter(struct rp_queue_proxy *proxy, unsigned shard, const struct rp_ring_msg *m)
 {
 	struct rp_span to = {m->bytes->data + m->name_length, m->dead_letter.target_length};
 	struct rp_span detail = {to.data + to.length, m->dead_letter.reason_length};
@@ -237,62 +241,63 @@ static void relay_letter(struct rp_queue_proxy *b, unsigned shard, const struct 
 	char text[RP_LETTER_HEAD_BYTES_MAX], queue[RP_NAME_BYTES_MAX + 1] = "";
 	struct rp_span head = {(const uint8_t *)text, 0};
 	uint8_t fields[RP_FIELDS_BYTES_MAX];
-	void *block = make_plain(b, &message, fields);
+	void *block = make_plain(proxy, &message, fields);
 	bool allowed = true;
 
-	b->relays.paid_ns = RP_MAX(b->relays.paid_ns, b->now.ns) + LETTER_NS +
-			    message.value.length * LETTER_BYTE_NS;
+	proxy->relays.paid_ns = RP_MAX(proxy->relays.paid_ns, proxy->now.ns) + LETTER_NS +
+				message.value.length * LETTER_BYTE_NS;
 	if (m->dead_letter.outcome == RP_QUEUE_REPLAYED) {
 		size_t skip = rp_letter_head_read(message.value, queue);
 
 		to = rp_span_of(queue);
 		message.value =
 			(struct rp_span){message.value.data + skip, message.value.length - skip};
-		allowed = skip > 0 && replay_allowed(b, to, message.key);
+		allowed = skip > 0 && replay_allowed(proxy, to, message.key);
 	} else if (!rp_letter_has_head(message.value)) {
 		/* A message that is discarded again keeps its first header. */
-		head.length = write_header(b, m, rp_ring_msg_name(m), message.key, detail, text);
+		head.length =
+			write_header(proxy, m, rp_ring_msg_name(m), message.key, detail, text);
 	}
 	if (allowed) {
-		publish(b, shard, m->dead_letter.token, to, &message, head);
+		publish(proxy, shard, m->dead_letter.token, to, &message, head);
 	} else {
-		count_result(b, RP_Q_INVALID);
-		respond(b, shard, m->dead_letter.token, RP_Q_INVALID);
+		count_result(proxy, RP_Q_INVALID);
+		respond(proxy, shard, m->dead_letter.token, RP_Q_INVALID);
 	}
 	free(block);
 	rp_ring_bytes_free(m->bytes);
 }
 
-static bool is_within_pace(const struct rp_queue_proxy *b)
+static bool is_within_pace(const struct rp_queue_proxy *proxy)
 {
-	return b->relays.paid_ns <= b->now.ns + BURST_NS;
+	return proxy->relays.paid_ns <= proxy->now.ns + BURST_NS;
 }
 
 void queue_proxy_on_dead_letter(
-	struct rp_queue_proxy *b, unsigned shard, const struct rp_ring_msg *m)
+	struct rp_queue_proxy *proxy, unsigned shard, const struct rp_ring_msg *m)
 {
 	struct postponed_letter *p;
 
-	if (rp_list_empty(&b->relays.postponed) && is_within_pace(b)) {
-		relay_letter(b, shard, m);
+	if (rp_list_empty(&proxy->relays.postponed) && is_within_pace(proxy)) {
+		relay_letter(proxy, shard, m);
 		return;
 	}
 	p = rp_zalloc(sizeof(*p));
 	p->shard = shard;
 	p->m = *m;
-	rp_list_push_back(&b->relays.postponed, &p->node);
+	rp_list_push_back(&proxy->relays.postponed, &p->node);
 }
 
-uint64_t queue_proxy_relays_run(struct rp_queue_proxy *b)
+uint64_t queue_proxy_relays_run(struct rp_queue_proxy *proxy)
 {
-	while (!rp_list_empty(&b->relays.postponed)) {
+	while (!rp_list_empty(&proxy->relays.postponed)) {
 		struct postponed_letter *p;
 
-		if (!is_within_pace(b))
-			return b->relays.paid_ns - BURST_NS / 2;
+		if (!is_within_pace(proxy))
+			return proxy->relays.paid_ns - BURST_NS / 2;
 		p = rp_list_entry(
-			rp_list_pop_front(&b->relays.postponed), struct postponed_letter, node);
-		relay_letter(b, p->shard, &p->m);
+			rp_list_pop_front(&proxy->relays.postponed), struct postponed_letter, node);
+		relay_letter(proxy, p->shard, &p->m);
 		free(p);
 	}
 	return RP_NEVER;

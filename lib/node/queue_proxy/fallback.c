@@ -31,28 +31,28 @@ struct fallback_call {
 };
 
 void queue_proxy_on_fallback_out(
-	struct rp_queue_proxy *b, unsigned shard, const struct rp_ring_msg *m)
+	struct rp_queue_proxy *proxy, unsigned shard, const struct rp_ring_msg *m)
 {
 	struct fallback_call *call = rp_zalloc(sizeof(*call));
 	size_t length = m->mbuf->pkt_len;
 	uint8_t *frame = rp_zalloc(length);
-	uint64_t token = ++b->token_last;
+	uint64_t token = ++proxy->token_last;
 
 	call->shard = shard;
 	call->stream = m->fallback_out;
-	rp_hmap_add(&b->fallback_calls, &call->by_id, token);
+	rp_hmap_add(&proxy->fallback_calls, &call->by_id, token);
 	rp_mbuf_copy_out(m->mbuf, 0, frame, length);
 	rte_pktmbuf_free(m->mbuf);
-	b->counters.grpc_fallback_sent++;
-	if (b->ops->fallback_call(
-		    b->ctx, call->stream.node, (struct rp_span){frame, length}, token))
-		rp_queue_proxy_fallback_result(b, token, true);
+	proxy->counters.grpc_fallback_sent++;
+	if (proxy->ops->fallback_call(
+		    proxy->ctx, call->stream.node, (struct rp_span){frame, length}, token))
+		rp_queue_proxy_fallback_result(proxy, token, true);
 	free(frame);
 }
 
-void rp_queue_proxy_fallback_result(struct rp_queue_proxy *b, uint64_t token, bool failed)
+void rp_queue_proxy_fallback_result(struct rp_queue_proxy *proxy, uint64_t token, bool failed)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&b->fallback_calls, token);
+	struct rp_hmap_node *n = rp_hmap_find(&proxy->fallback_calls, token);
 	struct rp_ring_msg m = {.type = RP_RING_MSG_FALLBACK_OUT_DONE};
 	struct fallback_call *call;
 
@@ -61,14 +61,14 @@ void rp_queue_proxy_fallback_result(struct rp_queue_proxy *b, uint64_t token, bo
 	call = RP_CONTAINER_OF(n, struct fallback_call, by_id);
 	m.fallback_out_done = call->stream;
 	m.fallback_out_done.failed = failed;
-	b->counters.grpc_fallback_failed += failed;
-	queue_proxy_send(b, call->shard, &m);
-	rp_hmap_remove(&b->fallback_calls, &call->by_id);
+	proxy->counters.grpc_fallback_failed += failed;
+	queue_proxy_send(proxy, call->shard, &m);
+	rp_hmap_remove(&proxy->fallback_calls, &call->by_id);
 	free(call);
 }
 
 int rp_queue_proxy_fallback_receive(
-	struct rp_queue_proxy *b, uint64_t node, struct rp_span frame, uint64_t token)
+	struct rp_queue_proxy *proxy, uint64_t node, struct rp_span frame, uint64_t token)
 {
 	struct rp_ring_msg m = {
 		.type = RP_RING_MSG_FALLBACK_IN, .fallback_in = {.token = token, .node = node}};
@@ -79,36 +79,37 @@ int rp_queue_proxy_fallback_receive(
 		frame.length <= RP_STREAM_FALLBACK_BYTES_MAX)
 		rp_frame_header_read(&h, frame.data);
 	if (!rp_frame_is_stream(h.type)) {
-		b->counters.grpc_fallback_malformed++;
+		proxy->counters.grpc_fallback_malformed++;
 		return -EINVAL;
 	}
-	if (b->fallback_frames < INCOMING_FRAMES_MAX)
-		m.mbuf = rp_mbuf_from(b->pool, frame.data, frame.length);
+	if (proxy->fallback_frames < INCOMING_FRAMES_MAX)
+		m.mbuf = rp_mbuf_from(proxy->pool, frame.data, frame.length);
 	if (!m.mbuf)
 		return -EAGAIN;
-	b->fallback_frames++;
-	b->counters.grpc_fallback_received++;
-	queue_proxy_send(b, rp_hash_pick(h.hash, b->shards), &m);
+	proxy->fallback_frames++;
+	proxy->counters.grpc_fallback_received++;
+	queue_proxy_send(proxy, rp_hash_pick(h.hash, proxy->shards), &m);
 	return 0;
 }
 
-void queue_proxy_on_fallback_in_done(struct rp_queue_proxy *b, const struct rp_ring_msg *m)
+void queue_proxy_on_fallback_in_done(struct rp_queue_proxy *proxy, const struct rp_ring_msg *m)
 {
-	b->fallback_frames--;
-	b->ops->fallback_respond(b->ctx, m->fallback_in_done.token, m->fallback_in_done.failed);
+	proxy->fallback_frames--;
+	proxy->ops->fallback_respond(
+		proxy->ctx, m->fallback_in_done.token, m->fallback_in_done.failed);
 }
 
 static void call_drop(struct rp_hmap_node *n, void *ctx)
 {
-	struct rp_queue_proxy *b = ctx;
+	struct rp_queue_proxy *proxy = ctx;
 	struct fallback_call *call = RP_CONTAINER_OF(n, struct fallback_call, by_id);
 
-	rp_hmap_remove(&b->fallback_calls, n);
+	rp_hmap_remove(&proxy->fallback_calls, n);
 	free(call);
 }
 
-void queue_proxy_fallback_free(struct rp_queue_proxy *b)
+void queue_proxy_fallback_free(struct rp_queue_proxy *proxy)
 {
-	rp_hmap_each(&b->fallback_calls, call_drop, b);
-	rp_hmap_free(&b->fallback_calls);
+	rp_hmap_each(&proxy->fallback_calls, call_drop, proxy);
+	rp_hmap_free(&proxy->fallback_calls);
 }

@@ -20,32 +20,34 @@ struct queue_proxy_post {
 	struct rp_ring_msg m;
 };
 
-void queue_proxy_send(struct rp_queue_proxy *b, unsigned shard, const struct rp_ring_msg *m)
+void queue_proxy_send(struct rp_queue_proxy *proxy, unsigned shard, const struct rp_ring_msg *m)
 {
 	struct queue_proxy_post *p;
 
-	if (rp_list_empty(&b->outbox.backlog[shard]) && b->ops->post(b->ctx, shard, m) == 0)
+	if (rp_list_empty(&proxy->outbox.backlog[shard]) &&
+		proxy->ops->post(proxy->ctx, shard, m) == 0)
 		return;
 	p = rp_zalloc(sizeof(*p));
 	p->m = *m;
-	rp_list_push_back(&b->outbox.backlog[shard], &p->node);
+	rp_list_push_back(&proxy->outbox.backlog[shard], &p->node);
 }
 
-void rp_queue_proxy_send(struct rp_queue_proxy *b, unsigned shard, const struct rp_ring_msg *m)
+void rp_queue_proxy_send(struct rp_queue_proxy *proxy, unsigned shard, const struct rp_ring_msg *m)
 {
-	RP_ASSERT(shard < b->shards && rp_ring_msg_is_for_component(m->type));
-	queue_proxy_send(b, shard, m);
+	RP_ASSERT(shard < proxy->shards && rp_ring_msg_is_for_component(m->type));
+	queue_proxy_send(proxy, shard, m);
 }
 
-bool queue_proxy_can_post(struct rp_queue_proxy *b, unsigned shard, enum rp_ring_msg_type type)
+bool queue_proxy_can_post(struct rp_queue_proxy *proxy, unsigned shard, enum rp_ring_msg_type type)
 {
-	return rp_list_empty(&b->outbox.backlog[shard]) && b->ops->tokens(b->ctx, shard, type) > 0;
+	return rp_list_empty(&proxy->outbox.backlog[shard]) &&
+	       proxy->ops->tokens(proxy->ctx, shard, type) > 0;
 }
 
 struct rte_mbuf *queue_proxy_chain(
-	struct rp_queue_proxy *b, const struct rp_span *parts, unsigned count)
+	struct rp_queue_proxy *proxy, const struct rp_span *parts, unsigned count)
 {
-	struct rte_mbuf *first = rte_pktmbuf_alloc(b->pool), *last = first;
+	struct rte_mbuf *first = rte_pktmbuf_alloc(proxy->pool), *last = first;
 
 	for (unsigned i = 0; first && i < count; i++) {
 		const uint8_t *p = parts[i].data;
@@ -55,7 +57,7 @@ struct rte_mbuf *queue_proxy_chain(
 			size_t n = RP_MIN(left, (size_t)rte_pktmbuf_tailroom(last));
 
 			if (n == 0) {
-				last->next = rte_pktmbuf_alloc(b->pool);
+				last->next = rte_pktmbuf_alloc(proxy->pool);
 				if (!last->next) {
 					rte_pktmbuf_free(first);
 					first = NULL;
@@ -73,20 +75,20 @@ struct rte_mbuf *queue_proxy_chain(
 		}
 	}
 	if (!first)
-		b->counters.no_buffers++;
+		proxy->counters.no_buffers++;
 	return first;
 }
 
-bool queue_proxy_outbox_flush(struct rp_queue_proxy *b)
+bool queue_proxy_outbox_flush(struct rp_queue_proxy *proxy)
 {
 	bool left = false;
 
-	for (uint32_t s = 0; s < b->shards; s++) {
-		while (!rp_list_empty(&b->outbox.backlog[s])) {
+	for (uint32_t s = 0; s < proxy->shards; s++) {
+		while (!rp_list_empty(&proxy->outbox.backlog[s])) {
 			struct queue_proxy_post *p = rp_list_entry(
-				b->outbox.backlog[s].next, struct queue_proxy_post, node);
+				proxy->outbox.backlog[s].next, struct queue_proxy_post, node);
 
-			if (b->ops->post(b->ctx, s, &p->m) != 0) {
+			if (proxy->ops->post(proxy->ctx, s, &p->m) != 0) {
 				left = true;
 				break;
 			}
@@ -97,12 +99,12 @@ bool queue_proxy_outbox_flush(struct rp_queue_proxy *b)
 	return left;
 }
 
-bool rp_queue_proxy_settle_outbox(struct rp_queue_proxy *b)
+bool rp_queue_proxy_settle_outbox(struct rp_queue_proxy *proxy)
 {
 	bool had_messages = false;
 
-	for (uint32_t s = 0; s < b->shards; s++) {
-		struct rp_list *backlog = &b->outbox.backlog[s];
+	for (uint32_t s = 0; s < proxy->shards; s++) {
+		struct rp_list *backlog = &proxy->outbox.backlog[s];
 
 		while (!rp_list_empty(backlog)) {
 			struct queue_proxy_post *p =
@@ -111,7 +113,7 @@ bool rp_queue_proxy_settle_outbox(struct rp_queue_proxy *b)
 			had_messages = true;
 			if (!rp_ring_msg_is_for_component(p->m.type))
 				rp_ring_msg_free(&p->m);
-			else if (b->ops->post(b->ctx, s, &p->m) != 0)
+			else if (proxy->ops->post(proxy->ctx, s, &p->m) != 0)
 				break;
 			rp_list_unlink(&p->node);
 			free(p);
@@ -120,12 +122,12 @@ bool rp_queue_proxy_settle_outbox(struct rp_queue_proxy *b)
 	return had_messages;
 }
 
-void queue_proxy_outbox_free(struct rp_queue_proxy *b)
+void queue_proxy_outbox_free(struct rp_queue_proxy *proxy)
 {
 	struct rp_list *n;
 
 	for (uint32_t s = 0; s < RP_SHARDS_MAX; s++)
-		while ((n = rp_list_pop_front(&b->outbox.backlog[s]))) {
+		while ((n = rp_list_pop_front(&proxy->outbox.backlog[s]))) {
 			struct queue_proxy_post *p =
 				rp_list_entry(n, struct queue_proxy_post, node);
 

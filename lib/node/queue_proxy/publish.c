@@ -26,19 +26,19 @@ struct unpublished_key {
 	uint8_t key[];
 };
 
-static void publish_later(struct rp_queue_proxy *b, struct rp_span key)
+static void publish_later(struct rp_queue_proxy *proxy, struct rp_span key)
 {
 	struct unpublished_key *p = rp_zalloc(sizeof(*p) + key.length);
 
 	p->length = (uint16_t)key.length;
 	memcpy(p->key, key.data, key.length);
-	rp_list_push_back(&b->unpublished, &p->node);
+	rp_list_push_back(&proxy->unpublished, &p->node);
 }
 
 void queue_proxy_commit_hook(void *ctx, int64_t revision, const struct rp_kv_event *events,
 	uint32_t count, uint64_t origin)
 {
-	struct rp_queue_proxy *b = ctx;
+	struct rp_queue_proxy *proxy = ctx;
 
 	for (uint32_t i = 0; i < count; i++) {
 		struct rp_span key = rp_kv_version_key(events[i].kv);
@@ -51,26 +51,26 @@ void queue_proxy_commit_hook(void *ctx, int64_t revision, const struct rp_kv_eve
 			!rp_span_starts_with(key, RP_QUEUE_PROXY_NODE_PREFIX))
 			continue;
 		if (k.kind == RP_KEY_CONSUMER)
-			queue_proxy_settings_track(b, key, events[i].kv);
-		publish_later(b, key);
+			queue_proxy_settings_track(proxy, key, events[i].kv);
+		publish_later(proxy, key);
 	}
 }
 
-void queue_proxy_publish_node(struct rp_queue_proxy *b, uint64_t node)
+void queue_proxy_publish_node(struct rp_queue_proxy *proxy, uint64_t node)
 {
 	char key[64];
 
 	snprintf(key, sizeof(key), RP_QUEUE_PROXY_NODE_PREFIX "%" PRIu64, node);
-	publish_later(b, rp_span_of(key));
+	publish_later(proxy, rp_span_of(key));
 }
 
-void queue_proxy_publish_dispatcher(struct rp_queue_proxy *b, struct rp_span name)
+void queue_proxy_publish_dispatcher(struct rp_queue_proxy *proxy, struct rp_span name)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
 	int length = rp_route_key_dispatcher(name, key, sizeof(key));
 
 	if (length > 0)
-		publish_later(b, (struct rp_span){key, (size_t)length});
+		publish_later(proxy, (struct rp_span){key, (size_t)length});
 }
 
 /* Puts a consumer's record into a SET_CONSUMER. An empty `text` stands for a deletion. */
@@ -88,19 +88,19 @@ static void fill_set_consumer(
 
 /* Sends a queue's or a consumer's record to the queue's shard. Returns 0 or -EAGAIN. */
 static int publish_record(
-	struct rp_queue_proxy *b, const struct rp_route_key *k, struct rp_span key)
+	struct rp_queue_proxy *proxy, const struct rp_route_key *k, struct rp_span key)
 {
-	unsigned shard = rp_hash_pick(rp_queue_hash(k->name.data, k->name.length), b->shards);
+	unsigned shard = rp_hash_pick(rp_queue_hash(k->name.data, k->name.length), proxy->shards);
 	struct rp_ring_msg m = {
 		.type = k->kind == RP_KEY_DISPATCHER ? RP_RING_MSG_SET_DISPATCHER
 						     : RP_RING_MSG_SET_CONSUMER,
 		.name_length = (uint16_t)k->name.length,
 	};
-	struct rp_span parts[2] = {k->name, queue_proxy_key_value(b, key)};
+	struct rp_span parts[2] = {k->name, queue_proxy_key_value(proxy, key)};
 	struct rp_kv_record record;
 
 	/* A shard takes a deletion as proof that the consumer has left, which a cleanup is not. */
-	if (rp_kv_record_get(b->kv, key, &record) && record.deleted &&
+	if (rp_kv_record_get(proxy->kv, key, &record) && record.deleted &&
 		record.node == RP_REPL_WRITER_CLEANUP)
 		return 0;
 	/*
@@ -109,55 +109,56 @@ static int publish_record(
 	 */
 	if (k->kind != RP_KEY_DISPATCHER && k->kind != RP_KEY_CONSUMER)
 		return 0;
-	if (b->ops->tokens(b->ctx, shard, m.type) == 0 || !rp_list_empty(&b->outbox.backlog[shard]))
+	if (proxy->ops->tokens(proxy->ctx, shard, m.type) == 0 ||
+		!rp_list_empty(&proxy->outbox.backlog[shard]))
 		return -EAGAIN;
 	parts[1].length = RP_MIN(parts[1].length, (size_t)RP_RECORD_BYTES_MAX);
 	if (k->kind == RP_KEY_CONSUMER)
 		fill_set_consumer(&m, k, parts[1]);
 	else
 		m.bytes = rp_ring_bytes_join(parts, 2);
-	queue_proxy_send(b, shard, &m);
-	b->counters.records_published++;
+	queue_proxy_send(proxy, shard, &m);
+	proxy->counters.records_published++;
 	return 0;
 }
 
 /* Makes the shards forget a node. Replication does that for the nodes that it has reached. */
-static void forget_node(struct rp_queue_proxy *b, uint64_t node)
+static void forget_node(struct rp_queue_proxy *proxy, uint64_t node)
 {
 	struct rp_ring_msg m = {
 		.type = RP_RING_MSG_SET_NODE, .set_node = {.node = node, .state = RP_NODE_GONE}};
 	struct rp_repl_peer_info info;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
-		if (rp_repl_peer_get(b->repl, i, &info) && info.node == node)
+		if (rp_repl_peer_get(proxy->repl, i, &info) && info.node == node)
 			return;
-	for (uint32_t s = 0; s < b->shards; s++)
-		queue_proxy_send(b, s, &m);
+	for (uint32_t s = 0; s < proxy->shards; s++)
+		queue_proxy_send(proxy, s, &m);
 }
 
 /* Returns where a dial has last reached a node, or NULL. */
-static struct queue_proxy_reached *reached_find(struct rp_queue_proxy *b, uint64_t node)
+static struct queue_proxy_reached *reached_find(struct rp_queue_proxy *proxy, uint64_t node)
 {
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
-		if (b->reached[i].node == node)
-			return &b->reached[i];
+		if (proxy->reached[i].node == node)
+			return &proxy->reached[i];
 	return NULL;
 }
 
 /* Sends a peer's link addresses and RSS configuration to all shards. */
-static int publish_node(struct rp_queue_proxy *b, uint64_t node)
+static int publish_node(struct rp_queue_proxy *proxy, uint64_t node)
 {
 	struct rp_node_record r;
 	struct rp_ring_set_peer peer = {.node = node};
 
-	bool known = rp_queue_proxy_node_get(b, node, &r);
+	bool known = rp_queue_proxy_node_get(proxy, node, &r);
 
 	/* This node's own record has been deleted, so restore the record. */
-	if (node == b->self.node && !known)
-		queue_proxy_write_self(b);
+	if (node == proxy->self.node && !known)
+		queue_proxy_write_self(proxy);
 	else if (node != 0 && !known)
-		forget_node(b, node);
-	if (node == b->self.node || !known)
+		forget_node(proxy, node);
+	if (node == proxy->self.node || !known)
 		return 0;
 	rp_node_name_set(node, r.name);
 	peer.per_peer = r.per_peer <= RP_SHARDS_MAX ? (uint8_t)r.per_peer : 0;
@@ -168,10 +169,10 @@ static int publish_node(struct rp_queue_proxy *b, uint64_t node)
 		peer.owners = r.rss_shards & UINT32_MAX >> (32 - r.shards);
 		memcpy(peer.rss_key, r.rss_key, sizeof(peer.rss_key));
 	}
-	if (b->transport_ktcp)
+	if (proxy->transport_ktcp)
 		peer.ktcp = r.ktcp;
-	if (b->transport_ktcp && rp_node_record_has_wildcard(&r)) {
-		const struct queue_proxy_reached *reached = reached_find(b, node);
+	if (proxy->transport_ktcp && rp_node_record_has_wildcard(&r)) {
+		const struct queue_proxy_reached *reached = reached_find(proxy, node);
 
 		/* rp_queue_proxy_peer_reached() will publish the node. */
 		if (!reached)
@@ -179,39 +180,39 @@ static int publish_node(struct rp_queue_proxy *b, uint64_t node)
 		peer.ktcp = reached->address;
 		peer.ktcp.port = r.ktcp.port;
 	}
-	for (uint32_t s = 0; s < b->shards; s++) {
+	for (uint32_t s = 0; s < proxy->shards; s++) {
 		struct rp_ring_msg m = rp_ring_msg_set_peer(
-			&peer, r.tcp, b->transport_tcp ? r.tcp_count : 0, r.host);
+			&peer, r.tcp, proxy->transport_tcp ? r.tcp_count : 0, r.host);
 
-		queue_proxy_send(b, s, &m);
+		queue_proxy_send(proxy, s, &m);
 	}
 	return 0;
 }
 
-void rp_queue_proxy_peer_reached(
-	struct rp_queue_proxy *b, rp_repl_peer_id peer, uint64_t node, struct rp_endpoint address)
+void rp_queue_proxy_peer_reached(struct rp_queue_proxy *proxy, rp_repl_peer_id peer, uint64_t node,
+	struct rp_endpoint address)
 {
-	struct queue_proxy_reached *earlier = reached_find(b, node);
+	struct queue_proxy_reached *earlier = reached_find(proxy, node);
 	struct rp_node_record r;
 
 	if (earlier)
 		earlier->node = 0;
-	b->reached[peer] = (struct queue_proxy_reached){node, address};
-	if (rp_queue_proxy_node_get(b, node, &r) && rp_node_record_has_wildcard(&r))
-		publish_node(b, node);
+	proxy->reached[peer] = (struct queue_proxy_reached){node, address};
+	if (rp_queue_proxy_node_get(proxy, node, &r) && rp_node_record_has_wildcard(&r))
+		publish_node(proxy, node);
 }
 
-static int publish_one(struct rp_queue_proxy *b, struct rp_span key)
+static int publish_one(struct rp_queue_proxy *proxy, struct rp_span key)
 {
 	struct rp_route_key k;
 
 	if (rp_span_starts_with(key, RP_QUEUE_PROXY_NODE_PREFIX))
-		return publish_node(b, queue_proxy_node_of_key(key));
+		return publish_node(proxy, queue_proxy_node_of_key(key));
 	rp_route_key_parse(&k, key.data, key.length);
-	return publish_record(b, &k, key);
+	return publish_record(proxy, &k, key);
 }
 
-void queue_proxy_publish_registry(struct rp_queue_proxy *b)
+void queue_proxy_publish_registry(struct rp_queue_proxy *proxy)
 {
 	struct rp_kv_record page[64];
 	struct rp_span at = rp_span_of("/q/"), end = rp_span_of("/q0");
@@ -219,17 +220,17 @@ void queue_proxy_publish_registry(struct rp_queue_proxy *b)
 	uint32_t n;
 
 	do {
-		n = rp_kv_record_page(b->kv, at, after, end, page, RP_ARRAY_SIZE(page));
+		n = rp_kv_record_page(proxy->kv, at, after, end, page, RP_ARRAY_SIZE(page));
 		for (uint32_t i = 0; i < n; i++)
 			if (!page[i].deleted && page[i].key.length <= RP_REGISTRY_KEY_BYTES_MAX)
-				publish_later(b, page[i].key);
+				publish_later(proxy, page[i].key);
 		if (n > 0)
 			at = page[n - 1].key;
 		after = true;
 	} while (n == RP_ARRAY_SIZE(page));
 }
 
-bool queue_proxy_publish_flush(struct rp_queue_proxy *b)
+bool queue_proxy_publish_flush(struct rp_queue_proxy *proxy)
 {
 	struct rp_list *n, *t;
 
@@ -237,10 +238,10 @@ bool queue_proxy_publish_flush(struct rp_queue_proxy *b)
 	 * One full ring delays the keys of all shards. This keeps the order, and is acceptable
 	 * because records change rarely.
 	 */
-	rp_list_foreach_safe (n, t, &b->unpublished) {
+	rp_list_foreach_safe (n, t, &proxy->unpublished) {
 		struct unpublished_key *p = rp_list_entry(n, struct unpublished_key, node);
 
-		if (publish_one(b, (struct rp_span){p->key, p->length}) != 0)
+		if (publish_one(proxy, (struct rp_span){p->key, p->length}) != 0)
 			return true;
 		rp_list_unlink(&p->node);
 		free(p);
@@ -248,10 +249,10 @@ bool queue_proxy_publish_flush(struct rp_queue_proxy *b)
 	return false;
 }
 
-void queue_proxy_publish_free(struct rp_queue_proxy *b)
+void queue_proxy_publish_free(struct rp_queue_proxy *proxy)
 {
 	struct rp_list *n;
 
-	while ((n = rp_list_pop_front(&b->unpublished)))
+	while ((n = rp_list_pop_front(&proxy->unpublished)))
 		free(rp_list_entry(n, struct unpublished_key, node));
 }

@@ -22,197 +22,198 @@
  * Creates the key-value store and the replication state. The keys under /q/ get a short history of
  * their own. Returns 0 or -errno.
  */
-static int create_store(struct rp_queue_proxy *b, const struct rp_queue_proxy_config *config)
+static int create_store(struct rp_queue_proxy *proxy, const struct rp_queue_proxy_config *config)
 {
 	struct rp_kv_config kv = config->kv;
 	struct rp_repl_config repl = config->repl;
 	struct rp_reader uuid = rp_reader_of(config->cluster_uuid, RP_UUID_BYTES);
 
-	kv.node = b->self.node;
-	kv.hash_key = b->hash_key;
+	kv.node = proxy->self.node;
+	kv.hash_key = proxy->hash_key;
 	kv.keep_tombstones = true;
 	kv.short_history_key = (struct rp_span){(const uint8_t *)"/q/", 3};
 	kv.short_history_end = (struct rp_span){(const uint8_t *)"/q0", 3};
-	b->kv = rp_kv_create(&kv);
-	if (!b->kv)
+	proxy->kv = rp_kv_create(&kv);
+	if (!proxy->kv)
 		return -errno;
-	b->leases.dead_after_ns = (repl.timeout_ms ? repl.timeout_ms : 3000) * RP_NS_PER_MS;
-	repl.node = b->self.node;
+	proxy->leases.dead_after_ns = (repl.timeout_ms ? repl.timeout_ms : 3000) * RP_NS_PER_MS;
+	repl.node = proxy->self.node;
 	repl.cluster_high = rp_read_be64(&uuid);
 	repl.cluster_low = rp_read_be64(&uuid);
 	repl.ops = &queue_proxy_repl_ops;
-	repl.ctx = b;
-	b->repl = rp_repl_create(b->kv, &repl);
-	if (!b->repl)
+	repl.ctx = proxy;
+	proxy->repl = rp_repl_create(proxy->kv, &repl);
+	if (!proxy->repl)
 		return -errno;
-	b->hook = (struct rp_kv_hook){.on_commit = queue_proxy_commit_hook, .ctx = b};
-	rp_kv_hook_add(b->kv, &b->hook);
+	proxy->hook = (struct rp_kv_hook){.on_commit = queue_proxy_commit_hook, .ctx = proxy};
+	rp_kv_hook_add(proxy->kv, &proxy->hook);
 	return 0;
 }
 
-static void init_lists(struct rp_queue_proxy *b)
+static void init_lists(struct rp_queue_proxy *proxy)
 {
 	for (unsigned s = 0; s < RP_SHARDS_MAX; s++)
-		rp_list_init(&b->outbox.backlog[s]);
-	rp_list_init(&b->store.writes_done);
-	rp_list_init(&b->settings.by_expiry);
-	rp_list_init(&b->unpublished);
-	rp_list_init(&b->rules_versions);
-	rp_list_init(&b->peers.changes);
-	rp_list_init(&b->relays.pending);
-	rp_list_init(&b->relays.postponed);
+		rp_list_init(&proxy->outbox.backlog[s]);
+	rp_list_init(&proxy->store.writes_done);
+	rp_list_init(&proxy->settings.by_expiry);
+	rp_list_init(&proxy->unpublished);
+	rp_list_init(&proxy->rules_versions);
+	rp_list_init(&proxy->peers.changes);
+	rp_list_init(&proxy->relays.pending);
+	rp_list_init(&proxy->relays.postponed);
 }
 
 struct rp_queue_proxy *rp_queue_proxy_create(
 	const struct rp_queue_proxy_config *config, const struct rp_queue_proxy_ops *ops, void *ctx)
 {
-	struct rp_queue_proxy *b;
+	struct rp_queue_proxy *proxy;
 	int rc;
 
 	if (config->shards == 0 || config->shards > RP_SHARDS_MAX || config->self.node == 0) {
 		errno = EINVAL;
 		return NULL;
 	}
-	b = rp_zalloc(sizeof(*b));
-	b->ops = ops;
-	b->ctx = ctx;
-	b->self = config->self;
-	b->transport_tcp = config->transport_tcp;
-	b->transport_ktcp = config->transport_ktcp;
-	b->shards = config->shards;
-	b->pool = config->pool;
-	b->hash_key = config->hash_key;
-	b->message_bytes = config->message_bytes ? config->message_bytes : 1572864;
-	b->store.auto_compaction_ns = config->auto_compaction_ns;
-	queue_proxy_channel_init(b, config->now_ns ? config->now_ns : &b->now.ns);
-	init_lists(b);
-	rc = create_store(b, config);
+	proxy = rp_zalloc(sizeof(*proxy));
+	proxy->ops = ops;
+	proxy->ctx = ctx;
+	proxy->self = config->self;
+	proxy->transport_tcp = config->transport_tcp;
+	proxy->transport_ktcp = config->transport_ktcp;
+	proxy->shards = config->shards;
+	proxy->pool = config->pool;
+	proxy->hash_key = config->hash_key;
+	proxy->message_bytes = config->message_bytes ? config->message_bytes : 1572864;
+	proxy->store.auto_compaction_ns = config->auto_compaction_ns;
+	queue_proxy_channel_init(proxy, config->now_ns ? config->now_ns : &proxy->now.ns);
+	init_lists(proxy);
+	rc = create_store(proxy, config);
 	if (rc == 0)
-		return b;
-	rp_queue_proxy_destroy(b);
+		return proxy;
+	rp_queue_proxy_destroy(proxy);
 	errno = -rc;
 	return NULL;
 }
 
-void rp_queue_proxy_destroy(struct rp_queue_proxy *b)
+void rp_queue_proxy_destroy(struct rp_queue_proxy *proxy)
 {
-	if (!b)
+	if (!proxy)
 		return;
-	queue_proxy_channel_free(b);
-	queue_proxy_relays_free(b);
-	queue_proxy_fallback_free(b);
-	queue_proxy_peers_free(b);
-	queue_proxy_zone_rules_free(b);
-	queue_proxy_publish_free(b);
-	queue_proxy_settings_free(b);
-	queue_proxy_store_free(b);
-	queue_proxy_commands_free(b);
-	queue_proxy_outbox_free(b);
-	rp_repl_destroy(b->repl);
-	if (b->kv && b->hook.on_commit)
-		rp_kv_hook_remove(b->kv, &b->hook);
-	rp_kv_destroy(b->kv);
-	free(b);
+	queue_proxy_channel_free(proxy);
+	queue_proxy_relays_free(proxy);
+	queue_proxy_fallback_free(proxy);
+	queue_proxy_peers_free(proxy);
+	queue_proxy_zone_rules_free(proxy);
+	queue_proxy_publish_free(proxy);
+	queue_proxy_settings_free(proxy);
+	queue_proxy_store_free(proxy);
+	queue_proxy_commands_free(proxy);
+	queue_proxy_outbox_free(proxy);
+	rp_repl_destroy(proxy->repl);
+	if (proxy->kv && proxy->hook.on_commit)
+		rp_kv_hook_remove(proxy->kv, &proxy->hook);
+	rp_kv_destroy(proxy->kv);
+	free(proxy);
 }
 
-struct rp_kv *rp_queue_proxy_kv(struct rp_queue_proxy *b)
+struct rp_kv *rp_queue_proxy_kv(struct rp_queue_proxy *proxy)
 {
-	return b->kv;
+	return proxy->kv;
 }
 
-struct rp_repl *rp_queue_proxy_repl(struct rp_queue_proxy *b)
+struct rp_repl *rp_queue_proxy_repl(struct rp_queue_proxy *proxy)
 {
-	return b->repl;
+	return proxy->repl;
 }
 
-const struct rp_queue_proxy_counters *rp_queue_proxy_counters(const struct rp_queue_proxy *b)
+const struct rp_queue_proxy_counters *rp_queue_proxy_counters(const struct rp_queue_proxy *proxy)
 {
-	return &b->counters;
+	return &proxy->counters;
 }
 
-void rp_queue_proxy_start(struct rp_queue_proxy *b, struct rp_repl_now now)
+void rp_queue_proxy_start(struct rp_queue_proxy *proxy, struct rp_repl_now now)
 {
-	b->now = now;
-	queue_proxy_write_self(b);
-	rp_repl_start(b->repl, now);
+	proxy->now = now;
+	queue_proxy_write_self(proxy);
+	rp_repl_start(proxy->repl, now);
 }
 
 /* ---- Timers and deferred work ---- */
 
-uint64_t rp_queue_proxy_run(struct rp_queue_proxy *b, struct rp_repl_now now)
+uint64_t rp_queue_proxy_run(struct rp_queue_proxy *proxy, struct rp_repl_now now)
 {
 	uint64_t next_ns;
 	bool more;
 
-	b->now = now;
-	if (rp_repl_next_ns(b->repl) <= now.ns)
-		rp_repl_tick(b->repl, now);
-	next_ns = RP_MIN(queue_proxy_compaction_run(b), queue_proxy_settings_run(b));
-	next_ns = RP_MIN(next_ns, queue_proxy_registry_compaction_run(b));
-	next_ns = RP_MIN(next_ns, queue_proxy_leases_run(b));
-	next_ns = RP_MIN(next_ns, queue_proxy_relays_run(b));
-	more = rp_kv_step(b->kv, STEP_BUDGET);
-	queue_proxy_peers_flush(b);
-	queue_proxy_writes_complete(b);
-	if (queue_proxy_outbox_flush(b) || queue_proxy_publish_flush(b))
+	proxy->now = now;
+	if (rp_repl_next_ns(proxy->repl) <= now.ns)
+		rp_repl_tick(proxy->repl, now);
+	next_ns = RP_MIN(queue_proxy_compaction_run(proxy), queue_proxy_settings_run(proxy));
+	next_ns = RP_MIN(next_ns, queue_proxy_registry_compaction_run(proxy));
+	next_ns = RP_MIN(next_ns, queue_proxy_leases_run(proxy));
+	next_ns = RP_MIN(next_ns, queue_proxy_relays_run(proxy));
+	more = rp_kv_step(proxy->kv, STEP_BUDGET);
+	queue_proxy_peers_flush(proxy);
+	queue_proxy_writes_complete(proxy);
+	if (queue_proxy_outbox_flush(proxy) || queue_proxy_publish_flush(proxy))
 		next_ns = RP_MIN(next_ns, now.ns + RP_NS_PER_MS);
-	if (more || !rp_list_empty(&b->store.writes_done) || !rp_list_empty(&b->peers.changes))
+	if (more || !rp_list_empty(&proxy->store.writes_done) ||
+		!rp_list_empty(&proxy->peers.changes))
 		next_ns = now.ns;
-	return RP_MIN(next_ns, rp_repl_next_ns(b->repl));
+	return RP_MIN(next_ns, rp_repl_next_ns(proxy->repl));
 }
 
 /* ---- Messages from the shards ---- */
 
 void rp_queue_proxy_set_handler(
-	struct rp_queue_proxy *b, enum rp_ring_msg_type type, rp_ring_handler_fn fn, void *ctx)
+	struct rp_queue_proxy *proxy, enum rp_ring_msg_type type, rp_ring_handler_fn fn, void *ctx)
 {
-	rp_ring_handlers_set(&b->handlers, type, fn, ctx);
+	rp_ring_handlers_set(&proxy->handlers, type, fn, ctx);
 }
 
-void rp_queue_proxy_on_message(struct rp_queue_proxy *b, unsigned shard,
+void rp_queue_proxy_on_message(struct rp_queue_proxy *proxy, unsigned shard,
 	const struct rp_ring_msg *m, struct rp_repl_now now)
 {
-	b->now = now;
+	proxy->now = now;
 	switch ((enum rp_ring_msg_type)m->type) {
 	case RP_RING_MSG_RESULT:
 	case RP_RING_MSG_DELIVERY:
 	case RP_RING_MSG_NOTICE:
 	case RP_RING_MSG_RECALL:
 	case RP_RING_MSG_ENDED:
-		queue_proxy_on_service_message(b, m);
+		queue_proxy_on_service_message(proxy, m);
 		return;
 	case RP_RING_MSG_CLAIMED:
 	case RP_RING_MSG_RELEASED:
 	case RP_RING_MSG_CONSUMER_PRESENCE:
 		/* A shard that has missed the newer claim would remain a second dispatcher. */
-		if (!queue_proxy_on_record_change(b, m))
-			queue_proxy_publish_dispatcher(b, rp_ring_msg_name(m));
+		if (!queue_proxy_on_record_change(proxy, m))
+			queue_proxy_publish_dispatcher(proxy, rp_ring_msg_name(m));
 		rp_ring_bytes_free(m->bytes);
 		return;
 	case RP_RING_MSG_FALLBACK_OUT:
-		queue_proxy_on_fallback_out(b, shard, m);
+		queue_proxy_on_fallback_out(proxy, shard, m);
 		return;
 	case RP_RING_MSG_FALLBACK_IN_DONE:
-		queue_proxy_on_fallback_in_done(b, m);
+		queue_proxy_on_fallback_in_done(proxy, m);
 		return;
 	case RP_RING_MSG_COMMAND_DONE:
-		queue_proxy_on_command_done(b, m);
+		queue_proxy_on_command_done(proxy, m);
 		return;
 	case RP_RING_MSG_CAPTURE:
-		b->ops->tapped(b->ctx, shard, m->mbuf);
+		proxy->ops->tapped(proxy->ctx, shard, m->mbuf);
 		return;
 	case RP_RING_MSG_STOPPED:
-		b->ops->stopped(b->ctx, shard, m->stopped.phase);
+		proxy->ops->stopped(proxy->ctx, shard, m->stopped.phase);
 		return;
 	case RP_RING_MSG_DEAD_LETTER:
-		queue_proxy_on_dead_letter(b, shard, m);
+		queue_proxy_on_dead_letter(proxy, shard, m);
 		return;
 	case RP_RING_MSG_ZONE_RULES_APPLIED:
-		queue_proxy_on_zone_rules_applied(b, m);
+		queue_proxy_on_zone_rules_applied(proxy, m);
 		return;
 		/* clang-format off */
 	RP_RING_COMPONENT_CASES
-		rp_ring_handlers_call(&b->handlers, shard, m, now.ns);
+		rp_ring_handlers_call(&proxy->handlers, shard, m, now.ns);
 		return;
 	/* clang-format on */
 	case RP_RING_MSG_PUBLISH:

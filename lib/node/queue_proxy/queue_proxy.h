@@ -4,14 +4,14 @@
 /*
  * The queue proxy: the control thread's side of queues and jobs.
  *
- * The queue proxy connects the control thread to the shards. The queue proxy has four tasks:
+ * The proxy connects the control thread to the shards, and:
  *
- * - The queue proxy owns the control thread's service (queue/service.h), and carries its requests
- *   to the shard of each queue.
- * - The queue proxy turns discarded messages into dead letters.
- * - The queue proxy owns the key-value store and the replication state, and keeps the shards' view
- *   of the queue records, consumer records and peers up to date.
- * - The queue proxy relays configuration changes and administrative commands to the shards.
+ * - owns the control thread's service (queue/service.h), and carries its requests to the shard of
+ *   each queue;
+ * - turns discarded messages into dead letters;
+ * - owns the key-value store and the replication state, and keeps the shards' view of the queue
+ *   records, consumer records and peers up to date;
+ * - relays configuration changes and administrative commands to the shards.
  *
  * The queue proxy is sans-I/O. The code reads no clock, socket or ring. The caller passes the time
  * as `now` and performs the I/O in the callbacks of struct rp_queue_proxy_ops. lib/node/control is
@@ -30,10 +30,10 @@
 #include <base/util/units.h>
 #include <cluster/broadcast/broadcast.h>
 #include <cluster/membership/node_record.h>
+#include <dataplane/ring/message.h>
 #include <kv/mvcc/kv.h>
 #include <model/record.h>
 #include <node/queue_proxy/counters.h>
-#include <dataplane/ring/message.h>
 #include <queue/queue.h>
 
 struct rp_queue_proxy;
@@ -146,11 +146,11 @@ struct rp_queue_proxy_config {
 struct rp_queue_proxy *rp_queue_proxy_create(const struct rp_queue_proxy_config *config,
 	const struct rp_queue_proxy_ops *ops, void *ctx);
 
-/** Frees the queue proxy and all mbufs. Pending requests are not completed. `b` may be NULL. */
-void rp_queue_proxy_destroy(struct rp_queue_proxy *b);
+/** Frees the queue proxy and all mbufs. Pending requests are not completed. `proxy` may be NULL. */
+void rp_queue_proxy_destroy(struct rp_queue_proxy *proxy);
 
 /** Writes the node's own record and starts to dial the peers. ops->ready() follows. */
-void rp_queue_proxy_start(struct rp_queue_proxy *b, struct rp_repl_now now);
+void rp_queue_proxy_start(struct rp_queue_proxy *proxy, struct rp_repl_now now);
 
 /**
  * Runs the timers, and the work that earlier calls have deferred: completing writes, publishing
@@ -158,21 +158,21 @@ void rp_queue_proxy_start(struct rp_queue_proxy *b, struct rp_repl_now now);
  *
  * @return The monotonic time in nanoseconds at which to call again, or RP_NEVER.
  */
-uint64_t rp_queue_proxy_run(struct rp_queue_proxy *b, struct rp_repl_now now);
+uint64_t rp_queue_proxy_run(struct rp_queue_proxy *proxy, struct rp_repl_now now);
 
 /** Handles a message from a shard. The queue proxy takes ownership of the message's data. */
-void rp_queue_proxy_on_message(struct rp_queue_proxy *b, unsigned shard,
+void rp_queue_proxy_on_message(struct rp_queue_proxy *proxy, unsigned shard,
 	const struct rp_ring_msg *m, struct rp_repl_now now);
 
 /** Sets the control thread's handler for a type of RP_RING_COMPONENT_MSG_TYPES. */
 void rp_queue_proxy_set_handler(
-	struct rp_queue_proxy *b, enum rp_ring_msg_type type, rp_ring_handler_fn fn, void *ctx);
+	struct rp_queue_proxy *proxy, enum rp_ring_msg_type type, rp_ring_handler_fn fn, void *ctx);
 
 /**
  * Sends a component's message to a shard. While the ring is full, the message waits in the outbox,
  * and rp_queue_proxy_run() retries. The function always takes the message's data.
  */
-void rp_queue_proxy_send(struct rp_queue_proxy *b, unsigned shard, const struct rp_ring_msg *m);
+void rp_queue_proxy_send(struct rp_queue_proxy *proxy, unsigned shard, const struct rp_ring_msg *m);
 
 /**
  * Empties the outbox after the shards have stopped: sends the components' messages as far as the
@@ -180,18 +180,18 @@ void rp_queue_proxy_send(struct rp_queue_proxy *b, unsigned shard, const struct 
  *
  * @return True if the outbox had messages. The caller then reads the rings and repeats the call.
  */
-bool rp_queue_proxy_settle_outbox(struct rp_queue_proxy *b);
+bool rp_queue_proxy_settle_outbox(struct rp_queue_proxy *proxy);
 
 /**
  * Returns the key-value store for reading and watching. Client writes use rp_queue_proxy_propose().
  */
-struct rp_kv *rp_queue_proxy_kv(struct rp_queue_proxy *b);
+struct rp_kv *rp_queue_proxy_kv(struct rp_queue_proxy *proxy);
 
 /** Returns the replication state, for queries about the peers. The queue proxy keeps ownership. */
-struct rp_repl *rp_queue_proxy_repl(struct rp_queue_proxy *b);
+struct rp_repl *rp_queue_proxy_repl(struct rp_queue_proxy *proxy);
 
 /** Returns the queue proxy's counters. The pointer is valid until the queue proxy is destroyed. */
-const struct rp_queue_proxy_counters *rp_queue_proxy_counters(const struct rp_queue_proxy *b);
+const struct rp_queue_proxy_counters *rp_queue_proxy_counters(const struct rp_queue_proxy *proxy);
 
 /* ---- Queues (channel.c) ---- */
 
@@ -200,7 +200,7 @@ const struct rp_queue_proxy_counters *rp_queue_proxy_counters(const struct rp_qu
  * rp_service_flush() in every loop iteration. A subscription with default settings takes the
  * settings from its consumer's record.
  */
-struct rp_service *rp_queue_proxy_service(struct rp_queue_proxy *b);
+struct rp_service *rp_queue_proxy_service(struct rp_queue_proxy *proxy);
 
 /* ---- Writes to the key-value store (store.c, records.c) ---- */
 
@@ -210,8 +210,8 @@ struct rp_service *rp_queue_proxy_service(struct rp_queue_proxy *b);
  * @param token Passed to ops->write_done(), which a later rp_queue_proxy_run() calls.
  * @return 0, or -EAGAIN if the node has not finished the first sync.
  */
-int rp_queue_proxy_propose(struct rp_queue_proxy *b, const struct rp_kv_txn *txn, uint64_t token,
-	struct rp_repl_now now);
+int rp_queue_proxy_propose(struct rp_queue_proxy *proxy, const struct rp_kv_txn *txn,
+	uint64_t token, struct rp_repl_now now);
 
 /**
  * Applies a client's put or delete to a dispatcher record or a consumer record. A put is merged
@@ -225,7 +225,7 @@ int rp_queue_proxy_propose(struct rp_queue_proxy *b, const struct rp_kv_txn *txn
  * @return 0; -EAGAIN before the first sync; -EPERM if the put changes a field that belongs to the
  *   node; -EINVAL if the put is malformed.
  */
-int rp_queue_proxy_record_write(struct rp_queue_proxy *b, const struct rp_route_key *key,
+int rp_queue_proxy_record_write(struct rp_queue_proxy *proxy, const struct rp_route_key *key,
 	struct rp_span value, int64_t lease, bool prev_kv, uint64_t token, const char **message,
 	struct rp_repl_now now);
 
@@ -235,20 +235,20 @@ int rp_queue_proxy_record_write(struct rp_queue_proxy *b, const struct rp_route_
  *
  * @return As for rp_queue_proxy_record_write().
  */
-int rp_queue_proxy_record_settings(struct rp_queue_proxy *b, struct rp_span queue,
+int rp_queue_proxy_record_settings(struct rp_queue_proxy *proxy, struct rp_span queue,
 	const uint8_t uuid[RP_UUID_BYTES], const struct rp_consumer_settings *settings,
 	struct rp_repl_now now);
 
 /**
  * Charges the consumer records that a new quota covers. ops->quota() must already know the quota.
  */
-void rp_queue_proxy_charge_records(struct rp_queue_proxy *b, const struct rp_quota *quota);
+void rp_queue_proxy_charge_records(struct rp_queue_proxy *proxy, const struct rp_quota *quota);
 
 /**
  * Copies the reply_to of a queue's definition to the queue's record, unless that is the task of
  * another node because that node dispatches the queue. The function creates no record.
  */
-void rp_queue_proxy_show_reply_to(struct rp_queue_proxy *b, struct rp_span name,
+void rp_queue_proxy_show_reply_to(struct rp_queue_proxy *proxy, struct rp_span name,
 	struct rp_span reply_to, struct rp_repl_now now);
 
 /**
@@ -257,36 +257,41 @@ void rp_queue_proxy_show_reply_to(struct rp_queue_proxy *b, struct rp_span name,
  *
  * @return 0, or -EAGAIN before the first sync.
  */
-int rp_queue_proxy_queue_link(struct rp_queue_proxy *b, struct rp_span request,
+int rp_queue_proxy_queue_link(struct rp_queue_proxy *proxy, struct rp_span request,
 	struct rp_span reply, struct rp_repl_now now);
 
 /**
  * Returns false if the zone policy keeps a record from the node that the record names. Such a
  * record dates from before the policy, and is no longer updated.
  */
-bool rp_queue_proxy_record_is_current(struct rp_queue_proxy *b, struct rp_span key, uint64_t node);
+bool rp_queue_proxy_record_is_current(
+	struct rp_queue_proxy *proxy, struct rp_span key, uint64_t node);
 
 /** Reads a node's record from the store into `out`. Returns false if there is no valid record. */
-bool rp_queue_proxy_node_get(struct rp_queue_proxy *b, uint64_t node, struct rp_node_record *out);
+bool rp_queue_proxy_node_get(
+	struct rp_queue_proxy *proxy, uint64_t node, struct rp_node_record *out);
 
 /** Changes the name and the zone in this node's record. Both strings are copied. */
 void rp_queue_proxy_set_names(
-	struct rp_queue_proxy *b, const char *name, const char *zone, struct rp_repl_now now);
+	struct rp_queue_proxy *proxy, const char *name, const char *zone, struct rp_repl_now now);
 
 /** Sets the draining flag in this node's record, from which the peers display the state. */
-void rp_queue_proxy_set_draining(struct rp_queue_proxy *b, bool draining, struct rp_repl_now now);
+void rp_queue_proxy_set_draining(
+	struct rp_queue_proxy *proxy, bool draining, struct rp_repl_now now);
 
 /** Sets the flag log_full in this node's record, which reaches the peers without Raft. */
-void rp_queue_proxy_set_log_full(struct rp_queue_proxy *b, bool is_full, struct rp_repl_now now);
+void rp_queue_proxy_set_log_full(
+	struct rp_queue_proxy *proxy, bool is_full, struct rp_repl_now now);
 
 /** Sets the flag behind in this node's record, which reaches the peers without Raft. */
-void rp_queue_proxy_set_behind(struct rp_queue_proxy *b, bool is_behind, struct rp_repl_now now);
+void rp_queue_proxy_set_behind(
+	struct rp_queue_proxy *proxy, bool is_behind, struct rp_repl_now now);
 
 /** Returns true if a node's record says that the node is behind, or cannot store the Raft log. */
-bool rp_queue_proxy_node_lags(struct rp_queue_proxy *b, uint64_t node);
+bool rp_queue_proxy_node_lags(struct rp_queue_proxy *proxy, uint64_t node);
 
 /** Writes this node's record again, in case another node with the same id has replaced it. */
-void rp_queue_proxy_restore_self(struct rp_queue_proxy *b, struct rp_repl_now now);
+void rp_queue_proxy_restore_self(struct rp_queue_proxy *proxy, struct rp_repl_now now);
 
 /**
  * Deletes the records of the nodes for which `is_member` returns false. The deletions reach the
@@ -294,7 +299,7 @@ void rp_queue_proxy_restore_self(struct rp_queue_proxy *b, struct rp_repl_now no
  *
  * @return true if a record was deleted.
  */
-bool rp_queue_proxy_prune_nodes(struct rp_queue_proxy *b,
+bool rp_queue_proxy_prune_nodes(struct rp_queue_proxy *proxy,
 	bool (*is_member)(void *ctx, uint64_t node), void *ctx, struct rp_repl_now now);
 
 /* ---- Peers (peers.c, fallback.c) ---- */
@@ -307,11 +312,11 @@ bool rp_queue_proxy_prune_nodes(struct rp_queue_proxy *b,
  *   there are already RP_PEERS_MAX peers.
  */
 rp_repl_peer_id rp_queue_proxy_peer_add(
-	struct rp_queue_proxy *b, const char *address, struct rp_repl_now now);
+	struct rp_queue_proxy *proxy, const char *address, struct rp_repl_now now);
 
 /** Removes a peer from the cluster as this node sees it; see rp_repl_peer_remove(). */
 void rp_queue_proxy_peer_remove(
-	struct rp_queue_proxy *b, rp_repl_peer_id peer, struct rp_repl_now now);
+	struct rp_queue_proxy *proxy, rp_repl_peer_id peer, struct rp_repl_now now);
 
 /**
  * Reports that a dial has reached `node`. On success, the shards may use the gRPC fallback to that
@@ -319,15 +324,15 @@ void rp_queue_proxy_peer_remove(
  *
  * @return 0, or the error of rp_repl_peer_connected().
  */
-int rp_queue_proxy_peer_connected(struct rp_queue_proxy *b, rp_repl_peer_id peer, uint64_t node,
+int rp_queue_proxy_peer_connected(struct rp_queue_proxy *proxy, rp_repl_peer_id peer, uint64_t node,
 	const uint8_t cluster_uuid[RP_UUID_BYTES], struct rp_repl_now now);
 
 /**
  * Reports the IP address at which a successful dial has reached `node`. The links use that address
  * if the node's record has a wildcard. The port is ignored.
  */
-void rp_queue_proxy_peer_reached(
-	struct rp_queue_proxy *b, rp_repl_peer_id peer, uint64_t node, struct rp_endpoint address);
+void rp_queue_proxy_peer_reached(struct rp_queue_proxy *proxy, rp_repl_peer_id peer, uint64_t node,
+	struct rp_endpoint address);
 
 /**
  * Reports that a dial or an established channel has failed, which also ends the gRPC fallback.
@@ -335,18 +340,18 @@ void rp_queue_proxy_peer_reached(
  * @param absent See rp_repl_peer_failed().
  */
 void rp_queue_proxy_peer_failed(
-	struct rp_queue_proxy *b, rp_repl_peer_id peer, bool absent, struct rp_repl_now now);
+	struct rp_queue_proxy *proxy, rp_repl_peer_id peer, bool absent, struct rp_repl_now now);
 
 /** Completes the ops->peer_call() with this token. `answer` is borrowed for the call. */
-void rp_queue_proxy_peer_result(struct rp_queue_proxy *b, uint64_t token, bool failed,
+void rp_queue_proxy_peer_result(struct rp_queue_proxy *proxy, uint64_t token, bool failed,
 	struct rp_span answer, struct rp_repl_now now);
 
 /** Handles a replication call from the node `from`, exactly as rp_repl_on_request() does. */
-int rp_queue_proxy_on_request(struct rp_queue_proxy *b, uint64_t from, enum rp_repl_kind kind,
+int rp_queue_proxy_on_request(struct rp_queue_proxy *proxy, uint64_t from, enum rp_repl_kind kind,
 	struct rp_span bytes, struct rp_span *answer, struct rp_repl_now now);
 
 /** Completes the ops->fallback_call() with this token. An unknown token is ignored. */
-void rp_queue_proxy_fallback_result(struct rp_queue_proxy *b, uint64_t token, bool failed);
+void rp_queue_proxy_fallback_result(struct rp_queue_proxy *proxy, uint64_t token, bool failed);
 
 /**
  * Passes a frame that `node` sent over the gRPC fallback to the shard of the frame's stream.
@@ -356,7 +361,7 @@ void rp_queue_proxy_fallback_result(struct rp_queue_proxy *b, uint64_t token, bo
  * @return 0; -EINVAL if the frame is malformed; -EAGAIN if too many frames are waiting.
  */
 int rp_queue_proxy_fallback_receive(
-	struct rp_queue_proxy *b, uint64_t node, struct rp_span frame, uint64_t token);
+	struct rp_queue_proxy *proxy, uint64_t node, struct rp_span frame, uint64_t token);
 
 /* ---- Configuration and commands for the shards (commands.c, zone_rules.c) ---- */
 
@@ -380,7 +385,7 @@ struct rp_queue_proxy_limits {
 
 /** Applies every field of `limits` to the queue proxy and to all shards. */
 void rp_queue_proxy_set_limits(
-	struct rp_queue_proxy *b, const struct rp_queue_proxy_limits *limits);
+	struct rp_queue_proxy *proxy, const struct rp_queue_proxy_limits *limits);
 
 /**
  * Replaces the zone policy. The shards then ignore the dispatchers and the consumers on nodes that
@@ -388,21 +393,21 @@ void rp_queue_proxy_set_limits(
  *
  * @param policy The queue proxy takes over this reference. NULL lets every key reach every node.
  */
-void rp_queue_proxy_policy_changed(struct rp_queue_proxy *b, struct rp_policy *policy);
+void rp_queue_proxy_policy_changed(struct rp_queue_proxy *proxy, struct rp_policy *policy);
 
 /**
  * Replaces the secrets that authenticate new links. Established links stay up.
  *
  * @return 0, or -ENOBUFS if the mbuf pool is empty, in which case no shard has changed.
  */
-int rp_queue_proxy_set_secrets(struct rp_queue_proxy *b, const struct rp_ring_secrets *secrets);
+int rp_queue_proxy_set_secrets(struct rp_queue_proxy *proxy, const struct rp_ring_secrets *secrets);
 
 /** Replaces the TLS configuration of a shard's new links. The shard takes over both references. */
-void rp_queue_proxy_set_link_tls(struct rp_queue_proxy *b, uint32_t shard,
+void rp_queue_proxy_set_link_tls(struct rp_queue_proxy *proxy, uint32_t shard,
 	struct rp_tls_config *client, struct rp_tls_config *server);
 
 /** Starts a phase (enum rp_ring_stop_phase) on every shard. ops->stopped() follows for each. */
-void rp_queue_proxy_stop(struct rp_queue_proxy *b, uint32_t phase);
+void rp_queue_proxy_stop(struct rp_queue_proxy *proxy, uint32_t phase);
 
 /** Reports that a shard has carried out a command. */
 typedef void (*rp_queue_proxy_command_fn)(void *ctx);
@@ -413,7 +418,7 @@ typedef void (*rp_queue_proxy_command_fn)(void *ctx);
  * @param out The shard's snapshot struct, which the shard borrows until `done` runs.
  * @return 0, or -EAGAIN if the ring is full.
  */
-int rp_queue_proxy_snapshot(struct rp_queue_proxy *b, unsigned shard, void *out,
+int rp_queue_proxy_snapshot(struct rp_queue_proxy *proxy, unsigned shard, void *out,
 	rp_queue_proxy_command_fn done, void *ctx);
 
 /**
@@ -422,7 +427,7 @@ int rp_queue_proxy_snapshot(struct rp_queue_proxy *b, unsigned shard, void *out,
  * @param spec A struct rp_impair_spec, which the shard borrows until `done` runs.
  * @return 0, or -EAGAIN if the ring is full.
  */
-int rp_queue_proxy_impair(struct rp_queue_proxy *b, unsigned shard, uint32_t port, void *spec,
+int rp_queue_proxy_impair(struct rp_queue_proxy *proxy, unsigned shard, uint32_t port, void *spec,
 	rp_queue_proxy_command_fn done, void *ctx);
 
 /**
@@ -431,5 +436,5 @@ int rp_queue_proxy_impair(struct rp_queue_proxy *b, unsigned shard, uint32_t por
  * @param config A struct rp_tap_config that the shard borrows until the capture has stopped, or
  *   NULL to stop the capture. After a stop, `done` follows the last ops->tapped().
  */
-void rp_queue_proxy_tap(struct rp_queue_proxy *b, unsigned shard, void *config,
+void rp_queue_proxy_tap(struct rp_queue_proxy *proxy, unsigned shard, void *config,
 	rp_queue_proxy_command_fn done, void *ctx);

@@ -32,9 +32,9 @@ struct queue_proxy_outbox {
  * Sends a message, or appends the message to the backlog if the ring is full. Takes the message's
  * data.
  */
-void queue_proxy_send(struct rp_queue_proxy *b, unsigned shard, const struct rp_ring_msg *m);
+void queue_proxy_send(struct rp_queue_proxy *proxy, unsigned shard, const struct rp_ring_msg *m);
 /** Returns true if a message of this type would enter the ring now, behind all earlier ones. */
-bool queue_proxy_can_post(struct rp_queue_proxy *b, unsigned shard, enum rp_ring_msg_type type);
+bool queue_proxy_can_post(struct rp_queue_proxy *proxy, unsigned shard, enum rp_ring_msg_type type);
 
 /**
  * Copies `count` spans into a new mbuf chain.
@@ -42,11 +42,11 @@ bool queue_proxy_can_post(struct rp_queue_proxy *b, unsigned shard, enum rp_ring
  * @return The chain, or NULL if the pool is empty.
  */
 struct rte_mbuf *queue_proxy_chain(
-	struct rp_queue_proxy *b, const struct rp_span *parts, unsigned count);
+	struct rp_queue_proxy *proxy, const struct rp_span *parts, unsigned count);
 /** Moves backlogged messages into the rings. Returns true if some still wait. */
-bool queue_proxy_outbox_flush(struct rp_queue_proxy *b);
+bool queue_proxy_outbox_flush(struct rp_queue_proxy *proxy);
 /** Frees the backlogged messages and their data. */
-void queue_proxy_outbox_free(struct rp_queue_proxy *b);
+void queue_proxy_outbox_free(struct rp_queue_proxy *proxy);
 
 /* ---- store.c: client writes and compaction ---- */
 
@@ -73,20 +73,20 @@ void queue_proxy_write_replicated(void *ctx, uint64_t token, bool confirmed);
  * Calls ops->write_done() for the finished writes, and frees the writes. Each result is valid only
  * during its callback.
  */
-void queue_proxy_writes_complete(struct rp_queue_proxy *b);
+void queue_proxy_writes_complete(struct rp_queue_proxy *proxy);
 /** Changes how much key history auto-compaction keeps. 0 turns auto-compaction off. */
-void queue_proxy_compaction_set(struct rp_queue_proxy *b, uint64_t retention_ns);
+void queue_proxy_compaction_set(struct rp_queue_proxy *proxy, uint64_t retention_ns);
 /**
  * Compacts the history of ordinary keys, if auto-compaction is on and due.
  *
  * @return The time of the next run in nanoseconds, or RP_NEVER if auto-compaction is off.
  */
-uint64_t queue_proxy_compaction_run(struct rp_queue_proxy *b);
+uint64_t queue_proxy_compaction_run(struct rp_queue_proxy *proxy);
 /** Compacts the history of the queue records and consumer records, which is always short. */
-uint64_t queue_proxy_registry_compaction_run(struct rp_queue_proxy *b);
+uint64_t queue_proxy_registry_compaction_run(struct rp_queue_proxy *proxy);
 
 /** Frees the pending writes without calling a callback. */
-void queue_proxy_store_free(struct rp_queue_proxy *b);
+void queue_proxy_store_free(struct rp_queue_proxy *proxy);
 
 /* ---- lease.c: lease expiry and failover ---- */
 
@@ -103,14 +103,14 @@ struct queue_proxy_leases {
 };
 
 /** Revokes this node's expired leases, and adopts the leases of dead nodes. */
-uint64_t queue_proxy_leases_run(struct rp_queue_proxy *b);
+uint64_t queue_proxy_leases_run(struct rp_queue_proxy *proxy);
 
 /* ---- records.c: reading and writing node, dispatcher and consumer records ---- */
 
 /** Returns a key's value, valid until the store changes. The span is empty for a missing key. */
-struct rp_span queue_proxy_key_value(struct rp_queue_proxy *b, struct rp_span key);
+struct rp_span queue_proxy_key_value(struct rp_queue_proxy *proxy, struct rp_span key);
 /** Writes this node's record to the store. */
-void queue_proxy_write_self(struct rp_queue_proxy *b);
+void queue_proxy_write_self(struct rp_queue_proxy *proxy);
 
 /**
  * Returns the id in a key that begins with RP_QUEUE_PROXY_NODE_PREFIX, or 0 if the key has none.
@@ -118,14 +118,14 @@ void queue_proxy_write_self(struct rp_queue_proxy *b);
 uint64_t queue_proxy_node_of_key(struct rp_span key);
 /** Returns the settings in a consumer's record, which are valid until the store changes. */
 struct rp_consumer_settings queue_proxy_recorded_settings(
-	struct rp_queue_proxy *b, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES]);
+	struct rp_queue_proxy *proxy, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES]);
 
 /**
  * Applies a CLAIMED, RELEASED or CONSUMER_PRESENCE to the record concerned.
  *
  * @return False for a claim that the stored record beats.
  */
-bool queue_proxy_on_record_change(struct rp_queue_proxy *b, const struct rp_ring_msg *m);
+bool queue_proxy_on_record_change(struct rp_queue_proxy *proxy, const struct rp_ring_msg *m);
 
 /* ---- consumer_settings.c: expiry of the records of absent consumers ---- */
 
@@ -139,18 +139,18 @@ struct queue_proxy_settings {
  * Returns NULL if a client may create another record without a node for a queue. Otherwise returns
  * the error text, which is valid until the next error.
  */
-const char *queue_proxy_settings_refusal(struct rp_queue_proxy *b, struct rp_span queue);
+const char *queue_proxy_settings_refusal(struct rp_queue_proxy *proxy, struct rp_span queue);
 
 /**
  * Restarts or cancels the expiry of a consumer record that has just changed. Every node tracks
  * every record, so a record expires even if the node that wrote the record is gone.
  */
 void queue_proxy_settings_track(
-	struct rp_queue_proxy *b, struct rp_span key, const struct rp_kv_version *version);
+	struct rp_queue_proxy *proxy, struct rp_span key, const struct rp_kv_version *version);
 /** Deletes the records of consumers that have been absent for too long. */
-uint64_t queue_proxy_settings_run(struct rp_queue_proxy *b);
+uint64_t queue_proxy_settings_run(struct rp_queue_proxy *proxy);
 /** Stops tracking all records and frees the table. */
-void queue_proxy_settings_free(struct rp_queue_proxy *b);
+void queue_proxy_settings_free(struct rp_queue_proxy *proxy);
 
 /* ---- publish.c: copying records from the store to the shards ---- */
 
@@ -158,24 +158,24 @@ void queue_proxy_settings_free(struct rp_queue_proxy *b);
 void queue_proxy_commit_hook(void *ctx, int64_t revision, const struct rp_kv_event *events,
 	uint32_t count, uint64_t origin);
 /** Queues a node's record for publishing, although the record has not changed. */
-void queue_proxy_publish_node(struct rp_queue_proxy *b, uint64_t node);
+void queue_proxy_publish_node(struct rp_queue_proxy *proxy, uint64_t node);
 /** Queues a queue's dispatcher record for publishing, although the record has not changed. */
-void queue_proxy_publish_dispatcher(struct rp_queue_proxy *b, struct rp_span name);
+void queue_proxy_publish_dispatcher(struct rp_queue_proxy *proxy, struct rp_span name);
 /** Queues the records of all queues and consumers for publishing. */
-void queue_proxy_publish_registry(struct rp_queue_proxy *b);
+void queue_proxy_publish_registry(struct rp_queue_proxy *proxy);
 /** Sends the queued records as far as the rings allow. Returns true if some still wait. */
-bool queue_proxy_publish_flush(struct rp_queue_proxy *b);
+bool queue_proxy_publish_flush(struct rp_queue_proxy *proxy);
 /** Discards the records that are queued for publishing. */
-void queue_proxy_publish_free(struct rp_queue_proxy *b);
+void queue_proxy_publish_free(struct rp_queue_proxy *proxy);
 
 /* ---- zone_rules.c: the zone rules of the shards ---- */
 
 /** Sends the shards zone rules that reflect the zone policy and the current peers. */
-void queue_proxy_zone_rules_send(struct rp_queue_proxy *b);
+void queue_proxy_zone_rules_send(struct rp_queue_proxy *proxy);
 /** Handles ZONE_RULES_APPLIED, and frees the rules that no shard uses any more. */
-void queue_proxy_on_zone_rules_applied(struct rp_queue_proxy *b, const struct rp_ring_msg *m);
+void queue_proxy_on_zone_rules_applied(struct rp_queue_proxy *proxy, const struct rp_ring_msg *m);
 /** Frees all zone rules. The shards must have stopped. */
-void queue_proxy_zone_rules_free(struct rp_queue_proxy *b);
+void queue_proxy_zone_rules_free(struct rp_queue_proxy *proxy);
 
 /* ---- peers.c: membership changes ---- */
 
@@ -191,9 +191,9 @@ struct queue_proxy_peers {
 extern const struct rp_repl_ops queue_proxy_repl_ops;
 
 /** Sends the recorded state changes to the shards and notifies the caller. */
-void queue_proxy_peers_flush(struct rp_queue_proxy *b);
+void queue_proxy_peers_flush(struct rp_queue_proxy *proxy);
 /** Discards the recorded state changes. */
-void queue_proxy_peers_free(struct rp_queue_proxy *b);
+void queue_proxy_peers_free(struct rp_queue_proxy *proxy);
 
 /* ---- fallback.c: frames over gRPC ---- */
 
@@ -202,18 +202,18 @@ void queue_proxy_peers_free(struct rp_queue_proxy *b);
  * call cannot start, the failure is reported to `shard`.
  */
 void queue_proxy_on_fallback_out(
-	struct rp_queue_proxy *b, unsigned shard, const struct rp_ring_msg *m);
+	struct rp_queue_proxy *proxy, unsigned shard, const struct rp_ring_msg *m);
 /** Handles FALLBACK_IN_DONE by completing the peer's gRPC call. */
-void queue_proxy_on_fallback_in_done(struct rp_queue_proxy *b, const struct rp_ring_msg *m);
+void queue_proxy_on_fallback_in_done(struct rp_queue_proxy *proxy, const struct rp_ring_msg *m);
 /** Forgets the gRPC calls that are still in flight. */
-void queue_proxy_fallback_free(struct rp_queue_proxy *b);
+void queue_proxy_fallback_free(struct rp_queue_proxy *proxy);
 
 /* ---- commands.c: administrative commands ---- */
 
 /** Handles COMMAND_DONE by calling the callback of the command. */
-void queue_proxy_on_command_done(struct rp_queue_proxy *b, const struct rp_ring_msg *m);
+void queue_proxy_on_command_done(struct rp_queue_proxy *proxy, const struct rp_ring_msg *m);
 /** Forgets the pending commands without calling their callbacks. */
-void queue_proxy_commands_free(struct rp_queue_proxy *b);
+void queue_proxy_commands_free(struct rp_queue_proxy *proxy);
 
 /* ---- channel.c: the path from the service to the queues ---- */
 
@@ -231,11 +231,11 @@ struct queue_proxy_channel {
 };
 
 /** Creates the service, which reads the time at `now_ns`. */
-void queue_proxy_channel_init(struct rp_queue_proxy *b, const uint64_t *now_ns);
+void queue_proxy_channel_init(struct rp_queue_proxy *proxy, const uint64_t *now_ns);
 /** Passes a RESULT, DELIVERY, NOTICE, RECALL or ENDED to the service. */
-void queue_proxy_on_service_message(struct rp_queue_proxy *b, const struct rp_ring_msg *m);
+void queue_proxy_on_service_message(struct rp_queue_proxy *proxy, const struct rp_ring_msg *m);
 /** Frees the service without completing its operations. */
-void queue_proxy_channel_free(struct rp_queue_proxy *b);
+void queue_proxy_channel_free(struct rp_queue_proxy *proxy);
 
 /* ---- dead_letter.c: puts on behalf of a shard ---- */
 
@@ -248,11 +248,11 @@ struct queue_proxy_relays {
 
 /** Handles DEAD_LETTER from `shard` by publishing the message to the target queue. */
 void queue_proxy_on_dead_letter(
-	struct rp_queue_proxy *b, unsigned shard, const struct rp_ring_msg *m);
+	struct rp_queue_proxy *proxy, unsigned shard, const struct rp_ring_msg *m);
 /** Publishes postponed dead letters. Returns the time of the next dead letter, or RP_NEVER. */
-uint64_t queue_proxy_relays_run(struct rp_queue_proxy *b);
+uint64_t queue_proxy_relays_run(struct rp_queue_proxy *proxy);
 /** Frees the pending relays without responding to the shards. */
-void queue_proxy_relays_free(struct rp_queue_proxy *b);
+void queue_proxy_relays_free(struct rp_queue_proxy *proxy);
 
 /* ---- The queue proxy ---- */
 

@@ -25,33 +25,36 @@
 
 /* ---- Reading ---- */
 
-struct rp_span queue_proxy_key_value(struct rp_queue_proxy *b, struct rp_span key)
+struct rp_span queue_proxy_key_value(struct rp_queue_proxy *proxy, struct rp_span key)
 {
 	struct rp_kv_record r;
 
-	if (!rp_kv_record_get(b->kv, key, &r) || r.deleted)
+	if (!rp_kv_record_get(proxy->kv, key, &r) || r.deleted)
 		return (struct rp_span){0};
 	return r.value;
 }
 
-bool rp_queue_proxy_record_is_current(struct rp_queue_proxy *b, struct rp_span key, uint64_t node)
+bool rp_queue_proxy_record_is_current(
+	struct rp_queue_proxy *proxy, struct rp_span key, uint64_t node)
 {
-	return node == b->self.node || !b->ops->eligible || b->ops->eligible(b->ctx, node, key);
+	return node == proxy->self.node || !proxy->ops->eligible ||
+	       proxy->ops->eligible(proxy->ctx, node, key);
 }
 
-bool rp_queue_proxy_node_get(struct rp_queue_proxy *b, uint64_t node, struct rp_node_record *out)
+bool rp_queue_proxy_node_get(
+	struct rp_queue_proxy *proxy, uint64_t node, struct rp_node_record *out)
 {
 	char key[64];
 	struct rp_span value;
 
 	snprintf(key, sizeof(key), RP_QUEUE_PROXY_NODE_PREFIX "%" PRIu64, node);
-	value = queue_proxy_key_value(b, rp_span_of(key));
+	value = queue_proxy_key_value(proxy, rp_span_of(key));
 	out->node = node;
 	return value.length > 0 && rp_node_record_parse(out, value.data, value.length) == 0;
 }
 
 struct rp_consumer_settings queue_proxy_recorded_settings(
-	struct rp_queue_proxy *b, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES])
+	struct rp_queue_proxy *proxy, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES])
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
 	int key_length = rp_route_key_consumer(name, uuid, key, sizeof(key));
@@ -60,7 +63,7 @@ struct rp_consumer_settings queue_proxy_recorded_settings(
 
 	if (key_length < 0)
 		return (struct rp_consumer_settings){0};
-	value = queue_proxy_key_value(b, (struct rp_span){key, (size_t)key_length});
+	value = queue_proxy_key_value(proxy, (struct rp_span){key, (size_t)key_length});
 	rp_route_consumer_parse(&record, value.data, value.length);
 	return record.settings;
 }
@@ -68,12 +71,12 @@ struct rp_consumer_settings queue_proxy_recorded_settings(
 /* ---- Writes by the node itself ---- */
 
 /* Applies a write without waiting for the peers. Replication sends the write in the background. */
-static void write_txn(struct rp_queue_proxy *b, const struct rp_kv_txn *txn)
+static void write_txn(struct rp_queue_proxy *proxy, const struct rp_kv_txn *txn)
 {
-	struct rp_kv_writer writer = {.wall_us = b->now.wall_us, .now_ns = b->now.ns};
+	struct rp_kv_writer writer = {.wall_us = proxy->now.wall_us, .now_ns = proxy->now.ns};
 	struct rp_kv_result result = {0};
 
-	if (rp_kv_apply(b->kv, txn, &writer, &result) != RP_KV_OK)
+	if (rp_kv_apply(proxy->kv, txn, &writer, &result) != RP_KV_OK)
 		RP_LOG(RP_LOG_ROUTE, RP_LOG_ERROR,
 			"cannot write a queue or node record to the key-value store: %s",
 			rp_kv_error_text(result.error));
@@ -81,7 +84,7 @@ static void write_txn(struct rp_queue_proxy *b, const struct rp_kv_txn *txn)
 }
 
 static void write_key(
-	struct rp_queue_proxy *b, struct rp_span key, struct rp_span value, bool delete)
+	struct rp_queue_proxy *proxy, struct rp_span key, struct rp_span value, bool delete)
 {
 	struct rp_kv_op op = {.type = RP_KV_OP_PUT, .put = {.key = key, .value = value}};
 	const struct rp_kv_txn txn = {.success = &op, .success_count = 1};
@@ -89,69 +92,70 @@ static void write_key(
 	if (delete)
 		op = (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del = {.key = key}};
 	else /* keep a lease that a client has attached to the record */
-		op.put.ignore_lease = queue_proxy_key_value(b, key).length > 0;
-	write_txn(b, &txn);
+		op.put.ignore_lease = queue_proxy_key_value(proxy, key).length > 0;
+	write_txn(proxy, &txn);
 }
 
-void queue_proxy_write_self(struct rp_queue_proxy *b)
+void queue_proxy_write_self(struct rp_queue_proxy *proxy)
 {
 	char key[64], value[RP_NODE_RECORD_BYTES_MAX];
-	int n = rp_node_record_format(&b->self, value, sizeof(value));
+	int n = rp_node_record_format(&proxy->self, value, sizeof(value));
 
-	rp_node_name_set(b->self.node, b->self.name);
-	snprintf(key, sizeof(key), RP_QUEUE_PROXY_NODE_PREFIX "%" PRIu64, b->self.node);
+	rp_node_name_set(proxy->self.node, proxy->self.name);
+	snprintf(key, sizeof(key), RP_QUEUE_PROXY_NODE_PREFIX "%" PRIu64, proxy->self.node);
 	if (n > 0) {
 		const struct rp_kv_system_op op = {.type = RP_KV_SYSTEM_PUT,
 			.key = rp_span_of(key),
 			.value = {(uint8_t *)value, (size_t)n}};
 
-		write_txn(b, &(struct rp_kv_txn){.system = &op, .system_count = 1});
+		write_txn(proxy, &(struct rp_kv_txn){.system = &op, .system_count = 1});
 	}
 }
 
 void rp_queue_proxy_set_names(
-	struct rp_queue_proxy *b, const char *name, const char *zone, struct rp_repl_now now)
+	struct rp_queue_proxy *proxy, const char *name, const char *zone, struct rp_repl_now now)
 {
-	b->now = now;
-	snprintf(b->self.name, sizeof(b->self.name), "%s", name);
-	snprintf(b->self.zone, sizeof(b->self.zone), "%s", zone);
-	queue_proxy_write_self(b);
+	proxy->now = now;
+	snprintf(proxy->self.name, sizeof(proxy->self.name), "%s", name);
+	snprintf(proxy->self.zone, sizeof(proxy->self.zone), "%s", zone);
+	queue_proxy_write_self(proxy);
 }
 
-void rp_queue_proxy_set_draining(struct rp_queue_proxy *b, bool draining, struct rp_repl_now now)
+void rp_queue_proxy_set_draining(
+	struct rp_queue_proxy *proxy, bool draining, struct rp_repl_now now)
 {
-	b->now = now;
-	b->self.draining = draining;
-	queue_proxy_write_self(b);
+	proxy->now = now;
+	proxy->self.draining = draining;
+	queue_proxy_write_self(proxy);
 }
 
-void rp_queue_proxy_set_log_full(struct rp_queue_proxy *b, bool is_full, struct rp_repl_now now)
+void rp_queue_proxy_set_log_full(struct rp_queue_proxy *proxy, bool is_full, struct rp_repl_now now)
 {
-	b->now = now;
-	b->self.log_full = is_full;
-	queue_proxy_write_self(b);
+	proxy->now = now;
+	proxy->self.log_full = is_full;
+	queue_proxy_write_self(proxy);
 }
 
-void rp_queue_proxy_set_behind(struct rp_queue_proxy *b, bool is_behind, struct rp_repl_now now)
+void rp_queue_proxy_set_behind(struct rp_queue_proxy *proxy, bool is_behind, struct rp_repl_now now)
 {
-	b->now = now;
-	b->self.behind = is_behind;
-	queue_proxy_write_self(b);
+	proxy->now = now;
+	proxy->self.behind = is_behind;
+	queue_proxy_write_self(proxy);
 }
 
-bool rp_queue_proxy_node_lags(struct rp_queue_proxy *b, uint64_t node)
+bool rp_queue_proxy_node_lags(struct rp_queue_proxy *proxy, uint64_t node)
 {
 	struct rp_node_record record;
 
-	if (!rp_queue_proxy_node_get(b, node, &record))
+	if (!rp_queue_proxy_node_get(proxy, node, &record))
 		return false;
 	return record.behind || record.log_full;
 }
 
-void rp_queue_proxy_restore_self(struct rp_queue_proxy *b, struct rp_repl_now now)
+void rp_queue_proxy_restore_self(struct rp_queue_proxy *proxy, struct rp_repl_now now)
 {
-	b->now = now;
-	queue_proxy_write_self(b);
+	proxy->now = now;
+	queue_proxy_write_self(proxy);
 }
 
 uint64_t queue_proxy_node_of_key(struct rp_span key)
@@ -165,29 +169,30 @@ uint64_t queue_proxy_node_of_key(struct rp_span key)
 	return strtoull(digits, NULL, 10);
 }
 
-bool rp_queue_proxy_prune_nodes(struct rp_queue_proxy *b,
+bool rp_queue_proxy_prune_nodes(struct rp_queue_proxy *proxy,
 	bool (*is_member)(void *ctx, uint64_t node), void *ctx, struct rp_repl_now now)
 {
 	struct rp_kv_record r = {.key = rp_span_of(RP_QUEUE_PROXY_NODE_PREFIX)};
 	struct rp_kv_system_op op = {.type = RP_KV_SYSTEM_DELETE};
 	char key[64];
 
-	b->now = now;
+	proxy->now = now;
 	while (rp_kv_record_page(
-		b->kv, r.key, true, rp_span_of(RP_QUEUE_PROXY_PREFIX "node0"), &r, 1)) {
+		proxy->kv, r.key, true, rp_span_of(RP_QUEUE_PROXY_PREFIX "node0"), &r, 1)) {
 		uint64_t node = queue_proxy_node_of_key(r.key);
 
-		if (r.deleted || node == 0 || node == b->self.node || is_member(ctx, node))
+		if (r.deleted || node == 0 || node == proxy->self.node || is_member(ctx, node))
 			continue;
 		op.key = (struct rp_span){memcpy(key, r.key.data, r.key.length), r.key.length};
-		write_txn(b, &(struct rp_kv_txn){.system = &op, .system_count = 1});
+		write_txn(proxy, &(struct rp_kv_txn){.system = &op, .system_count = 1});
 		r.key = op.key;
 	}
 	return op.key.length > 0;
 }
 
 /* Records this node as a queue's dispatcher for an epoch. Returns false if a newer claim exists. */
-static bool record_claim(struct rp_queue_proxy *b, struct rp_span name, uint32_t epoch, bool pinned)
+static bool record_claim(
+	struct rp_queue_proxy *proxy, struct rp_span name, uint32_t epoch, bool pinned)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX], old[RP_RECORD_BYTES_MAX], text[RP_RECORD_BYTES_MAX];
 	int key_length = rp_route_key_dispatcher(name, key, sizeof(key)), n, newer;
@@ -201,33 +206,33 @@ static bool record_claim(struct rp_queue_proxy *b, struct rp_span name, uint32_t
 	 * The other nodes would prefer a tombstone to a record of the same or an earlier epoch. The
 	 * record of a durable queue can therefore be ahead of the epoch in its message ids.
 	 */
-	if (rp_kv_record_get(b->kv, (struct rp_span){key, (size_t)key_length}, &stored) &&
+	if (rp_kv_record_get(proxy->kv, (struct rp_span){key, (size_t)key_length}, &stored) &&
 		stored.deleted && stored.epoch >= epoch)
 		epoch = rp_route_epoch_next(stored.epoch, 0) ?: epoch;
-	value = queue_proxy_key_value(b, (struct rp_span){key, (size_t)key_length});
+	value = queue_proxy_key_value(proxy, (struct rp_span){key, (size_t)key_length});
 	value.length = RP_MIN(value.length, sizeof(old));
 	if (value.length > 0)
 		memcpy(old, value.data, value.length);
 	rp_route_dispatcher_parse(&r, old, value.length);
-	newer = rp_route_dispatcher_compare(r.epoch, r.node, epoch, b->self.node);
+	newer = rp_route_dispatcher_compare(r.epoch, r.node, epoch, proxy->self.node);
 	if (newer > 0 || (newer == 0 && (r.pinned || !pinned)))
 		return newer == 0;
-	r.node = b->self.node;
+	r.node = proxy->self.node;
 	r.epoch = epoch;
 	r.pinned = pinned;
-	if (b->ops->reply_to)
-		r.reply_to = b->ops->reply_to(b->ctx, name);
+	if (proxy->ops->reply_to)
+		r.reply_to = proxy->ops->reply_to(proxy->ctx, name);
 	n = rp_route_dispatcher_format(&r, text, sizeof(text));
 	if (n < 0)
 		return true;
-	write_key(b, (struct rp_span){key, (size_t)key_length}, (struct rp_span){text, (size_t)n},
-		false);
-	b->counters.claims_written++;
+	write_key(proxy, (struct rp_span){key, (size_t)key_length},
+		(struct rp_span){text, (size_t)n}, false);
+	proxy->counters.claims_written++;
 	return true;
 }
 
 /* Deletes a queue's dispatcher record, unless another node's claim has replaced the record. */
-static void record_release(struct rp_queue_proxy *b, struct rp_span name, uint32_t epoch)
+static void record_release(struct rp_queue_proxy *proxy, struct rp_span name, uint32_t epoch)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
 	int key_length = rp_route_key_dispatcher(name, key, sizeof(key));
@@ -236,24 +241,26 @@ static void record_release(struct rp_queue_proxy *b, struct rp_span name, uint32
 
 	if (key_length < 0)
 		return;
-	value = queue_proxy_key_value(b, (struct rp_span){key, (size_t)key_length});
+	value = queue_proxy_key_value(proxy, (struct rp_span){key, (size_t)key_length});
 	if (rp_route_dispatcher_parse(&r, value.data, value.length) == 0 &&
-		r.node == b->self.node && r.epoch >= epoch)
-		write_key(b, (struct rp_span){key, (size_t)key_length}, (struct rp_span){0}, true);
+		r.node == proxy->self.node && r.epoch >= epoch)
+		write_key(proxy, (struct rp_span){key, (size_t)key_length}, (struct rp_span){0},
+			true);
 }
 
 /* Replaces an existing consumer record by a cleanup. An empty `value` deletes the record. */
-static void write_cleanup(struct rp_queue_proxy *b, struct rp_span key, struct rp_span value)
+static void write_cleanup(struct rp_queue_proxy *proxy, struct rp_span key, struct rp_span value)
 {
-	struct rp_kv_record old, record = {.key = key,
-					 .value = value,
-					 .deleted = value.length == 0,
-					 .stamp = RP_MAX(b->now.wall_us, rp_kv_stamp(b->kv) + 1),
-					 .node = RP_REPL_WRITER_CLEANUP};
+	struct rp_kv_record old,
+		record = {.key = key,
+			.value = value,
+			.deleted = value.length == 0,
+			.stamp = RP_MAX(proxy->now.wall_us, rp_kv_stamp(proxy->kv) + 1),
+			.node = RP_REPL_WRITER_CLEANUP};
 
-	if (!record.deleted && rp_kv_record_get(b->kv, key, &old))
+	if (!record.deleted && rp_kv_record_get(proxy->kv, key, &old))
 		record.lease = old.lease;
-	rp_kv_apply_replicated(b->kv, &record, 1, 0);
+	rp_kv_apply_replicated(proxy->kv, &record, 1, 0);
 }
 
 /*
@@ -261,7 +268,7 @@ static void write_cleanup(struct rp_queue_proxy *b, struct rp_span key, struct r
  * goes, the record changes only if the record still names this node. An absent consumer's record is
  * kept if it has settings.
  */
-static void record_presence(struct rp_queue_proxy *b, struct rp_span name,
+static void record_presence(struct rp_queue_proxy *proxy, struct rp_span name,
 	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence,
 	const struct rp_consumer_settings *settings)
 {
@@ -273,7 +280,7 @@ static void record_presence(struct rp_queue_proxy *b, struct rp_span name,
 
 	if (key_length < 0)
 		return;
-	value = queue_proxy_key_value(b, (struct rp_span){key, (size_t)key_length});
+	value = queue_proxy_key_value(proxy, (struct rp_span){key, (size_t)key_length});
 	value.length = RP_MIN(value.length, sizeof(old));
 	if (value.length > 0)
 		memcpy(old, value.data, value.length);
@@ -285,38 +292,39 @@ static void record_presence(struct rp_queue_proxy *b, struct rp_span name,
 			r = (struct rp_consumer_record){.settings = {.cap = settings->cap,
 								.match = settings->match,
 								.prefetch = settings->prefetch}};
-		r.node = b->self.node;
-	} else if (r.node != b->self.node) {
+		r.node = proxy->self.node;
+	} else if (r.node != proxy->self.node) {
 		return;
 	} else if (presence == RP_QUEUE_CONSUMER_AWAY &&
 		   !rp_consumer_settings_are_default(&r.settings) &&
 		   parsed.kind == RP_KEY_CONSUMER) {
 		r.node = 0;
 	} else {
-		write_cleanup(b, (struct rp_span){key, (size_t)key_length}, (struct rp_span){0});
+		write_cleanup(
+			proxy, (struct rp_span){key, (size_t)key_length}, (struct rp_span){0});
 		return;
 	}
 	n = rp_route_consumer_format(&r, text, sizeof(text));
 	if (n > 0 && r.node == 0)
-		write_cleanup(b, (struct rp_span){key, (size_t)key_length},
+		write_cleanup(proxy, (struct rp_span){key, (size_t)key_length},
 			(struct rp_span){text, (size_t)n});
 	else if (n > 0)
-		write_key(b, (struct rp_span){key, (size_t)key_length},
+		write_key(proxy, (struct rp_span){key, (size_t)key_length},
 			(struct rp_span){text, (size_t)n}, false);
 }
 
-bool queue_proxy_on_record_change(struct rp_queue_proxy *b, const struct rp_ring_msg *m)
+bool queue_proxy_on_record_change(struct rp_queue_proxy *proxy, const struct rp_ring_msg *m)
 {
 	struct rp_span name = rp_ring_msg_name(m);
 
 	if (m->type == RP_RING_MSG_CLAIMED)
-		return record_claim(b, name, m->claimed.epoch, m->claimed.pinned);
+		return record_claim(proxy, name, m->claimed.epoch, m->claimed.pinned);
 	if (m->type == RP_RING_MSG_RELEASED) {
-		record_release(b, name, m->released.epoch);
+		record_release(proxy, name, m->released.epoch);
 	} else {
 		struct rp_consumer_settings settings = rp_ring_msg_settings(m);
 
-		record_presence(b, name, m->consumer_presence.consumer_uuid,
+		record_presence(proxy, name, m->consumer_presence.consumer_uuid,
 			m->consumer_presence.presence, &settings);
 	}
 	return true;
@@ -326,22 +334,22 @@ bool queue_proxy_on_record_change(struct rp_queue_proxy *b, const struct rp_ring
 
 /* Formats the error for an invalid setting. The text is valid until the next error. */
 static const char *setting_error(
-	struct rp_queue_proxy *b, const char *record, const struct rp_record_fault *fault)
+	struct rp_queue_proxy *proxy, const char *record, const struct rp_record_fault *fault)
 {
 	char name[65] = "";
 
 	for (size_t i = 0; i < fault->name.length && i < sizeof(name) - 1; i++)
 		name[i] = isprint(fault->name.data[i]) ? (char)fault->name.data[i] : '?';
-	snprintf(b->record_error, sizeof(b->record_error), "%s record: setting \"%s\" %s", record,
-		name, fault->reason);
-	return b->record_error;
+	snprintf(proxy->record_error, sizeof(proxy->record_error), "%s record: setting \"%s\" %s",
+		record, name, fault->reason);
+	return proxy->record_error;
 }
 
 /*
  * Merges a client's put into a dispatcher record. Returns the length of the new record in `text`,
  * or a negative errno with the cause in *message.
  */
-static int merge_dispatcher(struct rp_queue_proxy *b, struct rp_span old, struct rp_span value,
+static int merge_dispatcher(struct rp_queue_proxy *proxy, struct rp_span old, struct rp_span value,
 	uint8_t *text, const char **message)
 {
 	struct rp_dispatcher_record current, merged;
@@ -351,7 +359,7 @@ static int merge_dispatcher(struct rp_queue_proxy *b, struct rp_span old, struct
 	rp_route_dispatcher_parse(&current, old.data, old.length);
 	rc = rp_route_dispatcher_merge(&merged, &current, value.data, value.length, &fault);
 	if (fault.reason)
-		*message = setting_error(b, "dispatcher", &fault);
+		*message = setting_error(proxy, "dispatcher", &fault);
 	else if (rc == -EPERM)
 		*message = "dispatcher record: a client may change reply_to and pinned only";
 	else
@@ -360,7 +368,7 @@ static int merge_dispatcher(struct rp_queue_proxy *b, struct rp_span old, struct
 }
 
 /* Merges a client's put into a consumer record, with the results of merge_dispatcher(). */
-static int merge_consumer(struct rp_queue_proxy *b, struct rp_span old, struct rp_span value,
+static int merge_consumer(struct rp_queue_proxy *proxy, struct rp_span old, struct rp_span value,
 	uint8_t *text, const char **message)
 {
 	struct rp_consumer_record current, merged;
@@ -370,7 +378,7 @@ static int merge_consumer(struct rp_queue_proxy *b, struct rp_span old, struct r
 	rp_route_consumer_parse(&current, old.data, old.length);
 	rc = rp_route_consumer_merge(&merged, &current, value.data, value.length, &fault);
 	if (fault.reason)
-		*message = setting_error(b, "consumer", &fault);
+		*message = setting_error(proxy, "consumer", &fault);
 	else if (rc == -EPERM)
 		*message = "consumer record: the node is written by the server only; begin the "
 			   "settings with ';'";
@@ -379,7 +387,7 @@ static int merge_consumer(struct rp_queue_proxy *b, struct rp_span old, struct r
 	return rc ? rc : rp_route_consumer_format(&merged, text, RP_RECORD_BYTES_MAX);
 }
 
-int rp_queue_proxy_record_write(struct rp_queue_proxy *b, const struct rp_route_key *key,
+int rp_queue_proxy_record_write(struct rp_queue_proxy *proxy, const struct rp_route_key *key,
 	struct rp_span value, int64_t lease, bool prev_kv, uint64_t token, const char **message,
 	struct rp_repl_now now)
 {
@@ -389,7 +397,7 @@ int rp_queue_proxy_record_write(struct rp_queue_proxy *b, const struct rp_route_
 	struct rp_kv_op op = {.type = RP_KV_OP_DELETE, .del = {.key = at, .prev_kv = prev_kv}};
 	struct rp_kv_txn txn = {.success = &op, .success_count = 1};
 
-	b->now = now;
+	proxy->now = now;
 	*message = "not a record";
 	if (length < 0)
 		return -EINVAL;
@@ -400,12 +408,13 @@ int rp_queue_proxy_record_write(struct rp_queue_proxy *b, const struct rp_route_
 	if (value.data) {
 		n = key->kind == RP_KEY_DISPATCHER
 			    ? merge_dispatcher(
-				      b, queue_proxy_key_value(b, at), value, text, message)
-			    : merge_consumer(b, queue_proxy_key_value(b, at), value, text, message);
+				      proxy, queue_proxy_key_value(proxy, at), value, text, message)
+			    : merge_consumer(proxy, queue_proxy_key_value(proxy, at), value, text,
+				      message);
 		if (n < 0)
 			return n == -EPERM ? -EPERM : -EINVAL;
-		if (key->kind == RP_KEY_CONSUMER && !queue_proxy_key_value(b, at).data &&
-			(*message = queue_proxy_settings_refusal(b, key->name)))
+		if (key->kind == RP_KEY_CONSUMER && !queue_proxy_key_value(proxy, at).data &&
+			(*message = queue_proxy_settings_refusal(proxy, key->name)))
 			return -ENOSPC;
 		op = (struct rp_kv_op){.type = RP_KV_OP_PUT,
 			.put = {.key = at,
@@ -413,7 +422,7 @@ int rp_queue_proxy_record_write(struct rp_queue_proxy *b, const struct rp_route_
 				.lease = lease,
 				.prev_kv = prev_kv}};
 	}
-	return rp_queue_proxy_propose(b, &txn, token, now);
+	return rp_queue_proxy_propose(proxy, &txn, token, now);
 }
 
 /* ---- Request and reply queues ---- */
@@ -423,44 +432,44 @@ int rp_queue_proxy_record_write(struct rp_queue_proxy *b, const struct rp_route_
  * buffer.
  */
 static struct rp_dispatcher_record record_of(
-	struct rp_queue_proxy *b, struct rp_span name, struct rp_span *key, uint8_t *key_bytes)
+	struct rp_queue_proxy *proxy, struct rp_span name, struct rp_span *key, uint8_t *key_bytes)
 {
 	struct rp_dispatcher_record r;
 	struct rp_span value;
 	int length = rp_route_key_dispatcher(name, key_bytes, RP_REGISTRY_KEY_BYTES_MAX);
 
 	*key = (struct rp_span){key_bytes, length > 0 ? (size_t)length : 0};
-	value = queue_proxy_key_value(b, *key);
+	value = queue_proxy_key_value(proxy, *key);
 	rp_route_dispatcher_parse(&r, value.data, value.length);
 	return r;
 }
 
 static void record_put(
-	struct rp_queue_proxy *b, struct rp_span key, const struct rp_dispatcher_record *r)
+	struct rp_queue_proxy *proxy, struct rp_span key, const struct rp_dispatcher_record *r)
 {
 	uint8_t text[RP_RECORD_BYTES_MAX];
 	int n = rp_route_dispatcher_format(r, text, sizeof(text));
 
 	if (n > 0)
-		write_key(b, key, (struct rp_span){text, (size_t)n}, false);
+		write_key(proxy, key, (struct rp_span){text, (size_t)n}, false);
 }
 
-void rp_queue_proxy_show_reply_to(struct rp_queue_proxy *b, struct rp_span name,
+void rp_queue_proxy_show_reply_to(struct rp_queue_proxy *proxy, struct rp_span name,
 	struct rp_span reply_to, struct rp_repl_now now)
 {
 	uint8_t bytes[RP_REGISTRY_KEY_BYTES_MAX];
 	struct rp_span key;
-	struct rp_dispatcher_record r = record_of(b, name, &key, bytes);
+	struct rp_dispatcher_record r = record_of(proxy, name, &key, bytes);
 
-	b->now = now;
-	if ((r.node ? r.node != b->self.node : r.reply_to.length == 0) ||
+	proxy->now = now;
+	if ((r.node ? r.node != proxy->self.node : r.reply_to.length == 0) ||
 		rp_span_equal(r.reply_to, reply_to))
 		return;
 	r.reply_to = reply_to;
-	record_put(b, key, &r);
+	record_put(proxy, key, &r);
 }
 
-int rp_queue_proxy_queue_link(struct rp_queue_proxy *b, struct rp_span request,
+int rp_queue_proxy_queue_link(struct rp_queue_proxy *proxy, struct rp_span request,
 	struct rp_span reply, struct rp_repl_now now)
 {
 	struct rp_queue_request pin = {.type = RP_QUEUE_PIN,
@@ -470,17 +479,18 @@ int rp_queue_proxy_queue_link(struct rp_queue_proxy *b, struct rp_span request,
 	struct rp_dispatcher_record r;
 	struct rp_span key;
 
-	b->now = now;
-	if (!rp_repl_ready(b->repl))
+	proxy->now = now;
+	if (!rp_repl_ready(proxy->repl))
 		return -EAGAIN;
-	rp_service_submit(b->channel.service, NULL, &pin, (struct rp_span){0}, (struct rp_span){0});
-	r = record_of(b, request, &key, bytes);
+	rp_service_submit(
+		proxy->channel.service, NULL, &pin, (struct rp_span){0}, (struct rp_span){0});
+	r = record_of(proxy, request, &key, bytes);
 	r.reply_to = reply;
-	record_put(b, key, &r);
+	record_put(proxy, key, &r);
 	return 0;
 }
 
-int rp_queue_proxy_record_settings(struct rp_queue_proxy *b, struct rp_span queue,
+int rp_queue_proxy_record_settings(struct rp_queue_proxy *proxy, struct rp_span queue,
 	const uint8_t uuid[RP_UUID_BYTES], const struct rp_consumer_settings *settings,
 	struct rp_repl_now now)
 {
@@ -497,5 +507,5 @@ int rp_queue_proxy_record_settings(struct rp_queue_proxy *b, struct rp_span queu
 		return -EINVAL;
 	rp_consumer_settings_encode(settings, text, text_bytes);
 	return rp_queue_proxy_record_write(
-		b, &parsed, (struct rp_span){text, text_bytes}, 0, false, 0, &message, now);
+		proxy, &parsed, (struct rp_span){text, text_bytes}, 0, false, 0, &message, now);
 }

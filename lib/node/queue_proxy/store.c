@@ -23,22 +23,22 @@ struct queue_proxy_write {
 	struct rp_kv_result result;
 };
 
-int rp_queue_proxy_propose(struct rp_queue_proxy *b, const struct rp_kv_txn *txn, uint64_t token,
-	struct rp_repl_now now)
+int rp_queue_proxy_propose(struct rp_queue_proxy *proxy, const struct rp_kv_txn *txn,
+	uint64_t token, struct rp_repl_now now)
 {
 	struct queue_proxy_write *w = rp_zalloc(sizeof(*w));
 
-	b->now = now;
+	proxy->now = now;
 	w->token = token;
 	rp_list_init(&w->node);
-	rp_hmap_add(&b->store.writes, &w->by_id, ++b->store.write_id_last);
-	switch (rp_repl_propose(b->repl, txn, w->by_id.key, &w->result, now)) {
+	rp_hmap_add(&proxy->store.writes, &w->by_id, ++proxy->store.write_id_last);
+	switch (rp_repl_propose(proxy->repl, txn, w->by_id.key, &w->result, now)) {
 	case RP_REPL_REFUSED:
-		rp_hmap_remove(&b->store.writes, &w->by_id);
+		rp_hmap_remove(&proxy->store.writes, &w->by_id);
 		free(w);
 		return -EAGAIN;
 	case RP_REPL_DONE:
-		rp_list_push_back(&b->store.writes_done, &w->node);
+		rp_list_push_back(&proxy->store.writes_done, &w->node);
 		return 0;
 	case RP_REPL_WAITING:
 		return 0;
@@ -50,87 +50,89 @@ int rp_queue_proxy_propose(struct rp_queue_proxy *b, const struct rp_kv_txn *txn
 void queue_proxy_write_replicated(void *ctx, uint64_t token, bool confirmed)
 {
 	/* A write that no majority confirmed is already applied here, so it completes too. */
-	struct rp_queue_proxy *b = ctx;
-	struct rp_hmap_node *n = rp_hmap_find(&b->store.writes, token);
+	struct rp_queue_proxy *proxy = ctx;
+	struct rp_hmap_node *n = rp_hmap_find(&proxy->store.writes, token);
 	struct queue_proxy_write *w;
 
 	if (!n)
 		return;
 	w = RP_CONTAINER_OF(n, struct queue_proxy_write, by_id);
 	rp_list_unlink(&w->node);
-	rp_list_push_back(&b->store.writes_done, &w->node);
+	rp_list_push_back(&proxy->store.writes_done, &w->node);
 }
 
-void queue_proxy_writes_complete(struct rp_queue_proxy *b)
+void queue_proxy_writes_complete(struct rp_queue_proxy *proxy)
 {
 	struct rp_list batch, *n;
 
 	rp_list_init(&batch);
-	rp_list_splice_back(&batch, &b->store.writes_done);
+	rp_list_splice_back(&batch, &proxy->store.writes_done);
 	while ((n = rp_list_pop_front(&batch))) {
 		struct queue_proxy_write *w = rp_list_entry(n, struct queue_proxy_write, node);
 
-		rp_hmap_remove(&b->store.writes, &w->by_id);
-		b->ops->write_done(b->ctx, w->token, &w->result);
+		rp_hmap_remove(&proxy->store.writes, &w->by_id);
+		proxy->ops->write_done(proxy->ctx, w->token, &w->result);
 		rp_kv_result_clear(&w->result);
 		free(w);
 	}
 }
 
-void queue_proxy_compaction_set(struct rp_queue_proxy *b, uint64_t retention_ns)
+void queue_proxy_compaction_set(struct rp_queue_proxy *proxy, uint64_t retention_ns)
 {
-	if (retention_ns == b->store.auto_compaction_ns)
+	if (retention_ns == proxy->store.auto_compaction_ns)
 		return;
 	/* The old samples were taken at another interval, so their ages no longer fit. */
-	b->store.auto_compaction_ns = retention_ns;
-	b->store.sample_at_ns = 0;
-	memset(b->store.samples, 0, sizeof(b->store.samples));
+	proxy->store.auto_compaction_ns = retention_ns;
+	proxy->store.sample_at_ns = 0;
+	memset(proxy->store.samples, 0, sizeof(proxy->store.samples));
 }
 
 /*
  * The oldest sample is one retention period old, so the history before that sample can be dropped.
  */
-uint64_t queue_proxy_compaction_run(struct rp_queue_proxy *b)
+uint64_t queue_proxy_compaction_run(struct rp_queue_proxy *proxy)
 {
-	uint64_t period_ns = b->store.auto_compaction_ns / QUEUE_PROXY_COMPACT_SAMPLES;
+	uint64_t period_ns = proxy->store.auto_compaction_ns / QUEUE_PROXY_COMPACT_SAMPLES;
 
-	if (b->store.auto_compaction_ns == 0)
+	if (proxy->store.auto_compaction_ns == 0)
 		return RP_NEVER;
-	if (b->store.sample_at_ns == 0)
-		b->store.sample_at_ns = b->now.ns + period_ns;
-	if (b->now.ns < b->store.sample_at_ns)
-		return b->store.sample_at_ns;
-	b->store.sample_at_ns = b->now.ns + period_ns;
-	if (b->store.samples[QUEUE_PROXY_COMPACT_SAMPLES - 1] > rp_kv_compacted_revision(b->kv))
-		rp_kv_compact(b->kv, b->store.samples[QUEUE_PROXY_COMPACT_SAMPLES - 1]);
-	memmove(&b->store.samples[1], &b->store.samples[0],
-		sizeof(b->store.samples) - sizeof(b->store.samples[0]));
-	b->store.samples[0] = rp_kv_revision(b->kv);
-	return b->store.sample_at_ns;
+	if (proxy->store.sample_at_ns == 0)
+		proxy->store.sample_at_ns = proxy->now.ns + period_ns;
+	if (proxy->now.ns < proxy->store.sample_at_ns)
+		return proxy->store.sample_at_ns;
+	proxy->store.sample_at_ns = proxy->now.ns + period_ns;
+	if (proxy->store.samples[QUEUE_PROXY_COMPACT_SAMPLES - 1] >
+		rp_kv_compacted_revision(proxy->kv))
+		rp_kv_compact(proxy->kv, proxy->store.samples[QUEUE_PROXY_COMPACT_SAMPLES - 1]);
+	memmove(&proxy->store.samples[1], &proxy->store.samples[0],
+		sizeof(proxy->store.samples) - sizeof(proxy->store.samples[0]));
+	proxy->store.samples[0] = rp_kv_revision(proxy->kv);
+	return proxy->store.sample_at_ns;
 }
 
-uint64_t queue_proxy_registry_compaction_run(struct rp_queue_proxy *b)
+uint64_t queue_proxy_registry_compaction_run(struct rp_queue_proxy *proxy)
 {
-	if (b->now.ns >= b->store.registry_sample_at_ns) {
-		rp_kv_compact_short_history(b->kv, b->store.registry_sample);
-		b->store.registry_sample = rp_kv_revision(b->kv);
-		b->store.registry_sample_at_ns = b->now.ns + QUEUE_PROXY_REGISTRY_HISTORY_NS;
+	if (proxy->now.ns >= proxy->store.registry_sample_at_ns) {
+		rp_kv_compact_short_history(proxy->kv, proxy->store.registry_sample);
+		proxy->store.registry_sample = rp_kv_revision(proxy->kv);
+		proxy->store.registry_sample_at_ns =
+			proxy->now.ns + QUEUE_PROXY_REGISTRY_HISTORY_NS;
 	}
-	return b->store.registry_sample_at_ns;
+	return proxy->store.registry_sample_at_ns;
 }
 
 static void write_drop(struct rp_hmap_node *n, void *ctx)
 {
-	struct rp_queue_proxy *b = ctx;
+	struct rp_queue_proxy *proxy = ctx;
 	struct queue_proxy_write *w = RP_CONTAINER_OF(n, struct queue_proxy_write, by_id);
 
-	rp_hmap_remove(&b->store.writes, n);
+	rp_hmap_remove(&proxy->store.writes, n);
 	rp_kv_result_clear(&w->result);
 	free(w);
 }
 
-void queue_proxy_store_free(struct rp_queue_proxy *b)
+void queue_proxy_store_free(struct rp_queue_proxy *proxy)
 {
-	rp_hmap_each(&b->store.writes, write_drop, b);
-	rp_hmap_free(&b->store.writes);
+	rp_hmap_each(&proxy->store.writes, write_drop, proxy);
+	rp_hmap_free(&proxy->store.writes);
 }

@@ -12,43 +12,44 @@
 
 #define TICK_NS RP_NS_PER_S
 
-static void send_to_shard(struct rp_raft_adapter *b, unsigned shard, const struct rp_ring_msg *m)
+static void send_to_shard(
+	struct rp_raft_adapter *adapter, unsigned shard, const struct rp_ring_msg *m)
 {
-	b->config.ops->send(b->config.ctx, shard, m);
+	adapter->config.ops->send(adapter->config.ctx, shard, m);
 }
 
-static unsigned shard_of(const struct rp_raft_adapter *b, struct rp_span queue)
+static unsigned shard_of(const struct rp_raft_adapter *adapter, struct rp_span queue)
 {
-	return rp_hash_pick(rp_queue_hash(queue.data, queue.length), b->config.shard_count);
+	return rp_hash_pick(rp_queue_hash(queue.data, queue.length), adapter->config.shard_count);
 }
 
 /* ---- Records and swaps ---- */
 
-static void send_changed_records(struct rp_raft_adapter *b)
+static void send_changed_records(struct rp_raft_adapter *adapter)
 {
 	for (;;) {
-		struct rp_durable_mail *changed = rp_durable_registry_next(&b->registry);
+		struct rp_durable_mail *changed = rp_durable_registry_next(&adapter->registry);
 		struct rp_ring_msg m = {.type = RP_RING_MSG_DURABLE_RECORD};
 
 		if (!changed)
 			return;
 		m.name_length = (uint16_t)changed->name.length;
 		m.bytes = rp_ring_bytes_join((struct rp_span[]){changed->name, changed->record}, 2);
-		send_to_shard(b, shard_of(b, changed->name), &m);
+		send_to_shard(adapter, shard_of(adapter, changed->name), &m);
 		free(changed);
 	}
 }
 
-static void propose_swap(struct rp_raft_adapter *b, const struct rp_ring_msg *m)
+static void propose_swap(struct rp_raft_adapter *adapter, const struct rp_ring_msg *m)
 {
 	const struct rp_span body = rp_ring_msg_body(m);
 	const struct rp_durable_record *record = body.length > 0 ? (const void *)body.data : NULL;
 	struct rp_durable_mail *swap =
 		rp_durable_swap_mail(rp_ring_msg_name(m), m->durable_swap.expected_version, record);
 
-	rp_durable_registry_propose(&b->registry, swap, b->config.ops->swap_done);
+	rp_durable_registry_propose(&adapter->registry, swap, adapter->config.ops->swap_done);
 	free(swap);
-	b->config.ops->wake_raft(b->config.ctx);
+	adapter->config.ops->wake_raft(adapter->config.ctx);
 }
 
 /* ---- Syncs ---- */
@@ -59,30 +60,31 @@ struct sync {
 	uint8_t name[];
 };
 
-static void sync_add(struct rp_raft_adapter *b, struct rp_span name)
+static void sync_add(struct rp_raft_adapter *adapter, struct rp_span name)
 {
 	struct sync *sync = rp_malloc(sizeof(*sync) + name.length);
 
 	sync->name_bytes = (uint16_t)name.length;
 	rp_span_write(sync->name, name);
-	rp_list_push_back(&b->syncs.later, &sync->link);
-	b->config.ops->wake(b->config.ctx);
+	rp_list_push_back(&adapter->syncs.later, &sync->link);
+	adapter->config.ops->wake(adapter->config.ctx);
 }
 
 static void on_barrier(void *ctx, const struct rp_raft_result *result)
 {
-	struct rp_raft_adapter *b = ctx;
+	struct rp_raft_adapter *adapter = ctx;
 
-	if (!b->config.raft)
+	if (!adapter->config.raft)
 		return;
-	b->syncs.barrier = result->error == RP_RAFT_OK ? RP_BARRIER_PASSED : RP_BARRIER_FAILED;
-	b->config.ops->wake(b->config.ctx);
+	adapter->syncs.barrier =
+		result->error == RP_RAFT_OK ? RP_BARRIER_PASSED : RP_BARRIER_FAILED;
+	adapter->config.ops->wake(adapter->config.ctx);
 }
 
-static void syncs_answer(struct rp_raft_adapter *b, bool is_current)
+static void syncs_answer(struct rp_raft_adapter *adapter, bool is_current)
 {
-	while (!rp_list_empty(&b->syncs.covered)) {
-		struct rp_list *link = rp_list_pop_front(&b->syncs.covered);
+	while (!rp_list_empty(&adapter->syncs.covered)) {
+		struct rp_list *link = rp_list_pop_front(&adapter->syncs.covered);
 		struct sync *sync = rp_list_entry(link, struct sync, link);
 		const struct rp_span name = {sync->name, sync->name_bytes};
 		const struct rp_ring_msg m = {.type = RP_RING_MSG_DURABLE_SYNCED,
@@ -90,37 +92,37 @@ static void syncs_answer(struct rp_raft_adapter *b, bool is_current)
 			.bytes = rp_ring_bytes_join(&name, 1),
 			.durable_synced.is_current = is_current};
 
-		send_to_shard(b, shard_of(b, name), &m);
+		send_to_shard(adapter, shard_of(adapter, name), &m);
 		free(sync);
 	}
 }
 
 /* Answers the syncs whose barrier has ended, and begins the next. The changed records go first. */
-static void syncs_run(struct rp_raft_adapter *b)
+static void syncs_run(struct rp_raft_adapter *adapter)
 {
 	bool is_current;
 
-	if (b->syncs.barrier == RP_BARRIER_OPEN)
+	if (adapter->syncs.barrier == RP_BARRIER_OPEN)
 		return;
-	syncs_answer(b, b->syncs.barrier == RP_BARRIER_PASSED);
-	b->syncs.barrier = RP_BARRIER_NONE;
-	if (rp_list_empty(&b->syncs.later))
+	syncs_answer(adapter, adapter->syncs.barrier == RP_BARRIER_PASSED);
+	adapter->syncs.barrier = RP_BARRIER_NONE;
+	if (rp_list_empty(&adapter->syncs.later))
 		return;
-	rp_list_splice_back(&b->syncs.covered, &b->syncs.later);
-	is_current = rp_raft_barrier(b->config.raft, on_barrier, b);
+	rp_list_splice_back(&adapter->syncs.covered, &adapter->syncs.later);
+	is_current = rp_raft_barrier(adapter->config.raft, on_barrier, adapter);
 	if (is_current) {
-		syncs_answer(b, is_current);
+		syncs_answer(adapter, is_current);
 		return;
 	}
-	b->syncs.barrier = RP_BARRIER_OPEN;
-	b->config.ops->wake_raft(b->config.ctx);
+	adapter->syncs.barrier = RP_BARRIER_OPEN;
+	adapter->config.ops->wake_raft(adapter->config.ctx);
 }
 
-static void syncs_free(struct rp_raft_adapter *b)
+static void syncs_free(struct rp_raft_adapter *adapter)
 {
-	rp_list_splice_back(&b->syncs.covered, &b->syncs.later);
-	while (!rp_list_empty(&b->syncs.covered)) {
-		struct rp_list *link = rp_list_pop_front(&b->syncs.covered);
+	rp_list_splice_back(&adapter->syncs.covered, &adapter->syncs.later);
+	while (!rp_list_empty(&adapter->syncs.covered)) {
+		struct rp_list *link = rp_list_pop_front(&adapter->syncs.covered);
 
 		free(rp_list_entry(link, struct sync, link));
 	}
@@ -129,36 +131,38 @@ static void syncs_free(struct rp_raft_adapter *b)
 /* ---- Ticks ---- */
 
 /* Runs the placement, and describes the cluster and the options for the shards. */
-static void prepare_settings(struct rp_raft_adapter *b, const struct rp_raft_adapter_inputs *inputs,
-	struct rp_durable_settings *settings, uint64_t now_ns)
+static void prepare_settings(struct rp_raft_adapter *adapter,
+	const struct rp_raft_adapter_inputs *inputs, struct rp_durable_settings *settings,
+	uint64_t now_ns)
 {
-	uint32_t shard_count = b->config.shard_count;
+	uint32_t shard_count = adapter->config.shard_count;
 
 	/* The shards compare settings together with their padding. */
 	memset(settings, 0, sizeof(*settings));
 	settings->queues_max = (inputs->queues_max + shard_count - 1) / shard_count;
 	settings->reserve_bytes = inputs->reserve_bytes;
 	settings->refill_bytes_per_s = inputs->refill_bytes_per_s;
-	settings->has_stop_positions = b->positions.state != RP_POSITIONS_WITHDRAWN;
-	rp_placement_tick(&b->placement, &inputs->placement, settings, now_ns);
-	b->config.ops->wake_raft(b->config.ctx);
+	settings->has_stop_positions = adapter->positions.state != RP_POSITIONS_WITHDRAWN;
+	rp_placement_tick(&adapter->placement, &inputs->placement, settings, now_ns);
+	adapter->config.ops->wake_raft(adapter->config.ctx);
 }
 
-static void send_ticks(struct rp_raft_adapter *b, uint64_t now_ns)
+static void send_ticks(struct rp_raft_adapter *adapter, uint64_t now_ns)
 {
-	const struct rp_raft_adapter_inputs inputs = b->config.ops->inputs(b->config.ctx);
+	const struct rp_raft_adapter_inputs inputs =
+		adapter->config.ops->inputs(adapter->config.ctx);
 	struct rp_durable_settings settings;
 	const struct rp_span body = {(const uint8_t *)&settings, sizeof(settings)};
 	struct rp_ring_msg m = {.type = RP_RING_MSG_DURABLE_TICK};
 
-	b->tick_ns = now_ns + TICK_NS;
-	b->tick_count++;
-	b->was_ready = rp_raft_status(b->config.raft)->ready;
-	prepare_settings(b, &inputs, &settings, now_ns);
+	adapter->tick_ns = now_ns + TICK_NS;
+	adapter->tick_count++;
+	adapter->was_ready = rp_raft_status(adapter->config.raft)->ready;
+	prepare_settings(adapter, &inputs, &settings, now_ns);
 	m.durable_tick.free_bytes = inputs.free_bytes;
-	m.durable_tick.is_ready = b->was_ready;
-	for (unsigned shard = 0; shard < b->config.shard_count; shard++) {
-		struct rp_raft_adapter_shard_view *view = &b->shards[shard];
+	m.durable_tick.is_ready = adapter->was_ready;
+	for (unsigned shard = 0; shard < adapter->config.shard_count; shard++) {
+		struct rp_raft_adapter_shard_view *view = &adapter->shards[shard];
 
 		/* Each tick has the whole state, so a stalled shard needs only a later tick. */
 		view->has_missed_tick = view->open_ticks == RP_RING_DURABLE_TICKS_MAX;
@@ -166,141 +170,142 @@ static void send_ticks(struct rp_raft_adapter *b, uint64_t now_ns)
 			continue;
 		view->open_ticks++;
 		m.bytes = rp_ring_bytes_join(&body, 1);
-		send_to_shard(b, shard, &m);
+		send_to_shard(adapter, shard, &m);
 	}
 }
 
-static void tick_soon(struct rp_raft_adapter *b)
+static void tick_soon(struct rp_raft_adapter *adapter)
 {
-	b->tick_ns = 0;
-	b->config.ops->wake(b->config.ctx);
+	adapter->tick_ns = 0;
+	adapter->config.ops->wake(adapter->config.ctx);
 }
 
-static void on_report(struct rp_raft_adapter *b, unsigned shard, const struct rp_ring_msg *m)
+static void on_report(struct rp_raft_adapter *adapter, unsigned shard, const struct rp_ring_msg *m)
 {
-	struct rp_raft_adapter_shard_view *view = &b->shards[shard];
+	struct rp_raft_adapter_shard_view *view = &adapter->shards[shard];
 	struct rp_durable_stats stats;
 
 	RP_ASSERT(view->open_ticks > 0 && m->bytes->length == sizeof(stats));
 	view->open_ticks--;
 	memcpy(&stats, m->bytes->data, sizeof(stats));
-#define X(name, help) b->stats.name += stats.name - view->stats.name;
+#define X(name, help) adapter->stats.name += stats.name - view->stats.name;
 	RP_DURABLE_COUNTERS(X)
 	RP_DURABLE_GAUGES(X)
 #undef X
 	view->stats = stats;
-	rp_placement_add_vitals(&b->placement, &m->durable_report, b->stats.log_bytes);
+	rp_placement_add_vitals(&adapter->placement, &m->durable_report, adapter->stats.log_bytes);
 	if (view->open_ticks > 0)
 		return;
 	/* The shard has the state from before its stall, which may lack a stop intent. */
 	if (view->has_missed_tick)
-		tick_soon(b);
+		tick_soon(adapter);
 	else
-		b->answered_tick = b->tick_count;
+		adapter->answered_tick = adapter->tick_count;
 }
 
-bool rp_raft_adapter_has_ticked(const struct rp_raft_adapter *b)
+bool rp_raft_adapter_has_ticked(const struct rp_raft_adapter *adapter)
 {
-	return b->tick_ns != RP_NEVER;
+	return adapter->tick_ns != RP_NEVER;
 }
 
-uint64_t rp_raft_adapter_measure_space(struct rp_raft_adapter *b)
+uint64_t rp_raft_adapter_measure_space(struct rp_raft_adapter *adapter)
 {
-	if (rp_raft_adapter_has_ticked(b))
-		tick_soon(b);
-	return b->tick_count + 1;
+	if (rp_raft_adapter_has_ticked(adapter))
+		tick_soon(adapter);
+	return adapter->tick_count + 1;
 }
 
-bool rp_raft_adapter_has_measured(const struct rp_raft_adapter *b, uint64_t number)
+bool rp_raft_adapter_has_measured(const struct rp_raft_adapter *adapter, uint64_t number)
 {
-	return b->answered_tick >= number;
+	return adapter->answered_tick >= number;
 }
 
-static bool is_tick_due(const struct rp_raft_adapter *b, uint64_t now_ns)
+static bool is_tick_due(const struct rp_raft_adapter *adapter, uint64_t now_ns)
 {
-	const struct rp_raft_status *status = rp_raft_status(b->config.raft);
+	const struct rp_raft_status *status = rp_raft_status(adapter->config.raft);
 
 	/* The shards must learn of these two steps before the node's clients do. */
-	if (status->ready && !b->was_ready)
+	if (status->ready && !adapter->was_ready)
 		return true;
-	if (status->restored && !rp_raft_adapter_has_ticked(b))
+	if (status->restored && !rp_raft_adapter_has_ticked(adapter))
 		return true;
-	return now_ns >= b->tick_ns;
+	return now_ns >= adapter->tick_ns;
 }
 
 /* ---- Stop positions ---- */
 
 /* Sends each shard a message with a copy of `body`. */
-static void send_to_all(struct rp_raft_adapter *b, enum rp_ring_msg_type type, struct rp_span body)
+static void send_to_all(
+	struct rp_raft_adapter *adapter, enum rp_ring_msg_type type, struct rp_span body)
 {
-	for (unsigned shard = 0; shard < b->config.shard_count; shard++) {
+	for (unsigned shard = 0; shard < adapter->config.shard_count; shard++) {
 		const struct rp_ring_msg m = {.type = type, .bytes = rp_ring_bytes_join(&body, 1)};
 
-		send_to_shard(b, shard, &m);
+		send_to_shard(adapter, shard, &m);
 	}
 }
 
-static void read_positions(struct rp_raft_adapter *b)
+static void read_positions(struct rp_raft_adapter *adapter)
 {
 	struct rp_bytebuf found = {0};
 
-	rp_stop_positions_read(&b->positions, &found);
+	rp_stop_positions_read(&adapter->positions, &found);
 	if (rp_bytebuf_used(&found) > 0)
-		send_to_all(b, RP_RING_MSG_DURABLE_VOUCH, rp_bytebuf_span(&found));
+		send_to_all(adapter, RP_RING_MSG_DURABLE_VOUCH, rp_bytebuf_span(&found));
 	rp_bytebuf_free(&found);
 }
 
 /* Takes the next steps with the stop positions. Returns the time of the next call, or RP_NEVER. */
-static uint64_t run_positions(struct rp_raft_adapter *b, uint64_t now_ns)
+static uint64_t run_positions(struct rp_raft_adapter *adapter, uint64_t now_ns)
 {
-	struct rp_stop_positions *positions = &b->positions;
+	struct rp_stop_positions *positions = &adapter->positions;
 	const enum rp_stop_positions_state old_state = positions->state;
 	const uint64_t old_propose_ns = positions->propose_ns;
-	bool is_ready = rp_raft_status(b->config.raft)->ready;
+	bool is_ready = rp_raft_status(adapter->config.raft)->ready;
 	uint64_t next_ns;
 
-	if (positions->state == RP_POSITIONS_UNREAD && is_ready && !b->is_stopping)
-		read_positions(b);
+	if (positions->state == RP_POSITIONS_UNREAD && is_ready && !adapter->is_stopping)
+		read_positions(adapter);
 	next_ns = rp_stop_positions_run(positions, now_ns);
 	if (positions->propose_ns != old_propose_ns)
-		b->config.ops->wake_raft(b->config.ctx);
+		adapter->config.ops->wake_raft(adapter->config.ctx);
 	if (positions->state != RP_POSITIONS_WITHDRAWN)
 		return next_ns;
-	if (b->is_stopping) {
-		rp_stop_positions_collect(positions, b->config.shard_count);
-		send_to_all(b, RP_RING_MSG_DURABLE_STOP, (struct rp_span){0});
+	if (adapter->is_stopping) {
+		rp_stop_positions_collect(positions, adapter->config.shard_count);
+		send_to_all(adapter, RP_RING_MSG_DURABLE_STOP, (struct rp_span){0});
 	} else if (old_state != RP_POSITIONS_WITHDRAWN) {
 		/* The shards wait for this news. */
-		b->tick_ns = 0;
+		adapter->tick_ns = 0;
 	}
 	return next_ns;
 }
 
-void rp_raft_adapter_stop(struct rp_raft_adapter *b)
+void rp_raft_adapter_stop(struct rp_raft_adapter *adapter)
 {
-	b->is_stopping = true;
-	b->config.ops->wake(b->config.ctx);
+	adapter->is_stopping = true;
+	adapter->config.ops->wake(adapter->config.ctx);
 }
 
-bool rp_raft_adapter_is_storing_positions(const struct rp_raft_adapter *b)
+bool rp_raft_adapter_is_storing_positions(const struct rp_raft_adapter *adapter)
 {
-	if (!b->is_stopping || b->positions.state == RP_POSITIONS_UNREAD)
+	if (!adapter->is_stopping || adapter->positions.state == RP_POSITIONS_UNREAD)
 		return false;
-	return b->positions.state != RP_POSITIONS_STORED;
+	return adapter->positions.state != RP_POSITIONS_STORED;
 }
 
 /* ---- Following the store ---- */
 
-uint64_t rp_raft_adapter_run(struct rp_raft_adapter *b, uint64_t now_ns)
+uint64_t rp_raft_adapter_run(struct rp_raft_adapter *adapter, uint64_t now_ns)
 {
 	uint64_t positions_ns;
 
-	send_changed_records(b);
-	syncs_run(b);
-	positions_ns = run_positions(b, now_ns);
-	if (is_tick_due(b, now_ns))
-		send_ticks(b, now_ns);
-	return RP_MIN(b->tick_ns, positions_ns);
+	send_changed_records(adapter);
+	syncs_run(adapter);
+	positions_ns = run_positions(adapter, now_ns);
+	if (is_tick_due(adapter, now_ns))
+		send_ticks(adapter, now_ns);
+	return RP_MIN(adapter->tick_ns, positions_ns);
 }
 
 static bool is_key_of_positions(struct rp_span key)
@@ -317,11 +322,11 @@ static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *eve
 	/* The key begins with a zero byte, so the key is not a C string. */
 	const struct rp_span intents_key = {
 		(const uint8_t *)RP_STOP_INTENTS_KEY, sizeof(RP_STOP_INTENTS_KEY) - 1};
-	struct rp_raft_adapter *b = ctx;
+	struct rp_raft_adapter *adapter = ctx;
 	struct rp_span key;
 
 	/* Either kind of key is the only change of its transaction. */
-	if (!b->was_ready || count != 1)
+	if (!adapter->was_ready || count != 1)
 		return;
 	key = rp_kv_version_key(events[0].kv);
 	/*
@@ -329,20 +334,20 @@ static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *eve
 	 * the intent by then, or they replace the node's copies as after a crash.
 	 */
 	if (rp_span_equal(key, intents_key))
-		tick_soon(b);
+		tick_soon(adapter);
 	else if (is_key_of_positions(key))
-		b->config.ops->wake(b->config.ctx);
+		adapter->config.ops->wake(adapter->config.ctx);
 }
 
 /* ---- Queries ---- */
 
 static void send_query(
-	struct rp_raft_adapter *b, unsigned shard, struct rp_raft_adapter_query *query)
+	struct rp_raft_adapter *adapter, unsigned shard, struct rp_raft_adapter_query *query)
 {
 	const struct rp_ring_msg m = {.type = RP_RING_MSG_DURABLE_QUERY, .durable_query = query};
 
-	send_changed_records(b);
-	send_to_shard(b, shard, &m);
+	send_changed_records(adapter);
+	send_to_shard(adapter, shard, &m);
 }
 
 static bool visits_all_shards(const struct rp_raft_adapter_query *query)
@@ -350,19 +355,20 @@ static bool visits_all_shards(const struct rp_raft_adapter_query *query)
 	return query->type != RP_RAFT_ADAPTER_ACCEPT_LOSS;
 }
 
-void rp_raft_adapter_query_start(struct rp_raft_adapter *b, struct rp_raft_adapter_query *query)
+void rp_raft_adapter_query_start(
+	struct rp_raft_adapter *adapter, struct rp_raft_adapter_query *query)
 {
-	unsigned first = visits_all_shards(query) ? 0 : shard_of(b, rp_span_of(query->name));
+	unsigned first = visits_all_shards(query) ? 0 : shard_of(adapter, rp_span_of(query->name));
 
-	send_query(b, first, query);
+	send_query(adapter, first, query);
 }
 
 /* A query that went directly to the next shard could overtake the records for that shard. */
 static void on_query_done(
-	struct rp_raft_adapter *b, unsigned shard, struct rp_raft_adapter_query *query)
+	struct rp_raft_adapter *adapter, unsigned shard, struct rp_raft_adapter_query *query)
 {
-	if (visits_all_shards(query) && shard + 1 < b->config.shard_count)
-		send_query(b, shard + 1, query);
+	if (visits_all_shards(query) && shard + 1 < adapter->config.shard_count)
+		send_query(adapter, shard + 1, query);
 	else
 		query->done(query);
 }
@@ -370,25 +376,25 @@ static void on_query_done(
 /* ---- Messages and life cycle ---- */
 
 static void dispatch_from_shard(
-	struct rp_raft_adapter *b, unsigned shard, const struct rp_ring_msg *m)
+	struct rp_raft_adapter *adapter, unsigned shard, const struct rp_ring_msg *m)
 {
-	RP_ASSERT(shard < b->config.shard_count);
+	RP_ASSERT(shard < adapter->config.shard_count);
 	switch (m->type) {
 	case RP_RING_MSG_DURABLE_SWAP:
-		propose_swap(b, m);
+		propose_swap(adapter, m);
 		break;
 	case RP_RING_MSG_DURABLE_SYNC:
-		sync_add(b, rp_ring_msg_name(m));
+		sync_add(adapter, rp_ring_msg_name(m));
 		break;
 	case RP_RING_MSG_DURABLE_REPORT:
-		on_report(b, shard, m);
+		on_report(adapter, shard, m);
 		break;
 	case RP_RING_MSG_DURABLE_QUERY_DONE:
-		on_query_done(b, shard, m->durable_query);
+		on_query_done(adapter, shard, m->durable_query);
 		break;
 	case RP_RING_MSG_DURABLE_STOPPED:
-		rp_stop_positions_add(&b->positions, rp_ring_msg_body(m));
-		b->config.ops->wake(b->config.ctx);
+		rp_stop_positions_add(&adapter->positions, rp_ring_msg_body(m));
+		adapter->config.ops->wake(adapter->config.ctx);
 		break;
 	default:
 		RP_ASSERT(!"the type is not in RP_RAFT_ADAPTER_CONTROL_TYPES");
@@ -398,33 +404,34 @@ static void dispatch_from_shard(
 void rp_raft_adapter_on_message(
 	void *ctx, unsigned shard, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	struct rp_raft_adapter *b = ctx;
+	struct rp_raft_adapter *adapter = ctx;
 
-	if (b->config.raft)
-		dispatch_from_shard(b, shard, m);
+	if (adapter->config.raft)
+		dispatch_from_shard(adapter, shard, m);
 	rp_ring_bytes_free(m->bytes);
 }
 
-void rp_raft_adapter_open(struct rp_raft_adapter *b, const struct rp_raft_adapter_config *config)
+void rp_raft_adapter_open(
+	struct rp_raft_adapter *adapter, const struct rp_raft_adapter_config *config)
 {
-	memset(b, 0, sizeof(*b));
-	b->config = *config;
-	b->tick_ns = RP_NEVER;
-	rp_list_init(&b->syncs.covered);
-	rp_list_init(&b->syncs.later);
-	rp_durable_registry_init(&b->registry, config->raft, config->ops->wake, config->ctx);
-	rp_placement_init(
-		&b->placement, &b->registry, config->node, &config->ops->placement, config->ctx);
-	rp_stop_positions_init(&b->positions, &b->registry, config->node);
-	b->hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = b};
-	rp_kv_hook_add(rp_raft_machine(config->raft)->kv, &b->hook);
+	memset(adapter, 0, sizeof(*adapter));
+	adapter->config = *config;
+	adapter->tick_ns = RP_NEVER;
+	rp_list_init(&adapter->syncs.covered);
+	rp_list_init(&adapter->syncs.later);
+	rp_durable_registry_init(&adapter->registry, config->raft, config->ops->wake, config->ctx);
+	rp_placement_init(&adapter->placement, &adapter->registry, config->node,
+		&config->ops->placement, config->ctx);
+	rp_stop_positions_init(&adapter->positions, &adapter->registry, config->node);
+	adapter->hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = adapter};
+	rp_kv_hook_add(rp_raft_machine(config->raft)->kv, &adapter->hook);
 }
 
-void rp_raft_adapter_close(struct rp_raft_adapter *b)
+void rp_raft_adapter_close(struct rp_raft_adapter *adapter)
 {
-	rp_kv_hook_remove(rp_raft_machine(b->config.raft)->kv, &b->hook);
-	syncs_free(b);
-	rp_stop_positions_fini(&b->positions);
-	rp_durable_registry_fini(&b->registry);
-	b->config.raft = NULL;
+	rp_kv_hook_remove(rp_raft_machine(adapter->config.raft)->kv, &adapter->hook);
+	syncs_free(adapter);
+	rp_stop_positions_fini(&adapter->positions);
+	rp_durable_registry_fini(&adapter->registry);
+	adapter->config.raft = NULL;
 }

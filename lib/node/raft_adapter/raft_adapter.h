@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * The Raft adapter between the Raft member on the control thread and the durable queues on the
+ * The Raft adapter connects the Raft member on the control thread to the durable queues on the
  * shards. This file is the control thread's end, and shard_end.h is the end of each shard.
  *
  *   to a shard       from the shard       purpose
@@ -22,10 +22,10 @@
  * functions, and never from a callback of the Raft member.
  */
 
+#include <dataplane/ring/message.h>
 #include <durable/placement/placement.h>
 #include <node/raft_adapter/query.h>
 #include <node/raft_adapter/stop_positions.h>
-#include <dataplane/ring/message.h>
 
 /** The initializer of an array with the types that rp_raft_adapter_on_message() handles. */
 #define RP_RAFT_ADAPTER_CONTROL_TYPES                                                           \

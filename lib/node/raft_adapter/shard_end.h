@@ -9,8 +9,8 @@
  * The module is sans-I/O. The shard's thread calls all functions while the shard runs.
  */
 
-#include <durable/durable.h>
 #include <dataplane/ring/message.h>
+#include <durable/durable.h>
 
 /** The initializer of an array with the types that rp_raft_adapter_shard_on_message() handles. */
 #define RP_RAFT_ADAPTER_SHARD_TYPES                                                              \
@@ -43,7 +43,7 @@ struct rp_raft_adapter_shard {
 };
 
 /**
- * Adds durable queues to an engine, as rp_durable_create() does.
+ * Adds durable queues to a queue engine, as rp_durable_create() does.
  *
  * @param ops Must outlive the end, as must `ctx` and `qs`.
  */

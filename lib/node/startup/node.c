@@ -512,11 +512,11 @@ static void tcp_config(struct rp_node *n, uint32_t port, struct rp_tcp_config *t
 }
 
 /* Translates the configuration into the settings of one shard's links, streams and queues. */
-static void fill_datapath(struct rp_node *n, uint32_t shard, struct rp_datapath_config *e)
+static void fill_datapath(struct rp_node *n, uint32_t shard, struct rp_datapath_config *dp)
 {
 	const struct rp_conf *c = n->conf;
 
-	*e = (struct rp_datapath_config){
+	*dp = (struct rp_datapath_config){
 		.shard = shard,
 		.shards = n->shards,
 		.link_shard = n->link_shard,
@@ -565,9 +565,9 @@ static void fill_datapath(struct rp_node *n, uint32_t shard, struct rp_datapath_
 				.idle_ns = c->queues.idle_s * RP_NS_PER_S},
 			.dead_after_ns = c->links.dead_after_ms * RP_NS_PER_MS},
 	};
-	random_bytes(&e->queue.seed, sizeof(e->queue.seed));
-	e->queue.hash_key = rp_hash_key_random();
-	memcpy(e->links.cluster_uuid, n->cluster_uuid, RP_UUID_BYTES);
+	random_bytes(&dp->queue.seed, sizeof(dp->queue.seed));
+	dp->queue.hash_key = rp_hash_key_random();
+	memcpy(dp->links.cluster_uuid, n->cluster_uuid, RP_UUID_BYTES);
 }
 
 /*

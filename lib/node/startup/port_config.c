@@ -5,8 +5,8 @@
 #include <sys/random.h>
 
 #include <base/util/assert.h>
-#include <node/startup/port_config.h>
 #include <dataplane/shard/datapath.h>
+#include <node/startup/port_config.h>
 
 uint64_t node_stack_shards(const struct rp_conf *conf, uint32_t shards)
 {

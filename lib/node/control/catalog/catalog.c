@@ -7,11 +7,11 @@
 #include <api/nats/nats.h>
 #include <api/peer/service.h>
 #include <base/util/log.h>
-#include <node/queue_proxy/catalog_feed.h>
+#include <dataplane/shard/shard.h>
 #include <node/conf/policies.h>
 #include <node/control/catalog/catalog.h>
 #include <node/metrics/metrics.h>
-#include <dataplane/shard/shard.h>
+#include <node/queue_proxy/catalog_feed.h>
 
 /* How often a wait checks for its deadline and for lost peers, and repeats a failed call. */
 #define REVIEW_NS (50 * RP_NS_PER_MS)

@@ -2,8 +2,8 @@
 
 /* Carries the messages of logins; see logins.h. */
 
-#include <node/control/clients/logins.h>
 #include <dataplane/shard/shard.h>
+#include <node/control/clients/logins.h>
 
 struct shard_home {
 	struct rp_login_home home;

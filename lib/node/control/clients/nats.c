@@ -20,6 +20,7 @@
 #include <base/util/alloc.h>
 #include <base/util/latest.h>
 #include <base/util/log.h>
+#include <dataplane/shard/shard.h>
 #include <model/subject.h>
 #include <node/conf/budget.h>
 #include <node/control/clients/handshaker.h>
@@ -28,7 +29,6 @@
 #include <node/control/core/server_limits.h>
 #include <node/control/raft/durable.h>
 #include <node/metrics/metrics.h>
-#include <dataplane/shard/shard.h>
 #include <service/channel.h>
 
 #define UPDATE_NS (250 * RP_NS_PER_MS)

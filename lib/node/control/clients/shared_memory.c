@@ -6,10 +6,10 @@
 #include <stdio.h>
 
 #include <api/shm/shm.h>
+#include <dataplane/shard/shard.h>
 #include <node/conf/budget.h>
 #include <node/control/clients/shared_memory.h>
 #include <node/metrics/metrics.h>
-#include <dataplane/shard/shard.h>
 
 /* The two ends of the path to one shard. */
 struct shm_shard {

@@ -10,8 +10,8 @@
  */
 
 #include <api/rpc/backend.h>
-#include <node/control/security/auth.h>
 #include <dataplane/shard/datapath.h>
+#include <node/control/security/auth.h>
 
 struct control_members;
 

@@ -10,8 +10,8 @@
 #include <base/util/log.h>
 #include <base/util/node_name.h>
 #include <base/util/revision.h>
-#include <node/control/core/queue_proxy_host.h>
 #include <dataplane/shard/shard.h>
+#include <node/control/core/queue_proxy_host.h>
 #include <service/channel.h>
 
 /* Each loop iteration takes batches of messages from the rings, up to a number and a time. */
@@ -262,7 +262,7 @@ struct control_queue_proxy_host *control_queue_proxy_host_create(struct control_
 }
 
 const struct control_component control_queue_proxy_host_component = {
-	.name = "queue proxy host",
+	.name = "broker host",
 	.init = queue_proxy_init,
 	.reload = queue_proxy_reload,
 	.drain = queue_proxy_drain,

@@ -7,8 +7,8 @@
  * thread.
  */
 
-#include <node/queue_proxy/queue_proxy.h>
 #include <node/control/core/env.h>
+#include <node/queue_proxy/queue_proxy.h>
 
 struct control_queue_proxy_host;
 

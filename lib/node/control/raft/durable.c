@@ -8,11 +8,11 @@
 #include <errno.h>
 #include <stdlib.h>
 
+#include <dataplane/shard/shard.h>
 #include <model/restore_key.h>
 #include <node/control/raft/durable.h>
 #include <node/control/raft/durable_priv.h>
 #include <node/metrics/metrics.h>
-#include <dataplane/shard/shard.h>
 
 #define SCRUB_NS (30 * RP_NS_PER_S)
 /* A write that takes this long makes the disk count as slow for SLOW_MEMORY_NS. */

@@ -11,9 +11,9 @@
  *   durable_restore.c  implements Admin.Space and Admin.Place
  */
 
-#include <node/raft_adapter/raft_adapter.h>
 #include <node/control/cluster/peers.h>
 #include <node/control/raft/raft.h>
+#include <node/raft_adapter/raft_adapter.h>
 
 struct rp_admin;
 struct rp_metrics;

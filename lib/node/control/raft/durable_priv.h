@@ -3,9 +3,9 @@
 
 /* The state that the files of durable.h share. */
 
-#include <node/raft_adapter/shard_end.h>
 #include <node/control/raft/durable.h>
 #include <node/control/raft/io_threads.h>
+#include <node/raft_adapter/shard_end.h>
 
 /** The shard's thread owns `end` and `flush_ns` while the shard runs. */
 struct durable_shard {

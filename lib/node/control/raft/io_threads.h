@@ -13,8 +13,8 @@
  * threads together use at most IO_THREADS_MESSAGES_MAX slots of the shard's ring.
  */
 
-#include <durable/files.h>
 #include <dataplane/ring/ring.h>
+#include <durable/files.h>
 
 #define IO_THREADS_MESSAGES_MAX (RP_DURABLE_WORKER_COUNT + 1)
 

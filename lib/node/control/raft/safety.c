@@ -12,8 +12,8 @@
 
 #include <node/admin/method.h>
 #include <node/admin/restart.h>
-#include <node/raft_adapter/stop_guard.h>
 #include <node/control/raft/safety.h>
+#include <node/raft_adapter/stop_guard.h>
 
 /* The pause before a shard is asked again whether the shard's peers have answered. */
 #define FORECAST_POLL_NS (5 * RP_NS_PER_MS)

@@ -9,10 +9,10 @@
  */
 
 #include <node/admin/snapshots.h>
-#include <node/raft_adapter/stop_report.h>
 #include <node/control/catalog/catalog.h>
 #include <node/control/core/phase.h>
 #include <node/control/raft/durable.h>
+#include <node/raft_adapter/stop_report.h>
 
 struct rp_admin;
 

@@ -11,8 +11,8 @@
  */
 
 #include <api/peer/peer.h>
-#include <node/control/security/auth.h>
 #include <dataplane/shard/datapath.h>
+#include <node/control/security/auth.h>
 
 #define CONTROL_NONCE_BYTES 32
 #define CONTROL_MAC_BYTES 32

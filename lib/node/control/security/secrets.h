@@ -9,8 +9,8 @@
  * Connections that are already authenticated stay open. All functions run on the control thread.
  */
 
-#include <node/control/core/queue_proxy_host.h>
 #include <dataplane/ring/message.h>
+#include <node/control/core/queue_proxy_host.h>
 
 struct control_secrets;
 

@@ -185,7 +185,7 @@ static inline struct rp_datapath *lan_datapath(
 							 .addr = {10, 0, 0, (uint8_t)(2 - host)}}};
 	struct rp_ring_msg m =
 		rp_ring_msg_set_peer(&(struct rp_ring_set_peer){.node = 2 - host}, &address, 1, "");
-	struct rp_datapath *e;
+	struct rp_datapath *dp;
 
 	c.link_shards = c.stack_shards = c.port_count = 1;
 	c.listen_port = LAN_LINK_PORT;
@@ -208,10 +208,10 @@ static inline struct rp_datapath *lan_datapath(
 	tcp.net.iface.addresses[0] = (struct rp_net_address){lan_ip(host), 24};
 	tcp.net.iface.addresses[1] = (struct rp_net_address){lan_ip(host | LAN_IPV6), 64};
 	c.tcp[0] = tcp;
-	e = rp_datapath_create(&c, &ops, NULL, lan.now_ns);
-	RP_ASSERT(e);
-	rp_datapath_on_message(e, RP_DATAPATH_CONTROL, &m, lan.now_ns);
-	return e;
+	dp = rp_datapath_create(&c, &ops, NULL, lan.now_ns);
+	RP_ASSERT(dp);
+	rp_datapath_on_message(dp, RP_DATAPATH_CONTROL, &m, lan.now_ns);
+	return dp;
 }
 
 /** Returns the settings of a stack whose tables a few hosts can fill. */
@@ -284,13 +284,13 @@ static inline void lan_seal(uint8_t *f, uint32_t length)
 	memcpy(at, &(uint16_t){(uint16_t)~rp_csum_fold(sum + rp_csum_bytes(l4, bytes))}, 2);
 }
 
-static inline void lan_deliver(struct rp_datapath *e, const uint8_t *frame, uint32_t length)
+static inline void lan_deliver(struct rp_datapath *dp, const uint8_t *frame, uint32_t length)
 {
 	struct rte_mbuf *m = rp_mbuf_from(lan.wire_pool, frame, length);
 
 	if (m)
-		rp_datapath_rx(e, 0, &m, 1, lan.now_ns);
-	if (e == lan.shard)
+		rp_datapath_rx(dp, 0, &m, 1, lan.now_ns);
+	if (dp == lan.shard)
 		lan_snapshot();
 }
 

@@ -30,20 +30,20 @@ static void no_random(void *ctx, void *out, size_t length)
 
 static const struct rp_datapath_ops ops = {.post = post, .random = no_random};
 
-static void set_fallback(struct rp_datapath *e, uint64_t node, bool up)
+static void set_fallback(struct rp_datapath *dp, uint64_t node, bool up)
 {
 	struct rp_ring_msg m = {
 		.type = RP_RING_MSG_SET_FALLBACK, .set_fallback = {.node = node, .up = up}};
 
-	rp_datapath_on_message(e, RP_DATAPATH_CONTROL, &m, 1000);
+	rp_datapath_on_message(dp, RP_DATAPATH_CONTROL, &m, 1000);
 }
 
-static void set_node(struct rp_datapath *e, uint64_t node, enum rp_node_state state)
+static void set_node(struct rp_datapath *dp, uint64_t node, enum rp_node_state state)
 {
 	struct rp_ring_msg m = {
 		.type = RP_RING_MSG_SET_NODE, .set_node = {.node = node, .state = state}};
 
-	rp_datapath_on_message(e, RP_DATAPATH_CONTROL, &m, 1000);
+	rp_datapath_on_message(dp, RP_DATAPATH_CONTROL, &m, 1000);
 }
 
 static void entries_of_removed_peers_are_reused(void **state)
@@ -51,27 +51,27 @@ static void entries_of_removed_peers_are_reused(void **state)
 	struct rte_mempool *pool = rte_pktmbuf_pool_create_by_ops(
 		"pool", 1023, 0, 0, RTE_PKTMBUF_HEADROOM + POOL_ROOM, SOCKET_ID_ANY, "ring_mp_mc");
 	struct rp_datapath_config c = small_datapath_config(pool, 16);
-	struct rp_datapath *e;
+	struct rp_datapath *dp;
 
 	assert_non_null(pool);
-	e = rp_datapath_create(&c, &ops, NULL, 0);
-	assert_non_null(e);
+	dp = rp_datapath_create(&c, &ops, NULL, 0);
+	assert_non_null(dp);
 	/* Add and remove twice as many nodes as the tables can contain. */
 	for (uint64_t node = 2; node < 2 * RP_PEERS_MAX; node++) {
-		set_fallback(e, node, true);
-		assert_true(datapath_peer_get(e, node)->unary);
-		assert_non_null(datapath_stream_send(e, node, 0, 16));
-		set_node(e, node, RP_NODE_ONLINE);
-		set_node(e, node, RP_NODE_GONE);
-		set_fallback(e, node, false);
-		assert_null(datapath_stream_send(e, node, 0, 16));
+		set_fallback(dp, node, true);
+		assert_true(datapath_peer_get(dp, node)->unary);
+		assert_non_null(datapath_stream_send(dp, node, 0, 16));
+		set_node(dp, node, RP_NODE_ONLINE);
+		set_node(dp, node, RP_NODE_GONE);
+		set_fallback(dp, node, false);
+		assert_null(datapath_stream_send(dp, node, 0, 16));
 	}
 	/* Reachable peers keep their slots, so a further peer gets no slot. */
 	for (uint64_t node = 10000; node < 10000 + RP_PEERS_MAX; node++)
-		datapath_peer_get(e, node)->unary = true;
-	assert_null(datapath_peer_get(e, 9999));
-	assert_non_null(datapath_peer_get(e, 10000));
-	rp_datapath_destroy(e);
+		datapath_peer_get(dp, node)->unary = true;
+	assert_null(datapath_peer_get(dp, 9999));
+	assert_non_null(datapath_peer_get(dp, 10000));
+	rp_datapath_destroy(dp);
 	assert_int_equal(rte_mempool_avail_count(pool), 1023);
 	rte_mempool_free(pool);
 }
@@ -82,17 +82,17 @@ static void the_fallback_can_be_turned_off(void **state)
 	struct rte_mempool *pool = rte_pktmbuf_pool_create_by_ops(
 		"pool", 1023, 0, 0, RTE_PKTMBUF_HEADROOM + POOL_ROOM, SOCKET_ID_ANY, "ring_mp_mc");
 	struct rp_datapath_config c = small_datapath_config(pool, 16);
-	struct rp_datapath *e;
+	struct rp_datapath *dp;
 
 	c.fallback_disabled = true;
-	e = rp_datapath_create(&c, &ops, NULL, 0);
-	set_fallback(e, 2, true);
-	assert_null(datapath_stream_send(e, 2, 0, 16));
-	datapath_streams_set_limits(e, true, 4096, 1000);
-	assert_non_null(datapath_stream_send(e, 2, 0, 16));
-	datapath_streams_set_limits(e, false, 4096, 1000);
-	assert_null(datapath_stream_send(e, 2, 0, 16));
-	rp_datapath_destroy(e);
+	dp = rp_datapath_create(&c, &ops, NULL, 0);
+	set_fallback(dp, 2, true);
+	assert_null(datapath_stream_send(dp, 2, 0, 16));
+	datapath_streams_set_limits(dp, true, 4096, 1000);
+	assert_non_null(datapath_stream_send(dp, 2, 0, 16));
+	datapath_streams_set_limits(dp, false, 4096, 1000);
+	assert_null(datapath_stream_send(dp, 2, 0, 16));
+	rp_datapath_destroy(dp);
 	rte_mempool_free(pool);
 }
 

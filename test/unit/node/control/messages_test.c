@@ -14,8 +14,8 @@
 #include <cmocka.h>
 #include <rte_mbuf.h>
 
-#include <node/control/core/queue_proxy_host.h>
 #include <dataplane/shard/shard.h>
+#include <node/control/core/queue_proxy_host.h>
 
 #include "../../../eal.h"
 #include "../shard/fixture.h"
