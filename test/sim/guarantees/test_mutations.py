@@ -149,7 +149,7 @@ MUTATIONS = [
     ("G1", "a restarted node keeps its stop positions", "node/raft_adapter/stop_positions.c",
      "advance(p, RP_POSITIONS_WITHDRAWING);", "p->state = RP_POSITIONS_WITHDRAWN;"),
     ("cold start", "a follower has no stop position", "durable/replica/follower.c",
-     "if (report.position.sequence > 0)", "if (false)"),
+     "if (report.sequence > 0)", "if (false)"),
     (None, "a dispatcher commits beyond its stop position", "durable/replica/commit.c",
      "if (!node_may_confirm(dq))", "if (false)"),
     (None, "a follower reports beyond its stop position", "durable/replica/follower.c",
