@@ -13,6 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/cost.h>
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <kv/mvcc/lease.h>
