@@ -13,64 +13,18 @@
  * comment lists. A command without fields has no struct.
  */
 
+#include <base/util/growth.h>
 #include <model/consumer_settings.h>
-#include <queue/batch.h>
+#include <queue/frames.h>
 
 /** Returns the span of a command's struct. */
 #define RP_COMMAND_SPAN(command) ((struct rp_span){(const uint8_t *)&(command), sizeof(command)})
 
 /** The numbers are frame types on the wire. task.h has the structs of the commands for tasks. */
 enum rp_queue_command {
-	RP_QUEUE_PUBLISH = 1,
-	RP_QUEUE_ACK = 2,
-	RP_QUEUE_GET = 3,
-	RP_QUEUE_REJECT = 4,
-	RP_QUEUE_RETRY = 5,
-	RP_QUEUE_CANCEL = 6,
-	/** Moves the queue to the submitting node as soon as possible, and pins it there. */
-	RP_QUEUE_PIN = 7,
-	RP_QUEUE_JOB_OPEN = 8,
-	RP_QUEUE_JOB_ABORT = 9,
-	RP_QUEUE_JOB_END = 10,
-	RP_QUEUE_JOB_REDELIVER = 11,
-	RP_QUEUE_JOB_SETTLE = 12,
-	RP_QUEUE_JOB_PROBE = 13,
-	RP_QUEUE_ATTACH = 14,
-	RP_QUEUE_DETACH = 15,
-	RP_QUEUE_RETURN = 16,
-	RP_QUEUE_MERGE = 17,
-	RP_QUEUE_JOB_CHECK = 18,
-	RP_QUEUE_JOB_PAUSE = 19,
-	RP_QUEUE_JOB_CONTINUE = 20,
-	RP_QUEUE_EXPORT = 21,
-	RP_QUEUE_IMPORT = 22,
-	RP_QUEUE_RESPOND = 23,
-	RP_QUEUE_PULL = 24,
-	RP_QUEUE_EXTEND = 25,
-	RP_QUEUE_DISCARD = 26,
-	RP_QUEUE_STAT = 27,
-	RP_QUEUE_PURGE = 28,
-	RP_QUEUE_PUBLISH_ONCE = 29,
-	RP_QUEUE_SEARCH = 30,
-	/**
-	 * Removes all messages and the deduplication window, also from the nodes that cannot be
-	 * reached. Consumers stay. RP_Q_NOT_FOUND is a success too.
-	 */
-	RP_QUEUE_REMOVE = 31,
-	RP_QUEUE_TASK_SUBMIT = 128,
-	RP_QUEUE_TASK_GET = 129,
-	RP_QUEUE_TASK_CANCEL = 130,
-	RP_QUEUE_FINISH = 131,
-	RP_QUEUE_TASK_RETRY = 132,
-	RP_QUEUE_TASK_FORGET = 133,
-	RP_QUEUE_TASK_LIST = 134,
-	RP_QUEUE_UNDELIVER = 135,
-	RP_QUEUE_JOB_SEEK = 136,
-	RP_QUEUE_JOB_THROTTLED = 137,
-	/** Adds the keys of a split brain's loser, as a list of struct frame_merged_key. */
-	RP_QUEUE_MERGE_KEYS = 138,
-	/** Makes up for a missed removal: removes the messages that predate the command. */
-	RP_QUEUE_REMOVE_OLDER = 139,
+#define COMMAND(name, number, ...) RP_QUEUE_##name = number,
+#define FRAME(...)
+#include <queue/frames.def>
 };
 
 /**
@@ -99,12 +53,14 @@ enum rp_queue_command {
 struct RP_PACKED rp_queue_published {
 	uint64_t id; /**< For a duplicate, the id of the original. */
 	uint8_t duplicate;
+	RP_GROWN_FIELD;
 };
 
 /** Enqueues all messages of the batch that follows, or none. */
 struct RP_PACKED rp_queue_publish {
 	uint32_t count; /**< The number of messages in the batch, at least 1. */
 	uint8_t flags;	/**< RP_QUEUE_PUBLISH_ flags. */
+	RP_GROWN_FIELD;
 };
 
 /* The flags of an ack and of struct rp_queue_message_ref. */
@@ -144,9 +100,10 @@ struct RP_PACKED rp_queue_publish {
 struct RP_PACKED rp_queue_ack {
 	uint8_t consumer[RP_UUID_BYTES];
 	uint8_t flags;
+	RP_GROWN_FIELD;
 };
 
-/** A range of consecutive message ids. */
+/** A range of consecutive message ids. libringpost writes this struct, so it must not change. */
 struct RP_PACKED rp_queue_range {
 	uint64_t first_id;
 	uint32_t count;
@@ -176,12 +133,14 @@ struct RP_PACKED rp_queue_get {
 	uint32_t slice_offset, slice_bytes; /**< A part of the value, or zeros for all of it. */
 	uint8_t omits_value;
 	uint8_t in_any_state; /**< The message need not be unacked. */
+	RP_GROWN_FIELD;
 };
 
 /** Requeues a message for other consumers. A reason follows. */
 struct RP_PACKED rp_queue_reject {
 	struct rp_queue_message_ref message;
 	uint8_t may_park; /**< A queue without a dead-letter queue parks a plain message. */
+	RP_GROWN_FIELD;
 };
 
 /**
@@ -193,6 +152,7 @@ struct RP_PACKED rp_queue_retry {
 	uint32_t delay_ms;
 	uint32_t attempt; /**< The delivery that has failed, which is 1 for the first. */
 	uint8_t has_code; /**< The reason is from rp_task_error_write(). */
+	RP_GROWN_FIELD;
 };
 
 /**
@@ -203,18 +163,21 @@ struct RP_PACKED rp_queue_undeliver {
 	struct rp_queue_message_ref message;
 	uint64_t event;
 	uint8_t has_event;
+	RP_GROWN_FIELD;
 };
 
 /** Restarts the ack timeout of a message, and of the others from the same delivery. */
 struct RP_PACKED rp_queue_extend {
 	struct rp_queue_message_ref message;
 	uint32_t ack_timeout_ms; /**< The sender's setting, or 0. */
+	RP_GROWN_FIELD;
 };
 
 /** Discards an unacked message as rejected. A reason follows. */
 struct RP_PACKED rp_queue_discard {
 	struct rp_queue_message_ref message;
 	uint8_t is_response_lost; /**< The job's response is incomplete, so the job fails. */
+	RP_GROWN_FIELD;
 };
 
 /**
@@ -229,6 +192,7 @@ struct RP_PACKED rp_queue_finish {
 	struct rp_queue_message_ref message;
 	uint32_t attempt;   /**< As in struct rp_queue_retry. */
 	uint8_t is_failure; /**< The result is an error from rp_task_error_write(). */
+	RP_GROWN_FIELD;
 };
 
 /**
@@ -242,6 +206,7 @@ struct RP_PACKED rp_queue_finish {
 struct RP_PACKED rp_queue_pull {
 	uint8_t consumer[RP_UUID_BYTES];
 	uint64_t end_event; /**< Only deliveries with a lower event number are allowed. */
+	RP_GROWN_FIELD;
 };
 
 /**
@@ -257,6 +222,7 @@ struct RP_PACKED rp_queue_pull {
 struct RP_PACKED rp_queue_stat {
 	uint32_t filter_bytes;
 	uint8_t wants_copies; /**< An array of struct rp_queue_copy follows the counts. */
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED rp_queue_counts {
@@ -270,6 +236,7 @@ struct RP_PACKED rp_queue_counts {
 	uint32_t redelivered; /**< Those among them that have been delivered more than once. */
 	uint64_t first_id;    /**< The oldest message, or 0. */
 	uint64_t first_age_ns;
+	RP_GROWN_FIELD;
 };
 
 /** A copy of a durable queue, other than the dispatcher's. */
@@ -279,6 +246,7 @@ struct RP_PACKED rp_queue_copy {
 	uint64_t silent_ns; /**< How long the dispatcher has been waiting for the copy. */
 	uint8_t is_reachable;
 	uint8_t is_in_sync;
+	RP_GROWN_FIELD;
 };
 
 enum rp_queue_purge_act {
@@ -296,6 +264,7 @@ enum rp_queue_purge_act {
 struct RP_PACKED rp_queue_purge {
 	uint64_t first_id, end_id; /**< Excludes `end_id`. */
 	uint8_t act;		   /**< An enum rp_queue_purge_act. */
+	RP_GROWN_FIELD;
 };
 
 enum rp_queue_search_mode {
@@ -314,6 +283,7 @@ struct RP_PACKED rp_queue_search {
 	uint64_t next_id;
 	uint64_t found_id, age_ns; /**< The message that has been found, or zeros. */
 	uint8_t mode;		   /**< An enum rp_queue_search_mode. */
+	RP_GROWN_FIELD;
 };
 
 /**
@@ -325,15 +295,17 @@ struct RP_PACKED rp_queue_export {
 	uint64_t uid;
 	uint64_t next_id;
 	uint64_t end_id; /**< Excluded. 0 selects the id of the next message to arrive. */
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED rp_queue_exported {
-	struct rp_queue_export range;	 /**< The messages that remain. */
+	uint64_t uid, next_id, end_id;	 /**< The messages that remain. */
 	uint64_t bytes;			 /**< The encoded size of all messages in the queue. */
 	uint32_t count;			 /**< The number of messages in the page. */
 	uint8_t durability;		 /**< An enum rp_queue_durability. */
 	uint8_t has_tasks;		 /**< 1 if the queue may have tasks or outcomes. */
 	char dead_letter[UINT8_MAX + 1]; /**< The queue's dead-letter queue, or "". */
+	RP_GROWN_FIELD;
 };
 
 /** The state of a message in a page. Backup files contain this struct, so it must not change. */
@@ -352,6 +324,7 @@ struct RP_PACKED rp_queue_import {
 	uint32_t restore; /**< Identifies the restore. With 0, the page is taken but not counted. */
 	uint32_t position; /**< The number of earlier pages. */
 	uint8_t finishes;  /**< The queue forgets the count. */
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED rp_queue_imported {
@@ -359,6 +332,7 @@ struct RP_PACKED rp_queue_imported {
 	uint32_t position;  /**< The number of pages that the queue has from this restore. */
 	uint8_t has_begun;  /**< The queue has a count for this restore. */
 	uint8_t durability; /**< An enum rp_queue_durability. */
+	RP_GROWN_FIELD;
 };
 
 /** The longest name of a message, and the number of names that a queue remembers. */
@@ -373,6 +347,7 @@ struct RP_PACKED rp_queue_publish_once {
 	uint32_t window_ms; /**< How long the name is remembered. */
 	uint8_t name_bytes;
 	uint8_t flags; /**< RP_QUEUE_PUBLISH_ flags. */
+	RP_GROWN_FIELD;
 };
 
 /** Begins each command for a job, and therefore cannot grow. The key follows the command. */
@@ -386,6 +361,7 @@ struct RP_PACKED rp_job_name {
 /** Cancels a job, or all jobs with a key. */
 struct RP_PACKED rp_queue_cancel {
 	struct rp_job_name job;
+	RP_GROWN_FIELD;
 };
 
 /** Removes a job that has ended at its reply queue. The worker's code follows the key. */
@@ -394,16 +370,19 @@ struct RP_PACKED rp_queue_job_settle {
 	uint64_t first_chunk_us; /**< The time to the first chunk, rounded up, or 0. */
 	uint8_t outcome;	 /**< An enum rp_queue_outcome. */
 	uint8_t is_fault;	 /**< The outcome is the worker's fault. */
+	RP_GROWN_FIELD;
 };
 
 /** Fails with RP_Q_NOT_FOUND if the queue has lost the job. */
 struct RP_PACKED rp_queue_job_seek {
 	struct rp_job_name job;
+	RP_GROWN_FIELD;
 };
 
 /** Reports that the worker waits for the requester, and so is not to blame for a timeout. */
 struct RP_PACKED rp_queue_job_throttled {
 	struct rp_job_name job;
+	RP_GROWN_FIELD;
 };
 
 /* The commands to a job's reply queue. */
@@ -418,29 +397,34 @@ struct RP_PACKED rp_queue_job_open {
 	uint64_t ttl_us;
 	uint32_t max_bytes; /**< The largest chunk, or 0 for no limit. */
 	uint8_t is_resent;
+	RP_GROWN_FIELD;
 };
 
 /** Cancels a job, and notifies the requester and the job's queue. */
 struct RP_PACKED rp_queue_job_abort {
 	struct rp_job_name job;
 	uint8_t was_refused; /**< The job was never enqueued, so nobody is notified. */
+	RP_GROWN_FIELD;
 };
 
 /** Reports that a job has ended at its own queue. A reason follows the key. */
 struct RP_PACKED rp_queue_job_end {
 	struct rp_job_name job;
 	uint8_t outcome; /**< An enum rp_queue_outcome. */
+	RP_GROWN_FIELD;
 };
 
 /** Asks whether a job may go to another worker. */
 struct RP_PACKED rp_queue_job_redeliver {
 	struct rp_job_name job;
 	uint32_t attempt; /**< The delivery that has failed. */
+	RP_GROWN_FIELD;
 };
 
 /** Asks whether a job's requester is still behind. */
 struct RP_PACKED rp_queue_job_probe {
 	struct rp_job_name job;
+	RP_GROWN_FIELD;
 };
 
 /**
@@ -451,16 +435,19 @@ struct RP_PACKED rp_queue_job_check {
 	struct rp_job_name job;
 	uint64_t left_us;	 /**< The time until a deadline that was brought forward, or 0. */
 	uint32_t blocked_ms_max; /**< How long the requester may block the job. 0 is no limit. */
+	RP_GROWN_FIELD;
 };
 
 /** Makes a job's requester count as behind, whatever it has confirmed. */
 struct RP_PACKED rp_queue_job_pause {
 	struct rp_job_name job;
+	RP_GROWN_FIELD;
 };
 
 /** Undoes RP_QUEUE_JOB_PAUSE. */
 struct RP_PACKED rp_queue_job_continue {
 	struct rp_job_name job;
+	RP_GROWN_FIELD;
 };
 
 /** The value of rp_queue_respond.number for chunks that follow whatever the job has sent. */
@@ -488,6 +475,7 @@ struct RP_PACKED rp_queue_respond {
 	uint32_t count;
 	uint8_t key_bytes;
 	uint8_t flags; /**< 0 or RP_RESPOND_WINDOWED. */
+	RP_GROWN_FIELD;
 };
 
 /** One item of a result's data. `bytes` bytes of an encoded message follow each item. */
@@ -496,6 +484,7 @@ struct RP_PACKED rp_queue_found {
 	uint64_t event; /**< The event number of the last delivery, or 0. */
 	uint32_t deliveries;
 	uint32_t bytes;
+	RP_GROWN_FIELD;
 };
 
 /**

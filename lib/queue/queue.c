@@ -18,6 +18,7 @@
 #include <base/util/log.h>
 #include <base/util/glob.h>
 #include <queue/backlog/backlog.h>
+#include <queue/base/reader.h>
 #include <queue/base/reset.h>
 #include <queue/consumer/consumer.h>
 #include <queue/dispatch/dispatcher.h>
@@ -243,47 +244,6 @@ static void queue_catch_up(struct rp_queues *qs, struct queue *q)
 
 /* ---- Frames ---- */
 
-/* The size of each type's fixed part. A type with the size 0 is unknown. */
-const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
-	[RP_QUEUE_PUBLISH... RP_QUEUE_REMOVE] = sizeof(struct frame_command),
-	[RP_QUEUE_TASK_SUBMIT... RP_QUEUE_REMOVE_OLDER] = sizeof(struct frame_command),
-	[FRAME_RESULT] = sizeof(struct frame_result),
-	[FRAME_REDIRECT] = sizeof(struct frame_redirect),
-	[FRAME_CLOSE] = sizeof(struct frame_close),
-	[FRAME_ELECT... FRAME_ANNOUNCE] = sizeof(struct frame_owner),
-	[FRAME_DELIVER] = sizeof(struct frame_deliver),
-	[FRAME_REVOKE] = sizeof(struct frame_revoke),
-	[FRAME_CHUNKS] = sizeof(struct frame_deliver),
-	[FRAME_ENDED] = sizeof(struct frame_ended),
-	[FRAME_MOVED] = sizeof(struct frame_owner),
-	[FRAME_LEFT] = sizeof(struct frame_owner),
-	[FRAME_SLOTS] = sizeof(struct frame_slots),
-	[FRAME_WRITTEN] = sizeof(struct frame_written),
-	[FRAME_ACCEPT] = sizeof(struct frame_accept),
-	[FRAME_REFUSE] = sizeof(struct frame_refuse),
-	[FRAME_SYNCED... FRAME_GRANTED] = sizeof(struct frame_accept),
-	[FRAME_OFFER] = sizeof(struct frame_offer),
-	[FRAME_ABORT... FRAME_SYNC] = sizeof(struct frame_accept),
-	[FRAME_GRANT] = sizeof(struct frame_grant),
-	[FRAME_APPEND... FRAME_SETTLE] = sizeof(struct frame_records),
-	[FRAME_DEDUP] = sizeof(struct frame_dedup),
-	[FRAME_ENTRY] = sizeof(struct frame_entry),
-	[FRAME_GROUP] = sizeof(struct frame_group),
-	[FRAME_RUN_TIMES] = sizeof(struct frame_records),
-	[FRAME_CONSUMER] = sizeof(struct frame_consumer),
-	[FRAME_RUN] = sizeof(struct frame_run),
-	[FRAME_REPLY_STREAM] = sizeof(struct frame_reply_stream),
-	[FRAME_SESSION] = sizeof(struct frame_session),
-	[FRAME_OUTCOME] = sizeof(struct frame_result),
-	[FRAME_REMOVED] = sizeof(struct frame_removed),
-	[FRAME_SPACE] = sizeof(struct frame_space),
-	[FRAME_DURABLE] = 1,
-	[FRAME_NATS] = 1,
-	[FRAME_EXHAUSTED] = sizeof(struct frame_exhausted),
-	[FRAME_TASK_ENDED] = sizeof(struct frame_task_ended),
-	[FRAME_TASK_ERROR] = sizeof(struct frame_task_error),
-};
-
 /* Finds the queue that a frame names or addresses, and prepares that queue for the frame. */
 static struct queue *frame_find(struct rp_queues *qs, const struct frame *f)
 {
@@ -352,21 +312,18 @@ static void on_missed_removal_result(
 }
 
 /* Drops the messages of a queue whose removal this node has missed. */
-static bool on_removed(struct rp_queues *qs, const struct frame *f)
+static void on_removed(struct rp_queues *qs, const struct frame *f)
 {
 	struct queue *q = frame_find(qs, f);
 	uint64_t age_ns;
 
-	if (f->name.length == 0)
-		return false;
 	age_ns = removal_on_frame(qs, f);
 	/* The removal is known already, or this node has none of the queue's messages. */
 	if (age_ns == RP_NEVER || !state_if_local(q))
-		return true;
+		return;
 	/* The dispatcher delivers nothing until the command below has its result. */
 	q->roles->missed_removals++;
 	publisher_submit(qs, q, RP_QUEUE_REMOVE_OLDER, 0, age_ns + 1, on_missed_removal_result, 0);
-	return true;
 }
 
 /* Returns true if a command needs a step of the queue, regardless of the command's result. */
@@ -414,19 +371,16 @@ static void on_session_frame(struct rp_queues *qs, const struct frame *f)
 }
 
 /* Passes a frame of an election, or an announcement of a dispatcher, to ownership.c. */
-static bool on_ownership_frame(struct rp_queues *qs, const struct frame *f)
+static void on_ownership_frame(struct rp_queues *qs, const struct frame *f)
 {
 	struct queue *q;
 
-	if (f->name.length == 0)
-		return false;
 	/* An arbiter must remember the elected node, so only an election creates the queue. */
 	if (f->type == FRAME_ELECT)
 		q = directory_open(qs, f->name, hash_of(f->name));
 	else
 		q = frame_wake_queue(qs, f);
 	ownership_on_frame(qs, q, f);
-	return true;
 }
 
 /* Passes a frame of the replication of a durable queue to lib/durable. */
@@ -434,8 +388,6 @@ static bool on_durable_frame(struct rp_queues *qs, const struct frame *f)
 {
 	struct queue *q;
 
-	if (f->name.length == 0)
-		return false;
 	/* A node without durable queues ignores the frame. */
 	if (!qs->journal)
 		return true;
@@ -445,19 +397,23 @@ static bool on_durable_frame(struct rp_queues *qs, const struct frame *f)
 
 static bool on_nats_frame(struct rp_queues *qs, const struct frame *f)
 {
-	/* The fixed part is merely the first byte of the record. */
-	struct rp_span record = {f->fixed, 1 + f->rest.length};
 
 	if (!qs->ops->nats_frame)
 		return true;
-	return qs->ops->nats_frame(qs->ctx, f->node, record, qs->allocator.input);
+	return qs->ops->nats_frame(qs->ctx, f->node, f->rest, qs->allocator.input);
 }
 
 /* Passes a frame of a known type to the receiving role. */
 static bool on_frame(struct rp_queues *qs, const struct frame *f)
 {
-	if (frame_is_command(f->type)) {
+	if (rp_frame_has(f->type, RP_TRAIT_COMMAND)) {
 		on_command_frame(qs, f);
+		return true;
+	}
+	if (rp_frame_has(f->type, RP_TRAIT_TO_SUBSCRIBER))
+		return subscriber_on_frame(qs, f);
+	if (rp_frame_has(f->type, RP_TRAIT_OWNERSHIP)) {
+		on_ownership_frame(qs, f);
 		return true;
 	}
 	switch (f->type) {
@@ -468,17 +424,6 @@ static bool on_frame(struct rp_queues *qs, const struct frame *f)
 	case FRAME_CLOSE:
 		on_session_frame(qs, f);
 		return true;
-	case FRAME_ELECT:
-	case FRAME_LOOKUP:
-	case FRAME_ELECTED:
-	case FRAME_ANNOUNCE:
-		return on_ownership_frame(qs, f);
-	case FRAME_DELIVER:
-	case FRAME_REVOKE:
-	case FRAME_CHUNKS:
-	case FRAME_ENDED:
-	case FRAME_MOVED:
-		return subscriber_on_frame(qs, f);
 	case FRAME_WRITTEN:
 		dispatcher_on_written(qs, f);
 		return true;
@@ -491,7 +436,8 @@ static bool on_frame(struct rp_queues *qs, const struct frame *f)
 	case FRAME_DURABLE:
 		return on_durable_frame(qs, f);
 	case FRAME_REMOVED:
-		return on_removed(qs, f);
+		on_removed(qs, f);
+		return true;
 	case FRAME_EXHAUSTED:
 		return on_exhausted(qs, f);
 	case FRAME_TASK_ENDED:
@@ -506,23 +452,49 @@ static bool on_frame(struct rp_queues *qs, const struct frame *f)
 	}
 }
 
+/* Works as on_frame() for a frame that frame_read() has copied, and drops the copy. */
+static bool on_copied_frame(struct rp_queues *qs, const struct frame *f)
+{
+	struct rp_buffer *input = qs->allocator.input;
+	bool is_valid;
+
+	if (input)
+		qs->allocator.input = f->copy;
+	is_valid = on_frame(qs, f);
+	qs->allocator.input = input;
+	rp_buffer_put(f->copy);
+	return is_valid;
+}
+
+/* Reads and handles a frame that has arrived completely. Returns false if it is malformed. */
+static bool receive_frame(struct rp_queues *qs, uint64_t node, const struct frame_header *h)
+{
+	const uint8_t *name = (const uint8_t *)(h + 1);
+	struct frame f = {
+		.node = node,
+		.type = h->type,
+		.to = h->to,
+		.name = {name, h->name_bytes},
+		.rest = {name + h->name_bytes, h->bytes - sizeof(*h) - h->name_bytes},
+	};
+
+	if (!frame_read(&f, h->layout, qs->allocator.pool))
+		return false;
+	return f.copy ? on_copied_frame(qs, &f) : on_frame(qs, &f);
+}
+
 int64_t rp_queues_receive(
 	struct rp_queues *qs, uint64_t node, struct rp_span bytes, uint64_t now_ns)
 {
 	size_t length = bytes.length;
 	/* The frames in the last `cold_bytes` of the input have not been prefetched for. */
 	size_t cold_bytes = warm_pays(qs) ? length : 0;
-	struct frame f;
 
 	qs->now_ns = now_ns;
-	f.node = node;
 	while (bytes.length >= sizeof(struct frame_header)) {
 		const struct frame_header *h = (const void *)bytes.data;
-		size_t head_bytes = sizeof(*h) + h->name_bytes + frame_fixed_bytes[h->type];
 
-		if (frame_fixed_bytes[h->type] == 0)
-			return -EPROTO;
-		if (h->bytes < head_bytes || h->bytes > RP_QUEUE_FRAME_BYTES_MAX)
+		if (h->bytes < sizeof(*h) + h->name_bytes || h->bytes > RP_QUEUE_FRAME_BYTES_MAX)
 			return -EPROTO;
 		/* The caller passes an incomplete frame again, together with the rest. */
 		if (h->bytes > bytes.length)
@@ -530,13 +502,8 @@ int64_t rp_queues_receive(
 		/* The prefetched frames are used up, so prefetch the queues of the next group. */
 		if (bytes.length <= cold_bytes)
 			cold_bytes = bytes.length - warm_frames(qs, bytes);
-		f.type = h->type;
-		f.to = h->to;
-		f.name = (struct rp_span){(const uint8_t *)(h + 1), h->name_bytes};
-		f.fixed = f.name.data + f.name.length;
-		f.rest = (struct rp_span){bytes.data + head_bytes, h->bytes - head_bytes};
-		bytes = (struct rp_span){bytes.data + h->bytes, bytes.length - h->bytes};
-		if (!on_frame(qs, &f))
+		span_skip(&bytes, h->bytes);
+		if (!receive_frame(qs, node, h))
 			return -EPROTO;
 	}
 	return (int64_t)(length - bytes.length);
@@ -585,6 +552,7 @@ static struct rp_span receive_rests(struct rp_queues *qs, struct rp_span frames)
 			.name = name,
 			.fixed = name.data + name.length,
 			.rest = rest->bytes,
+			.head = name.data + name.length + h->layout.fixed_bytes,
 		};
 
 		rp_queues_receive(qs, qs->config.node, earlier, qs->now_ns);
@@ -1887,7 +1855,7 @@ static void send_status(struct rp_queues *qs, uint64_t token, enum rp_qstatus st
 
 static bool request_is_publish(const struct rp_queue_request *request)
 {
-	return command_publishes(request->type);
+	return rp_frame_has(request->type, RP_TRAIT_PUBLISHES);
 }
 
 /*
@@ -1914,6 +1882,9 @@ static enum rp_qstatus shard_admission(
 {
 	if (qs->mode == RP_QUEUES_STOPPING && request_is_publish(request))
 		return RP_Q_STOPPING;
+	/* A local command may skip frame_read(). */
+	if (request->body_bytes < rp_command_bytes(request->type))
+		return RP_Q_INVALID;
 	if (request->body_bytes > COMMAND_BODY_BYTES_MAX)
 		return RP_Q_TOO_LARGE;
 	if (qs->pending_bytes < PENDING_BYTES_MAX)
@@ -1939,9 +1910,6 @@ static bool lacks_queue_memory(const struct rp_queues *qs, struct rp_span name)
 static struct queue *create_for(
 	struct rp_queues *qs, const struct rp_queue_request *request, enum rp_qstatus *status)
 {
-	bool adds_data = request_is_publish(request) || request->type == RP_QUEUE_JOB_OPEN ||
-			 request->type == RP_QUEUE_IMPORT;
-
 	if (lacks_queue_memory(qs, request->name)) {
 		*status = RP_Q_LIMIT;
 		return NULL;
@@ -1954,7 +1922,7 @@ static struct queue *create_for(
 		return q;
 	}
 	/* A command that only reads or removes finds no queue, which is no fault of the quota. */
-	if (!adds_data) {
+	if (!rp_frame_has(request->type, RP_TRAIT_ADDS_DATA)) {
 		*status = RP_Q_NOT_FOUND;
 		return NULL;
 	}
@@ -2039,7 +2007,7 @@ static bool submit_command(struct rp_queues *qs, const struct rp_queue_request *
 		submit_removal(qs, q, request->token);
 		return false;
 	}
-	if (command_reports_task(request->type)) {
+	if (rp_frame_has(request->type, RP_TRAIT_REPORTS_TASK)) {
 		enum task_wait_start start = task_wait_submit(qs, q, request, head, rest);
 
 		if (start == TASK_WAIT_STARTED)
@@ -2082,7 +2050,7 @@ static bool needs_shared_buffer(const struct rp_queue_request *request, struct r
 		return start.length >= sizeof(*respond) && respond->count == 1;
 	if (request->type == RP_QUEUE_PUBLISH)
 		return start.length >= sizeof(*publish) && publish->count == 1;
-	return request->type == RP_QUEUE_TASK_SUBMIT || request->type == RP_QUEUE_FINISH;
+	return rp_frame_has(request->type, RP_TRAIT_ONE_VALUE);
 }
 
 /*

@@ -55,14 +55,16 @@ bool rp_task_report_read(struct rp_task_report *out, struct rp_span data)
 bool rp_task_row_take(struct rp_task_row *out, struct rp_span *rows)
 {
 	const struct rp_task_row_header *h = span_take(rows, sizeof(*h));
-	struct rp_span report;
 
-	if (!h || rows->length < (size_t)h->id_bytes + h->report_bytes)
+	if (!h || h->state >= RP_TASK_STATE_COUNT || rows->length < rp_task_row_text_bytes(h))
 		return false;
 	out->age_ns = h->age_ns;
-	out->id = (struct rp_span){span_take(rows, h->id_bytes), h->id_bytes};
-	report = (struct rp_span){span_take(rows, h->report_bytes), h->report_bytes};
-	return rp_task_report_read(&out->report, report);
+	out->id = (struct rp_span){span_skip(rows, h->id_bytes), h->id_bytes};
+	out->report = (struct rp_task_report){
+		.state = h->state, .attempt = h->attempt, .result_bytes = h->result_bytes};
+	out->report.code = (struct rp_span){span_skip(rows, h->code_bytes), h->code_bytes};
+	out->report.reason = (struct rp_span){span_skip(rows, h->reason_bytes), h->reason_bytes};
+	return true;
 }
 
 bool rp_task_is_valid(struct rp_span bytes, uint64_t submitter)

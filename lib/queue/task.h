@@ -58,6 +58,7 @@ struct RP_PACKED rp_task_caller {
 /** Enqueues a task of the caller unless its id is known. The encoded message follows. */
 struct RP_PACKED rp_queue_task_submit {
 	struct rp_task_caller caller;
+	RP_GROWN_FIELD;
 };
 
 /**
@@ -69,11 +70,13 @@ struct RP_PACKED rp_queue_task_get {
 	struct rp_task_caller caller;
 	uint32_t wait_ms;
 	uint8_t flags; /**< RP_TASK_ flags. */
+	RP_GROWN_FIELD;
 };
 
 /** Cancels the unfinished task whose id follows, revokes its delivery, and reports the task. */
 struct RP_PACKED rp_queue_task_cancel {
 	struct rp_task_caller caller;
+	RP_GROWN_FIELD;
 };
 
 /**
@@ -82,11 +85,13 @@ struct RP_PACKED rp_queue_task_cancel {
  */
 struct RP_PACKED rp_queue_task_retry {
 	struct rp_task_caller caller;
+	RP_GROWN_FIELD;
 };
 
 /** Reports the task whose id follows, and then removes its outcome, if any. */
 struct RP_PACKED rp_queue_task_forget {
 	struct rp_task_caller caller;
+	RP_GROWN_FIELD;
 };
 
 /** The data of a result. The code and the reason follow, and then the task's result. */
@@ -96,6 +101,7 @@ struct RP_PACKED rp_task_report_header {
 	uint16_t reason_bytes;
 	uint8_t code_bytes;
 	uint8_t state;
+	RP_GROWN_FIELD;
 };
 
 /** What a queue knows about a task. The spans are borrowed. */
@@ -123,14 +129,24 @@ struct RP_PACKED rp_queue_task_list {
 	uint64_t next_id; /**< The first message id to visit. In a result, 0 marks the last page. */
 	uint32_t rows_left;
 	uint8_t states; /**< A bit for each enum rp_task_state to list. */
+	RP_GROWN_FIELD;
 };
 
-/** Begins a row of a listing. The id follows, and then a report without a result. */
+/** Begins a row of a listing. The id, the code and the reason follow. */
 struct RP_PACKED rp_task_row_header {
 	uint64_t age_ns;
-	uint16_t report_bytes;
-	uint8_t id_bytes;
+	uint32_t attempt, result_bytes;
+	uint16_t reason_bytes;
+	uint8_t code_bytes, id_bytes;
+	uint8_t state;
+	RP_GROWN_FIELD;
 };
+
+/** Returns the size of the texts that follow the header of a row. */
+static inline size_t rp_task_row_text_bytes(const struct rp_task_row_header *h)
+{
+	return (size_t)h->id_bytes + h->code_bytes + h->reason_bytes;
+}
 
 /** A listed task. The spans are borrowed. */
 struct rp_task_row {

@@ -77,7 +77,9 @@ static const struct queue *addressed_queue(const struct rp_queues *qs, const str
 {
 	uint32_t index = (uint32_t)h->to;
 
-	if (h->type > FRAME_RESULT || h->name_bytes > 0)
+	if (h->type != FRAME_RESULT && !rp_frame_has(h->type, RP_TRAIT_COMMAND))
+		return NULL;
+	if (h->name_bytes > 0)
 		return NULL;
 	/* A comparison of the whole id would be the cache miss that the caller wants to avoid. */
 	return index < directory_index_count(qs) ? directory_at(qs, index) : NULL;

@@ -155,7 +155,7 @@ static void task_action(struct side *s, enum action action, uint8_t value)
 		*(struct rp_queue_task_get *)body = (struct rp_queue_task_get){
 			.wait_ms = value & 1 ? 5000 : 0, .flags = RP_TASK_WANT_RESULT};
 	}
-	end += command_fixed_bytes(type);
+	end += rp_command_bytes(type);
 	*end++ = id;
 	submit(s, type, body, (size_t)(end - body));
 }

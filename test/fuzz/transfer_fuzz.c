@@ -13,9 +13,10 @@ static const uint8_t types[] = {FRAME_RUN, FRAME_ENTRY, FRAME_CONSUMER, FRAME_AP
 
 static unsigned kind_of(const struct frame_header *h, const uint8_t *body)
 {
+	uint8_t type = h->type == FRAME_CHUNK_RUN ? FRAME_RUN : h->type;
 	unsigned kind = 0;
 
-	while (kind < RP_ARRAY_SIZE(types) && types[kind] != h->type)
+	while (kind < RP_ARRAY_SIZE(types) && types[kind] != type)
 		kind++;
 	return kind;
 }

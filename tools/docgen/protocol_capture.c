@@ -156,7 +156,7 @@ static void show_queue_frame(struct rp_reader *stream)
 {
 	static const struct {
 		const char *name, *layout;
-	} types[FRAME_TYPE_END] = {
+	} types[UINT8_MAX + 1] = {
 		[RP_QUEUE_PUBLISH] = {"PUBLISH", COMMAND "4 messages,1 flags," MESSAGE},
 		[RP_QUEUE_ACK] = {"ACK",
 			COMMAND "16 consumer,1 flags,8 first message id,4 messages"},
@@ -164,7 +164,7 @@ static void show_queue_frame(struct rp_reader *stream)
 			"16 consumer,8 attach id,8 start revision,1 attached before,1 drain state"},
 		[FRAME_RESULT] = {"RESULT",
 			"8 session,8 sequence,8 dispatcher's queue id,8 first message id,4 count,"
-			"1 status,1 flags"},
+			"1 status,1 flags,2 head size,1 item size"},
 		[FRAME_DELIVER] = {"DELIVER",
 			"8 first event,8 first message id,8 age in ns,4 messages,4 delivery count,"
 			"4 messages left for the group," MESSAGE},
@@ -176,6 +176,7 @@ static void show_queue_frame(struct rp_reader *stream)
 	RP_ASSERT(types[h->type].name);
 	printf("\nqueue frame %s\n", types[h->type].name);
 	fields(&r, "4 size,1 type,1 name length,8 receiver's object");
+	fields(&r, "1 fixed size,2 head size,1 item size");
 	if (h->name_bytes > 0)
 		line(&r, h->name_bytes, "queue name");
 	fields(&r, types[h->type].layout);

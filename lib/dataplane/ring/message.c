@@ -65,12 +65,11 @@ static struct rp_ring_bytes *large_command_bytes(
 void rp_ring_msg_command(struct rp_ring_msg *m, struct rp_ring_spares *spares,
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
 {
-	bool adds_data = request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_RESPOND ||
-			 request->type == RP_QUEUE_TASK_SUBMIT;
 	uint8_t *at;
 
 	*m = (struct rp_ring_msg){
-		.type = adds_data ? RP_RING_MSG_PUBLISH : RP_RING_MSG_COMMAND,
+		.type = rp_frame_has(request->type, RP_TRAIT_BULK) ? RP_RING_MSG_PUBLISH
+								   : RP_RING_MSG_COMMAND,
 		.name_length = (uint16_t)request->name.length,
 		.hash = request->hash,
 		.command = {.token = request->token,

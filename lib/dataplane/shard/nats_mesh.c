@@ -56,7 +56,8 @@ static void mesh_post(void *ctx, unsigned shard, struct rp_nats_block *block)
 
 static uint8_t *mesh_send(void *ctx, uint64_t node, uint32_t hash, uint32_t bytes)
 {
-	const struct frame_header header = {(uint32_t)sizeof(header) + bytes, FRAME_NATS};
+	const struct frame_header header =
+		frame_header_of(FRAME_NATS, 0, 0, sizeof(header) + bytes);
 	uint8_t *p = datapath_stream_send(ctx, node, hash, header.bytes);
 
 	return p ? (uint8_t *)memcpy(p, &header, sizeof(header)) + sizeof(header) : NULL;
@@ -65,8 +66,8 @@ static uint8_t *mesh_send(void *ctx, uint64_t node, uint32_t hash, uint32_t byte
 static uint8_t *mesh_send_shared(void *ctx, uint64_t node, uint32_t hash, uint32_t head_bytes,
 	struct rp_buffer *buffer, struct rp_span rest)
 {
-	const struct frame_header header = {
-		(uint32_t)(sizeof(header) + head_bytes + rest.length), FRAME_NATS};
+	const struct frame_header header =
+		frame_header_of(FRAME_NATS, 0, 0, sizeof(header) + head_bytes + rest.length);
 	uint8_t *p = datapath_stream_send_shared(
 		ctx, node, hash, (uint32_t)sizeof(header) + head_bytes, buffer, rest);
 

@@ -5,6 +5,7 @@
  */
 
 #include <durable/replica/serve.h>
+#include <queue/base/reader.h>
 #include <queue/dispatch/dispatcher.h>
 #include <queue/backlog/backlog.h>
 #include <queue/consumer/consumer.h>
@@ -80,14 +81,6 @@ void handover_discard(struct durable_queue *dq)
 
 /* ---- Applying ---- */
 
-/* Returns true for the frames of the engine that describe delivery state. */
-static bool is_delivery_state(uint8_t type)
-{
-	if (type == FRAME_GROUP || type == FRAME_RUN_TIMES || type == FRAME_TASK_ERROR)
-		return true;
-	return type >= FRAME_ENTRY && type <= FRAME_OUTCOME;
-}
-
 /* Takes the next frame from the untrusted rest of a handover. Returns false if the frame is
  * malformed. */
 static bool take_frame(struct rp_span *rest, struct frame *frame)
@@ -98,10 +91,9 @@ static bool take_frame(struct rp_span *rest, struct frame *frame)
 		return false;
 	*frame = (struct frame){.type = held->type, .rest = {rest->data, held->bytes}};
 	span_take(rest, held->bytes);
-	if (!is_delivery_state(frame->type))
+	if (!rp_frame_has(frame->type, RP_TRAIT_HANDOVER))
 		return false;
-	frame->fixed = span_take(&frame->rest, frame_fixed_bytes[frame->type]);
-	return frame->fixed != NULL;
+	return frame_read(frame, held->layout, /* pool= */ NULL);
 }
 
 /* Returns the messages to which a frame gives an entry or a consumer. The range may be empty. */
@@ -184,10 +176,14 @@ bool handover_apply(struct durable_queue *dq)
 		work_spend(dq->d->qs, RP_COST_ITEM);
 		fits = take_frame(&rest, &frame);
 		if (fits) {
+			bool is_loaded = load_summaries(dq, &frame);
+
+			if (is_loaded)
+				fits = apply_frame(dq, &frame);
+			rp_buffer_put(frame.copy);
 			/* The next step takes the same frame again. */
-			if (!load_summaries(dq, &frame))
+			if (!is_loaded)
 				return false;
-			fits = apply_frame(dq, &frame);
 		}
 		if (!fits)
 			handover_invalidate(handover);

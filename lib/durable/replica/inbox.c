@@ -232,9 +232,7 @@ static void answer_without_record(struct rp_queues *qs, const struct queue *q,
 
 bool inbox_on_frame(struct rp_queues *qs, struct queue *q, const struct frame *received)
 {
-	const uint8_t *start = received->fixed;
-	const uint8_t *end = received->rest.data + received->rest.length;
-	const struct rp_span bytes = {start, (size_t)(end - start)};
+	const struct rp_span bytes = received->rest;
 	struct durable_queue *dq = q ? q->durable : NULL;
 	struct durable_frame frame;
 

@@ -79,6 +79,7 @@ struct RP_PACKED held {
 	uint64_t to;
 	uint32_t bytes;
 	uint8_t type;
+	struct rp_frame_layout layout; /**< Lets another version read a handover. */
 	uint8_t data[];
 };
 

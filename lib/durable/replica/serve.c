@@ -289,7 +289,11 @@ void *serve_send(const struct queue *q, uint64_t node, uint8_t type, uint64_t to
 	if (leader->held_stamped == leader->held.length)
 		wake_now(dq);
 	held = vector_append(transit_memory_of(dq), &leader->held, sizeof(*held) + bytes);
-	*held = (struct held){.node = node, .to = to, .bytes = (uint32_t)bytes, .type = type};
+	*held = (struct held){.node = node,
+		.to = to,
+		.bytes = (uint32_t)bytes,
+		.type = type,
+		.layout = rp_frames[type].layout};
 	return held->data;
 }
 

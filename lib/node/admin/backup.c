@@ -96,9 +96,9 @@ static void on_exported(struct rp_operation *op, const struct rp_queue_result *r
 	} else {
 		memcpy(&page, result->data.data, sizeof(page));
 		page.dead_letter[RP_NAME_BYTES_MAX] = '\0';
-		r.uid = page.range.uid;
-		r.next_id = page.range.next_id;
-		r.end_id = page.range.end_id;
+		r.uid = page.uid;
+		r.next_id = page.next_id;
+		r.end_id = page.end_id;
 		r.queue_bytes = page.bytes;
 		r.durability = page.durability;
 		r.dead_letter = page.dead_letter;

@@ -65,11 +65,11 @@ static void charge_remove(struct rp_hmap_node *n, void *ctx)
 static bool channel_has_space(struct rp_channel *channel, const struct rp_queue_request *request)
 {
 	struct rp_queue_proxy *proxy = queue_proxy_of(channel);
-	bool publishes = request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_TASK_SUBMIT;
+	bool publishes = rp_frame_has(request->type, RP_TRAIT_PUBLISHES);
+	bool is_bulk = rp_frame_has(request->type, RP_TRAIT_BULK);
 
 	if (queue_proxy_can_post(proxy, rp_hash_pick(request->hash, proxy->shards),
-		    publishes || request->type == RP_QUEUE_RESPOND ? RP_RING_MSG_PUBLISH
-								   : RP_RING_MSG_COMMAND) &&
+		    is_bulk ? RP_RING_MSG_PUBLISH : RP_RING_MSG_COMMAND) &&
 		(!publishes || proxy->channel.pending_bytes[group_of(proxy, request->name)] <
 				       GROUP_PENDING_BYTES_MAX))
 		return true;

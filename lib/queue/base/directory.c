@@ -662,7 +662,7 @@ void *frame_send_raw(struct rp_queues *qs, uint64_t node, uint32_t hash, uint8_t
 	/* The owner has no stream to the node. */
 	if (!out)
 		out = discarded_frame(qs, total);
-	*(struct frame_header *)out = (struct frame_header){total, type, (uint8_t)name.length, to};
+	*(struct frame_header *)out = frame_header_of(type, to, name.length, total);
 	return rp_span_write(out + sizeof(struct frame_header), name);
 }
 
@@ -690,8 +690,8 @@ void *frame_send_shared(struct rp_queues *qs, uint64_t node, uint32_t hash, uint
 	out = qs->ops->send_shared(qs->ctx, node, hash, head_bytes, buffer, rest);
 	if (!out)
 		out = discarded_frame(qs, head_bytes);
-	*(struct frame_header *)out = (struct frame_header){
-		head_bytes + (uint32_t)rest.length, type, (uint8_t)name.length, to};
+	*(struct frame_header *)out =
+		frame_header_of(type, to, name.length, head_bytes + rest.length);
 	return rp_span_write(out + sizeof(struct frame_header), name);
 }
 

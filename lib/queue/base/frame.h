@@ -2,10 +2,10 @@
 #pragma once
 
 /*
- * The frames that the roles of the queue engine exchange: version 4 of the peer protocol.
+ * The frames that the roles of the queue engine exchange. frames.def lists them.
  *
  * A frame consists of struct frame_header, the queue's name if `name_bytes` is not 0, a fixed part
- * whose struct depends on the type, and for some types a variable part. Integers are little-endian.
+ * whose struct depends on the type, and a body (frames.h). Integers are little-endian.
  * Times are durations, because the nodes have no common clock.
  */
 
@@ -20,126 +20,25 @@ struct RP_PACKED frame_header {
 	/** The receiver's object: a queue id, an attach id or a transfer id, as the type requires.
 	 */
 	uint64_t to;
+	struct rp_frame_layout layout; /**< The sender's. */
 };
 
 /** The frame types other than commands. A command's fixed part is struct frame_command. */
 enum frame_type {
-	/* Between a publisher and a dispatcher, addressed by queue id. */
-	FRAME_RESULT = 32, /**< struct frame_result, and the result's data. */
-	FRAME_REDIRECT,	   /**< struct frame_redirect: a command was not executed. */
-	FRAME_CLOSE,	   /**< struct frame_close: the publisher has ended its session. */
-
-	/* Between a node without a dispatcher and the queue's arbiter, addressed by name. */
-	FRAME_ELECT, /**< struct frame_owner: the sender offers to replace this view. */
-	/** struct frame_owner: the sender asks for a view newer than the view in the frame. */
-	FRAME_LOOKUP,
-	FRAME_ELECTED,	/**< struct frame_owner: the answer. Node 0 means that there is no owner. */
-	FRAME_ANNOUNCE, /**< struct frame_owner: a draining node names its successor. */
-
-	/* Between a dispatcher and a subscriber, addressed by attach id. */
-	FRAME_DELIVER, /**< struct frame_deliver, and a batch. */
-	FRAME_REVOKE,  /**< struct frame_revoke, and the message's key. */
-	FRAME_ENDED,   /**< struct frame_ended. */
-	FRAME_MOVED,   /**< struct frame_owner: attach again at this node. */
-	FRAME_WRITTEN, /**< struct frame_written. */
-
-	/* From the target of a transfer to the source, addressed by transfer id. */
-	FRAME_ACCEPT,  /**< struct frame_accept. */
-	FRAME_REFUSE,  /**< struct frame_refuse. */
-	FRAME_SYNCED,  /**< struct frame_accept: everything before FRAME_SYNC is applied. */
-	FRAME_GRANTED, /**< struct frame_accept: the target has become the dispatcher. */
-
-	/* From the source to the target, addressed by transfer id. The offer also has the name. */
-	FRAME_OFFER,	/**< struct frame_offer, and the user of an inbox. */
-	FRAME_ABORT,	/**< struct frame_accept, unused. */
-	FRAME_SYNC,	/**< struct frame_accept. */
-	FRAME_GRANT,	/**< struct frame_grant. */
-	FRAME_APPEND,	/**< struct frame_records, struct frame_record[], and a batch. */
-	FRAME_SETTLE,	/**< struct frame_records, and struct rp_queue_range[]. */
-	FRAME_DEDUP,	/**< struct frame_dedup, and a key. */
-	FRAME_ENTRY,	/**< struct frame_entry, the rejectors, the group's name, and a reason. */
-	FRAME_CONSUMER, /**< struct frame_consumer, and the settings. */
-	FRAME_RUN,	/**< struct frame_run of the last consumer, and the run's data. */
-	FRAME_REPLY_STREAM, /**< struct frame_reply_stream, the job's key, and the name of the job's
-			       queue. */
-	FRAME_SESSION,	    /**< struct frame_session. */
-	FRAME_OUTCOME,	    /**< struct frame_result kept for the last session, and the data. */
-
-	/* From a subscriber to a dispatcher, addressed by attach id. */
-	FRAME_LEFT, /**< struct frame_owner: the subscriber now follows this other dispatcher. */
-
-	FRAME_DURABLE, /**< A frame of lib/durable, addressed by name. */
-	/** To a subscriber: struct frame_deliver, struct frame_chunks, the job's key, and a batch.
-	 */
-	FRAME_CHUNKS,
-	FRAME_NATS, /**< A record of the NATS listener (api/nats/mesh/record_priv.h), without
-		       address. */
-	/** To a consumer's node: struct frame_exhausted, the queue's name and the group's name. */
-	FRAME_EXHAUSTED,
-	FRAME_GROUP,   /**< Part of a transfer: struct frame_group, and the group's settings. */
-	FRAME_REMOVED, /**< struct frame_removed, addressed by name. See removal.h. */
-	FRAME_SLOTS,   /**< To a dispatcher: struct frame_slots, addressed by attach id. */
-	/** Part of a transfer: struct frame_records, and struct frame_run_time[]. */
-	FRAME_RUN_TIMES,
-	FRAME_SPACE, /**< struct frame_space. The address is the hash for the answer. */
-	/** To a node with waiters: struct frame_task_ended, the queue's name and the task's id. */
-	FRAME_TASK_ENDED,
-	/** Part of a transfer: struct frame_task_error, and the last error of a task. */
-	FRAME_TASK_ERROR,
-	FRAME_TYPE_END
+#define COMMAND(...)
+#define FRAME(name, number, ...) FRAME_##name = number,
+#include <queue/frames.def>
 };
 
-/** Returns true if a known frame type is a command. The commands lie around the other types. */
-static inline bool frame_is_command(uint8_t type)
+/** Returns the header of a frame that has `bytes` bytes in all. */
+static inline struct frame_header frame_header_of(
+	uint8_t type, uint64_t to, size_t name_bytes, size_t bytes)
 {
-	return type < FRAME_RESULT || type >= RP_QUEUE_TASK_SUBMIT;
-}
-
-/** Returns the size of the struct of a command for one message, job or task. */
-static inline size_t command_fixed_bytes(uint8_t type)
-{
-	static const uint8_t sizes[UINT8_MAX + 1] = {
-		[RP_QUEUE_GET] = sizeof(struct rp_queue_get),
-		[RP_QUEUE_REJECT] = sizeof(struct rp_queue_reject),
-		[RP_QUEUE_RETRY] = sizeof(struct rp_queue_retry),
-		[RP_QUEUE_UNDELIVER] = sizeof(struct rp_queue_undeliver),
-		[RP_QUEUE_EXTEND] = sizeof(struct rp_queue_extend),
-		[RP_QUEUE_DISCARD] = sizeof(struct rp_queue_discard),
-		[RP_QUEUE_FINISH] = sizeof(struct rp_queue_finish),
-		[RP_QUEUE_CANCEL] = sizeof(struct rp_queue_cancel),
-		[RP_QUEUE_JOB_OPEN] = sizeof(struct rp_queue_job_open),
-		[RP_QUEUE_JOB_ABORT] = sizeof(struct rp_queue_job_abort),
-		[RP_QUEUE_JOB_END] = sizeof(struct rp_queue_job_end),
-		[RP_QUEUE_JOB_REDELIVER] = sizeof(struct rp_queue_job_redeliver),
-		[RP_QUEUE_JOB_SETTLE] = sizeof(struct rp_queue_job_settle),
-		[RP_QUEUE_JOB_PROBE] = sizeof(struct rp_queue_job_probe),
-		[RP_QUEUE_JOB_CHECK] = sizeof(struct rp_queue_job_check),
-		[RP_QUEUE_JOB_PAUSE] = sizeof(struct rp_queue_job_pause),
-		[RP_QUEUE_JOB_CONTINUE] = sizeof(struct rp_queue_job_continue),
-		[RP_QUEUE_JOB_SEEK] = sizeof(struct rp_queue_job_seek),
-		[RP_QUEUE_JOB_THROTTLED] = sizeof(struct rp_queue_job_throttled),
-		[RP_QUEUE_TASK_SUBMIT] = sizeof(struct rp_queue_task_submit),
-		[RP_QUEUE_TASK_GET] = sizeof(struct rp_queue_task_get),
-		[RP_QUEUE_TASK_CANCEL] = sizeof(struct rp_queue_task_cancel),
-		[RP_QUEUE_TASK_RETRY] = sizeof(struct rp_queue_task_retry),
-		[RP_QUEUE_TASK_FORGET] = sizeof(struct rp_queue_task_forget),
-	};
-
-	return sizes[type];
-}
-
-/** Returns true for a command with which a client adds new messages. */
-static inline bool command_publishes(uint8_t type)
-{
-	return type == RP_QUEUE_PUBLISH || type == RP_QUEUE_PUBLISH_ONCE ||
-	       type == RP_QUEUE_TASK_SUBMIT;
-}
-
-/** Returns true for a command that finds a task by its id, and answers with a report. */
-static inline bool command_reports_task(uint8_t type)
-{
-	return type == RP_QUEUE_TASK_GET || type == RP_QUEUE_TASK_CANCEL ||
-	       type == RP_QUEUE_TASK_RETRY || type == RP_QUEUE_TASK_FORGET;
+	return (struct frame_header){.bytes = (uint32_t)bytes,
+		.type = type,
+		.name_bytes = (uint8_t)name_bytes,
+		.to = to,
+		.layout = rp_frames[type].layout};
 }
 
 /** The command may have been executed before, because a reset may have lost the result. */
@@ -158,6 +57,7 @@ struct RP_PACKED frame_command {
 	uint32_t session_epoch; /**< The epoch at which this node was first sent the session, or 0.
 				 */
 	uint8_t flags;
+	RP_GROWN_FIELD;
 };
 
 /** The command was an output, and the job's requester is too far behind. */
@@ -179,6 +79,8 @@ struct RP_PACKED frame_result {
 	};
 	uint8_t status; /**< An enum rp_qstatus. */
 	uint8_t flags;
+	struct rp_body_layout data_layout; /**< That of the node which executed the command. */
+	RP_GROWN_FIELD;
 };
 
 enum redirect_reason {
@@ -196,15 +98,18 @@ struct RP_PACKED frame_redirect {
 	uint64_t node;
 	uint32_t epoch;
 	uint8_t reason; /**< An enum redirect_reason. */
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_close {
 	uint64_t session;
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_owner {
 	uint64_t node;
 	uint32_t epoch;
+	RP_GROWN_FIELD;
 };
 
 /** The low bits of an attach id count the attaches, and the others identify the subscription. */
@@ -220,6 +125,7 @@ struct RP_PACKED rp_queue_attach {
 	/** The subscription was attached before, and may not replace another subscription. */
 	uint8_t again;
 	uint8_t drain; /**< An enum drain_state other than DRAIN_ENDED. */
+	RP_GROWN_FIELD;
 };
 
 /** What a drain of its node means for a consumer. */
@@ -237,6 +143,7 @@ struct RP_PACKED rp_queue_detach {
 	uint64_t written_event;
 	uint64_t unseen_event; /**< The client cannot have got this event or a later one. */
 	uint8_t how;	       /**< An enum rp_queue_close. */
+	RP_GROWN_FIELD;
 };
 
 /** Gives back the deliveries from `first_event` on, which could not be written. */
@@ -244,6 +151,7 @@ struct RP_PACKED rp_queue_return {
 	uint8_t consumer[RP_UUID_BYTES];
 	uint64_t attach_id;
 	uint64_t first_event;
+	RP_GROWN_FIELD;
 };
 
 /**
@@ -252,12 +160,14 @@ struct RP_PACKED rp_queue_return {
  */
 struct RP_PACKED rp_queue_merge {
 	uint32_t count;
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_deliver {
 	uint64_t first_event, first_id, age_ns;
 	uint32_t count, deliveries;
 	uint32_t remaining;
+	RP_GROWN_FIELD;
 };
 
 /** FRAME_CHUNKS counts against the consumer's window with its variable part plus this amount. */
@@ -268,38 +178,46 @@ struct RP_PACKED frame_chunks {
 	uint32_t number;
 	uint8_t key_bytes;
 	uint8_t ends_job;
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_revoke {
 	uint64_t event, id;
 	uint8_t kind; /**< An enum rp_notice_kind. */
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_exhausted {
 	uint64_t id;
 	uint32_t deliveries;
 	uint8_t name_bytes;
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_task_ended {
 	uint8_t name_bytes;
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_task_error {
 	uint64_t id;
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_removed {
 	uint64_t wall_ns, age_ns; /**< The time of the removal, and the time since then. */
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_ended {
 	uint8_t reason; /**< An enum rp_queue_end. */
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_written {
 	uint64_t event;
 	uint32_t credit_bytes;
+	RP_GROWN_FIELD;
 };
 
 /** The settings that a worker's report changes; see struct rp_consumer_settings. */
@@ -307,6 +225,7 @@ struct RP_PACKED frame_slots {
 	uint64_t busy_event;
 	uint32_t busy, prefetch;
 	uint8_t stopped, silent;
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_offer {
@@ -314,12 +233,14 @@ struct RP_PACKED frame_offer {
 	uint64_t incarnation; /**< In a repeated grant, the target that the grant is for; else 0. */
 	uint32_t epoch;	      /**< The epoch that the target is to get. */
 	uint8_t is_last_resort; /**< Not 0 in the second round of a drain; see target.h. */
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_refuse {
 	/** With `lacks_memory`: what the target would give to the queue, apart from the quota. */
 	uint64_t free_bytes;
 	uint8_t lacks_memory; /**< The offer is refused for no other reason. */
+	RP_GROWN_FIELD;
 };
 
 /** The sender's message memory. */
@@ -327,10 +248,12 @@ struct RP_PACKED frame_space {
 	uint64_t limit_bytes, used_bytes;
 	/** Not 0 if the receiver should answer with the receiver's figures. */
 	uint8_t is_question;
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_accept {
 	uint64_t incarnation; /**< Identifies this run of the target's shard. */
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_grant {
@@ -338,20 +261,24 @@ struct RP_PACKED frame_grant {
 	uint64_t pin_node; /**< A node that has asked for the queue, or 0. */
 	uint32_t epoch;
 	uint8_t pinned;
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_records {
 	uint32_t count;
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_record {
 	uint64_t id, age_ns;
 	uint32_t deliveries; /**< For RP_QUEUE_MERGE. Includes MARK_PARKED for a parked message. */
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_dedup {
 	uint64_t left_ns;
 	uint64_t id;
+	RP_GROWN_FIELD;
 };
 
 /** The key follows. RP_QUEUE_MERGE_KEYS has a list of these. */
@@ -359,6 +286,7 @@ struct RP_PACKED frame_merged_key {
 	uint64_t left_ns;
 	uint64_t id;
 	uint8_t key_bytes;
+	RP_GROWN_FIELD;
 };
 
 /** In FRAME_ENTRY, stands for a consumer group that the sender does not know. No group has this
@@ -372,10 +300,12 @@ struct RP_PACKED frame_entry {
 	uint8_t state, outcome, crashes, group_bytes;
 	uint8_t folded; /**< The sender has the state in the descriptor, and no entry. */
 	uint64_t wait;	/**< The union mark_wait of an orphan, or 0. */
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_group {
 	uint64_t idle_ns; /**< The time since a member last left. */
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_consumer {
@@ -387,6 +317,7 @@ struct RP_PACKED frame_consumer {
 	/** The revocations that still keep their slots, and the event of the last one. */
 	uint32_t revoked;
 	uint64_t revoked_event;
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_run {
@@ -395,35 +326,39 @@ struct RP_PACKED frame_run {
 	uint8_t kind, written;
 	uint8_t unrouted; /**< The run consists of chunks that wait for a consumer. */
 	uint8_t notice_kind;
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_reply_stream {
 	uint64_t job_id, left_ns, unwritten_bytes, blocked_ns;
 	uint32_t max_bytes, chunk_count, fenced_attempt;
 	uint8_t state, outcome, paused, key_bytes;
+	RP_GROWN_FIELD;
 };
 
 /** A struct run_estimate. */
 struct RP_PACKED frame_run_time {
 	uint64_t key, mean_ns;
 	uint8_t runs, cut_score;
+	RP_GROWN_FIELD;
 };
 
 struct RP_PACKED frame_session {
 	uint64_t node, session, next_sequence;
+	RP_GROWN_FIELD;
 };
 
-/** The size of each frame type's fixed part, or 0 for an unknown type. */
-extern const uint8_t frame_fixed_bytes[UINT8_MAX + 1];
-
-/** A frame that has been received, and whose fixed part is known to be complete. */
+/** A frame that has been received, and has passed frame_read(). */
 struct frame {
 	uint64_t node; /**< The sender. */
 	uint8_t type;
 	uint64_t to;
 	struct rp_span name;
 	const void *fixed;
-	struct rp_span rest; /**< The variable part. */
+	struct rp_span rest; /**< The body. */
+	/** Where the body begins. In a frame to this node, `rest` may be only the body's end. */
+	const void *head;
+	struct rp_buffer *copy; /**< NULL, or the buffer into which the frame was rewritten. */
 };
 
 /**
@@ -439,19 +374,30 @@ static inline bool id_fits_epoch(uint64_t id, uint32_t epoch)
 	       id < UINT64_MAX - RP_SEQUENCE_MAX / 8;
 }
 
-/**
- * Removes `bytes` bytes from the front of a span.
- *
- * @return The address of those bytes, or NULL if the span is shorter.
- */
-static inline const void *span_take(struct rp_span *span, uint64_t bytes)
+/** Removes `bytes` bytes from the front of a span that has them, and returns their address. */
+static inline const void *span_skip(struct rp_span *span, size_t bytes)
 {
 	const uint8_t *start = span->data;
 
-	if (span->length < bytes)
-		return NULL;
 	*span = (struct rp_span){start + bytes, span->length - bytes};
 	return start;
+}
+
+/** Works as span_skip(), but returns NULL if the span is shorter. */
+static inline const void *span_take(struct rp_span *span, uint64_t bytes)
+{
+	return span->length < bytes ? NULL : span_skip(span, bytes);
+}
+
+/**
+ * Returns the credit that a body of FRAME_CHUNKS uses. Two nodes must agree on the amount, so it
+ * does not depend on the size of their struct frame_chunks.
+ */
+static inline size_t chunks_credit_bytes(size_t body_bytes)
+{
+	const size_t head_credit_bytes = 14;
+
+	return body_bytes - sizeof(struct frame_chunks) + head_credit_bytes;
 }
 
 /** Splits the variable part of FRAME_CHUNKS, which must be valid, and returns its header. */

@@ -258,7 +258,8 @@ static void chunks_return_credit(struct state *s, const struct run *run)
 	reply = reply_find(s, key, head->job_id);
 	if (!reply)
 		return;
-	reply->unwritten_bytes -= RP_MIN(reply->unwritten_bytes, (uint64_t)run->data_bytes);
+	reply->unwritten_bytes -=
+		RP_MIN(reply->unwritten_bytes, chunks_credit_bytes(run->data_bytes));
 	/*
 	 * The requester has received the job's end or has gone, so the timer lets the inbox forget
 	 * the job.

@@ -198,7 +198,7 @@ static inline struct shared_batch *shared_batch_of(const struct run *run)
 struct run *chunks_new(struct state *s, uint64_t first_id, uint32_t count,
 	const struct frame_chunks *head, struct rp_span key, struct rp_span batch);
 
-/** Works as chunks_new() for a FRAME_RUN whose data is valid. */
+/** Works as chunks_new() for a FRAME_CHUNK_RUN whose data is valid. */
 struct run *chunks_restore(struct state *s, const struct frame_run *in, struct rp_span data);
 
 /** Works as chunks_read() for a run of chunks. */

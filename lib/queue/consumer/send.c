@@ -126,7 +126,7 @@ void consumer_call_roll(struct consumer *c, uint64_t id)
 /* Charges sent chunks to the consumer's window and to the work budget. */
 static void charge_chunks(struct consumer *c, size_t bytes)
 {
-	c->unwritten_bytes += bytes + CHUNKS_WINDOW_COST;
+	c->unwritten_bytes += chunks_credit_bytes(bytes) + CHUNKS_WINDOW_COST;
 	work_spend(c->owner->qs, RP_COST_ITEM + rp_cost_copy(bytes));
 }
 

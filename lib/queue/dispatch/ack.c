@@ -531,8 +531,6 @@ enum rp_qstatus ack_execute(struct state *s, uint64_t node, const struct rp_queu
 	enum rp_qstatus status = RP_Q_OK;
 	struct log_ref r;
 
-	if (!head)
-		return RP_Q_INVALID;
 	if (is_usual_ack(s, head, ranges, &r)) {
 		uint32_t count = ((const struct rp_queue_range *)ranges.data)->count;
 
@@ -859,17 +857,14 @@ static enum rp_qstatus execute_orphaned(
 }
 
 /* Finds the message, and executes the command according to whether a consumer has the message. */
-enum rp_qstatus ack_execute_for_message(
-	struct state *s, uint64_t node, enum rp_queue_command type, struct rp_span body)
+enum rp_qstatus ack_execute_for_message(struct state *s, uint64_t node, enum rp_queue_command type,
+	const struct rp_queue_message_ref *ref, struct rp_span body)
 {
-	const struct rp_queue_message_ref *ref = span_take(&body, command_fixed_bytes(type));
 	const struct message_command in = {.type = type, .ref = ref, .reason = body};
 	struct log_ref r;
 	bool is_found;
 	uint64_t id;
 
-	if (!ref)
-		return RP_Q_INVALID;
 	progress_forget(s);
 	id = resolve_id(s, ref->id, ref->flags);
 	is_found = find_stored(s, id, &r);
@@ -998,18 +993,15 @@ static enum rp_qstatus finish_task(struct state *s, const struct log_ref *r,
 	return RP_Q_OK;
 }
 
-enum rp_qstatus ack_execute_finish(struct state *s, uint64_t node, struct rp_span body)
+enum rp_qstatus ack_execute_finish(
+	struct state *s, uint64_t node, const struct rp_queue_finish *in, struct rp_span body)
 {
-	const struct rp_queue_finish *in = span_take(&body, sizeof(*in));
-	const struct rp_queue_message_ref *ref;
+	const struct rp_queue_message_ref *ref = &in->message;
 	struct ack ack = {.node = node};
 	bool is_fault;
 	struct log_ref r;
 
 	progress_forget(s);
-	if (!in)
-		return RP_Q_INVALID;
-	ref = &in->message;
 	ack.consumer = consumer_find(s, ref->consumer);
 	ack.flags = ref->flags & RP_QUEUE_FAULT;
 	is_fault = ack.flags != 0;

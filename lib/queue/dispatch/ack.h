@@ -15,7 +15,6 @@
 /**
  * Executes RP_QUEUE_ACK, and returns its status.
  *
- * @param head NULL if the body was too short.
  * @param ranges The rest of the body.
  * @param result Its `missing` receives the number of ids that were not found.
  * @param has_session If false, an ack that the work budget could interrupt is not started, and has
@@ -26,11 +25,12 @@ enum rp_qstatus ack_execute(struct state *s, uint64_t node, const struct rp_queu
 
 /** Executes a command whose body begins with struct rp_queue_message_ref, and returns its status.
  */
-enum rp_qstatus ack_execute_for_message(
-	struct state *s, uint64_t node, enum rp_queue_command type, struct rp_span body);
+enum rp_qstatus ack_execute_for_message(struct state *s, uint64_t node, enum rp_queue_command type,
+	const struct rp_queue_message_ref *ref, struct rp_span body);
 
 /** Executes RP_QUEUE_FINISH, and returns its status. */
-enum rp_qstatus ack_execute_finish(struct state *s, uint64_t node, struct rp_span body);
+enum rp_qstatus ack_execute_finish(
+	struct state *s, uint64_t node, const struct rp_queue_finish *in, struct rp_span body);
 
 /**
  * Prepares a command whose result will have the value of the message `r`. ack_count_read() follows.

@@ -76,7 +76,7 @@ static void export_message(struct state *s, const struct log_ref *r, struct rp_q
 }
 
 /*
- * Fills a page from page->range.next_id on, and advances that id. Returns false if the page is
+ * Fills a page from page->next_id on, and advances that id. Returns false if the page is
  * empty because its first message is being read.
  */
 static bool export_page(struct state *s, struct rp_queue_exported *page)
@@ -86,9 +86,9 @@ static bool export_page(struct state *s, struct rp_queue_exported *page)
 	uint32_t visited = 0;
 	struct log_ref r;
 
-	for (bool more = log_seek(log, page->range.next_id, &r);
-		more && log_id(&r) < page->range.end_id; more = log_next(log, &r)) {
-		page->range.next_id = log_id(&r);
+	for (bool more = log_seek(log, page->next_id, &r); more && log_id(&r) < page->end_id;
+		more = log_next(log, &r)) {
+		page->next_id = log_id(&r);
 		if (visited == PAGE_MESSAGES_MAX)
 			return true;
 		visited++;
@@ -108,7 +108,7 @@ static bool export_page(struct state *s, struct rp_queue_exported *page)
 		export_message(s, &r, page);
 		work_spend(s->qs, rp_cost_copy(log_size(&r, 1)));
 	}
-	page->range.next_id = page->range.end_id;
+	page->next_id = page->end_id;
 	return true;
 }
 
@@ -116,9 +116,9 @@ static bool export_page(struct state *s, struct rp_queue_exported *page)
  * Answers with the next page of a backup. The client sends back the range of the previous page, so
  * the dispatcher keeps nothing between two pages.
  */
-enum rp_qstatus backup_export(struct state *s, struct rp_span body, struct frame_result *result)
+enum rp_qstatus backup_export(
+	struct state *s, const struct rp_queue_export *in, struct frame_result *result)
 {
-	const struct rp_queue_export *in = span_take(&body, sizeof(*in));
 	struct rp_queue_exported page = {.bytes = s->backlog.log.bytes,
 		.durability = durability_of(s),
 		.has_tasks = s->tasks != NULL};
@@ -126,8 +126,6 @@ enum rp_qstatus backup_export(struct state *s, struct rp_span body, struct frame
 
 	/* An interrupted export starts its page again. */
 	progress_forget(s);
-	if (!in)
-		return RP_Q_INVALID;
 	/* Only a durable queue can be exported. */
 	if (!s->journal)
 		return RP_Q_NOT_FOUND;
@@ -137,10 +135,14 @@ enum rp_qstatus backup_export(struct state *s, struct rp_span body, struct frame
 	}
 	/* A queue that has been created again has unrelated ids, and none of the old messages. */
 	is_same_queue = in->uid == s->journal->uid;
-	page.range = is_same_queue ? *in : (struct rp_queue_export){.uid = s->journal->uid};
+	page.uid = s->journal->uid;
+	if (is_same_queue) {
+		page.next_id = in->next_id;
+		page.end_id = in->end_id;
+	}
 	/* The first page fixes the end, so that a busy queue's backup does not go on for ever. */
-	if (page.range.end_id == 0)
-		page.range.end_id = s->queue->next_id;
+	if (page.end_id == 0)
+		page.end_id = s->queue->next_id;
 	if (s->policy->dead_letter)
 		strncpy(page.dead_letter, s->policy->dead_letter, sizeof(page.dead_letter) - 1);
 
@@ -334,13 +336,13 @@ static enum rp_qstatus import_page(
  * Restores a page of a backup. A client may resend a page at any time, so a page at another
  * position than the queue's adds nothing. The result tells the client where to continue.
  */
-enum rp_qstatus backup_import(struct state *s, struct rp_span body, struct frame_result *result)
+enum rp_qstatus backup_import(struct state *s, const struct rp_queue_import *in,
+	struct rp_span body, struct frame_result *result)
 {
-	const struct rp_queue_import *in = span_take(&body, sizeof(*in));
 	struct rp_queue_imported progress;
 
 	progress_forget(s);
-	if (!in || s->queue->is_inbox)
+	if (s->queue->is_inbox)
 		return RP_Q_INVALID;
 	result->flags = FRAME_RESULT_NEEDS_COMMIT;
 	progress = progress_of(s, in->restore);

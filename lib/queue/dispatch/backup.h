@@ -17,7 +17,9 @@
  *
  * @return RP_Q_NOT_FOUND if the queue is not durable.
  */
-enum rp_qstatus backup_export(struct state *s, struct rp_span body, struct frame_result *result);
+enum rp_qstatus backup_export(
+	struct state *s, const struct rp_queue_export *in, struct frame_result *result);
 
 /** Executes RP_QUEUE_IMPORT, which adds all messages of a page or none. */
-enum rp_qstatus backup_import(struct state *s, struct rp_span body, struct frame_result *result);
+enum rp_qstatus backup_import(struct state *s, const struct rp_queue_import *in,
+	struct rp_span body, struct frame_result *result);

@@ -72,13 +72,12 @@ static void close_consumer(struct consumer *c, enum failure why)
  * Executes RP_QUEUE_ATTACH, which connects a subscription on `node` to a new or a resuming
  * consumer.
  */
-static enum rp_qstatus attach_consumer(
-	struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns)
+static enum rp_qstatus attach_consumer(struct state *s, uint64_t node,
+	const struct rp_queue_attach *head, struct rp_span body, uint64_t age_ns)
 {
-	const struct rp_queue_attach *head = span_take(&body, sizeof(*head));
 	struct rp_decoded_settings decoded;
 
-	if (!head || body.length > RP_RECORD_BYTES_MAX || head->start_revision > START_REVISION_MAX)
+	if (body.length > RP_RECORD_BYTES_MAX || head->start_revision > START_REVISION_MAX)
 		return RP_Q_INVALID;
 	/*
 	 * All consumers of a queue attach together after a transfer, so a queue with many spreads
@@ -96,14 +95,11 @@ static enum rp_qstatus attach_consumer(
 
 /* Executes RP_QUEUE_PULL, with which a consumer asks for deliveries up to an event number. */
 static enum rp_qstatus execute_pull(
-	struct state *s, uint64_t node, struct rp_span body, struct frame_result *result)
+	struct state *s, uint64_t node, const struct rp_queue_pull *in, struct frame_result *result)
 {
-	const struct rp_queue_pull *in = span_take(&body, sizeof(*in));
 	struct consumer *c;
 	bool is_complete;
 
-	if (!in)
-		return RP_Q_INVALID;
 	c = consumer_find(s, in->consumer);
 	if (!c || c->node != node || c->state != CONSUMER_ACTIVE)
 		return RP_Q_NO_CONSUMER;
@@ -120,13 +116,11 @@ static bool is_same_subscription(uint64_t attach_id, uint64_t other_id)
 	return (attach_id & ~ATTACH_SERIAL_MASK) == (other_id & ~ATTACH_SERIAL_MASK);
 }
 
-static enum rp_qstatus execute_return(struct state *s, uint64_t node, struct rp_span body)
+static enum rp_qstatus execute_return(
+	struct state *s, uint64_t node, const struct rp_queue_return *in)
 {
-	const struct rp_queue_return *in = span_take(&body, sizeof(*in));
 	struct consumer *c;
 
-	if (!in)
-		return RP_Q_INVALID;
 	c = consumer_find(s, in->consumer);
 	if (!c || c->node != node || c->attach_id != in->attach_id)
 		return RP_Q_OK;
@@ -135,13 +129,11 @@ static enum rp_qstatus execute_return(struct state *s, uint64_t node, struct rp_
 	return RP_Q_OK;
 }
 
-static enum rp_qstatus execute_detach(struct state *s, uint64_t node, struct rp_span body)
+static enum rp_qstatus execute_detach(
+	struct state *s, uint64_t node, const struct rp_queue_detach *in)
 {
-	const struct rp_queue_detach *in = span_take(&body, sizeof(*in));
 	struct consumer *c;
 
-	if (!in)
-		return RP_Q_INVALID;
 	c = consumer_find(s, in->consumer);
 	/* The consumer may have attached through another subscription in the meantime. */
 	if (!c || c->node != node || !is_same_subscription(c->attach_id, in->attach_id))
@@ -262,20 +254,18 @@ static enum rp_qstatus execute(struct state *s, const struct frame *f, struct fr
 	const struct frame_command *command = f->fixed;
 	enum rp_queue_command type = f->type;
 	struct rp_span rest = f->rest;
-	const void *head;
+	const void *head = span_skip(&rest, rp_command_bytes(type));
 
 	switch (type) {
 	case RP_QUEUE_PUBLISH:
-		head = span_take(&rest, sizeof(struct rp_queue_publish));
 		return publish_batch(s, f->node, head, rest, command->age_ns, result);
 	case RP_QUEUE_PUBLISH_ONCE:
-		return publish_once(s, f->node, f->rest, command->age_ns, result);
+		return publish_once(s, f->node, head, rest, command->age_ns, result);
 	case RP_QUEUE_MERGE:
-		return publish_merge(s, f->node, f->rest, command->age_ns);
+		return publish_merge(s, f->node, head, rest, command->age_ns);
 	case RP_QUEUE_MERGE_KEYS:
-		return publish_merge_keys(s, f->rest, command->age_ns);
+		return publish_merge_keys(s, rest, command->age_ns);
 	case RP_QUEUE_ACK:
-		head = span_take(&rest, sizeof(struct rp_queue_ack));
 		return ack_execute(s, f->node, head, rest, result, /* has_session= */ true);
 	case RP_QUEUE_GET:
 	case RP_QUEUE_REJECT:
@@ -283,24 +273,24 @@ static enum rp_qstatus execute(struct state *s, const struct frame *f, struct fr
 	case RP_QUEUE_UNDELIVER:
 	case RP_QUEUE_EXTEND:
 	case RP_QUEUE_DISCARD:
-		return ack_execute_for_message(s, f->node, type, f->rest);
+		return ack_execute_for_message(s, f->node, type, head, rest);
 	case RP_QUEUE_ATTACH:
-		return attach_consumer(s, f->node, f->rest, command->age_ns);
+		return attach_consumer(s, f->node, head, rest, command->age_ns);
 	case RP_QUEUE_DETACH:
-		return execute_detach(s, f->node, f->rest);
+		return execute_detach(s, f->node, head);
 	case RP_QUEUE_RETURN:
-		return execute_return(s, f->node, f->rest);
+		return execute_return(s, f->node, head);
 	case RP_QUEUE_PULL:
-		return execute_pull(s, f->node, f->rest, result);
+		return execute_pull(s, f->node, head, result);
 	case RP_QUEUE_PIN:
 		s->pin_node = f->node;
 		return RP_Q_OK;
 	case RP_QUEUE_STAT:
-		return scan_stat(s, f->rest);
+		return scan_stat(s, head, rest);
 	case RP_QUEUE_SEARCH:
-		return scan_search(s, f->rest);
+		return scan_search(s, head, rest);
 	case RP_QUEUE_PURGE:
-		return scan_purge(s, f->rest, result);
+		return scan_purge(s, head, rest, result);
 	case RP_QUEUE_REMOVE:
 		scan_remove(s, /* age_ns= */ 0);
 		removal_note(s->qs, queue_name(s->queue));
@@ -309,13 +299,13 @@ static enum rp_qstatus execute(struct state *s, const struct frame *f, struct fr
 		scan_remove(s, command->age_ns);
 		return RP_Q_OK;
 	case RP_QUEUE_CANCEL:
-		return scan_cancel(s, f->rest, result);
+		return scan_cancel(s, head, rest, result);
 	case RP_QUEUE_EXPORT:
-		return backup_export(s, f->rest, result);
+		return backup_export(s, head, result);
 	case RP_QUEUE_IMPORT:
-		return backup_import(s, f->rest, result);
+		return backup_import(s, head, rest, result);
 	case RP_QUEUE_RESPOND:
-		return reply_respond(s, f->rest, result);
+		return reply_respond(s, head, rest, result);
 	case RP_QUEUE_JOB_OPEN:
 	case RP_QUEUE_JOB_ABORT:
 	case RP_QUEUE_JOB_END:
@@ -327,21 +317,21 @@ static enum rp_qstatus execute(struct state *s, const struct frame *f, struct fr
 	case RP_QUEUE_JOB_CONTINUE:
 	case RP_QUEUE_JOB_SEEK:
 	case RP_QUEUE_JOB_THROTTLED:
-		return job_execute(s, type, f->rest, command->age_ns, result);
+		return job_execute(s, type, head, rest, command->age_ns, result);
 	case RP_QUEUE_TASK_SUBMIT:
-		return publish_task(s, f->node, f->rest, command->age_ns, result);
+		return publish_task(s, f->node, head, rest, command->age_ns, result);
 	case RP_QUEUE_TASK_GET:
-		return task_execute_get(s, f->node, f->rest);
+		return task_execute_get(s, f->node, head, rest);
 	case RP_QUEUE_TASK_CANCEL:
-		return task_execute_cancel(s, f->rest);
+		return task_execute_cancel(s, head, rest);
 	case RP_QUEUE_TASK_RETRY:
-		return task_execute_retry(s, f->rest, result);
+		return task_execute_retry(s, head, rest, result);
 	case RP_QUEUE_TASK_FORGET:
-		return task_execute_forget(s, f->rest, result);
+		return task_execute_forget(s, head, rest, result);
 	case RP_QUEUE_TASK_LIST:
-		return task_execute_list(s, f->rest);
+		return task_execute_list(s, head);
 	case RP_QUEUE_FINISH:
-		return ack_execute_finish(s, f->node, f->rest);
+		return ack_execute_finish(s, f->node, head, rest);
 	}
 	return RP_Q_INVALID;
 }
@@ -512,6 +502,7 @@ static bool run_command(struct rp_queues *qs, struct queue *q, const struct fram
 		return false;
 	session->next_sequence++;
 	data = (struct rp_span){qs->found.data, qs->found.length};
+	result.data_layout = rp_frames[f->type].result;
 	session_keep(s, session, &result, data);
 	send_result(s, f, &result, data);
 	return true;
@@ -697,7 +688,7 @@ static struct rp_span join_body(struct rp_queues *qs, struct rp_span head, struc
 
 /*
  * Takes a struct of `bytes` bytes from the front of a body in two parts, and leaves the remainder
- * in `rest`. Returns NULL if the body is too short.
+ * in `rest`.
  */
 static const void *take_head(
 	struct rp_queues *qs, struct rp_span head, struct rp_span *rest, size_t bytes)
@@ -705,14 +696,7 @@ static const void *take_head(
 	if (head.length == bytes)
 		return head.data;
 	*rest = join_body(qs, head, *rest);
-	return span_take(rest, bytes);
-}
-
-/* Returns true for the job commands that every job needs, and whose results never have to wait. */
-static bool is_direct_job_command(enum rp_queue_command type)
-{
-	return type == RP_QUEUE_JOB_OPEN || type == RP_QUEUE_JOB_SETTLE ||
-	       type == RP_QUEUE_JOB_CHECK;
+	return span_skip(rest, bytes);
 }
 
 /* Returns true if a step may have work after a reply stream of the state has opened or finished. */
@@ -733,12 +717,11 @@ static bool reply_needs_step(const struct state *s)
 static enum rp_qstatus execute_for_job(struct state *s, enum rp_queue_command type,
 	struct rp_span head, struct rp_span rest, uint64_t age_ns, struct frame_result *result)
 {
-	struct rp_span body;
+	const void *fixed = take_head(s->qs, head, &rest, rp_command_bytes(type));
 
 	if (type != RP_QUEUE_JOB_OPEN || reply_needs_step(s))
 		queue_wake(s->qs, s->queue);
-	body = join_body(s->qs, head, rest);
-	return job_execute(s, type, body, age_ns, result);
+	return job_execute(s, type, fixed, rest, age_ns, result);
 }
 
 void dispatcher_settle(struct state *s, struct reply_stream *reply)
@@ -811,7 +794,7 @@ bool dispatcher_execute(struct state *s, enum rp_queue_command type, struct rp_s
 		if (status == RP_Q_OK)
 			published = in->count;
 		serve_published(s, published);
-	} else if (is_direct_job_command(type)) {
+	} else if (rp_frame_has(type, RP_TRAIT_DIRECT_JOB)) {
 		status = execute_for_job(s, type, head, rest, age_ns, &out);
 	} else {
 		return false;

@@ -305,26 +305,21 @@ bool job_note_response(struct state *s, uint64_t id, uint32_t attempt)
 	return true;
 }
 
-const void *job_command_read(enum rp_queue_command type, struct rp_span *body, struct rp_span *key)
+bool job_key_take(const struct rp_job_name *job, struct rp_span *body, struct rp_span *key)
 {
-	const struct rp_job_name *job = span_take(body, command_fixed_bytes(type));
-
-	if (!job || job->key_bytes == 0)
-		return NULL;
 	key->data = span_take(body, job->key_bytes);
 	key->length = job->key_bytes;
-	return key->data ? job : NULL;
+	return key->data && key->length > 0;
 }
 
-enum rp_qstatus job_execute(struct state *s, enum rp_queue_command type, struct rp_span body,
-	uint64_t age_ns, struct frame_result *result)
+enum rp_qstatus job_execute(struct state *s, enum rp_queue_command type, const void *fixed,
+	struct rp_span body, uint64_t age_ns, struct frame_result *result)
 {
 	struct rp_span key;
-	const void *fixed = job_command_read(type, &body, &key);
 	const struct rp_job_name *job = fixed;
 	const struct rp_queue_job_settle *settle = fixed;
 
-	if (!fixed)
+	if (!job_key_take(job, &body, &key))
 		return RP_Q_INVALID;
 	switch ((int)type) {
 	case RP_QUEUE_JOB_SETTLE:

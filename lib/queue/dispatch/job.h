@@ -24,8 +24,8 @@
 
 struct entry;
 
-/** Takes a command's struct and the job's key from a body. Returns NULL if they are invalid. */
-const void *job_command_read(enum rp_queue_command type, struct rp_span *body, struct rp_span *key);
+/** Takes a job's key from the bytes after a command's struct. Returns false if there is none. */
+bool job_key_take(const struct rp_job_name *job, struct rp_span *body, struct rp_span *key);
 
 /**
  * Executes RP_QUEUE_JOB_SETTLE: removes a job that has ended at its reply queue. A job that is
@@ -42,8 +42,8 @@ void job_settle(struct state *s, struct rp_span key, const struct rp_queue_job_s
  * @param age_ns The age of the command.
  * @param result Receives the flags.
  */
-enum rp_qstatus job_execute(struct state *s, enum rp_queue_command type, struct rp_span body,
-	uint64_t age_ns, struct frame_result *result);
+enum rp_qstatus job_execute(struct state *s, enum rp_queue_command type, const void *fixed,
+	struct rp_span body, uint64_t age_ns, struct frame_result *result);
 
 /** Implements rp_queue_note_response(). Returns true if the state has that delivery of the job. */
 bool job_note_response(struct state *s, uint64_t id, uint32_t attempt);

@@ -691,7 +691,7 @@ enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_qu
 
 	if (s->progress)
 		dropped_bytes = progress_resume(s).dropped_bytes;
-	if (!head || head->count == 0 || !rp_batch_check(batch, head->count, &summary))
+	if (head->count == 0 || !rp_batch_check(batch, head->count, &summary))
 		return RP_Q_INVALID;
 	is_slow = needs_slow_path(s, head, &summary);
 	status = admit_batch(s, head, batch, &summary, is_slow, age_ns, dropped_bytes);
@@ -737,10 +737,10 @@ static enum rp_qstatus confirm_duplicate(
 	return RP_Q_OK;
 }
 
-enum rp_qstatus publish_once(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns,
+enum rp_qstatus publish_once(struct state *s, uint64_t node,
+	const struct rp_queue_publish_once *once, struct rp_span body, uint64_t age_ns,
 	struct frame_result *result)
 {
-	const struct rp_queue_publish_once *once = span_take(&body, sizeof(*once));
 	/* Names share the window with message keys, so a one-byte prefix keeps them apart. */
 	uint8_t text[1 + RP_QUEUE_ONCE_BYTES_MAX] = DEDUP_NAME_PREFIX;
 	const struct dedup_key *original;
@@ -749,7 +749,7 @@ enum rp_qstatus publish_once(struct state *s, uint64_t node, struct rp_span body
 	const uint8_t *name;
 	struct rp_span key;
 
-	if (!once || once->name_bytes > RP_QUEUE_ONCE_BYTES_MAX)
+	if (once->name_bytes > RP_QUEUE_ONCE_BYTES_MAX)
 		return RP_Q_INVALID;
 	name = span_take(&body, once->name_bytes);
 	if (!name)
@@ -793,16 +793,16 @@ static enum rp_qstatus admit_task(struct state *s, const struct rp_message *m, s
 	return status == RP_Q_OK ? admit(s, admission) : status;
 }
 
-enum rp_qstatus publish_task(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns,
+enum rp_qstatus publish_task(struct state *s, uint64_t node,
+	const struct rp_queue_task_submit *request, struct rp_span body, uint64_t age_ns,
 	struct frame_result *result)
 {
-	const struct rp_queue_task_submit *request = span_take(&body, sizeof(*request));
 	enum rp_qstatus status;
 	struct rp_message m;
 	struct log_ref known;
 
 	progress_forget(s);
-	if (!request || !rp_task_is_valid(body, request->caller.user) || s->queue->is_inbox)
+	if (!rp_task_is_valid(body, request->caller.user) || s->queue->is_inbox)
 		return RP_Q_INVALID;
 	m = rp_message_read(body.data);
 	if (task_table_find(s, m.key, &known)) {
@@ -883,15 +883,13 @@ static bool is_superfluous(struct state *s, struct rp_span bytes, uint64_t age_n
  * record with the age and the mark of each message, and then the messages, which get new ids here.
  * `removal_ns` is the time since the queue was last deleted, or RP_NEVER.
  */
-enum rp_qstatus publish_merge(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns)
+enum rp_qstatus publish_merge(struct state *s, uint64_t node, const struct rp_queue_merge *head,
+	struct rp_span body, uint64_t age_ns)
 {
-	const struct rp_queue_merge *head = span_take(&body, sizeof(*head));
 	uint64_t removal_ns = removal_age_ns(s->qs, queue_name(s->queue));
 	const struct frame_record *records;
 	enum rp_qstatus status = RP_Q_OK;
 
-	if (!head)
-		return RP_Q_INVALID;
 	records = span_take(&body, (uint64_t)head->count * sizeof(*records));
 	if (!records || !is_plain_batch(body, head->count))
 		return RP_Q_INVALID;

@@ -17,7 +17,6 @@
 /**
  * Executes RP_QUEUE_PUBLISH, and returns its status.
  *
- * @param head NULL if the body was too short.
  * @param result Receives the first id, the number of duplicates and the flags. The result's data is
  *   appended to rp_queues.found.
  */
@@ -25,15 +24,18 @@ enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_qu
 	struct rp_span batch, uint64_t age_ns, struct frame_result *result);
 
 /** Executes RP_QUEUE_PUBLISH_ONCE, in the same way as publish_batch(). */
-enum rp_qstatus publish_once(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns,
+enum rp_qstatus publish_once(struct state *s, uint64_t node,
+	const struct rp_queue_publish_once *once, struct rp_span body, uint64_t age_ns,
 	struct frame_result *result);
 
 /** Executes RP_QUEUE_TASK_SUBMIT, in the same way as publish_batch(). */
-enum rp_qstatus publish_task(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns,
+enum rp_qstatus publish_task(struct state *s, uint64_t node,
+	const struct rp_queue_task_submit *request, struct rp_span body, uint64_t age_ns,
 	struct frame_result *result);
 
 /** Executes RP_QUEUE_MERGE from `node`, and returns its status. */
-enum rp_qstatus publish_merge(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns);
+enum rp_qstatus publish_merge(struct state *s, uint64_t node, const struct rp_queue_merge *head,
+	struct rp_span body, uint64_t age_ns);
 
 /** Executes RP_QUEUE_MERGE_KEYS, and returns its status. */
 enum rp_qstatus publish_merge_keys(struct state *s, struct rp_span keys, uint64_t age_ns);

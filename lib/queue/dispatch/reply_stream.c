@@ -400,7 +400,7 @@ static struct run *chunks_store(struct reply_stream *reply, const struct rp_queu
 		chunks->job_key, chunks->batch);
 
 	/* reply_is_throttled() makes the worker wait while this sum is too large. */
-	reply_count_unwritten(reply, run->data_bytes);
+	reply_count_unwritten(reply, chunks_credit_bytes(run->data_bytes));
 	return run;
 }
 
@@ -927,34 +927,17 @@ static enum rp_qstatus respond(struct state *s, struct reply_stream *reply,
 	return add_numbered(reply, in, batch, &summary, result);
 }
 
-/*
- * Takes the head and the key of RP_QUEUE_RESPOND from `body`, and stores the job's reply stream or
- * NULL in `reply`. Returns the head, or NULL if the body is too short.
- */
-static const struct rp_queue_respond *respond_read(
-	const struct state *s, struct rp_span *body, struct reply_stream **reply)
-{
-	const struct rp_queue_respond *in = span_take(body, sizeof(*in));
-	const uint8_t *key;
-
-	if (!in)
-		return NULL;
-	key = span_take(body, in->key_bytes);
-	if (!key)
-		return NULL;
-	*reply = reply_find(s, (struct rp_span){key, in->key_bytes}, in->job_id);
-	return in;
-}
-
-enum rp_qstatus reply_respond(struct state *s, struct rp_span body, struct frame_result *result)
+enum rp_qstatus reply_respond(struct state *s, const struct rp_queue_respond *in,
+	struct rp_span body, struct frame_result *result)
 {
 	struct reply_stream *reply;
-	const struct rp_queue_respond *in = respond_read(s, &body, &reply);
+	const uint8_t *key = span_take(&body, in->key_bytes);
 	enum rp_qstatus status;
 	bool was_live;
 
-	if (!in)
+	if (!key)
 		return RP_Q_INVALID;
+	reply = reply_find(s, (struct rp_span){key, in->key_bytes}, in->job_id);
 	was_live = reply_is_live(reply);
 	status = respond(s, reply, in, body, result);
 	if (was_live && has_completed(reply))
@@ -967,11 +950,12 @@ bool reply_respond_at_once(struct state *s, struct rp_span head, struct rp_span 
 {
 	size_t bytes = head.length + batch.length;
 	struct reply_stream *reply;
-	const struct rp_queue_respond *in = respond_read(s, &head, &reply);
+	const struct rp_queue_respond *in = span_take(&head, sizeof(*in));
 	bool was_live;
 
-	if (!in || head.length > 0)
+	if (!in || head.length != in->key_bytes)
 		return false;
+	reply = reply_find(s, head, in->job_id);
 	/* Only the publisher can keep a result waiting while the job is throttled. */
 	if (reply && (reply->paused || reply->unwritten_bytes + bytes > RP_CHUNK_CREDIT_BYTES))
 		return false;

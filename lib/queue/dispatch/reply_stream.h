@@ -119,7 +119,8 @@ enum rp_qstatus reply_execute(struct state *s, enum rp_queue_command type, const
 	struct rp_span key, struct rp_span reason, struct frame_result *result);
 
 /** Executes RP_QUEUE_RESPOND, and returns its status. `result` receives the count and the flags. */
-enum rp_qstatus reply_respond(struct state *s, struct rp_span body, struct frame_result *result);
+enum rp_qstatus reply_respond(struct state *s, const struct rp_queue_respond *in,
+	struct rp_span body, struct frame_result *result);
 
 /**
  * Works as reply_respond() for a command whose `head` ends with the key, and also stores the status

@@ -139,15 +139,14 @@ static void stat_totals(const struct state *s, struct rp_span filter, uint32_t e
  * Counts the messages that match a filter. The scan examines only the oldest messages, and
  * stat_totals() accounts for the rest.
  */
-enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
+enum rp_qstatus scan_stat(struct state *s, const struct rp_queue_stat *in, struct rp_span body)
 {
-	const struct rp_queue_stat *in = span_take(&body, sizeof(*in));
 	struct rp_span filter, group = body;
 	struct command_progress progress = progress_resume(s);
 	struct log *log = &s->backlog.log;
 	struct log_ref r;
 
-	if (!in || in->filter_bytes > body.length)
+	if (in->filter_bytes > body.length)
 		return RP_Q_INVALID;
 	filter.data = span_take(&group, in->filter_bytes);
 	filter.length = in->filter_bytes;
@@ -223,15 +222,14 @@ uint64_t scan_id_of_sequence(struct state *s, uint64_t sequence)
  * filter. The result's data is the request with the match filled in. Its `next_id` is not 0 if the
  * search has stopped at VISITS_MAX.
  */
-enum rp_qstatus scan_search(struct state *s, struct rp_span body)
+enum rp_qstatus scan_search(struct state *s, const struct rp_queue_search *in, struct rp_span body)
 {
-	const struct rp_queue_search *in = span_take(&body, sizeof(*in));
 	struct command_progress progress = progress_resume(s);
 	const struct rp_span filter = body;
 	struct rp_queue_search out;
 	struct log_ref r;
 
-	if (!in || filter.length > RP_QUEUE_FILTER_BYTES_MAX)
+	if (filter.length > RP_QUEUE_FILTER_BYTES_MAX)
 		return RP_Q_INVALID;
 	/* Only its requester may read an inbox. */
 	if (s->queue->is_inbox)
@@ -324,15 +322,15 @@ static bool purge_item(struct state *s, const struct log_ref *r, uint8_t act, st
  * them, or removes or retries outcomes, as the request's `act` says. One command visits at most
  * VISITS_MAX messages.
  */
-enum rp_qstatus scan_purge(struct state *s, struct rp_span body, struct frame_result *result)
+enum rp_qstatus scan_purge(struct state *s, const struct rp_queue_purge *in, struct rp_span body,
+	struct frame_result *result)
 {
-	const struct rp_queue_purge *in = span_take(&body, sizeof(*in));
 	struct command_progress progress = progress_resume(s);
 	const struct rp_span filter = body;
 	struct rp_queue_purge remaining;
 	struct log_ref r;
 
-	if (!in || in->act > RP_QUEUE_RETRY_FAILED || filter.length > RP_QUEUE_FILTER_BYTES_MAX)
+	if (in->act > RP_QUEUE_RETRY_FAILED || filter.length > RP_QUEUE_FILTER_BYTES_MAX)
 		return RP_Q_INVALID;
 	if (concerns_outcomes(in->act) && filter.length > 0)
 		return RP_Q_INVALID;
@@ -410,13 +408,13 @@ void scan_remove(struct state *s, uint64_t age_ns)
 }
 
 /* Cancels the job with the key and the id in the body, or all jobs with the key if the id is 0. */
-enum rp_qstatus scan_cancel(struct state *s, struct rp_span body, struct frame_result *result)
+enum rp_qstatus scan_cancel(struct state *s, const struct rp_queue_cancel *in, struct rp_span body,
+	struct frame_result *result)
 {
 	struct command_progress progress = progress_resume(s);
 	struct rp_span key;
-	const struct rp_queue_cancel *in = job_command_read(RP_QUEUE_CANCEL, &body, &key);
 
-	if (!in)
+	if (!job_key_take(&in->job, &body, &key))
 		return RP_Q_INVALID;
 	/* Without a job id, each round finds the next job with the key that has not ended. */
 	for (;;) {

@@ -53,6 +53,19 @@ static enum rp_qstatus find_for_caller(
 	return complete_failure(s, id, r);
 }
 
+/* Appends the code, the reason and the result of a report to the result data. */
+static void append_report_texts(struct state *s, const struct rp_task_report *report)
+{
+	size_t bytes = report->code.length + report->reason.length + report->result.length;
+	uint8_t *out;
+
+	out = vector_append(&s->qs->memory, &s->qs->found, bytes);
+	out = rp_span_write(out, report->code);
+	out = rp_span_write(out, report->reason);
+	rp_span_write(out, report->result);
+	work_spend(s->qs, RP_COST_ITEM + rp_cost_copy(bytes));
+}
+
 /* Appends a report to the result data. */
 static void append_report(struct state *s, const struct rp_task_report *report)
 {
@@ -63,15 +76,9 @@ static void append_report(struct state *s, const struct rp_task_report *report)
 		.code_bytes = (uint8_t)report->code.length,
 		.state = (uint8_t)report->state,
 	};
-	size_t bytes = report->code.length + report->reason.length + report->result.length;
-	uint8_t *out;
 
 	found_append(s->qs, &header, sizeof(header));
-	out = vector_append(&s->qs->memory, &s->qs->found, bytes);
-	out = rp_span_write(out, report->code);
-	out = rp_span_write(out, report->reason);
-	rp_span_write(out, report->result);
-	work_spend(s->qs, RP_COST_ITEM + rp_cost_copy(bytes));
+	append_report_texts(s, report);
 }
 
 /* Returns true for an outcome whose value is the reason of its error. */
@@ -159,15 +166,13 @@ static enum rp_qstatus report_unchanged(struct state *s, const struct log_ref *r
 	return report_task(s, r, flags);
 }
 
-enum rp_qstatus task_execute_get(struct state *s, uint64_t node, struct rp_span body)
+enum rp_qstatus task_execute_get(struct state *s, uint64_t node,
+	const struct rp_queue_task_get *request, struct rp_span body)
 {
-	const struct rp_queue_task_get *request = span_take(&body, sizeof(*request));
 	enum rp_qstatus status;
 	struct log_ref r;
 
 	progress_forget(s);
-	if (!request)
-		return RP_Q_INVALID;
 	status = find_for_caller(s, &request->caller, body, &r);
 	if (status != RP_Q_OK)
 		return status;
@@ -178,15 +183,13 @@ enum rp_qstatus task_execute_get(struct state *s, uint64_t node, struct rp_span 
 	return report_task(s, &r, /* flags= */ 0);
 }
 
-enum rp_qstatus task_execute_cancel(struct state *s, struct rp_span body)
+enum rp_qstatus task_execute_cancel(
+	struct state *s, const struct rp_queue_task_cancel *request, struct rp_span body)
 {
-	const struct rp_queue_task_cancel *request = span_take(&body, sizeof(*request));
 	enum rp_qstatus status;
 	struct log_ref r;
 
 	progress_forget(s);
-	if (!request)
-		return RP_Q_INVALID;
 	status = find_for_caller(s, &request->caller, body, &r);
 	if (status != RP_Q_OK)
 		return status;
@@ -200,16 +203,13 @@ enum rp_qstatus task_execute_cancel(struct state *s, struct rp_span body)
 
 /* ---- Retrying and forgetting ---- */
 
-enum rp_qstatus task_execute_retry(
-	struct state *s, struct rp_span body, struct frame_result *result)
+enum rp_qstatus task_execute_retry(struct state *s, const struct rp_queue_task_retry *request,
+	struct rp_span body, struct frame_result *result)
 {
-	const struct rp_queue_task_retry *request = span_take(&body, sizeof(*request));
 	enum rp_qstatus status;
 	struct log_ref r;
 
 	progress_forget(s);
-	if (!request)
-		return RP_Q_INVALID;
 	status = find_for_caller(s, &request->caller, body, &r);
 	if (status != RP_Q_OK)
 		return status;
@@ -223,16 +223,13 @@ enum rp_qstatus task_execute_retry(
 	return report_task(s, &r, /* flags= */ 0);
 }
 
-enum rp_qstatus task_execute_forget(
-	struct state *s, struct rp_span body, struct frame_result *result)
+enum rp_qstatus task_execute_forget(struct state *s, const struct rp_queue_task_forget *request,
+	struct rp_span body, struct frame_result *result)
 {
-	const struct rp_queue_task_forget *request = span_take(&body, sizeof(*request));
 	enum rp_qstatus status;
 	struct log_ref r;
 
 	progress_forget(s);
-	if (!request)
-		return RP_Q_INVALID;
 	status = find_for_caller(s, &request->caller, body, &r);
 	if (status != RP_Q_OK)
 		return status;
@@ -273,8 +270,7 @@ static bool append_row(struct state *s, const struct log_ref *r)
 {
 	const struct rp_task_fields fields = task_fields(r);
 	const struct rp_span id = log_summary(r).key;
-	struct rp_task_row_header header = {
-		.age_ns = s->qs->now_ns - log_desc(r)->born_ns, .id_bytes = (uint8_t)id.length};
+	struct rp_task_row_header header;
 	struct rp_task_report report;
 
 	if (has_reason_as_value(&fields)) {
@@ -284,24 +280,28 @@ static bool append_row(struct state *s, const struct log_ref *r)
 			return false;
 	}
 	report = report_of(s, r);
-	header.report_bytes = (uint16_t)(sizeof(struct rp_task_report_header) + report.code.length +
-					 report.reason.length);
+	header = (struct rp_task_row_header){
+		.age_ns = s->qs->now_ns - log_desc(r)->born_ns,
+		.attempt = report.attempt,
+		.result_bytes = report.result_bytes,
+		.reason_bytes = (uint16_t)report.reason.length,
+		.code_bytes = (uint8_t)report.code.length,
+		.id_bytes = (uint8_t)id.length,
+		.state = (uint8_t)report.state,
+	};
 	found_append(s->qs, &header, sizeof(header));
 	found_append(s->qs, id.data, id.length);
-	append_report(s, &report);
+	append_report_texts(s, &report);
 	return true;
 }
 
-enum rp_qstatus task_execute_list(struct state *s, struct rp_span body)
+enum rp_qstatus task_execute_list(struct state *s, const struct rp_queue_task_list *in)
 {
-	const struct rp_queue_task_list *in = span_take(&body, sizeof(*in));
 	struct rp_queue_task_list next;
 	struct log_ref r;
 	bool more;
 
 	progress_forget(s);
-	if (!in)
-		return RP_Q_INVALID;
 	if (!work_is_left(s->qs)) {
 		progress_save(s, NULL);
 		return RP_Q_STALL;

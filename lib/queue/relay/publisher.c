@@ -5,6 +5,7 @@
  */
 
 #include <base/util/assert.h>
+#include <queue/base/reader.h>
 #include <queue/journal.h>
 #include <queue/relay/ownership.h>
 #include <queue/relay/publisher.h>
@@ -63,37 +64,11 @@ static struct rp_span body_of(const struct command *c)
 /* Returns how far a command justifies making this node the dispatcher. */
 static enum claim claim_of(uint8_t type)
 {
-	switch (type) {
-	/* These messages have no other dispatcher left. */
-	case RP_QUEUE_MERGE:
-	case RP_QUEUE_MERGE_KEYS:
-		return CLAIM_ALWAYS;
-	/* These commands create the queue if it does not exist. */
-	case RP_QUEUE_PUBLISH:
-	case RP_QUEUE_PUBLISH_ONCE:
-	case RP_QUEUE_TASK_SUBMIT:
-	case RP_QUEUE_IMPORT:
-	case RP_QUEUE_ATTACH:
-	case RP_QUEUE_JOB_OPEN:
-	case RP_QUEUE_PIN:
+	if (rp_frame_has(type, RP_TRAIT_CREATES))
 		return CLAIM_IF_SERVING;
-	/* These commands need an answer after a failure, but are no reason to create a queue. */
-	case RP_QUEUE_STAT:
-	case RP_QUEUE_SEARCH:
-	case RP_QUEUE_PURGE:
-	case RP_QUEUE_REMOVE:
-	case RP_QUEUE_REMOVE_OLDER:
-	case RP_QUEUE_EXPORT:
-	case RP_QUEUE_RESPOND:
-	case RP_QUEUE_TASK_GET:
-	case RP_QUEUE_TASK_CANCEL:
-	case RP_QUEUE_TASK_RETRY:
-	case RP_QUEUE_TASK_FORGET:
-	case RP_QUEUE_TASK_LIST:
+	if (rp_frame_has(type, RP_TRAIT_FAILS_OVER))
 		return CLAIM_IF_LOST;
-	default:
-		return CLAIM_NEVER;
-	}
+	return rp_frame_has(type, RP_TRAIT_RESCUES) ? CLAIM_ALWAYS : CLAIM_NEVER;
 }
 
 /* Returns the next delay of an exponential backoff. */
@@ -237,13 +212,6 @@ uint64_t publisher_pending_bytes(const struct queue *q)
 	return q->roles->publisher ? q->roles->publisher->bytes : 0;
 }
 
-/* Returns true for a command that ends a delivery. */
-static bool settles_delivery(enum rp_queue_command type)
-{
-	return type == RP_QUEUE_ACK || type == RP_QUEUE_REJECT || type == RP_QUEUE_RETRY ||
-	       type == RP_QUEUE_UNDELIVER || type == RP_QUEUE_DISCARD || type == RP_QUEUE_FINISH;
-}
-
 /*
  * Returns true if the queue's open deliveries may need a further command. The reservations of those
  * deliveries can fill the tenant's memory, at the dispatcher and at every copy, and only such
@@ -260,13 +228,13 @@ enum rp_qstatus publisher_admit(
 	const struct queue *q, enum rp_queue_command type, uint32_t body_bytes)
 {
 	const struct memory *memory = &q->roles->client_memory;
-	bool is_publish = command_publishes(type);
+	bool is_publish = rp_frame_has(type, RP_TRAIT_PUBLISHES);
 	uint32_t count = publisher_pending(q);
 
 	/* The acks of a tenant that is too large must still get through. */
 	if (count < FREE_COMMANDS && body_bytes <= FREE_COMMAND_BYTES)
 		return RP_Q_OK;
-	if (settles_delivery(type) && fits_beside_reservations(q, body_bytes))
+	if (rp_frame_has(type, RP_TRAIT_SETTLES) && fits_beside_reservations(q, body_bytes))
 		return RP_Q_OK;
 	/* The dispatcher decides about a task's result, and gets such results one by one. */
 	if (type == RP_QUEUE_FINISH && count == 0 && !memory_is_overdrawn(memory))
@@ -328,17 +296,17 @@ static bool returns_messages(const struct command *c)
 	if (c->type == RP_QUEUE_GET) {
 		const struct rp_queue_get *get = (const void *)body_of(c).data;
 
-		return c->body_bytes >= sizeof(*get) && !get->omits_value;
+		return !get->omits_value;
 	}
 	if (c->type == RP_QUEUE_ACK) {
 		const struct rp_queue_ack *head = (const void *)body_of(c).data;
 
-		return c->body_bytes >= sizeof(*head) && (head->flags & RP_QUEUE_WANT_MESSAGE);
+		return (head->flags & RP_QUEUE_WANT_MESSAGE);
 	}
 	if (c->type == RP_QUEUE_TASK_GET) {
 		const struct rp_queue_task_get *request = (const void *)body_of(c).data;
 
-		return c->body_bytes >= sizeof(*request) && (request->flags & RP_TASK_WANT_LONG);
+		return (request->flags & RP_TASK_WANT_LONG);
 	}
 	return c->type == RP_QUEUE_EXPORT;
 }
@@ -346,19 +314,9 @@ static bool returns_messages(const struct command *c)
 /* Returns true for a command with which a consumer follows up a message that it was delivered. */
 static bool follows_delivery(const struct command *c)
 {
-	switch (c->type) {
-	case RP_QUEUE_ACK:
-	case RP_QUEUE_REJECT:
-	case RP_QUEUE_RETRY:
-	case RP_QUEUE_UNDELIVER:
-	case RP_QUEUE_FINISH:
-	case RP_QUEUE_RESPOND:
-		return true;
-	case RP_QUEUE_GET:
+	if (c->type == RP_QUEUE_GET)
 		return !returns_messages(c);
-	default:
-		return false;
-	}
+	return rp_frame_has(c->type, RP_TRAIT_FOLLOWS_UP);
 }
 
 /* Returns the status of a command whose queue has no dispatcher, and will not get one here. */
@@ -384,15 +342,14 @@ static void note_failed_ack(struct queue *q, const struct command *c)
 	struct rp_queue_range one = {.count = 1};
 	uint8_t *out;
 
-	if (!q->durable || !settles_delivery(c->type) || rp_list_empty(&q->roles->subscriptions))
+	if (!q->durable || !rp_frame_has(c->type, RP_TRAIT_SETTLES) ||
+		rp_list_empty(&q->roles->subscriptions))
 		return;
 	if (c->type == RP_QUEUE_ACK) {
-		span_take(&ranges, sizeof(struct rp_queue_ack));
+		span_skip(&ranges, sizeof(struct rp_queue_ack));
 	} else {
-		const struct rp_queue_message_ref *ref = span_take(&ranges, sizeof(*ref));
+		const struct rp_queue_message_ref *ref = span_skip(&ranges, sizeof(*ref));
 
-		if (!ref)
-			return;
 		one.first_id = ref->id;
 		ranges = (struct rp_span){(const uint8_t *)&one, sizeof(one)};
 	}
@@ -407,12 +364,11 @@ static void note_failed_ack(struct queue *q, const struct command *c)
 /* Returns true if a failed command is to be sent again in the next session. */
 static bool must_repeat(const struct rp_queues *qs, const struct queue *q, const struct command *c)
 {
-	struct rp_span body = body_of(c);
-	const struct rp_queue_message_ref *ref = span_take(&body, sizeof(*ref));
+	const struct rp_queue_message_ref *ref = (const void *)body_of(c).data;
 
 	if (c->type != RP_QUEUE_FINISH && c->type != RP_QUEUE_RETRY)
 		return false;
-	if (!q->durable || !ref || !(ref->flags & RP_QUEUE_REPEAT))
+	if (!q->durable || !(ref->flags & RP_QUEUE_REPEAT))
 		return false;
 	return c->age_ns + qs->now_ns - c->submitted_ns < REPEAT_NS;
 }
@@ -500,17 +456,16 @@ static struct rp_span chunk_key(const struct command *c)
 	struct rp_span body = body_of(c);
 
 	if (c->type == RP_QUEUE_RESPOND) {
-		const struct rp_queue_respond *head = span_take(&body, sizeof(*head));
+		const struct rp_queue_respond *head = span_skip(&body, sizeof(*head));
 
-		if (head)
-			return (struct rp_span){
-				body.data, RP_MIN(body.length, (size_t)head->key_bytes)};
-	} else if (c->type == RP_QUEUE_PUBLISH) {
+		return (struct rp_span){body.data, RP_MIN(body.length, (size_t)head->key_bytes)};
+	}
+	if (c->type == RP_QUEUE_PUBLISH) {
 		/* A worker may also publish its chunks to the reply queue, under the job's key. */
-		const struct rp_queue_publish *head = span_take(&body, sizeof(*head));
+		const struct rp_queue_publish *head = span_skip(&body, sizeof(*head));
 		struct rp_batch_summary summary;
 
-		if (head && head->count > 0 && rp_batch_check(body, head->count, &summary))
+		if (head->count > 0 && rp_batch_check(body, head->count, &summary))
 			return rp_message_read(body.data).key;
 	}
 	return (struct rp_span){0};
@@ -608,9 +563,9 @@ static void on_probed(struct rp_queues *qs, struct queue *q, struct command *c, 
 /* Returns the number of messages that a command has published, if the command has succeeded. */
 static uint32_t published_count(const struct command *c)
 {
-	if (c->type == RP_QUEUE_PUBLISH && c->body_bytes >= sizeof(struct rp_queue_publish))
+	if (c->type == RP_QUEUE_PUBLISH)
 		return ((const struct rp_queue_publish *)body_of(c).data)->count;
-	return c->type == RP_QUEUE_PUBLISH_ONCE || c->type == RP_QUEUE_TASK_SUBMIT ? 1 : 0;
+	return rp_frame_has(c->type, RP_TRAIT_PUBLISHES) ? 1 : 0;
 }
 
 /* Handles the result of the first command. */
@@ -627,7 +582,10 @@ static void on_result(struct rp_queues *qs, struct queue *q, const struct frame 
 		.data = f->rest,
 	};
 	struct command *c = command_pop(qs, p);
+	struct rp_buffer *copy;
 
+	if (!frame_read_result(c->type, in->data_layout, &result.data, &copy))
+		result = (struct rp_queue_result){.status = RP_Q_INVALID, .node = f->node};
 	p->backoff_ns = 0;
 	/* An earlier dispatcher may still answer a doubtful command, with an id of its own. */
 	if (f->node == p->node)
@@ -643,6 +601,8 @@ static void on_result(struct rp_queues *qs, struct queue *q, const struct frame 
 		throttle(qs, q, c, result.count);
 	else
 		command_complete(qs, q, c, &result);
+	if (copy)
+		rp_buffer_put(copy);
 	/* The step of a durable queue depends on the number of pending commands. */
 	if (p->count > p->sent || q->durable)
 		queue_wake(qs, q);

@@ -196,7 +196,7 @@ struct task_waiter {
 	uint8_t flags; /**< For the next struct rp_queue_task_get, as is `wait_ms`. */
 	uint32_t wait_ms;
 	uint16_t body_bytes;
-	uint8_t type;	  /**< See command_reports_task(). */
+	uint8_t type;	  /**< See RP_TRAIT_REPORTS_TASK. */
 	uint8_t question; /**< An enum question. */
 	bool is_indexed;  /**< `by_id` is linked. */
 	/** The node had no record of a durable queue at the last question. */

@@ -809,18 +809,18 @@ static void on_chunks_passed(struct subscription *sub, const struct rp_queue_del
 {
 	sub->passed_event = rp_queue_last_event(d);
 	sub->report_event = sub->passed_event;
-	sub->later_bytes += chunks_bytes(d) + CHUNKS_WINDOW_COST;
+	sub->later_bytes += chunks_credit_bytes(chunks_bytes(d)) + CHUNKS_WINDOW_COST;
 	sub->deliveries += d->count;
 }
 
 /*
- * Passes the response chunks of one job to the owner, and counts them for the credit. A struct
- * frame_chunks and the job's key follow `d`. Returns false if the owner cannot take them now.
+ * Passes chunks to the owner. The job's key follows `head`. Returns false if the owner cannot take
+ * them now.
  */
 static bool pass_chunks(struct rp_queues *qs, struct subscription *sub,
-	const struct frame_deliver *d, struct rp_span batch, struct rp_buffer *buffer)
+	const struct frame_deliver *d, const struct frame_chunks *head, struct rp_span batch,
+	struct rp_buffer *buffer)
 {
-	const struct frame_chunks *head = (const void *)(d + 1);
 	const struct rp_queue_delivery delivery = {.buffer = buffer,
 		.first_event = d->first_event,
 		.first_id = d->first_id,
@@ -893,11 +893,11 @@ static void on_passed(struct rp_queues *qs, struct subscription *sub, bool was_c
 
 /*
  * Passes an event to the owner. `buffer` contains `rest`, or is NULL. For FRAME_CHUNKS, `rest` is
- * only the batch, and the head and the key follow `fixed`. Returns false if the owner cannot take
+ * only the batch, and the key follows `head`. Returns false if the owner cannot take
  * the event now.
  */
 static bool pass_event(struct rp_queues *qs, struct subscription *sub, uint8_t type,
-	const void *fixed, struct rp_span rest, struct rp_buffer *buffer)
+	const void *fixed, const void *head, struct rp_span rest, struct rp_buffer *buffer)
 {
 	bool was_caught_up = is_caught_up(sub);
 	bool is_passed;
@@ -905,7 +905,7 @@ static bool pass_event(struct rp_queues *qs, struct subscription *sub, uint8_t t
 	if (type == FRAME_REVOKE)
 		is_passed = pass_notice(qs, sub, fixed, rest);
 	else if (type == FRAME_CHUNKS)
-		is_passed = pass_chunks(qs, sub, fixed, rest, buffer);
+		is_passed = pass_chunks(qs, sub, fixed, head, rest, buffer);
 	else
 		is_passed = pass_messages(qs, sub, fixed, rest, buffer);
 	if (is_passed)
@@ -941,7 +941,7 @@ bool subscriber_deliver(struct rp_queues *qs, uint64_t attach_id, const struct f
 
 	if (!sub)
 		return false;
-	return pass_event(qs, sub, FRAME_DELIVER, d, batch, buffer);
+	return pass_event(qs, sub, FRAME_DELIVER, d, /* head= */ NULL, batch, buffer);
 }
 
 int subscriber_deliver_chunks(
@@ -974,8 +974,7 @@ int subscriber_deliver_chunks(
 /* Returns the size of the head and the key that follow the fixed part of a FRAME_CHUNKS. */
 static size_t chunks_head_bytes(const struct frame *f)
 {
-	const struct frame_chunks *head =
-		(const void *)((const struct frame_deliver *)f->fixed + 1);
+	const struct frame_chunks *head = f->head;
 
 	return f->type == FRAME_CHUNKS ? sizeof(*head) + head->key_bytes : 0;
 }
@@ -989,13 +988,15 @@ static void queue_event(
 	struct rp_queues *qs, struct subscription *sub, const struct frame *f, struct rp_span rest)
 {
 	bool is_shared = qs->allocator.input && rest.length >= RP_BUFFER_BYTES_MIN;
-	size_t head_bytes = frame_fixed_bytes[f->type] + chunks_head_bytes(f);
+	size_t fixed_bytes = rp_frames[f->type].layout.fixed_bytes;
+	size_t head_bytes = fixed_bytes + chunks_head_bytes(f);
 	size_t size = sizeof(struct queued_event) + head_bytes + (is_shared ? 0 : rest.length);
 	struct queued_event *e = memory_alloc(memory_of_subscription(sub), size);
 
 	RP_ASSERT(sub->state == SUBSCRIPTION_ATTACHED);
 	*e = (struct queued_event){.rest = rest, .size = (uint32_t)size, .type = f->type};
-	memcpy(e->bytes, f->fixed, head_bytes);
+	memcpy(e->bytes, f->fixed, fixed_bytes);
+	memcpy(e->bytes + fixed_bytes, f->head, head_bytes - fixed_bytes);
 	if (is_shared) {
 		e->buffer = memory_share(memory_of_subscription(sub), &e->rest);
 	} else {
@@ -1013,7 +1014,8 @@ static bool retry_first_event(struct rp_queues *qs, struct line *line)
 	struct subscription *sub =
 		rp_list_entry(line->items.next, struct subscription, backpressured);
 	struct queued_event *e = rp_list_entry(sub->queued.next, struct queued_event, link);
-	bool is_passed = pass_event(qs, sub, e->type, e->bytes, e->rest, e->buffer);
+	const void *head = e->bytes + rp_frames[e->type].layout.fixed_bytes;
+	bool is_passed = pass_event(qs, sub, e->type, e->bytes, head, e->rest, e->buffer);
 
 	if (!is_passed)
 		return false;
@@ -1055,7 +1057,7 @@ void subscribers_retry(struct rp_queues *qs)
  */
 static bool has_separate_batch(const struct frame *f)
 {
-	return f->rest.data != (const uint8_t *)f->fixed + sizeof(struct frame_deliver);
+	return f->rest.data != f->head;
 }
 
 /* Checks the variable part of FRAME_DELIVER, FRAME_REVOKE or FRAME_CHUNKS. */
@@ -1082,7 +1084,8 @@ static void relay_event(struct rp_queues *qs, struct subscription *sub, const st
 	if (f->type == FRAME_CHUNKS && !has_separate_batch(f))
 		span_take(&rest, chunks_head_bytes(f));
 	if (!must_queue_events(sub))
-		is_passed = pass_event(qs, sub, f->type, f->fixed, rest, qs->allocator.input);
+		is_passed =
+			pass_event(qs, sub, f->type, f->fixed, f->head, rest, qs->allocator.input);
 	if (!is_passed)
 		queue_event(qs, sub, f, rest);
 }

@@ -318,7 +318,7 @@ static void wait_end(struct rp_queues *qs, struct queue *q, uint64_t token)
 enum task_wait_start task_wait_submit(struct rp_queues *qs, struct queue *q,
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
 {
-	const size_t head_bytes = command_fixed_bytes(request->type);
+	const size_t head_bytes = rp_command_bytes(request->type);
 	size_t bytes = head.length + rest.length;
 	struct rp_queue_task_get start = {0};
 	struct task_waiter *w;

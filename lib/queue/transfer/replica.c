@@ -340,7 +340,7 @@ static void send_run(struct state *s, const struct replica *to, const struct run
 
 	/* The batch of a run of chunks may be in a shared buffer, which chunks_send() handles. */
 	if (run->kind == RUN_CHUNKS) {
-		out = chunks_send(s, to->node, FRAME_RUN, to->id, &bytes, run, 0);
+		out = chunks_send(s, to->node, FRAME_CHUNK_RUN, to->id, &bytes, run, 0);
 	} else {
 		out = replica_frame(s, to, FRAME_RUN, bytes + run->data_bytes);
 		memcpy(out + 1, run->data, run->data_bytes);
@@ -823,6 +823,7 @@ bool replica_apply(struct state *s, const struct frame *f)
 	case FRAME_REPLY_STREAM:
 		return apply_reply_stream(s, f->fixed, f->rest);
 	case FRAME_RUN:
+	case FRAME_CHUNK_RUN:
 		return apply_run(s, f->fixed, f->rest);
 	case FRAME_RUN_TIMES:
 		return apply_run_times(s, f->fixed, f->rest);

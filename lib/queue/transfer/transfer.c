@@ -1213,7 +1213,7 @@ static bool on_offer(struct rp_queues *qs, const struct frame *f)
 	struct queue *q;
 	uint32_t hash;
 
-	if (f->name.length == 0 || f->to == 0)
+	if (f->to == 0)
 		return false;
 	hash = rp_queue_hash(f->name.data, f->name.length);
 	q = directory_open(qs, f->name, hash);
@@ -1228,10 +1228,9 @@ bool transfer_on_frame(struct rp_queues *qs, const struct frame *f)
 {
 	if (f->type == FRAME_OFFER)
 		return on_offer(qs, f);
-	/* In enum frame_type, the target's frames precede the offer. */
-	if (f->type < FRAME_OFFER)
+	if (rp_frame_has(f->type, RP_TRAIT_TO_SOURCE))
 		on_target_frame(qs, f);
-	else
+	else if (rp_frame_has(f->type, RP_TRAIT_TO_TARGET))
 		on_source_frame(qs, f);
 	return true;
 }

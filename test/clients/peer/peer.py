@@ -27,6 +27,10 @@ PUBLISH, ACK, ATTACH, DETACH = 1, 2, 14, 15
 RESULT, ELECT, LOOKUP, ELECTED, DELIVER, REFUSE, OFFER = 32, 35, 36, 37, 39, 45, 48
 # The layouts of a command's common fields, of a result and of a delivery.
 COMMAND, RESULT_FIELDS, DELIVER_FIELDS = struct.Struct("<5Q3IB"), struct.Struct("<4QIBB"), struct.Struct("<3Q3I")
+HEADER = struct.Struct("<IBBQBHB")
+# The sizes of the fixed part, the head and an item in the frames that this peer sends.
+LAYOUTS = {PUBLISH: (COMMAND.size, 5, 0), ACK: (COMMAND.size, 17, 12), ATTACH: (COMMAND.size, 34, 0),
+           RESULT: (RESULT_FIELDS.size, 0, 0), DELIVER: (DELIVER_FIELDS.size, 0, 0)}
 OK = 0
 # Stands for the fields of a later version, which a node must skip.
 LATER = b"later"
@@ -126,18 +130,19 @@ class Stream:
         assert sequence == self.received[0]
         self.acked, self.buffered = acked, self.buffered + body[fixed:]
         self.received = [self.received[0] + (len(body) > fixed), self.received[1] + len(body) - fixed]
-        while len(self.buffered) >= 14:
-            size, kind, name_length, to = struct.unpack_from("<IBBQ", self.buffered)
+        while len(self.buffered) >= HEADER.size:
+            size, kind, name_length, to, *_ = HEADER.unpack_from(self.buffered)
             if size > len(self.buffered):
                 break
-            frame, self.buffered = self.buffered[14:size], self.buffered[size:]
+            frame, self.buffered = self.buffered[HEADER.size:size], self.buffered[size:]
             self.other.peer.on_queue_frame(self, kind, to, frame[:name_length], frame[name_length:])
         return True
 
     def send(self, kind, to, name, body):
-        """Sends a queue frame."""
+        """Sends a queue frame. A type that LAYOUTS lacks has only a fixed part."""
+        layout = LAYOUTS.get(kind, (len(body), 0, 0))
         with self.changed:
-            self.out += struct.pack("<IBBQ", 14 + len(name) + len(body), kind, len(name), to) + name + body
+            self.out += HEADER.pack(HEADER.size + len(name) + len(body), kind, len(name), to, *layout) + name + body
             self.changed.notify()
 
 

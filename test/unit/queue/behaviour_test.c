@@ -1059,7 +1059,8 @@ static void test_a_returning_node_delivers_nothing_from_a_removed_queue(void **s
 		struct frame_header header;
 		char name;
 		struct frame_removed when;
-	} frame = {{sizeof(frame), FRAME_REMOVED, 1}, 'q', {.wall_ns = INT64_MAX}};
+	} frame = {
+		frame_header_of(FRAME_REMOVED, 0, 1, sizeof(frame)), 'q', {.wall_ns = INT64_MAX}};
 
 	start(2, (struct rp_queue_policy){0}, 0);
 	subscribe(0, "q", 1, "");

@@ -21,5 +21,5 @@ static inline struct rp_span message_command(
 		((struct rp_queue_retry *)bytes)->delay_ms = time_ms;
 	if (type == RP_QUEUE_EXTEND)
 		((struct rp_queue_extend *)bytes)->ack_timeout_ms = time_ms;
-	return (struct rp_span){bytes, command_fixed_bytes(type)};
+	return (struct rp_span){bytes, rp_command_bytes(type)};
 }

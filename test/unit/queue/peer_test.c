@@ -71,7 +71,7 @@ static uint8_t receive(uint8_t type, const void *body, size_t bytes)
 	uint8_t frame[2 * RP_RECORD_BYTES_MAX];
 	struct frame_header *h = (void *)frame;
 
-	*h = (struct frame_header){(uint32_t)(sizeof(*h) + 1 + bytes), type, 1, 7};
+	*h = frame_header_of(type, 7, 1, sizeof(*h) + 1 + bytes);
 	frame[sizeof(*h)] = 'q';
 	memcpy(frame + sizeof(*h) + 1, body, bytes);
 	memset(last_sent, 0, sizeof(*h));
@@ -211,16 +211,19 @@ static void a_session_that_confirms_no_result_is_ended(void **state)
 	const struct rp_queue_request pin = {.type = RP_QUEUE_PIN,
 		.name = {(const uint8_t *)"q", 1},
 		.hash = rp_queue_hash("q", 1)};
-	struct frame_command command = {.session = 1, .answered = 1};
+	struct RP_PACKED {
+		struct frame_command fixed;
+		struct rp_queue_publish head;
+	} command = {{.session = 1, .answered = 1}};
 
 	rp_queue_submit(qs, &pin, (struct rp_span){0}, (struct rp_span){0}, NOW_NS);
 	rp_queues_poll(qs, NOW_NS);
 	/* The dispatcher keeps the refusal of each empty publish. */
 	do {
 		rp_queues_poll(qs, NOW_NS);
-		command.sequence++;
+		command.fixed.sequence++;
 	} while (receive(RP_QUEUE_PUBLISH, &command, sizeof(command)) == FRAME_RESULT);
-	assert_true(command.sequence > 10000);
+	assert_true(command.fixed.sequence > 10000);
 	assert_true(budget.used_bytes < LIMIT_BYTES);
 }
 

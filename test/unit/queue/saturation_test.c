@@ -169,9 +169,8 @@ static void test_malformed_frames_behind_a_valid_frame_are_refused(void **state)
 	for (unsigned i = 0; i < 10000; i++) {
 		memset(frames, 0, sizeof(frames));
 		for (unsigned k = 0; k < RP_ARRAY_SIZE(frames); k++)
-			frames[k].header = (struct frame_header){.bytes = sizeof(frames[k]),
-				.type = FRAME_RESULT,
-				.to = rp_rand_below(&rand, 2 * QUEUES)};
+			frames[k].header = frame_header_of(FRAME_RESULT,
+				rp_rand_below(&rand, 2 * QUEUES), 0, sizeof(frames[k]));
 		frames[1].header.bytes = i % 2 ? (uint32_t)rp_rand_below(&rand, sizeof(frames[1]))
 					       : UINT32_MAX - (uint32_t)rp_rand_below(&rand, 100);
 		assert_int_equal(

@@ -347,7 +347,7 @@ static void task_command(enum rp_queue_command type, struct rp_span rest)
 {
 	static const uint8_t zeros[UINT8_MAX];
 
-	cluster_submit(c, 0, "q", type, (struct rp_span){zeros, command_fixed_bytes(type)}, rest,
+	cluster_submit(c, 0, "q", type, (struct rp_span){zeros, rp_command_bytes(type)}, rest,
 		expect_ok, NULL);
 	cluster_run(c, 4 * RP_NS_PER_US);
 }
