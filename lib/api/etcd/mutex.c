@@ -13,9 +13,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <base/util/cost.h>
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
+#include <base/util/cost.h>
 #include <kv/mvcc/lease.h>
 
 #include "broadcast.h"

@@ -19,7 +19,7 @@
 /** Creating, executing, sending or freeing one item, such as a message or a command. */
 #define RP_COST_ITEM 256
 /** An item that takes many microseconds, such as a system call, a login or a session. */
-#define RP_COST_SLOW_ITEM 8192
+#define RP_COST_SLOW_ITEM 16384
 /** Copying, checksumming or freeing a KiB. */
 #define RP_COST_COPIED_KIB 256
 /** Parsing, matching, formatting or compressing a byte. */

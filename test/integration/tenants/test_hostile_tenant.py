@@ -125,9 +125,6 @@ class Scene:
         root.ok("kv/compaction", revision=root.put("/compacted")["header"]["revision"])
         return True
 
-    def has_attacker_left(self):
-        return all(n.stat("nats_connections") <= 1 for n in self.cluster.nodes)
-
     def can_attack(self):
         """Returns true once the history of her records has expired, if that history has used up her share of the store."""
         return not any(User(n, "eve").put(f"/q/eve-0/c/{uuid.UUID(int=1)}", ";prefetch=1").error for n in self.cluster.nodes)
@@ -137,8 +134,6 @@ class Scene:
         self.eve.disconnect()
         self.eve.settle()
         if self.eve.has_role:
-            # A late request of a closed connection could delete the stream of the next attack.
-            wait_until("only the other tenant is connected", self.has_attacker_left)
             wait_until("the attacker's queues are removed", self.remove_queues)
             wait_until("the attacker can write again", self.can_attack, pause_max_s=1)
             self.eve.settle()

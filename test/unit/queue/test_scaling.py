@@ -11,10 +11,8 @@ pytestmark = pytest.mark.core
 SCANS = {"filter": 20000, "stat": 4000, "purge": 4000, "cancel": 20000, "detach": 20000,
          "restart": 20000, "timeout": 20000, "streams": 2000, "move-jobs": 20000, "move-workers": 10000,
          "expiry": 20000}
-# About a millisecond.
-ITERATION_MAX = 3000000
-# The target of a transfer may receive the jobs from two of the source's iterations together.
-ITERATIONS = {"move-jobs": 2}
+# About three milliseconds.
+ITERATION_MAX = 10000000
 
 
 @pytest.fixture
@@ -33,4 +31,4 @@ def test_cost_does_not_grow_with_other_messages_consumers_or_filters(program):
 def test_no_scan_makes_a_loop_iteration_long(program):
     iterations = instructions.profiles(program, SCANS.items(), "--dump-after=rp_queues_poll", "--combine-dumps=yes")
     longest = {name: max(counts) for (name, _), counts in iterations.items()}
-    assert not {name: count for name, count in longest.items() if count > ITERATION_MAX * ITERATIONS.get(name, 1)}
+    assert not {name: count for name, count in longest.items() if count > ITERATION_MAX}

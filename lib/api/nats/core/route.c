@@ -50,7 +50,7 @@
 
 /* The work of one loop iteration, in the units of rp_nats.budget. */
 #define FANOUTS_BUDGET (128 << 10)
-#define INTERESTS_BUDGET (64 << 10)
+#define INTERESTS_BUDGET (32 << 10)
 #define POSTED_BUDGET (32 << 10)
 #define ARRIVALS_BUDGET (64 << 10)
 #define PARKING_BUDGET (256 << 10)
@@ -1042,7 +1042,8 @@ static bool fanout_run(struct rp_nats *nats, struct nats_fanout *f)
 	for (unsigned steps = 0; fanout_advance(nats, f); steps++) {
 		bool is_small;
 
-		nats->budget -= RP_COST_STEP;
+		/* A long walk leaves the caches of the CPU. */
+		nats->budget -= steps < SMALL_FANOUT_STEPS ? RP_COST_STEP : RP_COST_ITEM;
 		if (nats->budget > 0)
 			continue;
 		is_small = steps < SMALL_FANOUT_STEPS && copies_made(nats) - earlier_copies <= 1;

@@ -449,6 +449,7 @@ static void interest_retire(struct rp_nats *nats, struct nats_interest *interest
 		table->walked_inboxes = (struct rp_list_walk){0};
 	rp_list_remove(&interest->link);
 	rp_list_push_back(&table->retired, &interest->link);
+	nats->budget -= RP_COST_ITEM;
 	announce_change(nats, interest, /* change= */ -1, &r, NULL);
 }
 
