@@ -168,7 +168,7 @@ static void show_queue_frame(struct rp_reader *stream)
 		[FRAME_DELIVER] = {"DELIVER",
 			"8 first event,8 first message id,8 age in ns,4 messages,4 delivery count,"
 			"4 messages left for the group," MESSAGE},
-		[FRAME_REVOKE] = {"REVOKE", "8 event,8 message id"},
+		[FRAME_NOTICE] = {"NOTICE", "8 event,8 message id,1 kind"},
 	};
 	const struct frame_header *h = (const void *)stream->pos;
 	struct rp_reader r = rp_reader_of(rp_read_bytes(stream, h->bytes), h->bytes);

@@ -497,7 +497,7 @@ static void held_send_uncommitted(struct durable_queue *dq, const struct held *h
 		break;
 	case FRAME_DELIVER:
 	case HELD_SHARED:
-	case FRAME_REVOKE:
+	case FRAME_NOTICE:
 		/* The next dispatcher decides about these messages again. */
 		break;
 	default:

@@ -70,7 +70,7 @@ struct RP_PACKED frame_command {
 struct RP_PACKED frame_result {
 	uint64_t session, sequence;
 	uint64_t from; /**< The dispatcher's queue id, which replaces the name in later commands. */
-		       /* struct rp_queue_result explains both unions. */
+	/* struct rp_queue_result explains both unions. */
 	union {
 		uint64_t first_id, next_event;
 	};
@@ -181,7 +181,7 @@ struct RP_PACKED frame_chunks {
 	RP_GROWN_FIELD;
 };
 
-struct RP_PACKED frame_revoke {
+struct RP_PACKED frame_notice {
 	uint64_t event, id;
 	uint8_t kind; /**< An enum rp_notice_kind. */
 	RP_GROWN_FIELD;
@@ -264,7 +264,17 @@ struct RP_PACKED frame_grant {
 	RP_GROWN_FIELD;
 };
 
-struct RP_PACKED frame_records {
+struct RP_PACKED frame_append {
+	uint32_t count;
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED frame_settle {
+	uint32_t count;
+	RP_GROWN_FIELD;
+};
+
+struct RP_PACKED frame_run_times {
 	uint32_t count;
 	RP_GROWN_FIELD;
 };

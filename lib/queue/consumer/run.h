@@ -68,7 +68,7 @@ struct run {
 	uint32_t silent_ms;    /**< The time for which those reports have shown no progress. */
 	uint32_t changed_ms;   /**< The time, modulo 2^32, since which the run is unrecorded. */
 	uint32_t data_bytes;
-	uint8_t data[]; /**< The variable part of the run's FRAME_REVOKE or FRAME_CHUNKS. */
+	uint8_t data[]; /**< The variable part of the run's FRAME_NOTICE or FRAME_CHUNKS. */
 };
 
 /** Returns the run whose `link` is `n`. */

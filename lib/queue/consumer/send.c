@@ -96,10 +96,10 @@ void consumer_send_messages(struct consumer *c, uint64_t event, const struct log
 static void send_notice(const struct run *run)
 {
 	const struct consumer *c = run->consumer;
-	struct frame_revoke *out = state_send(
-		c->owner, c->node, FRAME_REVOKE, c->attach_id, sizeof(*out) + run->data_bytes);
+	struct frame_notice *out = state_send(
+		c->owner, c->node, FRAME_NOTICE, c->attach_id, sizeof(*out) + run->data_bytes);
 
-	*out = (struct frame_revoke){run->first_event, run->first_id, run->notice_kind};
+	*out = (struct frame_notice){run->first_event, run->first_id, run->notice_kind};
 	memcpy(out + 1, run->data, run->data_bytes);
 }
 

@@ -867,7 +867,7 @@ static bool pass_messages(struct rp_queues *qs, struct subscription *sub,
 
 /* Returns false if the owner cannot take the notice now. */
 static bool pass_notice(struct rp_queues *qs, struct subscription *sub,
-	const struct frame_revoke *in, struct rp_span key)
+	const struct frame_notice *in, struct rp_span key)
 {
 	const struct rp_queue_notice notice = {in->kind, in->event, in->id, key};
 	int rc = qs->ops->notify(qs->ctx, sub->by_handle.key, &notice);
@@ -902,7 +902,7 @@ static bool pass_event(struct rp_queues *qs, struct subscription *sub, uint8_t t
 	bool was_caught_up = is_caught_up(sub);
 	bool is_passed;
 
-	if (type == FRAME_REVOKE)
+	if (type == FRAME_NOTICE)
 		is_passed = pass_notice(qs, sub, fixed, rest);
 	else if (type == FRAME_CHUNKS)
 		is_passed = pass_chunks(qs, sub, fixed, head, rest, buffer);
@@ -1060,14 +1060,14 @@ static bool has_separate_batch(const struct frame *f)
 	return f->rest.data != f->head;
 }
 
-/* Checks the variable part of FRAME_DELIVER, FRAME_REVOKE or FRAME_CHUNKS. */
+/* Checks the variable part of FRAME_DELIVER, FRAME_NOTICE or FRAME_CHUNKS. */
 static bool event_is_valid(const struct frame *f)
 {
-	const struct frame_revoke *notice = f->fixed;
+	const struct frame_notice *notice = f->fixed;
 	const struct frame_deliver *d = f->fixed;
 	struct rp_batch_summary summary;
 
-	if (f->type == FRAME_REVOKE)
+	if (f->type == FRAME_NOTICE)
 		return notice->kind <= RP_NOTICE_ROLL_CALL &&
 		       f->rest.length <= RP_MESSAGE_KEY_BYTES_MAX;
 	if (f->type == FRAME_CHUNKS)

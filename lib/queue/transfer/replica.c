@@ -115,7 +115,7 @@ void replica_rewind(struct state *s)
 static void send_settled(struct state *s, const struct replica *to)
 {
 	struct vector *settled = &s->backlog.settled;
-	struct frame_records *out;
+	struct frame_settle *out;
 
 	if (settled->length == 0)
 		return;
@@ -128,7 +128,7 @@ static void send_settled(struct state *s, const struct replica *to)
 /* Sends the next message of the log by reference. Returns false unless that message is large. */
 static bool send_large_message(struct state *s, const struct replica *to)
 {
-	struct frame_records *out;
+	struct frame_append *out;
 	struct log_ref r;
 	bool more = log_seek(&s->backlog.log, s->backlog.copied_id, &r);
 
@@ -155,7 +155,7 @@ static bool send_log(struct state *s, const struct replica *to)
 	uint32_t count = replica_encode(s, &s->backlog.copied_id, UINT32_MAX, NULL, &encoded);
 
 	if (count > 0) {
-		struct frame_records *out =
+		struct frame_append *out =
 			replica_frame(s, to, FRAME_APPEND, sizeof(*out) + encoded.length);
 
 		out->count = count;
@@ -425,7 +425,7 @@ static void send_session(struct state *s, const struct replica *to, const struct
 static void send_run_times(struct state *s, const struct replica *to)
 {
 	uint32_t count = run_time_count(s);
-	struct frame_records *out;
+	struct frame_run_times *out;
 
 	if (count == 0)
 		return;
@@ -533,7 +533,7 @@ bool replica_send_delivery_state(struct state *s, struct replica *to, bool all)
  * Adds the messages of a FRAME_APPEND to the log. `rest` has a record with the id and the age of
  * each message, and then the batch.
  */
-static bool apply_append(struct state *s, const struct frame_records *head, struct rp_span rest)
+static bool apply_append(struct state *s, const struct frame_append *head, struct rp_span rest)
 {
 	const struct frame_record *records =
 		span_take(&rest, (uint64_t)head->count * sizeof(*records));
@@ -563,7 +563,7 @@ static bool apply_append(struct state *s, const struct frame_records *head, stru
 }
 
 /* Removes the ranges of messages that have left the source's queue since they were copied. */
-static bool apply_settle(struct state *s, const struct frame_records *head, struct rp_span rest)
+static bool apply_settle(struct state *s, const struct frame_settle *head, struct rp_span rest)
 {
 	const struct rp_queue_range *ranges =
 		span_take(&rest, (uint64_t)head->count * sizeof(*ranges));
@@ -794,7 +794,8 @@ static bool apply_outcome(struct state *s, const struct frame_result *in, struct
 	return true;
 }
 
-static bool apply_run_times(struct state *s, const struct frame_records *head, struct rp_span rest)
+static bool apply_run_times(
+	struct state *s, const struct frame_run_times *head, struct rp_span rest)
 {
 	const struct frame_run_time *in = span_take(&rest, (uint64_t)head->count * sizeof(*in));
 

@@ -70,14 +70,18 @@ static struct transfer *transfer_of(const struct rp_list *n)
 	return rp_list_entry(n, struct transfer, link);
 }
 
-/* Sends a frame about the transfer `id` that has no contents but this shard's incarnation. */
+/* Sends a frame about the transfer `id` that has no contents. */
 static void send_signal(
 	struct rp_queues *qs, uint32_t hash, uint64_t node, enum frame_type type, uint64_t id)
 {
-	struct frame_accept *out =
-		frame_send_raw(qs, node, hash, type, id, (struct rp_span){0}, sizeof(*out));
+	frame_send_raw(qs, node, hash, type, id, (struct rp_span){0}, 0);
+}
 
-	out->incarnation = qs->incarnation;
+static void send_accept(struct rp_queues *qs, const struct queue *q, const struct frame *f)
+{
+	struct frame_accept *out = frame_send(qs, q, f->node, FRAME_ACCEPT, f->to, sizeof(*out));
+
+	*out = (struct frame_accept){.incarnation = qs->incarnation};
 }
 
 /* Creates a transfer of a state, without a target yet. The caller links the transfer. */
@@ -238,7 +242,7 @@ static void answer_offer(struct rp_queues *qs, struct queue *q, const struct fra
 	/* The reservation counts as used memory, so that nothing else takes the space. */
 	memory_charge(&q->roles->memory, (int64_t)reserved_bytes);
 	rp_hmap_add(&qs->followers, &follower->by_id, f->to);
-	send_signal(qs, queue_hash(q), f->node, FRAME_ACCEPT, f->to);
+	send_accept(qs, q, f);
 }
 
 /* Returns true if this node may serve its follower's state as a grant describes. */

@@ -89,7 +89,7 @@ static void append_message(uint64_t id, struct rp_attributes attributes)
 		.fields = {fields, rp_fields_size(&f)},
 		.flags = rp_fields_write(fields, &f)};
 	struct RP_PACKED {
-		struct frame_records head;
+		struct frame_append head;
 		struct frame_record record;
 		uint8_t message[64];
 	} frame = {.head.count = 1, .record.id = id};
@@ -115,7 +115,7 @@ static void begin_transfer(void)
 static void a_transfer_beyond_its_offer_is_refused(void **state)
 {
 	struct RP_PACKED {
-		struct frame_records head;
+		struct frame_append head;
 		struct frame_record record;
 		struct rp_message_header message;
 		uint8_t bytes[1001];

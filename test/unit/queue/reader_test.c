@@ -17,7 +17,7 @@
 static void a_longer_fixed_part_needs_no_copy(void **state)
 {
 	const uint64_t wire[] = {/* event= */ 2, /* id= */ 7, /* unknown= */ 9, /* key= */ 'k'};
-	struct frame f = {.type = FRAME_REVOKE, .rest = BYTES(wire)};
+	struct frame f = {.type = FRAME_NOTICE, .rest = BYTES(wire)};
 
 	assert_true(frame_read(&f, (struct rp_frame_layout){24}, NULL));
 	assert_null(f.copy);
@@ -33,7 +33,7 @@ static void missing_fields_are_zero(void **state)
 		char batch;
 	} wire = {2, {7, 8}, 'b'};
 	const struct RP_PACKED {
-		struct frame_records fixed;
+		struct frame_append fixed;
 		struct frame_record records[2];
 		char batch;
 	} expected = {{2}, {{.id = 7}, {.id = 8}}, 'b'};
