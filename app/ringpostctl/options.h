@@ -30,8 +30,8 @@ struct options {
 	char *node;
 	bool local;
 
-	bool json, details, exact, reset, sum, exit, force, create, dry_run,
-		accept_loss; /**< `details` is --long */
+	bool json, exact, reset, sum, exit, force, create, dry_run, accept_loss;
+	bool details; /**< --long */
 	bool all, outcomes;
 	uint32_t count;
 	double delay, seconds; /**< in seconds; negative if the option was not given */

@@ -68,8 +68,8 @@ struct shm_shared {
 	_Alignas(128) _Atomic uint64_t event_tail;   /**< Written by the client. */
 	/** The events that the program has got, which may still use their space. By the client. */
 	_Atomic uint64_t event_read;
-	_Alignas(128) _Atomic uint32_t
-		node_sleeping; /**< SHM_WAKE_ flags; the client clears them. */
+	/** SHM_WAKE_ flags; the client clears them. */
+	_Alignas(128) _Atomic uint32_t node_sleeping;
 	_Alignas(128) _Atomic uint32_t client_sleeping;
 	/** The node writes its reason here before shutting the socket down. */
 	_Alignas(128) char goodbye[SHM_REASON_BYTES];

@@ -23,8 +23,8 @@ static const struct sink_driver *const drivers[] = {
 
 struct control_sinks {
 	struct sink_context context;
-	void *sinks[RP_ARRAY_SIZE(
-		drivers)]; /**< The state of each driver, or NULL before `init`. */
+	/** The state of each driver, or NULL before `init`. */
+	void *sinks[RP_ARRAY_SIZE(drivers)];
 	struct rp_loop_timer timer;
 	bool ready, paused;
 };
