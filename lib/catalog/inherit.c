@@ -185,7 +185,8 @@ static void visit_pattern(struct search *s, const char *pattern, struct rp_span 
 	visit_dead_letter_queues(s, pattern, target);
 }
 
-/* Works as visit_pattern() for a policy. A queue has only one policy, so the others are left out.
+/*
+ * Works as visit_pattern() for a policy. A queue has only one policy, so the others are left out.
  */
 static void visit_policy(struct search *s, const struct rp_queue_policy *p, struct rp_span target)
 {
@@ -203,7 +204,8 @@ static bool is_in_chain(const struct search *s, struct rp_span queue)
 	return false;
 }
 
-/* Takes the storage of all queues whose dead letters reach `target`, unless `target` has its own.
+/*
+ * Takes the storage of all queues whose dead letters reach `target`, unless `target` has its own.
  */
 static void visit_sources(struct search *s, struct rp_span target)
 {

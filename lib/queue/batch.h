@@ -25,7 +25,8 @@
 #define RP_MESSAGE_JOB 0x01
 /** If the message is a response chunk, the chunk ends its job. */
 #define RP_MESSAGE_FINAL 0x02
-/** The message is a final chunk that fails its job. The key is the code, and the body the reason.
+/**
+ * The message is a final chunk that fails its job. The key is the code, and the body the reason.
  */
 #define RP_MESSAGE_FAILED 0x04
 /**

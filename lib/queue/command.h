@@ -229,7 +229,8 @@ struct RP_PACKED rp_queue_counts {
 	uint64_t next_id; /**< The id that the next message will get. */
 	uint64_t bytes;	  /**< The encoded size of all messages. */
 	uint32_t depth;	  /**< All messages, with those that wait for a dead-letter queue. */
-	/* The fields below describe the messages that match the filter. No count has parked ones.
+	/*
+	 * The fields below describe the messages that match the filter. No count has parked ones.
 	 */
 	uint32_t undelivered;
 	uint32_t delivered;   /**< The messages that have been delivered but not acked. */

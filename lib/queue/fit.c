@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The forecast of a drain, and the description of the queues that fit nowhere. See fit.h.
- */
+/* The forecast of a drain, and the description of the queues that fit nowhere. See fit.h. */
 
 #include <stdio.h>
 

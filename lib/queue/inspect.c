@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Reads the state of queues for operators. See inspect.h, and the last part of queue.h.
- */
+/* Reads the state of queues for operators. See inspect.h, and the last part of queue.h. */
 
 #include <queue/backlog/backlog.h>
 #include <queue/backlog/trace.h>
@@ -173,7 +171,8 @@ static uint32_t count_delayed_plain(const struct state *s)
 			count += segment->live - segment->kept;
 			continue;
 		}
-		/* The delay ends in this segment, whose first message stops the loop at the latest.
+		/*
+		 * The delay ends in this segment, whose first message stops the loop at the latest.
 		 */
 		for (uint32_t i = segment->count - 1;
 			age_of(s, segment_desc(segment, i)) < delay_ns; i--) {
@@ -220,7 +219,8 @@ static bool is_unusual_silence(const struct state *s, uint64_t silent_ns)
 	return silent_ns / UNUSUAL_RUN_FACTOR > stats->run.max_ns;
 }
 
-/* Returns the time for which a run of messages has shown no progress, or 0 if that is no concern.
+/*
+ * Returns the time for which a run of messages has shown no progress, or 0 if that is no concern.
  */
 static uint64_t run_silent_ns(const struct state *s, const struct run *run, bool is_job)
 {

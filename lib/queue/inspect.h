@@ -16,9 +16,9 @@
 struct rp_queue_page {
 	struct rp_span name; /**< A prefix of queue names, or a whole name if `exact` is set. */
 	bool exact;
-	uint64_t cursor;   /**< 0 for the first page, and otherwise the previous page's result. */
-	uint32_t rows_max; /**< At least 1. A page may have fewer rows, or none, without being last.
-			    */
+	uint64_t cursor; /**< 0 for the first page, and otherwise the previous page's result. */
+	/** At least 1. A page may have fewer rows, or none, without being last. */
+	uint32_t rows_max;
 };
 
 /** Sets the engine's present time without doing any work. */

@@ -174,7 +174,8 @@ void rp_queues_destroy(struct rp_queues *qs)
 		return;
 	if (qs->mode == RP_QUEUES_STOPPING)
 		report_lost_outcomes(qs);
-	/* The owner of the policies may have freed the policies, so no cached policy may be used.
+	/*
+	 * The owner of the policies may have freed the policies, so no cached policy may be used.
 	 */
 	next_policy_version(qs);
 	for (uint32_t i = 0; i < directory_index_count(qs); i++) {
@@ -1544,8 +1545,10 @@ void rp_queues_set_mode(struct rp_queues *qs, enum rp_queues_mode mode, uint64_t
 	}
 	qs->mode = mode;
 	qs->awaited.idle_streak = 0;
-	/* The sweep starts the transfers of a drain. lib/durable and waiters see the mode in a
-	 * step. */
+	/*
+	 * The sweep starts the transfers of a drain. lib/durable and waiters see the mode in
+	 * a step.
+	 */
 	if (qs->journal || mode == RP_QUEUES_STOPPING)
 		wake_active(qs);
 	queue_timer_by(qs, &qs->sweep, now_ns);
@@ -2109,7 +2112,8 @@ static bool submit_chunks(struct rp_queues *qs, const struct rp_queue_request *r
 		settle_completed(qs, completed);
 	if (!transfer_is_settled(qs, q))
 		queue_wake(qs, q);
-	/* The end of a job may leave a call, which needs a poll but no step of the queue's roles.
+	/*
+	 * The end of a job may leave a call, which needs a poll but no step of the queue's roles.
 	 */
 	if (!rp_list_empty(&qs->calls_due))
 		queue_schedule(qs, q);
@@ -2219,8 +2223,10 @@ void rp_queue_clear(struct rp_queues *qs, uint64_t token, struct rp_span name,
 	if (!s) {
 		send_status(qs, token, status_without_state(q));
 	} else if (s->clearing || transfer_is_copying(q)) {
-		/* Another purge or replay is running, or a transfer would interrupt the new
-		 * request. */
+		/*
+		 * Another purge or replay is running, or a transfer would interrupt the
+		 * new request.
+		 */
 		send_status(qs, token, RP_Q_STALL);
 	} else {
 		clearing_start(s, token, outcome, count_max);

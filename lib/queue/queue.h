@@ -220,10 +220,10 @@ enum rp_queue_end {
 
 /** The ways in which a subscription's client goes away. */
 enum rp_queue_close {
-	RP_QUEUE_CLOSE_LOST,	/**< The client disconnected, and may resume. */
-	RP_QUEUE_CLOSE_LEFT,	/**< The client has left for good. */
-	RP_QUEUE_CLOSE_EVICTED, /**< The server ended the subscription; the client may be alive.
-				 */
+	RP_QUEUE_CLOSE_LOST, /**< The client disconnected, and may resume. */
+	RP_QUEUE_CLOSE_LEFT, /**< The client has left for good. */
+	/** The server ended the subscription; the client may be alive. */
+	RP_QUEUE_CLOSE_EVICTED,
 	/** The client has died and cannot resume. Its messages are redelivered at once. */
 	RP_QUEUE_CLOSE_CRASHED,
 };
@@ -296,7 +296,8 @@ struct rp_queue_ops {
 	int (*notify)(void *ctx, uint64_t handle, const struct rp_queue_notice *notice);
 	/** Asks the owner to drop a client's unwritten events, and to call rp_queue_recalled(). */
 	void (*recall)(void *ctx, uint64_t handle);
-	/** Reports that a subscription has ended. The owner drops its unwritten events and handle.
+	/**
+	 * Reports that a subscription has ended. The owner drops its unwritten events and handle.
 	 */
 	void (*ended)(void *ctx, uint64_t handle, enum rp_queue_end reason);
 
@@ -505,7 +506,8 @@ struct rp_queue_subscription {
 	uint64_t handle; /**< Identifies the subscription. The owner never reuses a handle. */
 	struct rp_span name;
 	uint8_t uuid[RP_UUID_BYTES];
-	/** 0 starts afresh and requeues the consumer's messages. Otherwise, the next event wanted.
+	/**
+	 * 0 starts afresh and requeues the consumer's messages. Otherwise, the next event wanted.
 	 */
 	uint64_t start_revision;
 	/** On the control thread, the defaults stand for the settings in the consumer's record. */
@@ -583,13 +585,13 @@ struct rp_queue_info {
 	bool local; /**< This node dispatches the queue, and the next figures are set. */
 	uint32_t depth, ready, unacked, delayed, parked, ending;
 	uint64_t bytes;
-	uint32_t
-		depth_max; /**< The limits that apply, while the queue has messages or consumers. */
+	/** The limits that apply, while the queue has messages or consumers. */
+	uint32_t depth_max;
 	uint64_t bytes_max;
 	uint64_t ready_oldest_ns;   /**< The age of the oldest ready message, or 0. */
 	uint64_t unacked_oldest_ns; /**< The age of the oldest unacked delivery, or 0. */
-	uint32_t oldest_deliveries; /**< The most deliveries among the oldest messages, if repeated.
-				     */
+	/** The most deliveries among the oldest messages, if repeated. */
+	uint32_t oldest_deliveries;
 	uint32_t group_count; /**< The named message groups with a ready or unacked message. */
 	bool paused;
 	/**

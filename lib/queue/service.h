@@ -109,8 +109,8 @@ struct rp_subscriber_ops {
 	 * has taken to rp_subscriber_written(). `age_ns` includes the time in the service.
 	 *
 	 * @return The number of messages taken, from the front. The service offers the others
-	 * again. After 0, it keeps them and offers nothing until rp_subscriber_writable(). If the
-	 * client does not read for too long, the service returns those messages to their queue.
+	 *   again. After 0, it keeps them and offers nothing until rp_subscriber_writable(). If the
+	 *   client does not read for too long, the service returns those messages to their queue.
 	 */
 	uint32_t (*deliver)(struct rp_subscriber *sub, const struct rp_queue_delivery *deliveries,
 		uint32_t count);
@@ -127,8 +127,10 @@ struct rp_subscriber_ops {
 	void (*ended)(struct rp_subscriber *sub, enum rp_queue_end reason);
 };
 
-/** A consumer's client on this node. The protocol sets the first group of fields and zeroes the
- * rest. */
+/**
+ * A consumer's client on this node. The protocol sets the first group of fields and zeroes
+ * the rest.
+ */
 struct rp_subscriber {
 	const struct rp_subscriber_ops *ops;
 	struct rp_span name; /**< The queue. Borrowed until rp_subscriber_close(). */
@@ -171,7 +173,7 @@ struct rp_subscriber {
  * ops->ended().
  *
  * @param request The settings, the flags and the client. The function sets the handle, the name,
- * the uuid and the revision from the subscriber.
+ *   the uuid and the revision from the subscriber.
  * @return 0, or -EAGAIN for backpressure. -EINVAL if the queue is an inbox, or if
  *   rp_consumer_settings_fault() objects.
  */
@@ -231,8 +233,8 @@ struct rp_response {
 	struct rp_span batch; /**< The chunks, which must pass rp_chunks_check(). Copied. */
 	/** For rp_subscriber_respond(): NULL, or as request->result of rp_service_submit(). */
 	struct rp_queue_result *result;
-	struct rp_buffer
-		*buffer; /**< NULL, or the buffer of `batch`; see rp_queue_request.buffer. */
+	/** NULL, or the buffer of `batch`; see rp_queue_request.buffer. */
+	struct rp_buffer *buffer;
 };
 
 /**
@@ -259,7 +261,8 @@ int rp_service_respond(struct rp_service *service, struct rp_operation *op, stru
 int rp_subscriber_respond(
 	struct rp_subscriber *sub, struct rp_operation *op, const struct rp_response *response);
 
-/** Forgets the held jobs among `count` messages from `first_id` on, which the worker has settled.
+/**
+ * Forgets the held jobs among `count` messages from `first_id` on, which the worker has settled.
  */
 void rp_subscriber_release(struct rp_subscriber *sub, uint64_t first_id, uint32_t count);
 
@@ -468,8 +471,8 @@ struct rp_span rp_inbox_next_key(const struct rp_service *service, uint8_t out[R
  *
  * @param job Belongs to the service until ops->released().
  * @return 0, or -EAGAIN for backpressure, in which case no callback concerns this job. Backpressure
- *   also applies while 1 MiB of the inbox's jobs, cancelled or not, are on their way to their
- * queues.
+ *   also applies while 1 MiB of the inbox's jobs, cancelled or not, are on their way to
+ *   their queues.
  */
 int rp_inbox_submit(struct rp_inbox *inbox, struct rp_job *job, struct rp_job_request *request);
 

@@ -87,9 +87,10 @@ struct state {
 	const struct rp_queue_policy *policy;  /**< Never NULL. */
 	struct journal *journal;	       /**< NULL for a memory queue. */
 	enum phase phase;
-	bool is_being_sent; /**< The delivery state is on its way, so nothing may expire.
-			     */
-	/** The queue is durable, or its policy asks for that, so lib/durable admits new messages.
+	/** The delivery state is on its way, so nothing may expire. */
+	bool is_being_sent;
+	/**
+	 * The queue is durable, or its policy asks for that, so lib/durable admits new messages.
 	 */
 	bool asks_journal;
 	uint8_t special_flags; /**< A publish with one of these flags takes the slow path. */
@@ -125,8 +126,9 @@ struct state {
 	struct search {
 		uint8_t refused[RP_PEERS_MAX / 8]; /**< A bit for each index of rp_queues.peers. */
 		uint64_t refused_ns;		   /**< The time of the last refusal. */
-		/** The refusing peer with the most space: in this round, and in the last failed
-		 * one. */
+		/**
+		 * The refusing peer with the most space: in this round, and in the last failed one.
+		 */
 		struct search_result {
 			uint64_t node, free_bytes;
 		} best, failure;

@@ -158,9 +158,7 @@ struct rp_task_row {
 /** Removes the first row from untrusted bytes. Returns false if there is no valid row. */
 bool rp_task_row_take(struct rp_task_row *out, struct rp_span *rows);
 
-/**
- * Returns true if untrusted bytes are the message of one unfinished task of `submitter`.
- */
+/** Returns true if untrusted bytes are the message of one unfinished task of `submitter`. */
 bool rp_task_is_valid(struct rp_span bytes, uint64_t submitter);
 
 /** The most bytes that rp_task_error_write() writes. */

@@ -182,9 +182,7 @@ void sim_wake_control(struct sim_node *n, uint64_t at_ns);
 /* Returns the index of the shard that leads a node's bundles. */
 unsigned sim_link_shard(const struct sim_options *o);
 
-/**
- * Creates the queue proxy and the datapaths of a node, for the first start or after a crash.
- */
+/** Creates the queue proxy and the datapaths of a node, for the first start or after a crash. */
 void sim_node_new(struct sim *s, unsigned index);
 
 /** Adds another node as a configured peer, which the queue proxy then dials. */

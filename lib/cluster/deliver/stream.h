@@ -162,8 +162,8 @@ void rp_streams_set_path(
  *
  * @param links The number of links in the bundle.
  * @param replaces True if the bundle replaces another without a change of the path. Each open
- * stream then sends its sequence number, and is reset only if the old bundle has lost one of its
- * frames.
+ *   stream then sends its sequence number, and is reset only if the old bundle has lost one of
+ *   its frames.
  */
 void rp_streams_on_bundle(struct rp_streams *ss, uint64_t node, uint32_t links, bool replaces);
 

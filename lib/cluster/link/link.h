@@ -176,8 +176,9 @@ struct rp_link_path {
 
 /** The ports between which damaged bytes have travelled. */
 struct rp_link_damage {
-	/** The indexes of the receiving and the sending port; -1 for a kernel socket, or if
-	 * unknown. */
+	/**
+	 * The indexes of the receiving and the sending port; -1 for a kernel socket, or if unknown.
+	 */
 	int8_t port, peer_port;
 };
 

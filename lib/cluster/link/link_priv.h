@@ -260,7 +260,8 @@ struct link_lead {
 	struct rp_link_path_report report[RP_LINK_PATHS_MAX];
 	uint8_t report_count, report_path;
 	bool announce; /* the next poll sends the dialer's view on the monitors */
-	/* Recent arrivals of damaged bytes, the sender's incarnation, and when they are forgotten.
+	/*
+	 * Recent arrivals of damaged bytes, the sender's incarnation, and when they are forgotten.
 	 */
 	uint32_t damages;
 	struct rp_link_damage last_damage;
@@ -575,9 +576,7 @@ bool link_tls_binding(const struct link_conn *c, uint8_t binding[LINK_BINDING_BY
 void link_line_attach(
 	struct link_line *line, struct link_conn *c, uint32_t bundle, uint64_t now_ns);
 
-/**
- * Starts the probe on a link whose handshake is complete. `boot` is the peer's incarnation.
- */
+/** Starts the probe on a link whose handshake is complete. `boot` is the peer's incarnation. */
 void link_line_probe(struct link_conn *c, uint64_t boot, uint64_t now_ns);
 
 /** Processes the received bytes in LINK_PROBING, and proves the link when the probe is answered. */

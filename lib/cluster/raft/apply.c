@@ -24,7 +24,8 @@ static void apply_commands(struct rp_raft *r, struct rp_span payload)
 		uint64_t tag = rp_read_le64(&commands), sequence = rp_read_le64(&commands);
 		struct rp_raft_result result;
 
-		/* The state record has the applied index, which otherwise waits for the next entry.
+		/*
+		 * The state record has the applied index, which otherwise waits for the next entry.
 		 */
 		r->state_changed |= raft_machine_apply(
 			&r->machine, rp_raft_read_span(&commands), &context, &result);

@@ -71,7 +71,8 @@ int rp_raft_force(struct rp_raft *r, const uint64_t *survivors, uint32_t count, 
 	r->now_ns = RP_MAX(r->now_ns, now_ns);
 	if (raft_known_leader(r) != 0 || raft_is_installing(r) || r->status.end != RP_RAFT_END_NONE)
 		return -EBUSY;
-	/* The order of the member list makes the entry independent of the order of the arguments.
+	/*
+	 * The order of the member list makes the entry independent of the order of the arguments.
 	 */
 	raft_configuration_init(&c);
 	for (uint32_t i = 0; i < r->machine.member_count; i++) {
@@ -119,7 +120,8 @@ static bool is_pending_with(const struct rp_raft *r, struct rp_span config)
 	return is_pending(r) && rp_span_equal(raft_log_get(&r->log, r->log.last).payload, config);
 }
 
-/* Returns true if a survivor in the term `term`, whose entry has `entry_term`, is to be followed.
+/*
+ * Returns true if a survivor in the term `term`, whose entry has `entry_term`, is to be followed.
  */
 static bool should_adopt(
 	const struct rp_raft *r, struct rp_span config, uint64_t term, uint64_t entry_term)

@@ -66,9 +66,9 @@ struct rp_join_answer {
 /** The state of a new node. The caller zeroes the struct and fills the fields up to `peers`. */
 struct rp_join {
 	struct rp_join_self self;
-	bool may_found;	   /**< false if the configuration only allows the node to join */
-	bool has_snapshot; /**< the node has a restored snapshot, which another cluster would lack
-			    */
+	bool may_found; /**< false if the configuration only allows the node to join */
+	/** the node has a restored snapshot, which another cluster would lack */
+	bool has_snapshot;
 	uint32_t peer_count;
 	struct rp_join_peer {
 		const char *name; /**< borrowed; set by the caller */

@@ -90,7 +90,8 @@ struct rp_raft_command {
 /** The outcome of a request. */
 struct rp_raft_result {
 	enum rp_raft_error error;
-	/** The store's result, if `error` is OK. For ALARM_OFF, `wrote` says that the alarm was on.
+	/**
+	 * The store's result, if `error` is OK. For ALARM_OFF, `wrote` says that the alarm was on.
 	 */
 	struct rp_kv_result kv;
 };
@@ -108,8 +109,8 @@ struct rp_raft_member {
 /** The state. Other modules only read the fields. */
 struct rp_raft_machine {
 	struct rp_kv *kv;
-	uint64_t
-		auth_version; /**< 1 plus the number of changes to users, roles and auth settings */
+	/** 1 plus the number of changes to users, roles and auth settings */
+	uint64_t auth_version;
 	uint32_t member_count, alarm_count, removed_count;
 	struct rp_raft_member members[RP_RAFT_MEMBERS_MAX];
 	struct rp_raft_alarm {

@@ -12,8 +12,8 @@ struct raft_decoded {
 	uint64_t origin;       /**< the member that proposed the command */
 	uint64_t auth_version; /**< the version that the origin checked against, or 0 */
 	struct rp_kv_txn txn;
-	void *blocks; /**< a chain of allocations, each of which starts with the next one's address
-		       */
+	/** a chain of allocations, each of which starts with the next one's address */
+	void *blocks;
 };
 
 /** Appends the encoding of a command to `b`. */

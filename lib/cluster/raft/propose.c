@@ -205,7 +205,8 @@ static bool is_for_leader_only(const struct raft_proposal *p)
 	return p->type == RP_RAFT_EXPIRE;
 }
 
-/* Sends one message of proposals, or fills the leader's own batch. Returns false if none was sent.
+/*
+ * Sends one message of proposals, or fills the leader's own batch. Returns false if none was sent.
  */
 static bool send_some(struct rp_raft *r, uint64_t leader)
 {

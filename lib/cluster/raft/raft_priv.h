@@ -90,7 +90,8 @@ struct raft_peer {
 	uint64_t disk; /**< the only data directory with which the peer is accepted; 0 for any */
 	uint8_t flags; /**< the WIRE_FLAG_ values of the peer's last message */
 	struct raft_follower follower;
-	/** The peer's pending forced entry, if that matches this member's. `index` is 0 for none.
+	/**
+	 * The peer's pending forced entry, if that matches this member's. `index` is 0 for none.
 	 */
 	struct {
 		uint64_t index, term;

@@ -148,7 +148,8 @@ static void on_appended(struct rp_raft *r, struct message *m)
 		return;
 	if (m->term == r->lib.current_term) {
 		m->peer->follower.heard_ns = r->now_ns;
-		/* The message may be old. Only the follower can tell whether it has lost entries.
+		/*
+		 * The message may be old. Only the follower can tell whether it has lost entries.
 		 */
 		if (rejected != 0 && last < match)
 			raft_send_numbers(r, m->from, WIRE_MATCH, (uint64_t[]){match}, 1);
@@ -191,7 +192,8 @@ static void on_vote(struct rp_raft *r, struct message *m)
 	vote.request_vote.disrupt_leader = rp_read_le64(&m->body);
 	if (m->body.bad || m->term == 0)
 		return;
-	/* libraft refuses votes until the follower itself campaigns, which a stand-by never does.
+	/*
+	 * libraft refuses votes until the follower itself campaigns, which a stand-by never does.
 	 */
 	if (r->lib.state == RAFT_FOLLOWER && raft_known_leader(r) == 0)
 		r->lib.follower_state.current_leader.id = 0;

@@ -14,7 +14,8 @@
 
 #include "raft_priv.h"
 
-/* A snapshot is also taken after this many bytes of entries, or the last snapshot's size if more.
+/*
+ * A snapshot is also taken after this many bytes of entries, or the last snapshot's size if more.
  */
 #define LOG_BYTES (64u << 20)
 /* The log keeps this much of what a snapshot covers, for followers that are slightly behind. */

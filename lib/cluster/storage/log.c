@@ -167,7 +167,8 @@ static enum verdict examine(struct rp_storage *s)
 	if (env_open(s, MDB_RDONLY) != 0 || mdb_env_info(s->env, &info) != 0 ||
 		storage_log_load(s, &stored) != 0)
 		return VERDICT_MALFORMED;
-	/* The file may end before the last page only by pages that were freed without being used.
+	/*
+	 * The file may end before the last page only by pages that were freed without being used.
 	 */
 	if (info.me_last_pgno > (uint64_t)s->log_bytes / 512 + 65536 ||
 		(info.me_last_txnid > 0) != (stored.state.data != NULL) ||

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The admission of new messages by the dispatcher of a durable queue. See backpressure.h.
- */
+/* The admission of new messages by the dispatcher of a durable queue. See backpressure.h. */
 
 #include <durable/replica/backpressure.h>
 #include <durable/replica/remote.h>
@@ -104,7 +102,8 @@ enum rp_qstatus backpressure_admit(
 	/* The repetition of a confirmed publish adds nothing. */
 	if (bytes == 0)
 		return RP_Q_OK;
-	/* The publishes that waited long ago have gone, and must not shorten the wait of this one.
+	/*
+	 * The publishes that waited long ago have gone, and must not shorten the wait of this one.
 	 */
 	if (is_due(dq, leader->last_wait_ns + dead_after_of(dq)))
 		leader->waiting_ns = RP_NEVER;

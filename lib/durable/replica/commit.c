@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Stores, sends and commits batches of changes. See commit.h.
- */
+/* Stores, sends and commits batches of changes. See commit.h. */
 
 #include <durable/replica/commit.h>
 #include <durable/replica/remote.h>
@@ -90,7 +88,8 @@ static uint64_t stored_by_all(
 		if (member.node == self_of(dq))
 			continue;
 		remote = remote_find(dq->leader, member.node);
-		/* Another copy on the same node does not count for the copy that the record names.
+		/*
+		 * Another copy on the same node does not count for the copy that the record names.
 		 */
 		if (!remote || remote->incarnation != member.incarnation)
 			return 0;
@@ -99,8 +98,10 @@ static uint64_t stored_by_all(
 	return sequence;
 }
 
-/* Returns true if a follower is filled and keeps up, so that it is in the copy set or about to
- * join. */
+/*
+ * Returns true if a follower is filled and keeps up, so that it is in the copy set or about
+ * to join.
+ */
 static bool is_worth_waiting_for(const struct durable_queue *dq, const struct remote_copy *remote)
 {
 	if (!remote_has_position(remote) || remote_is_slow(dq, remote))

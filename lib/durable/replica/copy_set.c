@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Chooses the followers, and proposes new copy sets. See copy_set.h.
- */
+/* Chooses the followers, and proposes new copy sets. See copy_set.h. */
 
 #include <durable/replica/copy_set.h>
 #include <durable/replica/place.h>
@@ -87,7 +85,8 @@ static bool move_is_possible(const struct durable_queue *dq)
 		return false;
 	if (!is_usable_target(dq, record->move.to))
 		return false;
-	/* The dispatcher moves to a node without a copy only together with a queue's single copy.
+	/*
+	 * The dispatcher moves to a node without a copy only together with a queue's single copy.
 	 */
 	if (record->move.from == self_of(dq) && !record_has_node(record, record->move.to))
 		return record->count <= 1 && dq->leader->wanted.copies <= 1;
@@ -156,8 +155,10 @@ static void drop_follower(struct durable_queue *dq, struct remote_copy *remote)
 	*remote = leader->remotes[leader->remote_count];
 }
 
-/* Drops the followers outside the copy set that have failed, or that a set of `copies` does not
- * need. */
+/*
+ * Drops the followers outside the copy set that have failed, or that a set of `copies` does
+ * not need.
+ */
 static void drop_followers(struct durable_queue *dq, unsigned copies, uint64_t move_target)
 {
 	struct leader *leader = dq->leader;
@@ -179,8 +180,10 @@ static void drop_followers(struct durable_queue *dq, unsigned copies, uint64_t m
 		fail_ns = fails_at(dq, remote);
 		wake_at(dq, fail_ns);
 		if (is_due(dq, fail_ns)) {
-			/* A node that fails although it is reachable is the last choice from now
-			 * on. */
+			/*
+			 * A node that fails although it is reachable is the last choice from
+			 * now on.
+			 */
 			if (reaches(dq, remote->node))
 				leader->dropped = remote->node;
 			if (is_move_target)
@@ -192,8 +195,10 @@ static void drop_followers(struct durable_queue *dq, unsigned copies, uint64_t m
 	}
 }
 
-/* Returns true if a node can become a follower. With `only_awaited`, it must be back from a planned
- * stop. */
+/*
+ * Returns true if a node can become a follower. With `only_awaited`, it must be back from a
+ * planned stop.
+ */
 static bool is_candidate(const struct durable_queue *dq, uint64_t node, bool only_awaited)
 {
 	if (!reaches_peer(dq, node) || remote_find(dq->leader, node))
@@ -489,8 +494,10 @@ static struct rp_durable_record build_record(
 	/* The number was the limit for the choice, and now becomes what the record states. */
 	next.storage.copies = RP_MAX(target.copies, next.count);
 
-	/* The move of a copy ends when the target has joined. That of the dispatcher needs a
-	 * takeover. */
+	/*
+	 * The move of a copy ends when the target has joined. That of the dispatcher needs
+	 * a takeover.
+	 */
 	if (!moves_dispatcher && record_has_node(&next, next.move.to))
 		next.move = (struct rp_durable_move){0};
 	/* The record never states more durability than all its copies have. */

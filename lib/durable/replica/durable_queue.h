@@ -223,7 +223,8 @@ static inline bool is_due(const struct durable_queue *dq, uint64_t at_ns)
 	return now_of(dq) >= at_ns;
 }
 
-/** Gives a queue a step no later than `at_ns`. Does nothing for RP_NEVER or a time that has come.
+/**
+ * Gives a queue a step no later than `at_ns`. Does nothing for RP_NEVER or a time that has come.
  */
 static inline void wake_at(const struct durable_queue *dq, uint64_t at_ns)
 {

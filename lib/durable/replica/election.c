@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Creates the record, and finds or replaces the dispatcher. See election.h.
- */
+/* Creates the record, and finds or replaces the dispatcher. See election.h. */
 
 #include <durable/replica/place.h>
 #include <durable/replica/repair.h>
@@ -126,7 +124,8 @@ void election_on_probe(struct durable_queue *dq, uint64_t node, const struct dur
 	durable_send(dq, node, answer);
 }
 
-/* Returns true if a live dispatcher, whose record has `version`, has no use for this node's copy.
+/*
+ * Returns true if a live dispatcher, whose record has `version`, has no use for this node's copy.
  */
 static bool is_surplus(const struct durable_queue *dq, uint64_t version)
 {
@@ -188,7 +187,8 @@ void election_on_status(struct durable_queue *dq, uint64_t node, const struct du
 /* Returns true if the search needs the status of another node. */
 static bool needs_status_of(const struct durable_queue *dq, uint64_t node)
 {
-	/* Any node may have the memory queue, or a copy with which an offline queue can continue.
+	/*
+	 * Any node may have the memory queue, or a copy with which an offline queue can continue.
 	 */
 	if (dq->record.version == 0 || dq->election.refusal == RP_Q_OFFLINE)
 		return true;
@@ -362,8 +362,10 @@ static bool is_eligible(const struct durable_queue *dq)
 {
 	if (dq->record.count > 0)
 		return record_has_own_copy(dq);
-	/* A queue without a copy set has no changes, so the node only has to be able to keep a
-	 * copy. */
+	/*
+	 * A queue without a copy set has no changes, so the node only has to be able to keep
+	 * a copy.
+	 */
 	if (store_of(dq)->disk.failed)
 		return false;
 	return !dq->copy || has_copy_of_record(dq);
@@ -473,7 +475,8 @@ static bool has_candidate(const struct survey *survey)
 	return survey->complete >= (all_have_answered(survey) ? 1u : 2u);
 }
 
-/* Returns the time from which this eligible node stops waiting for better candidates, or RP_NEVER.
+/*
+ * Returns the time from which this eligible node stops waiting for better candidates, or RP_NEVER.
  */
 static uint64_t takeover_at(const struct durable_queue *dq, const struct survey *survey)
 {
@@ -567,8 +570,10 @@ static void step_without_candidate(struct durable_queue *dq, const struct survey
 	}
 }
 
-/* Compares the copies of a queue whose dispatcher is gone, and takes over when it is this node's
- * turn. */
+/*
+ * Compares the copies of a queue whose dispatcher is gone, and takes over when it is this
+ * node's turn.
+ */
 static void replace_dispatcher(struct durable_queue *dq)
 {
 	const struct survey survey = survey_copies(dq);

@@ -28,10 +28,10 @@ struct answer {
 /** What a node that neither leads nor follows knows about the dispatcher. */
 struct election {
 	bool is_confirmed; /**< The record's dispatcher has said that it leads. */
-	enum rp_qstatus
-		refusal;    /**< The result of this node's commands, or RP_Q_OK if they may wait. */
-	uint64_t search_ns; /**< The start of the search, or RP_NEVER. */
-	uint64_t probe_ns;  /**< The time of the next DURABLE_PROBE. */
+	/** The result of this node's commands, or RP_Q_OK if they may wait. */
+	enum rp_qstatus refusal;
+	uint64_t search_ns;	 /**< The start of the search, or RP_NEVER. */
+	uint64_t probe_ns;	 /**< The time of the next DURABLE_PROBE. */
 	uint64_t claim_after_ns; /**< This node does not take over before this time. */
 	uint64_t surplus_ns;	 /**< The time since which the copy is not needed, or RP_NEVER. */
 	struct vector answers;	 /**< An array of struct answer, with at most one for each node. */
@@ -40,7 +40,9 @@ struct election {
 /** Forgets what is known about the dispatcher, so that the next step asks the other nodes. */
 void election_restart(struct durable_queue *dq);
 
-/** Returns STATUS_MEMORY_QUEUE if this node has or is receiving the state of a memory queue, or 0. */
+/**
+ * Returns STATUS_MEMORY_QUEUE if this node has or is receiving the state of a memory queue, or 0.
+ */
 uint8_t election_memory_flag(const struct queue *q);
 
 /**

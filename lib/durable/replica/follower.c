@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The follower's side of replication. See follower.h.
- */
+/* The follower's side of replication. See follower.h. */
 
 #include <durable/replica/place.h>
 

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Passes received frames to the roles. See inbox.h.
- */
+/* Passes received frames to the roles. See inbox.h. */
 
 #include <base/util/node_name.h>
 #include <durable/replica/inbox.h>
@@ -55,7 +53,8 @@ void inbox_on_reset(struct queue *q, uint64_t node)
 		lose_dispatcher(dq);
 }
 
-/* Remembers that an epoch takes no more commands. The frame can arrive before the epoch's record.
+/*
+ * Remembers that an epoch takes no more commands. The frame can arrive before the epoch's record.
  */
 static void note_ended_epoch(struct durable_queue *dq, const struct durable_frame *frame)
 {
@@ -143,8 +142,10 @@ static bool is_overloaded(const struct rp_durable *d)
 	return d->kept_bytes > OVERLOAD_BYTES;
 }
 
-/* Works on the first deferred frame within the budget. Returns true if the frame can be handled
- * now. */
+/*
+ * Works on the first deferred frame within the budget. Returns true if the frame can be
+ * handled now.
+ */
 static bool prepare_deferred(struct durable_queue *dq, const struct deferred_frame *deferred)
 {
 	if (is_overloaded(dq->d))

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The dispatcher's role in the replication. See leader.h.
- */
+/* The dispatcher's role in the replication. See leader.h. */
 
 #include <durable/replica/backpressure.h>
 #include <durable/replica/commit.h>
@@ -485,8 +483,10 @@ static void review_epoch(struct durable_queue *dq)
 	}
 	wake_at(dq, stalls_at(dq));
 
-	/* The copies are back, but the sessions and consumers are gone, which a new epoch
-	 * announces. */
+	/*
+	 * The copies are back, but the sessions and consumers are gone, which a new
+	 * epoch announces.
+	 */
 	if (dq->leader->service == SERVICE_STOPPED) {
 		leader_stop(dq, /* has_successor= */ false);
 		return;

@@ -113,7 +113,8 @@ struct leader {
 	struct change_list pending[PENDING_COUNT];
 	/** The dispatcher's frames, each after a struct held. */
 	struct vector held;
-	/** The offsets of the first frame that has not been sent, and the first without a sequence.
+	/**
+	 * The offsets of the first frame that has not been sent, and the first without a sequence.
 	 */
 	size_t held_first, held_stamped;
 	uint64_t held_shared_bytes; /**< The large messages to which the held frames refer. */

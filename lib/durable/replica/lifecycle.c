@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The life of a durable queue on one node. See lifecycle.h.
- */
+/* The life of a durable queue on one node. See lifecycle.h. */
 
 #include <durable/replica/inbox.h>
 #include <durable/replica/leader.h>
@@ -103,7 +101,8 @@ static void leave_memory_queue(struct durable_queue *dq)
 	serve_follow_record(dq);
 }
 
-/* Returns true if this node dispatches the memory queue, and the record is the one it has proposed.
+/*
+ * Returns true if this node dispatches the memory queue, and the record is the one it has proposed.
  */
 static bool has_won_conversion(const struct durable_queue *dq)
 {
@@ -123,8 +122,10 @@ static void convert_memory_queue(struct durable_queue *dq)
 	leader_start(dq);
 }
 
-/* Returns the time from which a queue without a record and a copy is a memory queue again, or
- * RP_NEVER. */
+/*
+ * Returns the time from which a queue without a record and a copy is a memory queue again,
+ * or RP_NEVER.
+ */
 static uint64_t returns_to_memory_at(const struct durable_queue *dq)
 {
 	bool wants_record = record_wanted(dq).durability != RP_QUEUE_MEMORY;
@@ -157,8 +158,10 @@ static void become_memory_queue(struct durable_queue *dq)
 	dedup_move(&window, &dq->downgrade.window);
 	durable_queue_free(dq);
 	q->roles->ignored = (struct frame_owner){0};
-	/* After a downgrade, this node dispatches the memory queue with the window that it has
-	 * kept. */
+	/*
+	 * After a downgrade, this node dispatches the memory queue with the window that it
+	 * has kept.
+	 */
 	if (window.oldest) {
 		struct state *s;
 
@@ -370,7 +373,8 @@ static void suspend(struct durable_queue *dq)
 	dq->is_suspended = true;
 }
 
-/* Returns true if the record is what this node's downgrade has proposed, and not a removal's work.
+/*
+ * Returns true if the record is what this node's downgrade has proposed, and not a removal's work.
  */
 static bool continues_downgrade(const struct durable_queue *dq, const struct rp_durable_record *old)
 {
@@ -402,8 +406,10 @@ static void enter_epoch(struct durable_queue *dq, const struct rp_durable_record
 	dq->follower.session = 0;
 	dq->election.claim_after_ns = 0;
 	dq->election.surplus_ns = RP_NEVER;
-	/* A claim and a handover apply only to the direct successor of the record they were made
-	 * for. */
+	/*
+	 * A claim and a handover apply only to the direct successor of the record they were
+	 * made for.
+	 */
 	if (!is_own_claim || dq->handover.uid != record->uid)
 		handover_discard(dq);
 	if (!is_own_claim)
@@ -439,7 +445,8 @@ static void apply_record(struct durable_queue *dq, const struct rp_durable_recor
 		dq->last_dispatcher = 0;
 		dq->q->epoch = 0;
 	}
-	/* Any proposal was based on the old version, so it has succeeded or can no longer succeed.
+	/*
+	 * Any proposal was based on the old version, so it has succeeded or can no longer succeed.
 	 */
 	dq->propose_ns = 0;
 	if (dq->leader)
@@ -498,7 +505,8 @@ void lifecycle_remove(struct queue *q)
 	note_removed_dispatcher(dq);
 }
 
-/* Returns true if the dispatcher of a removed queue is another node that may still be serving it.
+/*
+ * Returns true if the dispatcher of a removed queue is another node that may still be serving it.
  */
 static bool awaits_removed_dispatcher(const struct durable_queue *dq)
 {
@@ -536,8 +544,10 @@ static bool removal_step(struct durable_queue *dq)
 
 /* ---- The step ---- */
 
-/* Runs the leader or the follower. A node with either role knows the dispatcher, and does not
- * search. */
+/*
+ * Runs the leader or the follower. A node with either role knows the dispatcher, and does
+ * not search.
+ */
 static void step_role(struct durable_queue *dq)
 {
 	if (dq->leader) {

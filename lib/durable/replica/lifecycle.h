@@ -14,14 +14,17 @@
 /** Prepares a queue for its record. Until that record exists, a memory queue keeps working. */
 struct durable_queue *lifecycle_adopt(struct rp_durable *d, struct queue *q);
 
-/** Frees a queue with its leader and its copy, without a frame, because the shard is being
- * destroyed. */
+/**
+ * Frees a queue with its leader and its copy, without a frame, because the shard is
+ * being destroyed.
+ */
 void lifecycle_destroy(struct durable_queue *dq);
 
 /** Gives each recovered copy that has a name to the queue of that name. */
 void lifecycle_attach_named_copies(struct rp_durable *d);
 
-/** Gives each copy whose name was in a damaged part of the log to the record with the copy's uid.
+/**
+ * Gives each copy whose name was in a damaged part of the log to the record with the copy's uid.
  */
 void lifecycle_attach_unnamed_copies(struct rp_durable *d);
 

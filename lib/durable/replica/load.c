@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Builds the engine's state from a copy. See load.h.
- */
+/* Builds the engine's state from a copy. See load.h. */
 
 #include <durable/replica/load.h>
 #include <durable/replica/serve.h>

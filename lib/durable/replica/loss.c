@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Accepts the loss of messages. See loss.h.
- */
+/* Accepts the loss of messages. See loss.h. */
 
 #include <errno.h>
 

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The choice of a node for a copy. See place.h.
- */
+/* The choice of a node for a copy. See place.h. */
 
 #include <durable/replica/place.h>
 #include <durable/replica/space.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The record of a durable queue. See record.h.
- */
+/* The record of a durable queue. See record.h. */
 
 #include <durable/replica/record.h>
 

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Compares a follower's copy with the leader's, and sends what is missing. See refill.h.
- */
+/* Compares a follower's copy with the leader's, and sends what is missing. See refill.h. */
 
 #include <base/util/node_name.h>
 #include <durable/replica/commit.h>
@@ -100,7 +98,8 @@ static void compare(struct durable_queue *dq, struct remote_copy *remote, enum s
 		if (first_id >= end_id)
 			break;
 		if (other.first_id < own.first_id) {
-			/* Only the follower has these items: they were acked, or never committed.
+			/*
+			 * Only the follower has these items: they were acked, or never committed.
 			 */
 			id = RP_MIN(RP_MIN(other.end_id, own.first_id), end_id);
 			remove_surplus(dq, remote, space, range_between(first_id, id), &surplus);
@@ -327,7 +326,8 @@ static bool read_missing(
 	return true;
 }
 
-/* Goes on after the last known gap: asks for the next list, or completes the copy with a position.
+/*
+ * Goes on after the last known gap: asks for the next list, or completes the copy with a position.
  */
 static void finish_part(
 	struct durable_queue *dq, struct remote_copy *remote, struct change_list *out)
@@ -369,7 +369,8 @@ static void fill(struct durable_queue *dq, struct remote_copy *remote)
 	charge_refill(dq, remote, changes_size(out));
 	remote_send(dq, remote, out);
 
-	/* The end of a read or a frame of the follower wakes the queue, but these two cases do not.
+	/*
+	 * The end of a read or a frame of the follower wakes the queue, but these two cases do not.
 	 */
 	if (!awaits_read && !remote->is_listing) {
 		bool is_collecting = changes_size(&remote->collected) > 0;

@@ -14,7 +14,8 @@
 
 #include <durable/replica/leader_state.h>
 
-/** Handles the DURABLE_CONTENTS that the leader waits for. Returns false if the frame is malformed.
+/**
+ * Handles the DURABLE_CONTENTS that the leader waits for. Returns false if the frame is malformed.
  */
 bool refill_on_contents(
 	struct durable_queue *dq, struct remote_copy *remote, const struct durable_frame *frame);

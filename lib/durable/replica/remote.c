@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The leader's sessions with the followers. See remote.h.
- */
+/* The leader's sessions with the followers. See remote.h. */
 
 #include <durable/replica/place.h>
 #include <durable/replica/remote.h>
@@ -213,7 +211,8 @@ const struct remote_copy *remotes_successor(const struct durable_queue *dq)
 
 /* ---- Opening and closing ---- */
 
-/* Starts the clock of remote_is_slow(), unless the dispatcher is waiting for the follower already.
+/*
+ * Starts the clock of remote_is_slow(), unless the dispatcher is waiting for the follower already.
  */
 static void start_waiting(const struct durable_queue *dq, struct remote_copy *remote)
 {
@@ -319,7 +318,8 @@ void remotes_open(struct durable_queue *dq)
 void remote_on_refusal(
 	struct durable_queue *dq, struct remote_copy *remote, const struct durable_refuse *frame)
 {
-	/* A follower that only lacks the record will have it in a moment, unless it has had time.
+	/*
+	 * A follower that only lacks the record will have it in a moment, unless it has had time.
 	 */
 	bool is_brief = frame->is_brief && !remote_is_slow(dq, remote);
 	enum rp_qstatus refusal = frame->shortage;

@@ -50,7 +50,8 @@ void remote_set_state(struct remote_copy *remote, enum remote_state state);
 /** Returns true if commits wait for some copy on a follower's node. */
 bool remote_node_is_required(const struct durable_queue *dq, const struct remote_copy *remote);
 
-/** Returns true if commits wait for the very copy that a follower has, as far as the leader knows.
+/**
+ * Returns true if commits wait for the very copy that a follower has, as far as the leader knows.
  */
 bool remote_is_required(const struct durable_queue *dq, const struct remote_copy *remote);
 
@@ -66,7 +67,8 @@ bool remote_is_in_sync(const struct durable_queue *dq, const struct remote_copy 
 /** Returns true if the queue is on disk, and a follower has reported that its disk is full. */
 bool remote_is_full(const struct durable_queue *dq, const struct remote_copy *remote);
 
-/** Returns true if the queue is on disk, and a follower's disk is full or much slower than others.
+/**
+ * Returns true if the queue is on disk, and a follower's disk is full or much slower than others.
  */
 bool remote_is_impaired(const struct durable_queue *dq, const struct remote_copy *remote);
 

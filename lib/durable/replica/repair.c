@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Fetches items from the copies on other nodes. See repair.h.
- */
+/* Fetches items from the copies on other nodes. See repair.h. */
 
 #include <errno.h>
 
@@ -114,7 +112,8 @@ static void answer_all(struct durable_queue *dq)
 		vector_free(transit_memory_of(dq), &dq->requests);
 }
 
-/* Keeps a request for the next step. A node has one open request, which replaces the earlier one.
+/*
+ * Keeps a request for the next step. A node has one open request, which replaces the earlier one.
  */
 static void on_fetch(struct durable_queue *dq, struct request request)
 {
@@ -312,7 +311,8 @@ static enum choice choose_node(struct durable_queue *dq)
 	return end_round(dq) ? CHOICE_HOPELESS : CHOICE_NONE;
 }
 
-/* Notes that repair.node has supplied all that the node has for a salvage under the present record.
+/*
+ * Notes that repair.node has supplied all that the node has for a salvage under the present record.
  */
 static void note_salvaged(struct durable_queue *dq)
 {
@@ -401,7 +401,8 @@ void repair_give_up(struct durable_queue *dq)
 	uint64_t messages_before = copy_message_count(copy);
 
 	if (rp_durable_record_is_memory(&dq->record)) {
-		/* A memory queue never goes offline, so an incomplete copy would lose everything.
+		/*
+		 * A memory queue never goes offline, so an incomplete copy would lose everything.
 		 */
 		COPY_LOG(copy, RP_LOG_ERROR,
 			"%ju messages were damaged during the conversion of this memory queue, and are lost; the queue continues with its other messages; check the disk",
@@ -410,8 +411,10 @@ void repair_give_up(struct durable_queue *dq)
 		COPY_LOG(copy, RP_LOG_ERROR,
 			"%ju damaged messages have no intact copy on any reachable node, so this node's copy is incomplete; unless another copy takes over, the queue is offline until `ringpostctl recover`",
 			(uintmax_t)copy->missing);
-		/* The new incarnation goes first, so that no crash leaves a complete copy without
-		 * the items. */
+		/*
+		 * The new incarnation goes first, so that no crash leaves a complete copy without
+		 * the items.
+		 */
 		copy_reincarnate(copy);
 	}
 	copy_remove_damaged(copy);
@@ -444,8 +447,10 @@ static bool changes_fit_epoch(struct rp_span changes, uint32_t epoch)
 	return true;
 }
 
-/* Handles the answer to the open request. `rest` is what remains to ask for. Returns false if
- * malformed. */
+/*
+ * Handles the answer to the open request. `rest` is what remains to ask for. Returns false
+ * if malformed.
+ */
 static bool on_items(struct durable_queue *dq, struct fetch_range rest, struct rp_span changes)
 {
 	struct copy *copy = dq->copy;

@@ -24,7 +24,8 @@ bool repair_step(struct durable_queue *dq);
  */
 void repair_give_up(struct durable_queue *dq);
 
-/** Returns true if this node's copy is incomplete, and has yet to ask a reachable copy for items.
+/**
+ * Returns true if this node's copy is incomplete, and has yet to ask a reachable copy for items.
  */
 bool repair_is_salvaging(const struct durable_queue *dq);
 

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Collects the engine's changes, and holds the engine's frames. See serve.h.
- */
+/* Collects the engine's changes, and holds the engine's frames. See serve.h. */
 
 #include <durable/replica/backpressure.h>
 #include <durable/replica/serve.h>
@@ -175,8 +173,10 @@ enum rp_qstatus serve_prepare(struct state *s, struct rp_span batch)
 	while (rest.length > 0) {
 		const struct rp_span message = take_message(&rest);
 
-		/* A buffer keeps one checksum, which goes to the message that fills most of the
-		 * batch. */
+		/*
+		 * A buffer keeps one checksum, which goes to the message that fills most of
+		 * the batch.
+		 */
 		if (message.length <= batch.length / 2)
 			continue;
 		if (!store_advance_checksum(store_of(s->queue->durable), s->queue, input, message))
@@ -185,7 +185,8 @@ enum rp_qstatus serve_prepare(struct state *s, struct rp_span batch)
 	return RP_Q_OK;
 }
 
-/* Adds the messages of a batch that lies in the engine's input buffer. The large ones stay there.
+/*
+ * Adds the messages of a batch that lies in the engine's input buffer. The large ones stay there.
  */
 static void add_shared(
 	struct durable_queue *dq, uint64_t id, struct rp_span batch, uint64_t born_ns)

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Sizes of copies and spaces of nodes. See space.h.
- */
+/* Sizes of copies and spaces of nodes. See space.h. */
 
 #include <durable/replica/space.h>
 

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The copies on this node. See copy.h.
- */
+/* The copies on this node. See copy.h. */
 
 #include <errno.h>
 
@@ -689,7 +687,8 @@ void copy_apply(struct copy *copy, const struct change *change)
 	}
 }
 
-/* Makes copy.stored catch up with copy.applied: at once in memory, and on disk after the next sync.
+/*
+ * Makes copy.stored catch up with copy.applied: at once in memory, and on disk after the next sync.
  */
 static void track_progress(struct copy *copy, bool has_changes)
 {

@@ -135,8 +135,10 @@ static int64_t sort_cost(const struct rp_kv_range *r, const struct rp_kv_version
 	       (r->sort_target == RP_KV_SORT_VALUE ? kv_compare_cost(v->value_length) : 0);
 }
 
-/* Returns the number of passes that a merge sort, or the search for the first item, makes over the
- * items. */
+/*
+ * Returns the number of passes that a merge sort, or the search for the first item, makes over
+ * the items.
+ */
 static int64_t sort_passes(const struct rp_kv_range *r, uint64_t count)
 {
 	return r->limit == 1 || count < 2 ? 1 : 64 - __builtin_clzll(count - 1);

@@ -111,8 +111,8 @@ static bool log_spares(
 /*
  * Proves from the logs that a range is older than a revision, without visiting the range's keys.
  *
- * @return The number of keys in the range, or 0 if the compare is of another kind or needs the
- * visit.
+ * @return The number of keys in the range, or 0 if the compare is of another kind or needs
+ *   the visit.
  */
 static int64_t keys_proven_older(const struct apply *a, const struct rp_kv_compare *c)
 {
@@ -139,7 +139,8 @@ static bool compare_eval(struct apply *a, const struct rp_kv_compare *c)
 	int64_t proven = keys_proven_older(a, c);
 	bool any = false;
 
-	/* The budget pays for the visits, so that the outcome is that of a member which makes them.
+	/*
+	 * The budget pays for the visits, so that the outcome is that of a member which makes them.
 	 */
 	a->budget.keys -= proven;
 	if (proven > 0)
@@ -568,7 +569,8 @@ static bool txn_grants(const struct rp_kv_txn *t)
 	return false;
 }
 
-/* Checks the alarms and the share of leases, and raises NOSPACE if the txn would exceed the quota.
+/*
+ * Checks the alarms and the share of leases, and raises NOSPACE if the txn would exceed the quota.
  */
 static enum rp_kv_error apply_allowed(struct rp_kv *kv, const struct rp_kv_txn *t)
 {

@@ -63,8 +63,8 @@ static inline struct rp_ringpost_bytes rp_ringpost_text(const char *text)
  *
  * @param status A gRPC code; 0 means success.
  * @param message The error text, or "".
- * @param result The new revision for a put, the number of keys removed for a delete, and otherwise
- * 0.
+ * @param result The new revision for a put, the number of keys removed for a delete, and
+ *   otherwise 0.
  */
 typedef void (*rp_ringpost_done_fn)(void *ctx, int status, const char *message, int64_t result);
 typedef void (*rp_ringpost_fn)(void *ctx);
@@ -171,7 +171,8 @@ struct rp_ringpost_span {
 	int status;	      /**< the call's gRPC code */
 	uint64_t start_ns;    /**< the start, in nanoseconds since the Unix epoch */
 	uint64_t duration_ns; /**< until the status was set, which for a watch is its whole life */
-	/** The caller's headers of W3C Trace Context, unchecked, or NULL if the caller sent none.
+	/**
+	 * The caller's headers of W3C Trace Context, unchecked, or NULL if the caller sent none.
 	 */
 	const char *traceparent, *tracestate;
 };
@@ -302,9 +303,9 @@ void rp_ringpost_unwatch(struct rp_ringpost_watch *w);
  *
  * @param main_queue The queue whose shard serves the client, or NULL.
  * @param on_event If NULL, the program polls and closes the client, on any one thread. Otherwise
- * the node's thread polls the client and passes each event to this function, and
- *   rp_ringpost_destroy() closes the client. Requests from outside the function then need
- *   rp_client_flush().
+ *   the node's thread polls the client and passes each event to this function, and
+ *   rp_ringpost_destroy() closes the client. Requests from outside the function then
+ *   need rp_client_flush().
  * @return The client, or NULL with errno set.
  */
 struct rp_client *rp_ringpost_connect(struct rp_ringpost *rp, const char *main_queue,

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The entries, delays and outcomes of a queue's messages. See backlog.h.
- */
+/* The entries, delays and outcomes of a queue's messages. See backlog.h. */
 
 #include <base/util/assert.h>
 #include <base/util/rand.h>
@@ -365,7 +363,8 @@ void entry_seek_group(struct entry *e)
 		return;
 	/* If no group accepts the message now, a review offers the message to later groups. */
 	e->seeks_group = true;
-	/* The newest group comes first, because the group of a deleted consumer stays for a while.
+	/*
+	 * The newest group comes first, because the group of a deleted consumer stays for a while.
 	 */
 	for (struct rp_list *n = s->groups.prev; n != &s->groups; n = n->prev) {
 		entry_join_group(e, rp_list_entry(n, struct consumer_group, link));
@@ -657,7 +656,8 @@ void entry_ready_at(struct entry *e, uint64_t at_ns)
 {
 	struct state *s = e->owner;
 
-	/* A list with filters can be far larger than the entry, and no admission has checked that.
+	/*
+	 * A list with filters can be far larger than the entry, and no admission has checked that.
 	 */
 	if (s->pools.filters) {
 		struct log_ref r = entry_ref(e);
@@ -868,7 +868,8 @@ static bool find_delayed(struct state *s, uint64_t id, struct log_ref *r)
 	return log_find(&s->backlog.log, id, r) && log_desc(r)->state == DESC_DELAYED;
 }
 
-/* Returns the time at which a delay ends. A message must be ready in order to expire, so the delay
+/*
+ * Returns the time at which a delay ends. A message must be ready in order to expire, so the delay
  * ends at the TTL.
  */
 static uint64_t delay_end_ns(const struct state *s, const struct log_desc *desc)
@@ -1150,8 +1151,10 @@ static bool delay_finish(struct state *s, const struct log_ref *r)
 	return true;
 }
 
-/* Moves the last element of backlog.old_delays to the heap with a new time, unless the element is
- * stale. */
+/*
+ * Moves the last element of backlog.old_delays to the heap with a new time, unless the element
+ * is stale.
+ */
 static void delays_renew_one(struct state *s)
 {
 	struct vector *old = &s->backlog.old_delays;
@@ -1336,7 +1339,8 @@ void backlog_unpark(struct state *s, const struct log_ref *r)
 		s->qs->journal->mark(s, r, mark);
 	else
 		log_mark(r, mark);
-	/* A delay of zero lets backlog_end_delays() wait for the key and for memory if necessary.
+	/*
+	 * A delay of zero lets backlog_end_delays() wait for the key and for memory if necessary.
 	 */
 	delays_add(s, r, s->qs->now_ns);
 }

@@ -15,11 +15,11 @@
  *
  * Invariants:
  * - Every live message is counted once: by its descriptor's state in `ready`, `assigned`, `delayed`
- *   or `parked`, as an outcome in `kept`, or by its entry's state in `entries`. The sum is
- * log.live.
+ *   or `parked`, as an outcome in `kept`, or by its entry's state in `entries`. The sum
+ *   is log.live.
  * - A descriptor in state DESC_ENTRY and its entry refer to each other.
  * - An entry has a ready list exactly in ENTRY_READY, and a run exactly in ENTRY_ASSIGNED, apart
- * from the moment between backlog_entry() or consumer_release() and the next entry_set_state().
+ *   from the moment between backlog_entry() or consumer_release() and the next entry_set_state().
  * - The ids `head_id`, `delayed_id` and `parked_id` are lower bounds, which searches tighten.
  *
  * Only the shard's thread may call these functions.
@@ -78,7 +78,8 @@ struct entry {
 	struct run *run;   /**< Set in the state ENTRY_ASSIGNED. */
 	uint32_t deliveries;
 	uint32_t failures; /**< The deliveries that count against deliveries_max. */
-	/** For an assigned job: how long its reply queue will have been silent at the next timer.
+	/**
+	 * For an assigned job: how long its reply queue will have been silent at the next timer.
 	 */
 	uint32_t unanswered_ms;
 	uint8_t state : 3; /**< An enum entry_state. */
@@ -86,10 +87,10 @@ struct entry {
 	uint8_t backoffs : 3;
 	/** The crashes of consumers that had the message, up to CRASHES_MAX. See trial.h. */
 	uint8_t crashes : 2;
-	uint8_t outcome;  /**< In ENTRY_DISCARDING, and in ENTRY_FENCING for the case of a refusal.
-			   */
-	uint8_t priority; /**< May be RP_PRIORITY_DEFAULT for a plain message. */
-	uint8_t kind : 1; /**< An enum entry_kind. */
+	/** In ENTRY_DISCARDING, and in ENTRY_FENCING for the case of a refusal. */
+	uint8_t outcome;
+	uint8_t priority;      /**< May be RP_PRIORITY_DEFAULT for a plain message. */
+	uint8_t kind : 1;      /**< An enum entry_kind. */
 	bool has_reply : 1;    /**< The job has a reply queue. */
 	bool is_indexed : 1;   /**< `by_key` is linked. */
 	bool cancelled : 1;    /**< The job only occupies the slot of a worker with `basic`. */
@@ -119,8 +120,8 @@ struct entry {
 	};
 	union {
 		uint64_t deadline_ns; /**< For a job. */
-		union mark_wait
-			wait; /**< For a plain message: 0 unless the message is an orphan. */
+		/** For a plain message: 0 unless the message is an orphan. */
+		union mark_wait wait;
 	};
 };
 
@@ -165,8 +166,8 @@ struct backlog {
 	uint64_t copied_id;
 	struct vector delays;	/**< A heap with the times of the messages in state DESC_DELAYED. */
 	uint64_t delays_ttl_ns; /**< The TTL that those times take into account. */
-	struct vector
-		old_delays; /**< The elements that have yet to get their times for that TTL. */
+	/** The elements that have yet to get their times for that TTL. */
+	struct vector old_delays;
 	struct rp_list_walk review; /**< Applies new time limits and groups to `entry_list`. */
 	uint64_t ttl_ns;	    /**< The TTL that the timers of the entries enforce. */
 	uint64_t wait_max_ns;	    /**< The wait_max_ms that the timers of the entries enforce. */

@@ -48,7 +48,8 @@ void entry_count_crash(struct entry *e, uint32_t limit, bool counts)
 	/* The message has probably also caused the crashes in which it was not alone. */
 	if (counts)
 		e->failures = RP_MAX(e->failures + 1, (uint32_t)e->crashes);
-	/* The requester must not get the reason of an earlier reject as the cause of the failure.
+	/*
+	 * The requester must not get the reason of an earlier reject as the cause of the failure.
 	 */
 	if (is_job)
 		vector_free(e->owner->memory, &e->reason);

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Matches new plain messages, and the backlog for new filters. See match.h.
- */
+/* Matches new plain messages, and the backlog for new filters. See match.h. */
 
 #include <base/util/assert.h>
 #include <queue/backlog/backlog.h>

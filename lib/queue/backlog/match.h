@@ -35,7 +35,7 @@ struct pass {
  * Advances both walks with at most half of the work budget.
  *
  * @return MATCH_COMPLETE if the cursor has caught up. Otherwise the ready lists are complete only
- * below the returned id.
+ *   below the returned id.
  */
 uint64_t match_step(struct state *s);
 

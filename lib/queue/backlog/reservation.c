@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Reserves memory for unacked messages, and delays deliveries. See reservation.h.
- */
+/* Reserves memory for unacked messages, and delays deliveries. See reservation.h. */
 
 #include <queue/backlog/reservation.h>
 #include <queue/state.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The shard's table of message traces. See trace.h.
- */
+/* The shard's table of message traces. See trace.h. */
 
 #include <stdio.h>
 #include <stdlib.h>

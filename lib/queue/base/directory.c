@@ -479,8 +479,10 @@ void directory_deactivate(struct rp_queues *qs, struct queue *q)
 	queue_timer_set(qs, &r->timer, RP_NEVER);
 	/* Refund what the queue's messages were last charged to their quota. */
 	roles_free(qs, q);
-	/* The sweep forgets the queues of these two lists. Any other queue lasts as its record
-	 * does. */
+	/*
+	 * The sweep forgets the queues of these two lists. Any other queue lasts as its
+	 * record does.
+	 */
 	leave_list(qs, q);
 	if (directory_must_release(qs, q))
 		rp_list_push_back(&qs->dormant, &q->link);

@@ -12,7 +12,7 @@
  * Invariants, which check/base.c verifies:
  * - Every queue is in rp_queues.by_name, and at its own index of rp_queues.by_index.
  * - A queue with roles is on rp_queues.idle if roles.idle is set, and otherwise on
- * rp_queues.active. An idle queue has no state, publisher, subscription or transfer.
+ *   rp_queues.active. An idle queue has no state, publisher, subscription or transfer.
  * - A queue with roles.scheduled is in LINE_STEPS of its workload.
  *
  * Only the shard's thread may use any of this.
@@ -74,10 +74,10 @@ struct queue {
 	struct durable_queue *durable; /**< NULL for a memory queue. Otherwise `roles` is set. */
 	uint64_t id;		       /**< A generation in the upper half, and queue_index(). */
 	uint64_t owner;		       /**< The node with the highest known (epoch, node), or 0. */
-	uint64_t
-		first_id; /**< The first id that this state has used, while this node dispatches. */
-	uint64_t next_id; /**< The id of the next message, while this node dispatches. */
-	uint64_t idle_ns; /**< The time at which the queue was last in use. */
+	/** The first id that this state has used, while this node dispatches. */
+	uint64_t first_id;
+	uint64_t next_id;   /**< The id of the next message, while this node dispatches. */
+	uint64_t idle_ns;   /**< The time at which the queue was last in use. */
 	uint64_t installed; /**< The id of the last transfer that made this node the dispatcher. */
 	/** The node that the ownership record names, or 0 once that node has refused a command. */
 	uint64_t recorded_node;
@@ -168,8 +168,8 @@ struct peer {
 	bool reachable;
 	bool knows_removals;	   /**< No FRAME_REMOVED to the peer can have been lost. */
 	uint64_t refuses_until_ns; /**< The peer has refused a transfer, and is not asked again. */
-	uint64_t
-		refusing_ns; /**< The time since which the peer has refused every transfer, or 0. */
+	/** The time since which the peer has refused every transfer, or 0. */
+	uint64_t refusing_ns;
 	struct rp_queue_space space; /**< The peer's last answer, plus this shard's later offers. */
 	/** This shard's last question for the peer's space. */
 	struct peer_question {
@@ -281,7 +281,8 @@ struct rp_queues {
 	uint32_t consumer_count, finished_count, pending_count;
 	uint32_t throttled_count; /**< The pending commands that only probe a throttled job. */
 	uint64_t replay_bytes, pending_bytes;
-	/** These follow the logs and not the counters, so that the two can be checked for balance.
+	/**
+	 * These follow the logs and not the counters, so that the two can be checked for balance.
 	 */
 	uint64_t message_count, message_bytes;
 	uint64_t unacked_count;
@@ -293,11 +294,15 @@ struct rp_queues {
 	uint64_t untrimmed_bytes; /**< The most memory that a sweep has seen since the last trim. */
 
 	struct timer sweep;
-	/** How much longer a split brain is possible. RP_NEVER while a member is unreachable or not
-	 * online. */
+	/**
+	 * How much longer a split brain is possible. RP_NEVER while a member is unreachable or
+	 * not online.
+	 */
 	uint64_t split_left_ns;
-	/** Until this time, the source of a transfer may know of a partition that this node does
-	 * not. */
+	/**
+	 * Until this time, the source of a transfer may know of a partition that this node
+	 * does not.
+	 */
 	uint64_t inherited_until_ns;
 	uint64_t swept_ns; /**< The time of the last sweep. */
 	bool unidentified; /**< A member has never been reached, and is missing from `peers`. */

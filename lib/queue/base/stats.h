@@ -12,7 +12,8 @@
 #include <queue/inspect.h>
 #include <queue/base/memory.h>
 
-/** Returns the bucket of struct rp_queue_times for a duration. Bucket i ends at 4^i microseconds.
+/**
+ * Returns the bucket of struct rp_queue_times for a duration. Bucket i ends at 4^i microseconds.
  */
 static inline unsigned times_bucket(uint64_t ns)
 {

@@ -255,8 +255,10 @@ void check_backlog(struct check *c, const struct state *s, uint64_t restored_id)
 		for (; r.index < r.segment->count; r.index++) {
 			if (log_desc(&r)->state == DESC_SETTLED)
 				continue;
-			/* Until its restore, a descriptor has the state that an earlier dispatcher
-			 * left. */
+			/*
+			 * Until its restore, a descriptor has the state that an earlier
+			 * dispatcher left.
+			 */
 			if (log_id(&r) >= restored_id)
 				counts.descs[DESC_READY]++;
 			else

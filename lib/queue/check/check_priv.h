@@ -45,12 +45,15 @@ enum tally_kind {
 struct tally {
 	const void *object;
 	enum tally_kind kind;
-	uint32_t messages;   /**< The messages in a run, a list, a filter or a message group. */
-	uint32_t references; /**< The members of a consumer group, the entries of a message group,
-				or the references to a filter. */
-	uint32_t unacked;    /**< The unacked messages of a group. */
-	uint32_t returned;   /**< The messages of a group that wait for a redelivery. */
-	uint64_t bytes;	     /**< The memory of an account or a sum. */
+	uint32_t messages; /**< The messages in a run, a list, a filter or a message group. */
+	/**
+	 * The members of a consumer group, the entries of a message group, or the references to
+	 * a filter.
+	 */
+	uint32_t references;
+	uint32_t unacked;  /**< The unacked messages of a group. */
+	uint32_t returned; /**< The messages of a group that wait for a redelivery. */
+	uint64_t bytes;	   /**< The memory of an account or a sum. */
 };
 
 /** Iterates `item` over a list of structs that are linked through `member`, after check_list(). */

@@ -83,7 +83,8 @@ static void check_state_calls(struct check *c, const struct state *s)
 	CHECK_EQUAL(c, invariant, s->dead_letter_bytes, dead_letter_bytes);
 }
 
-/* The containers of a state stay valid while it is freed, but the references between them do not.
+/*
+ * The containers of a state stay valid while it is freed, but the references between them do not.
  */
 void check_dismantled_state(struct check *c, const struct state *s)
 {

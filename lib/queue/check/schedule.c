@@ -58,8 +58,10 @@ static bool list_is_deliverable(const struct state *s, const struct ready_list *
 	/* A timer retries the tasks that wait for outcomes to leave. */
 	if (l->is_blocked && rp_wheel_armed(&s->queue->roles->timer.node))
 		return false;
-	/* The list is starved of memory, is not linked yet, or waits for a delay, a review or a
-	 * trial. */
+	/*
+	 * The list is starved of memory, is not linked yet, or waits for a delay, a review or
+	 * a trial.
+	 */
 	if (l->starved || l->awaits_trial || !rp_list_empty(&l->work))
 		return false;
 	if (l == &s->ready.log) {

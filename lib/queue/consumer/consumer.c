@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Keeps the state, the settings and the credit of each consumer of a queue. See consumer.h.
- */
+/* Keeps the state, the settings and the credit of each consumer of a queue. See consumer.h. */
 
 #include <base/util/assert.h>
 #include <queue/backlog/backlog.h>

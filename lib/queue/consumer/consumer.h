@@ -12,7 +12,7 @@
  *   consumer joins its pool in consumer_configure().
  * - `credit` is CREDIT_NONE unless the consumer is on the list pool.with_credit[credit]. Only an
  *   active consumer with nothing to resend is on such a list. Whoever changes an input of the
- * credit calls consumer_update_credit(), except that a new policy only starts a review.
+ *   credit calls consumer_update_credit(), except that a new policy only starts a review.
  * - `unacked` is the sum of run.unacked over the consumer's runs of messages.
  * - `responded` is the number of the consumer's runs with `has_responded`.
  *

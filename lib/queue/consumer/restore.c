@@ -124,7 +124,8 @@ bool consumer_restore_run(struct consumer *c, const struct frame_run *in, struct
 	if (!run_fits(c, in, data))
 		return false;
 
-	/* A new run takes the consumer's next event number, so that number is set back meanwhile.
+	/*
+	 * A new run takes the consumer's next event number, so that number is set back meanwhile.
 	 */
 	c->next_event = in->first_event;
 	if (in->kind == RUN_PLAIN)

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The memory and the lists of runs, and the storage of response chunks. See run.h.
- */
+/* The memory and the lists of runs, and the storage of response chunks. See run.h. */
 
 #include <base/util/assert.h>
 #include <queue/consumer/run.h>
@@ -359,7 +357,8 @@ void consumers_expire_replay(struct rp_queues *qs)
 			sweep_soon(qs);
 			return;
 		}
-		/* A transfer may be iterating over the runs. The next loop iteration tries again.
+		/*
+		 * A transfer may be iterating over the runs. The next loop iteration tries again.
 		 */
 		if (!work_is_left(qs) || oldest->consumer->owner->is_being_sent) {
 			queue_timer_by(qs, &qs->sweep, qs->now_ns + 1);

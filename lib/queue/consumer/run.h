@@ -14,7 +14,7 @@
  * - A run of messages exists while one of its messages is unacked. Each such message points to the
  *   run, and `unacked` counts those messages.
  * - A revocation or a run of chunks needs no ack. The run is on consumer.unwritten until the
- * client's connection has taken it, and then on rp_queues.replay until it expires.
+ *   client's connection has taken it, and then on rp_queues.replay until it expires.
  *
  * Only the shard's thread may call these functions.
  */

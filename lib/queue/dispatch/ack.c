@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Acks, rejects, retries and gets. See ack.h.
- */
+/* Acks, rejects, retries and gets. See ack.h. */
 
 #include <queue/backlog/history.h>
 #include <queue/backlog/trace.h>
@@ -336,7 +334,8 @@ static enum rp_qstatus ack_each(
 	return RP_Q_OK;
 }
 
-/* Checks that the sender may ack all ids of a range, and sets `lacks_some` if an id is not found.
+/*
+ * Checks that the sender may ack all ids of a range, and sets `lacks_some` if an id is not found.
  */
 static enum rp_qstatus check_ack_range(
 	struct state *s, const struct ack *ack, struct rp_queue_range range, bool *lacks_some)
@@ -418,8 +417,8 @@ static uint64_t ack_count(struct rp_span body)
 
 /*
  * Executes any ack. All ranges are checked first, so that a refused ack changes nothing.
- * `result->missing` receives the number of ids that were not found. With RP_QUEUE_ACK_EACH, a message
- * of another consumer counts as not found instead of refusing the whole ack.
+ * `result->missing` receives the number of ids that were not found. With RP_QUEUE_ACK_EACH, a
+ * message of another consumer counts as not found instead of refusing the whole ack.
  */
 static enum rp_qstatus ack_ranges(struct state *s, uint64_t node, const struct rp_queue_ack *head,
 	struct rp_span body, struct frame_result *result)
@@ -594,7 +593,8 @@ static void entry_keep_error(struct entry *e, struct error error)
 	entry_keep_reason(e, error.reason);
 	if (!entry_task(e))
 		return;
-	/* A whole backlog can be retried, and no admission has checked the memory for the reasons.
+	/*
+	 * A whole backlog can be retried, and no admission has checked the memory for the reasons.
 	 */
 	if (!error.is_final &&
 		!memory_fits(e->owner->memory, RP_TASK_ERROR_BYTES_MAX, MEMORY_PROGRESS))

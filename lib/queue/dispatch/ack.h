@@ -23,7 +23,8 @@
 enum rp_qstatus ack_execute(struct state *s, uint64_t node, const struct rp_queue_ack *head,
 	struct rp_span ranges, struct frame_result *result, bool has_session);
 
-/** Executes a command whose body begins with struct rp_queue_message_ref, and returns its status.
+/**
+ * Executes a command whose body begins with struct rp_queue_message_ref, and returns its status.
  */
 enum rp_qstatus ack_execute_for_message(struct state *s, uint64_t node, enum rp_queue_command type,
 	const struct rp_queue_message_ref *ref, struct rp_span body);

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Saves and restores pages of messages. See backup.h.
- */
+/* Saves and restores pages of messages. See backup.h. */
 
 #include <base/util/assert.h>
 #include <queue/dispatch/backup.h>
@@ -60,7 +58,8 @@ static void export_message(struct state *s, const struct log_ref *r, struct rp_q
 	/* An expired outcome, or a replaced task, only waits for its removal. */
 	if (desc->state == DESC_KEPT && desc->until_ns <= s->qs->now_ns)
 		return;
-	/* No worker can ack a restored message, whose id is new, so an ack deadline is not saved.
+	/*
+	 * No worker can ack a restored message, whose id is new, so an ack deadline is not saved.
 	 */
 	if (desc->state == DESC_DELAYED)
 		saved.due_ns = desc->until_ns + offset_ns;
@@ -257,7 +256,8 @@ static void import_message(
 	if (log_desc(&r)->state == DESC_KEPT)
 		return;
 	if (saved->outcome != RP_QUEUE_ACKED) {
-		/* The message was on its way to the dead-letter queue. RP_QUEUE_ACKED means none.
+		/*
+		 * The message was on its way to the dead-letter queue. RP_QUEUE_ACKED means none.
 		 */
 		backlog_discard(s, &r, saved->outcome);
 	} else if (saved->parked && !is_job) {

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The table of open calls. See call.h.
- */
+/* The table of open calls. See call.h. */
 
 #include <base/util/assert.h>
 #include <queue/dispatch/call.h>
@@ -47,7 +45,8 @@ static struct call *call_new(struct state *s, struct rp_queue_request request)
 	uint64_t serial = next_serial(s->qs);
 
 	*call = (struct call){.owner = s, .request = request};
-	/* Without the serial's zero bits, the token has the size that rp_queue_ops.call() allows.
+	/*
+	 * Without the serial's zero bits, the token has the size that rp_queue_ops.call() allows.
 	 */
 	call->request.token = serial / (ATTACH_SERIAL_MASK + 1);
 	rp_list_init(&call->due);

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Purges and replays a queue in its steps. See clearing.h.
- */
+/* Purges and replays a queue in its steps. See clearing.h. */
 
 #include <base/util/assert.h>
 #include <queue/dispatch/clearing.h>

@@ -11,7 +11,8 @@ static inline struct entry *entry_if_any(const struct log_ref *r)
 	return desc_entry(log_desc(r));
 }
 
-/** Returns false for a message that has left the queue or is being discarded, and for an outcome.
+/**
+ * Returns false for a message that has left the queue or is being discarded, and for an outcome.
  */
 static inline bool message_is_stored(const struct log_ref *r)
 {

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Dead letters and their replays. See dead_letter.h.
- */
+/* Dead letters and their replays. See dead_letter.h. */
 
 #include <queue/dispatch/call.h>
 #include <queue/dispatch/clearing.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Sessions, waiting commands, consumers, timers and the step. See dispatcher.h.
- */
+/* Sessions, waiting commands, consumers, timers and the step. See dispatcher.h. */
 
 #include <queue/backlog/reservation.h>
 #include <queue/consumer/send.h>
@@ -222,7 +220,8 @@ void dispatcher_on_consumer_removed(struct state *s, const uint8_t uuid[RP_UUID_
 		close_consumer(c, FAILURE_LEFT);
 }
 
-/* Returns true if a consumer's deliveries stay with the client when the consumer's node has gone.
+/*
+ * Returns true if a consumer's deliveries stay with the client when the consumer's node has gone.
  */
 static bool outlives_node(const struct consumer *c)
 {

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The end of a job in its own queue, and the calls to its reply queue. See job.h.
- */
+/* The end of a job in its own queue, and the calls to its reply queue. See job.h. */
 
 #include <stdio.h>
 

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The life of a queue's state. See lifecycle.h.
- */
+/* The life of a queue's state. See lifecycle.h. */
 
 #include <base/util/assert.h>
 #include <queue/backlog/match.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Saves and resumes interrupted commands. See progress.h.
- */
+/* Saves and resumes interrupted commands. See progress.h. */
 
 #include <base/util/assert.h>
 #include <queue/dispatch/progress.h>

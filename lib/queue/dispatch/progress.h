@@ -25,8 +25,8 @@ struct state;
 struct deferred {
 	struct rp_list link;
 	uint64_t node, since_ns;
-	struct rp_buffer
-		*buffer; /**< Contains `rest`, or is NULL if `rest` is a copy in `bytes`. */
+	/** Contains `rest`, or is NULL if `rest` is a copy in `bytes`. */
+	struct rp_buffer *buffer;
 	struct rp_span rest;
 	uint8_t type;
 	struct frame_command command;
@@ -40,8 +40,8 @@ struct command_progress {
 	uint32_t count;	  /**< The messages that were removed, or that a count has left out. */
 	uint64_t dropped_bytes; /**< The memory that a publish has freed under drop_oldest. */
 	bool awaits_read;	/**< The command waits for lib/durable, and not for budget. */
-	struct rp_queue_counts
-		stat; /**< The findings of RP_QUEUE_STAT or RP_QUEUE_SEARCH so far. */
+	/** The findings of RP_QUEUE_STAT or RP_QUEUE_SEARCH so far. */
+	struct rp_queue_counts stat;
 };
 
 /** Forgets the progress of an interrupted command, if there is one. */

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The admission and the enqueueing of new messages. See publish.h.
- */
+/* The admission and the enqueueing of new messages. See publish.h. */
 
 #include <model/dead_letter.h>
 #include <queue/backlog/history.h>
@@ -840,7 +838,8 @@ static bool is_plain_batch(struct rp_span batch, uint32_t count)
 	return true;
 }
 
-/* Appends a message of a split brain's loser. `mark` has its deliveries, and perhaps MARK_PARKED.
+/*
+ * Appends a message of a split brain's loser. `mark` has its deliveries, and perhaps MARK_PARKED.
  */
 static void merge_message(
 	struct state *s, uint64_t id, struct rp_span bytes, uint64_t age_ns, uint32_t mark)

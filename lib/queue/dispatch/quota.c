@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Charges queues to their quotas. See quota.h.
- */
+/* Charges queues to their quotas. See quota.h. */
 
 #include <queue/dispatch/quota.h>
 #include <queue/relay/subscriber.h>

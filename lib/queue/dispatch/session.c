@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The dispatcher's side of publisher sessions. See session.h.
- */
+/* The dispatcher's side of publisher sessions. See session.h. */
 
 #include <queue/dispatch/session.h>
 #include <queue/state.h>

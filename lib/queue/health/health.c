@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Judges workers by the results of their deliveries. See health.h.
- */
+/* Judges workers by the results of their deliveries. See health.h. */
 
 #include <inttypes.h>
 

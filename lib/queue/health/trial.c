@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Chooses the consumers on which suspects are tried. See trial.h.
- */
+/* Chooses the consumers on which suspects are tried. See trial.h. */
 
 #include <queue/health/trial.h>
 #include <queue/ready/ready.h>

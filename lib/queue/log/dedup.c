@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The deduplication window. See dedup.h.
- */
+/* The deduplication window. See dedup.h. */
 
 #include <base/util/assert.h>
 #include <queue/log/dedup.h>

@@ -91,6 +91,8 @@ struct dedup_key *dedup_encode(const struct state *s, struct dedup_key *after, s
  */
 bool dedup_merge(struct state *s, struct rp_span keys, uint64_t age_ns);
 
-/** Forgets all keys of a state that is being freed. Returns false if the work budget has run out
- * first. */
+/**
+ * Forgets all keys of a state that is being freed. Returns false if the work budget has run
+ * out first.
+ */
 bool dedup_fini(struct state *s);

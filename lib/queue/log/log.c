@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The segments of a queue's log. See log.h.
- */
+/* The segments of a queue's log. See log.h. */
 
 #include <stdlib.h>
 
@@ -481,8 +479,10 @@ void log_insert(struct log *log, struct memory *m, uint64_t first_id, struct rp_
 
 /* ---- Finding messages ---- */
 
-/* Returns the index of the first descriptor whose id is at least `id`, or the number of
- * descriptors. */
+/*
+ * Returns the index of the first descriptor whose id is at least `id`, or the number
+ * of descriptors.
+ */
 static uint32_t segment_search(const struct segment *s, uint64_t id)
 {
 	uint64_t delta = id > s->first_id ? id - s->first_id : 0;
@@ -579,7 +579,8 @@ void log_keep(const struct log_ref *r, uint64_t until_ns)
 
 /* ---- Removing messages ---- */
 
-/* Takes the outcomes among `count` messages that are about to settle out of their segment's count.
+/*
+ * Takes the outcomes among `count` messages that are about to settle out of their segment's count.
  */
 static void uncount_kept(const struct log_ref *r, uint32_t count)
 {
@@ -925,8 +926,10 @@ static bool summaries_try(
 	return true;
 }
 
-/* Encodes the summaries of two parts: all summaries if those are small, and otherwise only the
- * required summaries. */
+/*
+ * Encodes the summaries of two parts: all summaries if those are small, and otherwise only the
+ * required summaries.
+ */
 static void summaries_append(struct memory *m, struct vector *out, const struct part parts[2])
 {
 	size_t length = out->length;

@@ -294,7 +294,8 @@ void log_append(struct log *log, struct memory *m, uint64_t first_id, struct rp_
 void log_insert(struct log *log, struct memory *m, uint64_t first_id, struct rp_span batch,
 	uint64_t born_ns);
 
-/** Finds the first descriptor, settled or not, whose id is at least `id`. Returns false at the end.
+/**
+ * Finds the first descriptor, settled or not, whose id is at least `id`. Returns false at the end.
  */
 bool log_seek(struct log *log, uint64_t id, struct log_ref *r);
 

@@ -76,7 +76,8 @@ static inline bool wait_is_delivery(union mark_wait wait)
 	return wait.kind == WAIT_DEADLINE || wait.kind == WAIT_WORKER;
 }
 
-/** Returns the age at `at_ns` of a message that was put at `born_ns`, in whole units, rounded up.
+/**
+ * Returns the age at `at_ns` of a message that was put at `born_ns`, in whole units, rounded up.
  */
 static inline uint64_t wait_age(uint64_t born_ns, uint64_t at_ns, uint64_t unit_ns)
 {

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The table of affinity keys. See affinity.h.
- */
+/* The table of affinity keys. See affinity.h. */
 
 #include <queue/order/affinity.h>
 

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The index of the ready jobs by their affinity keys. See affinity_index.h.
- */
+/* The index of the ready jobs by their affinity keys. See affinity_index.h. */
 
 #include <queue/order/affinity.h>
 #include <queue/order/affinity_index.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The lifetime and the sizes of message groups. See message_group.h.
- */
+/* The lifetime and the sizes of message groups. See message_group.h. */
 
 #include <base/util/assert.h>
 #include <queue/order/message_group.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Compares ranks, and keeps trees of ranks. See rank.h.
- */
+/* Compares ranks, and keeps trees of ranks. See rank.h. */
 
 #include <base/util/assert.h>
 #include <queue/order/rank.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The accounts by which message groups share the workers' time. See share.h.
- */
+/* The accounts by which message groups share the workers' time. See share.h. */
 
 #include <base/util/assert.h>
 #include <queue/order/run_time.h>
@@ -21,7 +19,8 @@
 #define DEBT_MAX_NS (INT64_C(1) << 60)
 /* A new run time has the weight of one in this many. */
 #define RUN_WINDOW 4
-/* A queue keeps the first number of idle accounts however full the node is, and at most the second.
+/*
+ * A queue keeps the first number of idle accounts however full the node is, and at most the second.
  */
 #define IDLE_ACCOUNTS_MIN 64u
 #define IDLE_ACCOUNTS_MAX 4096u

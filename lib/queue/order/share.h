@@ -57,8 +57,8 @@ struct share_account {
 struct shares {
 	struct rp_hmap by_list;
 	struct rp_list busy;
-	struct rp_list
-		idle; /**< The account that has been idle for the longest time comes first. */
+	/** The account that has been idle for the longest time comes first. */
+	struct rp_list idle;
 	uint32_t idle_count, waiting_count, named_count;
 	/** The decisions since the quantum was last set, and the passed turns among them. */
 	uint32_t decisions, passes;

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The settings, the counts and the lifetime of consumer groups. See group.h.
- */
+/* The settings, the counts and the lifetime of consumer groups. See group.h. */
 
 #include <queue/base/settings.h>
 #include <queue/ready/group.h>

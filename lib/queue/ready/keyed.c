@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The shard's table of objects that are found by their contents. See keyed.h.
- */
+/* The shard's table of objects that are found by their contents. See keyed.h. */
 
 #include <queue/ready/keyed.h>
 #include <queue/state.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Filters, pools and their indexes. See pool.h.
- */
+/* Filters, pools and their indexes. See pool.h. */
 
 #include <base/util/assert.h>
 #include <model/subject.h>

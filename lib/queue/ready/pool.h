@@ -64,7 +64,8 @@ struct pool {
 	struct ranks waiting;	 /**< The edges that wait for credit, by rank. */
 	struct rp_list work;	 /**< A place on pools.woken or .with_spare_credit, or on none. */
 	struct rp_list rejected; /**< The edges whose rejectors are all the members with credit. */
-	/** The next place on ready.all that a new pool must look at. At the end, the list's head.
+	/**
+	 * The next place on ready.all that a new pool must look at. At the end, the list's head.
 	 */
 	struct rp_list *next_to_link;
 	struct rp_list members;

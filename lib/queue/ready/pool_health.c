@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The counts of the members of pools and teams by their health. See pool_health.h.
- */
+/* The counts of the members of pools and teams by their health. See pool_health.h. */
 
 #include <queue/ready/pool_health.h>
 #include <queue/state.h>

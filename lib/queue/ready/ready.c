@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Ready lists, their edges to pools, and the order in which they are served. See ready.h.
- */
+/* Ready lists, their edges to pools, and the order in which they are served. See ready.h. */
 
 #include <base/util/assert.h>
 #include <queue/order/affinity_index.h>
@@ -114,7 +112,8 @@ void ready_init(struct state *s)
 	rp_list_init(&ready->postponed);
 	rp_list_init(&ready->empty);
 	ready->next_limit_check = &ready->all;
-	/* The log's messages have the priority of the policy. Each new pool links itself to them.
+	/*
+	 * The log's messages have the priority of the policy. Each new pool links itself to them.
 	 */
 	list_init(s, &ready->log, LEVEL_PLAIN + PRIORITY_LEVELS);
 	ready->log.serial = ++s->pools.serial;
@@ -868,7 +867,8 @@ static void pool_link_next(struct state *s, struct pool *p)
  */
 static void pool_dissolve_next(struct state *s, struct pool *p)
 {
-	/* The first step retires the pool. A retired pool is in no index, and so gets no new edge.
+	/*
+	 * The first step retires the pool. A retired pool is in no index, and so gets no new edge.
 	 */
 	bool is_retired = rp_list_empty(&p->sibling);
 
@@ -1368,7 +1368,8 @@ static bool yield_to_better_list(struct state *s, struct ready_list *list, const
 	older = list_overtaken(s, list, p);
 	if (!older)
 		return false;
-	/* The two lists swap turns, so that the older message gets the group's turn at this pool.
+	/*
+	 * The two lists swap turns, so that the older message gets the group's turn at this pool.
 	 */
 	turn = list->rank.turn;
 	siblings_move_back(s, list, p, older->rank.turn);

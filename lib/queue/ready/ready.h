@@ -76,8 +76,8 @@ struct ready_list {
 	struct rp_list link;  /**< A place on ready.all. */
 	struct rp_list place; /**< A place on ready.empty or message_group.lists, or on none. */
 	struct message_group *group; /**< NULL for a list without a group, and for an empty list. */
-	struct share_account
-		*account;	 /**< Set while the list's jobs compete for time; see share.h. */
+	/** Set while the list's jobs compete for time; see share.h. */
+	struct share_account *account;
 	uint64_t serial;	 /**< 0 while the list is on ready.unlinked. */
 	bool starved;		 /**< `rank` is in ready.starved. */
 	bool has_suspects;	 /**< The messages are suspects. */

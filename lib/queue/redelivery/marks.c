@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Computes, records and restores the marks of a durable queue. See marks.h.
- */
+/* Computes, records and restores the marks of a durable queue. See marks.h. */
 
 #include <queue/journal.h>
 #include <queue/ready/group.h>
@@ -43,7 +41,8 @@ static union mark_wait wait_of_entry(const struct entry *e, const struct log_ref
 	if (e->state == ENTRY_DELAYED && e->deliveries > 0)
 		return retry_wait(retry_is_pending(e) ? WAIT_PENDING_RETRY : WAIT_RETRY, e->born_ns,
 			e->until_ns);
-	/* The next dispatcher finds a last delivery that has timed out, and ends the message too.
+	/*
+	 * The next dispatcher finds a last delivery that has timed out, and ends the message too.
 	 */
 	if (e->state == ENTRY_DISCARDING && e->outcome == RP_QUEUE_EXHAUSTED) {
 		wait.kind = WAIT_DEADLINE;

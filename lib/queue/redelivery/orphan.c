@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The deliveries that have outlived their consumers. See orphan.h.
- */
+/* The deliveries that have outlived their consumers. See orphan.h. */
 
 #include <queue/backlog/history.h>
 #include <queue/backlog/trace.h>

@@ -6,9 +6,9 @@
  *
  * An *orphan* is a message that a worker has, although no consumer stands for that worker: an
  * earlier dispatcher has recorded the delivery, or the consumer's node has gone. In a memory queue,
- * only the members of consumer groups leave orphans. An
- * orphan has an entry in state ENTRY_DELAYED for which entry_is_orphan() is true. The delay ends at
- * the ack deadline, or else after the resume time, and the delivery has failed then.
+ * only the members of consumer groups leave orphans. An orphan has an entry in state ENTRY_DELAYED
+ * for which entry_is_orphan() is true. The delay ends at the ack deadline, or else after the resume
+ * time, and the delivery has failed then.
  *
  * A consumer with the worker's uuid *adopts* an orphan when the consumer resumes, or sends a
  * command for the message. The client has the message already, so the new run has no event.

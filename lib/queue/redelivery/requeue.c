@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Acks, failed deliveries, ack timeouts, and consumers that leave. See requeue.h.
- */
+/* Acks, failed deliveries, ack timeouts, and consumers that leave. See requeue.h. */
 
 #include <base/util/assert.h>
 #include <model/name_hash.h>
@@ -84,7 +82,8 @@ void consumers_requeue(struct entry *e)
 		requeue_with_backoff(e);
 	} else {
 		entry_ready_at(e, e->until_ns);
-		/* The TTL does not apply while a consumer has the message, so it may have passed.
+		/*
+		 * The TTL does not apply while a consumer has the message, so it may have passed.
 		 */
 		if (entry_expiry(e) <= s->qs->now_ns) {
 			entry_discard(e, entry_expiry_outcome(e));
@@ -341,7 +340,8 @@ void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns, bool is
 	struct rp_queues *qs = e->owner->qs;
 	bool is_job_retry = why == FAILURE_RETRY && e->kind == ENTRY_JOB;
 
-	/* The retry of a plain message may return to the same consumer, but that of a job may not.
+	/*
+	 * The retry of a plain message may return to the same consumer, but that of a job may not.
 	 */
 	if (why == FAILURE_REJECT || is_job_retry)
 		entry_add_rejector(e, c->uuid);
@@ -436,7 +436,8 @@ static uint64_t kept_until_ns(const struct entry *e, enum failure why)
 	if (why != FAILURE_LOST || !run->consumer->leaves_orphans || e->kind == ENTRY_JOB)
 		return 0;
 	timeout_ns = absence_timeout_ns(run->consumer, e->deliveries);
-	/* Without a timeout, only a progress report adds to the time for which the consumer waited.
+	/*
+	 * Without a timeout, only a progress report adds to the time for which the consumer waited.
 	 */
 	return run->since_ns + (timeout_ns > 0 ? timeout_ns : consumer_resume_ns(e->owner));
 }

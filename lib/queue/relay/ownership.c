@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Views, claims and elections. See ownership.h.
- */
+/* Views, claims and elections. See ownership.h. */
 
 #include <base/util/assert.h>
 #include <model/inbox.h>
@@ -129,8 +127,10 @@ void ownership_learn(struct rp_queues *qs, struct queue *q, uint32_t epoch, uint
 	bool names_this_node = node == qs->config.node;
 
 	if (queue_is_durable(q)) {
-		/* Only lib/durable changes this view. The claim counts if the queue stops being
-		 * durable. */
+		/*
+		 * Only lib/durable changes this view. The claim counts if the queue stops
+		 * being durable.
+		 */
 		struct frame_owner *ignored = &q->roles->ignored;
 
 		if (rp_route_dispatcher_compare(epoch, node, ignored->epoch, ignored->node) > 0)
@@ -204,7 +204,8 @@ void ownership_on_record(
 	q->recorded = record != NULL;
 	q->recorded_node = record ? record->node : 0;
 	if (!record) {
-		/* The other nodes keep their view, because the dispatcher may restore the record.
+		/*
+		 * The other nodes keep their view, because the dispatcher may restore the record.
 		 */
 		if (is_own)
 			restore_record(qs, q);
@@ -217,7 +218,8 @@ void ownership_on_record(
 		/* An operator may have changed the pin in this node's own record. */
 		if (record->node == q->owner && record->epoch == q->epoch)
 			q->pinned = record->pinned;
-		/* An inbox without a record needs one now, or its rival never learns who has won.
+		/*
+		 * An inbox without a record needs one now, or its rival never learns who has won.
 		 */
 		if (q->is_inbox && order < 0)
 			ownership_take(qs, q, q->epoch, q->pinned);

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The publisher's sessions, resends and timeouts. See publisher.h.
- */
+/* The publisher's sessions, resends and timeouts. See publisher.h. */
 
 #include <base/util/assert.h>
 #include <queue/base/reader.h>

@@ -104,17 +104,17 @@ enum subscription_state {
 	SUBSCRIPTION_WAITING,	/**< The attach command has failed, and will be repeated. */
 	SUBSCRIPTION_ATTACHED,
 	SUBSCRIPTION_RECALLING, /**< The client does not read, so the owner is dropping events. */
-	SUBSCRIPTION_BLOCKED, /**< The dropped events are returned, and the client is still behind.
-			       */
-	SUBSCRIPTION_CLOSED,  /**< The client has gone. Only its record is still to be updated. */
+	/** The dropped events are returned, and the client is still behind. */
+	SUBSCRIPTION_BLOCKED,
+	SUBSCRIPTION_CLOSED, /**< The client has gone. Only its record is still to be updated. */
 	SUBSCRIPTION_STATE_COUNT
 };
 
 /** An event that the owner could not take yet. */
 struct queued_event {
 	struct rp_list link;
-	struct rp_buffer
-		*buffer; /**< Contains `rest`, or is NULL if `rest` is a copy in `bytes`. */
+	/** Contains `rest`, or is NULL if `rest` is a copy in `bytes`. */
+	struct rp_buffer *buffer;
 	struct rp_span rest;
 	uint32_t size; /**< The size of the allocation. */
 	uint8_t type;
@@ -154,16 +154,16 @@ struct subscription {
 	uint64_t opened_ns;
 	uint64_t attach_id; /**< by_id.key, and a serial number that each attach increments. */
 	uint64_t node; /**< The dispatcher of the present attach, or 0 while that is unknown. */
-	uint64_t
-		since_ns; /**< The start of the wait for a dispatcher, or for the client to read. */
+	/** The start of the wait for a dispatcher, or for the client to read. */
+	uint64_t since_ns;
 	struct rp_list queued; /**< The struct queued_event, in order. */
 
-	uint64_t
-		next_event; /**< The revision to resume from: the last event passed on, plus one. */
+	/** The revision to resume from: the last event passed on, plus one. */
+	uint64_t next_event;
 	uint64_t passed_event, written_event;
-	uint64_t dropped_event; /**< The first event that the owner has dropped at the close, or 0.
-				 */
-	uint64_t report_event;	/**< The dispatcher must be notified when this event is written. */
+	/** The first event that the owner has dropped at the close, or 0. */
+	uint64_t dropped_event;
+	uint64_t report_event; /**< The dispatcher must be notified when this event is written. */
 	/**
 	 * The size of the passed events becomes credit when the events are written. Two sums
 	 * replace a size for each event: `mark_bytes` for the events up to `mark_event`, and
@@ -214,7 +214,8 @@ struct task_view {
 /** The waiters of a queue. Exactly the waiters with an open question are on `asking`. */
 struct task_waits {
 	struct rp_list asking, sleeping, woken;
-	/** The postponed waiters. A sync is open exactly while `syncing` has those that it covers.
+	/**
+	 * The postponed waiters. A sync is open exactly while `syncing` has those that it covers.
 	 */
 	struct rp_list syncing, unsynced;
 	struct rp_hmap by_id, by_token;

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Subscriptions: attaching, relaying events, credit and the accept timeout. See subscriber.h.
- */
+/* Subscriptions: attaching, relaying events, credit and the accept timeout. See subscriber.h. */
 
 #include <errno.h>
 

@@ -27,8 +27,10 @@ void subscriber_written(struct rp_queues *qs, uint64_t handle, uint64_t event);
 /** Returns dropped events to the dispatcher. See rp_queue_recalled(). */
 void subscriber_recalled(struct rp_queues *qs, uint64_t handle, uint64_t first_dropped);
 
-/** Applies a consumer's record, or NULL for its deletion, to the consumer's subscription on this
- * node. */
+/**
+ * Applies a consumer's record, or NULL for its deletion, to the consumer's subscription on
+ * this node.
+ */
 void subscriber_on_record(struct rp_queues *qs, struct queue *q, const uint8_t uuid[RP_UUID_BYTES],
 	const struct rp_consumer_record *record);
 

@@ -1,14 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Waits for the outcomes of tasks. See task_wait.h.
- */
+/* Waits for the outcomes of tasks. See task_wait.h. */
 
 #include <queue/journal.h>
 #include <queue/relay/relay_priv.h>
 #include <queue/relay/task_wait.h>
 
-/* A queue has at most this many repeated questions open, so that a crowd delays no other command.
+/*
+ * A queue has at most this many repeated questions open, so that a crowd delays no other command.
  */
 #define REPEATED_MAX 1024
 /* A queue may have this many waiters, however full the node is. */

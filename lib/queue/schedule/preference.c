@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The choice between the next job and a job with one of the worker's keys. See preference.h.
- */
+/* The choice between the next job and a job with one of the worker's keys. See preference.h. */
 
 #include <queue/order/affinity_index.h>
 #include <queue/order/overtaken.h>

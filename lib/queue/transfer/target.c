@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The spaces of the peers, and the search for a transfer's target. See target.h.
- */
+/* The spaces of the peers, and the search for a transfer's target. See target.h. */
 
 #include <queue/base/admission.h>
 #include <queue/transfer/target.h>

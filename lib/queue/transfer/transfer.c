@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Placement, the transfer protocol and the split-brain merge. See transfer.h.
- */
+/* Placement, the transfer protocol and the split-brain merge. See transfer.h. */
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
@@ -225,8 +223,10 @@ static void answer_offer(struct rp_queues *qs, struct queue *q, const struct fra
 	follower_drop(qs, q);
 	if (q->is_inbox)
 		queue_set_user(qs, q, f->rest);
-	/* After a grant, the source can no longer serve the queue, so memory is no reason to
-	 * refuse. */
+	/*
+	 * After a grant, the source can no longer serve the queue, so memory is no reason
+	 * to refuse.
+	 */
 	if (!is_regrant(offer)) {
 		if (!offer_fits(q, offer)) {
 			send_shortage(qs, q, f);
@@ -717,7 +717,8 @@ static void merge_step(struct rp_queues *qs, struct transfer *t)
 	struct state *s = t->state;
 
 	dispatcher_start_calls(s);
-	/* Only one merge command is open at a time, so that a refusal cannot reorder the messages.
+	/*
+	 * Only one merge command is open at a time, so that a refusal cannot reorder the messages.
 	 */
 	if (t->is_merge_open)
 		return;
@@ -737,7 +738,8 @@ static void merge_step(struct rp_queues *qs, struct transfer *t)
 	} else if (s->backlog.log.live == 0) {
 		merge_keys(qs, t);
 	} else if (s->backlog.log.live > s->backlog.entries[ENTRY_DISCARDING]) {
-		/* The messages that are being discarded are not merged, but leave by their calls.
+		/*
+		 * The messages that are being discarded are not merged, but leave by their calls.
 		 */
 		merge_messages(qs, t);
 	}
@@ -1028,7 +1030,8 @@ static void source_on_refuse(
 		transfer_abort(qs, t, 0);
 		return;
 	}
-	/* The queue retries before this peer may be asked again, and so tries another peer first.
+	/*
+	 * The queue retries before this peer may be asked again, and so tries another peer first.
 	 */
 	if (p)
 		p->refuses_until_ns = qs->now_ns + RETRY_NS;
@@ -1142,7 +1145,8 @@ static void source_step(struct rp_queues *qs, struct transfer *t)
 		send_grant(qs, t);
 
 	if (qs->now_ns - t->progress_ns >= qs->config.dead_after_ns) {
-		/* The target is silent. It may be serving a granted state, so this node must not.
+		/*
+		 * The target is silent. It may be serving a granted state, so this node must not.
 		 */
 		if (has_stopped(t))
 			merge_start(qs, t);

@@ -35,8 +35,10 @@ struct transfer {
 	enum transfer_stage stage;
 	struct replica to;
 	uint64_t incarnation; /**< The target's incarnation, or 0 until the target has accepted. */
-	/** The last time at which the transfer has advanced. In a merge, the time of the next
-	 * command. */
+	/**
+	 * The last time at which the transfer has advanced. In a merge, the time of the
+	 * next command.
+	 */
 	uint64_t progress_ns;
 	uint64_t offered_bytes; /**< The size in the last offer. */
 	struct frame_grant grant;
@@ -45,7 +47,8 @@ struct transfer {
 	struct vector merging;	/**< The variable part of that command. */
 	uint32_t merging_count; /**< Its messages, or 0 for RP_QUEUE_MERGE_KEYS. */
 	uint32_t merge_count;	/**< The most messages in the next merge command. */
-	/** The last key of the window that has been merged, and the last key of the open command.
+	/**
+	 * The last key of the window that has been merged, and the last key of the open command.
 	 */
 	struct dedup_key *merged_key, *merging_key;
 };

@@ -2167,8 +2167,7 @@ static void a_late_retry_joins_a_consumer_group_that_has_returned(void **state)
 
 static bool has_lied;
 
-/*
- * Returns the rest of the first durable frame of a type, or NULL. `end` receives its end. */
+/* Returns the rest of the first durable frame of a type, or NULL. `end` receives its end. */
 static uint8_t *find_frame(uint8_t *bytes, size_t length, uint8_t type, uint8_t **end)
 {
 	const struct frame_header *h;

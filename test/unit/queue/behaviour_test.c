@@ -1359,7 +1359,8 @@ static void test_a_worker_finds_its_jobs_among_those_that_it_has_skipped(void **
 	for (char key[] = "m"; key[0] <= 't'; key[0]++)
 		put_job(key, 0, key[0] == 't' ? "arm" : "gpu");
 	RECEIVED(1, "a");
-	/* The job at which the search of consumer 2 has stopped leaves, and an older job returns.
+	/*
+	 * The job at which the search of consumer 2 has stopped leaves, and an older job returns.
 	 */
 	subscribe(0, "q", 3, ";cap=arm");
 	RECEIVED(3, "t");

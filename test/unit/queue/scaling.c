@@ -622,7 +622,8 @@ static const struct scenario {
 	{"purge", long_keys_start, purge_scan, true},
 	/* COUNT jobs with one key are cancelled, or lose their only worker. */
 	{"cancel", jobs_start, cancel_scan, true},
-	/* A consumer with COUNT unacked messages crashes, starts afresh, or does not ack in time.
+	/*
+	 * A consumer with COUNT unacked messages crashes, starts afresh, or does not ack in time.
 	 */
 	{"detach", unacked_start, detach_scan, true},
 	{"restart", unacked_start, restart_scan, true},

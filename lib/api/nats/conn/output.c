@@ -386,7 +386,8 @@ uint8_t *nats_put_number(uint8_t *out, uint64_t value)
 		return out + 2;
 	}
 	end = out + digit_count(value);
-	/* The subject of a delivery has over 50 digits, so one long division yields four of them.
+	/*
+	 * The subject of a delivery has over 50 digits, so one long division yields four of them.
 	 */
 	for (p = end; value >= 10000; value /= 10000) {
 		p -= 4;

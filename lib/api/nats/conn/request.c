@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Submits commands and passes their results on. See request_priv.h.
- */
+/* Submits commands and passes their results on. See request_priv.h. */
 
 #include <api/nats/conn/request_priv.h>
 #include <api/nats/conn/turn_priv.h>

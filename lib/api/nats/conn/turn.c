@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Gives the users their turns. See turn_priv.h.
- */
+/* Gives the users their turns. See turn_priv.h. */
 
 #include <api/nats/conn/turn_priv.h>
 #include <api/nats/conn/user_priv.h>

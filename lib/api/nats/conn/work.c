@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The lines and the lanes of the users. See work_priv.h.
- */
+/* The lines and the lanes of the users. See work_priv.h. */
 
 #include <api/nats/conn/work_priv.h>
 

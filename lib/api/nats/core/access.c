@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Checks the permissions for subjects, and signs the grants for replies. See access_priv.h.
- */
+/* Checks the permissions for subjects, and signs the grants for replies. See access_priv.h. */
 
 #include <api/nats/core/access_priv.h>
 #include <api/nats/definitions/catalog_priv.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Keeps the subscriptions of a connection. See inbox_priv.h.
- */
+/* Keeps the subscriptions of a connection. See inbox_priv.h. */
 
 #include <api/nats/conn/limit_priv.h>
 #include <api/nats/conn/output_priv.h>

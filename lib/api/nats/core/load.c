@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Counts the unanswered requests of the members of queue groups. See load_priv.h.
- */
+/* Counts the unanswered requests of the members of queue groups. See load_priv.h. */
 
 #include <api/nats/conn/headers_priv.h>
 #include <api/nats/core/load_priv.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Passes published messages to the matching subscriptions. See route_priv.h.
- */
+/* Passes published messages to the matching subscriptions. See route_priv.h. */
 
 #include <api/nats/conn/headers_priv.h>
 #include <api/nats/conn/memory_priv.h>

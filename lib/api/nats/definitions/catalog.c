@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Keeps the shard's copy of the definitions. See catalog_priv.h.
- */
+/* Keeps the shard's copy of the definitions. See catalog_priv.h. */
 
 #include <stdio.h>
 

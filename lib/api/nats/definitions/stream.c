@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Translates between definitions and the configurations of JetStream. See stream_priv.h.
- */
+/* Translates between definitions and the configurations of JetStream. See stream_priv.h. */
 
 #include <errno.h>
 #include <stdio.h>
@@ -98,7 +96,8 @@ static void remove_members(json_t *object, json_t *unwanted)
 	}
 }
 
-/* Returns the value of `d` as a new object, without the settings in `ignored`, which may be NULL.
+/*
+ * Returns the value of `d` as a new object, without the settings in `ignored`, which may be NULL.
  */
 static json_t *load_value(const struct rp_definition *d, json_t *ignored)
 {

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Answers JetStream API requests. See api_priv.h.
- */
+/* Answers JetStream API requests. See api_priv.h. */
 
 #include <errno.h>
 #include <stdio.h>

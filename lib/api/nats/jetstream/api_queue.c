@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Keeps the API requests of a connection until the requests can start. See api_queue_priv.h.
- */
+/* Keeps the API requests of a connection until the requests can start. See api_queue_priv.h. */
 
 #include <api/nats/conn/request_priv.h>
 #include <api/nats/core/inbox_priv.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Reads and deletes single messages of a stream. See message_priv.h.
- */
+/* Reads and deletes single messages of a stream. See message_priv.h. */
 
 #include <stdio.h>
 

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Collects publishes and acks into batches, and sends their replies. See publish_priv.h.
- */
+/* Collects publishes and acks into batches, and sends their replies. See publish_priv.h. */
 
 #include <api/nats/conn/headers_priv.h>
 #include <api/nats/conn/output_priv.h>

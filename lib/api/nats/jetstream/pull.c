@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Serves pull requests. See pull_priv.h.
- */
+/* Serves pull requests. See pull_priv.h. */
 
 #include <errno.h>
 #include <stdio.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Binds subscriptions to push consumers. See push_priv.h.
- */
+/* Binds subscriptions to push consumers. See push_priv.h. */
 
 #include <api/nats/definitions/catalog_priv.h>
 #include <api/nats/definitions/presence_priv.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The text formats of jobs over NATS. See format_priv.h.
- */
+/* The text formats of jobs over NATS. See format_priv.h. */
 
 #include <stdarg.h>
 #include <stdio.h>
@@ -116,7 +114,8 @@ static bool eight_digits_read(const uint8_t *text, uint64_t *out)
 
 	memcpy(&digits, text, sizeof(digits));
 	digits = le64toh(digits) ^ ('0' * each_byte);
-	/* A byte above 9 has one of its upper four bits set, at the latest after an addition of 6.
+	/*
+	 * A byte above 9 has one of its upper four bits set, at the latest after an addition of 6.
 	 */
 	if ((digits | (digits + 6 * each_byte)) & (0xf0 * each_byte))
 		return false;
@@ -263,7 +262,8 @@ bool job_queue_read(struct rp_nats_conn *conn, struct rp_span tokens,
 	const struct rp_span last = {jobs->last_queue, jobs->last_queue_bytes};
 	const char *why;
 
-	/* Consecutive jobs mostly name the same queue, and a name is valid for all clients or none.
+	/*
+	 * Consecutive jobs mostly name the same queue, and a name is valid for all clients or none.
 	 */
 	if (last.length > 0 && rp_span_equal(tokens, last)) {
 		*name = tokens;

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Passes the operations on the subjects of jobs to the requesters and workers. See job_priv.h.
- */
+/* Passes the operations on the subjects of jobs to the requesters and workers. See job_priv.h. */
 
 #include <errno.h>
 

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The requesters of jobs over NATS. See requester_priv.h.
- */
+/* The requesters of jobs over NATS. See requester_priv.h. */
 
 #include <errno.h>
 #include <stdio.h>

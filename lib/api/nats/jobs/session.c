@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The table, the events and the end of job sessions. See session_priv.h.
- */
+/* The table, the events and the end of job sessions. See session_priv.h. */
 
 #include <stdio.h>
 

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The workers of jobs over NATS. See worker_priv.h.
- */
+/* The workers of jobs over NATS. See worker_priv.h. */
 
 #include <errno.h>
 #include <stdio.h>
@@ -1219,7 +1217,8 @@ static void submit_batch(struct worker *w, struct rp_response *response, uint64_
 	struct rp_queue_result result;
 	int rc;
 
-	/* A reply queue on this shard answers at once, so the service need not track the command.
+	/*
+	 * A reply queue on this shard answers at once, so the service need not track the command.
 	 */
 	response->result = &result;
 	rc = submit_chunks(c, response);

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Keeps the keys of former shards. See keyring_priv.h.
- */
+/* Keeps the keys of former shards. See keyring_priv.h. */
 
 #include <api/nats/mesh/keyring_priv.h>
 

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Carries records between the listeners of different shards. See relay_priv.h.
- */
+/* Carries records between the listeners of different shards. See relay_priv.h. */
 
 #include <api/nats/mesh/keyring_priv.h>
 #include <api/nats/mesh/relay_priv.h>

@@ -45,11 +45,13 @@ struct nats_reply_bits nats_reply_bits_wildcard(struct rp_span subject, uint64_t
 /** Returns the bits of a reply subscription. */
 struct nats_reply_bits nats_reply_bits_of_pattern(struct rp_span pattern, uint64_t user);
 
-/** Counts a reply subscription of this shard that begins, with a `change` of 1, or ends, with -1.
+/**
+ * Counts a reply subscription of this shard that begins, with a `change` of 1, or ends, with -1.
  */
 void nats_reply_filter_count(struct rp_nats *nats, struct nats_reply_bits bits, int change);
 
-/** Returns the RECORD_REPLY_FILTER with a word of this shard's filter, which has been counted in.
+/**
+ * Returns the RECORD_REPLY_FILTER with a word of this shard's filter, which has been counted in.
  */
 struct nats_record nats_reply_filter_record(struct rp_nats *nats, uint32_t index);
 

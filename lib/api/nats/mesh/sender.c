@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Parks records with their users. See sender_priv.h.
- */
+/* Parks records with their users. See sender_priv.h. */
 
 #include <api/nats/mesh/interest_priv.h>
 #include <api/nats/mesh/sender_priv.h>

@@ -175,7 +175,8 @@ struct nats_interests {
 	struct rp_list retired; /**< These interests have ended, and are still in the tree. */
 	struct rp_list visits;	/**< The paused visits. Their cursors skip removed entries. */
 	struct nats_origin *own;
-	/** A walk over the interests of `own`, and over the subscriptions of the present interest.
+	/**
+	 * A walk over the interests of `own`, and over the subscriptions of the present interest.
 	 */
 	struct rp_list_walk walked_interests, walked_inboxes;
 	/**

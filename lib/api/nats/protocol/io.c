@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Creates, reads, writes and frees connections. See io_priv.h.
- */
+/* Creates, reads, writes and frees connections. See io_priv.h. */
 
 #include <errno.h>
 #include <stdio.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Moves a connection through its states. See lifecycle_priv.h.
- */
+/* Moves a connection through its states. See lifecycle_priv.h. */
 
 #include <api/nats/conn/limit_priv.h>
 #include <api/nats/conn/output_priv.h>

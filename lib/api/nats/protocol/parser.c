@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Splits a connection's input into operations, and passes each operation to its module.
- */
+/* Splits a connection's input into operations, and passes each operation to its module. */
 
 #include <api/nats/conn/output_priv.h>
 #include <api/nats/core/inbox_priv.h>

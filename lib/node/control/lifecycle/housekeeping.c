@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Runs the periodic work of the control thread; see housekeeping.h.
- */
+/* Runs the periodic work of the control thread; see housekeeping.h. */
 
 #include <malloc.h>
 
@@ -88,8 +86,10 @@ static int housekeeping_init(void *ctx, struct control_error *error)
 
 	mallopt(M_TRIM_THRESHOLD, ARENA_TOP_BYTES_MAX);
 	mallopt(M_MMAP_THRESHOLD, MMAP_BYTES_MIN);
-	/* glibc merges all small freed blocks at once, which stalls a shard after a mass
-	 * disconnect. */
+	/*
+	 * glibc merges all small freed blocks at once, which stalls a shard after a
+	 * mass disconnect.
+	 */
 	mallopt(M_MXFAST, 0);
 	rp_loop_timer_setup(&h->second_timer, on_second, h);
 	rp_loop_timer_setup(&h->port_timer, on_port_timer, h);
