@@ -54,12 +54,16 @@ if fortify and cc.get_define('_FORTIFY_SOURCE', args: '-O2') == ''
 endif
 
 is_optimized = get_option('optimization') in ['2', '3']
+# meson's release builds ask for -O3, which takes much longer to compile. The packages use -O2 as well.
+if is_optimized
+	add_project_arguments('-O2', language: 'c')
+endif
 # A precompiled header loses the pragmas with which DPDK hides false warnings. Those warnings are in dead code, so
 # only an optimized build precompiles DPDK's headers, or a sanitizer build, which has false warnings anyway.
 precompiles_dpdk = is_optimized or is_sanitized
 # The code of the control thread and of ringpostctl mostly waits for system calls and libraries, so it is optimized
 # less than the data plane, and compiles faster.
-control_plane_options = is_optimized ? ['optimization=1'] : []
+control_plane_args = is_optimized ? ['-O1'] : []
 # A library of many small files compiles faster as one unit, which reads the headers only once. The names of its
 # static functions must then be unique.
 unity_options = ['unity=on', 'unity_size=100']

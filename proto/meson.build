@@ -33,8 +33,8 @@ inc_proto = include_directories('.', is_system: true)
 lib_proto = static_library('rp_proto', proto_generated, proto_generated_once,
 	include_directories: inc_proto,
 	dependencies: [dep_protobuf_c],
-	c_args: ['-w'],
-	override_options: control_plane_options + unity_options,
+	c_args: control_plane_args + ['-w'],
+	override_options: unity_options,
 )
 dep_proto = declare_dependency(link_with: lib_proto, include_directories: inc_proto,
 	sources: proto_headers, dependencies: [dep_protobuf_c])

@@ -24,6 +24,6 @@ ringperf = executable('ringperf',
 	ringperf_git,
 	link_whole: [ringperf_packets, ringperf_modes],
 	dependencies: ringperf_dependencies,
-	override_options: control_plane_options,
+	c_args: control_plane_args,
 	install: true,
 )

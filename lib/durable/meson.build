@@ -19,6 +19,6 @@ dep_durable = declare_dependency(link_with: lib_durable, dependencies: [dep_queu
 lib_durable_check = static_library('rp_durable_check', 'check/account.c', 'check/check.c', 'check/replica.c', 'check/store.c',
 	dependencies: [dep_durable, dep_queue_check],
 	build_by_default: false,
-	override_options: control_plane_options,
+	c_args: control_plane_args,
 )
 dep_durable_check = declare_dependency(link_with: lib_durable_check, dependencies: [dep_durable, dep_queue_check])

@@ -31,6 +31,7 @@ lib_queue_check = static_library('rp_queue_check',
 	dependencies: dep_queue,
 	gnu_symbol_visibility: 'hidden',
 	build_by_default: false,
-	override_options: unity_options + control_plane_options,
+	c_args: control_plane_args,
+	override_options: unity_options,
 )
 dep_queue_check = declare_dependency(link_with: lib_queue_check, dependencies: dep_queue)

@@ -57,4 +57,4 @@ def run(args):
     lines += [f'| {name} | {" | ".join(found.cell(name, figure) for figure in ("before", "first", "after", "refused"))} |'
               for name in names]
     return found.finish('placement', 'A slow or full follower', lines,
-                        facts=[('optimization', f"-O{build.option('optimization')}")])
+                        facts=[('build type', build.option('buildtype'))])

@@ -4,6 +4,6 @@ lib_auth = static_library('rp_auth',
 	'access.c', 'audit.c', 'auth.c', 'barrier.c', 'caller.c', 'change.c', 'hasher.c', 'interceptor.c', 'jwt.c', 'log.c',
 	'login.c', 'password.c', 'permission.c', 'role.c', 'service.c', 'store.c', 'token.c', 'user.c',
 	include_directories: inc_lib, dependencies: auth_deps,
-	override_options: control_plane_options,
+	c_args: control_plane_args,
 )
 dep_auth = declare_dependency(link_with: lib_auth, include_directories: inc_lib, dependencies: auth_deps)

@@ -6,6 +6,6 @@ lib_etcd = static_library('rp_etcd',
 	'maintenance.c', 'mutex.c', 'outline.c', 'queue_user.c', 'reply.c', 'service.c', 'silence.c', 'sliced.c', 'snapshot.c', 'watch.c',
 	'watch_sliced.c', 'watch_stream.c', 'txn_shape.c',
 	include_directories: inc_lib, dependencies: etcd_deps,
-	override_options: control_plane_options,
+	c_args: control_plane_args,
 )
 dep_etcd = declare_dependency(link_with: lib_etcd, include_directories: inc_lib, dependencies: etcd_deps)

@@ -3,6 +3,6 @@ lib_grpc = static_library('rp_grpc',
 	'bridge.c', 'call.c', 'client.c', 'client_call.c', 'gzip.c', 'methods.c', 'server.c', 'status.c', 'unpacker.c',
 	include_directories: inc_lib,
 	dependencies: [dep_http, dependency('zlib')],
-	override_options: control_plane_options,
+	c_args: control_plane_args,
 )
 dep_grpc = declare_dependency(link_with: lib_grpc, dependencies: [dep_http, dependency('zlib')])

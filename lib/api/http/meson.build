@@ -4,6 +4,7 @@ lib_http = static_library('rp_http',
 	'io.c', 'known_host.c', 'listener.c', 'liveness.c', 'request.c', 'resolve.c', 'router.c', 'server.c', 'socket.c', 'stream.c', 'turn.c',
 	include_directories: inc_lib,
 	dependencies: [dep_util, dep_model, dep_loop, dep_tls, dep_nghttp2, dep_threads],
-	override_options: control_plane_options + unity_options,
+	c_args: control_plane_args,
+	override_options: unity_options,
 )
 dep_http = declare_dependency(link_with: lib_http, dependencies: [dep_util, dep_loop, dep_tls, dep_nghttp2, dep_threads])

@@ -3,6 +3,6 @@ peer_deps = [dep_rpc]
 lib_peer = static_library('rp_peer',
 	'codec.c', 'connection.c', 'service.c',
 	include_directories: inc_lib, dependencies: peer_deps,
-	override_options: control_plane_options,
+	c_args: control_plane_args,
 )
 dep_peer = declare_dependency(link_with: lib_peer, include_directories: inc_lib, dependencies: peer_deps)

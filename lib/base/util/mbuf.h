@@ -39,12 +39,6 @@ static inline bool rp_mbuf_is_plain(const struct rte_mbuf *m)
 		      m->nb_segs == 1);
 }
 
-/** Frees any chain. This is the out-of-line slow path of rp_mbuf_free(). */
-static inline void mbuf_free_any(struct rte_mbuf *m)
-{
-	rte_pktmbuf_free(m);
-}
-
 /**
  * Frees a chain like rte_pktmbuf_free(), with a fast path for a single unshared mbuf. `m` may be
  * NULL.
@@ -54,7 +48,7 @@ static inline void rp_mbuf_free(struct rte_mbuf *m)
 	if (rp_mbuf_is_plain(m))
 		rte_mbuf_raw_free(m);
 	else
-		mbuf_free_any(m);
+		rte_pktmbuf_free(m);
 }
 
 /**

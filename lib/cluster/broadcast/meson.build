@@ -12,6 +12,7 @@ lib_broadcast = static_library('rp_broadcast',
 	'write.c',
 	include_directories: inc_lib,
 	dependencies: [dep_util, dep_model, dep_mvcc],
-	override_options: control_plane_options + unity_options,
+	c_args: control_plane_args,
+	override_options: unity_options,
 )
 dep_broadcast = declare_dependency(link_with: lib_broadcast, dependencies: [dep_util, dep_model, dep_mvcc])

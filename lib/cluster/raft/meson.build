@@ -7,6 +7,7 @@ endif
 lib_raft = static_library('rp_raft', raft_sources,
 	# The folder's own raft.h would hide that of libraft.
 	implicit_include_directories: false, include_directories: inc_lib, dependencies: [dep_util, dep_mvcc, dep_libraft],
-	override_options: control_plane_options + unity_options,
+	c_args: control_plane_args,
+	override_options: unity_options,
 )
 dep_raft = declare_dependency(link_with: lib_raft, dependencies: [dep_util, dep_mvcc, dep_libraft])

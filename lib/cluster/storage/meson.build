@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_storage = static_library('rp_storage', 'directory.c', 'log.c', 'writer.c',
 	include_directories: inc_lib, dependencies: [dep_raft, dep_lmdb, dep_threads],
-	override_options: control_plane_options,
+	c_args: control_plane_args,
 )
 dep_storage = declare_dependency(link_with: lib_storage, dependencies: [dep_raft, dep_lmdb, dep_threads])

@@ -8,6 +8,7 @@ lib_clickhouse = static_library('rp_clickhouse',
 	'batch.c', 'clickhouse.c', 'http.c', 'protocol.c', 'row.c',
 	include_directories: inc_lib,
 	dependencies: [dep_sink, dep_curl],
-	override_options: control_plane_options + unity_options,
+	c_args: control_plane_args,
+	override_options: unity_options,
 )
 dep_clickhouse = declare_dependency(link_with: lib_clickhouse, dependencies: [dep_sink, dep_curl])

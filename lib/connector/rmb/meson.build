@@ -4,6 +4,6 @@ lib_rmb = static_library('rp_rmb',
 	dep_hiredis.found() ? ['bus.c', 'connection.c', 'message.c', 'storage.c'] : 'absent.c',
 	include_directories: inc_lib,
 	dependencies: rmb_dependencies,
-	override_options: control_plane_options,
+	c_args: control_plane_args,
 )
 dep_rmb = declare_dependency(link_with: lib_rmb, dependencies: rmb_dependencies)

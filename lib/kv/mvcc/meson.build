@@ -21,7 +21,8 @@ lib_mvcc = static_library('rp_mvcc',
 	'watch.c',
 	include_directories: inc_lib,
 	dependencies: [dep_util],
-	override_options: control_plane_options + unity_options,
+	c_args: control_plane_args,
+	override_options: unity_options,
 )
 dep_mvcc = declare_dependency(link_with: lib_mvcc, include_directories: inc_lib,
 	dependencies: [dep_util])

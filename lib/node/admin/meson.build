@@ -35,6 +35,7 @@ lib_admin = static_library('rp_admin', status_page_files,
 	'trace.c', 'usage.c',
 	include_directories: inc_lib,
 	dependencies: admin_deps,
-	override_options: control_plane_options + unity_options,
+	c_args: control_plane_args,
+	override_options: unity_options,
 )
 dep_admin = declare_dependency(link_with: lib_admin, dependencies: admin_deps)

@@ -4,6 +4,6 @@ lib_conf = static_library('rp_conf',
 	'policies.c', 'prefixes.c', 'raft.c', 'reload.c', 'report.c', 'resolve.c', 'secret.c', 'table.c', 'text.c', 'value.c', 'yaml.c',
 	include_directories: inc_lib,
 	dependencies: [dep_util, dep_model, dep_catalog, dep_client, dep_yaml],
-	override_options: control_plane_options,
+	c_args: control_plane_args,
 )
 dep_conf = declare_dependency(link_with: lib_conf, dependencies: [dep_util, dep_model, dep_catalog])

@@ -20,7 +20,7 @@ lib_control = static_library('rp_control',
 	raft_mode,
 	dep_curl.found() ? 'clients/sink_clickhouse.c' : [],
 	dep_pq.found() ? ['clients/sink_postgres.c', 'clients/sink_prefixes.c'] : [],
-	c_args: [
+	c_args: control_plane_args + [
 		'-DRP_WITH_CLICKHOUSE=@0@'.format(dep_curl.found().to_int()),
 		'-DRP_WITH_POSTGRES=@0@'.format(dep_pq.found().to_int()),
 		'-DRP_WITH_RMB=@0@'.format(dep_hiredis.found().to_int()),
@@ -29,7 +29,6 @@ lib_control = static_library('rp_control',
 	implicit_include_directories: false,
 	include_directories: inc_lib,
 	dependencies: control_deps,
-	override_options: control_plane_options,
 )
 dep_control = declare_dependency(link_with: lib_control, dependencies: control_deps)
 

@@ -4,6 +4,7 @@ lib_queue_proxy = static_library('rp_queue_proxy',
 	'queue_proxy.c', 'catalog_feed.c', 'channel.c', 'commands.c', 'consumer_settings.c', 'dead_letter.c', 'fallback.c', 'lease.c', 'outbox.c',
 	'peers.c', 'publish.c', 'records.c', 'store.c', 'zone_rules.c',
 	dependencies: queue_proxy_deps,
-	override_options: control_plane_options + unity_options,
+	c_args: control_plane_args,
+	override_options: unity_options,
 )
 dep_queue_proxy = declare_dependency(link_with: lib_queue_proxy, dependencies: queue_proxy_deps)

@@ -5,7 +5,7 @@ if dep_libraft.found()
 	lib_raft_adapter = static_library('rp_raft_adapter', 'raft_adapter.c', 'shard_end.c', 'stop_guard.c',
 		'stop_positions.c',
 		dependencies: raft_adapter_deps,
-		override_options: control_plane_options,
+		c_args: control_plane_args,
 	)
 	dep_raft_adapter = declare_dependency(link_with: lib_raft_adapter, dependencies: raft_adapter_deps)
 endif

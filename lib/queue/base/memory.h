@@ -118,7 +118,7 @@ bool allocator_trim_step(struct allocator *a);
 void allocator_fini(struct allocator *a);
 
 /** Starts to load `bytes` bytes into the CPU's cache. `start` need not be a valid address. */
-static RP_INLINE void memory_prefetch(const void *start, size_t bytes)
+static inline void memory_prefetch(const void *start, size_t bytes)
 {
 #pragma GCC unroll 16
 	for (size_t at = 0; at + 1 < bytes; at += RP_CACHE_LINE)

@@ -22,7 +22,7 @@ def test_instructions(program, what, mode, n):
     banner = run(build.compiler(), "--version").stdout.splitlines()[0]
     compiler = f"{'clang' if 'clang' in banner else 'gcc'} {banner.split()[-1]}"
     recorded = json.loads(RECORDED.read_text()).get(compiler, {}).get(what)
-    if build.option("optimization") != "3" or build.is_sanitized():
+    if build.option("optimization") not in ("2", "3") or build.is_sanitized():
         skip("the counts are those of a release build")
     if "avx2" not in pathlib.Path("/proc/cpuinfo").read_text().split():
         skip("the counts are those of a CPU with AVX2")

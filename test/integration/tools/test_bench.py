@@ -20,7 +20,7 @@ def bench(*words):
 
 def need_instruction_counts():
     need("valgrind")
-    if build.option("optimization") != "3" or build.is_sanitized():
+    if build.option("optimization") not in ("2", "3") or build.is_sanitized():
         skip("only a release build has meaningful instruction counts")
 
 

@@ -6,7 +6,7 @@ endif
 
 sim_guarantees = executable('sim_guarantees', 'checker.c', 'clients.c', 'cold_starts.c', 'definitions.c', 'faults.c', 'holdings.c',
 	'main.c', 'mixed.c', 'newcomers.c', 'outcomes.c', 'requesters.c', 'scenario.c', 'stops.c', 'tasks.c', 'workers.c', 'world.c',
-	dependencies: [dep_sim, durable_persist], override_options: control_plane_options)
+	dependencies: [dep_sim, durable_persist], c_args: control_plane_args)
 test('sim/guarantees', sim_guarantees, args: ['0', is_sanitized ? '100' : '400'], suite: 'sim', timeout: 900, priority: 1)
 test('sim/guarantees/corrupt_frames', sim_guarantees, args: ['0', '40', '--corrupt'], suite: 'sim', timeout: 600)
 test('sim/guarantees/many', sim_guarantees, args: ['400', '5000'], suite: 'long', timeout: 3600, priority: 1)

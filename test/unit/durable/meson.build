@@ -21,7 +21,7 @@ durable_persist = declare_dependency(
 	include_directories: include_directories('.'), dependencies: [raft_harness, durable_sim_disk, dep_raft_adapter])
 durable_world = declare_dependency(
 	link_with: static_library('durable_world', 'frames.c', 'world.c', dependencies: [durable_persist, queue_cluster],
-		override_options: control_plane_options),
+		c_args: control_plane_args),
 	dependencies: [durable_persist, queue_cluster])
 test('unit/durable/behaviour',
 	executable('durable_behaviour_test', 'behaviour_test.c', dependencies: [durable_world, dep_cmocka],

@@ -2,7 +2,7 @@
 if dep_libraft.found()
 	raft_harness = declare_dependency(
 		link_with: static_library('raft_harness', 'sim_clients.c', 'sim_faults.c', 'sim_world.c', dependencies: dep_raft,
-			override_options: control_plane_options),
+			c_args: control_plane_args),
 		include_directories: include_directories('.'), dependencies: dep_raft)
 	test('unit/cluster/raft/behaviour', executable('raft_behaviour_test', 'behaviour_test.c',
 		dependencies: [raft_harness, dep_test]), kwargs: unit_test)
