@@ -85,6 +85,11 @@ dep_yaml = dependency('yaml-0.1')
 dep_threads = dependency('threads')
 dep_isal = dependency('libisal')
 dep_lmdb = dependency('lmdb')
+# Only a program can replace malloc(), so the programs that run a node link jemalloc, and no library does. The linker
+# would drop jemalloc from a program that does not call malloc() itself. A sanitizer has its own allocator.
+dependency('jemalloc', version: '>= 5.3')
+jemalloc_link_args = is_sanitized ? [] : ['-Wl,--push-state,--no-as-needed,-ljemalloc,--pop-state']
+dep_jemalloc = declare_dependency(link_args: jemalloc_link_args)
 # Earlier versions of libraft lack raft_step(), and version 0.15 lets replicas diverge. The guards in
 # lib/cluster/raft depend on the internals of this one version.
 dep_libraft = dependency('raft', version: '== 0.22.1', required: get_option('raft'))

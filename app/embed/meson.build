@@ -11,9 +11,9 @@ embed_library = shared_library('ringpost-node',
 	soversion: library_soversion,
 	install: true,
 )
-import('pkgconfig').generate(embed_library, description: 'Runs a Ringpost node inside a program')
+import('pkgconfig').generate(embed_library, libraries: jemalloc_link_args, description: 'Runs a Ringpost node inside a program')
 
-ringpost_node_dep = declare_dependency(link_with: embed_library, sources: embed_headers,
+ringpost_node_dep = declare_dependency(link_with: embed_library, sources: embed_headers, dependencies: dep_jemalloc,
 	include_directories: include_directories('.'))
 meson.override_dependency('ringpost-node', ringpost_node_dep)
 ringpost_dep = declare_dependency(link_with: client_library, sources: client_header,

@@ -1,4 +1,4 @@
 # SPDX-License-Identifier: Apache-2.0
 ringpostd_sources = files('main.c', 'systemd.c')
 ringpostd = executable('ringpostd', ringpostd_sources,
-	dependencies: [dep_startup, dependency('libsystemd')], install: true)
+	dependencies: [dep_startup, dep_jemalloc, dependency('libsystemd')], install: true)

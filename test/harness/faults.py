@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Faults of running nodes: frozen processes, lost packets, and slow or full disks."""
 import contextlib
+import glob
 import os
 import pathlib
 import re
@@ -73,6 +74,13 @@ def fill_disk(node, free_bytes=RESERVE_BYTES // 4):
         # The write is short if the node has taken space meanwhile.
         f.write(bytes(space.f_bavail * space.f_frsize - free_bytes))
     return f.name
+
+
+def faketime_preload():
+    """Returns the environment variable that lets a node run with a false clock."""
+    libraries = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1") or skip("libfaketime is not installed")
+    # libfaketime deadlocks with jemalloc, so the node gets the allocator of libc.
+    return f"LD_PRELOAD={libraries[0]}" + ("" if build.is_sanitized() else ":libc.so.6")
 
 
 def allow_slow_disk(node):

@@ -31,7 +31,7 @@ ROWS = {
     **{f'rate-{n}': (f'engine only: two nodes over memif, {text}', 'messages/s') for n, text in QUEUES.items()},
     'message': ("a ready message of 100 bytes, beyond its key and value, in the daemon's resident memory", 'bytes'),
     'capacity': ('100-byte messages in one queue with the default memory, and `limits.queue_depth` raised', 'messages'),
-    'idle': ('an idle queue with its record, among a million, in resident memory after a defragmentation', 'bytes'),
+    'idle': ('an idle queue with its record, among a million, in resident memory', 'bytes'),
     'transfer': ("a producer's longest wait during a drain of a million messages over kernel sockets", 'ms'),
 }
 

@@ -16,7 +16,6 @@
  * during the same seconds and on the same CPU, so that other load on the machine affects both.
  */
 
-#include <malloc.h>
 #include <sched.h>
 #include <signal.h>
 #include <stdio.h>
@@ -28,6 +27,7 @@
 #include <unistd.h>
 
 #include <base/util/assert.h>
+#include <base/util/pages.h>
 #include <base/util/units.h>
 #include <node/embed/ringpost.h>
 
@@ -66,18 +66,6 @@ static uint64_t now_ns(void)
 
 	clock_gettime(CLOCK_MONOTONIC, &t);
 	return (uint64_t)t.tv_sec * RP_NS_PER_S + (uint64_t)t.tv_nsec;
-}
-
-/* Returns the resident memory without the heap's free pages, as after `etcdctl defrag`. */
-static uint64_t resident(void)
-{
-	unsigned long pages = 0;
-	FILE *f = fopen("/proc/self/statm", "r");
-
-	malloc_trim(0);
-	RP_ASSERT(f && fscanf(f, "%*s %lu", &pages) == 1);
-	fclose(f);
-	return pages * (uint64_t)sysconf(_SC_PAGESIZE);
 }
 
 static void configure(unsigned idle_s)
@@ -183,7 +171,7 @@ static bool count_on(void *ctx, const struct rp_ringpost_kv *kv)
 
 static void on_all_ended(void *ctx)
 {
-	uint64_t bytes = resident();
+	uint64_t bytes = rp_pages_resident_bytes();
 
 	if ((double)bytes > LEFT_MAX * (double)run.start_bytes && run.waited_s++ < RELEASE_S_MAX) {
 		rp_ringpost_after(run.node, RP_NS_PER_S, on_all_ended, NULL);
@@ -212,7 +200,7 @@ static void on_probed_many(void *ctx)
 
 static void on_all_idle(void *ctx)
 {
-	uint64_t bytes = resident();
+	uint64_t bytes = rp_pages_resident_bytes();
 
 	printf("resident: %.1f MiB with %u idle queues\n", (double)bytes / 1048576, run.count);
 	judge("bytes of an idle queue with its record",
@@ -247,7 +235,7 @@ static void reference_wait(void *ctx)
 
 static void on_probed_one(void *ctx)
 {
-	run.start_bytes = resident();
+	run.start_bytes = rp_pages_resident_bytes();
 	printf("resident: %.1f MiB at the start, with one queue\n",
 		(double)run.start_bytes / 1048576);
 	use_next();

@@ -9,7 +9,7 @@ scheduling_load = executable('scheduling_load', 'scheduling_load.c', dependencie
 sink_load = executable('sink_load', 'sink_load.c', dependencies: [dep_grpc, dep_proto, dep_fast_link])
 
 # A program that embeds a node.
-many_queues = executable('many_queues', 'many_queues.c', dependencies: [dep_embed, dep_fast_link])
+many_queues = executable('many_queues', 'many_queues.c', dependencies: [dep_embed, dep_jemalloc])
 
 # Programs that run one layer in a single thread.
 message_cost = executable('message_cost', 'message_cost.c', dependencies: [dep_util, dep_port, dep_shard, dep_fast_link])

@@ -60,8 +60,8 @@ def exports(output, *headers):
     text = re.sub(r"/\*.*?\*/", "", "".join(pathlib.Path(h).read_text() for h in headers), flags=re.S)
     names = set(re.findall(r"^(?!static|typedef)\w[^(;{}\n]*?\b(rp_\w+)\(", text, re.M))
     # DPDK's drivers must find the wrappers in lib/net/port/quiesce_intr.c. The script names no version, because only an
-    # unversioned symbol can satisfy a reference to a version of librte_eal.
-    symbols = "".join(f"\t{name};\n" for name in [*sorted(names), "rte_intr_*"])
+    # unversioned symbol can satisfy a reference to a version of librte_eal. jemalloc must find its options.
+    symbols = "".join(f"\t{name};\n" for name in [*sorted(names), "rte_intr_*", "malloc_conf"])
     pathlib.Path(output).write_text("{\nglobal:\n" + symbols + "local:\n\t*;\n};\n")
 
 

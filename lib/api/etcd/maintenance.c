@@ -6,7 +6,6 @@
  * exist so that etcd's tools work. In Raft mode, alarms are replicated and MoveLeader takes effect.
  */
 #include <inttypes.h>
-#include <malloc.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -367,7 +366,7 @@ static void on_hash_kv(struct rp_grpc_call *call, const uint8_t *data, size_t le
 		hash_start(e, call, &request->base, true, request->revision);
 }
 
-/* Returns freed heap memory to the operating system. */
+/* Has nothing to do, because freed memory returns to the kernel by itself. */
 static void on_defragment(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
@@ -377,7 +376,6 @@ static void on_defragment(struct rp_grpc_call *call, const uint8_t *data, size_t
 
 	if (!request)
 		return;
-	malloc_trim(0);
 	rp_rpc_reply(call, &m.base);
 	rp_rpc_message_free(&request->base);
 }

@@ -32,7 +32,6 @@ struct rp_nats {
 	struct rp_rand rand;
 	/** The work left in the present turn. See base/util/cost.h. */
 	int64_t budget;
-	uint32_t freed_count;  /**< See rp_free_sorting(). */
 	uint64_t memory_bytes; /**< The memory of all connections; see conn/memory_priv.h. */
 	struct rp_log_limit log_limit;
 	struct rp_nats_counters counters;

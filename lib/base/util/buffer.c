@@ -185,7 +185,7 @@ static size_t cache_release(struct rp_buffer_pool *pool, size_t bytes)
 {
 	struct rp_buffer *b = buffer_of(pool->cache.prev);
 
-	/* free() would keep the pages, or return very many pages in one long call. */
+	/* free() may return very many pages in one long call. */
 	if (b->resident_bytes > bytes + sizeof(*b)) {
 		b->resident_bytes -= (uint32_t)bytes;
 		pool->stats.cached_bytes -= bytes;

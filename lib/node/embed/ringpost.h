@@ -23,8 +23,8 @@
  * next call. The node calls each `done` callback once, and never from inside the function that
  * received the callback. No callback runs after rp_ringpost_destroy().
  *
- * Memory. The node sets M_TRIM_THRESHOLD, M_MMAP_THRESHOLD and M_MXFAST with mallopt(3), which
- * affects the whole process. A program that needs other values sets them after the event `ready`.
+ * Memory. The flags from pkg-config make jemalloc the allocator of the whole program. With another
+ * allocator, the node may keep freed memory and exceed its memory bound.
  *
  * Key policy. Keys are replicated according to the prefix options of the configuration. The program
  * counts as a local caller, so local_only_prefix does not restrict the program. The program may

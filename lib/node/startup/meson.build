@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_startup = static_library('rp_startup', 'advertise.c', 'check.c', 'check_listeners.c', 'check_owner.c',
-	'node.c', 'node_tcp.c', 'plan.c', 'port_config.c', 'privileges.c',
+	'heap.c', 'node.c', 'node_tcp.c', 'plan.c', 'port_config.c', 'privileges.c',
 	include_directories: inc_lib,
 	dependencies: [dep_shard, dep_control, dep_conf],
 )

@@ -28,6 +28,7 @@
 #include <base/util/soft_assert.h>
 #include <node/control/control.h>
 #include <node/startup/advertise.h>
+#include <node/startup/heap.h>
 #include <node/startup/node.h>
 #include <node/startup/port_config.h>
 #include <node/startup/privileges.h>
@@ -835,6 +836,7 @@ int rp_node_run(struct rp_node *n)
 		n->port_count > 0 ? "tcp"
 		: n->ktcp	  ? "ktcp"
 				  : "nothing");
+	node_heap_start();
 	rc = rp_control_run(n->ctl);
 	lost = stop_shards(n);
 	if (lost == 0)

@@ -6,7 +6,6 @@
 
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
-#include <base/util/freed.h>
 #include <base/util/pages.h>
 #include <queue/base/memory.h>
 
@@ -15,9 +14,6 @@
 #define CACHE_BYTES_MAX (1u << 20)
 /* Full caches have 32,000 blocks, and freeing them all at once takes milliseconds. */
 #define TRIM_STEP_BLOCKS 512
-/* Freed blocks of at least this size lose their pages once so much free memory may be resident. */
-#define RELEASE_BYTES_MIN 16384
-#define FREE_RESIDENT_BYTES (16u << 20)
 /* realloc() may copy a block, which takes a millisecond for a MiB. mremap() moves only pages. */
 #define HEAP_VECTOR_BYTES_MAX (2u << 20)
 /* A shard updates the shared budget only when its usage has changed by this much. */
@@ -130,22 +126,6 @@ void *memory_alloc(struct memory *m, size_t bytes)
 	return rp_malloc(bytes);
 }
 
-/*
- * Frees a block that is not cached. malloc() would return a drained backlog to the kernel in one
- * call, which takes many milliseconds. A falling usage therefore releases the pages block by block.
- */
-static void release(struct allocator *a, void *block, size_t bytes)
-{
-	uint64_t live_bytes = a->used_bytes + a->evictable_bytes;
-
-	a->resident_bytes = RP_MAX(a->resident_bytes, live_bytes + bytes);
-	if (bytes >= RELEASE_BYTES_MIN && a->resident_bytes - live_bytes > FREE_RESIDENT_BYTES) {
-		rp_pages_release(block, bytes);
-		a->resident_bytes = live_bytes + FREE_RESIDENT_BYTES;
-	}
-	rp_free_sorting(block, &a->freed_count);
-}
-
 void memory_free(struct memory *m, void *block, size_t bytes)
 {
 	struct memory_cache *cache;
@@ -160,7 +140,7 @@ void memory_free(struct memory *m, void *block, size_t bytes)
 	cache = NULL;
 #endif
 	if (__builtin_expect(!cache || cache->bytes >= CACHE_BYTES_MAX, 0)) {
-		release(m->allocator, block, bytes);
+		free(block);
 		return;
 	}
 	*(void **)block = cache->head;
@@ -204,7 +184,7 @@ static void trim_block(struct allocator *a, struct memory_cache *cache, uint32_t
 	cache->head = *(void **)block;
 	cache->bytes -= bytes;
 	a->trim_bytes -= RP_MIN(a->trim_bytes, bytes);
-	rp_free_sorting(block, &a->freed_count);
+	free(block);
 }
 
 bool allocator_trim_step(struct allocator *a)

@@ -46,10 +46,7 @@ struct allocator {
 	uint64_t reported_bytes; /**< This shard's share of budget->used_bytes. */
 	/** The live blocks that are a cache of files, outside `used_bytes` and all accounts. */
 	uint64_t evictable_bytes;
-	/** An estimate of the live and the freed memory whose pages are resident. */
-	uint64_t resident_bytes;
-	uint32_t freed_count; /**< See rp_free_sorting(). */
-	uint32_t trim_bytes;  /**< The cached bytes that the present trim may still free. */
+	uint32_t trim_bytes; /**< The cached bytes that the present trim may still free. */
 	struct memory_cache {
 		void *head; /**< The first word of a free block points to the next free block. */
 		uint32_t bytes;

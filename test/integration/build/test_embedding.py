@@ -84,7 +84,7 @@ def test_libraries_export_exactly_the_functions_of_their_headers(installed):
 
     exported = installed.exports("libringpost-node.so").split()
     headers = "".join(h.read_text() for h in installed.root.rglob("ringpost/*.h"))
-    assert not [symbol for symbol in exported if f"{symbol}(" not in headers and not symbol.startswith("rte_intr_")]
+    assert not [symbol for symbol in exported if f"{symbol}(" not in headers and not symbol.startswith(("rte_intr_", "malloc_conf"))]
     declared = set(re.findall(r"\b(rp_\w+)\(", re.sub(r"/\*.*?\*/|^#.*?$", "", headers, flags=re.S | re.M)))
     inline = set(re.findall(r"static inline [^(]*?(rp_\w+)\(", headers))
     assert declared - inline <= set(exported)
@@ -108,6 +108,8 @@ def test_cpp_nodes_link_and_their_driver_registers_interrupts_through_the_librar
     bindings = (tmp_path / f"bindings.{first.process.pid}").read_text()
     targets = re.findall(r"librte_net_memif\S+ \[0\] to (\S+) .*`rte_intr_callback_register'", bindings)
     assert targets and all("libringpost-node" in target for target in targets)
+    assert re.search(r"libringpost-node\S+ \[0\] to \S+libjemalloc.*`malloc'", bindings)
+    assert re.search(r"libjemalloc\S+ \[0\] to \S+libringpost-node.*`malloc_conf'", bindings)
 
 
 def test_a_node_whose_drivers_would_bypass_the_library_is_refused(installed, tmp_path):

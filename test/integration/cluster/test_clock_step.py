@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests that a node whose wall clock was two hours wrong recovers when the clock is corrected."""
-import glob
 import os
 
 import pytest
 
 from harness.cluster import Cluster, consumer_key
-from harness.common import skip, wait_until
+from harness.common import wait_until
+from harness.faults import faketime_preload
 from integration.cluster.keys import delete, put, wait_record, wait_value
 
 
@@ -28,13 +28,12 @@ def round_trip(producer, host, watch, queue, value):
 
 @pytest.mark.parametrize("offset_s", [7200, -7200], ids=["ahead", "behind"])
 def test_corrected_clock(start, offset_s):
-    library = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1") or skip("libfaketime is not installed")
     # The periodic sync is too rare to help, so the recovery has to start its own.
     c = Cluster(config={"health": "{grace_ms: 0}", "repl": "{sync_s: 3600}"})
     a, b = c.nodes
     clock = os.path.join(c.dir, "clock")
     set_clock(clock, 0)
-    a.launcher = ["env", f"LD_PRELOAD={library[0]}", f"FAKETIME_TIMESTAMP_FILE={clock}", "FAKETIME_CACHE_DURATION=1",
+    a.launcher = ["env", faketime_preload(), f"FAKETIME_TIMESTAMP_FILE={clock}", "FAKETIME_CACHE_DURATION=1",
                   "FAKETIME_DONT_FAKE_MONOTONIC=1",
                   f"ASAN_OPTIONS={os.environ.get('ASAN_OPTIONS', '')}:verify_asan_link_order=0"]
     start(c)

@@ -4,7 +4,6 @@
 The JSON output must follow the schemas in docs/reference/schema.
 """
 import base64
-import glob
 import json
 import re
 import shlex
@@ -13,8 +12,8 @@ import uuid
 
 from harness import schemas
 from harness.cluster import consumer_key
-from harness.common import WAIT_S, skip, wait_until
-from harness.faults import suspend
+from harness.common import WAIT_S, wait_until
+from harness.faults import faketime_preload, suspend
 from harness.ports import free_port
 from harness.secure_cluster import PASSWORD, SecureCluster
 
@@ -358,12 +357,9 @@ def test_commands(start):
 
 def test_doctor(enter):
     """The checks that the incidents do not cover. The second node's clock is five minutes ahead."""
-    libraries = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
-    if not libraries:
-        skip("libfaketime is not installed")
     c = SecureCluster(nodes=2, config={"quota_backend_bytes": "256 KiB"})
     first, second = c.nodes
-    second.prefix = ["env", f"LD_PRELOAD={libraries[0]}", "FAKETIME=+300", "FAKETIME_DONT_FAKE_MONOTONIC=1"]
+    second.prefix = ["env", faketime_preload(), "FAKETIME=+300", "FAKETIME_DONT_FAKE_MONOTONIC=1"]
     second.extra["limits"] = "{queue_depth: 1000}"
     c.issue(second, "server.pem", days=3)
     enter(c)

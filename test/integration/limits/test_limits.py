@@ -13,7 +13,7 @@ import grpc
 import pytest
 
 from harness import build, queue_client
-from harness.common import MIB, WAIT_S, b64, wait_until
+from harness.common import MIB, WAIT_S, b64, skip, wait_until
 from harness.protobuf import field
 from harness.queue_client import pb, stubs
 from harness.users import AuthCluster, User, Watch
@@ -458,3 +458,17 @@ def test_framing(started):
     # Pipelined requests are all answered, also after the client has closed its side.
     good = chunked + b'2;x="y"\r\n{}\r\n0\r\nX: y\r\n\r\n' + b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n" + inner
     assert exchange(node, good * 20).count(b"HTTP/1.1 200 OK") == 60
+
+
+def test_an_idle_node_returns_freed_memory(started):
+    if build.is_sanitized():
+        skip("a sanitizer has its own allocator")
+    node, user = started()
+    before = attacks.memory(node)
+    for i in range(12):
+        attacks.put_in_txns(user, [field(1, b"k/%d/%d" % (i, j)) + field(2, bytes(4000)) for j in range(1000)])
+    grown = attacks.memory(node) - before
+    revision = json.loads(node.etcdctl("del", "--prefix", "k/", "-w", "json").stdout)["header"]["revision"]
+    node.etcdctl("put", "last", "")
+    node.etcdctl("compact", str(revision + 1))
+    wait_until("the memory has returned", lambda: attacks.memory(node) - before < grown / 4)

@@ -9,7 +9,6 @@
 #include <api/nats/mesh/interest_priv.h>
 #include <base/util/alloc.h>
 #include <base/util/hash.h>
-#include <base/util/freed.h>
 
 /* The most branches and subscriptions that the search for a reply's inbox looks at. */
 #define SEARCH_STEPS_MAX 16384
@@ -140,7 +139,7 @@ void nats_inbox_end(struct nats_inbox *inbox)
 	/* The client's next PONG waits until the node's other shards have seen the withdrawal. */
 	if (was_withdrawn)
 		conn->core.relay_serial = conn->nats->mesh.relay.serial;
-	rp_free_sorting(inbox, &conn->nats->freed_count);
+	free(inbox);
 }
 
 void nats_unsubscribe(struct rp_nats_conn *conn, struct rp_span sid, uint64_t count)

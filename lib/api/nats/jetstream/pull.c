@@ -16,7 +16,6 @@
 #include <api/nats/definitions/presence_priv.h>
 #include <api/nats/definitions/stream_priv.h>
 #include <api/nats/jetstream/pull_priv.h>
-#include <base/util/freed.h>
 #include <base/util/alloc.h>
 
 #define PULLERS_PER_CONNECTION_MAX 256
@@ -200,7 +199,7 @@ static void pull_free(struct nats_pull *pull)
 	puller->binding.shared->pull_count--;
 	puller->conn->jetstream.pull_count--;
 	nats_charge(puller->conn, -(int64_t)sizeof(*pull));
-	rp_free_sorting(pull, &puller->conn->nats->freed_count);
+	free(pull);
 }
 
 /* Returns true for the statuses 400 and 403. */
@@ -408,7 +407,7 @@ static void puller_free(struct nats_puller *puller)
 	if (puller->state != PULLER_CLOSING)
 		nats_limit_give(conn, RP_NATS_LIMIT_PULLERS, 1);
 	nats_charge(conn, -(int64_t)(sizeof(*puller) + puller->key.length));
-	rp_free_sorting(puller, &conn->nats->freed_count);
+	free(puller);
 }
 
 /* Ends the puller's requests. The next step unsubscribes, after the acks that are still waiting. */

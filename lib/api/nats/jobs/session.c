@@ -7,7 +7,6 @@
 #include <api/nats/conn/limit_priv.h>
 #include <api/nats/jobs/session_priv.h>
 #include <base/util/alloc.h>
-#include <base/util/freed.h>
 
 #define SESSIONS_PER_CONNECTION_MAX 16384
 
@@ -185,7 +184,7 @@ void job_session_free(struct job_session *s, enum rp_queue_close how)
 	nats_timer_set(conn->nats, &s->timer, RP_NEVER);
 	nats_charge(conn, -(int64_t)s->bytes);
 	give_place_back(s);
-	rp_free_sorting(s, &conn->nats->freed_count);
+	free(s);
 	/* A closed connection waits for its sessions. */
 	nats_resume(conn);
 }

@@ -10,7 +10,6 @@
 #include <api/nats/mesh/reply_filter_priv.h>
 #include <base/util/alloc.h>
 #include <base/util/node_name.h>
-#include <base/util/freed.h>
 
 /* The interests of peers may take this multiple of the limit for the node's own subscriptions. */
 #define PEER_MEMORY_FACTOR 4
@@ -224,7 +223,7 @@ static void set_free(struct rp_nats *nats, struct nats_set *set)
 	rp_list_remove(&set->link);
 	rp_hmap_remove(&table->sets, &set->by_key);
 	branch_prune(nats, set->branch);
-	rp_free_sorting(set, &nats->freed_count);
+	free(set);
 }
 
 struct nats_interest *nats_interest_find(
@@ -282,7 +281,7 @@ static void interest_free(struct rp_nats *nats, struct nats_interest *interest)
 	rp_list_remove(&interest->by_set);
 	interest->set->interest_count--;
 	rp_hmap_remove(&nats->mesh.interests.by_id, &interest->by_id);
-	rp_free_sorting(interest, &nats->freed_count);
+	free(interest);
 	shard->interest_count--;
 	if (shard->forgotten && shard->interest_count == 0)
 		free(shard);

@@ -6,7 +6,6 @@
 
 #include <api/nats/mesh/tree_priv.h>
 #include <base/util/alloc.h>
-#include <base/util/freed.h>
 #include <model/subject.h>
 
 void nats_tree_init(struct nats_tree *tree, const struct rp_hash_key *key)
@@ -120,7 +119,7 @@ void nats_tree_prune(struct nats_tree *tree, struct nats_branch *branch)
 				tree->initials[branch->initial]--;
 			rp_hmap_remove(&tree->literals, &branch->node);
 		}
-		rp_free_sorting(branch, &tree->freed_count);
+		free(branch);
 		branch = parent;
 	}
 }

@@ -38,7 +38,6 @@ struct nats_tree {
 	struct rp_hmap literals; /**< The branches whose last token is no wildcard. */
 	struct nats_branch root;
 	uint32_t initials[256]; /**< Counts the literal children of the root by their first byte. */
-	uint32_t freed_count;	/**< See rp_free_sorting(). */
 };
 
 /** A search for the branches that match a subject. The search has ended when `depth` is 0. */

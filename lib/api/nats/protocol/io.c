@@ -23,7 +23,6 @@
 #include <api/nats/protocol/yield_priv.h>
 #include <base/tls/tls.h>
 #include <base/util/alloc.h>
-#include <base/util/freed.h>
 #include <base/util/hash.h>
 #include <cluster/membership/node_record.h>
 
@@ -87,7 +86,6 @@ static void shrink(struct rp_nats_conn *conn)
 	if (tls_is_here(conn))
 		rp_tls_shrink(conn->protocol.tls);
 	charge_tls(conn);
-	rp_freed_sort(conn->id);
 }
 
 /* ---- Creation ---- */
@@ -230,7 +228,6 @@ static void conn_free(struct rp_nats_conn *conn)
 	rp_list_remove(&conn->protocol.link);
 	nats_charge(conn, -(int64_t)conn->memory_bytes);
 	nats_user_conn_free(conn);
-	rp_freed_sort(conn->id);
 	free(conn);
 }
 

@@ -2,8 +2,8 @@
 #pragma once
 
 /*
- * The periodic work of the control thread: the clock, certificate changes, health, zones, the heap
- * and the ports' link state. All functions run on the control thread.
+ * The periodic work of the control thread: the clock, certificate changes, health, zones and the
+ * ports' link state. All functions run on the control thread.
  */
 
 #include <node/control/cluster/policy.h>
