@@ -330,7 +330,7 @@ static int batch_open(struct rp_client_queue *q, size_t bytes)
 }
 
 /* Adds a message to the batch. `value` receives the place of the attributes, headers and value. */
-static int64_t reserve(struct rp_client_queue *q, const char *key, size_t key_bytes,
+static inline int64_t reserve(struct rp_client_queue *q, const char *key, size_t key_bytes,
 	size_t attributes_bytes, size_t headers_bytes, size_t value_bytes, void **value)
 {
 	struct rp_client *c = q->client;
@@ -729,7 +729,7 @@ static int ack_job(struct rp_client_consumer *k, uint64_t id)
 	return settle(k, request, (struct rp_span){(const uint8_t *)&chunk, sizeof(chunk)});
 }
 
-static int ack(struct rp_client_consumer *k, uint64_t id)
+static inline int ack(struct rp_client_consumer *k, uint64_t id)
 {
 	if (k->state != CONSUMER_ACTIVE)
 		return -ENOTCONN;

@@ -193,7 +193,7 @@ static void refuse(struct rp_login *l, const char *why, const char *reason)
 }
 
 /* Completes a login whose credentials prove the user `name`, which is NULL without auth. */
-static void admit(struct rp_login *l, const char *name)
+static void login_admit(struct rp_login *l, const char *name)
 {
 	/* The node may have fallen behind during the check of the password. */
 	if (rp_api_is_behind(l->auth->rpc->backend)) {
@@ -219,7 +219,7 @@ static void on_checked(void *ctx, const char *fault)
 
 	l->check = NULL;
 	if (!fault)
-		admit(l, l->request.user);
+		login_admit(l, l->request.user);
 	else if (auth_user_has_no_password(u))
 		refuse(l, fault, AUTH_TEXT_NO_PASSWORD);
 	else
@@ -250,7 +250,7 @@ static void check_token(struct rp_login *l)
 	if (t && t->jwt)
 		l->expiry_ns = t->expiry_ns;
 	if (t && t->revision >= l->auth->revision)
-		admit(l, t->user);
+		login_admit(l, t->user);
 	else
 		refuse(l, "the token is invalid", t ? AUTH_TEXT_OLD_REVISION : AUTH_TEXT_BAD_TOKEN);
 }
@@ -266,13 +266,13 @@ static void on_begin(struct rp_login *l)
 	else if (rp_api_is_behind(b))
 		fail(l, RP_LOGIN_UNAVAILABLE, RP_API_TEXT_BEHIND);
 	else if (!auth->enabled)
-		admit(l, NULL);
+		login_admit(l, NULL);
 	else if (l->request.token[0])
 		check_token(l);
 	else if (l->request.user[0])
 		check_password(l);
 	else if (l->request.certificate_cn[0] && auth->rpc->config.client_cert_auth)
-		admit(l, l->request.certificate_cn);
+		login_admit(l, l->request.certificate_cn);
 	else
 		fail(l, RP_LOGIN_DENIED, TEXT_NO_CREDENTIALS);
 }

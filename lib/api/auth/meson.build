@@ -5,5 +5,6 @@ lib_auth = static_library('rp_auth',
 	'login.c', 'password.c', 'permission.c', 'role.c', 'service.c', 'store.c', 'token.c', 'user.c',
 	include_directories: inc_lib, dependencies: auth_deps,
 	c_args: control_plane_args,
+	override_options: unity_options,
 )
 dep_auth = declare_dependency(link_with: lib_auth, include_directories: inc_lib, dependencies: auth_deps)

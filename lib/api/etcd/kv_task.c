@@ -136,7 +136,7 @@ static void reply(struct etcd_call *c, Mvccpb__KeyValue *kv, bool is_cancelled)
 	}
 }
 
-static void on_result(struct rp_operation *operation, const struct rp_queue_result *result)
+static void on_task_result(struct rp_operation *operation, const struct rp_queue_result *result)
 {
 	struct etcd_call *c = RP_CONTAINER_OF(operation, struct etcd_call, operation);
 	Mvccpb__KeyValue kv = MVCCPB__KEY_VALUE__INIT;
@@ -243,7 +243,7 @@ void etcd_task_call(struct rp_etcd_service *e, struct rp_grpc_call *call, Protob
 	c->ops = rp_arena_alloc(&c->base.arena, sizeof(c->ops[0]));
 	*c->ops = (struct etcd_queue_op){.type = op->type, .key = *key, .task = t};
 	c->op_count = 1;
-	c->operation.done = on_result;
+	c->operation.done = on_task_result;
 	message = op_fill(c, t, op);
 	if (message)
 		rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT, message);

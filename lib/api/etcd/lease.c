@@ -34,7 +34,7 @@ static void propose_system(struct rp_etcd_service *e, struct rp_call *c, struct 
 }
 
 /* Fails the call if its write has failed. Returns true in that case. */
-static bool write_failed(
+static bool lease_write_failed(
 	struct rp_call *c, int status, const char *message, const struct rp_kv_result *r)
 {
 	if (status != RP_GRPC_OK)
@@ -62,7 +62,7 @@ static void grant_done(
 	const Etcdserverpb__LeaseGrantRequest *request = (const void *)c->request;
 	Etcdserverpb__LeaseGrantResponse m = ETCDSERVERPB__LEASE_GRANT_RESPONSE__INIT;
 
-	if (write_failed(c, status, message, r))
+	if (lease_write_failed(c, status, message, r))
 		return;
 	m.header = rp_rpc_header_new(&c->arena, c->rpc, r->revision);
 	m.id = request->id;
@@ -135,13 +135,14 @@ static void revoke_done(
 	struct rp_call *c = done_ctx;
 	Etcdserverpb__LeaseRevokeResponse m = ETCDSERVERPB__LEASE_REVOKE_RESPONSE__INIT;
 
-	if (write_failed(c, status, message, r))
+	if (lease_write_failed(c, status, message, r))
 		return;
 	m.header = rp_rpc_header_new(&c->arena, c->rpc, r->revision);
 	rp_call_reply(c, &m.base);
 }
 
-static void on_revoke(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+static void on_lease_revoke(
+	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__LeaseRevokeRequest *m = rp_rpc_unpack(
@@ -179,7 +180,7 @@ static void on_revoke(struct rp_grpc_call *call, const uint8_t *data, size_t len
 }
 
 const struct rp_grpc_call_ops etcd_lease_revoke_ops = {
-	.on_message = on_revoke, .on_cancel = rp_call_on_cancel};
+	.on_message = on_lease_revoke, .on_cancel = rp_call_on_cancel};
 
 /* ---- LeaseTimeToLive, LeaseLeases ---- */
 

@@ -7,5 +7,6 @@ lib_etcd = static_library('rp_etcd',
 	'watch_sliced.c', 'watch_stream.c', 'txn_shape.c',
 	include_directories: inc_lib, dependencies: etcd_deps,
 	c_args: control_plane_args,
+	override_options: unity_options,
 )
 dep_etcd = declare_dependency(link_with: lib_etcd, include_directories: inc_lib, dependencies: etcd_deps)

@@ -123,18 +123,19 @@ static bool reply_release(struct etcd_sliced *s, int64_t *work)
 
 static const struct etcd_sliced_ops reply_ops = {.step = reply_step, .release = reply_release};
 
-static bool call_withdraw(struct rp_call *c)
+static bool reply_call_withdraw(struct rp_call *c)
 {
 	return true;
 }
 
-static void call_release(struct rp_call *c)
+static void reply_call_release(struct rp_call *c)
 {
 	etcd_sliced_free(&RP_CONTAINER_OF(c, struct reply_call, base)->reply->sliced);
 }
 
-static const struct rp_call_type call_type = {
-	.bytes = sizeof(struct reply_call), .withdraw = call_withdraw, .release = call_release};
+static const struct rp_call_type reply_call_type = {.bytes = sizeof(struct reply_call),
+	.withdraw = reply_call_withdraw,
+	.release = reply_call_release};
 
 struct etcd_reply *etcd_reply_new(
 	struct rp_etcd_service *e, struct rp_grpc_call *call, ProtobufCMessage *request)
@@ -172,7 +173,7 @@ void etcd_reply_send(struct etcd_reply *r)
 	struct reply_call *c = NULL;
 
 	if (!reply_advance(r, &work))
-		c = rp_call_new(s->e->rpc, s->call, &call_type, NULL);
+		c = rp_call_new(s->e->rpc, s->call, &reply_call_type, NULL);
 	if (!c) {
 		etcd_sliced_free(s);
 		return;

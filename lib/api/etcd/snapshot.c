@@ -442,7 +442,7 @@ static void on_snapshot(struct rp_grpc_call *call, const uint8_t *data, size_t l
 	etcd_sliced_start(&s->sliced);
 }
 
-static void on_space(struct rp_grpc_call *call, void *ctx)
+static void on_snapshot_space(struct rp_grpc_call *call, void *ctx)
 {
 	struct etcd_snapshot *s = rp_grpc_call_user(call);
 
@@ -450,7 +450,7 @@ static void on_space(struct rp_grpc_call *call, void *ctx)
 		snapshot_pump(s);
 }
 
-static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
+static void on_snapshot_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
 {
 	struct etcd_snapshot *s = rp_grpc_call_user(call);
 
@@ -459,4 +459,4 @@ static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *
 }
 
 const struct rp_grpc_call_ops etcd_snapshot_ops = {
-	.on_message = on_snapshot, .on_space = on_space, .on_cancel = on_cancel};
+	.on_message = on_snapshot, .on_space = on_snapshot_space, .on_cancel = on_snapshot_cancel};

@@ -75,7 +75,7 @@ static bool has_room(struct shm_session *s, uint64_t bytes)
 	return end - s->event_tail <= SHM_EVENT_RING_BYTES;
 }
 
-static uint32_t record_bytes(const struct rp_span *parts, unsigned count)
+static inline uint32_t record_bytes(const struct rp_span *parts, unsigned count)
 {
 	size_t bytes = sizeof(struct shm_event);
 
@@ -84,21 +84,21 @@ static uint32_t record_bytes(const struct rp_span *parts, unsigned count)
 	return (uint32_t)bytes;
 }
 
-static void parts_write(uint8_t *out, const struct rp_span *parts, unsigned count)
+static inline void parts_write(uint8_t *out, const struct rp_span *parts, unsigned count)
 {
 	for (unsigned i = 0; i < count; i++)
 		out = rp_span_write(out, parts[i]);
 }
 
 /* Ends the record at the head of the ring. The next flush shows the record to the client. */
-static void ring_commit(struct shm_session *s, uint32_t bytes)
+static inline void ring_commit(struct shm_session *s, uint32_t bytes)
 {
 	s->event_head += shm_align(bytes);
 	shm_outbox_touch(s, SHM_WAKE_RECORDS);
 }
 
 /* Writes a record for which the ring has room. The caller has set the event's size. */
-static void ring_write(
+static inline void ring_write(
 	struct shm_session *s, struct shm_event event, const struct rp_span *parts, unsigned count)
 {
 	struct shm_event *at = (void *)(s->map.events + s->event_head % SHM_EVENT_RING_BYTES);

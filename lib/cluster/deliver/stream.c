@@ -808,7 +808,7 @@ static bool frame_share(
 }
 
 /* Builds a frame from a header, a struct and a payload. Returns NULL without mbufs. */
-static struct rte_mbuf *frame_build(
+static inline struct rte_mbuf *frame_build(
 	struct stream *s, const struct rp_frame_header *h, struct rp_span fixed, struct payload p)
 {
 	struct rte_mempool *pool = s->peer->ss->config.pool;
@@ -829,7 +829,7 @@ static struct rte_mbuf *frame_build(
 }
 
 /* Passes a frame to the peer's path. A failure schedules a retry. */
-static bool frame_send(
+static inline bool frame_send(
 	struct stream *s, enum rp_frame_type type, struct rp_span fixed, struct payload p)
 {
 	uint32_t bytes = (uint32_t)(p.copied.length + p.shared.length);
@@ -946,7 +946,7 @@ static uint32_t payload_bytes(struct stream *s, size_t wanted)
 }
 
 /* Sends a DATA or LARGE frame, which also returns credit. Returns false if nothing was sent. */
-static bool send_payload(struct stream *s, enum rp_frame_type type, struct payload p)
+static inline bool send_payload(struct stream *s, enum rp_frame_type type, struct payload p)
 {
 	uint32_t bytes = (uint32_t)(p.copied.length + p.shared.length);
 	const struct rp_frame_data data = {
@@ -1300,8 +1300,8 @@ static void deliver_large(struct stream *s, const struct rte_mbuf *frame, uint32
 		large_refuse(s);
 }
 
-static void on_data(struct stream *s, enum rp_stream_path path, const struct rp_frame_header *h,
-	const struct rte_mbuf *frame)
+static inline void on_data(struct stream *s, enum rp_stream_path path,
+	const struct rp_frame_header *h, const struct rte_mbuf *frame)
 {
 	struct rp_streams *ss = s->peer->ss;
 	struct rp_frame_data data;

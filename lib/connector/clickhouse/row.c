@@ -135,7 +135,7 @@ static uint64_t between(unsigned from, unsigned to)
 	return from < 64 ? below & ~((1ull << from) - 1) : 0;
 }
 
-static bool scan_block(struct scan *o, const uint8_t *p, unsigned length)
+static inline bool scan_block(struct scan *o, const uint8_t *p, unsigned length)
 {
 	struct masks m = block_masks(p, length);
 	uint64_t strings, marks;
@@ -163,7 +163,7 @@ static bool scan_block(struct scan *o, const uint8_t *p, unsigned length)
 
 #else
 
-static bool scan_block(struct scan *o, const uint8_t *p, unsigned length)
+static inline bool scan_block(struct scan *o, const uint8_t *p, unsigned length)
 {
 	return scan_bytes(o, p, length);
 }

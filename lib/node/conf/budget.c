@@ -234,7 +234,7 @@ uint64_t rp_conf_memory_bound_bytes(const struct rp_conf *conf)
 
 /* ---- deriving ---- */
 
-static bool is_set(const struct rp_conf *conf, const struct budget *b)
+static bool is_budget_set(const struct rp_conf *conf, const struct budget *b)
 {
 	return conf_origin(conf, b->option)->kind != CONF_FROM_DEFAULT;
 }
@@ -243,7 +243,7 @@ static bool is_set(const struct rp_conf *conf, const struct budget *b)
 static void mark_defaults(struct rp_conf *conf, struct budget all[BUDGET_COUNT])
 {
 	for (struct budget *b = all; b < all + BUDGET_COUNT; b++) {
-		b->is_derived = b->unit_cost > 0 && !is_set(conf, b);
+		b->is_derived = b->unit_cost > 0 && !is_budget_set(conf, b);
 		b->value_max = value_of(conf, b);
 		conf_origin(conf, b->option)->derived = b->is_derived;
 	}
@@ -303,7 +303,7 @@ static const struct budget *largest_set_budget(
 	for (const struct budget *b = all; b < all + BUDGET_COUNT; b++) {
 		bool can_be_lower = value_of(conf, b) > RP_MAX(b->value_min, b->used_min);
 
-		if (b->unit_cost == 0 || !is_set(conf, b) || !can_be_lower)
+		if (b->unit_cost == 0 || !is_budget_set(conf, b) || !can_be_lower)
 			continue;
 		if (!largest || cost_of(conf, b) > cost_of(conf, largest))
 			largest = b;
@@ -364,7 +364,7 @@ static void check_host(const struct rp_conf *conf, const struct budget all[BUDGE
 	char path[64];
 
 	for (const struct budget *b = all; b < all + BUDGET_COUNT; b++) {
-		if (is_set(conf, b))
+		if (is_budget_set(conf, b))
 			set_bytes += cost_of(conf, b);
 	}
 	if (!largest || host_bytes == 0 || set_bytes <= host_bytes)
@@ -453,7 +453,7 @@ void rp_conf_budgets_refit(
 		check_limit(next, all, report);
 	}
 	conf_derive_message_bytes(next);
-	if (!has_limit || is_set(next, &all[BUDGET_QUEUES]))
+	if (!has_limit || is_budget_set(next, &all[BUDGET_QUEUES]))
 		next->limits.queue_memory_bytes = queue_memory_bytes;
 }
 

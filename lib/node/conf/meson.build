@@ -5,5 +5,6 @@ lib_conf = static_library('rp_conf',
 	include_directories: inc_lib,
 	dependencies: [dep_util, dep_model, dep_catalog, dep_client, dep_yaml],
 	c_args: control_plane_args,
+	override_options: unity_options,
 )
 dep_conf = declare_dependency(link_with: lib_conf, dependencies: [dep_util, dep_model, dep_catalog])

@@ -14,7 +14,7 @@
 #include <node/conf/budget.h>
 #include <node/conf/plan.h>
 
-#define MIB (1ull << 20)
+#define MIB (UINT64_C(1) << 20)
 /* The most shards that `cpus: auto` starts, unless links.per_peer asks for more. */
 #define AUTO_SHARDS_MAX 4u
 /*
@@ -54,7 +54,7 @@ __attribute__((format(printf, 4, 5))) static void report(struct resolver *r,
 	conf_report_add(r->report, severity, (struct conf_place){"", 0, 0}, path, "%s", text);
 }
 
-static void mark(struct resolver *r, const char *section, const char *name)
+static void mark_resolved(struct resolver *r, const char *section, const char *name)
 {
 	struct conf_at at = {.entry = conf_find(section, name)};
 
@@ -188,7 +188,7 @@ static void auto_cpus(struct resolver *r)
 			text + length, sizeof(text) - length, "%s%u", length ? "," : "", best->id);
 	}
 	r->conf->shards.cpus = conf_text_copy(r->conf->memory, text, length);
-	mark(r, "shards", "cpus");
+	mark_resolved(r, "shards", "cpus");
 }
 
 /* Rates a CPU for a thread that is not pinned. A lower cost is better. */
@@ -277,7 +277,7 @@ static void resolve_cpus(struct resolver *r)
 
 	if (s->idle == RP_CONF_IDLE_AUTO) {
 		s->idle = r->host->nics_count > 0 ? RP_CONF_IDLE_POLL : RP_CONF_IDLE_ADAPTIVE;
-		mark(r, "shards", "idle");
+		mark_resolved(r, "shards", "idle");
 	}
 	plan->poll = s->idle == RP_CONF_IDLE_POLL;
 	plan->shards_count = count > 0 ? (unsigned)count : 0;
@@ -388,7 +388,7 @@ static void resolve_memory(struct resolver *r, const struct rp_conf_need *need)
 	}
 	if (d->memory_mib == RP_CONF_AUTO_U32) {
 		d->memory_mib = remote_mib + auto_home_mib(r, need, home_bytes);
-		mark(r, "dpdk", "memory_mib");
+		mark_resolved(r, "dpdk", "memory_mib");
 		plan->memory_mib = d->memory_mib;
 	} else {
 		/* The option keeps its value, so that a reload finds no change. */
@@ -444,7 +444,7 @@ static void resolve_hugepages(struct resolver *r)
 		plan->hugepages_optional = !physical;
 		d->hugepages = physical || (r->conf->ports_count > 0 && enough) ? RP_CONF_TRI_ON
 										: RP_CONF_TRI_OFF;
-		mark(r, "dpdk", "hugepages");
+		mark_resolved(r, "dpdk", "hugepages");
 		if (d->hugepages == RP_CONF_TRI_OFF && host->nics_count > 0)
 			report_shortages(r, RP_CONF_WARNING,
 				"; until then the node uses ordinary pages, which is slower");
@@ -492,7 +492,7 @@ static void resolve_ports(struct resolver *r)
 	if (conf->links.transport == RP_CONF_TRANSPORT_AUTO) {
 		conf->links.transport =
 			conf->ports_count > 0 ? RP_CONF_TRANSPORT_TCP : RP_CONF_TRANSPORT_KTCP;
-		mark(r, "links", "transport");
+		mark_resolved(r, "links", "transport");
 	}
 	r->plan->over_tcp = conf->links.transport == RP_CONF_TRANSPORT_TCP;
 }
@@ -526,7 +526,7 @@ static void resolve_per_peer(struct resolver *r)
 			links += shards;
 	}
 	conf->links.per_peer = single ? 1 : RP_MAX(RP_MIN(links, RP_PEERS_MAX / peer_count), 1u);
-	mark(r, "links", "per_peer");
+	mark_resolved(r, "links", "per_peer");
 }
 
 int rp_conf_resolve(struct rp_conf *conf, const struct rp_conf_host *host, rp_conf_need_fn *need_fn,

@@ -20,7 +20,7 @@ struct reader {
 	yaml_document_t doc;
 };
 
-static struct conf_place place_of(const struct reader *r, const yaml_node_t *n)
+static struct conf_place node_place(const struct reader *r, const yaml_node_t *n)
 {
 	return (struct conf_place){
 		r->l->file, (unsigned)n->start_mark.line + 1, (unsigned)n->start_mark.column + 1};
@@ -46,18 +46,19 @@ static bool is_null(const yaml_node_t *n)
 		       strcasecmp(scalar(n), "null") == 0);
 }
 
-static bool text_ok(struct reader *r, const yaml_node_t *n, const char *path)
+static bool node_text_ok(struct reader *r, const yaml_node_t *n, const char *path)
 {
 	if (strlen(scalar(n)) == n->data.scalar.length)
 		return true;
-	conf_report_add(r->l->report, RP_CONF_ERROR, place_of(r, n), path, "contains a zero byte");
+	conf_report_add(
+		r->l->report, RP_CONF_ERROR, node_place(r, n), path, "contains a zero byte");
 	return false;
 }
 
 static void report_wrong_kind(
 	struct reader *r, const yaml_node_t *n, const char *path, const char *expected)
 {
-	conf_report_add(r->l->report, RP_CONF_ERROR, place_of(r, n), path, "got %s, expected %s",
+	conf_report_add(r->l->report, RP_CONF_ERROR, node_place(r, n), path, "got %s, expected %s",
 		kind_name(n), expected);
 }
 
@@ -74,13 +75,13 @@ static void read_items(struct reader *r, struct conf_at at, const yaml_node_t *n
 
 		if (item->type != YAML_SCALAR_NODE) {
 			report_wrong_kind(r, item, path, "a string");
-		} else if (text_ok(r, item, path)) {
+		} else if (node_text_ok(r, item, path)) {
 			items[used] = scalar(item);
-			places[used++] = place_of(r, item);
+			places[used++] = node_place(r, item);
 		}
 	}
 	if (items && places)
-		conf_set_items(r->l, at, items, places, used, place_of(r, n));
+		conf_set_items(r->l, at, items, places, used, node_place(r, n));
 	else
 		r->l->conf->memory->out_of_memory = true;
 	free(items);
@@ -101,13 +102,13 @@ static void read_joined(struct reader *r, struct conf_at at, const yaml_node_t *
 			report_wrong_kind(r, item, path, "a scalar");
 			return;
 		}
-		if (!text_ok(r, item, path))
+		if (!node_text_ok(r, item, path))
 			return;
 		if (used < sizeof(text))
 			used += (size_t)snprintf(text + used, sizeof(text) - used, "%s%s",
 				used ? "," : "", scalar(item));
 	}
-	conf_set(r->l, at, text, place_of(r, n));
+	conf_set(r->l, at, text, node_place(r, n));
 }
 
 static void read_option(struct reader *r, struct conf_at at, const yaml_node_t *n)
@@ -125,8 +126,8 @@ static void read_option(struct reader *r, struct conf_at at, const yaml_node_t *
 	} else if (n->type != YAML_SCALAR_NODE) {
 		conf_expected(at.entry, expected, sizeof(expected));
 		report_wrong_kind(r, n, path, expected);
-	} else if (text_ok(r, n, path)) {
-		conf_set(r->l, at, scalar(n), place_of(r, n));
+	} else if (node_text_ok(r, n, path)) {
+		conf_set(r->l, at, scalar(n), node_place(r, n));
 	}
 }
 
@@ -148,7 +149,7 @@ static bool is_duplicate(struct reader *r, const yaml_node_t *mapping, const yam
 			b++;
 		if (*a || *b)
 			continue;
-		conf_report_add(r->l->report, RP_CONF_ERROR, place_of(r, key), path,
+		conf_report_add(r->l->report, RP_CONF_ERROR, node_place(r, key), path,
 			"given twice, first in line %zu", k->start_mark.line + 1);
 		return true;
 	}
@@ -162,12 +163,12 @@ static void report_unknown_key(struct reader *r, const yaml_node_t *key, const c
 
 	snprintf(path, sizeof(path), "%s%s%.64s", prefix, prefix[0] ? "." : "", scalar(key));
 	if (is_item && strcmp(scalar(key), "backend") == 0 && strncmp(prefix, "queues.", 7) == 0) {
-		conf_report_add(r->l->report, RP_CONF_ERROR, place_of(r, key), path,
+		conf_report_add(r->l->report, RP_CONF_ERROR, node_place(r, key), path,
 			"the Redis backend for queues no longer exists; remove this option, and for a queue that must survive a restart, use a durable queue (durability: replicated or disk)");
 		return;
 	}
 	conf_nearest(section, is_item, scalar(key), nearest, sizeof(nearest));
-	conf_report_add(r->l->report, RP_CONF_ERROR, place_of(r, key), path,
+	conf_report_add(r->l->report, RP_CONF_ERROR, node_place(r, key), path,
 		"unknown key, expected a key of %s%s%s%s", prefix[0] ? prefix : "the configuration",
 		nearest[0] ? "; did you mean " : "", nearest, nearest[0] ? "?" : "");
 }
@@ -184,7 +185,7 @@ static bool next_pair(struct reader *r, const yaml_node_t *mapping, const char *
 	/* The search for duplicates is quadratic, so the number of keys is limited. */
 	if (!*pair &&
 		mapping->data.mapping.pairs.top - mapping->data.mapping.pairs.start > KEYS_MAX) {
-		conf_report_add(r->l->report, RP_CONF_ERROR, place_of(r, mapping), prefix,
+		conf_report_add(r->l->report, RP_CONF_ERROR, node_place(r, mapping), prefix,
 			"more than %d keys in one mapping", KEYS_MAX);
 		return false;
 	}
@@ -198,7 +199,7 @@ static bool next_pair(struct reader *r, const yaml_node_t *mapping, const char *
 		}
 		snprintf(path, sizeof(path), "%s%s%.64s", prefix, prefix[0] ? "." : "",
 			scalar(*key));
-		if (text_ok(r, *key, prefix) && !is_duplicate(r, mapping, *pair, path))
+		if (node_text_ok(r, *key, prefix) && !is_duplicate(r, mapping, *pair, path))
 			return true;
 	}
 	return false;
@@ -244,7 +245,7 @@ static void read_list(struct reader *r, const struct conf_entry *list, const yam
 			report_wrong_kind(r, item, path, "a mapping");
 			continue;
 		}
-		if (!conf_list_add(r->l, list, place_of(r, item)))
+		if (!conf_list_add(r->l, list, node_place(r, item)))
 			return;
 		read_list_item(r, list, *conf_list_count(r->l->conf, list) - 1, item);
 	}
@@ -263,7 +264,7 @@ static void read_section(struct reader *r, const struct conf_entry *section, con
 	if (is_null(n))
 		return;
 	if (n->type == YAML_SCALAR_NODE && other) {
-		conf_note_unused(r->l, other, scalar(n), place_of(r, n));
+		conf_note_unused(r->l, other, scalar(n), node_place(r, n));
 		return;
 	}
 	if (n->type != YAML_MAPPING_NODE) {
@@ -285,7 +286,7 @@ static void read_section(struct reader *r, const struct conf_entry *section, con
 }
 
 /* Returns a scalar's text, "" for a null or an empty sequence, and a placeholder otherwise. */
-static const char *value_text(const yaml_node_t *n)
+static const char *node_value_text(const yaml_node_t *n)
 {
 	if (is_null(n) || (n->type == YAML_SEQUENCE_NODE &&
 				  n->data.sequence.items.start == n->data.sequence.items.top))
@@ -300,10 +301,10 @@ static void read_unused(struct reader *r, const struct conf_other_key *other,
 	const yaml_node_t *key, *value;
 	yaml_node_pair_t *pair = NULL;
 
-	conf_note_unused(r->l, other, value_text(n), place_of(r, name));
+	conf_note_unused(r->l, other, node_value_text(n), node_place(r, name));
 	while (n->type == YAML_MAPPING_NODE && next_pair(r, n, other->name, &pair, &key, &value))
 		conf_note_unused_member(
-			r->l, other, scalar(key), value_text(value), place_of(r, key));
+			r->l, other, scalar(key), node_value_text(value), node_place(r, key));
 }
 
 static void read_top(struct reader *r, const yaml_node_t *n)
@@ -388,7 +389,7 @@ void conf_read_yaml(struct conf_loader *l, const void *text, size_t length)
 		const yaml_node_t *more = yaml_document_get_root_node(&second);
 
 		if (more)
-			conf_report_add(l->report, RP_CONF_ERROR, place_of(&r, more), "",
+			conf_report_add(l->report, RP_CONF_ERROR, node_place(&r, more), "",
 				"the file has a second YAML document; remove it");
 		yaml_document_delete(&second);
 	}

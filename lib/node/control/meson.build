@@ -29,6 +29,7 @@ lib_control = static_library('rp_control',
 	implicit_include_directories: false,
 	include_directories: inc_lib,
 	dependencies: control_deps,
+	c_pch: precompiles_dpdk ? 'core/pch.h' : [],
 )
 dep_control = declare_dependency(link_with: lib_control, dependencies: control_deps)
 

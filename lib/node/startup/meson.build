@@ -3,5 +3,6 @@ lib_startup = static_library('rp_startup', 'advertise.c', 'check.c', 'check_list
 	'heap.c', 'node.c', 'node_tcp.c', 'plan.c', 'port_config.c', 'privileges.c',
 	include_directories: inc_lib,
 	dependencies: [dep_shard, dep_control, dep_conf],
+	override_options: unity_options,
 )
 dep_startup = declare_dependency(link_with: lib_startup, dependencies: [dep_shard, dep_control, dep_conf])

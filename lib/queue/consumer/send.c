@@ -47,7 +47,7 @@ static struct frame_deliver *send_large(
  * subscriber is called directly. Otherwise a frame refers to `buffer`, which only a large message
  * has, or carries a copy of the batch.
  */
-static void send_delivery(const struct consumer *c, const struct frame_deliver *delivery,
+static inline void send_delivery(const struct consumer *c, const struct frame_deliver *delivery,
 	struct rp_span batch, struct rp_buffer *buffer)
 {
 	struct state *s = c->owner;

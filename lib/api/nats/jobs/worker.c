@@ -299,7 +299,8 @@ static void on_returned(struct rp_operation *op, const struct rp_queue_result *r
 }
 
 /* Returns a command for the message `id`. The connection also pays for `body_bytes`. */
-static struct command *command_new(struct worker *w, uint64_t id, uint64_t count, size_t body_bytes)
+static inline struct command *command_new(
+	struct worker *w, uint64_t id, uint64_t count, size_t body_bytes)
 {
 	struct command *c = rp_slab_alloc(&w->session.conn->nats->jobs.slab, sizeof(*c));
 
