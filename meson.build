@@ -64,6 +64,8 @@ precompiles_dpdk = is_optimized or is_sanitized
 # The code of the control thread and of ringpostctl mostly waits for system calls and libraries, so it is optimized
 # less than the data plane, and compiles faster.
 control_plane_args = is_optimized ? ['-O1'] : []
+# A job passes through many small functions, of which gcc's default limits would inline too few.
+job_path_args = is_optimized ? cc.get_supported_arguments('--param=max-inline-insns-auto=60', '--param=early-inlining-insns=14') : []
 # A library of many small files compiles faster as one unit, which reads the headers only once. The names of its
 # static functions must then be unique.
 unity_options = ['unity=on', 'unity_size=100']

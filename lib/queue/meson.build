@@ -19,6 +19,7 @@ lib_queue = static_library('rp_queue',
 	'fields.c', 'fit.c', 'inspect.c', 'queue.c', 'task.c', 'warm.c',
 	dependencies: [dep_util, dep_model, dep_catalog],
 	gnu_symbol_visibility: 'hidden',
+	c_args: job_path_args,
 	override_options: unity_options,
 )
 dep_queue = declare_dependency(link_with: lib_queue, dependencies: [dep_util, dep_model, dep_catalog])

@@ -6,6 +6,7 @@ lib_service = static_library('rp_service',
 	'operation.c', 'requester.c', 'service.c', 'subscriber.c', 'task.c', 'worker.c',
 	objects: lib_rights.extract_all_objects(recursive: false),
 	dependencies: [dep_util, dep_model, dep_queue],
+	c_args: job_path_args,
 	override_options: unity_options,
 )
 dep_service = declare_dependency(link_with: lib_service, dependencies: [dep_util, dep_model, dep_mvcc, dep_queue])
