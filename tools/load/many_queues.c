@@ -26,10 +26,15 @@
 #include <time.h>
 #include <unistd.h>
 
+#include <jemalloc/jemalloc.h>
+
 #include <base/util/assert.h>
 #include <base/util/pages.h>
 #include <base/util/units.h>
 #include <node/embed/ringpost.h>
+
+/* A sanitizer build has no jemalloc. */
+#pragma weak mallctl
 
 #define IDLE_BYTES_MAX 512
 #define LEFT_MAX 1.02
@@ -50,7 +55,7 @@ static struct {
 	bool probing;
 	rp_ringpost_fn after_probes;
 	pid_t reference_pid; /* 0 in the reference process */
-	uint64_t put_ns, took_ns[PROBES], start_bytes;
+	uint64_t put_ns, took_ns[PROBES], start_bytes, start_metadata_bytes;
 	bool failed;
 } run = {.file = "/tmp/many_queues.XXXXXX", .count = 1000000};
 
@@ -66,6 +71,19 @@ static uint64_t now_ns(void)
 
 	clock_gettime(CLOCK_MONOTONIC, &t);
 	return (uint64_t)t.tv_sec * RP_NS_PER_S + (uint64_t)t.tv_nsec;
+}
+
+/* Returns the size of jemalloc's own tables, which follow the peak of the heap and never shrink. */
+static uint64_t metadata_bytes(void)
+{
+	uint64_t epoch = 1;
+	size_t bytes, size = sizeof(bytes);
+
+	if (!mallctl)
+		return 0;
+	RP_ASSERT(mallctl("epoch", NULL, NULL, &epoch, sizeof(epoch)) == 0);
+	RP_ASSERT(mallctl("stats.metadata", &bytes, &size, NULL, 0) == 0);
+	return bytes;
 }
 
 static void configure(unsigned idle_s)
@@ -171,13 +189,15 @@ static bool count_on(void *ctx, const struct rp_ringpost_kv *kv)
 
 static void on_all_ended(void *ctx)
 {
-	uint64_t bytes = rp_pages_resident_bytes();
+	uint64_t kept_bytes = metadata_bytes() - run.start_metadata_bytes;
+	uint64_t bytes = rp_pages_resident_bytes() - kept_bytes;
 
 	if ((double)bytes > LEFT_MAX * (double)run.start_bytes && run.waited_s++ < RELEASE_S_MAX) {
 		rp_ringpost_after(run.node, RP_NS_PER_S, on_all_ended, NULL);
 		return;
 	}
-	printf("resident: %.1f MiB after the queues expired\n", (double)bytes / 1048576);
+	printf("resident: %.1f MiB after the queues expired, and %.1f MiB of new metadata\n",
+		(double)bytes / 1048576, (double)kept_bytes / 1048576);
 	judge("ratio of resident memory at the end to the start",
 		(double)bytes / (double)run.start_bytes, LEFT_MAX);
 	judge("records left",
@@ -235,6 +255,7 @@ static void reference_wait(void *ctx)
 
 static void on_probed_one(void *ctx)
 {
+	run.start_metadata_bytes = metadata_bytes();
 	run.start_bytes = rp_pages_resident_bytes();
 	printf("resident: %.1f MiB at the start, with one queue\n",
 		(double)run.start_bytes / 1048576);

@@ -84,7 +84,7 @@ def test_libraries_export_exactly_the_functions_of_their_headers(installed):
 
     exported = installed.exports("libringpost-node.so").split()
     headers = "".join(h.read_text() for h in installed.root.rglob("ringpost/*.h"))
-    assert not [symbol for symbol in exported if f"{symbol}(" not in headers and not symbol.startswith(("rte_intr_", "malloc_conf"))]
+    assert not [name for name in exported if f"{name}(" not in headers and not name.startswith(("rte_intr_", "malloc_conf"))]
     declared = set(re.findall(r"\b(rp_\w+)\(", re.sub(r"/\*.*?\*/|^#.*?$", "", headers, flags=re.S | re.M)))
     inline = set(re.findall(r"static inline [^(]*?(rp_\w+)\(", headers))
     assert declared - inline <= set(exported)
