@@ -4,6 +4,7 @@ import concurrent.futures
 import contextlib
 import os
 import pathlib
+import re
 import shlex
 import subprocess
 
@@ -13,11 +14,13 @@ from harness import build, bulk, durable, nats_wire, toolchains
 from harness.common import run, wait_until
 from harness.members import SmallCluster
 from harness.queue_client import Consumer
-from sim.guarantees.mutant import compile_file, with_output
+from sim.guarantees.mutant import compile_file, sources_of, with_output
 
 TARGET = "app/ringpostd/ringpostd"
 FILLER = pathlib.Path(__file__).with_name("grown.c")
 WRAPPED = ["rp_stream_send", "rp_stream_send_shared", "rp_streams_poll"]
+# No header of these folders embeds a frame, so only their files that name a frame's struct are affected.
+OUTER_FOLDERS = ("app/", "lib/node/", "lib/dataplane/")
 LARGE = "x" * 100_000
 
 pytestmark = pytest.mark.timeout(900)
@@ -31,21 +34,39 @@ def object_of(command):
     return command[command.index("-o") + 1]
 
 
+def growing_structs():
+    headers = "".join(path.read_text() for path in (build.ROOT / "lib").rglob("*.h"))
+    structs = re.findall(r"^struct RP_PACKED (\w+) {(.*?)^}", headers, re.S | re.M)
+    return {name for name, body in structs if "RP_GROWN_FIELD" in body}
+
+
+def affected_commands(steps):
+    """Yields the commands that compile a file which depends on the size of a frame."""
+    including = {record.split(":")[0] for record in ninja_tool("deps").split("\n\n") if "/growth.h" in record}
+    structs = growing_structs()
+    for command in steps:
+        if "-MQ" not in command or object_of(command) not in including:
+            continue
+        code = "".join(path.read_text() for path in sources_of(command))
+        if not object_of(command).startswith(OUTER_FOLDERS) or structs.intersection(re.findall(r"struct (\w+)", code)):
+            yield command
+
+
 def build_grown(folder):
-    """Compiles the files again that include growth.h, without optimization, and links them with the other objects."""
+    """Compiles the affected files again, without optimization, and links them with the other objects."""
     def compile_grown(command, source):
-        output = folder / str(source).replace("/", "_").replace(".c", ".o")
+        output = folder / str(source).lstrip("./").replace("/", "_").replace(".c", ".o")
         compile_file(command, source, output, "-g0", "-DRP_TEST_GROWN_FRAMES")
         return output
 
     folder.mkdir()
     *steps, link = [shlex.split(line) for line in ninja_tool("commands", TARGET).splitlines()]
-    affected = {record.split(":")[0] for record in ninja_tool("deps").split("\n\n") if "/growth.h" in record}
-    commands = [step for step in steps if "-MQ" in step and object_of(step) in affected]
+    commands = list(affected_commands(steps))
+    affected = {object_of(command) for command in commands}
     with concurrent.futures.ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
         objects = list(pool.map(lambda command: compile_grown(command, command[-1]), commands))
-    shard_command = next(command for command in commands if "dataplane/shard" in object_of(command))
-    objects.append(compile_grown(shard_command, FILLER))
+    stream_command = next(command for command in commands if "cluster/deliver" in object_of(command))
+    objects.append(compile_grown(stream_command, FILLER))
 
     linker, *arguments = [word for word in with_output(link, folder / "ringpostd") if word not in affected]
     run(linker, *objects, *arguments, *[f"-Wl,--wrap={name}" for name in WRAPPED], cwd=build.folder())
