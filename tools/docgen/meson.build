@@ -27,6 +27,10 @@ test('docs/queue-frames', find_program('same.py'),
 	args: [files('../../docs/reference/queue-frames.md', 'frames_docs.py'), meson.project_source_root() / 'lib/queue'],
 	suite: 'lint', timeout: 600)
 
+test('docs/link-frames', find_program('same.py'),
+	args: [files('../../docs/reference/link-frames.md', 'link_frames_docs.py'), meson.project_source_root() / 'lib'],
+	suite: 'lint', timeout: 600)
+
 test('docs/configuration', find_program('same.py'),
 	args: [files('../../docs/reference/configuration.md'), conf_docs, 'markdown'], suite: 'lint', timeout: 600)
 

@@ -15,7 +15,7 @@
 bool handover_send(struct durable_queue *dq, uint64_t node)
 {
 	struct leader *leader = dq->leader;
-	struct durable_frame frame = {DURABLE_HANDOVER};
+	struct durable_frame frame = {DURABLE_HANDOVER, .handover = {0}};
 	bool is_done;
 
 	/* Any earlier frame would become a part of the handover. */

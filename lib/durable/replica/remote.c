@@ -360,7 +360,7 @@ static struct durable_frame announce(const struct durable_queue *dq, struct remo
 {
 	struct durable_frame frame = {DURABLE_CHANGES, .session = remote->session};
 
-	frame.changes.takeover_bytes = dq->copy->account.takeover_bytes;
+	frame.changes = (struct durable_changes){dq->copy->account.takeover_bytes};
 	remote->announced_bytes = frame.changes.takeover_bytes;
 	for (unsigned medium = 0; medium < RP_MEDIUM_COUNT; medium++) {
 		uint64_t kib = dq->q->roles->outcome_bytes[medium] >> 10;
