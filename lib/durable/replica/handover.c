@@ -30,7 +30,8 @@ bool handover_send(struct durable_queue *dq, uint64_t node)
 		return false;
 	}
 
-	/* The engine's frames for the successor are held like any others, and form the next part.
+	/*
+	 * The engine's frames for the successor are held like any others, and form the next part.
 	 */
 	is_done = replica_send_delivery_state(leader->state, &leader->successor, /* all= */ false);
 	frame.rest = vector_span(&leader->held);
@@ -81,8 +82,10 @@ void handover_discard(struct durable_queue *dq)
 
 /* ---- Applying ---- */
 
-/* Takes the next frame from the untrusted rest of a handover. Returns false if the frame is
- * malformed. */
+/*
+ * Takes the next frame from the untrusted rest of a handover. Returns false if the frame is
+ * malformed.
+ */
 static bool take_frame(struct rp_span *rest, struct frame *frame)
 {
 	const struct held *held = span_take(rest, sizeof(*held));

@@ -17,7 +17,8 @@ struct RP_PACKED frame_header {
 	uint32_t bytes; /**< The size of the whole frame. */
 	uint8_t type;	/**< An enum rp_queue_command or an enum frame_type. */
 	uint8_t name_bytes;
-	/** The receiver's object: a queue id, an attach id or a transfer id, as the type requires.
+	/**
+	 * The receiver's object: a queue id, an attach id or a transfer id, as the type requires.
 	 */
 	uint64_t to;
 	struct rp_frame_layout layout; /**< The sender's. */
@@ -52,10 +53,10 @@ struct RP_PACKED frame_command {
 	uint64_t sequence;
 	uint64_t answered; /**< The publisher has the results of all lower sequence numbers. */
 	uint64_t age_ns;
-	uint32_t hash;		/**< The queue's hash, which selects the stream for a redirect. */
-	uint32_t epoch;		/**< The publisher's view of the epoch. */
-	uint32_t session_epoch; /**< The epoch at which this node was first sent the session, or 0.
-				 */
+	uint32_t hash;	/**< The queue's hash, which selects the stream for a redirect. */
+	uint32_t epoch; /**< The publisher's view of the epoch. */
+	/** The epoch at which this node was first sent the session, or 0. */
+	uint32_t session_epoch;
 	uint8_t flags;
 	RP_GROWN_FIELD;
 };
@@ -299,8 +300,10 @@ struct RP_PACKED frame_merged_key {
 	RP_GROWN_FIELD;
 };
 
-/** In FRAME_ENTRY, stands for a consumer group that the sender does not know. No group has this
- * name. */
+/**
+ * In FRAME_ENTRY, stands for a consumer group that the sender does not know. No group has this
+ * name.
+ */
 #define FRAME_UNKNOWN_GROUP ";"
 
 struct RP_PACKED frame_entry {

@@ -249,7 +249,8 @@ static void reply_settle_with(struct reply_stream *reply, struct rp_span code)
 	struct call *call;
 
 	reply_set_state(reply, REPLY_SETTLING);
-	/* No call starts shortly before a transfer. The timer tries again, here or at the target.
+	/*
+	 * No call starts shortly before a transfer. The timer tries again, here or at the target.
 	 */
 	if (s->phase != PHASE_SERVING) {
 		queue_timer_set(s->qs, &reply->timer, s->qs->now_ns + CALL_RETRY_NS);
@@ -476,7 +477,8 @@ static void route_waiting(struct state *s)
 	struct reply_streams *replies = &s->replies;
 
 	if (replies->reroute) {
-		/* The search starts again, with the returned runs in front because they are older.
+		/*
+		 * The search starts again, with the returned runs in front because they are older.
 		 */
 		replies_gather(replies);
 		replies->routing = replies->unrouted.next;
@@ -634,8 +636,10 @@ static struct reply_stream *departure_peek(const struct state *s, const struct d
 	return rp_span_has_prefix(reply_key(reply), prefix) ? reply : NULL;
 }
 
-/* Moves a departure past a reply stream, and cancels its job unless another consumer wants the
- * responses. */
+/*
+ * Moves a departure past a reply stream, and cancels its job unless another consumer wants the
+ * responses.
+ */
 static void departure_visit(struct departure *departure, struct reply_stream *reply)
 {
 	struct state *s = reply->owner;

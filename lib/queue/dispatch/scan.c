@@ -111,7 +111,8 @@ static void stat_message(struct state *s, const struct log_ref *r, struct rp_spa
 		stat->redelivered++;
 }
 
-/* Completes the counts of a scan, which has left out `excluded` messages, with the queue's totals.
+/*
+ * Completes the counts of a scan, which has left out `excluded` messages, with the queue's totals.
  */
 static void stat_totals(const struct state *s, struct rp_span filter, uint32_t excluded,
 	struct rp_queue_counts *stat)

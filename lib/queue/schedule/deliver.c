@@ -739,7 +739,8 @@ static enum dispatch_result dispatch_trial(struct state *s)
 	struct log_ref r;
 	bool may_serve;
 
-	/* A consumer that has been released may have woken its pool, which ready_prepare() serves.
+	/*
+	 * A consumer that has been released may have woken its pool, which ready_prepare() serves.
 	 */
 	if (!c)
 		return rp_list_empty(&s->pools.woken) ? DISPATCH_DONE : DISPATCH_CONTINUE;

@@ -472,8 +472,10 @@ static bool send_item(struct state *s, struct replica *to, const struct rp_list 
 	return true;
 }
 
-/* Continues to send the items of a list, which may be NULL. Returns false if the work budget has
- * run out. */
+/*
+ * Continues to send the items of a list, which may be NULL. Returns false if the work budget has
+ * run out.
+ */
 static bool send_list(struct state *s, struct replica *to, const struct rp_list *list, bool all)
 {
 	if (!list)
@@ -496,8 +498,10 @@ static bool send_list(struct state *s, struct replica *to, const struct rp_list 
 
 bool replica_send_delivery_state(struct state *s, struct replica *to, bool all)
 {
-	/* Entries refer to groups, and the runs of consumers refer to entries, so the order
-	 * matters. */
+	/*
+	 * Entries refer to groups, and the runs of consumers refer to entries, so the order
+	 * matters.
+	 */
 	const struct rp_list *lists[] = {&s->groups, &s->backlog.entry_list, &s->consumers.all,
 		&s->replies.returned, &s->replies.unrouted, &s->replies.all, &s->sessions,
 		s->tasks ? &s->tasks->errors : NULL};
