@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Sends, receives and applies the delivery state. See handover.h.
- */
+/* Sends, receives and applies the delivery state. See handover.h. */
 
 #include <durable/replica/serve.h>
 #include <queue/base/reader.h>

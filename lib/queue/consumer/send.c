@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Sends and resends the events of consumers. See send.h.
- */
+/* Sends and resends the events of consumers. See send.h. */
 
 #include <errno.h>
 

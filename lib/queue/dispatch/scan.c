@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Counts, finds, purges and cancels messages within the work budget. See scan.h.
- */
+/* Counts, finds, purges and cancels messages within the work budget. See scan.h. */
 
 #include <model/subject.h>
 #include <queue/dispatch/common.h>

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Reports, lists, cancels, retries and forgets tasks. See task_report.h.
- */
+/* Reports, lists, cancels, retries and forgets tasks. See task_report.h. */
 
 #include <queue/dispatch/ack.h>
 #include <queue/dispatch/common.h>

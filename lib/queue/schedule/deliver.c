@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The dispatch loop. See deliver.h.
- */
+/* The dispatch loop. See deliver.h. */
 
 #include <base/util/assert.h>
 #include <queue/backlog/history.h>

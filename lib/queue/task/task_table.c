@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The table of a queue's tasks and outcomes. See task_table.h.
- */
+/* The table of a queue's tasks and outcomes. See task_table.h. */
 
 #include <base/util/assert.h>
 #include <queue/journal.h>

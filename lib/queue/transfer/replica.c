@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The frames that copy a queue's state, and how a follower applies the frames. See replica.h.
- */
+/* The frames that copy a queue's state, and how a follower applies the frames. See replica.h. */
 
 #include <queue/backlog/history.h>
 #include <queue/consumer/restore.h>

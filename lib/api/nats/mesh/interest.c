@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Keeps and announces the interests of the shards. See interest_priv.h.
- */
+/* Keeps and announces the interests of the shards. See interest_priv.h. */
 
 #include <api/nats/conn/limit_priv.h>
 #include <api/nats/mesh/interest_priv.h>
