@@ -150,8 +150,11 @@ class OtherTenant:
                 etcd.put(DEFINITIONS + queue, json.dumps(definition))
                 nats.ask(f"$RP.PUB.{queue}")
 
-    def request(self, what, is_timed=True):
+    def request(self, what, is_timed=True, needs_queue=True):
         self.doing = what
+        # Any queue may be on the node that goes, and the promise excludes the wait for a queue that moves.
+        if needs_queue and self.is_moving:
+            is_timed = False
         return self.stopwatch.request(what) if is_timed else self.stopwatch.untimed()
 
     def keep(self, client):
@@ -200,7 +203,7 @@ class OtherTenant:
     def as_resident(self, home, _):
         nats, etcd, library = self.residents[home]
         queue = f"bob-at-{home.name}"
-        with self.request("a core NATS message"):
+        with self.request("a core NATS message", needs_queue=False):
             nats.send(frame("_resident", "x"))
             nats.take("sub")
         with self.request("a NATS publish"):
@@ -213,17 +216,17 @@ class OtherTenant:
                 etcd.put(f"/q/{queue}/p/k", VALUE)
 
     def nats(self, node):
-        with self.request("a NATS login"):
+        with self.request("a NATS login", needs_queue=False):
             return self.keep(Nats(node.nats, sock=self.stopwatch.connect(node.nats, SOURCE), **LOGIN))
 
     def with_nats(self, home, away):
         client, worker = self.nats(home), self.nats(away)
         stream, jobs = f"bob-stream-{next(self.serial)}", f"$RP.JOB.bob-nats-{away.name}"
-        with self.request("the creation of a stream", is_timed=not self.is_moving):
+        with self.request("the creation of a stream"):
             client.ask(f"{API}STREAM.CREATE.{stream}", {"name": stream, "retention": "workqueue", "storage": "file"})
         with self.request("a publish to another node"):
             client.ask(f"$RP.PUB.bob-at-{away.name}", "x")
-        with self.request("a durable publish", is_timed=not self.is_moving):
+        with self.request("a durable publish"):
             client.ask(f"$RP.PUB.{DURABLE}", "x")
         with self.request("the start of a NATS worker"):
             worker.subscribe(jobs, "workers")
@@ -238,11 +241,11 @@ class OtherTenant:
         with self.request("the response of a NATS job"):
             worker.send(frame(job.reply, "done"))
             client.reply(result)
-        with self.request("the deletion of a definition"):
+        with self.request("the deletion of a definition", needs_queue=False):
             self.residents[home][1].delete(DEFINITIONS + stream)
 
     def etcd(self, node):
-        with self.request("a gRPC login"):
+        with self.request("a gRPC login", needs_queue=False):
             return self.keep(Etcd(self.stopwatch.connect(node.client, SOURCE)))
 
     def with_etcd(self, home, away):
@@ -250,9 +253,9 @@ class OtherTenant:
         number = next(self.serial)
         jobs, replies = f"bob-etcd-{away.name}", f"bob-replies-{home.name}"
         worker_key, replies_key = (f"/q/{queue}/c/{uuid.uuid4()}" for queue in (jobs, replies))
-        with self.request("the put of a definition"):
+        with self.request("the put of a definition", needs_queue=False):
             client.put(DEFINITIONS + jobs, json.dumps({"depth_max": 1000 + number}))
-        with self.request("the grant of a lease"):
+        with self.request("the grant of a lease", needs_queue=False):
             client.call(LEASE + "LeaseGrant", field(1, 600))
         with self.request("a publish through the JSON gateway"):
             gateway = self.keep(http.client.HTTPConnection(home.client))
@@ -277,7 +280,7 @@ class OtherTenant:
 
     def with_library(self, home, away):
         # The library waits for its login by itself, so the timed login uses the socket directly.
-        with self.request("a libringpost login"), self.stopwatch.connect(home.socket) as sock:
+        with self.request("a libringpost login", needs_queue=False), self.stopwatch.connect(home.socket) as sock:
             sock.send(shm_wire.hello(NAME, PASSWORD))
             welcome = bytearray(260)
             require(sock.recv_into(welcome) and not any(welcome[8:12]), welcome[20:].rstrip(b"\0"))
