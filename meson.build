@@ -65,7 +65,13 @@ precompiles_dpdk = is_optimized or is_sanitized
 # less than the data plane, and compiles faster.
 control_plane_args = is_optimized ? ['-O1'] : []
 # A job passes through many small functions, of which gcc's default limits would inline too few.
-job_path_args = is_optimized ? cc.get_supported_arguments('--param=max-inline-insns-auto=60', '--param=early-inlining-insns=14') : []
+job_path_args = is_optimized ? cc.get_supported_arguments([
+	'--param=early-inlining-insns=14',
+	'--param=max-inline-insns-auto=120',
+	'--param=max-inline-insns-single=200',
+	'--param=inline-unit-growth=60',
+	'-fpeel-loops',
+]) : []
 # A library of many small files compiles faster as one unit, which reads the headers only once. The names of its
 # static functions must then be unique.
 unity_options = ['unity=on', 'unity_size=100']
