@@ -32,22 +32,12 @@
 #define RP_ARRAY_SIZE(a) (sizeof(a) / sizeof((a)[0]))
 #define RP_CONTAINER_OF(ptr, type, member) ((type *)((char *)(ptr)-offsetof(type, member)))
 #define RP_CACHE_LINE 64
-/**
- * Marks a rarely called function. Keeping the function out of line makes its callers smaller and
- * faster.
- */
-#define RP_COLD __attribute__((noinline, cold))
-/** Keeps a function out of line without marking the function as rarely called. */
-#define RP_NOINLINE __attribute__((noinline))
 #if defined(__OPTIMIZE__) && !defined(__SANITIZE_ADDRESS__)
-/** Forces inlining of a function that runs for every packet or message. */
+/** Forces inlining of a function that runs for every packet. */
 #define RP_INLINE inline __attribute__((always_inline))
-/** Inlines every call below a function, except the calls of RP_NOINLINE and RP_COLD functions. */
-#define RP_FLATTEN __attribute__((flatten))
 #else
 /* Forced inlining multiplies the compile time of instrumented code, and confuses a debugger. */
 #define RP_INLINE inline
-#define RP_FLATTEN
 #endif
 
 /**
