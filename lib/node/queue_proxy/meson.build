@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-queue_proxy_deps = [dep_util, dep_model, dep_mvcc, dep_broadcast, dep_membership, dep_queue, dep_service, dep_deliver, dep_etcd, dep_ring, dep_jansson]
+queue_proxy_deps = [dep_util, dep_model, dep_mvcc, dep_broadcast, dep_membership, dep_queue, dep_service, dep_deliver, dep_etcd, dep_grpc, dep_ring, dep_jansson]
 lib_queue_proxy = static_library('rp_queue_proxy',
 	'queue_proxy.c', 'catalog_feed.c', 'channel.c', 'commands.c', 'consumer_settings.c', 'dead_letter.c', 'fallback.c', 'lease.c', 'outbox.c',
 	'peers.c', 'publish.c', 'records.c', 'store.c', 'zone_rules.c',
