@@ -330,9 +330,11 @@ static void on_removed(struct rp_queues *qs, const struct frame *f)
 /* Returns true if a command needs a step of the queue, regardless of the command's result. */
 static bool command_needs_step(const struct rp_queues *qs, const struct queue *q, uint8_t type)
 {
-	if (type != RP_QUEUE_ACK || !state_if_local(q))
+	/* After these commands, the dispatcher decides whether a step follows. */
+	bool decides = type == RP_QUEUE_ACK || (type == RP_QUEUE_PUBLISH && !q->durable);
+
+	if (!decides || !state_if_local(q))
 		return true;
-	/* An ack only removes messages, so the dispatcher decides whether a step follows. */
 	return !transfer_is_settled(qs, q);
 }
 

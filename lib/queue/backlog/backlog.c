@@ -676,26 +676,20 @@ void entry_end_deadline(struct entry *e)
 
 /* ---- Creating and freeing entries ---- */
 
-/*
- * If the message of a new entry is a job, copies the job's fields to the entry, and makes the job
- * findable by its key.
- */
-static void entry_read_job(struct entry *e, const struct rp_message *m)
+/* Copies the fields of a job to its new entry, and makes the job findable by its key. */
+static void entry_set_job(struct entry *e, struct rp_span key, const struct rp_fields *fields)
 {
+	const struct rp_attributes *attributes = &fields->attributes;
 	struct state *s = e->owner;
-	struct rp_fields fields;
 
-	if (!(m->flags & RP_MESSAGE_JOB) || !rp_fields_read(&fields, m))
-		return;
 	e->kind = ENTRY_JOB;
-	e->job_id = fields.job_id;
-	e->deadline_ns = time_at_age(s->qs, e->born_ns, fields.ttl_us * RP_NS_PER_US);
-	e->priority =
-		fields.attributes.has_priority ? fields.attributes.priority : s->policy->priority;
-	e->has_wait_max = fields.meta.wait_max_ms > 0;
-	e->has_reply = fields.meta.reply_to.length > 0;
-	e->has_needs = fields.meta.need_count > 0;
-	job_link(e, m->key);
+	e->job_id = fields->job_id;
+	e->deadline_ns = time_at_age(s->qs, e->born_ns, fields->ttl_us * RP_NS_PER_US);
+	e->priority = attributes->has_priority ? attributes->priority : s->policy->priority;
+	e->has_wait_max = fields->meta.wait_max_ms > 0;
+	e->has_reply = fields->meta.reply_to.length > 0;
+	e->has_needs = fields->meta.need_count > 0;
+	job_link(e, key);
 	s->backlog.job_count++;
 	if (!s->queue->roles->jobs)
 		s->queue->roles->jobs = job_stats_new(s->memory);
@@ -747,18 +741,13 @@ static void desc_leave_state(struct state *s, struct log_desc *desc)
 	}
 }
 
-struct entry *backlog_entry(struct state *s, const struct log_ref *r)
+/* Gives a message its entry. `job` is NULL for any message other than a job. */
+static struct entry *entry_new(
+	struct state *s, const struct log_ref *r, struct rp_span key, const struct rp_fields *job)
 {
+	struct entry *e = memory_alloc(s->memory, sizeof(*e));
 	struct log_desc *desc = log_desc(r);
-	struct rp_message m;
-	struct entry *e;
 
-	/*
-	 * A descriptor's `owner` is the message's entry, run or ready list, depending on the state.
-	 */
-	if (desc->state == DESC_ENTRY)
-		return desc->owner;
-	e = memory_alloc(s->memory, sizeof(*e));
 	*e = (struct entry){
 		.owner = s,
 		.id = log_id(r),
@@ -769,8 +758,8 @@ struct entry *backlog_entry(struct state *s, const struct log_ref *r)
 	rp_list_init(&e->link);
 	rp_list_push_back(&s->backlog.entry_list, &e->all);
 	queue_timer_init(&e->timer, TIMER_ENTRY);
-	m = log_summary(r);
-	entry_read_job(e, &m);
+	if (job)
+		entry_set_job(e, key, job);
 	if (desc->is_scheduled)
 		entry_read_schedule(e, r);
 
@@ -790,6 +779,19 @@ struct entry *backlog_entry(struct state *s, const struct log_ref *r)
 	desc_set_state(desc, DESC_ENTRY);
 	desc->owner = e;
 	return e;
+}
+
+struct entry *backlog_entry(struct state *s, const struct log_ref *r)
+{
+	struct rp_fields fields;
+	struct rp_message m;
+	bool is_job;
+
+	if (log_desc(r)->state == DESC_ENTRY)
+		return log_desc(r)->owner;
+	m = log_summary(r);
+	is_job = (m.flags & RP_MESSAGE_JOB) && rp_fields_read(&fields, &m);
+	return entry_new(s, r, m.key, is_job ? &fields : NULL);
 }
 
 /* Frees an entry. The caller must settle the message, or give its descriptor another state. */
@@ -1071,6 +1073,15 @@ static uint64_t job_ready_ns(const struct entry *e, uint64_t delay_ns)
 	int64_t ready_ns = (int64_t)(e->born_ns + delay_ns);
 
 	return (uint64_t)RP_MAX(ready_ns, 0);
+}
+
+struct entry *backlog_open_job(struct state *s, const struct log_ref *r, struct rp_span key,
+	const struct rp_fields *fields)
+{
+	struct entry *e = entry_new(s, r, key, fields);
+
+	e->until_ns = job_ready_ns(e, s->policy->delay_ns);
+	return e;
 }
 
 void backlog_schedule(struct state *s, const struct log_ref *r)

@@ -302,6 +302,13 @@ bool message_is_valid(const struct rp_message *m);
  */
 struct entry *backlog_entry(struct state *s, const struct log_ref *r);
 
+/**
+ * Replaces backlog_schedule() for a job without attributes whose fields are decoded. The caller
+ * must deliver the new entry, or pass the entry's `until_ns` to entry_ready_at().
+ */
+struct entry *backlog_open_job(struct state *s, const struct log_ref *r, struct rp_span key,
+	const struct rp_fields *fields);
+
 /** Returns how often a live message has been delivered. */
 static inline uint32_t message_deliveries(const struct log_ref *r)
 {

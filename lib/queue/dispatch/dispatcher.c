@@ -25,7 +25,6 @@
 #include <queue/relay/removal.h>
 #include <queue/schedule/deliver.h>
 #include <queue/task/outcome_space.h>
-#include <queue/warm.h>
 
 /* A session may keep results of this size even on a node whose memory is overdrawn. */
 #define SESSION_KEEP_BYTES 65536
@@ -735,34 +734,6 @@ void dispatcher_settle(struct state *s, struct reply_stream *reply)
 		queue_wake(s->qs, reply_state->queue);
 }
 
-/* Returns true if a new message needs nothing from a step but its delivery. */
-static bool may_skip_step(const struct state *s)
-{
-	const struct roles *r = s->queue->roles;
-
-	/* A step is due anyway, or a follower needs the message. */
-	if (!rp_list_empty(&r->work) || !rp_list_empty(&r->transfers))
-		return false;
-	if (s->clearing || !rp_list_empty(&s->backlog.calls_due))
-		return false;
-	/* With very many queues, steps are cheaper, because they load the queues in groups. */
-	return !warm_pays(s->qs);
-}
-
-/* Delivers a single published message at once if possible, and otherwise schedules a step. */
-static void serve_published(struct state *s, uint32_t published)
-{
-	bool is_served = false;
-
-	if (published == 1 && may_skip_step(s))
-		is_served = consumers_serve_idle(s);
-	/* With nothing left to deliver, the queue needs a step only for its next sweep. */
-	if (is_served)
-		queue_wake_by(s->qs, s->queue, s->sweep_ns);
-	else
-		queue_wake(s->qs, s->queue);
-}
-
 /*
  * This shortcut saves a local client the frames and the session. It covers only the frequent
  * commands whose results never have to wait: acks, publishes and some job commands.
@@ -792,7 +763,6 @@ bool dispatcher_execute(struct state *s, enum rp_queue_command type, struct rp_s
 		status = publish_batch(s, qs->config.node, in, rest, age_ns, &out);
 		if (status == RP_Q_OK)
 			published = in->count;
-		serve_published(s, published);
 	} else if (rp_frame_has(type, RP_TRAIT_DIRECT_JOB)) {
 		status = execute_for_job(s, type, head, rest, age_ns, &out);
 	} else {

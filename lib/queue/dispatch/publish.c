@@ -16,7 +16,9 @@
 #include <queue/journal.h>
 #include <queue/order/group_depth.h>
 #include <queue/relay/removal.h>
+#include <queue/schedule/deliver.h>
 #include <queue/task/outcome_space.h>
+#include <queue/warm.h>
 
 /* The flags that a client may set on a plain message and on a job. */
 #define PLAIN_FLAGS (RP_MESSAGE_FINAL | RP_MESSAGE_HEADERS | RP_MESSAGE_ATTRIBUTES)
@@ -253,25 +255,24 @@ static bool is_deduplicated(const struct state *s, const struct rp_message *m, u
 }
 
 /* Returns RP_Q_OK if a job is valid, is not overdue, and need not fail for lack of a worker. */
-static enum rp_qstatus check_new_job(
-	struct state *s, const struct rp_message *job, uint8_t flags, uint64_t age_ns)
+static enum rp_qstatus check_new_job(struct state *s, const struct rp_message *job, uint8_t flags,
+	uint64_t age_ns, struct rp_fields *fields)
 {
 	bool fails_fast = (flags & RP_QUEUE_PUBLISH_FAIL_FAST) || s->policy->fail_fast;
 	bool has_worker = s->consumers.workers > 0;
-	struct rp_fields fields;
 
-	if (!rp_fields_read(&fields, job))
+	if (!rp_fields_read(fields, job))
 		return RP_Q_INVALID;
-	if (fields.ttl_us * RP_NS_PER_US <= age_ns)
+	if (fields->ttl_us * RP_NS_PER_US <= age_ns)
 		return RP_Q_DEADLINE;
 	if (s->policy->job_ttl_max_ms && s->policy->job_ttl_max_ms * RP_NS_PER_MS <= age_ns)
 		return RP_Q_DEADLINE;
 	if (fails_fast && !has_worker)
 		return RP_Q_NO_CONSUMER;
-	if (fields.meta.need_count == 0 || (flags & RP_QUEUE_PUBLISH_WAIT))
+	if (fields->meta.need_count == 0 || (flags & RP_QUEUE_PUBLISH_WAIT))
 		return RP_Q_OK;
 	/* The job needs capabilities, and must not wait for a worker that has them. */
-	if (pools_accept(s, job, &fields.meta, (struct rp_span){0}))
+	if (pools_accept(s, job, &fields->meta, (struct rp_span){0}))
 		return RP_Q_OK;
 	return RP_Q_INCAPABLE;
 }
@@ -285,8 +286,8 @@ static bool is_well_formed(const struct rp_message *m)
 }
 
 /* Returns RP_Q_OK, or the reason for which the queue refuses a message that is not a chunk. */
-static enum rp_qstatus check_new_message(
-	struct state *s, const struct rp_message *m, uint8_t flags, uint64_t age_ns)
+static enum rp_qstatus check_new_message(struct state *s, const struct rp_message *m, uint8_t flags,
+	uint64_t age_ns, struct rp_fields *job)
 {
 	/* An inbox takes only chunks, so the message's job has ended. */
 	if (s->queue->is_inbox)
@@ -296,7 +297,7 @@ static enum rp_qstatus check_new_message(
 		rp_message_body(m).length > s->qs->config.limits.value_bytes_max)
 		return RP_Q_TOO_LARGE;
 	if (m->flags & RP_MESSAGE_JOB)
-		return check_new_job(s, m, flags, age_ns);
+		return check_new_job(s, m, flags, age_ns, job);
 	return RP_Q_OK;
 }
 
@@ -313,10 +314,11 @@ static bool nats_stream_is_deleted(const struct state *s)
 
 /*
  * Checks each message of a batch. `new_count` receives the number of messages that will enter the
- * log, which are those other than chunks and known duplicates.
+ * log, which are those other than chunks and known duplicates. `job` receives the fields of the
+ * last job.
  */
-static enum rp_qstatus admit_each(
-	struct state *s, struct rp_span batch, uint8_t flags, uint64_t age_ns, uint32_t *new_count)
+static enum rp_qstatus admit_each(struct state *s, struct rp_span batch, uint8_t flags,
+	uint64_t age_ns, uint32_t *new_count, struct rp_fields *job)
 {
 	if ((flags & RP_QUEUE_PUBLISH_STREAM) && nats_stream_is_deleted(s))
 		return RP_Q_NO_DISPATCHER;
@@ -337,7 +339,7 @@ static enum rp_qstatus admit_each(
 
 			if (!is_duplicate)
 				(*new_count)++;
-			status = check_new_message(s, &m, flags, age_ns);
+			status = check_new_message(s, &m, flags, age_ns, job);
 		}
 		if (status != RP_Q_OK)
 			return status;
@@ -623,11 +625,11 @@ static uint64_t state_bytes_of(const struct state *s, const struct rp_batch_summ
 /*
  * Decides whether the queue takes a valid batch. RP_Q_STALL means an interrupted command. `is_slow`
  * is the result of needs_slow_path(). `dropped_bytes` is the memory that the command has freed
- * before an interruption.
+ * before an interruption. `job` is as for admit_each().
  */
 static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publish *head,
 	struct rp_span batch, const struct rp_batch_summary *summary, bool is_slow, uint64_t age_ns,
-	uint64_t dropped_bytes)
+	uint64_t dropped_bytes, struct rp_fields *job)
 {
 	bool is_dead_letter = head->flags & RP_QUEUE_PUBLISH_DEAD_LETTER;
 	uint32_t new_count = head->count;
@@ -640,7 +642,7 @@ static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publis
 				s, &(struct command_progress){.dropped_bytes = dropped_bytes});
 			return RP_Q_STALL;
 		}
-		status = admit_each(s, batch, head->flags, age_ns, &new_count);
+		status = admit_each(s, batch, head->flags, age_ns, &new_count, job);
 		if (status != RP_Q_OK)
 			return status;
 	}
@@ -674,6 +676,42 @@ static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publis
 	return admit(s, admission);
 }
 
+/* Returns true if an admitted batch is one job that enqueue_each() would merely append. */
+static bool is_simple_job(
+	const struct state *s, const struct rp_queue_publish *head, struct rp_span batch)
+{
+	const struct rp_message m = rp_message_read(batch.data);
+
+	if (head->count > 1 || (head->flags & RP_QUEUE_PUBLISH_WANT_IDS))
+		return false;
+	if ((m.flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES)) != RP_MESSAGE_JOB)
+		return false;
+	return !is_deduplicated(s, &m, head->flags) && !exceeds_ttl_max(s, &m);
+}
+
+/* Delivers the job that has just been appended and returns true, or else lets the job wait. */
+static bool start_job(struct state *s, struct rp_span key, const struct rp_fields *fields)
+{
+	struct log_ref r;
+	struct entry *e;
+	bool is_delivered;
+
+	log_find(&s->backlog.log, s->queue->next_id - 1, &r);
+	e = backlog_open_job(s, &r, key, fields);
+	work_spend(s->qs, RP_COST_ITEM);
+	is_delivered = consumers_deliver_new(s, e);
+	if (!is_delivered)
+		entry_ready_at(e, e->until_ns);
+	return is_delivered;
+}
+
+/* Returns true if a step would deliver a single plain message more cheaply. */
+static bool prefers_step(const struct state *s)
+{
+	/* A step is due anyway, or steps load very many queues into the cache in groups. */
+	return !rp_list_empty(&s->queue->roles->work) || warm_pays(s->qs);
+}
+
 /*
  * Validates and admits a batch as a whole, and then enqueues it. The messages count as born when
  * the command was submitted, so that their time in transit counts towards TTLs and deadlines.
@@ -683,22 +721,29 @@ enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_qu
 {
 	uint64_t born_ns = s->qs->now_ns - age_ns;
 	struct rp_batch_summary summary;
+	enum rp_qstatus status = RP_Q_INVALID;
+	bool is_slow, is_job, is_delivered = false;
 	uint64_t dropped_bytes = 0;
-	enum rp_qstatus status;
-	bool is_slow;
+	struct rp_fields job;
 
 	if (s->progress)
 		dropped_bytes = progress_resume(s).dropped_bytes;
-	if (head->count == 0 || !rp_batch_check(batch, head->count, &summary))
-		return RP_Q_INVALID;
-	is_slow = needs_slow_path(s, head, &summary);
-	status = admit_batch(s, head, batch, &summary, is_slow, age_ns, dropped_bytes);
-	if (status != RP_Q_OK)
+	if (head->count > 0 && rp_batch_check(batch, head->count, &summary)) {
+		is_slow = needs_slow_path(s, head, &summary);
+		status =
+			admit_batch(s, head, batch, &summary, is_slow, age_ns, dropped_bytes, &job);
+	}
+	if (status != RP_Q_OK) {
+		/* The admission may have dropped messages. The end of a read wakes the queue. */
+		if (!s->progress || !s->progress->awaits_read)
+			queue_wake(s->qs, s->queue);
 		return refuse(s, status);
+	}
 
 	result->first_id = s->queue->next_id;
 	result->flags = head->flags & RP_QUEUE_PUBLISH_WANT_IDS ? FRAME_RESULT_IDS : 0;
-	if (is_slow) {
+	is_job = is_slow && is_simple_job(s, head, batch);
+	if (is_slow && !is_job) {
 		enqueue_each(s, batch, head->flags, born_ns, result);
 		work_spend(s->qs, (uint64_t)head->count * RP_COST_ITEM);
 	} else {
@@ -708,6 +753,16 @@ enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_qu
 	/* An operator has asked to trace the next messages that arrive. */
 	if (s->queue->roles->trace_count > 0)
 		trace_enqueued(s, result->first_id, node);
+
+	if (is_job)
+		is_delivered = start_job(s, rp_message_read(batch.data).key, &job);
+	else if (head->count == 1 && !prefers_step(s))
+		is_delivered = consumers_deliver_new(s, /* job= */ NULL);
+	/* A step also sends the dead letters of dropped messages, and routes chunks. */
+	if (is_delivered && rp_list_empty(&s->backlog.calls_due) && s->replies.by_key.count == 0)
+		queue_wake_by(s->qs, s->queue, s->sweep_ns);
+	else
+		queue_wake(s->qs, s->queue);
 	return RP_Q_OK;
 }
 

@@ -15,7 +15,7 @@
 #include <queue/state.h>
 
 /**
- * Executes RP_QUEUE_PUBLISH, and returns its status.
+ * Executes RP_QUEUE_PUBLISH, and returns its status. Wakes the queue if a step is needed.
  *
  * @param result Receives the first id, the number of duplicates and the flags. The result's data is
  *   appended to rp_queues.found.

@@ -1240,10 +1240,10 @@ struct choice {
 	unsigned count;
 };
 
-/* Returns the last value of enum credit that is good for the messages of a list. */
-static enum credit list_least_credit(const struct ready_list *list)
+/* Returns the last value of enum credit that is good for the messages of a level. */
+static enum credit least_credit(unsigned level)
 {
-	return list->rank.level >= LEVEL_PLAIN ? CREDIT_PLAIN : CREDIT_ANY;
+	return level >= LEVEL_PLAIN ? CREDIT_PLAIN : CREDIT_ANY;
 }
 
 /* Returns true if one of `edges`, which belong to a list, leads to a worker that is not failing. */
@@ -1285,13 +1285,13 @@ static bool consumer_is_preferred(
  * Compares the members of an edge's pool that have credit, until CHOICE_WIDTH are compared.
  * `choice` keeps the preferred one. The members that the list avoids are skipped.
  */
-static void choice_compare(struct state *s, struct choice *choice, struct edge *edge)
+static inline void choice_compare(
+	struct state *s, struct choice *choice, struct edge *edge, unsigned level)
 {
 	const struct ready_list *list = edge->list;
-	unsigned least_credit = list_least_credit(list);
 	const struct rp_list *n;
 
-	for (unsigned credit = CREDIT_ANY; credit <= least_credit; credit++) {
+	for (unsigned credit = CREDIT_ANY; credit <= least_credit(level); credit++) {
 		rp_list_foreach (n, &edge->pool->with_credit[credit]) {
 			struct consumer *c = rp_list_entry(n, struct consumer, in_line);
 
@@ -1323,7 +1323,7 @@ static struct choice list_compare_consumers(struct state *s, struct ready_list *
 		unsigned count_before = choice.count;
 
 		if (has_credit) {
-			choice_compare(s, &choice, edge);
+			choice_compare(s, &choice, edge, list->rank.level);
 			/* Every member with credit was skipped. */
 			if (choice.count == count_before)
 				edge_reject(edge);
@@ -1422,9 +1422,24 @@ struct consumer *ready_choose(struct state *s, struct ready_list *list)
 	return choice.consumer;
 }
 
+struct consumer *ready_choose_unlisted(struct state *s, unsigned level)
+{
+	const struct ready_list *log = &s->ready.log;
+	/* The log has an edge to each pool. A waiting edge's pool may have credit again. */
+	const struct rp_list *edges = rp_list_empty(&log->active) ? &log->inactive : &log->active;
+	struct choice choice = {0};
+
+	if (s->pools.count != 1 || rp_list_empty(edges))
+		return NULL;
+	if (pool_level(edge_at_list(edges->next)->pool) <= level)
+		choice_compare(s, &choice, edge_at_list(edges->next), level);
+	return choice.consumer;
+}
+
 bool ready_has_credit(const struct ready_list *list, const struct consumer *c)
 {
-	return c->credit <= list_least_credit(list) && pool_level(c->pool) <= list->rank.level;
+	return c->credit <= least_credit(list->rank.level) &&
+	       pool_level(c->pool) <= list->rank.level;
 }
 
 bool ready_suits(struct state *s, const struct ready_list *list, const struct consumer *c)

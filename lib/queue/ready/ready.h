@@ -250,6 +250,12 @@ bool ready_confirm(struct state *s, struct ready_list *list, const struct log_re
 struct consumer *ready_choose(struct state *s, struct ready_list *list);
 
 /**
+ * Works as ready_choose() for a message of a level that needs no capability, while the queue has no
+ * filter and all lists are empty. Returns NULL also if there are several pools to choose from.
+ */
+struct consumer *ready_choose_unlisted(struct state *s, unsigned level);
+
+/**
  * Applies group_limit to a list whose rank is confirmed. Returns true if the list may be served
  * now. Otherwise the list is stopped, or keeps its place if only the work budget has run out.
  */

@@ -606,54 +606,7 @@ static void resume_congested(struct state *s)
 		queue_wait_for_space(s->qs, s->queue);
 }
 
-/* ---- The shortcut for a queue with one consumer ---- */
-
-/* Returns true if no setting of a queue can hold a ready message back. */
-static bool policy_delivers_at_once(const struct rp_queue_policy *policy)
-{
-	if (policy->ttl_ns || policy->delay_ns)
-		return false;
-	return !policy->paused && !policy->rate_limit;
-}
-
-/*
- * Delivers one run if a memory queue has one consumer and only plain messages, so that there is
- * nothing to choose. Most of many busy queues are like that. Returns true if no work is left, and
- * false if the dispatch loop must run.
- */
-static bool serve_only_consumer(struct state *s)
-{
-	struct consumer *c;
-	struct log_ref r;
-	uint32_t limit;
-	bool may_send;
-
-	if (s->consumers.by_uuid.count != 1 || s->ready.listed_count > 0)
-		return false;
-	if (!policy_delivers_at_once(s->policy) || s->journal)
-		return false;
-	c = consumers_first(s);
-	if (c->credit == CREDIT_NONE)
-		return false;
-	if (!seek_log_head(s, &r))
-		return false;
-	if (!desc_fits_plain_run(log_desc(&r)))
-		return false;
-	may_send = request_space(c, &r);
-	if (!may_send)
-		return false;
-	limit = admit_run(c, &r);
-	if (limit == 0)
-		return false;
-
-	deliver_plain(c, &s->ready.log, &r, limit);
-	consumer_update_credit(c);
-	if (s->backlog.ready > 0)
-		return false;
-	ready_deactivate(s, &s->ready.log);
-	/* Every message is out, but a pool or a consumer may still need the dispatch loop. */
-	return rp_list_empty(&s->pools.woken) && !has_consumer_work(&s->consumers);
-}
+/* ---- The shortcut past the ready lists ---- */
 
 /* Returns true if match_step() has to put messages on their lists. */
 static bool needs_matching(const struct state *s)
@@ -661,21 +614,86 @@ static bool needs_matching(const struct state *s)
 	return s->pools.filters || s->pass;
 }
 
-bool consumers_serve_idle(struct state *s)
+/* Returns true if the dispatch loop would only have to choose the consumer of the next message. */
+static bool allows_shortcut(const struct state *s)
 {
-	const struct consumer *c;
+	const struct rp_queue_policy *policy = s->policy;
 
-	if (s->consumers.by_uuid.count != 1 || rp_list_walk_has_next(&s->consumers.review))
+	/* Other messages compete, or the delivery would use up a turn. */
+	if (s->ready.listed_count > 0 || s->message_groups || s->shares)
 		return false;
-	c = consumers_first(s);
-	if (c->unacked > 0 || c->settings.pull)
+	/* The message may be held back, or may be on disk. */
+	if (policy->ttl_ns || policy->delay_ns || policy->paused || policy->rate_limit ||
+		s->journal)
 		return false;
-	/*
-	 * Filters, and messages that are coming back from a consumer, need the full dispatch loop.
-	 */
-	if (needs_matching(s) || !rp_list_empty(&s->consumers.leaving))
+	/* A consumer is about to regain its credit, and may be the better choice. */
+	if (s->trials.patience_ns || !rp_list_empty(&s->consumers.congested))
 		return false;
-	return serve_only_consumer(s);
+	return !has_consumer_work(&s->consumers);
+}
+
+/*
+ * Delivers a job that is on no list, or else the log's next run, without the dispatch loop. The
+ * queue must need no matching. With `needs_idle`, the chosen consumer must have no message.
+ * Returns true if no message is ready afterwards.
+ */
+static bool take_shortcut(struct state *s, struct entry *job, bool needs_idle)
+{
+	struct consumer *c;
+	struct log_ref r;
+	uint32_t limit;
+
+	if (!allows_shortcut(s))
+		return false;
+	c = ready_choose_unlisted(s, job ? LEVEL_JOB : s->ready.log.rank.level);
+	if (!c || (needs_idle && (c->unacked > 0 || c->settings.pull)))
+		return false;
+	if (job)
+		r = entry_ref(job);
+	else if (!seek_log_head(s, &r) || !desc_fits_plain_run(log_desc(&r)))
+		return false;
+	if (!has_space(c, segment_is_large(r.segment)))
+		return false;
+	limit = job ? reservation_admit_entry(job) : admit_run(c, &r);
+	if (limit == 0)
+		return false;
+
+	if (job)
+		deliver_entry(c, job, &r);
+	else
+		deliver_plain(c, &s->ready.log, &r, limit);
+	consumer_update_credit(c);
+	if (s->backlog.ready > 0)
+		return false;
+	if (s->ready.log.rank.inserted)
+		ready_deactivate(s, &s->ready.log);
+	return true;
+}
+
+/* Returns true if a step has work that must come before the next delivery. */
+static bool step_comes_first(const struct state *s)
+{
+	const struct roles *r = s->queue->roles;
+
+	/* Older messages may be about to become ready. */
+	if (!rp_list_empty(&s->consumers.leaving) || s->backlog.delayed > 0 || needs_matching(s))
+		return true;
+	/* A consumer may be about to lose its credit. */
+	if (rp_list_walk_has_next(&s->consumers.review))
+		return true;
+	/* The message may have to be removed, or copied to another node. */
+	return s->clearing || r->missed_removals > 0 || !rp_list_empty(&r->transfers);
+}
+
+bool consumers_deliver_new(struct state *s, struct entry *job)
+{
+	if (backlog_ready(s) != 1 || step_comes_first(s))
+		return false;
+	/* The ready lists match capabilities, and the entry's timer sheds a late job. */
+	if (job && (job->has_needs || entry_expiry(job) <= s->qs->now_ns))
+		return false;
+	/* A busy consumer gets its plain messages from a step, in longer runs. */
+	return take_shortcut(s, job, /* needs_idle= */ !job);
 }
 
 /* ---- The loop ---- */
@@ -849,8 +867,11 @@ bool consumers_dispatch(struct state *s)
 	if (needs_matching(s)) {
 		matched_id = match_step(s);
 		work_allow(s->qs);
-	} else if (serve_only_consumer(s)) {
-		return true;
+	} else if (s->backlog.ready > 0) {
+		bool is_done = take_shortcut(s, /* job= */ NULL, /* needs_idle= */ false);
+
+		if (is_done && rp_list_empty(&s->pools.woken))
+			return true;
 	}
 
 	/* What was set aside in earlier steps gets another chance. */

@@ -25,10 +25,13 @@
 bool consumers_dispatch(struct state *s);
 
 /**
- * Delivers plain messages at once if the queue's only consumer has none. A busy consumer gets its
- * messages from a step, in larger batches. Returns true if no work is left for a step.
+ * Delivers a new message without attributes at once, if no other message is ready. The consumer is
+ * the one that consumers_dispatch() would choose.
+ *
+ * @param job The result of backlog_open_job(), or NULL for a plain message.
+ * @return False if the message needs a step.
  */
-bool consumers_serve_idle(struct state *s);
+bool consumers_deliver_new(struct state *s, struct entry *job);
 
 /**
  * Executes RP_QUEUE_PULL for an active consumer. Returns false if the consumer has credit left and

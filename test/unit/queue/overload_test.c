@@ -602,12 +602,46 @@ static void test_the_reply_stream_of_a_lost_job_has_the_capped_deadline(void **s
 	assert_non_null(strstr(last_chunk, "deadline"));
 }
 
+/* Notes which workers run each of some jobs. A worker is always free, and some are remote. */
+static void note_choices(struct rp_queue_policy p, unsigned *chosen, unsigned count)
+{
+	start(2, p);
+	add_workers(2);
+	for (uint16_t i = 3; i <= 5; i++) {
+		cluster_subscribe(c, 1, "q", i, i, 0, ";prefetch=1");
+		cluster_run(c, 10 * MS);
+	}
+	for (unsigned i = 0; i < count; i++) {
+		submit_with((struct work){(5 + i * i % 7 % 5 * 10) * MS}, FOREVER_NS,
+			(struct rp_attributes){0});
+		cluster_run(c, 4 * MS);
+		for (unsigned w = 1; w <= 5; w++) {
+			if (workers[w].id == last_id)
+				chosen[i] = w;
+		}
+		assert_int_not_equal(chosen[i], 0);
+		cluster_run(c, 6 * MS);
+	}
+}
+
+static void test_a_lone_job_gets_the_worker_that_its_ready_list_would_choose(void **state)
+{
+	unsigned direct[40] = {0}, listed[40] = {0};
+
+	note_choices((struct rp_queue_policy){0}, direct, RP_ARRAY_SIZE(direct));
+	cluster_fini(c);
+	/* A TTL rules out the shortcut. */
+	note_choices((struct rp_queue_policy){.ttl_ns = FOREVER_NS}, listed, RP_ARRAY_SIZE(listed));
+	assert_memory_equal(direct, listed, sizeof(direct));
+}
+
 #define TEST(name) cmocka_unit_test_teardown(name, stop)
 
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		TEST(test_an_overloaded_pool_finishes_what_it_can),
+		TEST(test_a_lone_job_gets_the_worker_that_its_ready_list_would_choose),
 		TEST(test_a_busy_pool_sheds_nothing),
 		TEST(test_the_mean_is_learnt_from_runs_that_are_all_cut_short),
 		TEST(test_a_pool_recovers_after_all_jobs_have_hung),
