@@ -142,11 +142,6 @@ struct rp_subscriber {
 	uint64_t next_event;
 	/** The deliveries of one loop iteration are offered together, at the cost of a copy. */
 	bool collects;
-	/**
-	 * The service remembers the reply address of each delivered job, so that a chunk needs no
-	 * question to the job's queue. The protocol must call rp_subscriber_release().
-	 */
-	bool holds_jobs;
 	/** The worker numbers its chunks, and sends them again after a refusal. */
 	bool resends;
 	/** If not NULL, a sum to which the service adds the size of the events that it keeps. */
@@ -252,7 +247,14 @@ int rp_service_respond(struct rp_service *service, struct rp_operation *op, stru
 	const uint8_t uuid[RP_UUID_BYTES], const struct rp_response *response);
 
 /**
- * Works as rp_service_respond() for a subscriber with `holds_jobs`. Unless the subscriber has
+ * Remembers the reply address of a job that the protocol takes in its callback `deliver`, so that
+ * a chunk needs no question to the job's queue. The protocol must call rp_subscriber_release().
+ */
+void rp_subscriber_hold(struct rp_subscriber *sub, const struct rp_queue_delivery *d,
+	struct rp_span key, const struct rp_fields *fields);
+
+/**
+ * Works as rp_service_respond() after rp_subscriber_hold(). Unless the subscriber has
  * `resends`, the service numbers the chunks, and fails the job if a chunk is refused.
  *
  * @param op Must not be NULL.

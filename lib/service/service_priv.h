@@ -131,9 +131,6 @@ void steps_flush(struct rp_service *service);
 
 /* ---- worker.c ---- */
 
-/** Remembers the reply address of a job that a subscriber has taken. */
-void worker_hold(struct rp_subscriber *sub, const struct rp_queue_delivery *job);
-
 /** Forgets all jobs of a subscriber. */
 void worker_release_all(struct rp_subscriber *sub);
 

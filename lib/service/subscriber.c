@@ -260,14 +260,6 @@ void rp_subscriber_written(struct rp_subscriber *sub, uint64_t event)
 	make_due(sub);
 }
 
-/* A job is always the only message of its delivery. */
-static bool is_job_delivery(const struct rp_queue_delivery *d)
-{
-	const struct rp_message_header *first = (const struct rp_message_header *)d->batch.data;
-
-	return first->flags & RP_MESSAGE_JOB;
-}
-
 /* Notes that the protocol has taken the first `count` messages of a delivery. */
 static void on_taken(struct rp_subscriber *sub, const struct rp_queue_delivery *d, uint32_t count)
 {
@@ -280,8 +272,6 @@ static void on_taken(struct rp_subscriber *sub, const struct rp_queue_delivery *
 	else
 		sub->awaited_event = last_event;
 	sub->skipped = false;
-	if (sub->holds_jobs && is_job_delivery(d))
-		worker_hold(sub, d);
 }
 
 /* Offers the notice at the front of `events`. Returns the subscriber if it is still open. */

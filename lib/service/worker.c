@@ -274,31 +274,28 @@ static void check_oldest(struct rp_service *service)
 	}
 }
 
-void worker_hold(struct rp_subscriber *sub, const struct rp_queue_delivery *d)
+void rp_subscriber_hold(struct rp_subscriber *sub, const struct rp_queue_delivery *d,
+	struct rp_span key, const struct rp_fields *fields)
 {
-	const struct rp_message m = rp_message_read(d->batch.data);
-	struct rp_span reply_to;
+	const struct rp_span reply_to = fields->meta.reply_to;
 	struct held_job *job;
-	struct rp_fields f;
 
-	if (!rp_fields_read(&f, &m))
-		return;
-	reply_to = f.meta.reply_to;
 	/* A redelivery replaces the earlier attempt. */
 	rp_subscriber_release(sub, d->first_id, 1);
 	check_oldest(sub->service);
-	job = rp_slab_alloc(&sub->service->slab, sizeof(*job) + m.key.length + reply_to.length);
-	job->address = (struct address){.job_id = f.job_id,
+	job = rp_slab_alloc(&sub->service->slab, sizeof(*job) + key.length + reply_to.length);
+	job->address = (struct address){.job_id = fields->job_id,
 		.attempt = d->deliveries,
 		.reply_hash = rp_queue_hash(reply_to.data, reply_to.length),
-		.key = {job->text, m.key.length},
-		.reply_to = {job->text + m.key.length, reply_to.length}};
-	job->deadline_ns = service_now(sub->service) + rp_job_left_us(&f, d->age_ns) * RP_NS_PER_US;
+		.key = {job->text, key.length},
+		.reply_to = {job->text + key.length, reply_to.length}};
+	job->deadline_ns =
+		service_now(sub->service) + rp_job_left_us(fields, d->age_ns) * RP_NS_PER_US;
 	job->check_ns = service_now(sub->service) + CHECK_INTERVAL_NS;
 	job->sub = sub;
 	job->next_number = 0;
-	rp_span_write(job->text, m.key);
-	rp_span_write(job->text + m.key.length, reply_to);
+	rp_span_write(job->text, key);
+	rp_span_write(job->text + key.length, reply_to);
 	rp_hmap_add(&sub->jobs, &job->by_id, d->first_id);
 	rp_list_push_back(&sub->service->held_jobs, &job->link);
 }

@@ -32,6 +32,7 @@ static bool offer_stripped(
 	struct shm_message head;
 	struct rp_span parts[] = {shm_span(&head, sizeof(head)), m.key, {0}, rp_message_body(&m)};
 	struct rp_fields fields;
+	bool is_taken;
 
 	if (rp_fields_read(&fields, &m)) {
 		parts[2] = fields.headers;
@@ -45,8 +46,11 @@ static bool offer_stripped(
 		.headers_bytes = (uint16_t)parts[2].length,
 		.key_bytes = (uint8_t)m.key.length,
 		.flags = SHM_MESSAGE_HEADERS};
-	return shm_outbox_offer(
+	is_taken = shm_outbox_offer(
 		c->session, &c->waiter, event, parts, RP_ARRAY_SIZE(parts), d->buffer);
+	if (is_taken && event.job_id)
+		rp_subscriber_hold(&c->subscriber, d, m.key, &fields);
+	return is_taken;
 }
 
 static uint32_t on_deliver(
@@ -181,7 +185,6 @@ void shm_consumer_open(struct shm_session *s, uint32_t id, const uint8_t uuid[RP
 	c = rp_malloc(sizeof(*c) + name.length + rp_consumer_settings_data_bytes(settings));
 	*c = (struct shm_consumer){.subscriber = {.ops = &ops,
 					   .name = {c->text, name.length},
-					   .holds_jobs = true,
 					   .backlog_bytes = &s->backlog_bytes},
 		.waiter.subscriber = &c->subscriber,
 		.session = s,

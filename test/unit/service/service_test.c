@@ -151,6 +151,8 @@ static uint32_t worker_deliver(
 	if (rp_headers_next(&f.headers, &h))
 		snprintf(worker.header, sizeof(worker.header), "%.*s=%.*s", (int)h.name.length,
 			h.name.data, (int)h.value.length, h.value.data);
+	if (f.job_id)
+		rp_subscriber_hold(sub, d, m.key, &f);
 	worker.ids[worker.count++ % RP_ARRAY_SIZE(worker.ids)] = d->first_id;
 	rp_subscriber_written(sub, d->first_event);
 	return 1;
@@ -270,8 +272,7 @@ static int start(void **state)
 		.channel = &channel, .now_ns = &now_ns, .node = 1, .shards = 1});
 	memset(jobs, 0, sizeof(jobs));
 	memset(&worker, 0, sizeof(worker));
-	worker.sub =
-		(struct rp_subscriber){.ops = &worker_ops, .name = text("q"), .holds_jobs = true};
+	worker.sub = (struct rp_subscriber){.ops = &worker_ops, .name = text("q")};
 	rp_subscriber_open(service, &worker.sub,
 		&(struct rp_queue_subscription){.settings = {.prefetch = 2, .fixed = true},
 			.unrecorded = true,

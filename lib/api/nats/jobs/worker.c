@@ -711,6 +711,7 @@ static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_
 	if (has_fields && fields.job_id) {
 		uint64_t left_us = rp_job_left_us(&fields, d->age_ns);
 
+		rp_subscriber_hold(&w->subscriber, d, m->key, &fields);
 		/* The time is rounded up to whole milliseconds. */
 		left_ms = (left_us + 999) / 1000;
 		kind = JOB_KIND_JOB;
@@ -755,13 +756,10 @@ static uint32_t on_deliver(
 	for (uint32_t i = 0; !is_reply_stream && i < d->count; i++) {
 		const struct rp_message m = rp_batch_take(&batch);
 
-		if (w->unsubscribed) {
-			/* A remembered job would keep the worker and a drain waiting. */
-			w->subscriber.holds_jobs = false;
+		if (w->unsubscribed)
 			give_back(w, d->first_id + i, /* event= */ 0);
-		} else {
+		else
 			deliver(w, d, i, &m);
-		}
 	}
 	/* This tells the queue that the client may have seen the messages. */
 	rp_subscriber_written(sub, rp_queue_last_event(d));
@@ -1012,7 +1010,6 @@ static struct worker *worker_new(struct rp_nats_conn *conn, uint64_t key, struct
 	 */
 	w->subscriber = (struct rp_subscriber){.ops = &subscriber_ops,
 		.name = {w->text, queue.length},
-		.holds_jobs = true,
 		.resends = !job_session_is_basic(&w->session)};
 	memcpy(w->subscriber.uuid, uuid, RP_UUID_BYTES);
 	rp_span_write(w->text, queue);
