@@ -1936,21 +1936,6 @@ static struct queue *create_for(
 	return NULL;
 }
 
-/* Admits a command, and returns the queue. Returns NULL after storing the reason in `status`. */
-static struct queue *admit_request(
-	struct rp_queues *qs, const struct rp_queue_request *request, enum rp_qstatus *status)
-{
-	struct queue *q;
-
-	*status = shard_admission(qs, request);
-	if (*status != RP_Q_OK)
-		return NULL;
-	q = directory_find(qs, request->name, request->hash);
-	if (!q)
-		q = create_for(qs, request, status);
-	return q;
-}
-
 /* Returns RP_Q_OK if a queue's tenant has the memory for a command that waits in the publisher. */
 static enum rp_qstatus admit_waiting(
 	struct rp_queues *qs, struct queue *q, const struct rp_queue_request *request)
@@ -1972,16 +1957,18 @@ static enum rp_qstatus admit_waiting(
 
 /*
  * Executes or queues a command whose body consists of `head` and `rest`. Returns true if `result`
- * has been filled, and false if a callback will bring the result.
+ * has been filled, and false if a callback will bring the result. `q` is NULL for an unknown queue.
  */
-static bool submit_command(struct rp_queues *qs, const struct rp_queue_request *request,
-	struct rp_span head, struct rp_span rest, struct rp_queue_result *result)
+static bool submit_command(struct rp_queues *qs, struct queue *q,
+	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest,
+	struct rp_queue_result *result)
 {
-	enum rp_qstatus status;
-	struct queue *q = admit_request(qs, request, &status);
+	enum rp_qstatus status = shard_admission(qs, request);
 	uint8_t *body;
 
-	if (!q) {
+	if (status == RP_Q_OK && !q)
+		q = create_for(qs, request, &status);
+	if (status != RP_Q_OK) {
 		if (status == RP_Q_LIMIT && request_is_publish(request))
 			qs->counters.refused_limit++;
 		if (status == RP_Q_STOPPING)
@@ -2063,18 +2050,19 @@ static bool needs_shared_buffer(const struct rp_queue_request *request, struct r
  * allocator.input names that buffer, a module that keeps the body takes a reference instead of a
  * copy.
  */
-static bool submit_shared(struct rp_queues *qs, const struct rp_queue_request *request,
-	struct rp_span head, struct rp_span rest, struct rp_queue_result *result)
+static bool submit_shared(struct rp_queues *qs, struct queue *q,
+	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest,
+	struct rp_queue_result *result)
 {
 	struct rp_buffer *buffer;
 	bool is_done;
 
 	if (!needs_shared_buffer(request, head.length ? head : rest))
-		return submit_command(qs, request, head, rest, result);
+		return submit_command(qs, q, request, head, rest, result);
 	/* Afterwards `rest` is the whole body, and lies in the buffer. */
 	buffer = rp_buffer_join(qs->allocator.pool, request->buffer, head, &rest);
 	qs->allocator.input = buffer;
-	is_done = submit_command(qs, request, (struct rp_span){0}, rest, result);
+	is_done = submit_command(qs, q, request, (struct rp_span){0}, rest, result);
 	qs->allocator.input = NULL;
 	rp_buffer_put(buffer);
 	return is_done;
@@ -2094,22 +2082,20 @@ static void settle_completed(struct rp_queues *qs, struct reply_stream *reply)
 }
 
 /*
- * Submits the response chunks of a job (RP_QUEUE_RESPOND). If this node dispatches the reply queue,
- * the chunks usually go straight to their requester. Otherwise the function works as
+ * Submits the response chunks of a job (RP_QUEUE_RESPOND) to a reply queue of this node.
+ * The chunks usually go straight to their requester. Otherwise the function works as
  * submit_shared(). Returns true if `result` has been filled.
  */
-static bool submit_chunks(struct rp_queues *qs, const struct rp_queue_request *request,
-	struct rp_span head, struct rp_span rest, struct rp_queue_result *result)
+static bool submit_chunks(struct rp_queues *qs, struct queue *q,
+	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest,
+	struct rp_queue_result *result)
 {
-	struct queue *q = directory_find(qs, request->name, request->hash);
 	struct reply_stream *completed = NULL;
 	struct frame_result out = {0};
-	bool is_done = false;
+	bool is_done = reply_respond_at_once(q->roles->state, head, rest, &out, &completed);
 
-	if (q && may_execute_at_once(qs, q))
-		is_done = reply_respond_at_once(q->roles->state, head, rest, &out, &completed);
 	if (!is_done)
-		return submit_shared(qs, request, head, rest, result);
+		return submit_shared(qs, q, request, head, rest, result);
 	if (completed)
 		settle_completed(qs, completed);
 	if (!transfer_is_settled(qs, q))
@@ -2124,56 +2110,23 @@ static bool submit_chunks(struct rp_queues *qs, const struct rp_queue_request *r
 	return true;
 }
 
-/* Works as submit_command() for a short command, and takes the shortcut for chunks. */
-static bool submit_short(struct rp_queues *qs, const struct rp_queue_request *request,
-	struct rp_span head, struct rp_span rest, struct rp_queue_result *result)
+void rp_queue_submit(struct rp_queues *qs, const struct rp_queue_request *request,
+	struct rp_span head, struct rp_span rest, uint64_t now_ns)
 {
-	if (request->type == RP_QUEUE_RESPOND)
-		return submit_chunks(qs, request, head, rest, result);
-	return submit_command(qs, request, head, rest, result);
-}
-
-/* Submits a short command whose caller wants even an immediate result through the callback. */
-static void submit_with_callback(struct rp_queues *qs, const struct rp_queue_request *request,
-	struct rp_span head, struct rp_span rest)
-{
-	struct rp_queue_result result;
-	bool is_done = submit_short(qs, request, head, rest, &result);
-
-	if (is_done)
-		qs->ops->result(qs->ctx, request->token, &result);
-}
-
-/*
- * Submits a command of at least RP_BUFFER_BYTES_MIN bytes, which may need a shared buffer. An
- * immediate result goes to request->result, or to the callback if the caller has not set that
- * field.
- */
-static void submit_long(struct rp_queues *qs, const struct rp_queue_request *request,
-	struct rp_span head, struct rp_span rest)
-{
+	struct queue *q = directory_find(qs, request->name, request->hash);
 	struct rp_queue_result own;
 	struct rp_queue_result *result = request->result ? request->result : &own;
 	bool is_done;
 
-	if (request->type == RP_QUEUE_RESPOND)
-		is_done = submit_chunks(qs, request, head, rest, result);
+	qs->now_ns = now_ns;
+	if (request->type == RP_QUEUE_RESPOND && q && may_execute_at_once(qs, q))
+		is_done = submit_chunks(qs, q, request, head, rest, result);
+	else if (request->body_bytes >= RP_BUFFER_BYTES_MIN)
+		is_done = submit_shared(qs, q, request, head, rest, result);
 	else
-		is_done = submit_shared(qs, request, head, rest, result);
+		is_done = submit_command(qs, q, request, head, rest, result);
 	if (is_done && !request->result)
 		qs->ops->result(qs->ctx, request->token, result);
-}
-
-void rp_queue_submit(struct rp_queues *qs, const struct rp_queue_request *request,
-	struct rp_span head, struct rp_span rest, uint64_t now_ns)
-{
-	qs->now_ns = now_ns;
-	if (__builtin_expect(request->body_bytes >= RP_BUFFER_BYTES_MIN, 0))
-		submit_long(qs, request, head, rest);
-	else if (request->result)
-		submit_short(qs, request, head, rest, request->result);
-	else
-		submit_with_callback(qs, request, head, rest);
 }
 
 void rp_queue_note_response(
