@@ -2075,10 +2075,13 @@ static void settle_completed(struct rp_queues *qs, struct reply_stream *reply)
 	/* The settlement must not overtake a call, or happen shortly before a transfer. */
 	bool may_skip_call = rp_list_empty(&qs->calls_due) && reply->owner->phase == PHASE_SERVING;
 
-	if (q && may_skip_call && may_execute_at_once(qs, q))
-		dispatcher_settle(q->roles->state, reply);
-	else
+	if (!q || !may_skip_call || !may_execute_at_once(qs, q)) {
 		reply_settle(reply);
+		return;
+	}
+	dispatcher_settle(q->roles->state, reply);
+	if (!transfer_is_settled(qs, q))
+		queue_wake(qs, q);
 }
 
 /*
@@ -2140,7 +2143,7 @@ void rp_queue_note_response(
 		return;
 	qs->now_ns = now_ns;
 	is_noted = job_note_response(s, job->id, job->attempt);
-	if (is_noted)
+	if (is_noted && backlog_ready(s) > 0)
 		queue_wake(qs, q);
 }
 

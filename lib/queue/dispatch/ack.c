@@ -508,8 +508,7 @@ static bool is_usual_ack(
 	return assigned_stretch(r, range->count) == range->count;
 }
 
-/* Returns true if something may have been waiting for an ack. */
-static bool ack_needs_step(const struct state *s)
+bool ack_needs_step(const struct state *s)
 {
 	/* The ack has returned credit for a delivery. */
 	if (backlog_ready(s) > 0 || !rp_list_empty(&s->consumers.resending))

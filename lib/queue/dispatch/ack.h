@@ -43,3 +43,6 @@ enum rp_qstatus ack_admit_read(struct state *s, const struct log_ref *r);
 
 /** Counts `bytes` bytes of messages in a result, which may pause the tenant's further reads. */
 void ack_count_read(struct state *s, size_t bytes);
+
+/** Returns true if something may have been waiting for an ack, or for the end of a job. */
+bool ack_needs_step(const struct state *s);

@@ -727,8 +727,11 @@ void dispatcher_settle(struct state *s, struct reply_stream *reply)
 	const struct rp_queue_job_settle settle = reply_settlement(reply);
 	struct state *reply_state = reply->owner;
 
-	queue_wake(s->qs, s->queue);
 	job_settle(s, reply_key(reply), &settle, (struct rp_span){0});
+	if (ack_needs_step(s))
+		queue_wake(s->qs, s->queue);
+	else
+		queue_wake_by(s->qs, s->queue, s->sweep_ns);
 	reply_on_call_done(reply, RP_Q_OK);
 	if (reply_needs_step(reply_state))
 		queue_wake(s->qs, reply_state->queue);
