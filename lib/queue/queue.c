@@ -330,12 +330,17 @@ static void on_removed(struct rp_queues *qs, const struct frame *f)
 /* Returns true if a command needs a step of the queue, regardless of the command's result. */
 static bool command_needs_step(const struct rp_queues *qs, const struct queue *q, uint8_t type)
 {
-	/* After these commands, the dispatcher decides whether a step follows. */
-	bool decides = type == RP_QUEUE_ACK || (type == RP_QUEUE_PUBLISH && !q->durable);
+	const struct state *s = state_if_local(q);
 
-	if (!decides || !state_if_local(q))
+	if (!s || !transfer_is_settled(qs, q))
 		return true;
-	return !transfer_is_settled(qs, q);
+	/* Chunks go straight to their requester, and wake the queue only if they have to wait. */
+	if (type == RP_QUEUE_RESPOND)
+		return reply_needs_step(s);
+	/* After a publish or an ack, the dispatcher decides whether a step follows. */
+	if (type == RP_QUEUE_PUBLISH)
+		return q->durable;
+	return type != RP_QUEUE_ACK;
 }
 
 static void on_command_frame(struct rp_queues *qs, const struct frame *f)
@@ -345,6 +350,9 @@ static void on_command_frame(struct rp_queues *qs, const struct frame *f)
 	if (q && command_needs_step(qs, q, f->type))
 		queue_wake(qs, q);
 	dispatcher_on_command(qs, q, f);
+	/* A call needs a poll, but no step of the queue's roles. */
+	if (q && !rp_list_empty(&qs->calls_due))
+		queue_schedule(qs, q);
 }
 
 /* Most results leave nothing to do, so the publisher decides about a step. */
@@ -2145,6 +2153,20 @@ void rp_queue_note_response(
 	is_noted = job_note_response(s, job->id, job->attempt);
 	if (is_noted && backlog_ready(s) > 0)
 		queue_wake(qs, q);
+}
+
+enum rp_qstatus rp_queue_open_job(struct rp_queues *qs, uint64_t handle,
+	const struct rp_queue_job_open *job, struct rp_span key, struct rp_span queue,
+	uint64_t now_ns)
+{
+	struct queue *q = subscriber_queue(qs, handle);
+
+	if (!q || !may_execute_at_once(qs, q))
+		return RP_Q_STALL;
+	if (!transfer_is_settled(qs, q) || reply_needs_step(q->roles->state))
+		return RP_Q_STALL;
+	qs->now_ns = now_ns;
+	return reply_open(q->roles->state, job, key, queue, /* age_ns= */ 0);
 }
 
 void rp_queues_prefetch(const struct rp_queues *qs, const struct rp_span *names, unsigned count)

@@ -474,6 +474,18 @@ struct rp_queue_responded {
 void rp_queue_note_response(
 	struct rp_queues *qs, const struct rp_queue_responded *job, uint64_t now_ns);
 
+/**
+ * Opens a job's reply stream without the command RP_QUEUE_JOB_OPEN.
+ *
+ * @param handle The requester's subscription to its inbox.
+ * @param queue The name of the job's queue.
+ * @return The command's status, or RP_Q_STALL if the caller has to submit the command, because the
+ *   inbox is elsewhere, is about to move, or has earlier commands.
+ */
+enum rp_qstatus rp_queue_open_job(struct rp_queues *qs, uint64_t handle,
+	const struct rp_queue_job_open *job, struct rp_span key, struct rp_span queue,
+	uint64_t now_ns);
+
 /** The most names that one call of rp_queues_prefetch() uses. */
 #define RP_QUEUES_PREFETCH_MAX 32
 

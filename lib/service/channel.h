@@ -58,6 +58,9 @@ struct rp_channel {
 	/** Works as submit() without backpressure, for a command that continues admitted work. */
 	void (*follow_up)(struct rp_channel *channel, const struct rp_queue_request *request,
 		struct rp_span head, struct rp_span rest);
+	/** See rp_queue_open_job(). May be NULL. */
+	enum rp_qstatus (*open_job)(struct rp_channel *channel, uint64_t handle,
+		const struct rp_queue_job_open *job, struct rp_span key, struct rp_span queue);
 	/** See rp_service_has_space(). May be NULL. */
 	bool (*has_space)(struct rp_channel *channel, const struct rp_queue_request *request);
 	/** See rp_service_clear(). Only the control thread's channel has this call. */

@@ -235,22 +235,28 @@ void command_defer(struct rp_service *service, enum rp_queue_command type, struc
 	step_defer(step);
 }
 
+void step_submit(struct step *step)
+{
+	struct rp_service *service = step->service;
+	struct rp_queue_request request = step->request;
+	/* A result can free a step that waits for that result before the call returns. */
+	bool waits = step->op.done != NULL;
+
+	request.token = operation_add(service, waits ? &step->op : NULL);
+	request.body_bytes = (uint32_t)(step->head.length + step->rest.length);
+	request.buffer = step->buffer;
+	request.age_ns = service_now(service) - step->started_ns;
+	service->channel->follow_up(service->channel, &request, step->head, step->rest);
+	if (!waits)
+		step_free(step);
+}
+
 void steps_flush(struct rp_service *service)
 {
 	while (!rp_list_empty(&service->due_steps)) {
 		struct rp_list *link = rp_list_pop_front(&service->due_steps);
-		struct step *step = rp_list_entry(link, struct step, link);
-		struct rp_queue_request request = step->request;
-		/* A refusal can free a step that waits for its result before the call returns. */
-		bool waits = step->op.done != NULL;
 
 		rp_list_push_back(&service->pending_steps, link);
-		request.token = operation_add(service, waits ? &step->op : NULL);
-		request.body_bytes = (uint32_t)(step->head.length + step->rest.length);
-		request.buffer = step->buffer;
-		request.age_ns = service_now(service) - step->started_ns;
-		service->channel->follow_up(service->channel, &request, step->head, step->rest);
-		if (!waits)
-			step_free(step);
+		step_submit(rp_list_entry(link, struct step, link));
 	}
 }

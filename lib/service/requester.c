@@ -8,6 +8,9 @@
  * reply queue takes only the second step. The callback of the step's operation says which result
  * the submission waits for: on_opened() or on_published().
  *
+ * An inbox is on its requester's shard until the requester resumes elsewhere. The first step is
+ * then a function call, so the job is published at once, from the protocol's own bytes.
+ *
  * The status RP_Q_UNREACHABLE means that the outcome of a command is unknown: the command may have
  * been executed.
  */
@@ -293,17 +296,19 @@ static void on_opened(struct rp_operation *op, const struct rp_queue_result *res
 
 /*
  * Allocates a submission, and encodes its publish. After the struct come the name of the job's
- * queue, the name of the reply queue, and the command's body. A value in a shared buffer is not
- * copied, and forms the second part of that body.
+ * queue, the name of the reply queue, and the command's body. With `is_kept`, the publish comes
+ * later, so the submission copies the value or holds its buffer.
  */
-static struct submission *submission_new(struct rp_service *service, const struct rp_job_request *r)
+static struct submission *submission_new(
+	struct rp_service *service, const struct rp_job_request *r, bool is_kept)
 {
+	const bool copies_value = is_kept && !r->buffer;
 	const struct rp_span reply_to = r->fields.meta.reply_to;
 	struct rp_message_header message = {.value_bytes = (uint32_t)r->value.length,
 		.fields_bytes = (uint16_t)rp_fields_size(&r->fields),
 		.key_bytes = (uint8_t)r->key.length};
 	const struct rp_queue_publish head = {.count = 1, .flags = r->publish_flags};
-	const struct rp_span shared = r->buffer ? r->value : (struct rp_span){0};
+	const struct rp_span shared = copies_value ? (struct rp_span){0} : r->value;
 	size_t body_bytes =
 		sizeof(head) + rp_message_bytes((const uint8_t *)&message) - shared.length;
 	struct submission *s =
@@ -321,7 +326,7 @@ static struct submission *submission_new(struct rp_service *service, const struc
 	message.flags |= r->message_flags;
 	rp_span_write(body, SPAN_OF(head));
 	rp_span_write(body + sizeof(head), SPAN_OF(message));
-	if (!r->buffer)
+	if (copies_value)
 		rp_span_write(fields + message.fields_bytes, r->value);
 
 	s->job = NULL;
@@ -336,7 +341,17 @@ static struct submission *submission_new(struct rp_service *service, const struc
 		.hash = rp_queue_hash(r->queue.data, r->queue.length)};
 	s->step.head = (struct rp_span){body, body_bytes};
 	s->step.rest = shared;
+	if (is_kept && r->buffer)
+		s->step.buffer = rp_buffer_get(r->buffer);
 	return s;
+}
+
+static struct rp_queue_job_open opening_of(const struct rp_job_request *r, bool resent)
+{
+	return (struct rp_queue_job_open){.job = {r->fields.job_id, (uint8_t)r->key.length},
+		.ttl_us = r->fields.ttl_us,
+		.max_bytes = r->fields.meta.max_bytes,
+		.is_resent = resent};
 }
 
 /* Submits the first command of a submission. Returns 0, or -EAGAIN after freeing the submission. */
@@ -355,13 +370,7 @@ static int submission_start(
 		return step_start(&s->step, client, &request, s->step.head, s->step.rest);
 	}
 	s->step.op.done = on_opened;
-	/* The publish comes later, so the step keeps the value alive. */
-	if (r->buffer)
-		s->step.buffer = rp_buffer_get(r->buffer);
-	head.fixed = (struct rp_queue_job_open){.job = {s->job_id, (uint8_t)r->key.length},
-		.ttl_us = r->fields.ttl_us,
-		.max_bytes = r->fields.meta.max_bytes,
-		.is_resent = s->resent};
+	head.fixed = opening_of(r, s->resent);
 	rp_span_write(head.key, r->key);
 	request = (struct rp_queue_request){.type = RP_QUEUE_JOB_OPEN,
 		.name = r->fields.meta.reply_to,
@@ -383,7 +392,7 @@ int rp_service_submit_job(
 		return 0;
 	}
 	r->fields.job_id = job_id_take(service);
-	s = submission_new(service, r);
+	s = submission_new(service, r, /* is_kept= */ reply_to.length > 0);
 	return submission_start(s, op, r);
 }
 
@@ -536,30 +545,78 @@ struct rp_span rp_inbox_next_key(const struct rp_service *service, uint8_t out[R
 	return (struct rp_span){out, RP_INBOX_KEY_BYTES};
 }
 
-/* Works as job_submit() for a request that already has a key, an id and a reply queue. */
-static int job_start(struct rp_job *job, const struct rp_job_request *r, bool resent)
+/* Works as rp_queue_open_job() for the inbox of a job. */
+static enum rp_qstatus open_locally(const struct rp_inbox *inbox, const struct rp_job_request *r)
+{
+	const struct rp_queue_job_open open = opening_of(r, /* resent= */ false);
+	struct rp_channel *channel = inbox->service->channel;
+
+	if (!channel || !channel->open_job)
+		return RP_Q_STALL;
+	return channel->open_job(channel, inbox->subscriber.by_handle.key, &open, r->key, r->queue);
+}
+
+/* Works as submission_new() for the job of an inbox, and charges the inbox. */
+static struct submission *submission_for(
+	struct rp_job *job, const struct rp_job_request *r, bool is_kept)
 {
 	struct rp_inbox *inbox = job->inbox;
-	struct submission *s;
-	uint64_t bytes;
-	int rc;
+	struct submission *s = submission_new(inbox->service, r, is_kept);
 
-	if (inbox->submission_bytes >= SUBMISSION_BYTES_MAX)
-		return -EAGAIN;
-	s = submission_new(inbox->service, r);
 	job->submission = s;
 	s->job = job;
-	s->resent = resent;
 	s->inbox_handle = inbox->subscriber.by_handle.key;
-	bytes = submission_bytes(s);
-	inbox->submission_bytes += bytes;
+	inbox->submission_bytes += submission_bytes(s);
+	return s;
+}
+
+/* Publishes a job whose reply stream is open. A refusal may release the job during the call. */
+static void job_publish(struct rp_job *job, const struct rp_job_request *r)
+{
+	/* The publish must not overtake earlier jobs, or overwrite a buffer before the flush. */
+	bool must_wait = !rp_list_empty(&job->inbox->service->due_steps) || r->buffer;
+	struct submission *s = submission_for(job, r, /* is_kept= */ must_wait);
+
+	s->step.op.done = on_published;
+	if (must_wait)
+		step_defer(&s->step);
+	else
+		step_submit(&s->step);
+}
+
+/* Submits RP_QUEUE_JOB_OPEN for a job, whose result leads to the publish. Returns 0 or -EAGAIN. */
+static int job_open_by_command(struct rp_job *job, const struct rp_job_request *r, bool resent)
+{
+	struct submission *s = submission_for(job, r, /* is_kept= */ true);
+	uint64_t bytes = submission_bytes(s);
+	int rc;
+
+	s->resent = resent;
 	/* The result may come, and free the submission, before this call returns. */
 	rc = submission_start(s, NULL, r);
 	if (rc == 0)
 		return 0;
-	inbox->submission_bytes -= bytes;
+	job->inbox->submission_bytes -= bytes;
 	job->submission = NULL;
 	return -EAGAIN;
+}
+
+/* Works as job_submit() for a request that already has a key, an id and a reply queue. */
+static int job_start(struct rp_job *job, const struct rp_job_request *r, bool resent)
+{
+	enum rp_qstatus status = RP_Q_STALL;
+
+	if (job->inbox->submission_bytes >= SUBMISSION_BYTES_MAX)
+		return -EAGAIN;
+	if (!resent)
+		status = open_locally(job->inbox, r);
+	if (status == RP_Q_STALL)
+		return job_open_by_command(job, r, resent);
+	if (status == RP_Q_OK)
+		job_publish(job, r);
+	else
+		job_lose(job, status);
+	return 0;
 }
 
 /* Starts the submission of a job that is in its inbox. Returns 0 or -EAGAIN. */

@@ -116,7 +116,10 @@ void step_free(struct step *step);
 int step_start(struct step *step, struct rp_operation *client, struct rp_queue_request *request,
 	struct rp_span head, struct rp_span rest);
 
-/** Lets the next flush submit the command in the step's `request`, `head` and `rest`. */
+/** Submits the command in the step's `request`, `head` and `rest`, outside all callbacks. */
+void step_submit(struct step *step);
+
+/** Lets the next flush call step_submit(). */
 void step_defer(struct step *step);
 
 /** Frees a step, and completes the protocol's operation. */

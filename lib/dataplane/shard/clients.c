@@ -209,6 +209,15 @@ static void service_follow_up(struct rp_channel *channel, const struct rp_queue_
 	datapath_send(dp, shard, &m);
 }
 
+static enum rp_qstatus service_open_job(struct rp_channel *channel, uint64_t handle,
+	const struct rp_queue_job_open *job, struct rp_span key, struct rp_span queue)
+{
+	struct rp_datapath *dp = datapath_of(channel);
+
+	return rp_queue_open_job(
+		dp->queues, tag_of(dp->shard) | handle, job, key, queue, dp->now_ns);
+}
+
 static void service_prefetch(
 	struct rp_channel *channel, const struct rp_span *names, unsigned count)
 {
@@ -295,6 +304,7 @@ void datapath_service_create(struct rp_datapath *dp, const struct rp_queues_conf
 	memcpy(&config.hash_key, key, sizeof(config.hash_key));
 	dp->channel = (struct rp_channel){.submit = service_submit,
 		.follow_up = service_follow_up,
+		.open_job = service_open_job,
 		.prefetch = service_prefetch,
 		.note_response = service_note_response,
 		.subscribe = service_subscribe,

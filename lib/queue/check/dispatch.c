@@ -33,6 +33,7 @@ static void check_replies(struct check *c, const struct state *s)
 {
 	const char *invariant = "a reply stream is in the tables that fit its state";
 	const struct reply_streams *replies = &s->replies;
+	const bool has_tree = !s->queue->is_inbox;
 	uint64_t running = 0, current = 0;
 
 	foreach_checked (reply, c, &replies->all, struct reply_stream, link) {
@@ -42,7 +43,7 @@ static void check_replies(struct check *c, const struct state *s)
 		if (reply->state == REPLY_FINISHED) {
 			c->found.finished_replies++;
 		} else {
-			CHECK(c, check_is_in_tree(replies->running, &reply->running),
+			CHECK(c, !has_tree || check_is_in_tree(replies->running, &reply->running),
 				"%s: job %" PRIu64 " is not among the running", invariant,
 				reply->job_id);
 			running++;
@@ -56,8 +57,10 @@ static void check_replies(struct check *c, const struct state *s)
 			current++;
 		}
 	}
-	CHECK_EQUAL(c, invariant, check_tree(c, replies->running, /* before= */ NULL, "running"),
-		running);
+	CHECK_EQUAL(c, invariant, replies->running_count, running);
+	if (has_tree)
+		CHECK_EQUAL(c, invariant,
+			check_tree(c, replies->running, /* before= */ NULL, "running"), running);
 	CHECK_EQUAL(c, invariant, replies->by_key.count, current);
 	for (const struct departure *d = replies->departures; d; d = d->next)
 		check_add_block(c, d, sizeof(*d));

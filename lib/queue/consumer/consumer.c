@@ -450,7 +450,7 @@ bool consumer_has_jobs(const struct consumer *c)
 	if (!s->queue->is_inbox)
 		return false;
 	/* A requester's job lasts until the requester has the last chunk. */
-	return s->replies.running || s->replies.unwritten_bytes > 0;
+	return s->replies.running_count > 0 || s->replies.unwritten_bytes > 0;
 }
 
 void consumer_check_drain(struct consumer *c)

@@ -6,6 +6,7 @@
  * them.
  */
 
+#include <base/util/list_walk.h>
 #include <queue/base/directory.h>
 #include <queue/consumer/blockage.h>
 
@@ -73,7 +74,13 @@ struct departure {
 struct reply_streams {
 	struct rp_list all;
 	struct rp_hmap by_key;
-	struct tree_node *running; /**< The reply streams that are not finished, sorted by key. */
+	uint64_t running_count; /**< The number of reply streams that are not finished. */
+	union {
+		/** Those streams sorted by key, so that a departure finds one requester's. */
+		struct tree_node *running;
+		/** An inbox has only one requester, whose departure visits `all` instead. */
+		struct rp_list_walk orphans;
+	};
 	/** The searches for reply streams that have no requester. */
 	struct departure *departures;
 	struct rp_list unrouted; /**< The runs of chunks that have no consumer, oldest first. */

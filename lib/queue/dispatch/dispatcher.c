@@ -697,8 +697,7 @@ static const void *take_head(
 	return span_skip(rest, bytes);
 }
 
-/* Returns true if a step may have work after a reply stream of the state has opened or finished. */
-static bool reply_needs_step(const struct state *s)
+bool reply_needs_step(const struct state *s)
 {
 	const struct consumer *requester;
 
@@ -717,8 +716,7 @@ static enum rp_qstatus execute_for_job(struct state *s, enum rp_queue_command ty
 {
 	const void *fixed = take_head(s->qs, head, &rest, rp_command_bytes(type));
 
-	if (type != RP_QUEUE_JOB_OPEN || reply_needs_step(s))
-		queue_wake(s->qs, s->queue);
+	queue_wake(s->qs, s->queue);
 	return job_execute(s, type, fixed, rest, age_ns, result);
 }
 

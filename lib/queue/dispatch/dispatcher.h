@@ -92,6 +92,9 @@ void dispatcher_on_call_done(struct rp_queues *qs, uint64_t token, enum rp_qstat
 /** Expires and delivers the messages of a served state, and does its periodic maintenance. */
 void dispatcher_step(struct state *s);
 
+/** Returns true if a step may have work after a reply stream of the state has changed. */
+bool reply_needs_step(const struct state *s);
+
 /**
  * Executes a command of this node at once, without a session or a frame. The caller has checked
  * that no earlier command is waiting. The body is `head` followed by `rest`. `result` is valid

@@ -4,7 +4,8 @@
  * Reply streams and their chunks. See reply_stream.h.
  *
  * - Every reply stream is on replies.all. It is in replies.by_key unless it is superseded.
- * - A finished reply stream is on rp_queues.finished, and any other is in replies.running.
+ * - A finished reply stream is on rp_queues.finished. Any other is in replies.running, except in
+ *   an inbox.
  * - A call points only to a settling reply stream, whose timer is not armed meanwhile.
  */
 
@@ -147,12 +148,23 @@ struct reply_stream *reply_new(struct state *s, uint64_t job_id, struct rp_span 
 		.queue_bytes = (uint8_t)queue.length};
 	rp_span_write(reply->text, key);
 	rp_span_write(reply->text + key.length, queue);
-	tree_insert(&s->replies.running, &reply->running, reply_before, &key);
+	s->replies.running_count++;
+	if (!s->queue->is_inbox)
+		tree_insert(&s->replies.running, &reply->running, reply_before, &key);
 	rp_list_push_back(&s->replies.all, &reply->link);
 	rp_hmap_add(&s->replies.by_key, &reply->by_key, reply_hash(s, key, job_id));
 	queue_timer_init(&reply->timer, TIMER_REPLY);
 	reply_arm(reply, s->qs->config.dead_after_ns);
 	return reply;
+}
+
+static void reply_stop_running(struct reply_stream *reply)
+{
+	struct state *s = reply->owner;
+
+	s->replies.running_count--;
+	if (!s->queue->is_inbox)
+		tree_remove(&s->replies.running, &reply->running);
 }
 
 /* Removes a reply stream in any state from all indexes, and frees it. Stored chunks stay. */
@@ -166,8 +178,10 @@ static void reply_free(struct reply_stream *reply)
 		s->qs->finished_count--;
 		rp_list_remove(&reply->finished);
 	} else {
-		tree_remove(&s->replies.running, &reply->running);
+		reply_stop_running(reply);
 	}
+	if (s->queue->is_inbox)
+		rp_list_walk_skip(&s->replies.orphans, &reply->link);
 	rp_list_remove(&reply->link);
 	if (!reply->superseded)
 		rp_hmap_delete(by_key, &reply->by_key);
@@ -221,7 +235,7 @@ bool replies_free(struct state *s)
 
 bool replies_are_running(const struct state *s)
 {
-	return s->replies.running || s->replies.unwritten_bytes > 0;
+	return s->replies.running_count > 0 || s->replies.unwritten_bytes > 0;
 }
 
 /* ---- Settling and finishing ---- */
@@ -274,7 +288,7 @@ static void reply_remember(struct reply_stream *reply)
 	struct rp_queues *qs = reply->owner->qs;
 
 	reply_set_state(reply, REPLY_FINISHED);
-	tree_remove(&reply->owner->replies.running, &reply->running);
+	reply_stop_running(reply);
 	queue_timer_set(qs, &reply->timer, RP_NEVER);
 	reply->until_ns = qs->now_ns + JOB_MEMORY_NS;
 	rp_list_push_back(&qs->finished, &reply->finished);
@@ -622,14 +636,20 @@ void replies_expire_chunks(struct state *s)
 	}
 }
 
-/* Returns the next running reply stream whose key has a departure's prefix, or NULL. */
+/* Returns the next reply stream that a departure has to visit, or NULL. */
 static struct reply_stream *departure_peek(const struct state *s, const struct departure *departure)
 {
 	const struct rp_span prefix = {departure->key, departure->prefix_bytes};
 	const struct rp_span from = {departure->key, departure->key_bytes};
-	struct tree_node *n = tree_seek(s->replies.running, reply_before, &from);
 	struct reply_stream *reply;
+	struct tree_node *n;
 
+	if (s->queue->is_inbox) {
+		if (!rp_list_walk_has_next(&s->replies.orphans))
+			return NULL;
+		return rp_list_entry(s->replies.orphans.next, struct reply_stream, link);
+	}
+	n = tree_seek(s->replies.running, reply_before, &from);
 	if (!n)
 		return NULL;
 	reply = RP_CONTAINER_OF(n, struct reply_stream, running);
@@ -644,6 +664,8 @@ static void departure_visit(struct departure *departure, struct reply_stream *re
 {
 	struct state *s = reply->owner;
 
+	if (s->queue->is_inbox)
+		rp_list_walk_next(&s->replies.orphans);
 	/* The key followed by a zero byte is the next possible key. */
 	rp_span_write(departure->key, reply_key(reply));
 	departure->key[reply->key_bytes] = 0;
@@ -683,7 +705,7 @@ void replies_on_departure(struct state *s, struct rp_span match, bool abandon)
 	struct departure *departure;
 
 	/* No job is running, or the prefix is longer than any job's key. */
-	if (!s->replies.running || match.length > RP_MESSAGE_KEY_BYTES_MAX)
+	if (s->replies.running_count == 0 || match.length > RP_MESSAGE_KEY_BYTES_MAX)
 		return;
 	departure = memory_alloc(s->memory, sizeof(*departure));
 	*departure = (struct departure){.next = s->replies.departures,
@@ -693,6 +715,8 @@ void replies_on_departure(struct state *s, struct rp_span match, bool abandon)
 	/* `key` is the position of the search, which starts at the prefix itself. */
 	rp_span_write(departure->key, match);
 	s->replies.departures = departure;
+	if (s->queue->is_inbox)
+		rp_list_walk_start(&s->replies.orphans, &s->replies.all);
 	work_allow(s->qs);
 	cancel_orphans(s);
 }

@@ -82,6 +82,13 @@ static struct subscription *find_by_handle(const struct rp_queues *qs, uint64_t 
 	return n ? RP_CONTAINER_OF(n, struct subscription, by_handle) : NULL;
 }
 
+struct queue *subscriber_queue(const struct rp_queues *qs, uint64_t handle)
+{
+	const struct subscription *sub = find_by_handle(qs, handle);
+
+	return sub ? sub->queue : NULL;
+}
+
 /* Returns the subscription that has made an attach. The attach need not be the latest. */
 static struct subscription *find_by_attach(const struct rp_queues *qs, uint64_t attach_id)
 {

@@ -21,6 +21,9 @@ void subscriber_open(
 /** Closes a subscription. See rp_queue_unsubscribe(). */
 void subscriber_close(struct rp_queues *qs, uint64_t handle, enum rp_queue_close how);
 
+/** Returns the queue of the subscription with a handle, or NULL. */
+struct queue *subscriber_queue(const struct rp_queues *qs, uint64_t handle);
+
 /** Notes the progress of a client. See rp_queue_written(). */
 void subscriber_written(struct rp_queues *qs, uint64_t handle, uint64_t event);
 

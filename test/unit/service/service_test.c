@@ -19,7 +19,7 @@ static uint64_t now_ns;
 static struct rp_queues *qs;
 static struct rp_service *service;
 static struct rp_queue_budget budget;
-static unsigned records;
+static unsigned records, open_commands;
 static bool loses_publishes; /* Stands for a dispatcher that does not answer. */
 
 static struct rp_span text(const char *s)
@@ -32,6 +32,7 @@ static struct rp_span text(const char *s)
 static void follow_up(struct rp_channel *channel, const struct rp_queue_request *request,
 	struct rp_span head, struct rp_span rest)
 {
+	open_commands += request->type == RP_QUEUE_JOB_OPEN;
 	if (!loses_publishes || request->type != RP_QUEUE_PUBLISH)
 		rp_queue_submit(qs, request, head, rest, now_ns);
 }
@@ -41,6 +42,12 @@ static int submit(struct rp_channel *channel, const struct rp_queue_request *req
 {
 	follow_up(channel, request, head, rest);
 	return 0;
+}
+
+static enum rp_qstatus open_job(struct rp_channel *channel, uint64_t handle,
+	const struct rp_queue_job_open *job, struct rp_span key, struct rp_span queue)
+{
+	return rp_queue_open_job(qs, handle, job, key, queue, now_ns);
 }
 
 static int subscribe(struct rp_channel *channel, const struct rp_queue_subscription *request)
@@ -132,7 +139,7 @@ static struct job {
 	char chunks[64];
 	enum rp_qstatus lost;
 	bool released;
-} jobs[2];
+} jobs[3];
 
 static struct rp_inbox inbox;
 static bool requester_reads;
@@ -245,6 +252,7 @@ static int start(void **state)
 		.records_congested = never};
 	static struct rp_channel channel = {.submit = submit,
 		.follow_up = follow_up,
+		.open_job = open_job,
 		.subscribe = subscribe,
 		.unsubscribe = unsubscribe,
 		.written = written,
@@ -538,6 +546,9 @@ static void test_a_requester_that_resumes_learns_of_a_late_refusal(void **state)
 	rp_inbox_init(&inbox, service, &ops, &(struct rp_client_info){0});
 	assert_int_equal(rp_inbox_open(&inbox, text(""), uuid), 0);
 	run(1);
+	/* The job waits behind the deferred command for another job. */
+	rp_inbox_adopt(&inbox, &jobs[2].job, 76, 0);
+	rp_job_drop(&jobs[2].job);
 	assert_int_equal(rp_inbox_submit(&inbox, &jobs[0].job, &request), 0);
 	memcpy(name, inbox.name, sizeof(name));
 	rp_inbox_close(&inbox, RP_QUEUE_CLOSE_LOST);
@@ -549,6 +560,31 @@ static void test_a_requester_that_resumes_learns_of_a_late_refusal(void **state)
 	run(1);
 	assert_string_equal(jobs[1].chunks, "CANCELLED");
 	assert_true(jobs[1].released);
+}
+
+static void test_a_job_of_a_local_inbox_needs_neither_an_open_command_nor_a_flush(void **state)
+{
+	struct rp_job_request request = {.queue = text("q"), .fields.ttl_us = 600000000};
+
+	submit_job(0, "", 0);
+	open_commands = 0;
+	assert_int_equal(rp_inbox_submit(&inbox, &jobs[1].job, &request), 0);
+	rp_queues_poll(qs, now_ns);
+	assert_int_equal(worker.count, 2);
+	assert_int_equal(open_commands, 0);
+}
+
+static void test_a_job_does_not_overtake_one_that_has_waited_for_the_inbox(void **state)
+{
+	struct rp_job_request request = {.queue = text("q"), .fields.ttl_us = 600000000};
+
+	assert_int_equal(rp_inbox_submit(&inbox, &jobs[0].job, &request), 0);
+	while (rp_queues_poll(qs, now_ns))
+		continue;
+	submit_job(1, "", 0);
+	assert_int_equal(respond(0, ".", 1), 0);
+	run(1);
+	assert_string_equal(jobs[0].chunks, ".");
 }
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, start, stop)
@@ -570,6 +606,8 @@ int main(void)
 		TEST(test_jobs_that_are_acked_elsewhere_do_not_stay_held),
 		TEST(test_the_id_of_a_job_does_not_reveal_the_next_id),
 		TEST(test_a_requester_that_resumes_learns_of_a_late_refusal),
+		TEST(test_a_job_of_a_local_inbox_needs_neither_an_open_command_nor_a_flush),
+		TEST(test_a_job_does_not_overtake_one_that_has_waited_for_the_inbox),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -197,6 +197,14 @@ static int submit(struct rp_channel *channel, const struct rp_queue_request *req
 	return 0;
 }
 
+static enum rp_qstatus open_job(struct rp_channel *channel, uint64_t handle,
+	const struct rp_queue_job_open *job, struct rp_span key, struct rp_span queue)
+{
+	if (rig.is_blocked)
+		return RP_Q_STALL;
+	return rp_queue_open_job(rig.queues, handle, job, key, queue, rig.now_ns);
+}
+
 static int subscribe(struct rp_channel *channel, const struct rp_queue_subscription *request)
 {
 	if (rig.is_blocked)
@@ -225,6 +233,7 @@ static void start_queues(void)
 {
 	static struct rp_channel channel = {.submit = submit,
 		.follow_up = follow_up,
+		.open_job = open_job,
 		.subscribe = subscribe,
 		.unsubscribe = unsubscribe,
 		.written = written,

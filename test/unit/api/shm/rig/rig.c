@@ -56,6 +56,14 @@ static int service_submit(struct rp_channel *s, const struct rp_queue_request *r
 	return 0;
 }
 
+static enum rp_qstatus service_open_job(struct rp_channel *channel, uint64_t handle,
+	const struct rp_queue_job_open *job, struct rp_span key, struct rp_span queue)
+{
+	if (rig.busy)
+		return RP_Q_STALL;
+	return rp_queue_open_job(rig.queues, handle, job, key, queue, rig.now_ns);
+}
+
 static int service_subscribe(struct rp_channel *s, const struct rp_queue_subscription *request)
 {
 	if (rig.busy)
@@ -245,6 +253,7 @@ void rig_start(void)
 	static const struct rp_shm_path path = {.send_to_control = on_shard_message};
 	static struct rp_channel channel = {.submit = service_submit,
 		.follow_up = service_follow_up,
+		.open_job = service_open_job,
 		.prefetch = service_prefetch,
 		.subscribe = service_subscribe,
 		.unsubscribe = service_unsubscribe,
