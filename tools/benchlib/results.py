@@ -6,10 +6,11 @@ import subprocess
 import typing
 from pathlib import Path
 
-from . import common
+from . import common, stalls
 
 MEDIANS = 'A figure is the median of the runs, with their range in parentheses.'
 SINGLE_RUN = 'A figure without a range comes from a single run.'
+STALLS_S = 3
 
 
 class Figure(typing.NamedTuple):
@@ -66,8 +67,12 @@ class Results:
     def finish(self, command, title, lines, summary=(), facts=()):
         """Prints and saves the page, and returns the exit status. `summary` is a list of Figures."""
         facts = [*common.facts_of(self.args, command, set(), self.quiet.busy_runs, self.timed_runs), *facts]
-        page = [f'# {title}', '', SINGLE_RUN if self.args.runs == 1 else MEDIANS, '', *self.table(summary), '', *lines, '',
-                *common.conditions(facts)]
+        body = [*self.table(summary), '', *lines]
+        notes = [SINGLE_RUN if self.args.runs == 1 else MEDIANS]
+        if any('p99' in line for line in body):
+            delay_us = stalls.p99_us(self.args.seconds if self.args.smoke else STALLS_S)
+            notes.append(f"The machine's own stalls would cause a p99 of {number(delay_us)} µs.")
+        page = [f'# {title}', '', *notes, '', *body, '', *common.conditions(facts)]
         common.report(self.args, common.markdown(page))
         if self.args.json:
             Path(self.args.json).write_text(json.dumps({'machine': dict(facts), 'results': self.values}, indent=1) + '\n')

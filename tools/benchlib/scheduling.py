@@ -5,7 +5,7 @@ One program is the producer and the consumers of a memory queue, through libring
 """
 import subprocess
 
-from . import common, engine, jobs, results, systems
+from . import common, daemon_costs, engine, results, systems
 
 BACKLOG = 100000
 AFFINITY_JOBS = 20000
@@ -76,7 +76,7 @@ def measure_rates(args, found):
 def count_steps(args, found, name):
     _, groups, delayed = COSTS[name]
     divisor = 100 if args.smoke else 1
-    with systems.ringpost(config=CONFIG, prepare=jobs.under_callgrind) as cluster:
+    with systems.ringpost(config=CONFIG, prepare=daemon_costs.under_callgrind) as cluster:
         node, = cluster.nodes
         words = load_words(args, node, 'steps', -(-groups // divisor), delayed // divisor, node.process.pid)
         with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as p:
@@ -87,9 +87,9 @@ def count_steps(args, found, name):
                     raise common.Failed(f'the load {name} has failed')
 
             load()
-            jobs.tell_callgrind(node, 'instrumentation', 'on')
+            daemon_costs.tell_callgrind(node, 'instrumentation', 'on')
             for _ in range(args.runs):
-                found.add(name, jobs.cost_of(args, node, name, STEP_MESSAGES // divisor, load))
+                found.add(name, daemon_costs.cost_of(args, node, name, STEP_MESSAGES // divisor, load))
 
 
 def count_instructions(args, found):

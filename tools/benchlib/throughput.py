@@ -92,13 +92,13 @@ def load(size):
     return ['--queue', QUEUE, '--size', size, '--window', IN_FLIGHT_BYTES // size, '--json']
 
 
-def queue_rate(args, size, tls, port_options=None, checksum=True):
+def queue_rate(args, size, tls, port_options=None, unchecked=False):
     """Returns the Gbit/s of bodies that reach the consumer, through a queue between two embedded nodes."""
     with embedded.pair(args, 'vhost') as (cluster, start):
         consumer, producer = cluster.nodes
         consumer.port_options = producer.port_options = port_options or {}
-        for node in cluster.nodes:
-            node.extra['links'] = {**node.extra.get('links', {}), 'checksum': 'on' if checksum else 'off'}
+        for node in cluster.nodes if unchecked else ():
+            node.extra['links'] = {**node.extra.get('links', {}), 'checksum': 'off'}
         if tls:
             secure_links(cluster, Authority(Path(cluster.dir) / 'ca'))
         consuming = start(consumer, 'consume', '--queue', QUEUE, '--seconds', args.seconds, '--warmup-ms', WARMUP_MS, '--json')
@@ -123,7 +123,7 @@ def measure_rates(args, found):
             found.add(name, {'value': queue_rate(args, size, tls)})
             if not tls:
                 found.wait_until_quiet()
-                found.add(f'{name}-unchecked', {'value': queue_rate(args, size, tls, checksum=False)})
+                found.add(f'{name}-unchecked', {'value': queue_rate(args, size, tls, unchecked=True)})
 
 
 @contextlib.contextmanager

@@ -31,7 +31,7 @@ def need_instruction_counts():
     ("clients", "shm,nats-ringperf,redelivery,jetstream-ringperf"),
     ("durable", "few-subjects,unique-keys,memory-queue,replicated-queue,interleaved,idle-backlog"),
     ("tcp", "tcp-memif,raw-vhost,ktcp-veth"),
-    ("appliance", "latency,queueing,segments"),
+    ("appliance", "queueing,segments"),
 ], ids=["keys", "engine", "clients", "durable", "tcp", "appliance"])
 def test_parts(command, parts):
     bench(command, "--only", parts)
@@ -48,9 +48,16 @@ def test_placement():
 
 
 @pytest.mark.long
-def test_jobs():
-    need_instruction_counts()
-    bench("jobs", "--only", "instructions")
+@pytest.mark.downloads
+def test_appliance_latency():
+    page = bench("appliance", "--only", "latency")
+    assert "| the default configuration |" in page
+    assert "not at the dispatcher |" in page
+
+
+@pytest.mark.long
+def test_compare():
+    assert "in an open loop |" in bench("compare", "--baseline", build.folder(), "--only", "open,unchecked")
 
 
 @pytest.mark.long
@@ -140,13 +147,6 @@ def test_renew_runs_only_unfinished_steps_and_keeps_the_page_of_a_failed_one(tmp
     assert (tmp_path / "pool.md").read_text() == (RESULTS / "pool.md").read_text()
     assert set((tmp_path / "renewed.txt").read_text().split()) == done
     assert (tmp_path / "jobs.svg").exists()
-
-
-@pytest.mark.long
-def test_appliance_counts_instructions():
-    need_root()
-    need("valgrind", "ethtool")
-    assert "instructions for a token, on the port" in bench("appliance", "--only", "instructions")
 
 
 @pytest.mark.long

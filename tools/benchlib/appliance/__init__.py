@@ -28,7 +28,7 @@ from .. import common, results
 from . import page
 
 SECONDS_DEFAULT = 3
-GROUPS = ('latency', 'queueing', 'segments', 'bodies', 'tokens', 'instructions', 'restart')
+GROUPS = ('latency', 'queueing', 'segments', 'bodies', 'tokens', 'restart')
 
 
 def find_groups():

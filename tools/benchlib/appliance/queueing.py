@@ -6,7 +6,7 @@ job's latency counts from its scheduled arrival, and its slowdown is that latenc
 queue (M/M/16) gets the same jobs, and takes no time to dispatch. The p99 slowdown belongs to the shortest jobs, so it shows the
 fixed cost of a job. A load is saturated if most runs could not sustain it.
 """
-from .. import common, embedded, results
+from .. import common, embedded, results, stalls
 from .latency import LINKS
 
 TITLE = 'Latency under load'
@@ -28,9 +28,8 @@ def figures_of(point):
     return figures
 
 
-def sweep(args, port, service_us):
+def sweep(args, port, service_us, loads):
     """Returns the points of one sweep."""
-    loads = LOADS[service_us][:1 if args.smoke else None]
     workers = ['--workers', WORKERS]
     words = [*workers, '--service-us', service_us, '--load', ','.join(map(str, loads)),
              '--seconds', args.seconds, '--warmup-ms', 50, '--cool-ms', 10]
@@ -43,7 +42,8 @@ def measure(args, found):
         for service_us in list(LOADS)[:1 if args.smoke else None]:
             found.wait_until_quiet()
             for name, (_, port) in LINKS.items():
-                points = sweep(args, port, service_us)
+                found.add(f'{name}-{service_us}', {'stalls': stalls.p99_us(args.seconds)})
+                points = sweep(args, port, service_us, LOADS[service_us][:1 if args.smoke else None])
                 for point in points:
                     found.add(f'{name}-{service_us}-{point["load_percent"]:g}', figures_of(point))
                 for load in LOADS[service_us][len(points):]:
@@ -65,19 +65,21 @@ def ideal_of(found, service_us, figure):
 def rows(found, service_us, name):
     """Yields the cells of a row for each load, up to the highest load that was sustained and one more."""
     points = sustained(found, name, service_us)
+    stalled = found.cell(f'{name}-{service_us}', 'stalls').split()[0]
     for load in LOADS[service_us]:
         cells = [str(service_us), str(load), name.replace('dpdk', 'DPDK')]
         if load in points:
             ratios = [results.number(found.median(points[load], f)) for f in ('p99/ideal', 'slowdown-p50', 'slowdown-p99')]
-            yield [*cells, *(found.cell(points[load], p) for p in PERCENTILES), *ratios]
+            yield [*cells, *(found.cell(points[load], p) for p in PERCENTILES), stalled, *ratios]
             continue
-        yield [*cells, 'saturated', '', '', '', '']
+        yield [*cells, 'saturated', '', '', '', '', '']
         if load > max(points, default=0):
             return
 
 
 def describe(found):
-    return ['| service, µs | load, % | link | p50, µs | p99, µs | p99 / ideal | p50 slowdown | p99 slowdown |', '|---' * 8 + '|',
+    return [f'| service, µs | load, % | link | p50, µs | p99, µs | {stalls.TEXT} | p99 / ideal | p50 slowdown | p99 slowdown |',
+            '|---' * 9 + '|',
             *(f'| {" | ".join(cells)} |' for service_us in LOADS for name in LINKS for cells in rows(found, service_us, name))]
 
 

@@ -20,7 +20,6 @@ from harness.users import PASSWORD, User
 
 from .. import common, systems
 from ..results import Figure
-from .instructions import PORT_ADDRESS, add_cable
 
 TITLE = 'Clients return after a restart'
 CLIENTS, USERS = 5000, 20
@@ -28,6 +27,18 @@ SMOKE_CLIENTS, SMOKE_USERS = 40, 2
 NATS_PORT = 4222
 # Other benchmarks stop their nodes without a grace period.
 DEFAULT_OPTIONS = '{}'
+PORT_ADDRESS, CLIENT_ADDRESS = '10.77.0.1', '10.77.0.9'
+
+
+def add_cable(space):
+    """Creates the interface `port` for the node, and its other end for the kernel's clients."""
+    space.ip('link', 'add', 'name', 'port', 'type', 'veth', 'peer', 'name', 'clients')
+    space.ip('address', 'add', f'{CLIENT_ADDRESS}/24', 'dev', 'clients')
+    for interface in ('port', 'clients'):
+        space.ip('link', 'set', 'dev', interface, 'addrgenmode', 'none')
+        space.ip('link', 'set', 'dev', interface, 'up')
+    # The port verifies checksums, so the kernel must not leave them to a device.
+    space.run('ethtool', '-K', 'clients', 'tx', 'off')
 
 
 class Way(typing.NamedTuple):
