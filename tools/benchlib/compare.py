@@ -5,6 +5,7 @@ The set-ups are those of `tools/bench appliance`, `jobs` and `throughput`. The o
 take, and its figure is the rate that they reach.
 """
 import argparse
+import subprocess
 from pathlib import Path
 
 from . import common, job_rates, results, throughput
@@ -47,7 +48,8 @@ SUMMARY = [Figure(f'{text}, {side}', name, side, reference)
 
 
 def arguments_for(args, folder):
-    has_checksum = b'links.checksum' in (folder / 'app/ringpostd/ringpostd').read_bytes()
+    probe = [folder / 'app/ringpostd/ringpostd', '--links-checksum=false', '--dry-run']
+    has_checksum = subprocess.run(probe, capture_output=True, check=False).returncode == 0
     return argparse.Namespace(**{**vars(args), 'build': folder, 'ringperf': str(folder / 'app/ringperf/ringperf'),
                                  'has_checksum': has_checksum})
 

@@ -7,9 +7,9 @@ instructions include both nodes, their clients and the drivers.
 """
 from .. import common, results
 from ..results import Figure
-from . import link
+from . import link, rings
 
-PARTS = {'job': link.count_job, 'tokens': link.count_tokens, 'large': link.count_large_job}
+PARTS = {'job': link.count_job, 'tokens': link.count_tokens, 'large': link.count_large_job, 'rings': rings.count_messages}
 FIGURES = [
     Figure('packets for a job of 64 bytes', 'job', 'packets'),
     Figure('queue frames', 'job', 'frames'),
@@ -17,8 +17,9 @@ FIGURES = [
     Figure('instructions', 'job', 'instructions'),
     Figure('instructions that the job waits for', 'job', 'path'),
     Figure('instructions of an empty iteration', 'job', 'empty'),
-    Figure('instructions for a job with 64 KiB each way', 'large', 'instructions'),
+    Figure('instructions for a job with 64 KiB each way, where a string move counts each byte', 'large', 'instructions'),
     Figure('packets for each token, with tokens 50 µs apart', 'tokens', 'packets'),
+    Figure('ring messages with requester, queue and worker on three shards, in the simulator', 'rings', 'messages'),
 ]
 
 

@@ -52,16 +52,15 @@ class Folders:
         objects = [str(path) for top in ('lib', 'app/ringperf') for path in (build / top).rglob('*.o')]
         listing = common.sh('nm', '-ASp', '--target=elf64-little', *objects)
         # The size tells static functions of the same name apart.
-        homes = {symbol: os.path.relpath(path, build).rsplit('/', 2)[0]
+        homes = {symbol.lower(): os.path.relpath(path, build).rsplit('/', 2)[0]
                  for path, symbol in re.findall(r'^(.*):\w+ (\w+ [tT] .*)', listing, re.M)}
-        homes = {symbol.lower(): home for symbol, home in homes.items()}
         functions = re.findall(r'^(\w+) (\w+ [tT] .*)', common.sh('nm', '-Sn', ringperf), re.M)
         self.starts = [int(start, 16) for start, _ in functions]
         self.folders = [homes.get(symbol.lower(), 'other') for _, symbol in functions]
 
     def folder(self, place):
         if place.file != 'ringperf':
-            return 'DPDK' if place.file.startswith('librte') else 'libc'
+            return 'DPDK' if place.file.startswith('librte') else place.file.partition('.')[0]
         return self.folders[bisect.bisect(self.starts, place.address) - 1]
 
     def function(self, place):
