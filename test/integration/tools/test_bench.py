@@ -57,7 +57,7 @@ def test_appliance_latency():
 
 @pytest.mark.long
 def test_compare():
-    assert "in an open loop |" in bench("compare", "--baseline", build.folder(), "--only", "open,unchecked")
+    assert "in a closed loop" in bench("compare", "--baseline", build.folder(), "--only", "closed")
 
 
 @pytest.mark.long
