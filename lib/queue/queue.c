@@ -429,6 +429,7 @@ static bool on_frame(struct rp_queues *qs, const struct frame *f)
 	}
 	switch (f->type) {
 	case FRAME_RESULT:
+	case FRAME_CONFIRM:
 		on_result_frame(qs, f);
 		return true;
 	case FRAME_REDIRECT:
@@ -1101,7 +1102,6 @@ static void submit_call_here(struct rp_queues *qs, struct call *call)
 	const struct rp_span body = {call->body, request->body_bytes};
 	struct queue *q = directory_open(qs, request->name, request->hash);
 	struct rp_queue_result result;
-	uint8_t *copy;
 
 	if (!q) {
 		dispatcher_on_call_done(qs, request->token, RP_Q_LIMIT);
@@ -1112,9 +1112,7 @@ static void submit_call_here(struct rp_queues *qs, struct call *call)
 		return;
 	}
 	/* The queue is remote or has earlier commands, so the call goes through the publisher. */
-	copy = publisher_submit(
-		qs, q, request->type, request->body_bytes, 0, on_call_result, request->token);
-	memcpy(copy, body.data, body.length);
+	publisher_submit_request(qs, q, request, (struct rp_span){0}, body, on_call_result);
 }
 
 /* Submits the commands that dispatchers have for other queues, in order. */
@@ -1232,6 +1230,13 @@ static void run_timers(struct rp_queues *qs)
 	}
 }
 
+/* Sends the confirmations that are due by `until_ns`. */
+static void send_due_confirmations(struct rp_queues *qs, uint64_t until_ns)
+{
+	while (qs->confirmation_count > 0 && qs->confirmations[0].due_ns <= until_ns)
+		confirmations_send(qs, qs->confirmations[0].node);
+}
+
 bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 {
 	unsigned budget = POLL_STEPS;
@@ -1243,6 +1248,7 @@ bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 	rp_wheel_advance(&qs->wheel, now_ns);
 	if (has_due_timers(qs))
 		run_timers(qs);
+	send_due_confirmations(qs, now_ns);
 	if (qs->has_walks)
 		run_walks(qs);
 	if (has_turns(qs, LINE_EVENTS))
@@ -1276,6 +1282,8 @@ uint64_t rp_queues_next_deadline(const struct rp_queues *qs)
 
 	if (rp_queues_has_work(qs) || has_turns(qs, LINE_TIMERS))
 		return 0;
+	if (qs->confirmation_count > 0)
+		at_ns = RP_MIN(at_ns, qs->confirmations[0].due_ns);
 	/* No event says when the owner accepts a refused event or call. */
 	if (has_turns(qs, LINE_EVENTS) || !rp_list_empty(&qs->calls_due))
 		return RP_MIN(at_ns, qs->now_ns + OWNER_RETRY_NS);
@@ -1554,6 +1562,7 @@ void rp_queues_set_mode(struct rp_queues *qs, enum rp_queues_mode mode, uint64_t
 		qs->drain.misfit = (struct rp_queue_misfit){0};
 	}
 	qs->mode = mode;
+	send_due_confirmations(qs, RP_NEVER);
 	qs->awaited.idle_streak = 0;
 	/*
 	 * The sweep starts the transfers of a drain. lib/durable and waiters see the mode in
@@ -1972,7 +1981,6 @@ static bool submit_command(struct rp_queues *qs, struct queue *q,
 	struct rp_queue_result *result)
 {
 	enum rp_qstatus status = shard_admission(qs, request);
-	uint8_t *body;
 
 	if (status == RP_Q_OK && !q)
 		q = create_for(qs, request, &status);
@@ -2017,15 +2025,7 @@ static bool submit_command(struct rp_queues *qs, struct queue *q,
 			return true;
 		}
 	}
-	/* A body in a shared buffer need not be copied. */
-	if (qs->allocator.input) {
-		publisher_submit_shared(qs, q, request, rest, on_client_result);
-		return false;
-	}
-	body = publisher_submit(qs, q, request->type, request->body_bytes, request->age_ns,
-		on_client_result, request->token);
-	body = rp_span_write(body, head);
-	rp_span_write(body, rest);
+	publisher_submit_request(qs, q, request, head, rest, on_client_result);
 	return false;
 }
 

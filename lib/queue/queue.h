@@ -104,9 +104,14 @@ struct rp_queues_config {
 	struct rp_buffer_pool *buffers;
 };
 
+/** The longest time for which a dispatcher withholds the success of an unawaited command. */
+#define RP_QUEUE_CONFIRM_NS (250 * RP_NS_PER_US)
+
 /** A command that is being submitted. */
 struct rp_queue_request {
 	enum rp_queue_command type;
+	/** A plain success may be reported late, and with nothing but its status. */
+	bool is_unawaited;
 	uint64_t token;	     /**< Identifies the request in rp_queue_ops.result(). */
 	struct rp_span name; /**< The queue, of 1 to RP_NAME_BYTES_MAX bytes. */
 	uint32_t hash;	     /**< rp_queue_hash() of the name. */

@@ -79,6 +79,9 @@ void rp_service_abandon(struct rp_service *service, struct rp_operation *op);
 /** Returns the pool from which the service's thread takes buffers for large messages, or NULL. */
 struct rp_buffer_pool *rp_service_buffers(const struct rp_service *service);
 
+/** Returns the monotonic time of the service's thread, which is also current in a callback. */
+uint64_t rp_service_now_ns(const struct rp_service *service);
+
 /** Announces commands for `count` queues. The call is only a hint; see rp_queues_prefetch(). */
 void rp_service_prefetch(struct rp_service *service, const struct rp_span *names, unsigned count);
 
@@ -158,6 +161,8 @@ struct rp_subscriber {
 	bool blocked;		/**< The protocol has refused an event. */
 	bool recalled;		/**< The engine waits for the backlog to be dropped. */
 	bool skipped;		/**< The delivery that is being offered needs no report. */
+	/** The size of the jobs since the last prompt report. Other events count as large. */
+	uint64_t unreported_bytes;
 	uint64_t awaited_event; /**< The last event that the protocol has to report. */
 	uint64_t written_event, reported_event;
 	struct rp_hmap jobs; /**< The held jobs by message id. */
@@ -225,6 +230,7 @@ struct rp_response {
 	/** Up to RP_CHUNKS_MAX. With 0, the result only tells the `next_chunk`. */
 	uint32_t count;
 	uint8_t flags;	      /**< See rp_queue_respond.flags. */
+	bool is_unawaited;    /**< See rp_queue_request. Ignored for a final chunk. */
 	struct rp_span batch; /**< The chunks, which must pass rp_chunks_check(). Copied. */
 	/** For rp_subscriber_respond(): NULL, or as request->result of rp_service_submit(). */
 	struct rp_queue_result *result;

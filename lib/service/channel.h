@@ -77,6 +77,9 @@ struct rp_channel {
 		enum rp_queue_close how);
 	/** See rp_queue_written(). */
 	void (*written)(struct rp_channel *channel, uint32_t hash, uint64_t handle, uint64_t event);
+	/** Works as written(), but the report may wait for further reports. May be NULL. */
+	void (*written_later)(
+		struct rp_channel *channel, uint32_t hash, uint64_t handle, uint64_t event);
 	/** See rp_queue_recalled(). */
 	void (*recalled)(
 		struct rp_channel *channel, uint32_t hash, uint64_t handle, uint64_t first_dropped);

@@ -114,6 +114,8 @@ int rp_service_submit(struct rp_service *service, struct rp_operation *op,
 {
 	if (op)
 		op->identity = 0;
+	else
+		request->is_unawaited = true;
 	return operation_submit(service, op, request, head, rest);
 }
 
@@ -244,6 +246,7 @@ void step_submit(struct step *step)
 
 	request.token = operation_add(service, waits ? &step->op : NULL);
 	request.body_bytes = (uint32_t)(step->head.length + step->rest.length);
+	request.is_unawaited |= !waits;
 	request.buffer = step->buffer;
 	request.age_ns = service_now(service) - step->started_ns;
 	service->channel->follow_up(service->channel, &request, step->head, step->rest);

@@ -567,6 +567,8 @@ static struct submission *submission_for(
 	s->job = job;
 	s->inbox_handle = inbox->subscriber.by_handle.key;
 	inbox->submission_bytes += submission_bytes(s);
+	/* A requester hears only of a refusal. Late successes leave most of the window free. */
+	s->step.request.is_unawaited = inbox->submission_bytes < SUBMISSION_BYTES_MAX / 4;
 	return s;
 }
 

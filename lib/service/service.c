@@ -47,6 +47,11 @@ struct rp_buffer_pool *rp_service_buffers(const struct rp_service *service)
 	return service->config.buffers;
 }
 
+uint64_t rp_service_now_ns(const struct rp_service *service)
+{
+	return service_now(service);
+}
+
 void rp_service_disconnect(struct rp_service *service)
 {
 	service->channel = NULL;

@@ -18,6 +18,8 @@
 
 /* The largest number of deliveries that a protocol is offered in one call. */
 #define OFFER_MAX 128
+/* Jobs of this size in all take too little of a consumer's window to need a prompt report. */
+#define LATE_REPORT_BYTES (64u << 10)
 
 /* An event that the protocol has not taken completely. */
 struct event {
@@ -211,10 +213,17 @@ static void report_written(struct rp_subscriber *sub)
 {
 	struct rp_channel *channel = sub->service->channel;
 	uint64_t event = confirmed_event(sub);
+	bool may_wait = sub->unreported_bytes < LATE_REPORT_BYTES;
 
 	if (event <= sub->reported_event)
 		return;
 	sub->reported_event = event;
+	if (may_wait && channel->written_later) {
+		channel->written_later(channel, sub->hash, sub->by_handle.key, event);
+		return;
+	}
+	if (event == last_taken_event(sub))
+		sub->unreported_bytes = 0;
 	channel->written(channel, sub->hash, sub->by_handle.key, event);
 }
 
@@ -264,6 +273,7 @@ void rp_subscriber_written(struct rp_subscriber *sub, uint64_t event)
 static void on_taken(struct rp_subscriber *sub, const struct rp_queue_delivery *d, uint32_t count)
 {
 	uint64_t last_event = d->first_event + RP_QUEUE_EVENT_STRIDE * (count - 1);
+	bool is_job = ((const struct rp_message_header *)d->batch.data)->flags & RP_MESSAGE_JOB;
 
 	sub->next_event = last_event + 1;
 	/* No rp_subscriber_written() follows a skipped delivery, so the flush reports the event. */
@@ -272,6 +282,7 @@ static void on_taken(struct rp_subscriber *sub, const struct rp_queue_delivery *
 	else
 		sub->awaited_event = last_event;
 	sub->skipped = false;
+	sub->unreported_bytes += is_job ? d->batch.length : LATE_REPORT_BYTES;
 }
 
 /* Offers the notice at the front of `events`. Returns the subscriber if it is still open. */
@@ -289,6 +300,7 @@ static struct rp_subscriber *offer_notice(struct rp_subscriber *sub, struct rp_l
 	sub->blocked = !taken;
 	if (taken) {
 		sub->next_event = d->first_event + 1;
+		sub->unreported_bytes = LATE_REPORT_BYTES;
 		if (notice.kind == RP_NOTICE_REVOCATION)
 			rp_subscriber_release(sub, notice.id, 1);
 		make_due(sub);

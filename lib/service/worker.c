@@ -152,6 +152,7 @@ static void response_command(const struct holder *holder, const struct address *
 		.flags = response->flags};
 	rp_span_write(head->respond.key, to->key);
 	out->request = (struct rp_queue_request){.type = RP_QUEUE_RESPOND,
+		.is_unawaited = response->is_unawaited && !ends_job(response),
 		.name = to->reply_to,
 		.hash = to->reply_hash,
 		.buffer = response->buffer};
@@ -381,7 +382,7 @@ int rp_subscriber_respond(
 			return rc;
 	}
 	job->next_number += response->count;
-	if (!ends_job(response))
+	if (command.request.is_unawaited || !ends_job(response))
 		return rc;
 	if (operation_is_pending(service, command.request.token))
 		note_response(job);

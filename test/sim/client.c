@@ -445,6 +445,7 @@ int sim_respond(struct sim *s, unsigned node, const char *queue, const uint8_t u
 	r->kind = REQUEST_RESPONSE;
 	r->response = response->response;
 	r->response.batch = r->body;
+	r->response.is_unawaited = true;
 	r->freed_attempt = response->freed_attempt;
 	memcpy(r->uuid, uuid, RP_UUID_BYTES);
 	rp_span_write(r->bytes, response->response.batch);

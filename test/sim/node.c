@@ -81,6 +81,7 @@ static int shard_post(void *ctx, unsigned to, const struct rp_ring_msg *m)
 			n->between_shards[c->shard][to] >= n->options.shard_ring_slots)
 			return -ENOBUFS;
 		n->between_shards[c->shard][to]++;
+		n->sim->shard_messages++;
 	}
 	sim_schedule(n->sim, (struct event){.at_ns = n->sim->now_ns + RING_NS,
 				     .type = EVENT_RING,

@@ -140,6 +140,7 @@ struct shard_ctx {
 };
 
 struct sim {
+	uint64_t shard_messages; /**< The ring messages between the shards of all nodes. */
 	struct sim_options options;
 	struct sim_hooks hooks;
 	uint64_t now_ns, serial;

@@ -14,6 +14,9 @@
 #include <api/shm/session.h>
 
 #define REPEAT_NS (100 * RP_NS_PER_MS)
+/* The shortest and the longest period of note_late_result(). */
+#define PROMPT_NS_MIN (4 * RP_QUEUE_CONFIRM_NS)
+#define PROMPT_NS_MAX (128 * RP_QUEUE_CONFIRM_NS)
 #define SPARES_MAX 1024
 /* The largest body of an ack. A retry or a reject is smaller. */
 #define BODY_BYTES_MAX \
@@ -132,9 +135,11 @@ int shm_operation_respond(struct shm_consumer *c, const struct shm_request *requ
 	struct rp_span batch, uint32_t count, const char *denial)
 {
 	struct operation *op = operation_next(c->session->poller);
+	const uint64_t now_ns = c->session->poller->now_ns;
 	struct rp_queue_result result;
 	const struct rp_response response = {.message_id = request->id,
 		.count = count,
+		.is_unawaited = now_ns >= c->session->prompt_until_ns,
 		.batch = batch,
 		.result = &result,
 		.buffer = denial ? NULL : c->session->large};
@@ -144,6 +149,7 @@ int shm_operation_respond(struct shm_consumer *c, const struct shm_request *requ
 		return RP_MIN(rc, 0);
 	operation_begin(op, c->session, request, RP_QUEUE_RESPOND, batch.length);
 	op->denial = denial;
+	c->session->responded_ns = now_ns;
 	if (rc == RP_SERVICE_DONE)
 		on_result(&op->base, &result);
 	return 0;
@@ -172,6 +178,24 @@ static bool is_transient(enum rp_qstatus status)
 	return seen == RP_CLIENT_UNKNOWN || seen == RP_CLIENT_UNAVAILABLE || seen == RP_CLIENT_FULL;
 }
 
+/*
+ * A worker does not say whether it waits for the results of its chunks. A worker that has paused
+ * before a late result may have waited, and gets prompt results for a while. Each further pause
+ * doubles that period, so such a worker loses under 1 % of its time.
+ */
+static void note_late_result(struct shm_session *s)
+{
+	uint64_t now_ns = rp_service_now_ns(s->poller->service);
+
+	if (now_ns < s->prompt_until_ns || now_ns < s->responded_ns + RP_QUEUE_CONFIRM_NS / 2)
+		return;
+	if (now_ns < s->prompt_until_ns + s->prompt_ns)
+		s->prompt_ns = RP_MIN(2 * s->prompt_ns, PROMPT_NS_MAX);
+	else
+		s->prompt_ns = PROMPT_NS_MIN;
+	s->prompt_until_ns = now_ns + s->prompt_ns;
+}
+
 static void on_result(struct rp_operation *base, const struct rp_queue_result *result)
 {
 	struct operation *op = RP_CONTAINER_OF(base, struct operation, base);
@@ -180,7 +204,9 @@ static void on_result(struct rp_operation *base, const struct rp_queue_result *r
 
 	if (op->type == RP_QUEUE_PUBLISH) {
 		shm_count(&p->published, status == RP_Q_OK ? op->request.arg : 0);
-	} else if (status != RP_Q_OK && op->type != RP_QUEUE_RESPOND && is_transient(status) &&
+	} else if (op->type == RP_QUEUE_RESPOND) {
+		note_late_result(op->session);
+	} else if (status != RP_Q_OK && is_transient(status) &&
 		   shm_consumer_find(op->session, op->request.target)) {
 		repeat_later(p, op);
 		return;

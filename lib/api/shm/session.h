@@ -195,6 +195,9 @@ struct shm_session {
 	struct rp_list backlog, waiters, operations;
 	uint64_t backlog_bytes; /**< The parcels, and the events that the service keeps. */
 	uint64_t window_bytes, response_bytes;
+	uint64_t responded_ns; /**< The time of the last chunk. */
+	/** The length and the end of the last period in which chunks are confirmed at once. */
+	uint64_t prompt_ns, prompt_until_ns;
 	struct shm_silence silence;
 
 	struct rp_inbox inbox;

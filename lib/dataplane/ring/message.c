@@ -74,6 +74,7 @@ void rp_ring_msg_command(struct rp_ring_msg *m, struct rp_ring_spares *spares,
 		.hash = request->hash,
 		.command = {.token = request->token,
 			.age_ns = request->age_ns,
+			.is_unawaited = request->is_unawaited,
 			.type = request->type},
 	};
 	if (request->buffer || head.length + rest.length > RP_BUFFER_COPY_BYTES_MAX) {

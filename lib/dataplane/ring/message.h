@@ -73,6 +73,7 @@ struct rp_ring_command {
 	 * take their shortcut for chunks only if the parts arrive as the client has divided them.
 	 */
 	uint32_t rest_bytes;
+	bool is_unawaited;
 };
 
 /** CLEAR purges or replays the messages of a queue, and RESULT responds. bytes: name. */
@@ -298,6 +299,12 @@ struct rp_ring_command_done {
 
 /* ---- Shard to shard ---- */
 
+/** An item of REPORTS, which stands for a WRITTEN or for the RESULT of a success. */
+struct rp_ring_report {
+	uint64_t id;		/**< The handle or the token, with its thread. */
+	uint64_t written_event; /**< 0 for a success. */
+};
+
 /**
  * A frame whose queue and whose link are on different shards. mbuf: the frame.
  *
@@ -480,6 +487,7 @@ enum rp_ring_send_flags {
 	X(CAPTURE,           RP_RING_NORMAL)                                                       \
 	X(STOPPED,           RP_RING_RESPONSE)                  /* stopped */                      \
 	/* Shard to shard. */                                                                      \
+	X(REPORTS,           RP_RING_NORMAL)            /* bytes: struct rp_ring_report */         \
 	X(FRAME_OUT,         RP_RING_NORMAL)                    /* frame_out */                    \
 	X(FRAME_IN,          RP_RING_NORMAL)                    /* frame_in */                     \
 	X(LINK,              RP_RING_RESERVE)                   /* link */                         \

@@ -8,6 +8,9 @@
  * each name the client's thread. A further bit tells the tokens of a shard's service from those of
  * the shard's queue engine.
  * A response for this shard is a direct call, and any other response becomes a ring message.
+ *
+ * Two *reports* to another shard are not worth a message each: that a job was enqueued, and that a
+ * job was written to its worker. One message of the type REPORTS carries many of them.
  */
 
 #include <errno.h>
@@ -17,7 +20,12 @@
 
 #define THREAD_SHIFT 58
 #define SERVICE_BIT RP_QUEUE_CLIENT_ID_LIMIT
+/* Marks the token of a command from another shard, whose success becomes a report. */
+#define REPORT_BIT (SERVICE_BIT << 1)
 #define ID_MASK (RP_QUEUE_CLIENT_ID_LIMIT - 1)
+/* The longest delay of a report. */
+#define REPORT_NS (20 * RP_NS_PER_MS)
+#define REPORTS_BYTES (128 * sizeof(struct rp_ring_report))
 
 static unsigned thread_of(uint64_t id)
 {
@@ -43,6 +51,42 @@ static int offer(struct rp_datapath *dp, unsigned to, const struct rp_ring_msg *
 		return 0;
 	rp_ring_bytes_free(m->bytes);
 	return -EAGAIN;
+}
+
+/* ---- Reports ---- */
+
+static void send_reports(struct rp_datapath *dp, unsigned shard)
+{
+	struct rp_ring_bytes *bytes = dp->reports[shard];
+
+	if (!bytes)
+		return;
+	datapath_send(
+		dp, shard, &(struct rp_ring_msg){.type = RP_RING_MSG_REPORTS, .bytes = bytes});
+	dp->reports[shard] = NULL;
+}
+
+void datapath_send_reports(struct rp_datapath *dp)
+{
+	dp->reports_ns = RP_NEVER;
+	for (unsigned shard = 0; shard < dp->shards; shard++)
+		send_reports(dp, shard);
+}
+
+static void report_later(struct rp_datapath *dp, unsigned shard, struct rp_ring_report report)
+{
+	struct rp_ring_bytes *bytes = dp->reports[shard];
+
+	if (!bytes) {
+		bytes = rp_ring_bytes_new(REPORTS_BYTES);
+		bytes->length = 0;
+		dp->reports[shard] = bytes;
+		dp->reports_ns = RP_MIN(dp->reports_ns, dp->now_ns + REPORT_NS);
+	}
+	memcpy(bytes->data + bytes->length, &report, sizeof(report));
+	bytes->length += sizeof(report);
+	if (bytes->length == REPORTS_BYTES || dp->draining || dp->stopping)
+		send_reports(dp, shard);
 }
 
 /* ---- From the queues to a client ---- */
@@ -95,14 +139,22 @@ static int post_delivery(
 	return offer(dp, thread_of(handle), &m);
 }
 
+/* Returns false if a shard has sent a command without a serial number, and wants no result. */
+static bool has_reader(uint64_t token)
+{
+	return (token & ID_MASK) != 0 || thread_of(token) == DATAPATH_THREAD_CONTROL;
+}
+
 void datapath_client_result(void *ctx, uint64_t token, const struct rp_queue_result *result)
 {
 	struct rp_datapath *dp = ctx;
 
 	if (thread_of(token) == dp->shard)
 		rp_service_callbacks.result(dp->service, token, result);
-	else
-		post_result(dp, token, result);
+	else if ((token & REPORT_BIT) && result->status == RP_Q_OK)
+		report_later(dp, thread_of(token), (struct rp_ring_report){token & ~REPORT_BIT});
+	else if (has_reader(token))
+		post_result(dp, token & ~REPORT_BIT, result);
 }
 
 int datapath_client_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery *delivery)
@@ -238,6 +290,7 @@ static void service_send(struct rp_datapath *dp, uint32_t hash, const struct rp_
 {
 	unsigned shard = rp_hash_pick(hash, dp->shards);
 
+	send_reports(dp, shard);
 	if (shard == dp->shard)
 		datapath_on_client_message(dp, shard, m);
 	else
@@ -275,9 +328,21 @@ static void service_written(
 	if (shard == dp->shard)
 		rp_queue_written(dp->queues, tag_of(dp->shard) | handle, event, dp->now_ns);
 	else
-		datapath_send(dp, shard,
+		service_send(dp, hash,
 			&(struct rp_ring_msg){
 				.type = RP_RING_MSG_WRITTEN, .progress = {handle, event}});
+}
+
+static void service_written_later(
+	struct rp_channel *channel, uint32_t hash, uint64_t handle, uint64_t event)
+{
+	struct rp_datapath *dp = datapath_of(channel);
+	unsigned shard = rp_hash_pick(hash, dp->shards);
+
+	if (shard == dp->shard)
+		service_written(channel, hash, handle, event);
+	else
+		report_later(dp, shard, (struct rp_ring_report){tag_of(dp->shard) | handle, event});
 }
 
 static void service_recalled(
@@ -310,6 +375,7 @@ void datapath_service_create(struct rp_datapath *dp, const struct rp_queues_conf
 		.subscribe = service_subscribe,
 		.unsubscribe = service_unsubscribe,
 		.written = service_written,
+		.written_later = service_written_later,
 		.recalled = service_recalled};
 	dp->service = rp_service_create(&config);
 }
@@ -336,8 +402,9 @@ static void on_command(struct rp_datapath *dp, uint64_t sender, const struct rp_
 	const struct rp_span body = rp_ring_msg_body(m);
 	const struct rp_span head = {body.data, body.length - m->command.rest_bytes};
 	const struct rp_span rest = {body.data + head.length, m->command.rest_bytes};
-	const struct rp_queue_request request = {
+	struct rp_queue_request request = {
 		.type = m->command.type,
+		.is_unawaited = m->command.is_unawaited,
 		.token = sender | m->command.token,
 		.name = rp_ring_msg_name(m),
 		.hash = m->hash,
@@ -346,6 +413,10 @@ static void on_command(struct rp_datapath *dp, uint64_t sender, const struct rp_
 		.buffer = m->bytes->buffer,
 	};
 
+	/* The results of chunks return a worker's credit, and must not wait as long as a report. */
+	if (request.is_unawaited && request.type == RP_QUEUE_PUBLISH &&
+		thread_of(sender) != DATAPATH_THREAD_CONTROL)
+		request.token |= REPORT_BIT;
 	rp_buffer_adopt(dp->buffers, request.buffer);
 	rp_queue_submit(dp->queues, &request, head, rest, dp->now_ns);
 }
@@ -377,6 +448,20 @@ static void on_result(struct rp_datapath *dp, uint64_t self, const struct rp_rin
 		rp_queues_call_done(dp->queues, m->result.token, result.status, dp->now_ns);
 	else
 		datapath_client_result(dp, self | m->result.token, &result);
+}
+
+static void on_reports(struct rp_datapath *dp, const struct rp_ring_bytes *bytes)
+{
+	const struct rp_queue_result success = {.status = RP_Q_OK};
+	struct rp_ring_report report;
+
+	for (size_t at = 0; at < bytes->length; at += sizeof(report)) {
+		memcpy(&report, bytes->data + at, sizeof(report));
+		if (report.written_event)
+			rp_queue_written(dp->queues, report.id, report.written_event, dp->now_ns);
+		else
+			rp_service_callbacks.result(dp->service, report.id, &success);
+	}
 }
 
 static void on_delivery(struct rp_datapath *dp, uint64_t self, const struct rp_ring_msg *m)
@@ -418,6 +503,9 @@ void datapath_on_client_message(struct rp_datapath *dp, unsigned from, const str
 		break;
 	case RP_RING_MSG_RESULT:
 		on_result(dp, self, m);
+		break;
+	case RP_RING_MSG_REPORTS:
+		on_reports(dp, m->bytes);
 		break;
 	case RP_RING_MSG_DELIVERY:
 		on_delivery(dp, self, m);

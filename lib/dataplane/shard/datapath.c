@@ -90,6 +90,7 @@ struct rp_datapath *rp_datapath_create(const struct rp_datapath_config *config,
 	dp->ops = ops;
 	dp->ctx = ctx;
 	dp->buffers = queue.buffers;
+	dp->reports_ns = RP_NEVER;
 	dp->trim_ns = dp->buffers ? now_ns : RP_NEVER;
 	dp->now_ns = now_ns;
 	dp->peers = (struct rp_hmap){.chains = dp->peer_chains, .bits = DATAPATH_PEER_BITS};
@@ -122,6 +123,8 @@ void rp_datapath_destroy(struct rp_datapath *dp)
 	rp_queues_destroy(dp->queues);
 	rp_service_destroy(dp->service);
 	datapath_outbox_free(dp);
+	for (unsigned i = 0; i < dp->shards; i++)
+		rp_ring_bytes_free(dp->reports[i]);
 	rp_ring_spares_free(&dp->spares);
 	datapath_ports_destroy(dp);
 	free(dp->peer_places);
@@ -214,6 +217,8 @@ bool rp_datapath_poll_in(struct rp_datapath *dp, uint64_t now_ns)
 		rp_links_poll(dp->links, now_ns);
 	if (now_ns >= dp->trim_ns)
 		dp->trim_ns = rp_buffer_pool_trim(dp->buffers, now_ns);
+	if (now_ns >= dp->reports_ns)
+		datapath_send_reports(dp);
 	if (dp->outbox_threads != 0)
 		datapath_outbox_flush(dp);
 	return busy | rp_queues_poll(dp->queues, now_ns);
@@ -261,7 +266,7 @@ uint64_t rp_datapath_next_deadline(const struct rp_datapath *dp)
 		at = RP_MIN(at, rp_links_next_deadline(dp->links));
 	for (uint32_t i = 0; i < dp->port_count; i++)
 		at = RP_MIN(at, rp_tcp_next_deadline(dp->tcp[i]));
-	return at;
+	return RP_MIN(at, dp->reports_ns);
 }
 
 struct rp_queues *rp_datapath_queues(struct rp_datapath *dp)

@@ -87,6 +87,9 @@ struct rp_datapath {
 	uint64_t outbox_threads;      /**< Bit mask of the threads whose outbox is not empty. */
 	struct rp_ring_spares spares; /**< Received blocks, for the next commands and deliveries. */
 	uint64_t now_ns; /**< The time of the current call, for callbacks that receive no time. */
+	/** The bytes of the next REPORTS for each other shard, or NULL. */
+	struct rp_ring_bytes *reports[RP_SHARDS_MAX];
+	uint64_t reports_ns; /**< The time at which those reports are sent, or RP_NEVER. */
 	/** The components that receive messages on this shard. */
 	struct rp_ring_handlers handlers;
 };
@@ -208,6 +211,9 @@ void datapath_on_frame_out(struct rp_datapath *dp, const struct rp_ring_msg *m, 
 void datapath_on_frame_in(struct rp_datapath *dp, const struct rp_ring_msg *m, uint64_t now_ns);
 
 /* ---- clients.c ---- */
+
+/** Sends all of rp_datapath.reports. */
+void datapath_send_reports(struct rp_datapath *dp);
 
 /** Creates dp->service. `queue` supplies the node's id and the randomness. */
 void datapath_service_create(struct rp_datapath *dp, const struct rp_queues_config *queue);

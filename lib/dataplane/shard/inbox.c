@@ -42,6 +42,7 @@ static void update_mode(struct rp_datapath *dp, uint64_t now_ns)
 {
 	enum rp_queues_mode mode = dp->draining ? RP_QUEUES_DRAINING : RP_QUEUES_SERVING;
 
+	datapath_send_reports(dp);
 	rp_queues_set_mode(dp->queues, dp->stopping ? RP_QUEUES_STOPPING : mode, now_ns);
 }
 
@@ -149,6 +150,7 @@ void rp_datapath_on_message(
 	case RP_RING_MSG_CLEAR:
 	case RP_RING_MSG_SUBSCRIBE:
 	case RP_RING_MSG_UNSUBSCRIBE:
+	case RP_RING_MSG_REPORTS:
 	case RP_RING_MSG_WRITTEN:
 	case RP_RING_MSG_RECALLED:
 	case RP_RING_MSG_RESULT:

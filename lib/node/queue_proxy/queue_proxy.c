@@ -221,6 +221,7 @@ void rp_queue_proxy_on_message(struct rp_queue_proxy *proxy, unsigned shard,
 	case RP_RING_MSG_CLEAR:
 	case RP_RING_MSG_SUBSCRIBE:
 	case RP_RING_MSG_UNSUBSCRIBE:
+	case RP_RING_MSG_REPORTS:
 	case RP_RING_MSG_WRITTEN:
 	case RP_RING_MSG_RECALLED:
 	case RP_RING_MSG_DEAD_LETTER_DONE:

@@ -651,16 +651,75 @@ static uint8_t *discarded_frame(struct rp_queues *qs, uint32_t bytes)
 	return vector_append(&qs->memory, &qs->scratch, bytes);
 }
 
+static void confirmation_send(struct rp_queues *qs, const struct confirmation *c)
+{
+	const uint32_t bytes = sizeof(struct frame_header) + sizeof(c->frame);
+	struct frame_header *out = (void *)qs->ops->send(qs->ctx, c->node, c->hash, bytes);
+
+	if (!out)
+		return;
+	*out = frame_header_of(FRAME_CONFIRM, c->to, 0, bytes);
+	memcpy(out + 1, &c->frame, sizeof(c->frame));
+}
+
+void confirmations_send(struct rp_queues *qs, uint64_t node)
+{
+	uint32_t kept = 0;
+
+	for (uint32_t i = 0; i < qs->confirmation_count; i++) {
+		if (qs->confirmations[i].node == node)
+			confirmation_send(qs, &qs->confirmations[i]);
+		else
+			qs->confirmations[kept++] = qs->confirmations[i];
+	}
+	qs->confirmation_count = kept;
+}
+
+/* Returns the confirmation that ends just before a command, or else a new and empty one. */
+static struct confirmation *confirmation_open(struct rp_queues *qs, const struct frame *f)
+{
+	const struct frame_command *command = f->fixed;
+	struct confirmation *c;
+
+	for (c = qs->confirmations; c < qs->confirmations + qs->confirmation_count; c++) {
+		if (c->frame.session == command->session && c->node == f->node &&
+			c->frame.sequence + c->frame.count == command->sequence)
+			return c;
+	}
+	if (qs->confirmation_count == CONFIRMATIONS_MAX)
+		confirmations_send(qs, qs->confirmations[0].node);
+	c = &qs->confirmations[qs->confirmation_count++];
+	*c = (struct confirmation){.node = f->node,
+		.to = command->from,
+		.due_ns = qs->now_ns + RP_QUEUE_CONFIRM_NS,
+		.hash = command->hash,
+		.frame = {.session = command->session, .sequence = command->sequence}};
+	return c;
+}
+
+void confirm_later(struct rp_queues *qs, const struct frame *command)
+{
+	struct confirmation *c = confirmation_open(qs, command);
+
+	c->frame.count++;
+	c->body_bytes += (uint32_t)command->rest.length;
+	if (c->frame.count == CONFIRM_COMMANDS || c->body_bytes >= CONFIRM_BYTES)
+		confirmations_send(qs, command->node);
+}
+
 void *frame_send_raw(struct rp_queues *qs, uint64_t node, uint32_t hash, uint8_t type, uint64_t to,
 	struct rp_span name, size_t bytes)
 {
 	uint32_t total = (uint32_t)(sizeof(struct frame_header) + name.length + bytes);
 	uint8_t *out;
 
-	if (node == qs->config.node)
+	if (node == qs->config.node) {
 		out = vector_append(&qs->memory, &qs->loopback, total);
-	else
+	} else {
+		if (qs->confirmation_count > 0)
+			confirmations_send(qs, node);
 		out = qs->ops->send(qs->ctx, node, hash, total);
+	}
 	/* The owner has no stream to the node. */
 	if (!out)
 		out = discarded_frame(qs, total);
@@ -689,6 +748,7 @@ void *frame_send_shared(struct rp_queues *qs, uint64_t node, uint32_t hash, uint
 		rp_span_write(out + fixed_bytes, rest);
 		return out;
 	}
+	confirmations_send(qs, node);
 	out = qs->ops->send_shared(qs->ctx, node, hash, head_bytes, buffer, rest);
 	if (!out)
 		out = discarded_frame(qs, head_bytes);

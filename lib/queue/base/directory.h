@@ -193,6 +193,20 @@ struct loopback_rest {
 	struct rp_span bytes;
 };
 
+/** The most sessions to which a shard owes a confirmation. */
+#define CONFIRMATIONS_MAX 16
+/** A confirmation is sent when it covers this much, which is a small part of every window. */
+#define CONFIRM_COMMANDS 16
+#define CONFIRM_BYTES (16u << 10)
+
+/** A FRAME_CONFIRM that has not been sent yet, and that may outlive the queue's state. */
+struct confirmation {
+	uint64_t node, to, due_ns;
+	uint32_t hash;
+	uint32_t body_bytes; /**< The size of the confirmed commands. */
+	struct frame_confirm frame;
+};
+
 struct rp_queues {
 	struct rp_queues_config config;
 	const struct rp_queue_ops *ops;
@@ -263,6 +277,9 @@ struct rp_queues {
 	struct vector body;	      /**< The body of the command that skips the publisher. */
 	struct vector found;	      /**< The data of the result that is being built. */
 	struct vector key;	      /**< The key that is being looked up in `keyed`. */
+
+	uint32_t confirmation_count;
+	struct confirmation confirmations[CONFIRMATIONS_MAX]; /**< Oldest first. */
 
 	/* The tables of the higher modules. */
 	struct rp_hmap consumers;     /**< The attached consumers, by attach id. */
@@ -678,6 +695,15 @@ void *frame_send_raw(struct rp_queues *qs, uint64_t node, uint32_t hash, uint8_t
 void *frame_send_shared(struct rp_queues *qs, uint64_t node, uint32_t hash, uint8_t type,
 	uint64_t to, struct rp_span name, size_t fixed_bytes, struct rp_buffer *buffer,
 	struct rp_span rest);
+
+/**
+ * Notes the plain success of another node's command. The confirmation precedes the shard's next
+ * frame to that node, so no result, redirect or grant overtakes the confirmation.
+ */
+void confirm_later(struct rp_queues *qs, const struct frame *command);
+
+/** Sends the confirmations that the shard owes to a node. */
+void confirmations_send(struct rp_queues *qs, uint64_t node);
 
 /** Drops the references of an array of struct loopback_rest, and frees the array. */
 void loopback_rests_free(struct rp_queues *qs, struct vector *rests);

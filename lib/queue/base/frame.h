@@ -46,6 +46,8 @@ static inline struct frame_header frame_header_of(
 #define FRAME_COMMAND_DOUBTFUL 0x01
 /** Only the dispatcher of a durable queue may execute the command. */
 #define FRAME_COMMAND_DURABLE 0x02
+/** A later FRAME_CONFIRM may report the command's plain success. */
+#define FRAME_COMMAND_UNAWAITED 0x04
 
 struct RP_PACKED frame_command {
 	uint64_t from;	  /**< The publisher's queue id. */
@@ -81,6 +83,16 @@ struct RP_PACKED frame_result {
 	uint8_t status; /**< An enum rp_qstatus. */
 	uint8_t flags;
 	struct rp_body_layout data_layout; /**< That of the node which executed the command. */
+	RP_GROWN_FIELD;
+};
+
+/**
+ * Reports the plain success of `count` commands, from `sequence` on. The frame says nothing about
+ * earlier commands, because a reset may have lost their refusals.
+ */
+struct RP_PACKED frame_confirm {
+	uint64_t session, sequence;
+	uint32_t count;
 	RP_GROWN_FIELD;
 };
 

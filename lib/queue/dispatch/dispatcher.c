@@ -451,6 +451,21 @@ static void repeat_result(struct state *s, struct session *session, const struct
 		send_result(s, f, &success, (struct rp_span){0});
 }
 
+/* Returns true for a result that the dispatcher can repeat without having kept the result. */
+static bool is_plain_success(const struct frame_result *result, struct rp_span data)
+{
+	return result->status == RP_Q_OK && !result->count && !result->flags && data.length == 0;
+}
+
+/* Returns true if the plain success of a command needs no frame of its own. */
+static bool may_confirm_later(const struct state *s, const struct frame_command *command)
+{
+	if (!(command->flags & FRAME_COMMAND_UNAWAITED))
+		return false;
+	/* The results of a durable queue follow its commits, and a draining node may stop soon. */
+	return !s->queue->durable && s->qs->mode == RP_QUEUES_SERVING;
+}
+
 /*
  * Answers a command with a result or a redirect. `q` may be NULL. Returns false if the command has
  * been interrupted instead, for lack of budget or for a read.
@@ -501,7 +516,12 @@ static bool run_command(struct rp_queues *qs, struct queue *q, const struct fram
 	session->next_sequence++;
 	data = (struct rp_span){qs->found.data, qs->found.length};
 	result.data_layout = rp_frames[f->type].result;
-	session_keep(s, session, &result, data);
+	if (!is_plain_success(&result, data)) {
+		session_keep(s, session, &result, data);
+	} else if (may_confirm_later(s, command)) {
+		confirm_later(qs, f);
+		return true;
+	}
 	send_result(s, f, &result, data);
 	return true;
 }

@@ -21,12 +21,6 @@ struct session *session_find(const struct state *s, uint64_t node)
 	return NULL;
 }
 
-/* Returns true for a result that the dispatcher can repeat without having kept the result. */
-static bool is_plain_success(const struct frame_result *result, struct rp_span data)
-{
-	return result->status == RP_Q_OK && !result->count && !result->flags && data.length == 0;
-}
-
 struct session *session_new(struct state *s, uint64_t node, uint64_t id, uint64_t next_sequence)
 {
 	struct session *session = session_find(s, node);
@@ -53,8 +47,6 @@ void session_keep(struct state *s, struct session *session, const struct frame_r
 {
 	struct kept_result *kept;
 
-	if (is_plain_success(result, data))
-		return;
 	kept = memory_alloc(s->client_memory, sizeof(*kept) + data.length);
 	session->kept_bytes += sizeof(*kept) + data.length;
 	*kept = (struct kept_result){.data_bytes = (uint32_t)data.length, .result = *result};

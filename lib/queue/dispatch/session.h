@@ -42,7 +42,7 @@ struct session *session_new(struct state *s, uint64_t node, uint64_t id, uint64_
 /** Frees a session and its results. */
 void session_free(struct state *s, struct session *session);
 
-/** Keeps a copy of a result, unless the result is plain success. */
+/** Keeps a copy of a result other than plain success. */
 void session_keep(struct state *s, struct session *session, const struct frame_result *result,
 	struct rp_span data);
 

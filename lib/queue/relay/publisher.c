@@ -98,6 +98,7 @@ static struct command *command_new(struct rp_queues *qs, struct queue *q,
 	c->type = (uint8_t)type;
 	c->claim = (uint8_t)claim_of(type);
 	c->was_sent = false;
+	c->is_unawaited = false;
 	c->is_shared = false;
 	qs->pending_count++;
 	qs->pending_bytes += sizeof(*c) + body_bytes;
@@ -177,7 +178,7 @@ void *publisher_submit(struct rp_queues *qs, struct queue *q, enum rp_queue_comm
 	return c->body;
 }
 
-void publisher_submit_shared(struct rp_queues *qs, struct queue *q,
+static void submit_by_reference(struct rp_queues *qs, struct queue *q,
 	const struct rp_queue_request *request, struct rp_span body, publisher_done *done)
 {
 	struct shared_body *shared = publisher_submit(
@@ -192,6 +193,22 @@ void publisher_submit_shared(struct rp_queues *qs, struct queue *q,
 	q->roles->publisher->bytes += body.length - sizeof(*shared);
 	q->roles->publisher->workload->pending_bytes += body.length - sizeof(*shared);
 	qs->pending_bytes += body.length - sizeof(*shared);
+}
+
+void publisher_submit_request(struct rp_queues *qs, struct queue *q,
+	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest,
+	publisher_done *done)
+{
+	if (qs->allocator.input) {
+		submit_by_reference(qs, q, request, rest, done);
+	} else {
+		uint8_t *body = publisher_submit(qs, q, request->type, request->body_bytes,
+			request->age_ns, done, request->token);
+
+		body = rp_span_write(body, head);
+		rp_span_write(body, rest);
+	}
+	command_of(q->roles->publisher->commands.prev)->is_unawaited = request->is_unawaited;
 }
 
 void publisher_warm(const struct publisher *p)
@@ -436,12 +453,20 @@ static void rewind_unsent(struct rp_queues *qs, struct queue *q)
 	p->remote_id = 0;
 }
 
+/* Returns true if the dispatcher may be withholding the results of some sent commands. */
+static bool last_sent_is_unawaited(const struct publisher *p)
+{
+	return p->sent > 0 && command_of(p->unsent->prev)->is_unawaited;
+}
+
 void publisher_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
 {
 	struct publisher *p = q->roles->publisher;
 
 	if (!p || p->node != node)
 		return;
+	if (last_sent_is_unawaited(p))
+		COUNT(qs, q, confirmations_missed, 1);
 	p->doubtful = outstanding_count(p);
 	rewind_unsent(qs, q);
 }
@@ -601,9 +626,25 @@ static void on_result(struct rp_queues *qs, struct queue *q, const struct frame 
 		command_complete(qs, q, c, &result);
 	if (copy)
 		rp_buffer_put(copy);
-	/* The step of a durable queue depends on the number of pending commands. */
-	if (p->count > p->sent || q->durable)
-		queue_wake(qs, q);
+}
+
+/* Completes the first commands, whose results are plain successes. */
+static void on_confirm(struct rp_queues *qs, struct queue *q, const struct frame *f)
+{
+	const struct frame_confirm *in = f->fixed;
+	struct publisher *p = q->roles->publisher;
+	struct rp_queue_result result = {.status = RP_Q_OK, .node = f->node};
+
+	for (uint32_t i = 0; i < in->count && outstanding_count(p) > 0; i++) {
+		struct command *c;
+
+		/* Only a faulty peer confirms a command whose caller needs the result's data. */
+		if (!command_of(p->commands.next)->is_unawaited)
+			return;
+		c = command_pop(qs, p);
+		result.published = published_count(c);
+		command_complete(qs, q, c, &result);
+	}
 }
 
 /* Handles a node's refusal to execute the first command, and therefore all later ones. */
@@ -656,7 +697,7 @@ static void on_redirect(struct rp_queues *qs, struct queue *q, const struct fram
 
 void publisher_on_frame(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
-	/* Both frames start with the session and the sequence number. */
+	/* All three frames start with the session and the sequence number. */
 	const struct frame_redirect *in = f->fixed;
 	struct publisher *p = q->roles->publisher;
 
@@ -667,8 +708,13 @@ void publisher_on_frame(struct rp_queues *qs, struct queue *q, const struct fram
 		return;
 	if (f->type == FRAME_RESULT)
 		on_result(qs, q, f);
+	else if (f->type == FRAME_CONFIRM)
+		on_confirm(qs, q, f);
 	else
 		on_redirect(qs, q, f);
+	/* The step of a durable queue depends on the number of pending commands. */
+	if (p->count > p->sent || q->durable)
+		queue_wake(qs, q);
 }
 
 /* ---- Sending ---- */
@@ -689,6 +735,20 @@ static void retarget(struct rp_queues *qs, struct queue *q, uint64_t node)
 	p->session = next_serial(qs);
 	p->session_epoch = q->epoch;
 	p->answered = 1;
+}
+
+/* Returns true if a late result of the next command saves a packet, and holds nothing up. */
+static bool tolerates_late_result(const struct rp_queues *qs, const struct queue *q)
+{
+	const struct publisher *p = q->roles->publisher;
+
+	/* The first result brings the queue's id, and a drain waits for all results. */
+	if (p->node == qs->config.node || !p->remote_id || qs->mode != RP_QUEUES_SERVING)
+		return false;
+	if (workload_is_at_limit(qs, p->workload, p->workload->sent_count, TENANT_WINDOW / 2))
+		return false;
+	/* Without memory, publisher_admit() refuses commands that follow an unanswered one. */
+	return memory_fits_within_limit(&q->roles->client_memory, 2 * CONFIRM_BYTES);
 }
 
 /* Sends the command `unsent`. `name` is the queue's name, or is empty if `remote_id` is known. */
@@ -718,6 +778,8 @@ static void send_command(struct rp_queues *qs, struct queue *q, struct rp_span n
 		flags |= FRAME_COMMAND_DOUBTFUL;
 	if (q->durable)
 		flags |= FRAME_COMMAND_DURABLE;
+	else if (c->is_unawaited && tolerates_late_result(qs, q))
+		flags |= FRAME_COMMAND_UNAWAITED;
 	*out = (struct frame_command){
 		.from = q->id,
 		.session = p->session,
@@ -776,8 +838,16 @@ static bool awaits_results(const struct rp_queues *qs, const struct queue *q)
 
 	if (p->sent < READ_WINDOW)
 		return p->sent > 0 && is_second_remote_read(qs, p);
-	if (returns_messages(command_of(p->unsent)) || has_sent_enough(q))
+	if (has_sent_enough(q))
 		return true;
+	if (returns_messages(command_of(p->unsent))) {
+		/* A read must not wait for results that only a further command would release. */
+		bool is_remote = p->node != qs->config.node;
+
+		if (is_remote && p->sent < CONFIRM_COMMANDS && last_sent_is_unawaited(p))
+			return is_second_remote_read(qs, p);
+		return true;
+	}
 	return p->sent >= QUEUE_WINDOW_MIN &&
 	       workload_is_at_limit(qs, w, w->sent_count, TENANT_WINDOW);
 }

@@ -34,10 +34,12 @@ void *publisher_submit(struct rp_queues *qs, struct queue *q, enum rp_queue_comm
 	uint32_t body_bytes, uint64_t age_ns, publisher_done *done, uint64_t token);
 
 /**
- * Works as publisher_submit() for a request whose body lies in allocator.input, and is not copied.
+ * Works as publisher_submit() for a request whose body consists of `head` and `rest`. While
+ * allocator.input is set, `rest` must be the whole body and lie in that buffer, and is not copied.
  */
-void publisher_submit_shared(struct rp_queues *qs, struct queue *q,
-	const struct rp_queue_request *request, struct rp_span body, publisher_done *done);
+void publisher_submit_request(struct rp_queues *qs, struct queue *q,
+	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest,
+	publisher_done *done);
 
 /** Returns the number of a queue's commands that have no result yet. */
 uint32_t publisher_pending(const struct queue *q);
@@ -52,7 +54,7 @@ enum rp_qstatus publisher_admit(
 /** Returns true if this node dispatches a memory queue, and has no command without a result. */
 bool publisher_may_be_skipped(const struct rp_queues *qs, const struct queue *q);
 
-/** Handles FRAME_RESULT and FRAME_REDIRECT. */
+/** Handles FRAME_RESULT, FRAME_CONFIRM and FRAME_REDIRECT. */
 void publisher_on_frame(struct rp_queues *qs, struct queue *q, const struct frame *f);
 
 /** Makes the commands that were sent to `node` doubtful, which causes a resend. */

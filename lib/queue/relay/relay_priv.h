@@ -62,8 +62,9 @@ struct command {
 	uint32_t body_bytes;
 	uint8_t type;
 	uint8_t claim; /**< An enum claim. */
-	bool was_sent;
-	bool is_shared; /**< `body` is a struct shared_body. */
+	bool was_sent : 1;
+	bool is_unawaited : 1; /**< See rp_queue_request.is_unawaited. */
+	bool is_shared;	       /**< `body` is a struct shared_body. */
 	uint8_t body[];
 };
 

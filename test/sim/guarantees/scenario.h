@@ -156,6 +156,7 @@ extern struct scenario {
 	X(split_brains, "merges after a split brain")                           \
 	X(resends, "events sent again after a resume")                          \
 	X(returns, "deliveries recalled from slow readers")                     \
+	X(confirmations_missed, "resets before a delayed confirmation")         \
 	X(commands_duplicate, "resent commands that had been executed")         \
 	X(partitions_one_way, "one-way partitions")                             \
 	X(bit_flips, "bit flips in message logs")                               \

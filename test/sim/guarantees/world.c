@@ -300,6 +300,7 @@ static void count_events(unsigned node)
 		counts.ack_timeouts += c.ack_timeouts;
 		counts.trials += c.trials;
 		counts.ejections += c.ejections;
+		counts.confirmations_missed += c.confirmations_missed;
 		counts.commands_duplicate += c.commands_duplicate;
 	}
 }

@@ -1219,6 +1219,8 @@ static void submit_batch(struct worker *w, struct rp_response *response, uint64_
 	 * A reply queue on this shard answers at once, so the service need not track the command.
 	 */
 	response->result = &result;
+	/* The worker hears only of a refusal, and gets its credit from queries. */
+	response->is_unawaited = count != COUNT_END;
 	rc = submit_chunks(c, response);
 	response->result = NULL;
 	if (rc == RP_SERVICE_DONE)
