@@ -103,6 +103,7 @@ static bool on_records_congested(void *ctx)
 static void submit(struct side *s, enum rp_queue_command type, const void *body, size_t bytes)
 {
 	const struct rp_queue_request request = {.type = type,
+		.is_unawaited = type == RP_QUEUE_ACK || type == RP_QUEUE_PUBLISH,
 		.name = NAME,
 		.hash = rp_queue_hash("q", 1),
 		.body_bytes = (uint32_t)bytes};
