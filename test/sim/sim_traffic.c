@@ -27,6 +27,11 @@ static unsigned chunk_count, result_count;
 
 static uint32_t on_job(struct rp_subscriber *sub, const struct rp_queue_delivery *d, uint32_t count)
 {
+	const struct rp_message m = rp_message_read(d->batch.data);
+	struct rp_fields fields;
+
+	RP_ASSERT(rp_fields_read(&fields, &m));
+	rp_subscriber_hold(sub, d, m.key, &fields);
 	delivered_id = d->first_id;
 	rp_subscriber_written(sub, rp_queue_last_event(d));
 	return d->count;
@@ -93,7 +98,8 @@ static void respond(uint8_t flags)
 	static struct rp_operation operations[ROUNDS];
 	static unsigned count;
 	struct rp_operation *op = &operations[count++ % ROUNDS];
-	const struct rp_message m = {.value = {body, sizeof(body)}, .flags = RP_MESSAGE_RAW | flags};
+	const struct rp_message m = {
+		.value = {body, sizeof(body)}, .flags = RP_MESSAGE_RAW | flags};
 	uint8_t batch[2 * sizeof(body)];
 	const struct rp_response response = {.message_id = delivered_id,
 		.count = 1,
@@ -109,6 +115,7 @@ static void respond(uint8_t flags)
 static void one_job(void)
 {
 	start_job();
+	run_for(10 * US);
 	respond(RP_MESSAGE_FINAL);
 	run_for(300 * US);
 }
@@ -138,8 +145,7 @@ static void start(unsigned nodes, unsigned shards)
 	run_for(10 * RP_NS_PER_S);
 	worker_at = (struct place){0, (queue_shard + 1) % shards};
 	requester_at = (struct place){nodes - 1, (queue_shard + 2) % shards};
-	worker = (struct rp_subscriber){
-		.ops = &worker_ops, .name = rp_span_of("q"), .uuid = {1}, .holds_jobs = true};
+	worker = (struct rp_subscriber){.ops = &worker_ops, .name = rp_span_of("q"), .uuid = {1}};
 	RP_ASSERT(rp_subscriber_open(enter(worker_at), &worker, &subscription) == 0);
 	rp_inbox_init(&inbox, enter(requester_at), &inbox_ops, &subscription.client);
 	run_for(RP_NS_PER_S);

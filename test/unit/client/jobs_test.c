@@ -38,6 +38,30 @@ static void a_waiting_job_can_be_cancelled(void **state)
 	assert_int_equal(expect(requester, JOB_DONE, CANCELLED).id, number);
 }
 
+static void a_worker_that_awaits_each_chunk_is_hardly_delayed(void **state)
+{
+	const unsigned iterations = 5000;
+	struct rp_client_event job, e;
+	unsigned confirmed = 0;
+
+	subscribe(worker, "q", NULL);
+	job = start_job((struct rp_client_job){0});
+	rig.confirms_late = true;
+	respond(job, "token", false);
+	for (unsigned i = 0; i < iterations; i++) {
+		assert_int_equal(rp_client_flush(worker->client), 0);
+		rig.now_ns += 20 * RP_NS_PER_US;
+		rig_iterate();
+		rp_client_poll(requester->client, &e, 1, 0);
+		if (rp_client_poll(worker->client, &e, 1, 0) == 1) {
+			assert_int_equal(e.status, RP_CLIENT_OK);
+			confirmed++;
+			respond(job, "token", false);
+		}
+	}
+	assert_in_range(confirmed, iterations * 95 / 100, iterations - 1);
+}
+
 static void a_job_needs_a_capable_worker(void **state)
 {
 	struct rp_client_event job;
@@ -156,6 +180,8 @@ int main(void)
 		cmocka_unit_test_setup_teardown(a_job_without_a_worker_fails, setup, rig_teardown),
 		cmocka_unit_test_setup_teardown(
 			a_waiting_job_can_be_cancelled, setup, rig_teardown),
+		cmocka_unit_test_setup_teardown(
+			a_worker_that_awaits_each_chunk_is_hardly_delayed, setup, rig_teardown),
 		cmocka_unit_test_setup_teardown(a_job_needs_a_capable_worker, setup, rig_teardown),
 		cmocka_unit_test_setup_teardown(
 			a_job_fails_when_every_worker_has_rejected_it, setup, rig_teardown),

@@ -52,6 +52,15 @@ static int service_submit(struct rp_channel *s, const struct rp_queue_request *r
 		check_plain((const void *)head.data, rest);
 	if (rig.busy)
 		return -EAGAIN;
+	if (rig.confirms_late && request->is_unawaited) {
+		struct rp_queue_request own = *request;
+
+		rig.late_token = request->token;
+		rig.late_ns = rig.now_ns + RP_QUEUE_CONFIRM_NS;
+		own.result = &(struct rp_queue_result){0};
+		service_follow_up(s, &own, head, rest);
+		return 0;
+	}
 	service_follow_up(s, request, head, rest);
 	return 0;
 }
@@ -281,6 +290,11 @@ void rig_iterate(void)
 {
 	const struct rp_protocol *p = &rig.protocol;
 
+	if (rig.late_token && rig.now_ns >= rig.late_ns) {
+		rp_service_callbacks.result(
+			rig.service, rig.late_token, &(struct rp_queue_result){0});
+		rig.late_token = 0;
+	}
 	p->receive(p->ctx, rig.now_ns);
 	rp_service_flush(rig.service);
 	rp_queues_poll(rig.queues, rig.now_ns);

@@ -30,6 +30,9 @@ struct rig {
 	uint64_t last_id; /**< The id of the last plain message that the engine has delivered. */
 	bool busy;	  /**< The service refuses commands and subscriptions with -EAGAIN. */
 	unsigned user;	  /**< The user of the next sessions, which is 0 or 1. */
+	/** The success of an unawaited chunk comes as late as from another node. */
+	bool confirms_late;
+	uint64_t late_token, late_ns; /**< The one such success that is withheld, or 0. */
 
 	struct rp_buffer_pool *buffers;
 	struct rp_queue_budget budget;
