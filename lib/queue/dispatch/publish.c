@@ -706,8 +706,11 @@ static bool start_job(struct state *s, struct rp_span key, const struct rp_field
 }
 
 /* Returns true if a step would deliver a single plain message more cheaply. */
-static bool prefers_step(const struct state *s)
+static bool prefers_step(const struct state *s, uint64_t node)
 {
+	/* Further messages for the same run may follow in the same packet. */
+	if (node != s->qs->config.node)
+		return true;
 	/* A step is due anyway, or steps load very many queues into the cache in groups. */
 	return !rp_list_empty(&s->queue->roles->work) || warm_pays(s->qs);
 }
@@ -756,7 +759,7 @@ enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_qu
 
 	if (is_job)
 		is_delivered = start_job(s, rp_message_read(batch.data).key, &job);
-	else if (head->count == 1 && !prefers_step(s))
+	else if (head->count == 1 && !prefers_step(s, node))
 		is_delivered = consumers_deliver_new(s, /* job= */ NULL);
 	/* A step also sends the dead letters of dropped messages, and routes chunks. */
 	if (is_delivered && rp_list_empty(&s->backlog.calls_due) && s->replies.by_key.count == 0)
