@@ -1959,7 +1959,8 @@ static enum rp_qstatus admit_waiting(
 {
 	enum rp_qstatus status;
 
-	queue_schedule(qs, q);
+	if (!q->roles || !q->roles->publisher)
+		queue_schedule(qs, q);
 	status = publisher_admit(q, request->type, request->body_bytes);
 	if (status == RP_Q_OK)
 		return RP_Q_OK;

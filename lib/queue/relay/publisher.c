@@ -156,59 +156,45 @@ static struct command *command_pop(struct rp_queues *qs, struct publisher *p)
 	return c;
 }
 
+/* Returns the publisher of a queue, and creates the publisher and the queue's roles if necessary. */
+static struct publisher *publisher_open(struct rp_queues *qs, struct queue *q)
+{
+	struct publisher *p;
+
+	if (q->roles && q->roles->publisher)
+		return q->roles->publisher;
+	queue_schedule(qs, q);
+	p = memory_alloc(&q->roles->client_memory, sizeof(*p));
+	q->roles->publisher = p;
+	*p = (struct publisher){
+		.workload = workload_hold(q->roles->workload), .unsent = &p->commands};
+	rp_list_init(&p->commands);
+	rp_list_init(&p->throttled);
+	return p;
+}
+
 void *publisher_submit(struct rp_queues *qs, struct queue *q, enum rp_queue_command type,
 	uint32_t body_bytes, uint64_t age_ns, publisher_done *done, uint64_t token)
 {
-	struct publisher *p;
-	struct command *c;
+	struct publisher *p = publisher_open(qs, q);
+	struct command *c = command_new(qs, q, type, body_bytes, done, token);
 
-	queue_schedule(qs, q);
-	c = command_new(qs, q, type, body_bytes, done, token);
-	p = q->roles->publisher;
-	if (!p) {
-		p = memory_alloc(&q->roles->client_memory, sizeof(*p));
-		q->roles->publisher = p;
-		*p = (struct publisher){
-			.workload = workload_hold(q->roles->workload), .unsent = &p->commands};
-		rp_list_init(&p->commands);
-		rp_list_init(&p->throttled);
-	}
 	c->age_ns = age_ns;
 	command_push(qs, p, c);
+	queue_schedule(qs, q);
 	return c->body;
 }
 
-static void submit_by_reference(struct rp_queues *qs, struct queue *q,
-	const struct rp_queue_request *request, struct rp_span body, publisher_done *done)
+/* Makes a new command, which has space for a struct shared_body, refer to a part of the input. */
+static void command_share(
+	struct rp_queues *qs, struct queue *q, struct command *c, struct rp_span body)
 {
-	struct shared_body *shared = publisher_submit(
-		qs, q, request->type, sizeof(*shared), request->age_ns, done, request->token);
-	struct command *c = RP_CONTAINER_OF(shared, struct command, body);
-
-	shared->buffer = memory_hold(&q->roles->client_memory, qs->allocator.input);
-	shared->data = body.data;
+	shared_of(c)->buffer = memory_hold(&q->roles->client_memory, qs->allocator.input);
+	shared_of(c)->data = body.data;
 	c->is_shared = true;
-	/* The submission has counted only the reference, and the limits apply to the real body. */
+	/* Only the reference has been counted, and the limits apply to the real body. */
+	qs->pending_bytes += body.length - c->body_bytes;
 	c->body_bytes = (uint32_t)body.length;
-	q->roles->publisher->bytes += body.length - sizeof(*shared);
-	q->roles->publisher->workload->pending_bytes += body.length - sizeof(*shared);
-	qs->pending_bytes += body.length - sizeof(*shared);
-}
-
-void publisher_submit_request(struct rp_queues *qs, struct queue *q,
-	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest,
-	publisher_done *done)
-{
-	if (qs->allocator.input) {
-		submit_by_reference(qs, q, request, rest, done);
-	} else {
-		uint8_t *body = publisher_submit(qs, q, request->type, request->body_bytes,
-			request->age_ns, done, request->token);
-
-		body = rp_span_write(body, head);
-		rp_span_write(body, rest);
-	}
-	command_of(q->roles->publisher->commands.prev)->is_unawaited = request->is_unawaited;
 }
 
 void publisher_warm(const struct publisher *p)
@@ -888,11 +874,52 @@ static bool journal_routes(const struct rp_queues *qs, const struct queue *q)
 	return qs->journal && (q->durable || q->roles->memory_version != qs->policy_version);
 }
 
-/* Returns true if the session already leads to this node, which is the dispatcher. */
-static bool route_is_local(const struct rp_queues *qs, const struct queue *q)
+/* Returns true if the session already leads to the dispatcher of a memory queue. */
+static bool route_is_current(const struct rp_queues *qs, const struct queue *q)
 {
-	return q->ownership == OWNERSHIP_LOCAL && q->roles->publisher->node == qs->config.node &&
-	       !journal_routes(qs, q);
+	uint64_t node = q->roles->publisher->node;
+
+	if (!node || node != queue_dispatcher(qs, q) || journal_routes(qs, q))
+		return false;
+	return queue_reaches(qs, q, node);
+}
+
+/* Returns true if a step would do nothing but send the publisher's commands, and would be next. */
+static bool may_send_at_once(const struct rp_queues *qs, const struct queue *q)
+{
+	const struct publisher *p = q->roles->publisher;
+
+	if (!rp_list_empty(&qs->turns[LINE_STEPS]) || !rp_list_empty(&qs->turns[LINE_BLOCKED]))
+		return false;
+	/* A burst shares one step, and a walk may be bringing a reset. */
+	if (p->count > CONFIRM_COMMANDS || qs->has_walks)
+		return false;
+	if (qs->now_ns >= p->check_ns || qs->now_ns < p->send_after_ns)
+		return false;
+	return p->node != qs->config.node && route_is_current(qs, q);
+}
+
+void publisher_submit_request(struct rp_queues *qs, struct queue *q,
+	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest,
+	publisher_done *done)
+{
+	struct publisher *p = publisher_open(qs, q);
+	uint32_t bytes = qs->allocator.input ? sizeof(struct shared_body) : request->body_bytes;
+	struct command *c = command_new(qs, q, request->type, bytes, done, request->token);
+
+	if (qs->allocator.input) {
+		command_share(qs, q, c, rest);
+	} else {
+		rp_span_write(c->body, head);
+		rp_span_write(c->body + head.length, rest);
+	}
+	c->age_ns = request->age_ns;
+	c->is_unawaited = request->is_unawaited;
+	command_push(qs, p, c);
+	if (may_send_at_once(qs, q))
+		send_commands(qs, q);
+	else
+		queue_schedule(qs, q);
 }
 
 /* Returns the strongest reason that a waiting command has for claiming the queue. */
@@ -1016,7 +1043,7 @@ void publisher_step(struct rp_queues *qs, struct queue *q)
 		queue_wake_by(qs, q, p->send_after_ns);
 		return;
 	}
-	is_routed = route_is_local(qs, q);
+	is_routed = route_is_current(qs, q);
 	if (!is_routed)
 		is_routed = route_commands(qs, q);
 	if (is_routed)

@@ -36,6 +36,7 @@ void *publisher_submit(struct rp_queues *qs, struct queue *q, enum rp_queue_comm
 /**
  * Works as publisher_submit() for a request whose body consists of `head` and `rest`. While
  * allocator.input is set, `rest` must be the whole body and lie in that buffer, and is not copied.
+ * A shard without other work sends the command at once.
  */
 void publisher_submit_request(struct rp_queues *qs, struct queue *q,
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest,
