@@ -431,7 +431,9 @@ struct nats_interest *nats_interest_mark(
 static void interest_retire(struct rp_nats *nats, struct nats_interest *interest)
 {
 	struct nats_interests *table = &nats->mesh.interests;
-	struct nats_record r = {.type = RECORD_REMOVE, .remove = {interest->id, interest->user}};
+	bool is_member = interest->set->queue.length > 0;
+	struct nats_record r = {
+		.type = RECORD_REMOVE, .remove = {interest->id, interest->user, is_member}};
 	struct rp_list *n;
 
 	/* A peer's place in the list of unannounced interests must not point to this one. */
@@ -446,7 +448,8 @@ static void interest_retire(struct rp_nats *nats, struct nats_interest *interest
 		table->walked_inboxes = (struct rp_list_walk){0};
 	rp_list_remove(&interest->link);
 	rp_list_push_back(&table->retired, &interest->link);
-	nats->budget -= RP_COST_ITEM;
+	/* Paying what interest_free() costs the peers lets those keep pace. */
+	nats->budget -= RP_COST_ITEM + interest->bytes;
 	announce_change(nats, interest, /* change= */ -1, &r, NULL);
 }
 
@@ -496,6 +499,7 @@ static void announce_again(struct rp_nats *nats)
 {
 	struct rp_list *n;
 
+	nats->mesh.relay.announcing = false;
 	rp_list_foreach (n, &nats->mesh.relay.peers) {
 		struct nats_peer *peer = rp_list_entry(n, struct nats_peer, link);
 
@@ -503,15 +507,16 @@ static void announce_again(struct rp_nats *nats)
 			const struct nats_interest *interest =
 				rp_list_entry(peer->unannounced, struct nats_interest, link);
 
-			if (nats->budget <= 0)
-				return;
+			if (nats->budget <= 0 || !nats_relay_check_peer(nats, peer)) {
+				nats->mesh.relay.announcing = true;
+				break;
+			}
 			/* The cost limits the rate, so that the peer can keep pace. */
-			nats->budget -= RP_COST_ITEM;
+			nats->budget -= RP_COST_ITEM + interest->bytes;
 			nats_interest_announce(nats, peer, interest);
 			peer->unannounced = peer->unannounced->next;
 		}
 	}
-	nats->mesh.relay.announcing = false;
 }
 
 void nats_interests_step(struct rp_nats *nats)

@@ -42,6 +42,7 @@ struct RP_PACKED record_add {
 
 struct RP_PACKED record_remove {
 	uint64_t id, user;
+	uint8_t is_member; /**< The interest is in a queue group. */
 	RP_GROWN_FIELD;
 };
 

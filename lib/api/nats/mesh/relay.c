@@ -16,6 +16,8 @@
 #define CONGESTED_BYTES (2u << 20)
 /* The same for a stream, in which the frames of every queue have to wait behind the backlog. */
 #define STREAM_CONGESTED_BYTES (256u << 10)
+/* Announcements cannot be dropped, so their sources wait once a backlog has this much of them. */
+#define ANNOUNCED_BYTES_MAX (64u << 10)
 #define SMALL_CHARGE_BYTES (64u << 10)
 
 /* Returns the lowest queue hash that belongs to a shard; the inverse of rp_hash_pick(). */
@@ -233,8 +235,8 @@ static uint64_t backlog_limit_bytes(const struct rp_nats *nats)
 }
 
 /*
- * Returns the charge at which all large messages of a user wait, and the backlog at which a client
- * waits after an announcement.
+ * Returns the charge at which all large messages of a user wait, and the backlog of a shard at
+ * which a client waits after an announcement.
  */
 static uint64_t jammed_bytes(const struct rp_nats *nats)
 {
@@ -315,6 +317,7 @@ static void peer_update_backlog(struct rp_nats *nats, struct nats_peer *peer)
 	if (config->mesh->congested(config->mesh_ctx, peer->node.key, nats->mesh.relay.self.hash))
 		return;
 	peer->backlog_bytes = 0;
+	peer->announced_bytes = 0;
 	if (peer->senders.shares.total > 0)
 		rp_share_table_clear(&peer->senders);
 }
@@ -356,6 +359,26 @@ static void stream_append(struct rp_nats *nats, struct nats_peer *peer, struct n
 	p = head_write(p, r);
 	parts_write(p, m, !shares);
 	peer->backlog_bytes += r->bytes;
+	if (r->type != RECORD_MESSAGE)
+		peer->announced_bytes += r->bytes;
+}
+
+bool nats_relay_check_peer(struct rp_nats *nats, struct nats_peer *peer)
+{
+	if (peer->announced_bytes > ANNOUNCED_BYTES_MAX)
+		peer_update_backlog(nats, peer);
+	return peer->announced_bytes <= ANNOUNCED_BYTES_MAX;
+}
+
+bool nats_relay_check_peers(struct rp_nats *nats)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &nats->mesh.relay.peers) {
+		if (!nats_relay_check_peer(nats, rp_list_entry(n, struct nats_peer, link)))
+			return false;
+	}
+	return true;
 }
 
 static struct nats_record hello(const struct rp_nats *nats)
@@ -477,7 +500,7 @@ void nats_relay_announce_to_peers(
 		struct nats_peer *peer = rp_list_entry(n, struct nats_peer, link);
 
 		nats_relay_to_peer(nats, peer, r, m);
-		if (peer->backlog_bytes > jammed_bytes(nats))
+		if (peer->announced_bytes > ANNOUNCED_BYTES_MAX)
 			relay->congested = (struct nats_congestion){
 				/* is_set= */ true, {peer->node.key}, /* is_announcement= */ true};
 	}
@@ -496,6 +519,8 @@ bool nats_relay_check_congestion(
 	struct nats_peer *peer = nats_relay_peer(nats, to.node);
 	uint64_t backlog_bytes = 0;
 
+	if (peer && c->is_announcement)
+		return !nats_relay_check_peer(nats, peer);
 	if (peer) {
 		peer_update_backlog(nats, peer);
 		backlog_bytes = peer->backlog_bytes;

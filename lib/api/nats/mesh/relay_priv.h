@@ -67,6 +67,12 @@ struct nats_peer *nats_relay_peer(const struct rp_nats *nats, uint64_t node);
 bool nats_relay_check_congestion(
 	struct rp_nats *nats, const struct nats_congestion *c, uint64_t user);
 
+/** Returns false if a series of announcements must wait for the stream to a peer. */
+bool nats_relay_check_peer(struct rp_nats *nats, struct nats_peer *peer);
+
+/** Works as nats_relay_check_peer() for all peers. */
+bool nats_relay_check_peers(struct rp_nats *nats);
+
 /** Makes another shard of this node run a loop iteration. */
 void nats_relay_wake(struct rp_nats *nats, unsigned shard);
 

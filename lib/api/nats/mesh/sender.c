@@ -118,7 +118,8 @@ void nats_sender_park(struct rp_nats *nats, struct rp_nats_block *b)
 	size_t end = run_end(nats, b, user);
 	struct rp_span records = {b->data + b->head, end - b->head};
 
-	if (r->type == RECORD_REMOVE)
+	nats->budget -= RP_COST_STEP;
+	if (r->type == RECORD_REMOVE && r->remove.is_member)
 		nats_interests_foresee_removal(nats, r);
 	/*
 	 * A block that is mostly the user's needs no copy. A block with a shared buffer always

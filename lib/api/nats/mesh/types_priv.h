@@ -39,7 +39,8 @@ struct nats_peer {
 	 * The first of this shard's interests that the peer may lack, or the head of their list.
 	 */
 	struct rp_list *unannounced;
-	uint64_t backlog_bytes; /**< What this shard has added to the congested stream. */
+	uint64_t backlog_bytes;	  /**< What this shard has added to the congested stream. */
+	uint64_t announced_bytes; /**< The part of that backlog which is no message. */
 	/** The amount that each user has added to a congested backlog. */
 	struct rp_share_table senders;
 	bool greeted; /**< RECORD_HELLO has been sent since the last reset. */

@@ -37,6 +37,8 @@
 #define HANDSHAKE_TURNS_MAX 8
 /* A TLS session fails if it owes the client this much, as after a flood of key updates. */
 #define TLS_PENDING_BYTES_MAX (4 * WRITE_BYTES_MAX)
+/* The withdrawal of this many subscriptions adds little to a stream. */
+#define FEW_SUBSCRIPTIONS 1024
 #define IPV4_BYTES 4
 /* One host usually has a whole /64 of IPv6 addresses, so only that prefix identifies a source. */
 #define IPV6_PREFIX_BYTES 8
@@ -766,13 +768,28 @@ static bool is_in_use(const struct rp_nats_conn *conn)
 	return awaits_results(conn) || conn->jetstream.puller_count > 0 || conn->protocol.is_lent;
 }
 
+/*
+ * Ends subscriptions of a closed connection, and returns true if none is left. The withdrawals of a
+ * large user wait for the streams, where the frames of all queues would have to follow them.
+ */
+static bool withdraw_subscriptions(struct rp_nats_conn *conn)
+{
+	bool are_many = conn->user->subscription_count > FEW_SUBSCRIPTIONS;
+
+	if (are_many && !nats_relay_check_peers(conn->nats)) {
+		conn->nats->budget -= RP_COST_ITEM;
+		return false;
+	}
+	return nats_inboxes_free(conn);
+}
+
 /* Frees a closed connection in steps. Whatever the connection waits for wakes it again. */
 static void continue_freeing(struct rp_nats_conn *conn)
 {
 	bool is_empty = nats_output_discard(conn);
 
 	if (is_empty)
-		is_empty = nats_inboxes_free(conn);
+		is_empty = withdraw_subscriptions(conn);
 	if (!is_empty)
 		nats_wake_output(conn);
 	else if (!is_in_use(conn))

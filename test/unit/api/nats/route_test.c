@@ -935,6 +935,8 @@ static void check_gradual(unsigned shard, uint64_t (*read)(unsigned shard), uint
 	for (uint64_t before = read(shard); before != last; before = read(shard)) {
 		assert_int_equal(rp_nats_next_deadline(shards[shard].nats), 0);
 		iterate(&shards[shard]);
+		for (unsigned node = 0; node < NODES; node++)
+			pass_frames(&shards[shard], node);
 		assert_in_range(read(shard) - before + 4096, 0, 2 * 4096);
 	}
 }
@@ -1180,6 +1182,36 @@ static void large_work_is_spread_over_iterations(void **state)
 	check_gradual(0, subscriptions, 0);
 	check_gradual(0, interests, 0);
 	assert_int_equal(shards[0].nats->mesh.interests.tree.literals.count, 0);
+}
+
+/* Checks that the stream to a node which does not read stays short, and then lets the node read. */
+static void check_paced_by_stream(uint64_t interest_count)
+{
+	for (unsigned i = 0; i < 2000; i++) {
+		iterate(&shards[0]);
+		now_ns += 10 * RP_NS_PER_US;
+	}
+	assert_in_range(rp_bytebuf_used(&shards[0].streams[1]), 1, 512 << 10);
+	for (unsigned i = 0; i < 1000 && interests(1) != interest_count; i++)
+		settle();
+	assert_int_equal(interests(1), interest_count);
+}
+
+static void many_announcements_wait_for_the_streams(void **state)
+{
+	enum { COUNT = 40000 };
+	struct client *crowd = connect_to(0);
+
+	for (unsigned i = 0; i < COUNT; i++)
+		say(crowd, "SUB s.%u %u\r\n", i, i);
+	check_paced_by_stream(COUNT);
+	set_reachable(0, 1, false);
+	iterate(&shards[1]);
+	check_gradual(1, interests, 0);
+	set_reachable(0, 1, true);
+	check_paced_by_stream(COUNT);
+	hang_up(crowd);
+	check_paced_by_stream(0);
 }
 
 /* ---- Users take turns ---- */
@@ -1543,6 +1575,7 @@ int main(void)
 		TEST(a_frozen_crowd_cannot_overrun_the_memory),
 		TEST(a_reply_that_a_stream_captures_reaches_a_peer),
 		TEST(large_work_is_spread_over_iterations),
+		TEST(many_announcements_wait_for_the_streams),
 		TEST(a_crowd_of_one_user_delays_no_other_user),
 		TEST(a_flood_of_empty_lines_delays_no_login),
 		TEST(the_slow_records_of_one_user_delay_no_other_user),
