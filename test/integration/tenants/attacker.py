@@ -348,7 +348,7 @@ class Attacker(Tenant):
                 last.append(text[-200:])
             return False
 
-        # A late request of an earlier attack can delete a stream, whose publishes then go on for ever without a response.
+        # Publishes to a stream that could not be created go on for ever without a response.
         until_ns = self.stopwatch.used_ns() + self.sizes.settle_ns * (100 if self.must_reach else 15)
         self.run(lambda: has_heard() or self.stopwatch.used_ns() > until_ns, GIVE_UP_S if self.must_reach else QUIET_S)
         if self.must_reach and not found:

@@ -131,6 +131,7 @@ class OtherTenant:
         self.refusals, self.serial, self.residents = [], itertools.count(), {}
         # While a node drains or has just failed, the requests that need that node wait for timers.
         self.is_moving = self.is_electing = False
+        self.moving_queues = set()
         self.stack, self.doing = contextlib.ExitStack(), ""
 
     def move_in(self, node):
@@ -150,10 +151,10 @@ class OtherTenant:
                 etcd.put(DEFINITIONS + queue, json.dumps(definition))
                 nats.ask(f"$RP.PUB.{queue}")
 
-    def request(self, what, is_timed=True, needs_queue=True):
+    def request(self, what, *queues, is_timed=True):
         self.doing = what
-        # Any queue may be on the node that goes, and the promise excludes the wait for a queue that moves.
-        if needs_queue and self.is_moving:
+        # The promise excludes the wait for a queue that moves.
+        if self.is_moving and self.moving_queues.intersection(queues):
             is_timed = False
         return self.stopwatch.request(what) if is_timed else self.stopwatch.untimed()
 
@@ -203,34 +204,35 @@ class OtherTenant:
     def as_resident(self, home, _):
         nats, etcd, library = self.residents[home]
         queue = f"bob-at-{home.name}"
-        with self.request("a core NATS message", needs_queue=False):
+        with self.request("a core NATS message"):
             nats.send(frame("_resident", "x"))
             nats.take("sub")
-        with self.request("a NATS publish"):
+        with self.request("a NATS publish", queue):
             nats.ask(f"$RP.PUB.{queue}", VALUE)
-        with self.request("a libringpost publish"):
+        with self.request("a libringpost publish", queue):
             library.publish(queue, VALUE)
             library.next(self.stopwatch, "CONFIRMED")
         if not self.is_electing:
-            with self.request("a gRPC publish"):
+            with self.request("a gRPC publish", queue):
                 etcd.put(f"/q/{queue}/p/k", VALUE)
 
     def nats(self, node):
-        with self.request("a NATS login", needs_queue=False):
+        with self.request("a NATS login"):
             return self.keep(Nats(node.nats, sock=self.stopwatch.connect(node.nats, SOURCE), **LOGIN))
 
     def with_nats(self, home, away):
         client, worker = self.nats(home), self.nats(away)
-        stream, jobs = f"bob-stream-{next(self.serial)}", f"$RP.JOB.bob-nats-{away.name}"
-        with self.request("the creation of a stream"):
+        stream, queue = f"bob-stream-{next(self.serial)}", f"bob-nats-{away.name}"
+        jobs = f"$RP.JOB.{queue}"
+        with self.request("the creation of a stream", is_timed=not self.is_moving):
             client.ask(f"{API}STREAM.CREATE.{stream}", {"name": stream, "retention": "workqueue", "storage": "file"})
-        with self.request("a publish to another node"):
+        with self.request("a publish to another node", f"bob-at-{away.name}"):
             client.ask(f"$RP.PUB.bob-at-{away.name}", "x")
-        with self.request("a durable publish"):
+        with self.request("a durable publish", is_timed=not self.is_moving):
             client.ask(f"$RP.PUB.{DURABLE}", "x")
-        with self.request("the start of a NATS worker"):
+        with self.request("the start of a NATS worker", queue):
             worker.subscribe(jobs, "workers")
-        with self.request("the delivery of a NATS job"):
+        with self.request("the delivery of a NATS job", queue):
             result = client.start(jobs, "x")
             while not worker.mail["sub"]:
                 self.stopwatch.wait(lambda timeout_s: is_readable(timeout_s, client.sock, worker.sock))
@@ -238,14 +240,14 @@ class OtherTenant:
                 if client.mail[result]:
                     client.reply(result)
             job = worker.take("sub")
-        with self.request("the response of a NATS job"):
+        with self.request("the response of a NATS job", queue):
             worker.send(frame(job.reply, "done"))
             client.reply(result)
-        with self.request("the deletion of a definition", needs_queue=False):
+        with self.request("the deletion of a definition"):
             self.residents[home][1].delete(DEFINITIONS + stream)
 
     def etcd(self, node):
-        with self.request("a gRPC login", needs_queue=False):
+        with self.request("a gRPC login"):
             return self.keep(Etcd(self.stopwatch.connect(node.client, SOURCE)))
 
     def with_etcd(self, home, away):
@@ -253,44 +255,44 @@ class OtherTenant:
         number = next(self.serial)
         jobs, replies = f"bob-etcd-{away.name}", f"bob-replies-{home.name}"
         worker_key, replies_key = (f"/q/{queue}/c/{uuid.uuid4()}" for queue in (jobs, replies))
-        with self.request("the put of a definition", needs_queue=False):
+        with self.request("the put of a definition"):
             client.put(DEFINITIONS + jobs, json.dumps({"depth_max": 1000 + number}))
-        with self.request("the grant of a lease", needs_queue=False):
+        with self.request("the grant of a lease"):
             client.call(LEASE + "LeaseGrant", field(1, 600))
-        with self.request("a publish through the JSON gateway"):
+        with self.request("a publish through the JSON gateway", f"bob-at-{home.name}"):
             gateway = self.keep(http.client.HTTPConnection(home.client))
             gateway.sock = self.stopwatch.connect(home.client, SOURCE)
             gateway.request("POST", "/v3/kv/put", json.dumps({"key": b64(f"/q/bob-at-{home.name}/p/k")}).encode(),
                             {"Authorization": client.channel.token})
             response = json.load(gateway.getresponse())
             require("header" in response, f"gRPC status {response.get('code')}: {response.get('message')}")
-        with self.request("the start of an etcd worker"):
+        with self.request("the start of an etcd worker", jobs):
             deliveries = worker.watch(worker_key)
-        with self.request("the watch of a reply queue"):
+        with self.request("the watch of a reply queue", replies):
             chunks = client.watch(replies_key)
-        with self.request("the delivery of an etcd job"):
+        with self.request("the delivery of an etcd job", jobs, replies):
             client.put(f"/q/{jobs}/p/{number}", json.dumps({"v": 1, "ttl_ms": WAIT_S * 1000, "reply_to": replies, "data": "x"}))
             job = worker.event(deliveries)
-        with self.request("the response of an etcd job"):
+        with self.request("the response of an etcd job", jobs, replies):
             worker.put(job + b"/0", '{"v":1,"final":true}')
             client.event(chunks)
         for owner, key in (worker, worker_key), (client, replies_key):
-            with self.request("the end of an etcd consumer"):
+            with self.request("the end of an etcd consumer", jobs, replies):
                 owner.delete(key)
 
     def with_library(self, home, away):
         # The library waits for its login by itself, so the timed login uses the socket directly.
-        with self.request("a libringpost login", needs_queue=False), self.stopwatch.connect(home.socket) as sock:
+        with self.request("a libringpost login"), self.stopwatch.connect(home.socket) as sock:
             sock.send(shm_wire.hello(NAME, PASSWORD))
             welcome = bytearray(260)
             require(sock.recv_into(welcome) and not any(welcome[8:12]), welcome[20:].rstrip(b"\0"))
         client, worker, jobs = self.residents[home][2], self.residents[away][2], f"bob-library-{away.name}"
-        with self.request("the delivery of a libringpost job"):
+        with self.request("the delivery of a libringpost job", jobs):
             consumer = worker.subscribe(jobs)
             self.stack.callback(libringpost.api.unsubscribe, consumer)
             client.submit(jobs, "x")
             job = worker.next(self.stopwatch, "MESSAGE", client)
-        with self.request("the response of a libringpost job"):
+        with self.request("the response of a libringpost job", jobs):
             libringpost.api.respond(job.consumer, job.id, b"done", 4, True)
             worker.next(self.stopwatch, "CONFIRMED")
             client.next(self.stopwatch, "JOB_DONE")

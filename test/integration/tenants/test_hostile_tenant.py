@@ -22,7 +22,7 @@ from harness import build
 from harness.common import MIB, WAIT_S, b64, wait_until, write_private
 from harness.members import DEFINITIONS, SmallCluster
 from harness.protobuf import field
-from harness.users import PASSWORD, User
+from harness.users import PASSWORD, User, wait_synced
 from integration.limits.attacks import allow_many_sockets, memory
 from integration.tenants import attacks, operations
 from integration.tenants.attacker import Attacker
@@ -125,6 +125,22 @@ class Scene:
         root.ok("kv/compaction", revision=root.put("/compacted")["header"]["revision"])
         return True
 
+    def evict_attacker(self):
+        """A node still executes the API requests of a client that has hung up, which could delete the next attack's stream."""
+        def has_left():
+            return all(n.stat("nats_connections") <= 1 for n in self.cluster.nodes)
+
+        if not has_left():
+            User(self.cluster.nodes[0], "root").ok("auth/user/changepw", name="eve", password=PASSWORD)
+            wait_synced(*self.cluster.nodes)
+            wait_until("only the other tenant is connected", has_left)
+
+    def queues_at(self, node):
+        """Returns the names of the other tenant's queues that a node dispatches."""
+        records = User(node, "root").ok("kv/range", key=b64("/q/bob-"), range_end=b64("/q/bob."))["kvs"]
+        return {base64.b64decode(kv["key"]).decode().removeprefix("/q/") for kv in records
+                if base64.b64decode(kv["value"]).startswith(b"%d;" % node.node_id)}
+
     def can_attack(self):
         """Returns true once the history of her records has expired, if that history has used up her share of the store."""
         return not any(User(n, "eve").put(f"/q/eve-0/c/{uuid.UUID(int=1)}", ";prefetch=1").error for n in self.cluster.nodes)
@@ -134,6 +150,7 @@ class Scene:
         self.eve.disconnect()
         self.eve.settle()
         if self.eve.has_role:
+            self.evict_attacker()
             wait_until("the attacker's queues are removed", self.remove_queues)
             wait_until("the attacker can write again", self.can_attack, pause_max_s=1)
             self.eve.settle()
@@ -166,6 +183,7 @@ class Scene:
         for eve.node in self.cluster.nodes:
             eve.attack(ATTACKS[eve.rng.choice(attacks.HOARDS)])
         eve.nodes, bob.nodes, bob.is_moving = self.cluster.others(lost), self.cluster.others(lost), True
+        bob.moving_queues = self.queues_at(lost)
         yield lost
         eve.nodes, bob.nodes, bob.is_moving = list(self.cluster.nodes), list(self.cluster.nodes), False
         eve.must_reach = True
