@@ -59,6 +59,7 @@ struct state {
 	uint32_t window;
 	uint32_t open; /**< The used entries of `submitted` or of `running`. */
 	uint64_t last_job;
+	uint64_t next_job_ns; /**< No job is due before this time. */
 	union {
 		struct submitted submitted[JOBS_MAX]; /**< Indexed by the job's number. */
 		struct running running[JOBS_MAX];     /**< In the order of arrival. */
@@ -201,23 +202,25 @@ static bool await_worker(struct perf_run *r, struct state *s, uint64_t now_ns)
 static bool requester_poll(struct perf_run *r, struct state *s, uint64_t now_ns)
 {
 	uint64_t last_job = s->last_job;
-	bool worked, has_space;
+	bool worked, has_space = true;
 
 	if (!has_schedule(r))
 		return await_worker(r, s, now_ns);
 	worked = queues_poll(&s->queues);
 	if (worked)
 		now_ns = perf_now_ns();
-	has_space = submit_due(r, s, now_ns);
+	if (now_ns >= s->next_job_ns) {
+		has_space = submit_due(r, s, now_ns);
+		s->next_job_ns = perf_pace_next(&r->pace, now_ns);
+	}
 	if (worked || s->last_job > last_job) {
 		queues_flush(&s->queues);
 		return true;
 	}
 	if (perf_pace_over(&r->pace, now_ns) && s->open == 0)
 		r->finished = true;
-	else
-		queues_sleep(&s->queues, has_space ? perf_pace_next(&r->pace, now_ns) : RP_NEVER,
-			now_ns);
+	else if (r->options->adaptive)
+		queues_sleep(&s->queues, has_space ? s->next_job_ns : RP_NEVER, now_ns);
 	return false;
 }
 
@@ -322,8 +325,8 @@ static bool worker_poll(struct perf_run *r, struct state *s, uint64_t now_ns)
 	bool worked = queues_poll(&s->queues);
 
 	if (worked)
-		now_ns = perf_now_ns();
-	for (unsigned n = 0; n < TURNS_MAX; n++) {
+		now_ns = s->queues.event_ns;
+	for (unsigned n = 0; s->open > 0 && n < TURNS_MAX; n++) {
 		if (!take_turns(r, s, now_ns))
 			break;
 		worked = true;

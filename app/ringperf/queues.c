@@ -12,7 +12,6 @@
 #include "queues.h"
 
 #define NAME_BYTES 300
-#define EVENTS_MAX 256
 /** The most calls of rp_client_poll() for one client in one loop iteration. */
 #define ROUNDS_MAX 16
 /** The limit of a sleep, after which the run notices a request to stop. */
@@ -159,20 +158,17 @@ static void on_event(struct queues *q, const struct rp_client_event *e, uint64_t
 
 bool queues_poll(struct queues *q)
 {
-	struct rp_client_event events[EVENTS_MAX];
 	bool worked = false;
 
 	for (unsigned c = 0; c < q->client_count; c++)
-		for (int round = 0, n = EVENTS_MAX; round < ROUNDS_MAX && n == EVENTS_MAX;
-			round++) {
-			uint64_t now_ns;
-
-			n = rp_client_poll(q->clients[c], events, EVENTS_MAX, 0);
+		for (int round = 0, n = QUEUES_EVENTS_MAX;
+			round < ROUNDS_MAX && n == QUEUES_EVENTS_MAX; round++) {
+			n = rp_client_poll(q->clients[c], q->events, QUEUES_EVENTS_MAX, 0);
 			if (n <= 0)
 				break;
-			now_ns = perf_now_ns();
+			q->event_ns = perf_now_ns();
 			for (int i = 0; i < n; i++)
-				on_event(q, &events[i], now_ns);
+				on_event(q, &q->events[i], q->event_ns);
 			worked = true;
 		}
 	return worked;

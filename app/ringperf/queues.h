@@ -27,6 +27,9 @@ struct queues_ops {
 	void (*on_job)(struct perf_run *run, const struct rp_client_event *event, uint64_t now_ns);
 };
 
+/** The most events in one call of rp_client_poll(). */
+#define QUEUES_EVENTS_MAX 256
+
 struct queues {
 	struct perf_run *run;
 	const struct queues_ops *ops;
@@ -35,6 +38,8 @@ struct queues {
 	unsigned client_count;
 	struct rp_client_queue **targets; /**< The queues that get the messages, in rotation. */
 	unsigned target_count, next_target;
+	struct rp_client_event events[QUEUES_EVENTS_MAX];
+	uint64_t event_ns; /**< When queues_poll() last found events. */
 };
 
 /**

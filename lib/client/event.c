@@ -462,9 +462,26 @@ static int poll_resized(
 	return count;
 }
 
+/* Returns true if a client that spins has nothing to send, to release, to report or to check. */
+static bool is_idle(const struct rp_client *c)
+{
+	if (c->state != CLIENT_CONNECTED || c->must_report || c->blocked || c->has_event_loop)
+		return false;
+	if (c->batch.request || c->head != c->flushed_head)
+		return false;
+	if (!rp_list_empty(&c->unsent) || !rp_list_empty(&c->gone))
+		return false;
+	if (atomic_load_explicit(&c->map.shared->event_head, memory_order_relaxed) !=
+		c->released_tail)
+		return false;
+	return client_now_ns(true) < c->check_ns;
+}
+
 int rp_client_poll_sized(struct rp_client *c, struct rp_client_event *events, size_t event_size,
 	unsigned max, int timeout_ms)
 {
+	if (timeout_ms == 0 && is_idle(c))
+		return 0;
 	if (event_size != sizeof(*events))
 		return poll_resized(c, (uint8_t *)events, event_size, max, timeout_ms);
 	return poll_events(c, events, max, timeout_ms);

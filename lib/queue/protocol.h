@@ -13,10 +13,19 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+/** The origin of a protocol's input, which decides when the loop calls receive(). */
+enum rp_protocol_source {
+	RP_PROTOCOL_NETWORK, /**< After the TCP stacks have delivered their events. */
+	RP_PROTOCOL_MEMORY,  /**< Clients on this host. Before the next data from the network. */
+	/** A client that runs on the shard's lcore. After flush(), and before RP_PROTOCOL_MEMORY. */
+	RP_PROTOCOL_PROGRAM,
+	RP_PROTOCOL_SOURCES,
+};
+
 struct rp_protocol {
 	/**
 	 * Reads a bounded amount of input and submits the requests. Returns true if the protocol
-	 * did work, which keeps the shard awake.
+	 * did work, which keeps the shard awake. May be NULL.
 	 */
 	bool (*receive)(void *ctx, uint64_t now_ns);
 	/** Sends the output of this iteration. Returns as receive() does. May be NULL. */
@@ -33,10 +42,6 @@ struct rp_protocol {
 	void (*sleep_end)(void *ctx, bool readable);
 	/** A descriptor, such as an epoll set, that wakes the shard while readable. -1 for none. */
 	int fd;
-	/**
-	 * The protocol's input comes from this host's memory. Its receive() precedes the data from
-	 * the network, and the receive() of the local protocols that were added earlier.
-	 */
-	bool is_local;
+	enum rp_protocol_source source;
 	void *ctx;
 };

@@ -218,10 +218,12 @@ static void poll_node(struct node *n)
 	count = n->port ? rp_port_rx(n->port, burst, BURST, now_ns) : 0;
 	if (count > 0)
 		rp_datapath_rx(n->datapath, 0, burst, count, now_ns);
-	rp_datapath_poll_in(n->datapath, now_ns);
+	rp_datapath_poll_tcp(n->datapath, now_ns);
+	rp_datapath_poll_engine(n->datapath, now_ns);
 	consume(n);
 	if (n == &nodes[0])
 		produce(n);
+	rp_datapath_poll_engine(n->datapath, now_ns);
 	rp_datapath_poll_out(n->datapath, now_ns);
 	if (!n->port)
 		return;

@@ -87,10 +87,9 @@ struct rp_nats_limit_state {
 
 /** The counts that all shards of a node share. The owner zeroes the struct and sets `hash_key`. */
 struct rp_nats_node {
-	struct rp_hash_key hash_key;	 /**< Random; for all tables that clients fill. */
-	_Atomic uint32_t sockets;	 /**< All open connections. */
-	_Atomic uint32_t kernel_sockets; /**< Those among them that are not on a DPDK port. */
-	_Atomic uint32_t consumers; /**< The subscriptions that the connections have on queues. */
+	struct rp_hash_key hash_key; /**< Random; for all tables that clients fill. */
+	_Atomic uint32_t sockets;    /**< All open connections. */
+	_Atomic uint32_t consumers;  /**< The subscriptions that the connections have on queues. */
 	/** The connections that have logged in, by a hash of their address and their user. */
 	_Atomic uint32_t by_source[RP_NATS_SOURCES];
 	/** The subscriptions that the connections have to subjects. */

@@ -19,6 +19,7 @@
 
 struct nats_socket {
 	struct rp_nats_conn *conn;
+	struct rp_nats_sockets *set;
 	int fd;
 	bool drained; /* The last read was short, and no event has followed. */
 	bool ending;  /* The end of the input or an error waits behind the data. */
@@ -49,6 +50,7 @@ static ssize_t socket_write(void *io, const uint8_t *data, size_t length)
 	const struct nats_socket *s = io;
 	ssize_t n = send(s->fd, data, length, MSG_NOSIGNAL);
 
+	rp_poll_pace_wake(&s->set->pace);
 	return n < 0 ? -errno : n;
 }
 
@@ -65,6 +67,7 @@ static ssize_t socket_write_parts(void *io, const struct rp_nats_part *parts, un
 		vector[i].iov_len = parts[i].bytes.length;
 	}
 	n = sendmsg(s->fd, &message, MSG_NOSIGNAL);
+	rp_poll_pace_wake(&s->set->pace);
 	return n < 0 ? -errno : n;
 }
 
@@ -79,6 +82,7 @@ static void socket_close(void *io)
 {
 	struct nats_socket *s = io;
 
+	s->set->count--;
 	close(s->fd);
 	free(s);
 }
@@ -121,20 +125,20 @@ static bool peer_of(int fd, struct rp_endpoint *peer)
 }
 
 /* Registers a socket with the epoll set and with the listener. Returns false after a failure. */
-static bool socket_start(struct nats_socket *s, struct rp_nats *nats, int epoll_fd)
+static bool socket_start(struct nats_socket *s, struct rp_nats *nats)
 {
 	struct epoll_event event = {EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET, {.ptr = s}};
 	struct rp_endpoint peer;
 
 	if (!peer_of(s->fd, &peer))
 		return false;
-	if (epoll_ctl(epoll_fd, EPOLL_CTL_ADD, s->fd, &event) != 0)
+	if (epoll_ctl(s->set->epoll_fd, EPOLL_CTL_ADD, s->fd, &event) != 0)
 		return false;
 	s->conn = rp_nats_accept(nats, &peer, &socket_io, s);
 	return s->conn != NULL;
 }
 
-void rp_nats_socket_add(struct rp_nats *nats, int epoll_fd, int fd)
+void rp_nats_socket_add(struct rp_nats *nats, struct rp_nats_sockets *set, int fd)
 {
 	struct nats_socket *s = calloc(1, sizeof(*s));
 
@@ -143,15 +147,24 @@ void rp_nats_socket_add(struct rp_nats *nats, int epoll_fd, int fd)
 		return;
 	}
 	s->fd = fd;
-	if (!socket_start(s, nats, epoll_fd))
+	s->set = set;
+	set->count++;
+	rp_poll_pace_wake(&set->pace);
+	if (!socket_start(s, nats))
 		socket_close(s);
 }
 
-void rp_nats_socket_poll(int epoll_fd)
+void rp_nats_socket_poll(struct rp_nats_sockets *set, uint64_t now_ns)
 {
 	struct epoll_event events[EVENTS_MAX];
-	int count = epoll_wait(epoll_fd, events, EVENTS_MAX, 0);
+	int count;
 
+	if (set->count == 0 || !rp_poll_pace_is_due(&set->pace, now_ns))
+		return;
+	rp_poll_pace_begin(&set->pace, now_ns);
+	count = epoll_wait(set->epoll_fd, events, EVENTS_MAX, 0);
+	if (count > 0)
+		rp_poll_pace_wake(&set->pace);
 	for (int i = 0; i < count; i++) {
 		struct nats_socket *s = events[i].data.ptr;
 		uint32_t bits = events[i].events;

@@ -8,13 +8,17 @@
  */
 
 #include <api/nats/nats.h>
+#include <base/util/poll_pace.h>
 
-/**
- * Serves a connected, non-blocking TCP socket, and takes ownership of `fd`.
- *
- * @param epoll_fd The shard's epoll set for these sockets.
- */
-void rp_nats_socket_add(struct rp_nats *nats, int epoll_fd, int fd);
+/** The kernel sockets of one shard. The struct must outlive the listener. */
+struct rp_nats_sockets {
+	int epoll_fd; /**< -1 unless the listener uses kernel sockets. */
+	uint32_t count;
+	struct rp_poll_pace pace;
+};
 
-/** Reports the events of the sockets in an epoll set to their listener, without blocking. */
-void rp_nats_socket_poll(int epoll_fd);
+/** Serves a connected, non-blocking TCP socket, and takes ownership of `fd`. */
+void rp_nats_socket_add(struct rp_nats *nats, struct rp_nats_sockets *set, int fd);
+
+/** Reports the events of the sockets to their listener if a poll is due. Does not block. */
+void rp_nats_socket_poll(struct rp_nats_sockets *set, uint64_t now_ns);

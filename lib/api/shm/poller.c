@@ -41,7 +41,7 @@ static struct shm_user *user_at(const struct rp_list *n)
 	return rp_list_entry(n, struct shm_user, link);
 }
 
-/* Finds or creates a user. receive() frees a user who has no session left. */
+/* Finds or creates a user. A user who has no session left is freed in the next turn. */
 static struct shm_user *user_open(struct shm_poller *p, uint64_t key)
 {
 	struct shm_user *user;
@@ -242,17 +242,28 @@ static uint64_t user_receive(struct shm_user *user, uint64_t budget, uint64_t no
 	return RP_MIN(work, budget);
 }
 
-static bool receive(void *ctx, uint64_t now_ns)
+/* Returns true if session_receive() has something to do for any session. */
+static bool has_input(const struct shm_poller *p)
 {
-	struct shm_poller *p = ctx;
+	struct rp_list *n;
+
+	rp_list_foreach (n, &p->sessions) {
+		const struct shm_session *s = session_of(n);
+
+		if (shm_requests_wait(s) || s->silence.is_silent || s->state == SHM_SESSION_HUNG_UP)
+			return true;
+	}
+	return false;
+}
+
+/* Gives the users their turns. Returns true if there was work. */
+static bool users_receive(struct shm_poller *p, uint64_t now_ns)
+{
 	bool has_one_user = p->users.next == p->users.prev;
 	uint64_t user_budget = has_one_user ? ITERATION_BUDGET : USER_BUDGET;
 	struct rp_list *n, *next;
 	uint64_t work = 0;
 
-	p->now_ns = now_ns;
-	if (now_ns >= p->silence_check_ns)
-		shm_silence_check_all(p);
 	rp_list_foreach_safe (n, next, &p->users) {
 		if (work >= ITERATION_BUDGET) {
 			/* The next iteration starts with this user. */
@@ -261,7 +272,22 @@ static bool receive(void *ctx, uint64_t now_ns)
 		}
 		work += user_receive(user_at(n), user_budget, now_ns);
 	}
-	return (!rp_list_empty(&p->repeats) && shm_operations_repeat(p)) || work > 0;
+	return work > 0;
+}
+
+static bool receive(void *ctx, uint64_t now_ns)
+{
+	struct shm_poller *p = ctx;
+	bool busy = false;
+
+	p->now_ns = now_ns;
+	if (now_ns >= p->silence_check_ns)
+		shm_silence_check_all(p);
+	if (has_input(p))
+		busy = users_receive(p, now_ns);
+	if (!rp_list_empty(&p->repeats))
+		busy |= shm_operations_repeat(p);
+	return busy;
 }
 
 /* Returns the size of a session's waiting events, apart from the parcel that is leaving. */
@@ -355,13 +381,10 @@ static bool flush(void *ctx, uint64_t now_ns)
 	struct shm_poller *p = ctx;
 	bool busy = false;
 
-	if (rp_list_empty(&p->sessions)) {
-		atomic_store_explicit(&p->backlog_bytes, 0, memory_order_relaxed);
-		return false;
-	}
 	if (!rp_list_empty(&p->unflushed))
 		busy = flush_sessions(p);
-	busy |= shm_consumers_resume(p);
+	if (!rp_list_empty(&p->paused))
+		busy |= shm_consumers_resume(p);
 	return limit_backlogs(p) || busy;
 }
 
@@ -442,7 +465,7 @@ struct shm_poller *shm_poller_create(
 		.sleep_begin = sleep_begin,
 		.sleep_end = sleep_end,
 		.fd = p->epoll,
-		.is_local = true,
+		.source = RP_PROTOCOL_MEMORY,
 		.ctx = p};
 	return p;
 }

@@ -1347,7 +1347,6 @@ static inline void on_data(struct stream *s, enum rp_stream_path path,
 bool rp_streams_on_frame(struct rp_streams *ss, uint64_t node, enum rp_stream_path path,
 	struct rte_mbuf *frame, uint64_t now_ns)
 {
-	struct stream_peer *p = peer_find(ss, node);
 	struct rp_frame_header h = {0};
 	uint8_t copy[RP_FRAME_HEADER_BYTES];
 	const uint8_t *head = rte_pktmbuf_mtod(frame, const uint8_t *);
@@ -1362,11 +1361,11 @@ bool rp_streams_on_frame(struct rp_streams *ss, uint64_t node, enum rp_stream_pa
 	}
 	if (likely(frame->pkt_len >= RP_FRAME_HEADER_BYTES))
 		rp_frame_header_read(&h, head);
-	s = stream_find(p, h.hash);
+	s = stream_lookup(ss, node, h.hash);
 	if (unlikely(s && s->state == STREAM_BROKEN))
 		stream_reset(s, false);
 	/* An early OPEN does no harm, because this end sends its own when it has a path. */
-	if (unlikely(!p))
+	if (unlikely(!s && !peer_find(ss, node)))
 		ss->counters.frames_stale += h.type != RP_FRAME_OPEN;
 	else if (unlikely(!s || !rp_frame_is_stream(h.type) ||
 			  h.length != frame->pkt_len - RP_FRAME_HEADER_BYTES))

@@ -187,7 +187,7 @@ static enum line_next frame_peek(const struct link_conn *c, struct line_frame *f
 /* Moves stream frames from c->rx into the burst. With LINE_HEARTBEAT, `f` is that heartbeat. */
 static enum line_next burst_cut(struct link_conn *c, struct line_burst *b, struct line_frame *f)
 {
-	while (b->count < RP_LINK_BURST && b->bytes < CACHED_BYTES) {
+	while (c->rx && b->count < RP_LINK_BURST && b->bytes < CACHED_BYTES) {
 		enum line_next next = frame_peek(c, f);
 		struct rte_mbuf *frame;
 
@@ -204,7 +204,7 @@ static enum line_next burst_cut(struct link_conn *c, struct line_burst *b, struc
 		b->frames[b->count++] = frame;
 		b->bytes += frame->pkt_len;
 	}
-	return LINE_FULL;
+	return c->rx ? LINE_FULL : LINE_INCOMPLETE;
 }
 
 /* Consumes and processes the PING or PONG at the start of c->rx, which may end the probe. */
@@ -487,12 +487,17 @@ static struct rte_mbuf *batch_make(struct link_line *line, uint64_t now_ns)
 	return batch.first;
 }
 
+static bool has_output(const struct link_line *line)
+{
+	return line->head != line->tail || line->pending || line->ping_due || line->pong_due;
+}
+
 void link_line_flush(struct link_line *line, uint64_t now_ns)
 {
 	struct rp_links *l = line->peer->links;
 	struct rp_conn *conn = line->conn->conn;
 
-	while (!line->blocked) {
+	while (!line->blocked && has_output(line)) {
 		bool fresh = !line->pending;
 		uint32_t n;
 		int rc;

@@ -365,6 +365,8 @@ void rp_links_flush(struct rp_links *l, uint64_t now_ns)
 {
 	struct rp_list work;
 
+	if (rp_list_empty(&l->dirty))
+		return;
 	rp_list_init(&work);
 	rp_list_splice_back(&work, &l->dirty);
 	while (!rp_list_empty(&work)) {

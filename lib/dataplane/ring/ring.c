@@ -705,7 +705,7 @@ unsigned rp_ring_recv(
 }
 
 /* Returns the bit mask of the endpoints whose messages wait. */
-static uint64_t senders_with_unread(const struct rp_ring_endpoint *e)
+static inline uint64_t senders_with_unread(const struct rp_ring_endpoint *e)
 {
 	uint64_t senders = 0;
 
@@ -752,13 +752,18 @@ void rp_ring_helper_send(struct rp_ring_set *x, unsigned shard, const struct rp_
 	rp_ring_wake(x, shard);
 }
 
+bool rp_ring_has_input(const struct rp_ring_endpoint *e)
+{
+	const struct rte_ring *ring = e->from_helpers;
+
+	if (__atomic_load_n(&ring->prod.tail, __ATOMIC_RELAXED) != ring->cons.head)
+		return true;
+	return senders_with_unread(e) != 0;
+}
+
 bool rp_ring_helper_recv(struct rp_ring_endpoint *e, struct rp_ring_msg *out)
 {
-	struct rte_ring *ring = e->from_helpers;
-
-	if (__atomic_load_n(&ring->prod.tail, __ATOMIC_RELAXED) == ring->cons.head)
-		return false;
-	return rte_ring_sc_dequeue_bulk_elem(ring, out, sizeof(*out), 1, NULL) == 1;
+	return rte_ring_sc_dequeue_bulk_elem(e->from_helpers, out, sizeof(*out), 1, NULL) == 1;
 }
 
 /* ---- wakeups ---- */

@@ -236,6 +236,9 @@ void rp_ring_helper_send(struct rp_ring_set *x, unsigned shard, const struct rp_
  */
 bool rp_ring_helper_recv(struct rp_ring_endpoint *e, struct rp_ring_msg *out);
 
+/** Returns true if a message of another endpoint or of a helper thread waits for the shard `e`. */
+bool rp_ring_has_input(const struct rp_ring_endpoint *e);
+
 /** Returns the number of messages for endpoint `to` that wait in this endpoint's backlog. */
 uint32_t rp_ring_backlog(const struct rp_ring_endpoint *e, unsigned to);
 

@@ -186,8 +186,6 @@ static bool reset_clients(struct rp_datapath *dp)
  */
 static void stop_check(struct rp_datapath *dp)
 {
-	if (dp->stop_phase == RP_RING_STOP_NONE)
-		return;
 	if (dp->stop_phase == RP_RING_STOP_QUEUES &&
 		(!rp_streams_idle(dp->streams) || !has_handed_over(dp)))
 		return;
@@ -209,10 +207,11 @@ bool rp_datapath_poll_tcp(struct rp_datapath *dp, uint64_t now_ns)
 	return busy;
 }
 
-bool rp_datapath_poll_in(struct rp_datapath *dp, uint64_t now_ns)
+bool rp_datapath_poll_engine(struct rp_datapath *dp, uint64_t now_ns)
 {
-	bool busy = rp_datapath_poll_tcp(dp, now_ns);
+	bool busy;
 
+	dp->now_ns = now_ns;
 	if (dp->links)
 		rp_links_poll(dp->links, now_ns);
 	if (now_ns >= dp->trim_ns)
@@ -221,23 +220,26 @@ bool rp_datapath_poll_in(struct rp_datapath *dp, uint64_t now_ns)
 		datapath_send_reports(dp);
 	if (dp->outbox_threads != 0)
 		datapath_outbox_flush(dp);
-	return busy | rp_queues_poll(dp->queues, now_ns);
+	busy = rp_queues_poll(dp->queues, now_ns);
+	if (rp_service_has_work(dp->service))
+		busy |= rp_service_flush(dp->service);
+	/* The service may have submitted what it had deferred during the engine's callbacks. */
+	if (busy && rp_queues_has_work(dp->queues))
+		rp_queues_poll(dp->queues, now_ns);
+	return busy;
 }
 
 bool rp_datapath_poll_out(struct rp_datapath *dp, uint64_t now_ns)
 {
-	bool busy;
+	bool busy = rp_streams_poll(dp->streams, now_ns);
 
-	dp->now_ns = now_ns;
-	/* The caller may have submitted commands since rp_datapath_poll_in(). */
-	busy = rp_service_flush(dp->service);
-	busy |= rp_queues_has_work(dp->queues) && rp_queues_poll(dp->queues, now_ns);
-	busy |= rp_service_has_work(dp->service);
-	busy |= rp_streams_poll(dp->streams, now_ns);
 	if (dp->links)
 		rp_links_flush(dp->links, now_ns);
 	busy |= rp_datapath_poll_tcp(dp, now_ns);
-	busy |= datapath_ports_send(dp);
+	if (dp->ports_foreign != 0)
+		busy |= datapath_ports_send(dp);
+	if (dp->stop_phase == RP_RING_STOP_NONE)
+		return busy;
 	if (reset_clients(dp))
 		return true;
 	stop_check(dp);
@@ -246,8 +248,9 @@ bool rp_datapath_poll_out(struct rp_datapath *dp, uint64_t now_ns)
 
 bool rp_datapath_poll(struct rp_datapath *dp, uint64_t now_ns)
 {
-	bool busy = rp_datapath_poll_in(dp, now_ns);
+	bool busy = rp_datapath_poll_tcp(dp, now_ns);
 
+	busy |= rp_datapath_poll_engine(dp, now_ns);
 	return busy | rp_datapath_poll_out(dp, now_ns);
 }
 

@@ -17,7 +17,7 @@
  *
  * 1. rp_datapath_on_message() for each message from the rings.
  * 2. rp_datapath_rx() for each burst from a port.
- * 3. rp_datapath_poll().
+ * 3. rp_datapath_poll(), or its three parts with the clients in between.
  * 4. rp_datapath_tx() for each port, until no frame is left.
  * 5. rp_datapath_next_deadline(), if the loop wants to sleep.
  *
@@ -208,29 +208,29 @@ void rp_datapath_rx(struct rp_datapath *dp, uint32_t port, struct rte_mbuf **fra
 bool rp_datapath_poll(struct rp_datapath *dp, uint64_t now_ns);
 
 /**
- * Runs only the TCP stacks of the ports, which deliver their events and build their segments.
- * rp_datapath_poll() includes this work.
+ * Runs the first part of rp_datapath_poll(): the TCP stacks deliver their events.
  *
  * @return True if a stack did work.
  */
 bool rp_datapath_poll_tcp(struct rp_datapath *dp, uint64_t now_ns);
 
 /**
- * Runs the first half of rp_datapath_poll(): TCP events, link input, and the queues. A caller that
- * runs the halves separately can react to deliveries in between, so that its replies leave in the
- * same iteration.
+ * Runs the second part of rp_datapath_poll(): the timers, the queues and the service. A caller that
+ * reacts to deliveries can repeat the call, so that its replies leave in the same iteration.
  *
  * @return True if the datapath did work or has more work to do immediately.
  */
-bool rp_datapath_poll_in(struct rp_datapath *dp, uint64_t now_ns);
+bool rp_datapath_poll_engine(struct rp_datapath *dp, uint64_t now_ns);
 
 /**
- * Runs the second half of rp_datapath_poll(): the commands submitted since the first half, and
- * stream, link and TCP output.
+ * Runs the last part of rp_datapath_poll(): stream, link and TCP output, and the timers of TCP.
  *
  * @return True if the datapath did work or has more work to do immediately.
  */
 bool rp_datapath_poll_out(struct rp_datapath *dp, uint64_t now_ns);
+
+/** Returns true if rp_datapath_tx() has frames for a port. */
+bool rp_datapath_has_tx(const struct rp_datapath *dp, uint32_t port);
 
 /**
  * Fetches Ethernet frames to transmit, including frames that other shards send through this shard.

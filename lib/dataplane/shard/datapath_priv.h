@@ -31,6 +31,7 @@ struct datapath_peer {
  */
 struct datapath_port {
 	struct rp_datapath *datapath;
+	const struct rp_net_front *front; /**< The transmit queue of the port's TCP stack. */
 	uint32_t port;
 	/** The shard whose device queue transmits this shard's frames. */
 	unsigned queue_shard;
@@ -48,7 +49,7 @@ struct datapath_port {
  * The state of a shard. struct rp_datapath_config explains the fields that are copied from there.
  */
 struct rp_datapath {
-	uint32_t shard, shards, link_shard, link_shards, port_count;
+	uint32_t shard, shards, link_shard, link_shards, port_count, ports_foreign;
 	const struct rp_datapath_ops *ops;
 	void *ctx;
 	struct rp_tcp_stack *tcp[RP_DATAPATH_PORTS_MAX];

@@ -224,6 +224,13 @@ void rp_datapath_rx(struct rp_datapath *dp, uint32_t port, struct rte_mbuf **fra
 		post_packets_in(dp, (unsigned)__builtin_ctzll(left));
 }
 
+bool rp_datapath_has_tx(const struct rp_datapath *dp, uint32_t port)
+{
+	const struct datapath_port *p = &dp->port[port];
+
+	return p->front->head != p->front->tail || p->forward_head != p->forward_tail;
+}
+
 /*
  * Frames from other shards go first, because they are older. Those frames get at most half of a
  * burst while the local stack has frames to send.
@@ -231,12 +238,13 @@ void rp_datapath_rx(struct rp_datapath *dp, uint32_t port, struct rte_mbuf **fra
 unsigned rp_datapath_tx(struct rp_datapath *dp, uint32_t port, struct rte_mbuf **out, unsigned max)
 {
 	struct datapath_port *p = &dp->port[port];
-	unsigned n = 0, own;
+	unsigned n = 0;
 
+	if (p->forward_head == p->forward_tail)
+		return rp_tcp_tx(dp->tcp[port], out, max);
 	while (n < (max + 1) / 2 && p->forward_head != p->forward_tail)
 		out[n++] = p->forward[p->forward_head++ % RP_DATAPATH_FORWARD_MAX];
-	own = rp_tcp_tx(dp->tcp[port], out + n, max - n);
-	n += own;
+	n += rp_tcp_tx(dp->tcp[port], out + n, max - n);
 	while (n < max && p->forward_head != p->forward_tail)
 		out[n++] = p->forward[p->forward_head++ % RP_DATAPATH_FORWARD_MAX];
 	return n;
@@ -273,7 +281,10 @@ static int create_stack(
 	if (t.place && rp_place_shards(t.place) & ~c->stack_shards)
 		return -EINVAL;
 	dp->tcp[port] = rp_tcp_create(&t, now_ns);
-	return dp->tcp[port] ? 0 : -errno;
+	if (!dp->tcp[port])
+		return -errno;
+	p->front = (const struct rp_net_front *)rp_tcp_net(dp->tcp[port]);
+	return 0;
 }
 
 int datapath_ports_create(
@@ -281,6 +292,7 @@ int datapath_ports_create(
 {
 	int rc = 0;
 
+	dp->ports_foreign = c->ports_foreign;
 	dp->stack_shards = c->stack_shards;
 	for (uint32_t i = 0; rc == 0 && i < c->port_count; i++) {
 		rc = create_stack(dp, c, i, now_ns);

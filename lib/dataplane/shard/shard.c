@@ -1,10 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The loop of a shard. No other file in this folder does I/O. An iteration reads the
- * rings, receives from the ports, polls the datapath, transmits, and flushes the rings. Between
- * iterations, rp_shard_main() records statistics and sleeps if the shard has been idle for long
- * enough.
+ * The loop of a shard. No other file in this folder does I/O. An iteration is one pass over the
+ * input, the engine, the clients and the output: see iterate(). Between iterations, rp_shard_main()
+ * records statistics and sleeps if the shard has been idle for long enough.
  */
 
 #include <errno.h>
@@ -19,6 +18,7 @@
 #include <rte_mbuf.h>
 
 #include <base/util/log.h>
+#include <base/util/poll_pace.h>
 #include <dataplane/shard/shard.h>
 #include <durable/durable.h>
 #include <net/port/quiesce.h>
@@ -48,16 +48,29 @@
 /* A long iteration is remembered for one to two windows of this length. */
 #define GAP_WINDOW_NS (10 * RP_NS_PER_S)
 
+/** The protocols' functions for one step of an iteration. */
+struct hooks {
+	uint32_t count;
+	struct hook {
+		bool (*run)(void *ctx, uint64_t now_ns);
+		void *ctx;
+	} items[RP_SHARD_PROTOCOLS_MAX];
+};
+
 struct rp_shard {
 	struct rp_datapath *datapath;
 	struct rp_ring_endpoint *endpoint;
 	struct rp_clock_reader clock;
 	/* NULL where another shard transmits. */
 	struct rp_port_queue *ports[RP_DATAPATH_PORTS_MAX];
+	struct rte_mbuf *burst[BURST]; /* The frames on their way from or to a port. */
 	uint32_t port_count;
 	bool polls;	       /* The shard has at least one device queue. */
 	bool has_early_frames; /* The datapath has received frames since the last iteration. */
 	struct rp_ktcp *ktcp;
+	struct rp_poll_pace ktcp_pace;
+	uint64_t ktcp_writes; /* The counter of writes at the last poll. */
+	struct hooks receive[RP_PROTOCOL_SOURCES], flush;
 	struct rp_protocol protocols[RP_SHARD_PROTOCOLS_MAX];
 	uint32_t protocol_count;
 	bool poll; /* The shard busy-polls and never sleeps. */
@@ -181,11 +194,19 @@ void rp_shard_request_stop(struct rp_shard *s)
 	rp_ring_wake(s->rings, rp_ring_endpoint_id(s->endpoint));
 }
 
+static void hooks_add(struct hooks *hooks, struct hook hook)
+{
+	if (hook.run)
+		hooks->items[hooks->count++] = hook;
+}
+
 int rp_shard_add_protocol(struct rp_shard *s, const struct rp_protocol *protocol)
 {
 	if (s->protocol_count == RP_SHARD_PROTOCOLS_MAX)
 		return -ENOSPC;
 	s->protocols[s->protocol_count++] = *protocol;
+	hooks_add(&s->receive[protocol->source], (struct hook){protocol->receive, protocol->ctx});
+	hooks_add(&s->flush, (struct hook){protocol->flush, protocol->ctx});
 	return 0;
 }
 
@@ -324,13 +345,14 @@ static void follow_link(struct rp_shard *s, uint32_t port, uint64_t now_ns)
 /* Receives from the ports. Returns true if any frame arrived. */
 static bool poll_ports(struct rp_shard *s, uint64_t now_ns)
 {
-	struct rte_mbuf *burst[BURST];
+	struct rte_mbuf **burst = s->burst;
 	bool busy = false;
 
 	for (uint32_t p = 0; p < s->port_count; p++) {
-		if (s->ports[p])
-			follow_link(s, p, now_ns);
-		for (unsigned i = 0; s->ports[p] && i < RX_BURSTS_MAX; i++) {
+		if (!s->ports[p])
+			continue;
+		follow_link(s, p, now_ns);
+		for (unsigned i = 0; i < RX_BURSTS_MAX; i++) {
 			uint16_t n = rp_port_rx(s->ports[p], burst, BURST, now_ns);
 
 			if (n == 0)
@@ -353,13 +375,13 @@ static bool poll_ports(struct rp_shard *s, uint64_t now_ns)
  */
 static bool poll_transmit(struct rp_shard *s, uint64_t now_ns)
 {
-	struct rte_mbuf *out[BURST];
+	struct rte_mbuf **out = s->burst;
 	bool busy = false;
 
 	for (uint32_t p = 0; p < s->port_count; p++) {
 		if (!s->ports[p])
 			continue;
-		for (;;) {
+		while (rp_datapath_has_tx(s->datapath, p)) {
 			unsigned space = rp_port_tx_space(s->ports[p]);
 			unsigned n = rp_datapath_tx(s->datapath, p, out, RP_MIN(space, BURST));
 
@@ -384,62 +406,85 @@ static void check_invariants(struct rp_shard *s)
 #endif
 }
 
-/*
- * Reads the input of the local protocols, and returns true if there was any. The newest protocol
- * comes first, because that may be a client on this lcore, whose requests an older protocol reads.
- */
-static bool receive_local(struct rp_shard *s, uint64_t now_ns)
+/* Serves the kernel sockets of the links if a poll is due. Returns true if a socket was ready. */
+static bool poll_kernel_links(struct rp_shard *s, uint64_t now_ns)
+{
+	uint64_t writes = rp_ktcp_counters(s->ktcp)->writes;
+
+	if (writes != s->ktcp_writes || rp_ktcp_pending(s->ktcp))
+		rp_poll_pace_wake(&s->ktcp_pace);
+	if (!rp_poll_pace_is_due(&s->ktcp_pace, now_ns))
+		return false;
+	s->ktcp_writes = writes;
+	rp_poll_pace_begin(&s->ktcp_pace, now_ns);
+	if (rp_ktcp_poll(s->ktcp, now_ns) == 0)
+		return false;
+	rp_poll_pace_wake(&s->ktcp_pace);
+	return true;
+}
+
+/* Calls every hook, and returns true if any of them did work. */
+static inline bool hooks_run(const struct hooks *hooks, uint64_t now_ns)
 {
 	bool busy = false;
 
-	for (uint32_t i = s->protocol_count; i > 0; i--) {
-		const struct rp_protocol *p = &s->protocols[i - 1];
-
-		if (p->is_local)
-			busy |= p->receive(p->ctx, now_ns);
-	}
+	for (uint32_t i = 0; i < hooks->count; i++)
+		busy |= hooks->items[i].run(hooks->items[i].ctx, now_ns);
 	return busy;
+}
+
+/*
+ * Runs the clients on this lcore, and executes their requests. Their responses thus leave in the
+ * iteration that has delivered the jobs. Returns true if there was work.
+ */
+static bool run_programs(struct rp_shard *s, uint64_t now_ns)
+{
+	bool busy = hooks_run(&s->receive[RP_PROTOCOL_PROGRAM], now_ns);
+	bool has_requests = hooks_run(&s->receive[RP_PROTOCOL_MEMORY], now_ns);
+
+	if (has_requests)
+		rp_datapath_poll_engine(s->datapath, now_ns);
+	return busy || has_requests;
 }
 
 /* Runs one iteration. Returns true if the iteration did work or left work for the next. */
 static bool iterate(struct rp_shard *s, uint64_t now_ns)
 {
-	const struct rp_protocol *end = s->protocols + s->protocol_count;
-	bool busy, has_local_input, has_flushed = false;
+	const bool has_programs = s->receive[RP_PROTOCOL_PROGRAM].count > 0;
+	bool busy = s->has_early_frames;
 
-	rp_datapath_set_now(s->datapath, now_ns);
-	busy = poll_rings(s, now_ns);
-	busy |= poll_helpers(s, now_ns);
-	busy |= poll_ports(s, now_ns);
-	busy |= s->has_early_frames;
 	s->has_early_frames = false;
-	/*
-	 * The acks of local consumers free buffers that are still in the CPU's cache, so the acks
-	 * precede the messages of the links, which take those buffers.
-	 */
-	has_local_input = receive_local(s, now_ns);
-	/*
-	 * The protocols read in this iteration what a port's clients have sent, and their responses
-	 * leave in this iteration too. A response then also carries the ACK of its request.
-	 */
+	rp_datapath_set_now(s->datapath, now_ns);
+
+	/* Input. Local acks precede the links' messages, which then reuse buffers in the cache. */
+	if (rp_ring_has_input(s->endpoint)) {
+		busy |= poll_rings(s, now_ns);
+		busy |= poll_helpers(s, now_ns);
+	}
+	busy |= poll_ports(s, now_ns);
+	if (!has_programs)
+		busy |= hooks_run(&s->receive[RP_PROTOCOL_MEMORY], now_ns);
 	if (busy)
 		rp_datapath_poll_tcp(s->datapath, now_ns);
-	busy |= has_local_input;
-	busy |= s->ktcp && rp_ktcp_poll(s->ktcp, now_ns) > 0;
-	for (const struct rp_protocol *p = s->protocols; p < end; p++) {
-		if (!p->is_local)
-			busy |= p->receive(p->ctx, now_ns);
-	}
-	busy |= rp_datapath_poll(s->datapath, now_ns);
-	for (const struct rp_protocol *p = s->protocols; p < end; p++)
-		has_flushed |= p->flush && p->flush(p->ctx, now_ns);
-	if (has_flushed)
-		rp_datapath_poll_tcp(s->datapath, now_ns);
-	busy |= has_flushed;
+	if (s->ktcp)
+		busy |= poll_kernel_links(s, now_ns);
+	busy |= hooks_run(&s->receive[RP_PROTOCOL_NETWORK], now_ns);
+
+	/* Engine. */
+	busy |= rp_datapath_poll_engine(s->datapath, now_ns);
+
+	/* Clients. */
+	busy |= hooks_run(&s->flush, now_ns);
+	if (has_programs)
+		busy |= run_programs(s, now_ns);
+
+	/* Output. A response carries the TCP ACK of its request. */
+	busy |= rp_datapath_poll_out(s->datapath, now_ns);
 	busy |= poll_transmit(s, now_ns);
 	if (rp_tap_is_on(&s->tap))
 		rp_tap_flush(&s->tap, !busy, tap_now(s));
 	busy |= rp_ring_flush(s->endpoint) > 0;
+
 	if (busy)
 		check_invariants(s);
 	return busy;
@@ -608,6 +653,8 @@ static void idle_sleep(struct rp_shard *s, uint64_t now_ns)
 		s->has_early_frames = poll_ports(s, now_ns);
 	if (!s->has_early_frames)
 		sleep_with_protocols(s, fds, count, polls, now_ns);
+	if (s->ktcp && fds[count - 1].revents != 0)
+		rp_poll_pace_wake(&s->ktcp_pace);
 	for (uint32_t p = 0; p < s->port_count; p++)
 		if (fds[p].fd >= 0)
 			rp_port_interrupt_disable(s->ports[p], fds[p].revents != 0);

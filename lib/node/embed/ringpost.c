@@ -656,7 +656,7 @@ int rp_ringpost_on_shard(
 {
 	struct shard_hook *hook = rp_zalloc(sizeof(*hook));
 	const struct rp_protocol protocol = {
-		.receive = run_hook, .fd = -1, .is_local = true, .ctx = hook};
+		.receive = run_hook, .fd = -1, .source = RP_PROTOCOL_PROGRAM, .ctx = hook};
 
 	*hook = (struct shard_hook){.poll = poll, .ctx = ctx};
 	rp_list_push_back(&rp->hooks, &hook->node);

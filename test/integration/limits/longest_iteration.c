@@ -7,7 +7,8 @@
  *
  * With RP_ITERATION_THREAD, the library measures the one thread whose name contains that text. An
  * iteration then ends when the thread polls the first epoll set again that it has polled. A shard
- * polls in each iteration while the shard has links over kernel sockets, or a NATS client.
+ * polls while the shard has kernel sockets of links or of NATS clients. While those sockets are
+ * idle, the iterations of 50 us count as one.
  *
  * With COUNT_COPIES, a second number follows: the most bytes that memcpy() and memmove() have
  * copied in one iteration.

@@ -94,8 +94,6 @@ static void close_socket(struct rp_nats_conn *conn)
 
 	protocol->ops->close(protocol->io);
 	conn->nats->config.node->sockets--;
-	if (!protocol->ops->remote)
-		conn->nats->config.node->kernel_sockets--;
 	conn->nats->budget -= RP_COST_SLOW_ITEM;
 	if (protocol->tls && !protocol->is_lent)
 		nats_conn_release_tls(conn);
@@ -488,8 +486,6 @@ void nats_conn_start(struct rp_nats_conn *conn)
 		nats_displace_anonymous(nats, "too many connections have not logged in");
 	nats_anonymous_add(conn);
 	nats->config.node->sockets++;
-	if (!conn->protocol.ops->remote)
-		nats->config.node->kernel_sockets++;
 	/* The UUIDs under which the client consumes from queues are derived from this one. */
 	memcpy(conn->client.uuid, random, RP_UUID_BYTES);
 	RP_ASSERT(conn->state == CONN_GREETED);

@@ -56,7 +56,7 @@ struct nats_shard {
 	struct rp_datapath *datapath;
 	struct rp_nats *nats;
 	struct rp_nats_tcp *tcp; /* One for each DPDK port. */
-	int epoll_fd;		 /* -1 unless the listener uses kernel sockets. */
+	struct rp_nats_sockets sockets;
 	/* The sockets that wait for their greeting. The two counters only grow. */
 	int arrivals[CONTROL_NATS_DEALT_MAX];
 	uint32_t arrived, greeted;
@@ -139,12 +139,10 @@ static bool shard_receive(void *ctx, uint64_t now_ns)
 
 	for (unsigned i = 0; i < GREETINGS_MAX && s->greeted != s->arrived; i++) {
 		rp_nats_socket_add(
-			s->nats, s->epoll_fd, s->arrivals[s->greeted++ % CONTROL_NATS_DEALT_MAX]);
+			s->nats, &s->sockets, s->arrivals[s->greeted++ % CONTROL_NATS_DEALT_MAX]);
 		atomic_fetch_sub(&s->owner->dealt, 1);
 	}
-	/* A shard makes no system call while the node has no connection on a kernel socket. */
-	if (atomic_load_explicit(&s->owner->node.kernel_sockets, memory_order_relaxed))
-		rp_nats_socket_poll(s->epoll_fd);
+	rp_nats_socket_poll(&s->sockets, now_ns);
 	return rp_nats_receive(s->nats, now_ns);
 }
 
@@ -162,7 +160,11 @@ static uint64_t shard_sleep_begin(void *ctx, uint64_t now_ns)
 
 static void shard_sleep_end(void *ctx, bool readable)
 {
-	rp_nats_set_time(((struct nats_shard *)ctx)->nats, rp_loop_clock_ns());
+	struct nats_shard *s = ctx;
+
+	if (readable)
+		rp_poll_pace_wake(&s->sockets.pace);
+	rp_nats_set_time(s->nats, rp_loop_clock_ns());
 }
 
 static void shard_on_socket(void *ctx, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
@@ -897,7 +899,7 @@ static int shard_open(struct control_nats *n, struct rp_shard *shard)
 		.datapath = rp_shard_datapath(shard),
 		.nats = rp_nats_create(&config, rp_loop_clock_ns()),
 		.tcp = rp_zalloc(RP_MAX(n->env->conf->ports_count, 1u) * sizeof(*s->tcp)),
-		.epoll_fd = -1,
+		.sockets.epoll_fd = -1,
 	};
 	rp_datapath_set_nats(s->datapath, &datapath_ops, s->nats);
 	rp_datapath_set_handler(s->datapath, RP_RING_MSG_NATS_SOCKET, shard_on_socket, s);
@@ -906,8 +908,8 @@ static int shard_open(struct control_nats *n, struct rp_shard *shard)
 	rp_datapath_set_handler(s->datapath, RP_RING_MSG_NATS_WRITTEN, shard_on_written, s);
 	rp_datapath_set_handler(s->datapath, RP_RING_MSG_TLS_STEP_DONE, shard_on_step_done, s);
 	if (rp_conf_nats_addresses_on(n->env->conf, RP_CONF_KERNEL) > 0) {
-		s->epoll_fd = epoll_create1(EPOLL_CLOEXEC);
-		if (s->epoll_fd < 0)
+		s->sockets.epoll_fd = epoll_create1(EPOLL_CLOEXEC);
+		if (s->sockets.epoll_fd < 0)
 			return -errno;
 	}
 	return rp_shard_add_protocol(shard, &(struct rp_protocol){
@@ -915,7 +917,7 @@ static int shard_open(struct control_nats *n, struct rp_shard *shard)
 						    .flush = shard_flush,
 						    .sleep_begin = shard_sleep_begin,
 						    .sleep_end = shard_sleep_end,
-						    .fd = s->epoll_fd,
+						    .fd = s->sockets.epoll_fd,
 						    .ctx = s,
 					    });
 }
@@ -1022,8 +1024,8 @@ static void nats_fini(void *ctx)
 		while (n->shards[i].greeted != n->shards[i].arrived)
 			close(n->shards[i]
 					.arrivals[n->shards[i].greeted++ % CONTROL_NATS_DEALT_MAX]);
-		if (n->shards[i].epoll_fd >= 0)
-			close(n->shards[i].epoll_fd);
+		if (n->shards[i].sockets.epoll_fd >= 0)
+			close(n->shards[i].sockets.epoll_fd);
 	}
 	control_handshaker_destroy(n->handshaker);
 	n->is_enabled = false;

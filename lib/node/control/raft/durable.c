@@ -58,11 +58,6 @@ static void shard_on_message(void *ctx, unsigned from, const struct rp_ring_msg 
 	rp_raft_adapter_shard_on_message(&s->end, from, m, now_ns);
 }
 
-static bool shard_receive(void *ctx, uint64_t now_ns)
-{
-	return false;
-}
-
 static bool shard_flush(void *ctx, uint64_t now_ns)
 {
 	struct durable_shard *s = ctx;
@@ -263,11 +258,8 @@ static int open_shard(struct control_durable *d, uint32_t index, struct control_
 		.refill_clock_ns = &d->refill_clock_ns};
 	struct rp_shard *shard = d->env->config.shards[index];
 	struct durable_shard *s = &d->shards[index];
-	const struct rp_protocol protocol = {.receive = shard_receive,
-		.flush = shard_flush,
-		.sleep_begin = shard_sleep_begin,
-		.fd = -1,
-		.ctx = s};
+	const struct rp_protocol protocol = {
+		.flush = shard_flush, .sleep_begin = shard_sleep_begin, .fd = -1, .ctx = s};
 	int rc;
 
 	*s = (struct durable_shard){
