@@ -374,6 +374,13 @@ struct RP_PACKED rp_queue_job_settle {
 	RP_GROWN_FIELD;
 };
 
+/** Frees the slot of a worker that has sent a job's final chunk. The job stays assigned. */
+struct RP_PACKED rp_queue_job_responded {
+	uint64_t message_id;
+	uint32_t attempt;
+	RP_GROWN_FIELD;
+};
+
 /** Fails with RP_Q_NOT_FOUND if the queue has lost the job. */
 struct RP_PACKED rp_queue_job_seek {
 	struct rp_job_name job;
@@ -464,6 +471,12 @@ struct RP_PACKED rp_queue_job_continue {
  * the requester, and the result of a command without chunks waits instead.
  */
 #define RP_RESPOND_WINDOWED 0x01
+/**
+ * The job came from a memory queue of the sender's node, so the result may replace the
+ * RP_QUEUE_JOB_SETTLE of a success. The result's data, which only the engine sees, is then that
+ * command's struct, the job's key and the name of the job's queue.
+ */
+#define RP_RESPOND_SETTLES 0x02
 
 /**
  * Adds chunks to a job's reply stream, apart from those that it has already. The job's key follows,
@@ -475,7 +488,7 @@ struct RP_PACKED rp_queue_respond {
 	uint32_t number;  /**< The first chunk's number. A job's chunks are numbered from 0. */
 	uint32_t count;
 	uint8_t key_bytes;
-	uint8_t flags; /**< 0 or RP_RESPOND_WINDOWED. */
+	uint8_t flags; /**< RP_RESPOND_ flags. */
 	RP_GROWN_FIELD;
 };
 
@@ -485,6 +498,7 @@ struct RP_PACKED rp_queue_found {
 	uint64_t event; /**< The event number of the last delivery, or 0. */
 	uint32_t deliveries;
 	uint32_t bytes;
+	uint8_t is_durable; /**< The queue is durable. */
 	RP_GROWN_FIELD;
 };
 

@@ -1854,6 +1854,74 @@ static void on_client_result(
 	qs->ops->result(qs->ctx, token, result);
 }
 
+/* Describes the RP_QUEUE_JOB_SETTLE of a completed job in the queue `name`. */
+static struct rp_queue_request settle_request(struct rp_span name, struct rp_span key)
+{
+	return (struct rp_queue_request){.type = RP_QUEUE_JOB_SETTLE,
+		.name = name,
+		.hash = hash_of(name),
+		.body_bytes = (uint32_t)(sizeof(struct rp_queue_job_settle) + key.length)};
+}
+
+/*
+ * Settles a completed job without opening a call. Returns false if that is not possible now.
+ *
+ * @param is_on_node The job came from a memory queue of this node, so no result is needed.
+ */
+static bool settle_at_once(struct rp_queues *qs, struct rp_span name,
+	const struct rp_queue_job_settle *settle, struct rp_span key, bool is_on_node)
+{
+	const struct rp_queue_request request = settle_request(name, key);
+	struct queue *q = directory_find(qs, name, request.hash);
+	uint8_t body[sizeof(*settle) + UINT8_MAX];
+
+	if (q && may_execute_at_once(qs, q)) {
+		dispatcher_settle(q->roles->state, settle, key);
+		if (!transfer_is_settled(qs, q))
+			queue_wake(qs, q);
+		return true;
+	}
+	if (!is_on_node || rp_hash_pick(request.hash, qs->config.shards) == qs->config.shard)
+		return false;
+	memcpy(body, settle, sizeof(*settle));
+	rp_span_write(body + sizeof(*settle), key);
+	return qs->ops->call(qs->ctx, &request, body) == 0;
+}
+
+/* Passes the settlement in a result of the reply queue `q` on to the job's queue. */
+static void forward_settlement(struct rp_queues *qs, struct queue *q, struct rp_span data)
+{
+	struct rp_span key, name = data;
+	const struct rp_queue_job_settle *settle = span_take(&name, sizeof(*settle));
+	struct rp_queue_request request;
+	bool is_settled;
+
+	if (!settle || !job_key_take(&settle->job, &name, &key))
+		return;
+	if (settle->outcome != RP_QUEUE_COMPLETED || name.length == 0 ||
+		name.length > RP_NAME_BYTES_MAX)
+		return;
+	is_settled = settle_at_once(qs, name, settle, key, /* is_on_node= */ true);
+	if (is_settled)
+		return;
+	request = settle_request(name, key);
+	call_without_owner(qs, &request, data.data);
+	COUNT(qs, q, settlements_forwarded, 1);
+	/* The call needs a poll. */
+	queue_schedule(qs, q);
+}
+
+static void on_response_result(
+	struct rp_queues *qs, struct queue *q, uint64_t token, const struct rp_queue_result *result)
+{
+	struct rp_queue_result own = *result;
+
+	if (result->data.length > 0)
+		forward_settlement(qs, q, result->data);
+	own.data = (struct rp_span){0};
+	qs->ops->result(qs->ctx, token, &own);
+}
+
 static void on_removal_result(
 	struct rp_queues *qs, struct queue *q, uint64_t token, const struct rp_queue_result *result)
 {
@@ -1981,6 +2049,8 @@ static bool submit_command(struct rp_queues *qs, struct queue *q,
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest,
 	struct rp_queue_result *result)
 {
+	publisher_done *done =
+		request->type == RP_QUEUE_RESPOND ? on_response_result : on_client_result;
 	enum rp_qstatus status = shard_admission(qs, request);
 
 	if (status == RP_Q_OK && !q)
@@ -2026,7 +2096,7 @@ static bool submit_command(struct rp_queues *qs, struct queue *q,
 			return true;
 		}
 	}
-	publisher_submit_request(qs, q, request, head, rest, on_client_result);
+	publisher_submit_request(qs, q, request, head, rest, done);
 	return false;
 }
 
@@ -2077,20 +2147,21 @@ static bool submit_shared(struct rp_queues *qs, struct queue *q,
 	return is_done;
 }
 
-/* Settles a completed job. A job's queue on this shard usually needs no call. */
-static void settle_completed(struct rp_queues *qs, struct reply_stream *reply)
+/* Settles a job that the command `in` of this node has completed. */
+static void settle_completed(
+	struct rp_queues *qs, struct reply_stream *reply, const struct rp_queue_respond *in)
 {
-	struct queue *q = find_by_name(qs, reply_job_queue(reply));
-	/* The settlement must not overtake a call, or happen shortly before a transfer. */
-	bool may_skip_call = rp_list_empty(&qs->calls_due) && reply->owner->phase == PHASE_SERVING;
+	const struct rp_queue_job_settle settle = reply_settlement(reply);
+	bool is_settled = false;
 
-	if (!q || !may_skip_call || !may_execute_at_once(qs, q)) {
+	/* The settlement must not overtake a call, or happen shortly before a transfer. */
+	if (rp_list_empty(&qs->calls_due) && reply->owner->phase == PHASE_SERVING)
+		is_settled = settle_at_once(qs, reply_job_queue(reply), &settle, reply_key(reply),
+			in->flags & RP_RESPOND_SETTLES);
+	if (is_settled)
+		dispatcher_on_settled(reply);
+	else
 		reply_settle(reply);
-		return;
-	}
-	dispatcher_settle(q->roles->state, reply);
-	if (!transfer_is_settled(qs, q))
-		queue_wake(qs, q);
 }
 
 /*
@@ -2109,7 +2180,7 @@ static bool submit_chunks(struct rp_queues *qs, struct queue *q,
 	if (!is_done)
 		return submit_shared(qs, q, request, head, rest, result);
 	if (completed)
-		settle_completed(qs, completed);
+		settle_completed(qs, completed, (const void *)head.data);
 	if (!transfer_is_settled(qs, q))
 		queue_wake(qs, q);
 	/*
@@ -2139,21 +2210,6 @@ void rp_queue_submit(struct rp_queues *qs, const struct rp_queue_request *reques
 		is_done = submit_command(qs, q, request, head, rest, result);
 	if (is_done && !request->result)
 		qs->ops->result(qs->ctx, request->token, result);
-}
-
-void rp_queue_note_response(
-	struct rp_queues *qs, const struct rp_queue_responded *job, uint64_t now_ns)
-{
-	struct queue *q = directory_find(qs, job->name, job->hash);
-	struct state *s = state_if_local(q);
-	bool is_noted;
-
-	if (!s)
-		return;
-	qs->now_ns = now_ns;
-	is_noted = job_note_response(s, job->id, job->attempt);
-	if (is_noted && backlog_ready(s) > 0)
-		queue_wake(qs, q);
 }
 
 enum rp_qstatus rp_queue_open_job(struct rp_queues *qs, uint64_t handle,

@@ -191,15 +191,18 @@ struct rp_queue_delivery {
 	uint32_t deliveries; /**< 1 for the first delivery of these messages, and so on. */
 	uint64_t age_ns;     /**< The age of the first message. */
 	struct rp_span batch;
+	union {
+		uint64_t memory_node; /**< For messages: the dispatcher, or 0 if it is durable. */
+		uint32_t number;      /**< For chunks: the number of the first within its job. */
+	};
 	uint32_t remaining; /**< For a member of a group: the messages that it has yet to get. */
 
 	/* The fields below are zero unless the batch consists of chunks, which need no ack. */
-	uint32_t number; /**< The number of the first chunk within its job. */
-	uint64_t job_id;
-	struct rp_span job_key;
 	bool ends_job; /**< The last chunk is final. */
 	/** Memory or the consumer's window is scarce, so the chunks' report should not linger. */
 	bool is_urgent;
+	uint64_t job_id;
+	struct rp_span job_key;
 
 	/** The buffer that contains `batch`, or NULL. A receiver may take a reference. */
 	struct rp_buffer *buffer;
@@ -309,7 +312,7 @@ struct rp_queue_ops {
 	/**
 	 * Submits a command for a queue on another shard of this node. The owner passes the status
 	 * to rp_queues_call_done() with the request's token. Returns 0, or -EAGAIN to be asked
-	 * again. The token is below 2^48.
+	 * again. The token is below 2^48, and is 0 if the engine needs no status.
 	 */
 	int (*call)(void *ctx, const struct rp_queue_request *request, const uint8_t *body);
 	/** Publishes a dead letter. Completes and returns as call() does. */
@@ -463,21 +466,6 @@ int64_t rp_queues_receive_shared(struct rp_queues *qs, uint64_t node, struct rp_
  */
 void rp_queue_submit(struct rp_queues *qs, const struct rp_queue_request *request,
 	struct rp_span head, struct rp_span rest, uint64_t now_ns);
-
-/** A delivery of a job, whose worker has submitted the final chunk. */
-struct rp_queue_responded {
-	struct rp_span name; /**< The job's queue. */
-	uint32_t hash;	     /**< rp_queue_hash() of the name. */
-	uint32_t attempt;
-	uint64_t id;
-};
-
-/**
- * Frees a worker's slot before the reply queue has ended the job. The call is only a hint, which
- * has no effect unless this shard dispatches the job's queue.
- */
-void rp_queue_note_response(
-	struct rp_queues *qs, const struct rp_queue_responded *job, uint64_t now_ns);
 
 /**
  * Opens a job's reply stream without the command RP_QUEUE_JOB_OPEN.

@@ -68,8 +68,6 @@ struct rp_channel {
 		enum rp_queue_outcome outcome, uint32_t count_max);
 	/** See rp_queues_prefetch(). May be NULL. */
 	void (*prefetch)(struct rp_channel *channel, const struct rp_span *names, unsigned count);
-	/** See rp_queue_note_response(). May be NULL. */
-	void (*note_response)(struct rp_channel *channel, const struct rp_queue_responded *job);
 	/** Opens a subscription. Returns 0 or -EAGAIN. ended() reports a refusal. */
 	int (*subscribe)(struct rp_channel *channel, const struct rp_queue_subscription *request);
 	/** Closes a subscription. This call and the two below cannot fail. */

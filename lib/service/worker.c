@@ -22,6 +22,7 @@
 /* Where the chunks of a job go. */
 struct address {
 	uint64_t job_id;
+	uint64_t memory_node; /* See struct rp_queue_delivery. */
 	uint32_t attempt;
 	uint32_t reply_hash;
 	struct rp_span key, reply_to; /* The reply queue is empty if the job has none. */
@@ -137,8 +138,9 @@ static void settle_command(const struct holder *holder, const struct rp_response
  * Fills the `request`, `head` and `rest` of `out` with the command for a response that the job
  * accepts. `head` provides the space for the start of the command's body.
  */
-static void response_command(const struct holder *holder, const struct address *to,
-	const struct rp_response *response, union command_head *head, struct step *out)
+static void response_command(const struct rp_service *service, const struct holder *holder,
+	const struct address *to, const struct rp_response *response, union command_head *head,
+	struct step *out)
 {
 	if (to->reply_to.length == 0) {
 		settle_command(holder, response, head, out);
@@ -150,6 +152,8 @@ static void response_command(const struct holder *holder, const struct address *
 		.count = response->count,
 		.key_bytes = (uint8_t)to->key.length,
 		.flags = response->flags};
+	if (to->memory_node == service->config.node)
+		head->respond.fixed.flags |= RP_RESPOND_SETTLES;
 	rp_span_write(head->respond.key, to->key);
 	out->request = (struct rp_queue_request){.type = RP_QUEUE_RESPOND,
 		.is_unawaited = response->is_unawaited && !ends_job(response),
@@ -286,6 +290,7 @@ void rp_subscriber_hold(struct rp_subscriber *sub, const struct rp_queue_deliver
 	check_oldest(sub->service);
 	job = rp_slab_alloc(&sub->service->slab, sizeof(*job) + key.length + reply_to.length);
 	job->address = (struct address){.job_id = fields->job_id,
+		.memory_node = d->memory_node,
 		.attempt = d->deliveries,
 		.reply_hash = rp_queue_hash(reply_to.data, reply_to.length),
 		.key = {job->text, key.length},
@@ -332,18 +337,28 @@ static int refuse_response(
 	return 0;
 }
 
-/* Lets the worker start its next job while the final chunk travels to a distant reply queue. */
-static void note_response(const struct held_job *job)
+/*
+ * Returns true if a job's final chunk needs RP_QUEUE_JOB_RESPONDED to free the worker's slot. A
+ * chunk that goes to the dispatcher's node frees the slot by itself.
+ */
+static bool is_decided_elsewhere(const struct address *to)
 {
-	const struct rp_subscriber *sub = job->sub;
-	struct rp_channel *channel = sub->service->channel;
-	const struct rp_queue_responded responded = {.name = sub->name,
-		.hash = sub->hash,
-		.attempt = job->address.attempt,
-		.id = job->by_id.key};
+	if (to->reply_to.length == 0)
+		return false;
+	return !to->memory_node || rp_inbox_home(to->reply_to) != to->memory_node;
+}
 
-	if (channel->note_response)
-		channel->note_response(channel, &responded);
+/* Lets the worker start its next job. Under backpressure, the slot waits for the decision. */
+static void free_slot(const struct held_job *job)
+{
+	const struct rp_queue_job_responded head = {job->by_id.key, job->address.attempt};
+	struct rp_queue_result ignored;
+	struct rp_queue_request request = {.type = RP_QUEUE_JOB_RESPONDED,
+		.name = job->sub->name,
+		.hash = job->sub->hash,
+		.result = &ignored};
+
+	rp_service_submit(job->sub->service, NULL, &request, SPAN_OF(head), (struct rp_span){0});
 }
 
 int rp_subscriber_respond(
@@ -360,7 +375,7 @@ int rp_subscriber_respond(
 		return -ENOENT;
 	if (!accepts_response(&job->address, response))
 		return refuse_response(op, response, RP_Q_NOT_A_JOB);
-	response_command(&holder, &job->address, response, &head, &command);
+	response_command(service, &holder, &job->address, response, &head, &command);
 	if (!sub->resends && command.request.type == RP_QUEUE_RESPOND)
 		head.respond.fixed.number = job->next_number;
 	command.request.result = response->result;
@@ -384,8 +399,9 @@ int rp_subscriber_respond(
 	job->next_number += response->count;
 	if (command.request.is_unawaited || !ends_job(response))
 		return rc;
-	if (operation_is_pending(service, command.request.token))
-		note_response(job);
+	if (operation_is_pending(service, command.request.token) &&
+		is_decided_elsewhere(&job->address))
+		free_slot(job);
 	held_free(sub, job);
 	return rc;
 }
@@ -405,9 +421,11 @@ static void on_responded(struct rp_operation *op, const struct rp_queue_result *
 	step_finish(&r->step, &own);
 }
 
-/* Prepares the command for the job in a result. Returns RP_Q_OK, or why there is no command. */
-static enum rp_qstatus address_response(struct response_step *r, struct rp_span data)
+/* Sends the chunks to the job in a result. Returns RP_Q_OK, or why they cannot be sent. */
+static enum rp_qstatus send_response(struct response_step *r, const struct rp_queue_result *result)
 {
+	struct rp_service *service = r->step.service;
+	struct rp_span data = result->data;
 	struct rp_message m;
 	const struct rp_queue_found *found = rp_result_next(&data, &m);
 	struct address to;
@@ -417,13 +435,22 @@ static enum rp_qstatus address_response(struct response_step *r, struct rp_span 
 		return RP_Q_NOT_A_JOB;
 	rp_span_write(r->reply_to, f.meta.reply_to);
 	to = (struct address){.job_id = f.job_id,
+		.memory_node = found->is_durable ? 0 : result->node,
 		.attempt = found->deliveries,
 		.reply_hash = rp_queue_hash(r->reply_to, f.meta.reply_to.length),
 		.key = m.key,
 		.reply_to = {r->reply_to, f.meta.reply_to.length}};
 	if (!accepts_response(&to, &r->response))
 		return RP_Q_NOT_A_JOB;
-	response_command(&r->holder, &to, &r->response, &r->head, &r->step);
+	response_command(service, &r->holder, &to, &r->response, &r->head, &r->step);
+	r->step.op.done = on_responded;
+	step_defer(&r->step);
+	if (ends_job(&r->response) && is_decided_elsewhere(&to)) {
+		const struct rp_queue_job_responded head = {r->response.message_id, to.attempt};
+
+		command_defer(service, RP_QUEUE_JOB_RESPONDED, r->holder.name, SPAN_OF(head),
+			(struct rp_span){0});
+	}
 	return RP_Q_OK;
 }
 
@@ -434,12 +461,9 @@ static void on_located(struct rp_operation *op, const struct rp_queue_result *re
 	enum rp_qstatus status = result->status;
 
 	if (status == RP_Q_OK)
-		status = address_response(r, result->data);
-	if (status == RP_Q_OK) {
-		op->done = on_responded;
-		step_defer(&r->step);
+		status = send_response(r, result);
+	if (status == RP_Q_OK)
 		return;
-	}
 	if (status == RP_Q_NOT_FOUND)
 		status = RP_Q_NOT_LIVE;
 	step_finish(&r->step, &(struct rp_queue_result){.status = status});

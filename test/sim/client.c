@@ -35,7 +35,6 @@ struct request {
 	struct sim_job job;
 	const char *reply_to;
 	struct rp_response response;
-	uint32_t freed_attempt; /* See struct sim_response. */
 	uint8_t uuid[RP_UUID_BYTES];
 	struct sim_task_request task;
 	struct rp_verdict verdict;
@@ -48,7 +47,6 @@ struct request {
 
 struct sim_response {
 	struct rp_response response;
-	uint32_t freed_attempt; /* The delivery whose slot the response frees at once, or 0. */
 	uint8_t bytes[RESPONSE_BYTES_MAX];
 };
 
@@ -402,7 +400,6 @@ struct sim_response *sim_response_begin(uint64_t id, uint32_t first_number)
 
 	r.response = (struct rp_response){
 		.message_id = id, .number = first_number, .batch = {r.bytes, 0}};
-	r.freed_attempt = 0;
 	return &r;
 }
 
@@ -429,11 +426,6 @@ void sim_response_add_fault(struct sim_response *r, struct rp_span body, const c
 	response_add(r, body, code, RP_MESSAGE_FINAL | RP_MESSAGE_FAILED | RP_MESSAGE_FAULT);
 }
 
-void sim_response_free_slot(struct sim_response *r, uint32_t attempt)
-{
-	r->freed_attempt = attempt;
-}
-
 int sim_respond(struct sim *s, unsigned node, const char *queue, const uint8_t uuid[RP_UUID_BYTES],
 	const struct sim_response *response, uint64_t token)
 {
@@ -446,7 +438,6 @@ int sim_respond(struct sim *s, unsigned node, const char *queue, const uint8_t u
 	r->response = response->response;
 	r->response.batch = r->body;
 	r->response.is_unawaited = true;
-	r->freed_attempt = response->freed_attempt;
 	memcpy(r->uuid, uuid, RP_UUID_BYTES);
 	rp_span_write(r->bytes, response->response.batch);
 	return 0;
@@ -504,19 +495,6 @@ static int submit(struct rp_service *service, struct request *r)
 	return rp_service_submit(service, &r->operation, &r->command, r->body, (struct rp_span){0});
 }
 
-/* Gives the hint that the service gives for a worker on the shard of the job's queue. */
-static void note_response(struct sim_node *n, const struct request *r)
-{
-	const struct rp_queue_responded job = {.name = text(r->queue),
-		.hash = rp_queue_hash(r->queue, strlen(r->queue)),
-		.attempt = r->freed_attempt,
-		.id = r->response.message_id};
-	unsigned shard = rp_hash_pick(job.hash, n->options.shards);
-
-	enter(n, shard);
-	rp_queue_note_response(rp_datapath_queues(n->shards[shard].datapath), &job, n->sim->now_ns);
-}
-
 static void submit_requests(struct sim_node *n)
 {
 	struct rp_list *l;
@@ -531,8 +509,6 @@ static void submit_requests(struct sim_node *n)
 		rp_list_push_back(&n->clients.open, l);
 		rc = submit(service, r);
 		sim_add_cycles(&n->shards[shard].cycles, begin);
-		if (rc == 0 && r->freed_attempt != 0)
-			note_response(n, r);
 		if (rc == 0)
 			continue;
 		rp_list_remove(l);

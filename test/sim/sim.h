@@ -331,9 +331,6 @@ void sim_response_add(struct sim_response *r, struct rp_span body, bool final, c
 /** Adds a final chunk that fails the job with `code`, and is marked as the worker's fault. */
 void sim_response_add_fault(struct sim_response *r, struct rp_span body, const char *code);
 
-/** Makes a batch with a final chunk free the slot of a delivery; see rp_queue_note_response(). */
-void sim_response_free_slot(struct sim_response *r, uint32_t attempt);
-
 /** Sends a batch of chunks as the consumer `uuid`. */
 int sim_respond(struct sim *s, unsigned node, const char *queue, const uint8_t uuid[RP_UUID_BYTES],
 	const struct sim_response *response, uint64_t token);

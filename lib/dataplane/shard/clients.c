@@ -276,15 +276,6 @@ static void service_prefetch(
 	rp_queues_prefetch(datapath_of(channel)->queues, names, count);
 }
 
-/* The hint is not worth a message to another shard. */
-static void service_note_response(struct rp_channel *channel, const struct rp_queue_responded *job)
-{
-	struct rp_datapath *dp = datapath_of(channel);
-
-	if (rp_hash_pick(job->hash, dp->shards) == dp->shard)
-		rp_queue_note_response(dp->queues, job, dp->now_ns);
-}
-
 /* Passes a message about a subscription to the queue's shard, which may be this shard. */
 static void service_send(struct rp_datapath *dp, uint32_t hash, const struct rp_ring_msg *m)
 {
@@ -371,7 +362,6 @@ void datapath_service_create(struct rp_datapath *dp, const struct rp_queues_conf
 		.follow_up = service_follow_up,
 		.open_job = service_open_job,
 		.prefetch = service_prefetch,
-		.note_response = service_note_response,
 		.subscribe = service_subscribe,
 		.unsubscribe = service_unsubscribe,
 		.written = service_written,

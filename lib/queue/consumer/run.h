@@ -64,6 +64,7 @@ struct run {
 	bool is_shared; /**< In `data`, a reference to a buffer replaces the batch of chunks. */
 	bool reports_progress; /**< The run is a job whose reply queue reports the progress. */
 	bool was_throttled;    /**< The run is a job that has had to wait for its requester. */
+	bool is_forgotten;     /**< The run is a job that its reply queue no longer knows. */
 	bool has_responded;    /**< The run is a job that has given its slot back; see job.h. */
 	uint32_t silent_ms;    /**< The time for which those reports have shown no progress. */
 	uint32_t changed_ms;   /**< The time, modulo 2^32, since which the run is unrecorded. */

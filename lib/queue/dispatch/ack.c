@@ -150,6 +150,7 @@ static void report_found(struct state *s, const struct log_ref *r, bool with_mes
 		.id = log_id(r),
 		.deliveries = message_deliveries(r),
 		.bytes = (uint32_t)bytes.length,
+		.is_durable = s->journal != NULL,
 	};
 	/* An unacked message is reported with the event number of its delivery. */
 	if (run)

@@ -38,18 +38,40 @@ static bool call_is_counted(const struct call *call)
 	return call->request.type != RP_QUEUE_JOB_CHECK;
 }
 
-/* Opens a call with space for the request's body and name, and gives the call its token. */
-static struct call *call_new(struct state *s, struct rp_queue_request request)
+/* Allocates a call with space for the request's body and name, and gives the call its token. */
+static struct call *call_alloc(
+	struct rp_queues *qs, struct memory *memory, struct rp_queue_request request)
 {
-	struct call *call = memory_alloc(s->memory, call_bytes(&request));
-	uint64_t serial = next_serial(s->qs);
+	struct call *call = memory_alloc(memory, call_bytes(&request));
 
-	*call = (struct call){.owner = s, .request = request};
+	*call = (struct call){.request = request};
 	/*
 	 * Without the serial's zero bits, the token has the size that rp_queue_ops.call() allows.
 	 */
-	call->request.token = serial / (ATTACH_SERIAL_MASK + 1);
+	call->request.token = next_serial(qs) / (ATTACH_SERIAL_MASK + 1);
 	rp_list_init(&call->due);
+	rp_hmap_add(&qs->calls, &call->by_token, call->request.token);
+	return call;
+}
+
+void call_without_owner(
+	struct rp_queues *qs, const struct rp_queue_request *request, const uint8_t *body)
+{
+	struct call *call = call_alloc(qs, &qs->memory, *request);
+	uint8_t *name = rp_span_write(call->body, (struct rp_span){body, request->body_bytes});
+
+	rp_span_write(name, request->name);
+	call->request.name.data = name;
+	rp_list_init(&call->link);
+	rp_list_push_back(&qs->calls_due, &call->due);
+}
+
+/* Opens a call of a state. */
+static struct call *call_new(struct state *s, struct rp_queue_request request)
+{
+	struct call *call = call_alloc(s->qs, s->memory, request);
+
+	call->owner = s;
 	rp_list_push_back(&s->calls, &call->link);
 	if (call_is_counted(call)) {
 		s->call_count++;
@@ -57,7 +79,6 @@ static struct call *call_new(struct state *s, struct rp_queue_request request)
 		call->workload->call_count++;
 	}
 	work_spend(s->qs, RP_COST_ITEM);
-	rp_hmap_add(&s->qs->calls, &call->by_token, call->request.token);
 	return call;
 }
 

@@ -69,3 +69,7 @@ bool calls_may_open(const struct state *s);
 
 /** Orphans all calls of a state. */
 void calls_fini(struct state *s);
+
+/** Opens a call whose result nobody needs. The request's name and the body are copied. */
+void call_without_owner(
+	struct rp_queues *qs, const struct rp_queue_request *request, const uint8_t *body);

@@ -304,6 +304,9 @@ static enum rp_qstatus execute(struct state *s, const struct frame *f, struct fr
 		return backup_import(s, head, rest, result);
 	case RP_QUEUE_RESPOND:
 		return reply_respond(s, head, rest, result);
+	case RP_QUEUE_JOB_RESPONDED:
+		job_note_response(s, head);
+		return RP_Q_OK;
 	case RP_QUEUE_JOB_OPEN:
 	case RP_QUEUE_JOB_ABORT:
 	case RP_QUEUE_JOB_END:
@@ -444,6 +447,8 @@ static void repeat_result(struct state *s, struct session *session, const struct
 	const struct kept_result *kept = session_kept(session, command->sequence);
 
 	STATE_COUNT(s, commands_duplicate, 1);
+	if (f->type == RP_QUEUE_RESPOND && kept && kept->data_bytes > 0)
+		STATE_COUNT(s, settlements_repeated, 1);
 	/* A session keeps every result except plain success. */
 	if (kept)
 		send_result(s, f, &kept->result, (struct rp_span){kept->data, kept->data_bytes});
@@ -740,19 +745,23 @@ static enum rp_qstatus execute_for_job(struct state *s, enum rp_queue_command ty
 	return job_execute(s, type, fixed, rest, age_ns, result);
 }
 
-void dispatcher_settle(struct state *s, struct reply_stream *reply)
+void dispatcher_settle(
+	struct state *s, const struct rp_queue_job_settle *settle, struct rp_span key)
 {
-	const struct rp_queue_job_settle settle = reply_settlement(reply);
-	struct state *reply_state = reply->owner;
-
-	job_settle(s, reply_key(reply), &settle, (struct rp_span){0});
+	job_settle(s, key, settle, (struct rp_span){0});
 	if (ack_needs_step(s))
 		queue_wake(s->qs, s->queue);
 	else
 		queue_wake_by(s->qs, s->queue, s->sweep_ns);
+}
+
+void dispatcher_on_settled(struct reply_stream *reply)
+{
+	struct state *s = reply->owner;
+
 	reply_on_call_done(reply, RP_Q_OK);
-	if (reply_needs_step(reply_state))
-		queue_wake(s->qs, reply_state->queue);
+	if (reply_needs_step(s))
+		queue_wake(s->qs, s->queue);
 }
 
 /*
@@ -784,6 +793,11 @@ bool dispatcher_execute(struct state *s, enum rp_queue_command type, struct rp_s
 		status = publish_batch(s, qs->config.node, in, rest, age_ns, &out);
 		if (status == RP_Q_OK)
 			published = in->count;
+	} else if (type == RP_QUEUE_JOB_RESPONDED) {
+		const struct rp_queue_job_responded *in = take_head(qs, head, &rest, sizeof(*in));
+
+		job_note_response(s, in);
+		status = RP_Q_OK;
 	} else if (rp_frame_has(type, RP_TRAIT_DIRECT_JOB)) {
 		status = execute_for_job(s, type, head, rest, age_ns, &out);
 	} else {

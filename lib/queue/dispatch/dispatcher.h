@@ -82,9 +82,13 @@ void dispatcher_start_calls(struct state *s);
 
 /**
  * Settles a completed job without a call. `s` is the state of the job's queue, which must be able
- * to execute a command at once. The reply stream may be freed.
+ * to execute a command at once.
  */
-void dispatcher_settle(struct state *s, struct reply_stream *reply);
+void dispatcher_settle(
+	struct state *s, const struct rp_queue_job_settle *settle, struct rp_span key);
+
+/** Finishes a reply stream whose job was settled without a call. The stream may be freed. */
+void dispatcher_on_settled(struct reply_stream *reply);
 
 /** Completes a call. An unknown token is ignored. */
 void dispatcher_on_call_done(struct rp_queues *qs, uint64_t token, enum rp_qstatus status);

@@ -284,23 +284,22 @@ static void note_throttled(struct state *s, struct rp_span key, uint64_t job_id)
 		e->run->was_throttled = true;
 }
 
-bool job_note_response(struct state *s, uint64_t id, uint32_t attempt)
+void job_note_response(struct state *s, const struct rp_queue_job_responded *in)
 {
 	struct log_ref r;
 	struct entry *e;
 
-	if (s->phase != PHASE_SERVING)
-		return false;
-	if (!log_find(&s->backlog.log, id, &r) || log_desc(&r)->state != DESC_ENTRY)
-		return false;
-	e = log_desc(&r)->owner;
-	if (e->kind != ENTRY_JOB || e->state != ENTRY_ASSIGNED)
-		return false;
+	if (s->phase != PHASE_SERVING || !log_find(&s->backlog.log, in->message_id, &r))
+		return;
+	e = entry_if_any(&r);
+	if (!e || e->kind != ENTRY_JOB || e->state != ENTRY_ASSIGNED)
+		return;
 	/* The job may have gone to another worker meanwhile. */
-	if (e->deliveries != attempt)
-		return false;
+	if (e->deliveries != in->attempt)
+		return;
 	consumer_free_responded_slot(e->run);
-	return true;
+	if (backlog_ready(s) > 0)
+		queue_wake(s->qs, s->queue);
 }
 
 bool job_key_take(const struct rp_job_name *job, struct rp_span *body, struct rp_span *key)
@@ -372,6 +371,29 @@ void job_check(struct entry *e)
 	queue_timer_set(s->qs, &e->timer, RP_MIN(entry_expiry(e), s->qs->now_ns + wait_ns));
 }
 
+/* Handles the answer that the reply queue no longer has a running job. */
+static void on_forgotten(struct entry *e)
+{
+	const struct rp_queue_job_settle success = {
+		.job.id = e->job_id, .outcome = RP_QUEUE_COMPLETED};
+	struct state *s = e->owner;
+	struct log_ref r = entry_ref(e);
+
+	if (!e->run->is_forgotten) {
+		/* The answer may have overtaken the settlement, so a second check decides. */
+		e->run->is_forgotten = true;
+		entry_set_unanswered(e, 0);
+		queue_timer_set(
+			s->qs, &e->timer, RP_MIN(entry_expiry(e), s->qs->now_ns + CALL_RETRY_NS));
+	} else if (e->run->has_responded) {
+		/* A failure would have been settled, and a refused response would have been reported. */
+		STATE_COUNT(s, settlements_inferred, 1);
+		job_settle(s, log_summary(&r).key, &success, (struct rp_span){0});
+	} else {
+		job_fail(e, RP_QUEUE_CANCELLED);
+	}
+}
+
 /*
  * Handles the result of RP_QUEUE_JOB_CHECK. An answer resets `unanswered_ms`, by which job_check()
  * cancels the job, and updates the worker's reported silence. RP_Q_NOT_LIVE means that nobody wants
@@ -389,7 +411,7 @@ static void on_check_done(struct entry *e, enum rp_qstatus status)
 		run_set_silence(e->run, e->run->silent_ms + e->unanswered_ms);
 		entry_set_unanswered(e, 0);
 	} else if (status == RP_Q_NOT_LIVE && state_is_served(e->owner)) {
-		job_fail(e, RP_QUEUE_CANCELLED);
+		on_forgotten(e);
 	}
 }
 

@@ -12,9 +12,13 @@
  * - In ENTRY_FENCING, RP_QUEUE_JOB_REDELIVER asks whether a second worker may get the job.
  * - In ENTRY_DISCARDING, RP_QUEUE_JOB_END reports that the job has failed.
  *
- * If the reply queue is on another node, settling takes a round trip, during which the worker would
- * be idle. A worker on the dispatcher's shard therefore gets its slot back when it sends the final
- * chunk. Nothing else about the job changes, so a transfer may forget that the slot was free.
+ * A success needs no call if the worker is on the node of the job's memory queue. The result of the
+ * final RP_QUEUE_RESPOND then carries the settlement, and the session repeats a lost result. A
+ * crash of that node ends the job too. In other cases the job would outlive such a crash, and a
+ * detour through the worker's node would save no frame.
+ *
+ * A worker would be idle while the decision travels between nodes, so RP_QUEUE_JOB_RESPONDED frees
+ * its slot earlier. The job stays assigned, and a transfer may forget that the slot was free.
  *
  * Only the shard's thread may call these functions.
  */
@@ -45,8 +49,8 @@ void job_settle(struct state *s, struct rp_span key, const struct rp_queue_job_s
 enum rp_qstatus job_execute(struct state *s, enum rp_queue_command type, const void *fixed,
 	struct rp_span body, uint64_t age_ns, struct frame_result *result);
 
-/** Implements rp_queue_note_response(). Returns true if the state has that delivery of the job. */
-bool job_note_response(struct state *s, uint64_t id, uint32_t attempt);
+/** Executes RP_QUEUE_JOB_RESPONDED. A delivery that has ended is ignored. */
+void job_note_response(struct state *s, const struct rp_queue_job_responded *in);
 
 /** Ends a job or message with `outcome`, and revokes the delivery if a consumer has the message. */
 void job_fail(struct entry *e, enum rp_queue_outcome outcome);

@@ -242,8 +242,9 @@ bool replies_are_running(const struct state *s)
 
 struct rp_queue_job_settle reply_settlement(const struct reply_stream *reply)
 {
-	struct rp_queue_job_settle settle = {
-		.job.id = reply->job_id, .outcome = reply->outcome, .is_fault = reply->is_fault};
+	struct rp_queue_job_settle settle = {.job = {reply->job_id, reply->key_bytes},
+		.outcome = reply->outcome,
+		.is_fault = reply->is_fault};
 
 	/* The added 1 keeps a short time from being 0, which means unknown. */
 	if (reply->opened_ns && reply->first_chunk_ns)
@@ -955,6 +956,19 @@ static enum rp_qstatus respond(struct state *s, struct reply_stream *reply,
 	return add_numbered(reply, in, batch, &summary, result);
 }
 
+/* Finishes a completed job, and makes its settlement the data of the present result. */
+static void settle_by_result(struct reply_stream *reply)
+{
+	struct rp_queues *qs = reply->owner->qs;
+	size_t text_bytes = reply->key_bytes + reply->queue_bytes;
+	struct rp_queue_job_settle *out =
+		vector_append(&qs->memory, &qs->found, sizeof(*out) + text_bytes);
+
+	*out = reply_settlement(reply);
+	memcpy(out + 1, reply->text, text_bytes);
+	reply_finish(reply);
+}
+
 enum rp_qstatus reply_respond(struct state *s, const struct rp_queue_respond *in,
 	struct rp_span body, struct frame_result *result)
 {
@@ -968,7 +982,12 @@ enum rp_qstatus reply_respond(struct state *s, const struct rp_queue_respond *in
 	reply = reply_find(s, (struct rp_span){key, in->key_bytes}, in->job_id);
 	was_live = reply_is_live(reply);
 	status = respond(s, reply, in, body, result);
-	if (was_live && has_completed(reply))
+	if (!was_live || !has_completed(reply))
+		return status;
+	/* The result of a durable queue may wait for a commit that never comes. */
+	if ((in->flags & RP_RESPOND_SETTLES) && !s->journal)
+		settle_by_result(reply);
+	else
 		reply_settle(reply);
 	return status;
 }

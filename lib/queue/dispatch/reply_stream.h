@@ -128,7 +128,7 @@ enum rp_qstatus reply_respond(struct state *s, const struct rp_queue_respond *in
  * to wait for the requester.
  *
  * @param completed Receives the reply stream if the chunks complete its job. The caller must then
- *   settle the job at once, with reply_settle() or dispatcher_settle().
+ *   settle the job at once, with reply_settle() or dispatcher_on_settled().
  */
 bool reply_respond_at_once(struct state *s, struct rp_span head, struct rp_span batch,
 	struct frame_result *result, struct reply_stream **completed);

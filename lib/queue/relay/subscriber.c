@@ -859,6 +859,7 @@ static bool pass_messages(struct rp_queues *qs, struct subscription *sub,
 		.deliveries = d->deliveries,
 		.age_ns = d->age_ns,
 		.batch = batch,
+		.memory_node = sub->queue->durable ? 0 : sub->queue->owner,
 		.remaining = d->remaining};
 	int rc = qs->ops->deliver(qs->ctx, sub->by_handle.key, &delivery);
 

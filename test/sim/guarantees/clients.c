@@ -645,9 +645,6 @@ static void respond(struct action *a, unsigned node)
 	/* The handler has returned by the time at which its last chunk is sent. */
 	if (a->sent == end)
 		handler_end(&a->handler);
-	/* Only the worker's own node knows the delivery. */
-	if (a->sent == end && node == a->consumer->node)
-		sim_response_free_slot(response, a->attempt);
 	sim_respond(scenario.sim, node, m->queue->name, a->consumer->uuid, response, (uintptr_t)a);
 }
 

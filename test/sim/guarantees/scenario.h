@@ -155,6 +155,8 @@ extern struct scenario {
 	X(transfers, "transfers of memory queues")                              \
 	X(split_brains, "merges after a split brain")                           \
 	X(resends, "events sent again after a resume")                          \
+	X(settlements_repeated, "lost results that settled a job")              \
+	X(settlements_forwarded, "settlements that waited or followed a queue") \
 	X(returns, "deliveries recalled from slow readers")                     \
 	X(confirmations_missed, "resets before a delayed confirmation")         \
 	X(commands_duplicate, "resent commands that had been executed")         \

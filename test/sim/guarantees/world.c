@@ -299,6 +299,8 @@ static void count_events(unsigned node)
 		counts.returns += c.returns;
 		counts.ack_timeouts += c.ack_timeouts;
 		counts.trials += c.trials;
+		counts.settlements_repeated += c.settlements_repeated;
+		counts.settlements_forwarded += c.settlements_forwarded;
 		counts.ejections += c.ejections;
 		counts.confirmations_missed += c.confirmations_missed;
 		counts.commands_duplicate += c.commands_duplicate;

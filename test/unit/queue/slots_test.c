@@ -474,13 +474,11 @@ static void an_ack_and_a_retry_can_be_marked_as_faults(void **state)
 
 static void note_response(const struct event *delivery)
 {
-	const struct rp_queue_responded job = {.name = text("q"),
-		.hash = rp_queue_hash("q", 1),
-		.attempt = delivery->attempt,
-		.id = delivery->id};
+	const struct rp_queue_job_responded head = {delivery->id, delivery->attempt};
 
-	rp_queue_note_response(cluster_engine(c, DISPATCHER, "q"), &job, c->now_ns);
-	settle();
+	assert_int_equal(
+		execute(WORKER_NODE, "q", RP_QUEUE_JOB_RESPONDED, BYTES_OF(head), text("")),
+		RP_Q_OK);
 }
 
 static void check_that_a_response_frees_one_slot(const char *settings)
@@ -523,6 +521,49 @@ static void the_response_to_an_earlier_delivery_frees_no_slot(void **state)
 	assert_int_equal(worker->deliveries, 1);
 }
 
+/* Sends the final chunk of job 1, and stops while the result is on its way back to `node`. */
+static void decide_success(unsigned node)
+{
+	const struct RP_PACKED {
+		struct rp_queue_respond fixed;
+		char key;
+	} head = {{.job_id = 1, .count = 1, .key_bytes = 1, .flags = RP_RESPOND_SETTLES}, 'a'};
+	const struct rp_message chunk = {.flags = RP_MESSAGE_FINAL};
+	uint8_t batch[64];
+
+	subscribe(WORKER, 0, "");
+	submit_jobs(1);
+	note_response(&worker->events[0]);
+	rp_message_write(batch, &chunk);
+	cluster_submit(c, node, "r", RP_QUEUE_RESPOND, BYTES_OF(head),
+		(struct rp_span){batch, rp_message_size(&chunk)}, on_result, NULL);
+	for (unsigned i = 0; i < 10000 && clients[REQUESTER].count == 0; i++)
+		cluster_run(c, MS / 1000);
+	assert_int_equal(clients[REQUESTER].count, 1);
+	assert_int_equal(queue_info(DISPATCHER).depth, 1);
+}
+
+static void check_that_the_job_ends_without_a_revocation(uint64_t within_ns)
+{
+	cluster_run(c, within_ns);
+	assert_int_equal(queue_info(DISPATCHER).depth + queue_info(WORKER_NODE).depth, 0);
+	assert_int_equal(worker->count, 1);
+}
+
+static void a_lost_result_is_repeated_and_settles_the_job(void **state)
+{
+	decide_success(WORKER_NODE);
+	cluster_reset(c, WORKER_NODE, DISPATCHER);
+	check_that_the_job_ends_without_a_revocation(10 * SETTLE_NS);
+}
+
+static void a_success_whose_settlement_is_lost_is_no_cancellation(void **state)
+{
+	decide_success(2);
+	cluster_crash(c, 2);
+	check_that_the_job_ends_without_a_revocation(30 * SEC);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 
 int main(void)
@@ -546,6 +587,8 @@ int main(void)
 		TEST(a_response_frees_the_slot_before_the_job_ends),
 		TEST(a_response_frees_the_slot_of_a_worker_without_a_prefetch),
 		TEST(the_response_to_an_earlier_delivery_frees_no_slot),
+		TEST(a_lost_result_is_repeated_and_settles_the_job),
+		TEST(a_success_whose_settlement_is_lost_is_no_cancellation),
 		TEST(a_fault_reaches_the_dispatcher_of_the_job),
 		TEST(an_ack_and_a_retry_can_be_marked_as_faults),
 	};
