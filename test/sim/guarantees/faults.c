@@ -778,6 +778,22 @@ static void aim_crash(unsigned node)
 		begin_fault_at(kind_of(crash), node);
 }
 
+static void reset_job_dispatcher(void *ctx)
+{
+	unsigned node = world_dispatcher(scenario.jobs);
+
+	if (faults.in_round && node < NODES_MAX)
+		begin_fault_at(kind_of(reset_streams), node);
+}
+
+void faults_on_final_chunk(void)
+{
+	bool is_enabled = faults.enabled >> kind_of(reset_streams) & 1;
+
+	if (is_enabled && one_in(4))
+		after(0, reset_job_dispatcher, NULL);
+}
+
 static void end_random_fault(void)
 {
 	struct active *a = &faults.active[random_below(faults.active_count)], ending = *a;

@@ -17,6 +17,9 @@ void faults_init(void);
 /** Runs one round of faults, and then ends all faults. */
 void faults_run_round(void);
 
+/** May lose the result of the final chunk that a requester has just received. */
+void faults_on_final_chunk(void);
+
 /** Corrupts some frames while a round runs. Implements sim_hooks.tamper. */
 void faults_tamper(uint8_t *bytes, size_t length);
 

@@ -2,6 +2,7 @@
 
 /* The requesters that have an inbox. See requesters.h. */
 
+#include "faults.h"
 #include "requesters.h"
 #include "world.h"
 
@@ -86,6 +87,8 @@ static void on_inbox_ended(void *ctx, struct sim_inbox *inbox)
 static void on_chunk(void *ctx, struct sim_job *job, const struct sim_delivery *d)
 {
 	checker_on_chunk(d);
+	if (d->is_final)
+		faults_on_final_chunk();
 }
 
 static void on_job_lost(void *ctx, struct sim_job *job, enum rp_qstatus status)
