@@ -17,7 +17,7 @@
 enum rp_protocol_source {
 	RP_PROTOCOL_NETWORK, /**< After the TCP stacks have delivered their events. */
 	RP_PROTOCOL_MEMORY,  /**< Clients on this host. Before the next data from the network. */
-	/** A client that runs on the shard's lcore. After flush(), and before RP_PROTOCOL_MEMORY. */
+	/** A client on the shard's lcore. After flush(), and before RP_PROTOCOL_MEMORY. */
 	RP_PROTOCOL_PROGRAM,
 	RP_PROTOCOL_SOURCES,
 };

@@ -379,12 +379,15 @@ static bool flush_sessions(struct shm_poller *p)
 static bool flush(void *ctx, uint64_t now_ns)
 {
 	struct shm_poller *p = ctx;
-	bool busy = false;
+	bool busy;
 
-	if (!rp_list_empty(&p->unflushed))
-		busy = flush_sessions(p);
-	if (!rp_list_empty(&p->paused))
-		busy |= shm_consumers_resume(p);
+	p->now_ns = now_ns;
+	if (rp_list_empty(&p->unflushed) && rp_list_empty(&p->paused)) {
+		atomic_store_explicit(&p->backlog_bytes, 0, memory_order_relaxed);
+		return false;
+	}
+	busy = flush_sessions(p);
+	busy |= shm_consumers_resume(p);
 	return limit_backlogs(p) || busy;
 }
 

@@ -42,6 +42,8 @@
 #define RING_TIME_NS RP_NS_PER_MS
 /** Bursts that are received from one port in one iteration, so that no port starves the others. */
 #define RX_BURSTS_MAX 4
+/** The ports' carriers are checked this often, and after each sleep. */
+#define CARRIER_CHECK_NS RP_NS_PER_MS
 /** The range of the retransmission timeout's floor. See record_gap(). */
 #define RTO_FLOOR_NS (5 * RP_NS_PER_MS)
 #define RTO_FLOOR_NS_MAX (200 * RP_NS_PER_MS)
@@ -76,6 +78,7 @@ struct rp_shard {
 	bool poll; /* The shard busy-polls and never sleeps. */
 	uint64_t idle_spin_ns, idle_since_ns;
 	uint64_t spin_after_ns; /* Until this time, other threads need the CPU. */
+	uint64_t carriers_ns;	/* When follow_carriers() is due. */
 	int64_t wall_offset_ns;
 	/*
 	 * Lets another thread pause this lcore while a port is reconfigured. See
@@ -331,17 +334,6 @@ static bool poll_helpers(struct rp_shard *s, uint64_t now_ns)
 	return n > 0;
 }
 
-/* Notifies the IP layer when a port's carrier comes up or a bond fails over. */
-static void follow_link(struct rp_shard *s, uint32_t port, uint64_t now_ns)
-{
-	enum rp_port_link_event event = rp_port_link_event(s->ports[port]);
-
-	if (event == RP_PORT_LINK_CAME_UP)
-		rp_net_link_up(rp_tcp_net(rp_datapath_tcp(s->datapath, port)), now_ns);
-	else if (event == RP_PORT_LINK_FAILED_OVER)
-		rp_net_announce(rp_tcp_net(rp_datapath_tcp(s->datapath, port)), now_ns);
-}
-
 /* Receives from the ports. Returns true if any frame arrived. */
 static bool poll_ports(struct rp_shard *s, uint64_t now_ns)
 {
@@ -351,7 +343,6 @@ static bool poll_ports(struct rp_shard *s, uint64_t now_ns)
 	for (uint32_t p = 0; p < s->port_count; p++) {
 		if (!s->ports[p])
 			continue;
-		follow_link(s, p, now_ns);
 		for (unsigned i = 0; i < RX_BURSTS_MAX; i++) {
 			uint16_t n = rp_port_rx(s->ports[p], burst, BURST, now_ns);
 
@@ -500,6 +491,23 @@ static void follow_wall_clock(struct rp_shard *s)
 	rp_datapath_set_wall_offset(s->datapath, s->wall_offset_ns);
 }
 
+/* Notifies the IP layer when a port's carrier comes up or a bond fails over. */
+static void follow_carriers(struct rp_shard *s, uint64_t now_ns)
+{
+	s->carriers_ns = now_ns + CARRIER_CHECK_NS;
+	for (uint32_t p = 0; p < s->port_count; p++) {
+		enum rp_port_link_event event;
+
+		if (!s->ports[p])
+			continue;
+		event = rp_port_link_event(s->ports[p]);
+		if (event == RP_PORT_LINK_CAME_UP)
+			rp_net_link_up(rp_tcp_net(rp_datapath_tcp(s->datapath, p)), now_ns);
+		else if (event == RP_PORT_LINK_FAILED_OVER)
+			rp_net_announce(rp_tcp_net(rp_datapath_tcp(s->datapath, p)), now_ns);
+	}
+}
+
 /*
  * Records the duration of an iteration and adapts the floor of the retransmission timeout. A loop
  * that stalls processes no ACKs during the stall, so a timeout shorter than the stall would cause
@@ -553,6 +561,7 @@ static bool wait_for(struct rp_shard *s, struct pollfd *fds, unsigned count, uin
 	int ready;
 
 	s->load.loop.sleeps++;
+	s->carriers_ns = 0;
 	if (s->quiesce)
 		rp_quiesce_rest_begin(s->quiesce);
 	ready = ppoll(fds, count, &ts, NULL);
@@ -703,6 +712,8 @@ int rp_shard_main(void *arg)
 		bool busy;
 
 		follow_wall_clock(s);
+		if (now_ns >= s->carriers_ns)
+			follow_carriers(s, now_ns);
 		busy = iterate(s, now_ns);
 		atomic_store_explicit(
 			&s->iterations, rp_shard_iterations(s) + 1, memory_order_relaxed);
