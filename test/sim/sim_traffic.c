@@ -174,7 +174,7 @@ static uint64_t ring_messages(void)
 	return sim->shard_messages;
 }
 
-/* Returns true if an action adds at most `limit` to a counter on average, including late reports. */
+/* Returns true if an action adds at most `limit` to a counter on average, with late reports. */
 static bool costs(const char *what, void (*action)(void), uint64_t (*counter)(void), double limit)
 {
 	uint64_t before = counter();

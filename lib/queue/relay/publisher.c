@@ -156,7 +156,7 @@ static struct command *command_pop(struct rp_queues *qs, struct publisher *p)
 	return c;
 }
 
-/* Returns the publisher of a queue, and creates the publisher and the queue's roles if necessary. */
+/* Returns a queue's publisher, after creating the publisher and the roles if necessary. */
 static struct publisher *publisher_open(struct rp_queues *qs, struct queue *q)
 {
 	struct publisher *p;

@@ -48,8 +48,8 @@ def test_job_across_a_link(tmp_path):
     need("valgrind")
     run_tool("bench", "counts", "--only", "job,tokens", "--profile", "--json", tmp_path / "counts.json")
     counts = json.loads((tmp_path / "counts.json").read_text())["results"]
-    assert counts["job"]["packets"][0] <= 5
-    assert counts["job"]["frames"][0] <= 6
+    assert counts["job"]["packets"][0] <= 3
+    assert counts["job"]["frames"][0] <= 4
     assert counts["tokens"]["packets"][0] <= 1.3
     check("a job across a DPDK link, both ends", counts["job"]["instructions"][0])
     check("an empty loop iteration", counts["job"]["empty"][0])
