@@ -1364,7 +1364,8 @@ void checker_check_cleanup(void)
 	limits.idle_ns = SEC;
 	for (unsigned node = 0; node < scenario.options.nodes; node++)
 		sim_set_limits(scenario.sim, node, &limits);
-	for (unsigned i = 0; i < 700 && leftovers() > 0; i++)
+	/* A failed job whose inbox has crashed stays until its deadline, of up to 1,000 s. */
+	for (unsigned i = 0; i < 1100 && leftovers() > 0; i++)
 		run_for(SEC);
 	EXPECT(leftovers() == 0, "the nodes keep unused queues or consumers");
 }
