@@ -288,6 +288,19 @@ static uint64_t monotonic_ns(void)
 	return (uint64_t)ts.tv_sec * RP_NS_PER_S + (uint64_t)ts.tv_nsec;
 }
 
+/*
+ * Uncached stores make each reader wait for memory. That wait adds about half the time of the
+ * stores for the device, and their whole time for a checksum.
+ */
+static bool uncached_fill_pays(const struct rp_buffer_pool *pool)
+{
+	uint64_t cost_ns = pool->uncached_fill_ns * 3 / 2;
+
+	if (pool->region.is_checksummed)
+		cost_ns += pool->uncached_fill_ns;
+	return cost_ns < pool->cached_fill_ns;
+}
+
 void rp_buffer_fill(struct rp_buffer *b, size_t offset, struct rp_span bytes)
 {
 	struct rp_buffer_pool *pool = b->pool;
@@ -298,8 +311,7 @@ void rp_buffer_fill(struct rp_buffer *b, size_t offset, struct rp_span bytes)
 		memcpy(b->data + offset, bytes.data, bytes.length);
 		return;
 	}
-	/* Uncached stores make the reader wait for memory, so they must be clearly faster. */
-	uncached = 2 * pool->cached_fill_ns > 3 * pool->uncached_fill_ns;
+	uncached = uncached_fill_pays(pool);
 	if (++pool->timed_fills % FILL_PROBE_PERIOD == 0)
 		uncached = !uncached;
 	began_ns = monotonic_ns();

@@ -55,6 +55,7 @@ struct rp_buffer_region {
 	 * The first page may begin before `start`.
 	 */
 	const uint64_t *page_addresses;
+	bool is_checksummed; /**< The CPU reads the bytes again before a device does. */
 };
 
 struct rp_buffer_stats {

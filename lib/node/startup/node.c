@@ -344,6 +344,7 @@ static int create_pools(struct rp_node *n, const struct failure *f)
 				"shard %u: DPDK has no contiguous memory for large messages, so the "
 				"shard copies them once more; raise dpdk.memory_mib or use hugepages",
 				i);
+		n->regions[i].is_checksummed = n->conf->links.checksum;
 		n->buffers[i] = rp_buffer_pool_create(&n->regions[i]);
 	}
 	n->queue_pool = rp_pool_create(
