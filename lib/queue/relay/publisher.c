@@ -386,21 +386,6 @@ static void repeat_later(struct rp_queues *qs, struct queue *q, struct command *
 	queue_wake_by(qs, q, p->send_after_ns);
 }
 
-/* Returns true if a command without a dispatcher concerns a job that cannot come back. */
-static bool job_is_lost(const struct rp_queues *qs, const struct queue *q, const struct command *c)
-{
-	const struct peer *owner;
-
-	/* Only the jobs of a durable queue outlive their dispatcher. */
-	if (c->type == RP_QUEUE_JOB_SEEK)
-		return !q->durable;
-	if (c->type != RP_QUEUE_JOB_END || !q->is_inbox || q->ownership != OWNERSHIP_REMOTE)
-		return false;
-	/* No node takes over the inbox of a node that has been removed. */
-	owner = peer_find(qs, q->owner);
-	return owner && owner->state == RP_NODE_GONE && !owner->reachable;
-}
-
 /*
  * Ends the session, and fails the first `count` commands with `status`. Every outstanding command
  * fails too, with an unknown outcome, because no other session may repeat such a command. If the
@@ -426,7 +411,9 @@ static void fail_commands(
 		/* The queue has no dispatcher. What that means depends on the command. */
 		if (result.status == RP_Q_NOT_FOUND)
 			result.status = vacant_status(qs, c);
-		if (result.status == RP_Q_NO_DISPATCHER && job_is_lost(qs, q, c))
+		/* Only the jobs of a durable queue outlive their dispatcher. */
+		if (c->type == RP_QUEUE_JOB_SEEK && result.status == RP_Q_NO_DISPATCHER &&
+			!q->durable)
 			result.status = RP_Q_NOT_FOUND;
 		if (result.status != RP_Q_NOT_FOUND && must_repeat(qs, q, c)) {
 			repeat_later(qs, q, c);
