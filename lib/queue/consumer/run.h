@@ -72,6 +72,12 @@ struct run {
 	uint8_t data[]; /**< The variable part of the run's FRAME_NOTICE or FRAME_CHUNKS. */
 };
 
+/** Notes that the reply queue no longer knows a run's job. */
+static inline void run_set_forgotten(struct run *run)
+{
+	run->is_forgotten = true;
+}
+
 /** Returns the run whose `link` is `n`. */
 static inline struct run *run_of(const struct rp_list *n)
 {

@@ -381,12 +381,12 @@ static void on_forgotten(struct entry *e)
 
 	if (!e->run->is_forgotten) {
 		/* The answer may have overtaken the settlement, so a second check decides. */
-		e->run->is_forgotten = true;
+		run_set_forgotten(e->run);
 		entry_set_unanswered(e, 0);
 		queue_timer_set(
 			s->qs, &e->timer, RP_MIN(entry_expiry(e), s->qs->now_ns + CALL_RETRY_NS));
 	} else if (e->run->has_responded) {
-		/* A failure would have been settled, and a refused response would have been reported. */
+		/* A failure or a refused response would have been reported. */
 		STATE_COUNT(s, settlements_inferred, 1);
 		job_settle(s, log_summary(&r).key, &success, (struct rp_span){0});
 	} else {

@@ -1308,6 +1308,11 @@ void checker_check_idle(void)
 	EXPECT(stores_are_equal(why, sizeof(why)), "the stores differ: %s", why);
 	bytes = sent_bytes();
 	run_for(4 * SEC);
+	/* The cluster was not idle yet if it was still seeking a lost job. */
+	if (now_ns() <= checker.last_chunk_ns + 4 * SEC) {
+		checker_check_idle();
+		return;
+	}
 	/* The copies of a durable queue exchange heartbeats. */
 	EXPECT(has_raft() || sent_bytes() == bytes, "the nodes of an idle cluster exchange frames");
 }
