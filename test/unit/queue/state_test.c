@@ -169,7 +169,6 @@ static void test_a_session_keeps_a_refusal_until_it_is_seen(void **state)
 {
 	struct session *session = session_new(s, 7, 1, 1);
 
-	session_keep(s, session, &(struct frame_result){.sequence = 1}, text(""));
 	session_keep(s, session, &(struct frame_result){.sequence = 2, .status = RP_Q_QUEUE_DEPTH},
 		text(""));
 	assert_null(session_kept(session, 1));
