@@ -160,6 +160,9 @@ EXPORT int epoll_wait(int fd, struct epoll_event *events, int count, int timeout
 EXPORT int epoll_pwait2(int fd, struct epoll_event *events, int count,
 	const struct timespec *timeout, const sigset_t *mask)
 {
+	/* The control thread polls another set before its own loop begins. */
+	if (self.slot && gettid() == getpid())
+		self.first_fd = fd;
 	before_poll(fd);
 	return real_epoll_pwait2(fd, events, count, timeout, mask);
 }
