@@ -6,7 +6,7 @@ fuzz_targets = {
 	'etcd_request': [dep_api_fakes],
 	'bolt': [dep_snapshot],
 	'conf': [dep_conf],
-	'envelope': [dep_etcd],
+	'envelope': [dep_etcd, dep_grpc],
 	'gateway_json': [dep_gateway],
 	'grpc_frame': [dep_grpc],
 	'http1': [dep_grpc],

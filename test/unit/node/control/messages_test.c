@@ -18,7 +18,7 @@
 #include <node/control/core/queue_proxy_host.h>
 
 #include "../../../eal.h"
-#include "../shard/fixture.h"
+#include "../../dataplane/shard/fixture.h"
 
 #define MESSAGES 200
 #define POOL_SIZE 255
