@@ -60,6 +60,8 @@
 #define PATIENCE_NS (120 * SEC)
 /* A task can wait for two minutes after each attempt, and a worker may fail several in a row. */
 #define WORK_PATIENCE_NS (600 * SEC)
+/* A node deletes a surplus copy within this time. */
+#define SURPLUS_NS (65 * SEC)
 /* The longest ejection ends within this time. */
 #define EJECTION_NS (330 * SEC)
 /* Without any other fault, a sick pool runs for up to this time before each round. */
@@ -181,6 +183,26 @@ static void check_slots_return(void)
 	}
 }
 
+/* Returns true if a node outside a queue's copy set still has messages of that queue. */
+static bool has_surplus_copy(void)
+{
+	for (unsigned i = 0; i < scenario.queue_count * NODES_MAX; i++) {
+		const struct queue *q = &scenario.queues[i / NODES_MAX];
+		unsigned node = i % NODES_MAX;
+		struct rp_durable_info info;
+		bool is_in_set = false;
+
+		if (!world_is_up(node) || q->durability == RP_QUEUE_MEMORY)
+			continue;
+		info = persist_info(node, q->name);
+		for (unsigned k = 0; k < info.copy_count; k++)
+			is_in_set |= info.copies[k].node == sim_node_id(node);
+		if (!is_in_set && info.messages > 0)
+			return true;
+	}
+	return false;
+}
+
 static void run_phases(void)
 {
 	clients_connect();
@@ -201,9 +223,10 @@ static void run_phases(void)
 	tasks_fill_quota();
 	clients_set_load(false);
 	if (await_quiet() && await_health()) {
-		/*
-		 * Once a second, a shard checks the space on its disk and frees its spare buffers.
-		 */
+		/* A surplus copy counts against the quota, which could then refuse the probes. */
+		if (scenario.quota_bytes && has_surplus_copy())
+			run_for(SURPLUS_NS);
+		/* Once a second, a shard checks its disk's space and frees its spare buffers. */
 		run_for(has_raft() ? SEC + POLL_NS : 0);
 		checker_on_probes();
 		clients_probe();
