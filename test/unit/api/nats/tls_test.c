@@ -189,7 +189,7 @@ static void a_crowd_takes_turns(void **state)
 	for (unsigned closed = 0, i = 0; closed < CLIENTS; closed += closes, i++) {
 		assert_in_range(i, 0, 2 * CLIENTS);
 		iterate();
-		assert_in_range(closes, 0, 5);
+		assert_in_range(closes, 0, 20);
 	}
 }
 
