@@ -28,7 +28,7 @@ type frontDoor struct {
 	origins          *origins
 	timeout, waitMax time.Duration // Both are 0 by default.
 	memory, backlogs *memory       // for requests, and for the responses that clients have not read
-	submitted        sync.Map          // the context.CancelCauseFunc of each exchange that has a job
+	submitted        sync.Map      // the context.CancelCauseFunc of each exchange that has a job
 	resends          pacer
 	monitor          *monitor
 	accessLog        slog.Handler // nil if the log is off
