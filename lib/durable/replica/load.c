@@ -9,6 +9,7 @@
 #include <queue/log/dedup.h>
 #include <queue/backlog/backlog.h>
 #include <queue/redelivery/marks.h>
+#include <queue/redelivery/orphan.h>
 #include <queue/redelivery/requeue.h>
 #include <queue/consumer/rate.h>
 
@@ -103,6 +104,11 @@ static void attach_journal(struct durable_queue *dq)
 
 static void end_if_doubtful(struct entry *entry)
 {
+	const struct durable_queue *dq = entry->owner->queue->durable;
+
+	/* A recovered copy may lack a confirmed ack or retry, which no worker repeats. */
+	if (rp_route_idx_epoch(entry->id) < dq->record.loss_epoch)
+		orphan_set_deadline(entry);
 	if (entry->kind == ENTRY_JOB && entry->state != ENTRY_DISCARDING && entry->deliveries > 0)
 		job_fail(entry, RP_QUEUE_WORKER_LOST);
 }

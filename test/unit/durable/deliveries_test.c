@@ -428,6 +428,34 @@ static void a_new_client_with_the_same_uuid_adopts_nothing(void **state)
 	assert_int_equal(workers[FIRST].received, 3);
 }
 
+static void a_message_returns_if_a_recovery_has_lost_its_retry(void **state)
+{
+	unsigned outdated, holder, node;
+
+	start_with(NODES, RP_QUEUE_DISK);
+	holder = (unsigned)persist_dispatcher("q");
+	outdated = follower(1);
+	node = follower(2);
+	subscribe(FIRST, node, "");
+	run(SEC);
+	cluster_crash(c, outdated);
+	run(FAILOVER_NS);
+	retry(HOUR);
+	cluster_crash(c, holder);
+	cluster_crash(c, node);
+	persist_wipe(node);
+	cluster_start(c, outdated);
+	cluster_start(c, node);
+	workers[FIRST].has_ended = true;
+	run(FAILOVER_NS);
+	for (unsigned i = 0; i < 20; i++) {
+		rp_durable_accept_loss(persist_durable(outdated, "q"), text("q"), c->now_ns);
+		run(SEC);
+	}
+	run(2 * RESUME_NS);
+	assert_int_equal(workers[FIRST].received, 2);
+}
+
 static void a_message_returns_if_its_ack_fails_in_a_failover(void **state)
 {
 	unsigned node;
@@ -581,6 +609,7 @@ int main(int argc, char **argv)
 		TEST(an_ack_deadline_survives_with_its_progress),
 		TEST(a_connected_worker_keeps_its_message_through_failovers),
 		TEST(a_delivery_that_never_arrived_is_repeated),
+		TEST(a_message_returns_if_a_recovery_has_lost_its_retry),
 		TEST(a_new_client_with_the_same_uuid_adopts_nothing),
 		TEST(a_message_returns_if_its_ack_fails_in_a_failover),
 		TEST(progress_keeps_a_message_without_a_consumer),
