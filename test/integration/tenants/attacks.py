@@ -121,9 +121,11 @@ def largest_json_requests(eve):
     shapes = [{"key": b64(b"/q/eve-" + LARGE)}, {"success": [{}] * 65000}, {f"{i:x}": 1e300 for i in range(65000)},
               {"name": "\u00e9" * (LARGE_BYTES // 6)}]
     bodies = [json.dumps(shape).encode() for shape in shapes]
+    # Together the requests exceed her memory, and any of them may lose its connection. The proof therefore comes first.
+    eve.tcp(eve.node.client).send(post(eve, "/v3/kv/put", {"key": b64(b"/foreign"), "value": b64(LARGE)}))
+    eve.reach("permission denied")
     for path in operations.GATEWAY_PATHS:
         eve.tcp(eve.node.client).send(map(post, [eve], [path], [eve.rng.choice(bodies)]))
-    eve.reach("permission denied")
     eve.finish()
 
 
