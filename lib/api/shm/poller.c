@@ -41,7 +41,7 @@ static struct shm_user *user_at(const struct rp_list *n)
 	return rp_list_entry(n, struct shm_user, link);
 }
 
-/* Finds or creates a user. A user who has no session left is freed in the next turn. */
+/* Finds or creates a user. A user without a session is freed when any session has input. */
 static struct shm_user *user_open(struct shm_poller *p, uint64_t key)
 {
 	struct shm_user *user;
