@@ -11,13 +11,13 @@ embed_library = shared_library('ringpost-node',
 	soversion: library_soversion,
 	install: true,
 )
-import('pkgconfig').generate(embed_library, libraries: jemalloc_link_args, description: 'Runs a Ringpost node inside a program')
+import('pkgconfig').generate(embed_library, description: 'Runs a Ringpost node inside a program')
 
-ringpost_node_dep = declare_dependency(link_with: embed_library, sources: embed_headers, dependencies: dep_jemalloc,
+ringpost_node_dep = declare_dependency(link_with: embed_library, sources: embed_headers,
 	include_directories: include_directories('.'))
 meson.override_dependency('ringpost-node', ringpost_node_dep)
 ringpost_dep = declare_dependency(link_with: client_library, sources: client_header,
 	include_directories: include_directories('.'))
 meson.override_dependency('ringpost', ringpost_dep)
 
-embed_example = executable('embed', 'embed.c', dependencies: [ringpost_node_dep], build_by_default: build_tests)
+embed_example = executable('embed', 'embed.c', dependencies: [ringpost_node_dep, dep_jemalloc], build_by_default: build_tests)
