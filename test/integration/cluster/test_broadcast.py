@@ -100,7 +100,8 @@ def large_values(a, b):
     assert "too large" in call(a, "kv/put", {"key": b64("large"), "value": b64("x" * (8 * MIB))})["message"]
 
 
-@pytest.mark.cluster(config={"local_prefix": "/local/", "local_prefix_except": "/local/shared/", "max_request_bytes": "8 MiB"})
+@pytest.mark.cluster(config={"local_prefix": "/local/", "local_prefix_except": "/local/shared/", "max_request_bytes": "8 MiB",
+                             "limits": {"message_bytes": "4 MiB"}})
 def test_two_nodes(cluster):
     watches(*cluster.nodes)
     coordination(cluster.nodes[0])

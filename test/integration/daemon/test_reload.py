@@ -145,7 +145,9 @@ def another(kind, default, least, most):
     if kind == "BOOL":
         return "false" if default in ("true", "on") else "true"
     if not default.isdigit():
-        return "64 MiB" if kind == "BYTES" else str(least + 1)
+        # A smaller budget would also change the default of limits.message_bytes.
+        size = "128 MiB" if default == "512 MiB" else "64 MiB"
+        return size if kind == "BYTES" else str(least + 1)
     return str(int(default) + 1 if int(default) < most else int(default) - 1)
 
 

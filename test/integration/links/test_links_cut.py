@@ -29,7 +29,7 @@ WRONG = {
     "tls_mismatch": b"RPLK\x03\x01" + PREAMBLE[6:],
     "closed_early": PREAMBLE[:9],
 }
-CHALLENGE_BYTES = 84
+CHALLENGE_BYTES = 85
 
 pytestmark = pytest.mark.parametrize("kind", [pytest.param(PortCluster, id="af_packet"),
                                               pytest.param(NamespaceCluster, id="sockets", marks=pytest.mark.long)])
@@ -143,13 +143,13 @@ def send_wrong_preambles(acceptor):
 def send_wrong_mac(dialer, acceptor):
     """A handshake with the wrong MAC gets the acceptor's challenge, and is then closed without a reason."""
     ids = [n.node_id.to_bytes(8, "little") for n in (dialer, acceptor)]
-    hello = (b"\x01\x02\x58\x00" + uuid.UUID(acceptor.cluster.uuid).bytes + ids[0] + ids[1] + b"\x07" * 8
+    hello = (b"\x01\x03\x58\x00" + uuid.UUID(acceptor.cluster.uuid).bytes + ids[0] + ids[1] + b"\x07" * 8
              + b"\xff" * 7 + b"\x00" + os.urandom(32) + b"\x02\x00\x00\x00")
     with connect(acceptor) as s:
         s.sendall(PREAMBLE[:8] + ids[0] + hello)
         challenge = b"".join(s.recv(1) for _ in range(CHALLENGE_BYTES))
         assert len(challenge) == CHALLENGE_BYTES
-        s.sendall(b"\x03\x02\x24\x00" + os.urandom(32))
+        s.sendall(b"\x03\x03\x24\x00" + os.urandom(32))
         assert is_closed_silently(s)
 
 

@@ -45,7 +45,10 @@ def affected_commands(steps):
     including = {record.split(":")[0] for record in ninja_tool("deps").split("\n\n") if "/growth.h" in record}
     structs = growing_structs()
     for command in steps:
-        if "-MQ" not in command or object_of(command) not in including:
+        if "-MQ" not in command or not object_of(command).endswith(".o"):
+            continue
+        # ninja does not list the headers that a precompiled header includes.
+        if object_of(command) not in including and not any(word.endswith("pch.h") for word in command):
             continue
         code = "".join(path.read_text() for path in sources_of(command))
         if not object_of(command).startswith(OUTER_FOLDERS) or structs.intersection(re.findall(r"struct (\w+)", code)):
