@@ -710,6 +710,8 @@ static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
 	if (k->socket.state != SOCKET_OPEN)
 		return;
 	k->end = reason == RP_QUEUE_END_DRAINING ? SIM_END_DRAINING : SIM_END_OTHER;
+	if (reason == RP_QUEUE_END_QUOTA)
+		k->end = SIM_END_QUOTA;
 	socket_set_state(&k->socket, SOCKET_ENDED);
 }
 

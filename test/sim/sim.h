@@ -139,6 +139,7 @@ struct sim_inbox {
 enum sim_end {
 	SIM_END_DRAINING, /**< The node drains or stops. */
 	SIM_END_CRASHED,  /**< The node's process has ended. */
+	SIM_END_QUOTA,	  /**< A quota has refused the consumer. */
 	SIM_END_OTHER,
 };
 

@@ -981,6 +981,9 @@ void checker_on_consumer_stalled(unsigned consumer, uint64_t until_ns)
 void checker_on_consumer_ended(unsigned consumer, enum sim_end reason)
 {
 	NOTE("consumer %u is disconnected with reason %d", consumer, reason);
+	/* A node that has taken a queue beyond its quota refuses consumers, as if it were down. */
+	if (reason == SIM_END_QUOTA && scenario.quota_bytes)
+		checker_on_failure();
 	EXPECT(reason == SIM_END_DRAINING || !checker_is_calm_since(now_ns()),
 		"G3: consumer %u was disconnected without a failure", consumer);
 }
