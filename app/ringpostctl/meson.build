@@ -5,5 +5,6 @@ ringpostctl = executable('ringpostctl', 'authority.c', 'backup.c', 'bus.c', 'cap
 	dep_libraft.found() ? 'survey.c' : 'survey_without_raft.c',
 	dependencies: [dep_conf, dep_durable, dep_storage, dep_model, dep_catalog, dep_snapshot, dep_stats, dep_grpc, dep_gateway, dep_proto, dep_mbedtls, dep_openssl, dep_jansson],
 	install: true,
+	c_pch: 'pch/common.h',
 	c_args: control_plane_args,
 )

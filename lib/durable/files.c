@@ -949,7 +949,8 @@ uint64_t rp_durable_files_longest_write_ns(struct rp_durable_files *f)
 /*
  * Opens a directory, and creates the directory if necessary. After an error, dir->fd is negative.
  */
-static int directory_open(struct directory *dir, const struct directory *parent, const char *name)
+static int subdirectory_open(
+	struct directory *dir, const struct directory *parent, const char *name)
 {
 	snprintf(dir->path, sizeof(dir->path), "%.3000s/%.255s", parent->path, name);
 	dir->fd = -1;
@@ -1137,7 +1138,7 @@ static int remove_log_file(void *ctx, const struct directory *dir, const char *n
 static int remove_generation(const struct directory *root, const char *name, uint64_t *owner)
 {
 	struct directory dir;
-	int rc = directory_open(&dir, root, name);
+	int rc = subdirectory_open(&dir, root, name);
 
 	if (rc == 0)
 		rc = directory_visit(&dir, remove_log_file, owner);
@@ -1266,9 +1267,9 @@ static int rewrite(struct rewrite *r, const struct generation *old)
 	RP_LOG(RP_LOG_QUEUE, RP_LOG_INFO, "rewriting the message logs of %u shards for %u shards",
 		old->shards, r->present.shards);
 	r->to.fd = -1;
-	r->rc = directory_open(&r->from, root, old->name);
+	r->rc = subdirectory_open(&r->from, root, old->name);
 	if (r->rc == 0)
-		r->rc = directory_open(&r->to, root, UNFINISHED);
+		r->rc = subdirectory_open(&r->to, root, UNFINISHED);
 	r->splitter = split_begin(r->present.shards, r->files->config.owner, &ops, r);
 	for (r->shard = 0; r->rc == 0 && r->shard < old->shards; r->shard++)
 		rewrite_log(r);
@@ -1287,7 +1288,7 @@ static int check_generation(const struct directory *root, const struct generatio
 {
 	struct directory dir;
 	char name[NAME_BYTES];
-	int rc = directory_open(&dir, root, generation->name);
+	int rc = subdirectory_open(&dir, root, generation->name);
 
 	for (uint32_t shard = 0; rc == 0 && shard < generation->shards; shard++) {
 		rc = check_head_format(&dir, version_name(name, shard));
@@ -1334,7 +1335,7 @@ static int open_generation(struct rp_durable_files *f)
 	int rc = prepare_generation(&r);
 
 	if (rc == 0)
-		rc = directory_open(&f->directories[LOGS], &f->root, r.present.name);
+		rc = subdirectory_open(&f->directories[LOGS], &f->root, r.present.name);
 	for (uint32_t i = 0; rc == 0 && i < f->config.shards; i++)
 		rc = load_version(&f->directories[LOGS], i, &f->shards[i].has_version);
 	if (rc == 0)
@@ -1385,7 +1386,7 @@ static int open_root(struct rp_durable_files *f, const char *data_dir)
 	data.fd = open(data_dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 	if (data.fd < 0)
 		return -errno;
-	rc = directory_open(&f->root, &data, "queues");
+	rc = subdirectory_open(&f->root, &data, "queues");
 	close(data.fd);
 	return rc;
 }
@@ -1398,7 +1399,7 @@ static int open_directories(struct rp_durable_files *f, const char *data_dir)
 	if (rc == 0)
 		rc = open_generation(f);
 	if (rc == 0)
-		rc = directory_open(&f->directories[QUEUES], &f->root, COPIES);
+		rc = subdirectory_open(&f->directories[QUEUES], &f->root, COPIES);
 	for (unsigned i = 0; rc == 0 && i < DIRECTORY_COUNT; i++) {
 		/* A process that was killed may have left names that are not on the disk yet. */
 		if (fsync(f->directories[i].fd) != 0)

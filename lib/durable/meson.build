@@ -11,6 +11,7 @@ lib_durable = static_library('rp_durable',
 	dep_libraft.found() ? ['placement/placement.c', 'placement/registry.c'] : [],
 	# The checksums use the CRC32 instruction, which DPDK requires anyway.
 	c_args: host_machine.cpu_family() == 'x86_64' ? ['-msse4.2'] : [],
+	c_pch: 'store/pch.h',
 	dependencies: [dep_queue, dep_raft, dep_threads],
 )
 dep_durable = declare_dependency(link_with: lib_durable, dependencies: [dep_queue, dep_threads])

@@ -777,7 +777,7 @@ static struct scanned_file *file_entry(struct log_scan *scan, uint64_t number)
 	return &files[at];
 }
 
-static size_t group_count(const struct log_scan *scan)
+static size_t scan_group_count(const struct log_scan *scan)
 {
 	return scan->groups.length / sizeof(struct group);
 }
@@ -862,7 +862,7 @@ static bool belongs_to_queue(const struct change *change)
 void log_scan_file(struct log_scan *scan, uint64_t number, struct rp_span bytes,
 	void (*fn)(void *ctx, const struct change *change), void *ctx)
 {
-	size_t waiting = group_count(scan);
+	size_t waiting = scan_group_count(scan);
 	struct group last = {0};
 	size_t decided;
 
@@ -881,7 +881,7 @@ void log_scan_file(struct log_scan *scan, uint64_t number, struct rp_span bytes,
 	 * The list now has `waiting` groups of earlier files, and then those of this file. The
 	 * first `decided` groups are accepted or dropped in this call.
 	 */
-	decided = group_count(scan);
+	decided = scan_group_count(scan);
 	if (last.is_rebuilt && !was_synced(scan, &last))
 		decided--;
 	/* This file has no complete group, and so says nothing about the waiting ones. */
@@ -939,7 +939,7 @@ bool log_scan_end(struct log_scan *scan)
 	/* A new log gets its head before its first file. */
 	bool is_intact = head || scan->files.length == 0;
 
-	groups_free(scan, group_count(scan));
+	groups_free(scan, scan_group_count(scan));
 	/* The files that the head names get an entry even if they are missing. */
 	if (head) {
 		file_entry(scan, head->first_file);

@@ -20,7 +20,7 @@ def with_output(command, output):
 
 def compile_file(command, source, output, *flags):
     # A precompiled header fits only the build's own flags.
-    command = shlex.split(re.sub(r" -include \S*pch\.h", "", shlex.join(command)))
+    command = shlex.split(re.sub(r" -include (pch|dpdk)\.h", "", shlex.join(command)))
     # Optimizing a file would take longer than most mutants run.
     run(*with_output(command[:-1], output), "-w", "-O0", *flags, source, cwd=build.folder(), timeout=None)
 
