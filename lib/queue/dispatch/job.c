@@ -291,7 +291,7 @@ void job_note_response(struct state *s, const struct rp_queue_job_responded *in)
 
 	if (s->phase != PHASE_SERVING || !log_find(&s->backlog.log, in->message_id, &r))
 		return;
-	e = entry_if_any(&r);
+	e = desc_entry(log_desc(&r));
 	if (!e || e->kind != ENTRY_JOB || e->state != ENTRY_ASSIGNED)
 		return;
 	/* The job may have gone to another worker meanwhile. */
