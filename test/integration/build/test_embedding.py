@@ -96,7 +96,8 @@ def test_c_example(installed, tmp_path):
 
 def test_cpp_nodes_link_and_their_driver_registers_interrupts_through_the_library(installed, tmp_path, start):
     source = ROOT / "test/integration/build/embed.cpp"
-    use_as_ringpostd(installed.compile("ringpost-node", "cpp", "c++", "-std=c++11", *STRICT, source), tmp_path)
+    program = installed.compile("ringpost-node", "cpp", "c++", "-std=c++11", *STRICT, source, "-Wl,--no-as-needed,-ljemalloc")
+    use_as_ringpostd(program, tmp_path)
     cluster = start(Cluster(nodes=2, port="memif"))
     first, second = cluster.nodes
     assert urllib.request.urlopen(f"http://{second.client}/embedded", timeout=WAIT_S).read() == b"from C++"
