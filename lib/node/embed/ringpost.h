@@ -23,7 +23,7 @@
  * next call. The node calls each `done` callback once, and never from inside the function that
  * received the callback. No callback runs after rp_ringpost_destroy().
  *
- * Memory. Link the program with jemalloc, which a library cannot choose for it. With another
+ * Memory. Link jemalloc after this library, which has its options. With another
  * allocator, the node may keep freed memory and exceed its memory bound.
  *
  * Key policy. Keys are replicated according to the prefix options of the configuration. The program

@@ -27,11 +27,11 @@ class Installation:
         pc_file, = root.rglob("ringpost-node.pc")
         self.root, self.libdir = root, pc_file.parents[1]
 
-    def compile(self, package, output, *command):
+    def compile(self, package, output, *command, last=()):
         """Runs a compiler with the flags of a pkg-config package, and returns the path of the output."""
         env = dict(os.environ, PKG_CONFIG_LIBDIR=str(self.libdir / "pkgconfig"), PKG_CONFIG_SYSROOT_DIR=str(self.root))
         flags = run("pkg-config", "--cflags", "--libs", package, env=env).stdout.split()
-        run(*command, *flags, f"-Wl,-rpath,{self.libdir}", "-o", self.root / output)
+        run(*command, *flags, *last, f"-Wl,-rpath,{self.libdir}", "-o", self.root / output)
         return self.root / output
 
     def exports(self, library):
@@ -96,7 +96,8 @@ def test_c_example(installed, tmp_path):
 
 def test_cpp_nodes_link_and_their_driver_registers_interrupts_through_the_library(installed, tmp_path, start):
     source = ROOT / "test/integration/build/embed.cpp"
-    program = installed.compile("ringpost-node", "cpp", "c++", "-std=c++11", *STRICT, source, "-Wl,--no-as-needed,-ljemalloc")
+    program = installed.compile("ringpost-node", "cpp", "c++", "-std=c++11", *STRICT, source,
+                                last=["-Wl,--no-as-needed,-ljemalloc"])
     use_as_ringpostd(program, tmp_path)
     cluster = start(Cluster(nodes=2, port="memif"))
     first, second = cluster.nodes
