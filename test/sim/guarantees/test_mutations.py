@@ -95,7 +95,7 @@ MUTATIONS = [
     ("G6", "a job is redelivered although its worker may be alive", "queue/redelivery/requeue.c",
      "if (why == FAILURE_LOST)\n\t\treturn true;", "if (why == FAILURE_LOST) return c->settings.basic;"),
     ("G7", "a failed job gets two final events", "queue/dispatch/reply_stream.c",
-     "add_final_chunk(reply, in->outcome, reason);", 2 * "add_final_chunk(reply, ref->outcome, reason);\n"),
+     "add_final_chunk(reply, in->outcome, reason);", 2 * "add_final_chunk(reply, in->outcome, reason);\n"),
     ("G7", "a failed job gets no final event", "queue/dispatch/reply_stream.c",
      "add_final_chunk(reply, in->outcome, reason);", ""),
     ("G9", "a repeated chunk is added again", "queue/dispatch/reply_stream.c",
