@@ -15,10 +15,13 @@
 /* A log line has at most 1023 bytes, and begins with the author. */
 #define TEXT_BYTES 900
 #define VALUE_BYTES_MAX 100
+/* A short request can delete thousands of definitions, and parsing all would stall the thread. */
+#define DETAILED_DELETIONS_MAX 64
 
 struct control_change {
 	struct control_change *next;
 	int64_t revision;
+	uint32_t position;    /* The number of earlier changes with this revision. */
 	uint32_t field_count; /* The number of fields that differ. */
 	char text[TEXT_BYTES];
 };
@@ -125,13 +128,16 @@ void control_changes_note(
 			   : exists(event->prev) ? "changed"
 						 : "created";
 	struct control_change *c;
-	json_t *was, *is;
+	json_t *was = NULL, *is;
 
 	if (key.kind == RP_DEFINITION_NONE)
 		return;
 	c = rp_zalloc(sizeof(*c));
 	c->revision = revision;
-	was = fields_of(event->prev);
+	if (changes->last && changes->last->revision == revision)
+		c->position = changes->last->position + 1;
+	if (exists(event->kv) || c->position < DETAILED_DELETIONS_MAX)
+		was = fields_of(event->prev);
 	is = fields_of(event->kv);
 	append(c, "%s the definition of ", verb);
 	append_subject(c, key);
