@@ -119,7 +119,7 @@ static uint32_t rewrite_item_limit(const struct rewrite *r)
 	return count;
 }
 
-/* Rewrites an input that has its fixed part and its head. Returns false if it is malformed. */
+/* Rewrites an input whose fixed part and head are complete. Returns false for bad input. */
 static bool rewrite_all(struct rewrite *r)
 {
 	uint32_t item_limit = rewrite_item_limit(r);

@@ -51,7 +51,7 @@ void check_delay_heap(struct check *c, const struct state *s)
 	note_delays(c, s, &s->backlog.old_delays);
 }
 
-/* The messages of a log, as its descriptors and entries describe them. */
+/* The counts of a log's messages, taken from the descriptors and entries. */
 struct message_counts {
 	uint64_t orphans;
 	uint64_t descs[DESC_SETTLED], entries[ENTRY_STATE_COUNT];
@@ -84,7 +84,7 @@ static void check_assigned(
 	t->messages++;
 }
 
-/* Checks that something will take a message out of a state in which no consumer can get it. */
+/* Checks that an undeliverable message will not stay in that state for ever. */
 static void check_entry_has_future(
 	struct check *c, const struct entry *e, struct message_counts *counts)
 {

@@ -67,7 +67,7 @@ void consumer_inventory(struct check *c, const struct state *s)
 		add_run(c, run);
 }
 
-/* The consumers of a state, by the lists and counters that must have them. */
+/* The number of consumers that each of a state's lists and counters must have. */
 struct consumer_counts {
 	uint64_t open, local, workers, active, with_credit, paused, in_trials;
 	uint64_t unwritten_chunk_bytes;
@@ -128,7 +128,7 @@ static void check_runs(
 	}
 }
 
-/* Checks that a consumer's kept slots add up, and that something will free them. */
+/* Checks that a consumer's kept slots add up, and that something will free those slots. */
 static void check_kept_slots(struct check *c, const struct consumer *consumer)
 {
 	const struct kept_slots *kept = &consumer->kept;
@@ -148,7 +148,7 @@ static void check_kept_slots(struct check *c, const struct consumer *consumer)
 }
 
 /*
- * Checks that a consumer that is not closed can be found, and will time out if it is disconnected.
+ * Checks that an open consumer can be found, and that a disconnected one will time out.
  * Counts the consumer for its pool, and in `counts` for check_consumers().
  */
 static void check_consumer(struct check *c, const struct state *s, const struct consumer *consumer,

@@ -63,7 +63,7 @@ static void add_pool_set(struct check *c, const struct pool_set *set, const stru
 	}
 }
 
-/* Adds a filter when the walk first meets it. A filter without pools is only in ready lists. */
+/* Adds each filter once. A filter without pools is only in ready lists. */
 static void add_filter(struct check *c, const struct filter *f)
 {
 	bool has_pools = !rp_list_empty(&f->pools.all);
@@ -95,7 +95,7 @@ static void add_pools(struct check *c, const struct state *s)
 	}
 }
 
-/* Adds the ready lists, their edges and the filters that they refer to, and checks the counts. */
+/* Adds the ready lists, with their edges and filters, and checks the counts. */
 static void add_lists(struct check *c, const struct state *s)
 {
 	uint64_t edges = 0, references = 0;
@@ -137,7 +137,7 @@ void ready_inventory(struct check *c, const struct state *s)
 	add_lists(c, s);
 }
 
-/* Returns the ready list that a live message says it is on, or NULL. */
+/* Returns the ready list to which a live message refers, or NULL. */
 static const struct ready_list *list_of_desc(struct check *c, const struct log_desc *desc)
 {
 	if (desc->state == DESC_READY)

@@ -109,7 +109,7 @@ long I_WRAP_SONAME_FNNAME_ZU(Za, rp_client_respond)(
 }
 #endif
 
-/* ringperf waits here for its node. Its client must also wait until a file exists. */
+/* ringperf waits here for its node. The client must also wait until a file exists. */
 int sem_wait(sem_t *semaphore)
 {
 	while (gettid() == getpid() && access(getenv("LOCKSTEP_AWAIT"), F_OK) != 0)
