@@ -106,6 +106,7 @@ struct rp_api_member {
 	const char *const *peer_urls, *const *client_urls;
 	uint32_t peer_url_count, client_url_count;
 	bool is_learner;
+	bool is_edge; /**< The member is an edge node, which is a learner for good. */
 };
 
 /** An active health condition. The strings are plain text that needs no escaping in JSON. */

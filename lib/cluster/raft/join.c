@@ -64,6 +64,8 @@ static bool agrees_to_found(const struct rp_join *j, const struct rp_join_peer *
 {
 	enum rp_join_kind kind = kind_of(p, now_ns);
 
+	if (j->self.is_edge || p->answer.is_edge)
+		return false;
 	return (kind == RP_JOIN_EMPTY || kind == RP_JOIN_FOUNDING) && is_own_cluster(j, p);
 }
 
@@ -128,6 +130,8 @@ struct rp_join_request rp_join_ask(const struct rp_join *j, uint64_t random, uin
 	struct rp_join_request request = {
 		.self = j->self, .member = random, .stays_learner = j->replaces_learner};
 
+	if (j->self.is_edge)
+		request.member = j->self.founder;
 	if (!host || member_without_snapshot(j, now_ns))
 		return request;
 	/* The node does not choose between two clusters. */
@@ -145,7 +149,8 @@ struct rp_join_decision rp_join_decide(const struct rp_join *j, uint64_t now_ns)
 		return (struct rp_join_decision){RP_JOIN_WAIT};
 	memcpy(d.cluster, j->self.cluster, RP_UUID_BYTES);
 	/* A late founder starts as the other founders did, and can therefore vote at once. */
-	if (host && is_own_cluster(j, host) && host->answer.member == j->self.founder)
+	if (host && !j->self.is_edge && is_own_cluster(j, host) &&
+		host->answer.member == j->self.founder)
 		return d;
 	if (host) {
 		d = (struct rp_join_decision){RP_JOIN_ENTER, host->answer.member};
@@ -160,7 +165,7 @@ struct rp_join_decision rp_join_decide(const struct rp_join *j, uint64_t now_ns)
 
 struct rp_join_answer rp_join_answer_empty(const struct rp_join *j)
 {
-	struct rp_join_answer answer = {RP_JOIN_EMPTY};
+	struct rp_join_answer answer = {RP_JOIN_EMPTY, .is_edge = j->self.is_edge};
 
 	memcpy(answer.cluster, j->self.cluster, RP_UUID_BYTES);
 	return answer;
@@ -198,7 +203,7 @@ static void explain_taken(const struct rp_join *j, const struct rp_join_answer *
 /* Names the peers that keep the node from founding a cluster. Returns false if there are none. */
 static bool explain_peers(const struct rp_join *j, uint64_t now_ns, char *text)
 {
-	bool has_silent = false, has_different = false;
+	bool has_silent = false, has_different = false, has_edge = false;
 
 	for (const struct rp_join_peer *p = j->peers; p < j->peers + j->peer_count; p++) {
 		const char *separator = has_silent || has_different ? ", " : "";
@@ -209,13 +214,20 @@ static bool explain_peers(const struct rp_join *j, uint64_t now_ns, char *text)
 			text_add(text, "%speer %.128s is silent (%s)", separator, p->name,
 				p->failure[0] ? p->failure : "no response");
 			has_silent = true;
+		} else if (j->self.is_edge || p->answer.is_edge) {
+			text_add(text, "%speer %.128s is %s", separator, p->name,
+				p->answer.is_edge ? "an edge node" : "new too");
+			has_different = has_edge = true;
 		} else {
 			text_add(text, "%speer %.128s would found a different cluster", separator,
 				p->name);
 			has_different = true;
 		}
 	}
-	if (has_different)
+	if (has_edge)
+		text_add(text,
+			"; an edge node cannot found a cluster, so start the founders without edge nodes in initial_cluster");
+	else if (has_different)
 		text_add(text,
 			"; give all founders the same initial_cluster, initial_cluster_token and restored snapshot");
 	else if (has_silent)
@@ -297,6 +309,7 @@ void rp_join_request_encode(const struct rp_join_request *request, struct rp_byt
 	rp_raft_put_span(b, (struct rp_span){request->target, RP_UUID_BYTES});
 	rp_raft_put64(b, request->member);
 	rp_raft_put8(b, request->stays_learner);
+	rp_raft_put8(b, request->self.is_edge);
 }
 
 bool rp_join_request_decode(struct rp_span bytes, struct rp_join_request *out)
@@ -311,6 +324,7 @@ bool rp_join_request_decode(struct rp_span bytes, struct rp_join_request *out)
 	uuid_read(&r, out->target);
 	out->member = rp_read_le64(&r);
 	out->stays_learner = rp_read_u8(&r);
+	out->self.is_edge = rp_read_u8(&r);
 	return !r.bad && out->self.urls[0] != '\0';
 }
 
@@ -322,6 +336,7 @@ void rp_join_answer_encode(const struct rp_join_answer *answer, struct rp_bytebu
 	rp_raft_put8(b, answer->is_current);
 	rp_raft_put8(b, answer->has_name);
 	rp_raft_put8(b, answer->is_learner);
+	rp_raft_put8(b, answer->is_edge);
 	rp_raft_put_text(b, answer->reason);
 }
 
@@ -335,6 +350,7 @@ bool rp_join_answer_decode(struct rp_span bytes, struct rp_join_answer *out)
 	out->is_current = rp_read_u8(&r);
 	out->has_name = rp_read_u8(&r);
 	out->is_learner = rp_read_u8(&r);
+	out->is_edge = rp_read_u8(&r);
 	strcpy(out->reason, rp_raft_read_text(&r, RP_JOIN_REASON_BYTES));
 	r.bad |= out->kind == RP_JOIN_RESERVED && out->member == 0;
 	return !r.bad && out->kind <= RP_JOIN_REFUSED;

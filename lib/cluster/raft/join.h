@@ -25,6 +25,8 @@ struct rp_join_self {
 	uint8_t cluster[RP_UUID_BYTES]; /**< the cluster that the node would found */
 	uint64_t founder;		/**< the id that the node would have in that cluster */
 	uint64_t token;			/**< a hash of initial_cluster_token */
+	/** An edge node never founds. Its `founder` is the random id with which the node joins. */
+	bool is_edge;
 	char name[RP_RAFT_NAME_BYTES], urls[RP_RAFT_URLS_BYTES];
 };
 
@@ -58,6 +60,7 @@ struct rp_join_answer {
 	bool is_current; /**< a leader has confirmed that the peer's member list is current */
 	bool has_name;	 /**< `member` has the name of the node that asks */
 	bool is_learner; /**< `member` waits for an operator's promotion */
+	bool is_edge;	 /**< the peer, which is new too, is an edge node */
 	char reason[RP_JOIN_REASON_BYTES];
 };
 

@@ -114,6 +114,13 @@ static void on_node_added(void *ctx, const struct rp_raft_result *result)
 	call->done(call, &a);
 }
 
+static enum rp_raft_add add_kind_for(const struct rp_join_request *request)
+{
+	if (request->self.is_edge)
+		return RP_RAFT_ADD_EDGE;
+	return request->stays_learner ? RP_RAFT_ADD_LEARNER : RP_RAFT_ADD_JOINING;
+}
+
 static void on_members_current(void *ctx, const struct rp_raft_result *result)
 {
 	struct rp_join_call *call = ctx;
@@ -130,8 +137,7 @@ static void on_members_current(void *ctx, const struct rp_raft_result *result)
 	rp_raft_propose(call->raft,
 		&(struct rp_raft_command){.type = RP_RAFT_MEMBER_ADD,
 			.member = request->member,
-			.number =
-				request->stays_learner ? RP_RAFT_ADD_LEARNER : RP_RAFT_ADD_JOINING,
+			.number = add_kind_for(request),
 			.name = request->self.name,
 			.urls = request->self.urls},
 		on_node_added, call);

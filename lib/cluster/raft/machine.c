@@ -101,7 +101,8 @@ static enum rp_raft_error member_add(struct rp_raft_machine *m, const struct rp_
 	member = &m->members[m->member_count++];
 	*member = (struct rp_raft_member){.id = c->member,
 		.learner = c->number != RP_RAFT_ADD_VOTER,
-		.is_joining = c->number == RP_RAFT_ADD_JOINING};
+		.is_joining = c->number == RP_RAFT_ADD_JOINING,
+		.is_edge = c->number == RP_RAFT_ADD_EDGE};
 	snprintf(member->name, sizeof(member->name), "%s", c->name);
 	snprintf(member->peer_urls, sizeof(member->peer_urls), "%s", c->urls);
 	return RP_RAFT_OK;
@@ -149,6 +150,8 @@ static enum rp_raft_error member_change(struct rp_raft_machine *m, const struct 
 			return RP_RAFT_AUTH_CHANGED;
 		return member_remove(m, member);
 	}
+	if (member->is_edge && c->type != RP_RAFT_MEMBER_PUBLISH)
+		return RP_RAFT_IS_EDGE;
 	if (c->type == RP_RAFT_MEMBER_UPDATE) {
 		if (urls_are_taken(m, c->urls, c->member))
 			return RP_RAFT_URLS_EXIST;
@@ -168,6 +171,21 @@ static enum rp_raft_error member_change(struct rp_raft_machine *m, const struct 
 		snprintf(member->client_urls, sizeof(member->client_urls), "%s", c->urls);
 	}
 	return RP_RAFT_OK;
+}
+
+static void edge_report(struct rp_raft_machine *m, const struct rp_raft_command *c)
+{
+	struct rp_raft_member *member = (struct rp_raft_member *)rp_raft_member_find(m, c->member);
+	uint64_t last_rank = 0;
+
+	if (!member || !member->is_edge)
+		return;
+	for (uint32_t i = 0; i < m->member_count; i++)
+		last_rank = RP_MAX(last_rank, m->members[i].down_rank);
+	if (c->number == RP_RAFT_EDGE_GONE)
+		raft_machine_erase(m, member);
+	else
+		member->down_rank = c->number == RP_RAFT_EDGE_DOWN ? last_rank + 1 : 0;
 }
 
 static enum rp_raft_error members_reset(struct rp_raft_machine *m, const struct rp_raft_command *c)
@@ -305,6 +323,9 @@ static void command_apply(struct rp_raft_machine *m, const struct raft_decoded *
 	case RP_RAFT_MEMBER_PUBLISH:
 		out->error = member_change(m, c);
 		return;
+	case RP_RAFT_EDGE_REPORT:
+		edge_report(m, c);
+		return;
 	case RP_RAFT_MEMBERS_RESET:
 		out->error = members_reset(m, c);
 		return;
@@ -373,6 +394,8 @@ bool raft_machine_apply(struct rp_raft_machine *m, struct rp_span bytes,
 
 static enum rp_raft_add add_kind_of(const struct rp_raft_member *member)
 {
+	if (member->is_edge)
+		return RP_RAFT_ADD_EDGE;
 	if (member->is_joining)
 		return RP_RAFT_ADD_JOINING;
 	return member->learner ? RP_RAFT_ADD_LEARNER : RP_RAFT_ADD_VOTER;
@@ -389,6 +412,8 @@ void raft_machine_save(const struct rp_raft_machine *m, struct rp_bytebuf *b)
 		rp_raft_put64(b, m->members[i].id);
 		rp_raft_put64(b, m->members[i].disk);
 		rp_raft_put8(b, add_kind_of(&m->members[i]));
+		if (m->members[i].is_edge)
+			rp_raft_put64(b, m->members[i].down_rank);
 		rp_raft_put_text(b, m->members[i].name);
 		rp_raft_put_text(b, m->members[i].peer_urls);
 		rp_raft_put_text(b, m->members[i].client_urls);
@@ -422,6 +447,8 @@ static uint64_t tables_read(struct rp_raft_machine *m, struct rp_reader *r)
 		kind = rp_read_u8(r);
 		member->learner = kind != RP_RAFT_ADD_VOTER;
 		member->is_joining = kind == RP_RAFT_ADD_JOINING;
+		member->is_edge = kind == RP_RAFT_ADD_EDGE;
+		member->down_rank = member->is_edge ? rp_read_le64(r) : 0;
 		strcpy(member->name, rp_raft_read_text(r, RP_RAFT_NAME_BYTES));
 		strcpy(member->peer_urls, rp_raft_read_text(r, RP_RAFT_URLS_BYTES));
 		strcpy(member->client_urls, rp_raft_read_text(r, RP_RAFT_URLS_BYTES));

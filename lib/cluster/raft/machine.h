@@ -13,34 +13,37 @@
 
 #define RP_RAFT_MEMBERS_MAX 32
 #define RP_RAFT_ALARMS_MAX 128
-/** The number of removed members that the machine remembers, in order to refuse them. */
+/** The number of removed permanent members that the machine remembers, in order to refuse them. */
 #define RP_RAFT_REMOVED_MAX 256
 /** The sizes of a member's strings, including the terminator. */
 #define RP_RAFT_NAME_BYTES 128
 #define RP_RAFT_URLS_BYTES 512
 
 /** The reasons why a request fails. Texts that start with "etcdserver:" are etcd's. */
-#define RP_RAFT_ERRORS(X)                                                                                                                             \
-	X(OK, "")                                                                                                                                     \
-	X(TIMED_OUT, "etcdserver: request timed out")                                                                                                 \
-	X(DISK_FULL,                                                                                                                                  \
-		"ringpost: the write is refused because the disk of data_dir is full on this node, on the leader or on a majority; free space there") \
-	X(DISK_FILLED,                                                                                                                                \
-		"ringpost: the disk of data_dir became full, so the write may or may not take effect; free space there")                              \
-	X(AUTH_CHANGED, "etcdserver: revision of auth store is old")                                                                                  \
-	X(MEMBER_NOT_FOUND, "etcdserver: member not found")                                                                                           \
-	X(MEMBER_EXISTS, "ringpost: the random id of the new member is taken; try again")                                                             \
-	X(URLS_EXIST, "etcdserver: Peer URLs already exists")                                                                                         \
-	X(NOT_LEARNER, "etcdserver: can only promote a learner member")                                                                               \
-	X(LEARNER_NOT_READY,                                                                                                                          \
-		"etcdserver: can only promote a learner member which is in sync with leader")                                                         \
-	X(LAST_VOTER, "etcdserver: re-configuration failed due to not enough started members")                                                        \
-	X(TOO_MANY_MEMBERS, "ringpost: the cluster already has 32 members; remove a member first")                                                    \
-	X(TOO_MANY_ALARMS,                                                                                                                            \
-		"ringpost: 128 alarms are already active; deactivate some alarms first")                                                              \
-	X(NOT_LEADER, "etcdserver: not leader")                                                                                                       \
-	X(BAD_TRANSFEREE, "etcdserver: bad leader transferee")                                                                                        \
-	X(MALFORMED,                                                                                                                                  \
+#define RP_RAFT_ERRORS(X)                                                                                                                                   \
+	X(OK, "")                                                                                                                                           \
+	X(TIMED_OUT, "etcdserver: request timed out")                                                                                                       \
+	X(DISK_FULL,                                                                                                                                        \
+		"ringpost: the write is refused because the disk of data_dir is full on this node, on the leader or on a majority; free space there")       \
+	X(DISK_FILLED,                                                                                                                                      \
+		"ringpost: the disk of data_dir became full, so the write may or may not take effect; free space there")                                    \
+	X(AUTH_CHANGED, "etcdserver: revision of auth store is old")                                                                                        \
+	X(MEMBER_NOT_FOUND, "etcdserver: member not found")                                                                                                 \
+	X(MEMBER_EXISTS, "ringpost: the random id of the new member is taken; try again")                                                                   \
+	X(URLS_EXIST, "etcdserver: Peer URLs already exists")                                                                                               \
+	X(NOT_LEARNER, "etcdserver: can only promote a learner member")                                                                                     \
+	X(LEARNER_NOT_READY,                                                                                                                                \
+		"etcdserver: can only promote a learner member which is in sync with leader")                                                               \
+	X(IS_EDGE,                                                                                                                                          \
+		"ringpost: an edge node cannot be promoted or updated; start the node with an empty data_dir and without the option edge")                  \
+	X(LAST_VOTER, "etcdserver: re-configuration failed due to not enough started members")                                                              \
+	X(TOO_MANY_MEMBERS,                                                                                                                                 \
+		"ringpost: the cluster already has 32 members, and no edge node is down; remove a member first, or let further workers connect as clients") \
+	X(TOO_MANY_ALARMS,                                                                                                                                  \
+		"ringpost: 128 alarms are already active; deactivate some alarms first")                                                                    \
+	X(NOT_LEADER, "etcdserver: not leader")                                                                                                             \
+	X(BAD_TRANSFEREE, "etcdserver: bad leader transferee")                                                                                              \
+	X(MALFORMED,                                                                                                                                        \
 		"ringpost: the command in the Raft log is malformed; run the same version on all members")
 
 enum rp_raft_error {
@@ -67,6 +70,14 @@ enum rp_raft_command_type {
 	RP_RAFT_MEMBER_PUBLISH, /**< records the `name`, client `urls` and disk id `number` */
 	RP_RAFT_MEMBERS_RESET,	/**< makes `member`, at `urls`, the only member */
 	RP_RAFT_IMPORT,		/**< loads the image `bytes` into an unused store */
+	RP_RAFT_EDGE_REPORT,	/**< reports the enum rp_raft_edge_state `number` of `member` */
+};
+
+/** What the leader has found out about an edge node. The log stores these numbers. */
+enum rp_raft_edge_state {
+	RP_RAFT_EDGE_UP,
+	RP_RAFT_EDGE_DOWN, /**< A new member may take the node's name, URL or place. */
+	RP_RAFT_EDGE_GONE, /**< The node is removed. */
 };
 
 /** The ways to add a member. The log stores these numbers. */
@@ -74,6 +85,7 @@ enum rp_raft_add {
 	RP_RAFT_ADD_VOTER,
 	RP_RAFT_ADD_LEARNER, /**< The member is a learner until an operator promotes the member. */
 	RP_RAFT_ADD_JOINING, /**< The member is a learner until the member has caught up. */
+	RP_RAFT_ADD_EDGE,    /**< The member is an edge node. */
 };
 
 /** A command. All pointers are borrowed, and a string may be NULL. */
@@ -102,6 +114,9 @@ struct rp_raft_member {
 	uint64_t disk; /**< the id of the member's data directory; 0 until the member has started */
 	bool learner;
 	bool is_joining; /**< the member is a learner of the kind RP_RAFT_ADD_JOINING */
+	bool is_edge;	 /**< the member is an edge node: a learner that cannot be promoted */
+	/** Not 0 for an edge node that is down. The lowest rank has been down longest. */
+	uint64_t down_rank;
 	char name[RP_RAFT_NAME_BYTES];
 	char peer_urls[RP_RAFT_URLS_BYTES], client_urls[RP_RAFT_URLS_BYTES];
 };
@@ -124,7 +139,7 @@ struct rp_raft_machine {
 const struct rp_raft_member *rp_raft_member_find(const struct rp_raft_machine *m, uint64_t id);
 
 /**
- * Returns a number other than 0 that changes with each removal of a member. A removal with an
+ * Returns a number other than 0 that changes with each removal of a permanent member. A removal with an
  * outdated mark as its `number` fails with AUTH_CHANGED, so that its checks are repeated.
  */
 uint64_t rp_raft_removal_mark(const struct rp_raft_machine *m);

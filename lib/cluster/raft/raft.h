@@ -70,6 +70,7 @@ struct rp_raft_config {
 	uint32_t founder_count;
 	struct rp_span import;	/**< the image with which the founders start, or an empty span */
 	bool force_new_cluster; /**< makes this member the only member, but only once */
+	bool is_edge;		/**< the member has joined as an edge node */
 	const struct rp_raft_ops *ops;
 	void *ctx;
 };
@@ -163,6 +164,9 @@ bool rp_raft_barrier(struct rp_raft *r, rp_raft_done_fn done, void *ctx);
  */
 void rp_raft_move_leader(struct rp_raft *r, uint64_t target, rp_raft_done_fn done, void *ctx);
 
+/** Makes an edge node ask for its own removal, after which rp_raft_status.end is set. */
+void rp_raft_leave(struct rp_raft *r);
+
 /**
  * Starts to force a new cluster after the loss of a majority. The other survivors follow by
  * themselves. Once all of them have, the survivor with the most recent log becomes the leader, and
@@ -170,7 +174,7 @@ void rp_raft_move_leader(struct rp_raft *r, uint64_t target, rp_raft_done_fn don
  *
  * @param survivors The distinct ids of the members that stay, which all become voters.
  * @return 0, -EBUSY if the member has a leader or is installing a snapshot, or -EINVAL if the list
- *   lacks this member or has an unknown id.
+ *   lacks this member or has an id that is not a permanent member's.
  */
 int rp_raft_force(struct rp_raft *r, const uint64_t *survivors, uint32_t count, uint64_t now_ns);
 

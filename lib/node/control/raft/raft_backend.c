@@ -277,7 +277,8 @@ static uint32_t backend_members(void *ctx, const struct rp_api_member **members)
 		const struct rp_raft_member *from = &m->members[i];
 		struct rp_api_member *to = &b->members[i];
 
-		*to = (struct rp_api_member){from->id, from->name, .is_learner = from->learner};
+		*to = (struct rp_api_member){from->id, from->name, .is_learner = from->learner,
+			.is_edge = from->is_edge};
 		to->peer_urls =
 			urls_split(&b->member_strings, from->peer_urls, &to->peer_url_count);
 		to->client_urls =

@@ -164,7 +164,8 @@ static void join_prepare(
 	const struct rp_conf_members *m = &d->members;
 
 	memcpy(j->self.cluster, d->as_founder.cluster, RP_UUID_BYTES);
-	j->self.founder = rp_conf_uuid_id(d->as_founder.node);
+	j->self.is_edge = conf->edge;
+	j->self.founder = conf->edge ? random_number() | 1 : rp_conf_uuid_id(d->as_founder.node);
 	j->self.token = raft_join_token(conf);
 	strcpy(j->self.name, m->at[m->own].name);
 	strcpy(j->self.urls, m->at[m->own].urls);
@@ -255,6 +256,7 @@ struct rp_raft *raft_data_member_create(struct rp_control_data *d, const struct 
 	config->founder_count = d->founder_count;
 	config->import = rp_bytebuf_span(&d->import);
 	config->force_new_cluster = conf->force_new_cluster;
+	config->is_edge = conf->edge;
 	config->hash_key = rp_hash_key_random();
 	config->seed = random_number();
 	raft = rp_raft_create(config, &d->stored, now_ns, &why);
