@@ -13,6 +13,8 @@
 const char *malloc_conf =
 	/* One thread returns a free page within about a second. */
 	"max_background_threads:1,dirty_decay_ms:1000,"
+	/* A small block may reuse a large free range, which would otherwise add to the peak. */
+	"lg_extent_max_active_fit:64,"
 	/* An idle thread never empties its cache, so the cache gets only small blocks. */
 	"tcache_max:4096,"
 	/* One live block would keep a whole huge page resident. rp_table_alloc() overrides this. */

@@ -266,8 +266,10 @@ def wait_quiet(node):
 
 
 @pytest.mark.parametrize("is_tenant", [False, True], ids=["stranger", "tenant"])
-def test_memory(started, is_tenant):
+def test_memory(started, is_tenant, monkeypatch):
     """No attack grows the node beyond the budget, only the attacker is evicted, and all memory is released."""
+    # The allocator returns no page to the kernel, as if all attacks came within its delay of one second.
+    monkeypatch.setenv("MALLOC_CONF", "dirty_decay_ms:-1")
     budget = 64 * MIB
     node, anonymous = started(limits={"client_memory_bytes": budget})
     _, alice, bob = enable_auth(node)
