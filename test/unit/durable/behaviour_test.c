@@ -673,6 +673,36 @@ static void a_single_copy_moves_away_from_draining_nodes(void **state)
 	assert_int_equal(consume(1), 35);
 }
 
+static bool is_handing_over(unsigned node)
+{
+	for (unsigned i = 0; i < CLUSTER_SHARDS; i++) {
+		if (rp_queues_is_handing_over(c->nodes[node].shards[i].qs))
+			return true;
+	}
+	return false;
+}
+
+static void a_stopping_dispatcher_waits_for_its_last_commit(void **state)
+{
+	prepare(3, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 5);
+	for (unsigned i = 0; i < 3; i++)
+		persist.nodes[i].disk_latency_ns = 100 * MS;
+	cluster_publish(c, 1, "q", &(struct rp_message){.key = text("6")}, on_done, NULL);
+	cluster_run(c, 20 * MS);
+	cluster_set_mode(c, 0, RP_QUEUES_STOPPING);
+	for (unsigned i = 0; i < 10000 && is_handing_over(0); i++)
+		cluster_run(c, MS);
+	/* The last frames leave before the process exits. */
+	cluster_run(c, 10 * MS);
+	cluster_crash(c, 0);
+	cluster_run(c, SEC);
+	assert_int_not_equal(persist_dispatcher("q"), 0);
+	assert_int_equal(await(), RP_Q_OK);
+	assert_int_equal(consume(1), 6);
+}
+
 static void a_dispatcher_with_a_stuck_disk_is_replaced(void **state)
 {
 	prepare(3, RP_QUEUE_DISK);
@@ -2398,6 +2428,7 @@ int main(int argc, char **argv)
 		TEST(a_replicated_queue_is_offline_after_all_nodes_crash),
 		TEST(a_queue_stops_below_min_copies_and_resumes),
 		TEST(a_single_copy_moves_away_from_draining_nodes),
+		TEST(a_stopping_dispatcher_waits_for_its_last_commit),
 		TEST(a_dispatcher_with_a_stuck_disk_is_replaced),
 		TEST(a_complete_set_works_without_a_quorum),
 		TEST(a_queue_is_recreated_while_a_copy_is_offline),
