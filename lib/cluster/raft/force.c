@@ -78,6 +78,8 @@ int rp_raft_force(struct rp_raft *r, const uint64_t *survivors, uint32_t count, 
 	for (uint32_t i = 0; i < r->machine.member_count; i++) {
 		const struct rp_raft_member *member = &r->machine.members[i];
 
+		if (member->is_edge)
+			continue;
 		for (uint32_t k = 0; k < count; k++)
 			if (survivors[k] == member->id && !raft_server_find(&c, member->id))
 				raft_config_add(&c, member->id, member->peer_urls, RAFT_VOTER);

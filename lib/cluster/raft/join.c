@@ -191,6 +191,13 @@ static void explain_taken(const struct rp_join *j, const struct rp_join_answer *
 		snprintf(member, sizeof(member), "%s", j->self.name);
 	else
 		snprintf(member, sizeof(member), "%" RP_PRI_NODE, a->member);
+	if (a->is_edge || j->self.is_edge) {
+		text_add(text, "the %s %s has the %s of this node; give each node its own%s",
+			a->is_edge ? "edge node" : "permanent member", member,
+			a->has_name ? "name" : "peer URL",
+			a->is_edge ? ", or wait a few seconds if that node has stopped" : "");
+		return;
+	}
 	text_add(text,
 		"the cluster knows the member %s, which has the %s of this node, with another data_dir; "
 		"restart the node with that member's volume, or if the data is lost, run `ringpostctl member replace %s` at a running member",

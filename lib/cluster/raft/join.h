@@ -35,7 +35,7 @@ struct rp_join_request {
 	struct rp_join_self self;
 	/** The node asks this cluster to add the node. All bytes are 0 in a mere question. */
 	uint8_t target[RP_UUID_BYTES];
-	/** The id for the new member. A cluster accepts an id once, so a replay has no effect. */
+	/** The id for the new member. A cluster accepts a permanent member's id only once. */
 	uint64_t member;
 	bool stays_learner; /**< the node replaces a learner, and must not become a voter */
 };
@@ -60,7 +60,7 @@ struct rp_join_answer {
 	bool is_current; /**< a leader has confirmed that the peer's member list is current */
 	bool has_name;	 /**< `member` has the name of the node that asks */
 	bool is_learner; /**< `member` waits for an operator's promotion */
-	bool is_edge;	 /**< the peer, which is new too, is an edge node */
+	bool is_edge;	 /**< `member`, or else the peer that is new too, is an edge node */
 	char reason[RP_JOIN_REASON_BYTES];
 };
 

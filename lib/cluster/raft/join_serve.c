@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Answers a new node on behalf of a member; see join.h. No answer removes or changes a member. */
+/* Answers a new node on behalf of a member; see join.h. No answer removes or changes a permanent member. */
 
 #include <stdio.h>
 
@@ -24,7 +24,7 @@ static bool has_name_of(const struct rp_raft_member *member, const struct rp_joi
 	return member->name[0] != '\0' && strcmp(member->name, node->name) == 0;
 }
 
-/* Returns the member with the node's name, or else the member with the node's URL, or NULL. */
+/* Returns the member with the node's name, or else the member with the node's URL, or NULL. An edge node that is down does not count, because the new node displaces that member. */
 static const struct rp_raft_member *namesake_of(
 	const struct rp_raft_machine *m, const struct rp_join_self *node)
 {
@@ -32,6 +32,8 @@ static const struct rp_raft_member *namesake_of(
 
 	for (const struct rp_raft_member *member = m->members;
 		member < m->members + m->member_count; member++) {
+		if (member->down_rank != 0 && member->id != node->founder)
+			continue;
 		if (has_name_of(member, node))
 			return member;
 		if (rp_raft_urls_overlap(member->peer_urls, node->urls))
@@ -63,7 +65,7 @@ static const char *refusal_of(const struct rp_join_call *call)
 		return "the two nodes differ in initial_cluster_token; give the new node the peer's token, or correct initial_cluster";
 	if (call->refusal)
 		return call->refusal;
-	if (call->raft->machine.member_count == RP_RAFT_MEMBERS_MAX)
+	if (!raft_machine_has_space(&call->raft->machine))
 		return rp_raft_error_text(RP_RAFT_TOO_MANY_MEMBERS);
 	return NULL;
 }
@@ -86,9 +88,13 @@ static struct rp_join_answer answer_of(const struct rp_join_call *call, bool is_
 	if (member) {
 		a.member = member->id;
 		a.has_name = has_name_of(member, node);
-		a.is_learner = member->learner && !member->is_joining;
+		a.is_learner = member->learner && !member->is_joining && !member->is_edge;
+		a.is_edge = member->is_edge;
 		is_taken = has_started(call->raft, member->id) ||
 			   !rp_raft_urls_overlap(member->peer_urls, node->urls);
+		/* An edge node has only the place that the same process has asked for. */
+		if (member->is_edge || node->is_edge)
+			is_taken = is_current && member->id != node->founder;
 	}
 	if (is_taken)
 		a.kind = RP_JOIN_TAKEN;

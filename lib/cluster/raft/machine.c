@@ -77,12 +77,41 @@ static bool urls_are_taken(const struct rp_raft_machine *m, const char *urls, ui
 	return false;
 }
 
-static bool name_is_taken(const struct rp_raft_machine *m, const char *name)
+static bool has_name(const struct rp_raft_member *member, const char *name)
 {
-	for (uint32_t i = 0; i < m->member_count; i++)
-		if (strcmp(m->members[i].name, name) == 0)
-			return true;
-	return false;
+	return name[0] != '\0' && strcmp(member->name, name) == 0;
+}
+
+/* Returns the position of the edge node that has been down longest, or -1. */
+static int longest_down(const struct rp_raft_machine *m)
+{
+	int found = -1;
+
+	for (uint32_t i = 0; i < m->member_count; i++) {
+		uint64_t rank = m->members[i].down_rank;
+
+		if (rank != 0 && (found < 0 || rank < m->members[found].down_rank))
+			found = (int)i;
+	}
+	return found;
+}
+
+bool raft_machine_has_space(const struct rp_raft_machine *m)
+{
+	return m->member_count < RP_RAFT_MEMBERS_MAX || longest_down(m) >= 0;
+}
+
+/* Removes the edge nodes that have this name or one of these URLs. */
+static void displace_edges(struct rp_raft_machine *m, const char *name, const char *urls)
+{
+	for (uint32_t i = m->member_count; i-- > 0;) {
+		struct rp_raft_member *member = &m->members[i];
+
+		if (!member->is_edge)
+			continue;
+		if (has_name(member, name) || rp_raft_urls_overlap(member->peer_urls, urls))
+			raft_machine_erase(m, member);
+	}
 }
 
 /* Only a node that adds itself has a name in the command. */
@@ -92,12 +121,19 @@ static enum rp_raft_error member_add(struct rp_raft_machine *m, const struct rp_
 
 	if (c->member == 0 || rp_raft_member_find(m, c->member))
 		return RP_RAFT_MEMBER_EXISTS;
-	if (c->name[0] != '\0' && name_is_taken(m, c->name))
-		return RP_RAFT_MEMBER_EXISTS;
-	if (urls_are_taken(m, c->urls, 0))
-		return RP_RAFT_URLS_EXIST;
-	if (m->member_count == RP_RAFT_MEMBERS_MAX)
+	for (member = m->members; member < m->members + m->member_count; member++) {
+		if (member->down_rank != 0)
+			continue;
+		if (has_name(member, c->name))
+			return RP_RAFT_MEMBER_EXISTS;
+		if (rp_raft_urls_overlap(member->peer_urls, c->urls))
+			return RP_RAFT_URLS_EXIST;
+	}
+	if (!raft_machine_has_space(m))
 		return RP_RAFT_TOO_MANY_MEMBERS;
+	displace_edges(m, c->name, c->urls);
+	if (m->member_count == RP_RAFT_MEMBERS_MAX)
+		raft_machine_erase(m, &m->members[longest_down(m)]);
 	member = &m->members[m->member_count++];
 	*member = (struct rp_raft_member){.id = c->member,
 		.learner = c->number != RP_RAFT_ADD_VOTER,
@@ -121,9 +157,12 @@ static void forget_removal(struct rp_raft_machine *m)
 
 void raft_machine_erase(struct rp_raft_machine *m, struct rp_raft_member *member)
 {
-	if (m->removed_count == RP_RAFT_REMOVED_MAX)
-		forget_removal(m);
-	m->removed[m->removed_count++] = member->id;
+	/* Edge nodes would push the others off the list; see raft_edge_is_removed() instead. */
+	if (!member->is_edge) {
+		if (m->removed_count == RP_RAFT_REMOVED_MAX)
+			forget_removal(m);
+		m->removed[m->removed_count++] = member->id;
+	}
 	memmove(member, member + 1,
 		(size_t)(m->members + --m->member_count - member) * sizeof(*member));
 }
@@ -169,6 +208,9 @@ static enum rp_raft_error member_change(struct rp_raft_machine *m, const struct 
 		member->disk = c->number;
 		snprintf(member->name, sizeof(member->name), "%s", c->name);
 		snprintf(member->client_urls, sizeof(member->client_urls), "%s", c->urls);
+		/* The name of a permanent member may have been unknown when an edge node joined. */
+		if (!member->is_edge)
+			displace_edges(m, c->name, "");
 	}
 	return RP_RAFT_OK;
 }

@@ -56,8 +56,11 @@ bool raft_machine_is_valid(struct rp_span bytes);
 /** Replaces the state by `bytes`, which raft_machine_is_valid() has accepted. */
 void raft_machine_load(struct rp_raft_machine *m, struct rp_span bytes);
 
-/** Returns true if the member `id` has been removed. */
+/** Returns true if the permanent member `id` has been removed. */
 bool raft_machine_has_removed(const struct rp_raft_machine *m, uint64_t id);
+
+/** Returns true if the member list has a free place, or an edge node that is down. */
+bool raft_machine_has_space(const struct rp_raft_machine *m);
 
 /** Removes a member of `m` without any check. */
 void raft_machine_erase(struct rp_raft_machine *m, struct rp_raft_member *member);

@@ -202,7 +202,7 @@ static void batch_submit(struct rp_raft *r)
 
 static bool is_for_leader_only(const struct raft_proposal *p)
 {
-	return p->type == RP_RAFT_EXPIRE;
+	return p->type == RP_RAFT_EXPIRE || p->type == RP_RAFT_EDGE_REPORT;
 }
 
 /*
@@ -221,7 +221,7 @@ static bool send_some(struct rp_raft *r, uint64_t leader)
 		n = n->next) {
 		const struct raft_proposal *p = proposal_of(n);
 
-		/* An expiry of an earlier term is void, because leases have restarted since. */
+		/* A timeout of an earlier term is void, because the timers have restarted since. */
 		if (!is_for_leader_only(p) || (leader == r->id && p->term == r->lib.current_term))
 			rp_bytebuf_append(b, p->bytes, p->length);
 		count++;

@@ -68,6 +68,7 @@ static uint64_t work(struct rp_raft *r)
 		raft_proposals_expire(r, r->now_ns);
 	}
 	next_ns = raft_duties_run(r);
+	raft_edge_run(r);
 	raft_config_run(r);
 	raft_proposals_run(r);
 	/* The completed requests may have made new ones. */

@@ -13,6 +13,7 @@
  *   apply.c     applying committed entries
  *   snapshot.c  taking, sending and installing snapshots
  *   force.c     forcing a new cluster from the survivors of a lost majority
+ *   edge.c      the silence and the departure of edge nodes
  *   receive.c   incoming messages, with the guards against faults of libraft
  *   duties.c    the commands that a member proposes by itself
  *   start.c     creating a member from its disk
@@ -64,6 +65,7 @@ enum raft_wire_type {
 #define WIRE_FLAG_DISK_FULL 0x1
 #define WIRE_FLAG_DISK_HUNG 0x2	 /**< the open or the last write has taken raft_hung_ns() */
 #define WIRE_FLAG_CAN_COMMIT 0x4 /**< the sender leads, and a majority can store entries */
+#define WIRE_FLAG_EDGE 0x8	 /**< the sender is an edge node */
 
 /** The offset in a WIRE_CHUNK_ACK that reports a damaged snapshot. */
 #define RAFT_OFFSET_DAMAGED UINT64_MAX
@@ -82,6 +84,8 @@ struct raft_follower {
 	struct raft_read_request read;
 	uint64_t snapshot_index; /**< the snapshot that is being sent; 0 for none */
 	uint64_t snapshot_offset, chunk_ns;
+	uint64_t
+		edge_silence_ns; /**< the leader's running time since an edge node's last message */
 };
 
 /** Another member. */
@@ -215,6 +219,13 @@ struct rp_raft {
 		struct rp_bytebuf bytes;
 		uint64_t from, term, index, total, heard_ns;
 	} incoming;
+
+	/* edge.c */
+	struct {
+		bool is_self;	   /**< this member is an edge node */
+		bool is_reporting; /**< an RP_RAFT_EDGE_REPORT is open */
+		uint64_t reviewed_ns;
+	} edge;
 
 	/* duties.c */
 	struct raft_duty {
@@ -469,6 +480,14 @@ bool raft_force_forbids_campaign(struct rp_raft *r);
 
 /** Returns true if a forced entry that is yet to be applied removes the sender of a message. */
 bool raft_force_excludes(const struct rp_raft *r, uint64_t node, uint64_t term);
+
+/* ---- edge.c ---- */
+
+/** Returns true if an edge node that has sent a message in `term` has certainly been removed. */
+bool raft_edge_is_removed(const struct rp_raft *r, uint64_t node, uint64_t term);
+
+/** Reports silent edge nodes as the leader, and ends an edge node that is no longer a member. */
+void raft_edge_run(struct rp_raft *r);
 
 /* ---- duties.c ---- */
 

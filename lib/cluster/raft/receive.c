@@ -339,10 +339,12 @@ static void dispatch(struct rp_raft *r, enum raft_wire_type type, struct message
  * Refuses a removed member, and a member that has lost its disk. Such a member has forgotten all
  * votes and entries, so counting the member could lose committed writes.
  */
-static enum rp_raft_end admit(struct rp_raft *r, struct message *m, uint64_t disk)
+static enum rp_raft_end admit(struct rp_raft *r, struct message *m, uint8_t flags, uint64_t disk)
 {
 	const struct rp_raft_member *member = rp_raft_member_find(&r->machine, m->from);
 
+	if ((flags & WIRE_FLAG_EDGE) && raft_edge_is_removed(r, m->from, m->term))
+		return RP_RAFT_END_REMOVED;
 	if (!member && raft_machine_has_removed(&r->machine, m->from) &&
 		!raft_server_find(&r->applied_servers, m->from) &&
 		!raft_server_find(&r->lib.configuration, m->from))
@@ -369,9 +371,10 @@ enum rp_raft_end rp_raft_receive(
 	m.body.bad |= from == 0 || from == r->id || disk == 0 || m.term > INT64_MAX;
 	m.body.bad |= raft_force_excludes(r, from, m.term);
 	if (!m.body.bad)
-		refusal = admit(r, &m, disk);
+		refusal = admit(r, &m, flags, disk);
 	if (!m.body.bad && !refusal && r->status.end == RP_RAFT_END_NONE) {
 		m.peer->flags = flags;
+		m.peer->follower.edge_silence_ns = 0;
 		dispatch(r, type, &m);
 	}
 	r->status.messages_refused += m.body.bad || refusal;

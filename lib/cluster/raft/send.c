@@ -108,6 +108,8 @@ struct rp_bytebuf *raft_message_begin(struct rp_raft *r, enum raft_wire_type typ
 
 	if (raft_leads(r) && raft_cluster_can_commit(r))
 		flags |= WIRE_FLAG_CAN_COMMIT;
+	if (r->edge.is_self)
+		flags |= WIRE_FLAG_EDGE;
 	r->message.length = 0;
 	rp_raft_put8(&r->message, type);
 	rp_raft_put8(&r->message, flags);

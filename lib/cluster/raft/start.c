@@ -197,6 +197,7 @@ static struct rp_raft *member_new(const struct rp_raft_config *config, uint64_t 
 	r->ctx = config->ctx;
 	r->id = config->node;
 	r->disk = config->disk;
+	r->edge.is_self = config->is_edge;
 	r->tag = config->seed | 1;
 	r->election_ns = config->election_ms * RP_NS_PER_MS;
 	r->heartbeat_ns = config->heartbeat_ms * RP_NS_PER_MS;

@@ -159,6 +159,11 @@ static bool contents_open(struct rp_storage *s, char *error)
 
 	if (!s->is_read_only)
 		unlinkat(s->directory_fd, STORAGE_SNAPSHOT_NEW, 0);
+	/* The file stays until rp_storage_init() replaces it, and marks the rest as disposable. */
+	if (rp_storage_is_of_edge(s)) {
+		s->has_identity = false;
+		return true;
+	}
 	if (!s->has_identity)
 		return !has_data(s) || damaged(s, "the file " IDENTITY " is missing", error);
 	if (faccessat(s->directory_fd, STORAGE_LOG, R_OK | W_OK, AT_EACCESS) != 0 &&
@@ -321,6 +326,11 @@ const struct rp_storage_identity *rp_storage_identity(const struct rp_storage *s
 	return s->has_identity ? &s->identity : NULL;
 }
 
+bool rp_storage_is_of_edge(const struct rp_storage *s)
+{
+	return s->identity.origin == RP_STORAGE_EDGE;
+}
+
 static int identity_write(struct rp_storage *s, const struct rp_storage_identity *identity)
 {
 	int status, fd = openat(s->directory_fd, IDENTITY_NEW,
@@ -348,6 +358,8 @@ bool rp_storage_init(struct rp_storage *s, const struct rp_storage_identity *ide
 {
 	int status;
 
+	if (rp_storage_is_of_edge(s))
+		unlinkat(s->directory_fd, STORAGE_SNAPSHOT, 0);
 	/* An interrupted start may have left half of the file. */
 	unlinkat(s->directory_fd, STORAGE_LOG, 0);
 	if (ftruncate(s->lock_fd, 0) != 0)

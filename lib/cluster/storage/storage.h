@@ -28,6 +28,7 @@ enum rp_storage_origin {
 	RP_STORAGE_FOUNDED,
 	RP_STORAGE_JOINED, /**< The member joined an existing cluster. */
 	RP_STORAGE_LISTED, /**< The member is one of the founders that initial_cluster listed. */
+	RP_STORAGE_EDGE,   /**< The member is an edge node, whose directory is new at each start. */
 };
 
 /** Who owns a data directory. The identity never changes. */
@@ -70,6 +71,9 @@ void rp_storage_close(struct rp_storage *s);
 
 /** Returns the identity, or NULL if the directory is new. */
 const struct rp_storage_identity *rp_storage_identity(const struct rp_storage *s);
+
+/** Returns true if the last node that has used the directory is an edge node. */
+bool rp_storage_is_of_edge(const struct rp_storage *s);
 
 /** Creates the files of a new directory. Returns false on failure, with a message in `error`. */
 bool rp_storage_init(struct rp_storage *s, const struct rp_storage_identity *identity,

@@ -10,6 +10,7 @@
 
 #include <stdarg.h>
 #include <string.h>
+#include <unistd.h>
 
 #include <base/util/assert.h>
 #include <catalog/inherit.h>
@@ -674,6 +675,12 @@ void rp_conf_nats_withdraw(struct rp_conf *conf)
 
 void conf_derive_defaults(struct rp_conf *conf, bool embedded)
 {
+	if (conf->edge && conf_origin(conf, at_option("", "name"))->kind == CONF_FROM_DEFAULT) {
+		char host[128] = "";
+
+		gethostname(host, sizeof(host) - 1);
+		conf->name = conf_text_copy(conf->memory, host, strlen(host));
+	}
 	/*
 	 * A node that is guarded by the permissions of its socket files must not open a TCP port.
 	 */
@@ -865,6 +872,23 @@ static void check_raft(const struct checker *c)
 	check_peer_listeners(c);
 }
 
+static void check_edge(const struct checker *c)
+{
+	const struct rp_conf *conf = c->conf;
+	struct rp_conf_members members;
+	bool is_list_valid = rp_conf_members(conf, &members) == NULL;
+	const char *fault = NULL;
+
+	if (conf->data_dir[0] == '\0')
+		fault = "only a Raft cluster has edge nodes; set data_dir and initial_cluster, or remove the option";
+	else if (is_list_valid && members.count == 1)
+		fault = "an edge node cannot found a cluster; list the permanent members in initial_cluster";
+	else if (conf->links.secret_file[0] == '\0')
+		fault = "an edge node needs the cluster's secret to join; set links.secret_file on all nodes";
+	if (fault)
+		report_option(c, RP_CONF_ERROR, at_option("", "edge"), "%s", fault);
+}
+
 /* A file outlives the one start that the option is meant for, so only the flag is obeyed. */
 static void ignore_force_in_file(const struct checker *c)
 {
@@ -925,6 +949,8 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 		report_option(&c, RP_CONF_WARNING, at_option("", "node"),
 			"no UUID is set, so the node gets a new id at each start; set a UUID to keep its identity across restarts");
 	ignore_force_in_file(&c);
+	if (conf->edge)
+		check_edge(&c);
 	if (conf->data_dir[0] != '\0')
 		check_raft(&c);
 	else

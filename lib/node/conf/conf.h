@@ -475,18 +475,23 @@ bool rp_conf_endpoint_equal(const struct rp_conf_endpoint *a, const struct rp_co
 /** The members that the configuration of a node with data_dir names. */
 struct rp_conf_members {
 	unsigned count, own; /**< `own` is the position of this node */
+	bool lacks_own_host; /**< the own URL has a placeholder until rp_conf_set_edge_host() */
 	struct {
 		char name[128], urls[RP_CONF_MEMBER_URLS_BYTES];
 	} at[32];
 };
 
 /**
- * Reads initial_cluster. Without that option, this node is the only member.
+ * Reads initial_cluster. Without that option, this node is the only member. An edge node
+ * need not be listed.
  *
  * @return NULL, or a static description of the mistake, which the checks of the
  *   configuration report.
  */
 const char *rp_conf_members(const struct rp_conf *conf, struct rp_conf_members *members);
+
+/** Copies the IP address for the peer URL of an edge node whose options give no address. */
+void rp_conf_set_edge_host(struct rp_conf *conf, const char *host);
 
 /** Parses the first of a member's comma-separated peer URLs. Returns 0 or -EINVAL. */
 int rp_conf_member_endpoint(const char *urls, struct rp_conf_endpoint *e);

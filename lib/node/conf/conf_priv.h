@@ -188,6 +188,8 @@ struct rp_conf_memory {
 	/** The origin of each value; see conf_origin(). */
 	struct conf_origin *origins;
 	struct conf_fit fit;
+	/** The argument of rp_conf_set_edge_host(), or "". */
+	char edge_host[64];
 };
 
 /**

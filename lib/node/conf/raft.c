@@ -64,6 +64,39 @@ static bool lists_overlap(const char *a, const char *b)
 	return false;
 }
 
+void rp_conf_set_edge_host(struct rp_conf *conf, const char *host)
+{
+	snprintf(conf->memory->edge_host, sizeof(conf->memory->edge_host), "%s", host);
+}
+
+/* Adds an edge node that initial_cluster does not list. `advertised` has its URLs, or is empty. */
+static const char *edge_entry_add(
+	const struct rp_conf *conf, struct rp_conf_members *m, const char *advertised)
+{
+	const char *host = conf->memory->edge_host;
+	struct rp_conf_endpoint e = {.host = "0.0.0.0", .port = RP_CONF_PEER_PORT};
+	char address[280];
+
+	if (m->count == RP_ARRAY_SIZE(m->at))
+		return "the list has 32 members, which leaves no place for an edge node; list fewer";
+	m->count++;
+	snprintf(m->at[m->own].name, sizeof(m->at[0].name), "%s", conf->name);
+	strcpy(m->at[m->own].urls, advertised);
+	if (advertised[0] != '\0')
+		return NULL;
+	e.tls = strncmp(m->at[0].urls, "https:", strlen("https:")) == 0;
+	if (conf->listen_peer_urls.count > 0)
+		rp_conf_endpoint_parse(conf->listen_peer_urls.items[0], RP_CONF_PEER_PORT, &e);
+	if (rp_conf_endpoint_is_wildcard(&e)) {
+		m->lacks_own_host = host[0] == '\0';
+		strcpy(e.host, m->lacks_own_host ? "localhost" : host);
+	}
+	rp_conf_endpoint_format(&e, address, sizeof(address));
+	snprintf(m->at[m->own].urls, sizeof(m->at[0].urls), "%s%s", e.tls ? "https://" : "http://",
+		address);
+	return NULL;
+}
+
 const char *rp_conf_members(const struct rp_conf *conf, struct rp_conf_members *m)
 {
 	const struct rp_conf_list *advertised = &conf->initial_advertise_peer_urls;
@@ -89,6 +122,8 @@ const char *rp_conf_members(const struct rp_conf *conf, struct rp_conf_members *
 				fault = "two members have the same peer URL";
 	while (m->own < m->count && strcmp(m->at[m->own].name, conf->name) != 0)
 		m->own++;
+	if (!fault && m->own == m->count && conf->edge)
+		return edge_entry_add(conf, m, own);
 	if (!fault && m->own == m->count)
 		fault = "no entry has the name of this node; set the option name to one of the listed names";
 	if (!fault && own[0] && !lists_overlap(own, m->at[m->own].urls))

@@ -106,12 +106,18 @@ static unsigned seen_of(const struct compare *k, const struct conf_entry *list)
 	return 0;
 }
 
+static bool is_fixed(const struct rp_conf *running, const struct conf_entry *e)
+{
+	/* The cluster tests only at a join that the name of an edge node is free. */
+	return e->change == CONF_FIXED || (running->edge && e == conf_find("", "name"));
+}
+
 /* Compares one value, and resets the value if a change requires a restart. */
 static void compare_one(struct rp_conf *next, struct conf_at at, void *arg)
 {
 	struct compare *k = arg;
 	const struct conf_origin *origin = conf_origin(next, at);
-	bool fixed = at.entry->change == CONF_FIXED;
+	bool fixed = is_fixed(k->running, at.entry);
 	char path[128], *was, *is;
 
 	if (at.list && at.index >= seen_of(k, at.list)) {

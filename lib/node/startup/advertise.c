@@ -366,6 +366,29 @@ static struct urls members_resolve(struct names *names, const struct rp_conf_mem
 	return others;
 }
 
+bool node_advertise_edge(struct rp_conf *conf)
+{
+	struct rp_endpoint source = {0};
+	char host[INET6_ADDRSTRLEN];
+	struct names names = {0};
+	struct rp_conf_members m;
+	struct urls others;
+
+	if (!conf->edge || rp_conf_members(conf, &m) || !m.lacks_own_host)
+		return true;
+	others = members_resolve(&names, &m);
+	for (unsigned i = 0; i < others.count && !is_routable(&source); i++)
+		if (others.items[i].address.family != 0)
+			source = source_towards(&others.items[i].address);
+	free(others.items);
+	free(names.items);
+	if (source.family == 0)
+		return false;
+	inet_ntop(source.family == 4 ? AF_INET : AF_INET6, source.addr, host, sizeof(host));
+	rp_conf_set_edge_host(conf, host);
+	return true;
+}
+
 /* A member whose name is unknown counts as remote, because /etc/hosts would know a local one. */
 static bool may_be_remote(const struct rp_endpoint *e)
 {

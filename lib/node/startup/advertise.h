@@ -39,3 +39,10 @@ struct node_advertise {
  * @param out Receives the addresses.
  */
 void node_advertise_choose(const struct rp_conf *conf, struct node_advertise *out);
+
+/**
+ * Gives an edge node without a configured address the source address of its route to the members.
+ *
+ * @return False if the node needs an address, and no member has a route.
+ */
+bool node_advertise_edge(struct rp_conf *conf);

@@ -212,6 +212,9 @@ static int read_identity(struct rp_node *n, const struct failure *f)
 	/* An empty option yields a random UUID. */
 	rp_conf_uuid_or_random(n->conf->node, random, n->uuid);
 	random_bytes(random, sizeof(random));
+	if (!node_advertise_edge(n->conf))
+		return fail(f, RP_EXIT_LISTEN,
+			"edge: this host has no route to a member of initial_cluster; check the network and DNS, or set initial_advertise_peer_urls");
 	if (n->conf->data_dir[0] != '\0') {
 		n->data = rp_control_data_open(
 			n->conf, n->uuid, n->cluster_uuid, f->error, f->error_size);

@@ -33,11 +33,13 @@ struct control_stop {
 	struct rp_loop_timer timer;
 };
 
-/* Closes the connections as soon as the stop guard lets the node leave. */
+/* Closes the connections as soon as the stop guard agrees, and an edge node has left. */
 static void continue_leaving(struct control_stop *stop)
 {
 	bool may_exit = control_safety_leave(stop->safety);
 
+	if (may_exit)
+		may_exit = control_raft_leave(stop->member);
 	if (!may_exit) {
 		rp_loop_timer_in(stop->env->loop, &stop->timer, WAIT_POLL_NS);
 		return;

@@ -56,6 +56,10 @@ static char *add_survivor(const struct rp_raft_machine *m, const char *name, str
 	if (matches > 1)
 		return rp_format(
 			"ringpost: several members have the name \"%.128s\"; give an id", name);
+	if (rp_raft_member_find(m, id)->is_edge)
+		return rp_format(
+			"ringpost: \"%.128s\" is an edge node, which joins the new cluster by itself; name only permanent members",
+			name);
 	if (!survives(s, id))
 		s->ids[s->count++] = id;
 	return NULL;
@@ -80,7 +84,7 @@ static bool is_running(struct control_force *f, uint64_t id)
 }
 
 /*
- * Checks that the survivors are exactly the members that this node reaches. Returns NULL, or an
+ * Checks that the survivors are exactly the permanent members that this node reaches. Returns NULL, or an
  * error that the caller frees.
  */
 static char *check_survivors(struct control_force *f, const struct survivors *s)
@@ -89,7 +93,7 @@ static char *check_survivors(struct control_force *f, const struct survivors *s)
 	const struct rp_raft_member *end = m->members + m->member_count;
 
 	for (const struct rp_raft_member *member = m->members; member < end; member++)
-		if (is_running(f, member->id) && !survives(s, member->id))
+		if (!member->is_edge && is_running(f, member->id) && !survives(s, member->id))
 			return rp_format(
 				"ringpost: member %s is running, and may have the last copy of a queue; name that member as a survivor too, or stop the member",
 				member->name);
@@ -137,7 +141,7 @@ static void reply_with_progress(
 		const struct rp_raft_member *member = &m->members[i];
 
 		/* A member that has never started has no name. */
-		if (!survives(s, member->id))
+		if (!member->is_edge && !survives(s, member->id))
 			others[reply.n_others++] =
 				(char *)(member->name[0] ? member->name : member->peer_urls);
 	}

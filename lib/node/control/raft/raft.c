@@ -19,6 +19,8 @@
 #define SLOW_FOR_NS (30 * RP_NS_PER_S)
 /* As in etcd, streams that require a leader end after this many election timeouts without one. */
 #define LEADERLESS_ELECTIONS 3
+/* The longest wait of a stopping edge node for its removal. */
+#define LEAVE_NS (2 * RP_NS_PER_S)
 /* The work for watchers that have fallen behind, in versions per run. */
 #define STEP_BUDGET 4096
 
@@ -46,6 +48,7 @@ struct control_raft {
 	bool disk_full, is_behind, stop_seen, ended;
 	uint64_t write_ns; /**< when the open write began; 0 if none is open */
 	uint64_t slow_until_ns;
+	uint64_t leave_until_ns; /**< 0 until an edge node asks for its removal */
 	uint64_t log_bytes, write_sum_ns, writes[RAFT_WRITE_BUCKETS + 1];
 };
 
@@ -163,6 +166,19 @@ static void behind_follow(struct control_raft *h)
 	h->events->behind_changed(h->ctx);
 }
 
+/* An edge node that did not ask to leave fails, so that its supervisor starts a new member. */
+static void edge_removal_handle(struct control_raft *h)
+{
+	if (h->leave_until_ns != 0) {
+		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: this edge node has left the cluster");
+		return;
+	}
+	RP_LOG(RP_LOG_REPL, RP_LOG_ERROR,
+		"raft: this edge node is no longer a member, because it was out of reach or an operator has removed it; start the node again to join as a new member");
+	h->view.exit_status = RP_EXIT_SERVE;
+	h->events->ended(h->ctx);
+}
+
 static void end_handle(struct control_raft *h, enum rp_raft_end end)
 {
 	static const char *const texts[] = {
@@ -181,6 +197,10 @@ static void end_handle(struct control_raft *h, enum rp_raft_end end)
 	if (end == RP_RAFT_END_NONE || h->ended)
 		return;
 	h->ended = true;
+	if (h->env->conf->edge && end == RP_RAFT_END_REMOVED) {
+		edge_removal_handle(h);
+		return;
+	}
 	RP_LOG(RP_LOG_REPL, end == RP_RAFT_END_REMOVED ? RP_LOG_WARNING : RP_LOG_CRIT, "raft: %s",
 		texts[end]);
 	h->view.exit_status = end == RP_RAFT_END_REMOVED ? RP_EXIT_OK : RP_EXIT_SERVE;
@@ -394,6 +414,20 @@ void control_raft_hand_over(struct control_raft *h)
 	h->view.handing_over = h->view.kv && h->view.status->leader == h->env->config.self.node;
 	if (h->view.handing_over)
 		control_raft_kick(h);
+}
+
+bool control_raft_leave(struct control_raft *h)
+{
+	uint64_t now_ns = rp_loop_now_ns(h->env->loop);
+
+	if (!h->env->conf->edge || h->ended)
+		return true;
+	if (h->leave_until_ns == 0) {
+		h->leave_until_ns = now_ns + LEAVE_NS;
+		rp_raft_leave(h->raft);
+		control_raft_kick(h);
+	}
+	return now_ns >= h->leave_until_ns;
 }
 
 struct rp_raft *control_raft_core(const struct control_raft *h)

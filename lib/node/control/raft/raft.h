@@ -62,6 +62,13 @@ void control_raft_after_events(struct control_raft *member);
 /** Starts to transfer the leadership, if this member is the leader. */
 void control_raft_hand_over(struct control_raft *member);
 
+/**
+ * Asks the cluster to remove this node, if the node is an edge node.
+ *
+ * @return False while the caller should wait and call again, which is for two seconds at most.
+ */
+bool control_raft_leave(struct control_raft *member);
+
 /* The remaining functions serve the other components of this folder. */
 
 /** Returns the member of cluster/raft, or NULL in broadcast mode. */

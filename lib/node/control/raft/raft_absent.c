@@ -38,6 +38,11 @@ void control_raft_hand_over(struct control_raft *member)
 {
 }
 
+bool control_raft_leave(struct control_raft *member)
+{
+	return true;
+}
+
 bool control_raft_server(void *member, uint32_t i, struct rp_raft_server *out)
 {
 	return false;

@@ -141,7 +141,11 @@ static bool new_directory_prepare(
 
 	if (!found(d, conf, &d->as_founder, error))
 		return false;
-	if (d->members.count == 1 && !may_found(d, conf))
+	if (!conf->edge && rp_storage_is_of_edge(d->storage))
+		why = "data_dir belongs to an edge node; set the option edge, or empty data_dir to start a permanent member";
+	else if (conf->edge && d->import.length > 0)
+		why = "edge: data_dir has a restored snapshot, but an edge node cannot found a cluster; remove the option, or empty data_dir";
+	else if (d->members.count == 1 && !may_found(d, conf))
 		why = "initial_cluster_state: cannot join the existing cluster: initial_cluster names no other member; list the members there";
 	else if (d->members.count > 1 && conf->force_new_cluster)
 		why = "--force-new-cluster is given, although data_dir is empty; remove that flag";
@@ -178,10 +182,11 @@ static void join_prepare(
 }
 
 /* Gives a new directory the identity that follows from the answers of the peers. */
-static bool new_directory_settle(
-	struct rp_control_data *d, const struct rp_join_decision *decision, char *error)
+static bool new_directory_settle(struct rp_control_data *d, const struct rp_conf *conf,
+	const struct rp_join_decision *decision, char *error)
 {
-	struct rp_storage_identity joined = {.origin = RP_STORAGE_JOINED};
+	struct rp_storage_identity joined = {
+		.origin = conf->edge ? RP_STORAGE_EDGE : RP_STORAGE_JOINED};
 
 	if (decision->action == RP_JOIN_FOUND) {
 		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: founding a cluster of %u members",
@@ -206,6 +211,12 @@ static bool directory_load(struct rp_control_data *d, const struct rp_conf *conf
 	struct rp_storage_identity fresh = {0};
 	uint8_t uuid[RP_UUID_BYTES];
 
+	if (conf->edge) {
+		snprintf(error, RP_STORAGE_ERROR_BYTES,
+			"edge: data_dir %s belongs to a permanent member; remove the option, or give the edge node an empty directory",
+			conf->data_dir);
+		return false;
+	}
 	if (!rp_storage_load(d->storage, &d->stored, error))
 		return false;
 	if (rp_conf_uuid_parse(conf->node, uuid) == 0 &&
@@ -338,7 +349,7 @@ int rp_control_data_wait(struct rp_control_data *d, const struct rp_conf *conf,
 	join_prepare(&join, d, conf);
 	rc = raft_wait(conf, &d->members, options, &join, &decision, text);
 	if (rc == 0)
-		rc = new_directory_settle(d, &decision, text) ? 0 : -EINVAL;
+		rc = new_directory_settle(d, conf, &decision, text) ? 0 : -EINVAL;
 	if (rc == 0)
 		identity_copy(d, node, cluster);
 	else
