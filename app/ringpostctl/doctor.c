@@ -2,7 +2,7 @@
 
 /*
  * The command `doctor`. Each node checks itself and its queues (Admin.Diagnose). This file collects
- * those findings, and adds the checks that compare nodes: versions, clocks and configuration.
+ * those findings, and adds the checks that compare nodes: versions, clocks, options and votes.
  */
 
 #include <inttypes.h>
@@ -38,6 +38,15 @@ struct facts {
 	 */
 	int64_t clock_us, clock_error_us;
 	json_t *options; /**< The shared options, by path. */
+};
+
+/** The Raft votes of the nodes that have answered. */
+struct votes {
+	uint32_t voters; /**< Includes those that do not work. 0 in broadcast mode. */
+	uint32_t working;
+	uint32_t
+		rack_count; /**< The racks with a working voter. A voter without a rack adds one. */
+	json_t *racks;	    /**< The number of working voters, by the name of the rack. */
 };
 
 static void finding_add(json_t *findings, const struct member *m, const Ringpost__V1__Finding *f)
@@ -165,6 +174,96 @@ static void options_compare(json_t *findings, const struct member *m, json_t *ow
 	json_decref(all);
 }
 
+/* ---- votes ---- */
+
+static void votes_add(struct votes *votes, const Ringpost__V1__DiagnoseReply *r)
+{
+	json_int_t in_rack = json_integer_value(json_object_get(votes->racks, r->rack));
+
+	votes->voters = RP_MAX(votes->voters, r->voters);
+	if (r->is_working_voter) {
+		votes->working++;
+		votes->rack_count += in_rack == 0;
+		in_rack++;
+	}
+	if (r->rack[0])
+		json_object_set_new(votes->racks, r->rack, json_integer(in_rack));
+}
+
+/* Returns the number of working voters beyond a majority, which is negative without a majority. */
+static int votes_spare(const struct votes *votes)
+{
+	return (int)votes->working - (int)(votes->voters / 2 + 1);
+}
+
+static void votes_check(json_t *findings, const struct member *first, const struct votes *votes)
+{
+	const char *rack;
+	json_t *count;
+
+	/* A missing voter has its own finding, and one of two racks is always indispensable. */
+	if (votes->working != votes->voters || votes->rack_count < 3)
+		return;
+	json_object_foreach(votes->racks, rack, count)
+	{
+		if (json_integer_value(count) > votes_spare(votes))
+			report(findings, first, "warning", "rack_majority",
+				"add members until three run outside that rack; the leader then moves the votes within seconds",
+				"rack \"%s\" has %d of the %u Raft voters, so the cluster stops if that rack fails",
+				rack, (int)json_integer_value(count), votes->voters);
+	}
+}
+
+/* Returns the names of the racks that the cluster can lose, or of those that it cannot lose. */
+static json_t *racks_select(const struct votes *votes, bool can_lose)
+{
+	json_t *names = json_array(), *count;
+	const char *rack;
+
+	json_object_foreach(votes->racks, rack, count)
+	{
+		bool is_spare = json_integer_value(count) <= votes_spare(votes);
+
+		if (is_spare == can_lose)
+			json_array_append_new(names, json_text(rack));
+	}
+	return names;
+}
+
+static json_t *votes_json(const struct votes *votes)
+{
+	return json_pack("{si si si so so}", "voters", (int)votes->voters, "working_voters",
+		(int)votes->working, "can_lose_nodes", RP_MAX(votes_spare(votes), 0),
+		"can_lose_racks", racks_select(votes, true), "cannot_lose_racks",
+		racks_select(votes, false));
+}
+
+/* Prints a list of racks unless the list is empty, and frees the list. */
+static void racks_print(const char *title, json_t *names)
+{
+	size_t count = json_array_size(names);
+
+	for (size_t i = 0; i < count; i++) {
+		const char *name = json_string_value(json_array_get(names, i));
+
+		printf("%s%s%s", i == 0 ? title : "", ESCAPED(name), i + 1 < count ? ", " : "\n");
+	}
+	json_decref(names);
+}
+
+static void votes_print(const struct votes *votes)
+{
+	int spare = votes_spare(votes);
+
+	/* The findings explain a missing majority. */
+	if (spare < 0)
+		return;
+	printf("the cluster can lose %d node%s and keep its Raft majority\n", spare,
+		text_plural((unsigned)spare));
+	racks_print("it can lose one of these racks: ", racks_select(votes, true));
+	racks_print("it cannot lose these racks: ", racks_select(votes, false));
+}
+
 /* ---- the checks ---- */
 
 static int64_t monotonic_us(void)
@@ -216,8 +315,8 @@ static void nodes_compare(json_t *findings, const struct member *m, const struct
 	options_compare(findings, m, own->options, first, expected->options);
 }
 
-static void node_diagnose(
-	json_t *findings, struct cluster *cluster, struct member *m, double stuck_s)
+static void node_diagnose(json_t *findings, struct votes *votes, struct cluster *cluster,
+	struct member *m, double stuck_s)
 {
 	Ringpost__V1__DiagnoseRequest q = RINGPOST__V1__DIAGNOSE_REQUEST__INIT;
 	Ringpost__V1__DiagnoseReply *r;
@@ -226,6 +325,9 @@ static void node_diagnose(
 	r = cluster_call(cluster, m, "Diagnose", &q.base);
 	if (!r)
 		return;
+	/* One node's answer says nothing about the votes of the others. */
+	if (!cluster->restricted)
+		votes_add(votes, r);
 	for (size_t i = 0; i < r->n_findings; i++)
 		finding_add(findings, m, r->findings[i]);
 	if (r->omitted > 0)
@@ -277,14 +379,15 @@ static void report_silence(json_t *findings, const struct cluster *cluster, cons
 			m->error);
 }
 
-static void cluster_check(json_t *findings, struct cluster *cluster, const struct options *o)
+static void cluster_check(
+	json_t *findings, struct votes *votes, struct cluster *cluster, const struct options *o)
 {
 	struct member *first = &cluster->members[0];
 	struct facts expected = {0};
 
 	/* A node that waits to join has findings, but no facts. */
 	if (strcmp(first->view->state, "waiting") == 0) {
-		node_diagnose(findings, cluster, first, o->seconds);
+		node_diagnose(findings, votes, cluster, first, o->seconds);
 		return;
 	}
 	if (!facts_fetch(cluster, first, &expected))
@@ -292,13 +395,14 @@ static void cluster_check(json_t *findings, struct cluster *cluster, const struc
 	for (struct member *m = first; m < first + cluster->count; m++) {
 		struct facts own = {0};
 
-		node_diagnose(findings, cluster, m, o->seconds);
+		node_diagnose(findings, votes, cluster, m, o->seconds);
 		if (m != first && facts_fetch(cluster, m, &own))
 			nodes_compare(findings, m, &own, first, &expected);
 		if (m->error[0])
 			report_silence(findings, cluster, m);
 		json_decref(own.options);
 	}
+	votes_check(findings, first, votes);
 	json_decref(expected.options);
 }
 
@@ -332,7 +436,8 @@ static unsigned findings_print(json_t *findings, const char *severity)
 	return count;
 }
 
-static int doctor_print(const struct cluster *cluster, json_t *findings, bool json)
+static int doctor_print(
+	const struct cluster *cluster, json_t *findings, const struct votes *votes, bool json)
 {
 	size_t answered = 0;
 	unsigned errors, warnings;
@@ -341,6 +446,8 @@ static int doctor_print(const struct cluster *cluster, json_t *findings, bool js
 		json_t *root = json_head("ringpost.doctor", cluster->members[0].view->node);
 
 		json_object_set(root, "findings", findings);
+		if (votes->voters > 0)
+			json_object_set_new(root, "raft", votes_json(votes));
 		cluster_add_unanswered(cluster, root);
 		return json_print(root);
 	}
@@ -348,6 +455,7 @@ static int doctor_print(const struct cluster *cluster, json_t *findings, bool js
 		answered += cluster->members[i].error[0] == '\0';
 	errors = findings_print(findings, "error");
 	warnings = findings_print(findings, "warning");
+	votes_print(votes);
 	printf("checked %zu of %zu nodes: %u error%s, %u warning%s\n", answered, cluster->count,
 		errors, text_plural(errors), warnings, text_plural(warnings));
 	return 0;
@@ -356,15 +464,18 @@ static int doctor_print(const struct cluster *cluster, json_t *findings, bool js
 int doctor(struct client *c, const struct options *o)
 {
 	json_t *findings = json_array();
+	struct votes votes = {.racks = json_object()};
 	struct cluster cluster;
 	int rc = cluster_open(&cluster, c, o);
 
 	if (rc == 0) {
-		cluster_check(findings, &cluster, o);
-		rc = cluster_failed(&cluster) || doctor_print(&cluster, findings, o->json) != 0 ||
+		cluster_check(findings, &votes, &cluster, o);
+		rc = cluster_failed(&cluster) ||
+		     doctor_print(&cluster, findings, &votes, o->json) != 0 ||
 		     json_array_size(findings) > 0;
 	}
 	json_decref(findings);
+	json_decref(votes.racks);
 	cluster_close(&cluster);
 	return rc;
 }

@@ -5,13 +5,16 @@
  *
  * Operators change only the member list, with ordinary commands. The leader then changes one server
  * at a time. A new member starts as a stand-by, and becomes a voter after it has caught up. Adding
- * a member therefore never costs the cluster its quorum.
+ * a member therefore never costs the cluster its quorum. votes.h has the rule that chooses the voters.
  */
 
 #include <inttypes.h>
 #include <stdio.h>
 
 #include <base/util/assert.h>
+#include <base/util/log.h>
+#include <base/util/node_name.h>
+#include <cluster/raft/votes.h>
 
 #include "raft_priv.h"
 
@@ -186,24 +189,151 @@ static bool change(struct rp_raft *r, uint64_t id, const char *urls, int role)
 	return true;
 }
 
-/* Takes one step for a member. `voters` is the number of members that vote. */
-static bool member_step(struct rp_raft *r, const struct rp_raft_member *m, uint32_t voters)
+/* Adds a member's server as a stand-by, or updates its URLs. Returns true after a change. */
+static bool member_step(struct rp_raft *r, const struct rp_raft_member *m)
 {
 	const struct raft_server *s = raft_server_find(&r->lib.configuration, m->id);
+
+	if (s && strcmp(raft_server_urls(s), m->peer_urls) == 0)
+		return false;
+	return change(r, m->id, m->peer_urls, s ? s->role : RAFT_STANDBY);
+}
+
+/* ---- the votes ---- */
+
+void rp_raft_set_places(struct rp_raft *r, const struct rp_raft_place *places, uint32_t count)
+{
+	RP_ASSERT(count <= RP_RAFT_MEMBERS_MAX);
+	memcpy(r->votes.places, places, count * sizeof(places[0]));
+	r->votes.place_count = count;
+}
+
+static struct rp_raft_place place_of(const struct rp_raft *r, uint64_t id)
+{
+	for (uint32_t i = 0; i < r->votes.place_count; i++)
+		if (r->votes.places[i].id == id)
+			return r->votes.places[i];
+	return (struct rp_raft_place){.id = id};
+}
+
+/* Notes since when each follower has been able, or unable, to store entries. */
+static void observe_followers(struct rp_raft *r)
+{
+	for (unsigned i = 0; i < r->lib.configuration.n; i++) {
+		uint64_t id = r->lib.configuration.servers[i].id;
+		bool can_store = raft_can_store(r, id);
+		struct raft_follower *f;
+
+		if (id == r->id)
+			continue;
+		f = &raft_peer_get(r, id)->follower;
+		if (f->changed_ns == 0 || f->can_store != can_store)
+			f->changed_ns = r->now_ns;
+		f->can_store = can_store;
+	}
+}
+
+static enum rp_vote_health health_of(struct rp_raft *r, struct rp_raft_place place)
+{
+	/* A new leader thus knows its steady members before it finds a voter lost. */
+	uint64_t steady_ns = r->votes.lost_ns * 2 / 3;
+	const struct raft_follower *f;
+	uint64_t lasted_ns;
+
+	if (place.id == r->id)
+		return place.is_stopping ? RP_VOTE_STOPPING : RP_VOTE_STEADY;
+	f = &raft_peer_get(r, place.id)->follower;
+	lasted_ns = r->now_ns - f->changed_ns;
+	if (!f->can_store && !place.is_awaited)
+		return lasted_ns >= r->votes.lost_ns ? RP_VOTE_LOST : RP_VOTE_FAILING;
+	if (!f->can_store || place.is_stopping)
+		return RP_VOTE_STOPPING;
+	return lasted_ns >= steady_ns ? RP_VOTE_STEADY : RP_VOTE_FRESH;
+}
+
+static bool may_promote(struct rp_raft *r, const struct rp_raft_member *m)
+{
 	uint64_t match;
 
-	if (!s || strcmp(raft_server_urls(s), m->peer_urls) != 0)
-		return change(r, m->id, m->peer_urls, s ? s->role : RAFT_STANDBY);
-	/* All survivors of a forced cluster begin as voters. */
-	if (s->role == RAFT_VOTER && voters > RP_RAFT_VOTERS_MAX && m->id != r->id)
-		return change(r, m->id, m->peer_urls, RAFT_STANDBY);
-	if (s->role == RAFT_VOTER || m->learner || m->disk == 0 || voters >= RP_RAFT_VOTERS_MAX)
+	if (m->learner || m->disk == 0)
 		return false;
 	match = match_of(r, m->id);
-	return is_active(r, m->id) && match >= r->applied_config_index &&
-	       match + CAUGHT_UP_ENTRIES >= r->lib.commit_index &&
-	       change(r, m->id, m->peer_urls, RAFT_VOTER);
+	return match >= r->applied_config_index && match + CAUGHT_UP_ENTRIES >= r->lib.commit_index;
 }
+
+static struct rp_vote_change next_vote_change(struct rp_raft *r)
+{
+	struct rp_vote_member members[RP_RAFT_MEMBERS_MAX];
+	uint32_t count = 0;
+
+	for (uint32_t i = 0; i < r->machine.member_count; i++) {
+		const struct rp_raft_member *m = &r->machine.members[i];
+		const struct raft_server *s = raft_server_find(&r->lib.configuration, m->id);
+		const struct rp_raft_place place = place_of(r, m->id);
+
+		if (s && (s->role == RAFT_VOTER || may_promote(r, m)))
+			members[count++] = (struct rp_vote_member){.id = m->id,
+				.rack = place.rack,
+				.health = health_of(r, place),
+				.is_voter = s->role == RAFT_VOTER,
+				.is_leader = m->id == r->id};
+	}
+	return rp_votes_next(members, count);
+}
+
+static bool set_role(struct rp_raft *r, uint64_t id, int role, const char *reason)
+{
+	if (!change(r, id, rp_raft_member_find(&r->machine, id)->peer_urls, role))
+		return false;
+	if (reason)
+		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: node %s becomes a %s, because %s",
+			RP_NODE_TEXT(id), role == RAFT_VOTER ? "voter" : "stand-by", reason);
+	return true;
+}
+
+/*
+ * Promotes a stand-by once it has stored a new entry. The majority of six voters may depend on the
+ * stand-by, and only a write reveals a full or hung disk.
+ */
+static void swap_begin(struct rp_raft *r, uint64_t id, const char *reason)
+{
+	if (r->now_ns >= r->votes.probe_end_ns) {
+		if (!raft_submit(r, RAFT_BARRIER, (struct rp_span){0}))
+			return;
+		r->votes.probe_index = r->log.last;
+		r->votes.probe_end_ns = r->now_ns + raft_hung_ns(r);
+	}
+	if (match_of(r, id) < r->votes.probe_index)
+		return;
+	if (set_role(r, id, RAFT_VOTER, reason))
+		r->votes.probe_end_ns = 0;
+}
+
+static void votes_run(struct rp_raft *r)
+{
+	const struct rp_vote_change next = next_vote_change(r);
+
+	switch (next.step) {
+	case RP_VOTE_KEEP:
+		break;
+	case RP_VOTE_FILL:
+		set_role(r, next.id, RAFT_VOTER, /* reason= */ NULL);
+		break;
+	case RP_VOTE_REPLACE:
+		swap_begin(r, next.id, "another voter is silent or cannot write to its disk");
+		break;
+	case RP_VOTE_SPREAD:
+		swap_begin(r, next.id, "one rack has a majority of the votes");
+		break;
+	case RP_VOTE_DEMOTE:
+		/* A new leader cannot yet tell a silent voter from one that answers late. */
+		if (r->now_ns - r->led_ns >= r->election_ns)
+			set_role(r, next.id, RAFT_STANDBY, "enough other members vote");
+		break;
+	}
+}
+
+/* ---- the leader's run ---- */
 
 /* Returns true if the leader's own disk keeps the leader from storing entries. */
 static bool disk_is_stuck(const struct rp_raft *r)
@@ -214,8 +344,9 @@ static bool disk_is_stuck(const struct rp_raft *r)
 void raft_config_run(struct rp_raft *r)
 {
 	const struct raft_configuration *c = &r->lib.configuration;
-	uint32_t voters = 0;
 
+	if (raft_leads(r))
+		observe_followers(r);
 	if (raft_leads(r) && r->transfer.target != 0) {
 		transfer_run(r);
 		return;
@@ -231,12 +362,13 @@ void raft_config_run(struct rp_raft *r)
 	for (unsigned i = 0; i < c->n; i++) {
 		uint64_t id = c->servers[i].id;
 
-		if (rp_raft_member_find(&r->machine, id))
-			voters += c->servers[i].role == RAFT_VOTER;
-		else if (id != r->id && change(r, id, NULL, 0))
+		if (id == r->id || rp_raft_member_find(&r->machine, id))
+			continue;
+		if (change(r, id, NULL, 0))
 			return;
 	}
 	for (uint32_t i = 0; i < r->machine.member_count; i++)
-		if (member_step(r, &r->machine.members[i], voters))
+		if (member_step(r, &r->machine.members[i]))
 			return;
+	votes_run(r);
 }

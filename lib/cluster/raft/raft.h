@@ -22,7 +22,7 @@
 
 struct rp_raft;
 
-/** The most voters. Further members receive the log, and replace voters that are removed. */
+/** The most voters, except during a swap (votes.h). Further members only receive the log. */
 #define RP_RAFT_VOTERS_MAX 5
 
 /** The I/O that the caller performs. */
@@ -60,6 +60,7 @@ struct rp_raft_config {
 	uint32_t election_ms, heartbeat_ms;
 	uint32_t snapshot_entries; /**< the number of log entries between two snapshots */
 	uint32_t chunk_bytes;	   /**< the target size of entries and messages; 0 means 512 KiB */
+	uint32_t lost_ms;	   /**< a voter that fails for this long is swapped; 0 means 15 s */
 	const char *peer_urls, *client_urls;
 	struct rp_raft_settings settings;
 	/**
@@ -95,6 +96,17 @@ const struct rp_raft_machine *rp_raft_machine(const struct rp_raft *r);
 
 /** Replaces the settings with a copy of `settings`. */
 void rp_raft_configure(struct rp_raft *r, const struct rp_raft_settings *settings);
+
+/** What the choice of the voters needs to know about a member. */
+struct rp_raft_place {
+	uint64_t id;
+	uint32_t rack;	  /**< the hash of the rack's name, or 0 */
+	bool is_stopping; /**< the member drains or has stopped on purpose, and gets no vote */
+	bool is_awaited;  /**< the member is expected back from its stop, and keeps its vote */
+};
+
+/** Replaces the places of the members with a copy of at most RP_RAFT_MEMBERS_MAX `places`. */
+void rp_raft_set_places(struct rp_raft *r, const struct rp_raft_place *places, uint32_t count);
 
 /**
  * Applies committed entries, completes requests, runs timers, and starts the resulting I/O.

@@ -38,6 +38,9 @@
 /** Forcing a new cluster skips at least this many terms, which elections never do. */
 #define RAFT_FORCED_TERMS (1u << 16)
 
+/** The default of rp_raft_config.lost_ms. */
+#define RAFT_LOST_MS 15000
+
 /** A member takes no further entries while this many wait for its disk. */
 #define RAFT_UNWRITTEN_MAX 256
 
@@ -86,6 +89,8 @@ struct raft_follower {
 	uint64_t snapshot_offset, chunk_ns;
 	uint64_t
 		edge_silence_ns; /**< the leader's running time since an edge node's last message */
+	bool can_store;		 /**< the last result of raft_can_store() */
+	uint64_t changed_ns;	 /**< when `can_store` got its value; 0 before the first result */
 };
 
 /** Another member. */
@@ -152,6 +157,7 @@ struct rp_raft {
 	/* step.c */
 	struct raft_entries log;
 	uint64_t led_term;		  /**< the last term in which this member was the leader */
+	uint64_t led_ns;		  /**< the start of that leadership */
 	uint64_t followed, followed_term; /**< the leader that last sent entries, and its term */
 	uint64_t followed_ns;
 	uint64_t written;		     /**< the disk matches the log up to this index */
@@ -181,6 +187,13 @@ struct rp_raft {
 		uint64_t target; /**< 0 if no transfer is open */
 		uint64_t deadline_ns;
 	} transfer;
+	struct {
+		uint64_t lost_ns; /**< see rp_raft_config.lost_ms */
+		struct rp_raft_place places[RP_RAFT_MEMBERS_MAX];
+		uint32_t place_count;
+		/** The entry that tests a stand-by before a swap, and the end of that test. */
+		uint64_t probe_index, probe_end_ns;
+	} votes;
 
 	/* propose.c */
 	struct rp_list unsent, sent, settling;

@@ -200,6 +200,7 @@ static struct rp_raft *member_new(const struct rp_raft_config *config, uint64_t 
 	r->edge.is_self = config->is_edge;
 	r->tag = config->seed | 1;
 	r->election_ns = config->election_ms * RP_NS_PER_MS;
+	r->votes.lost_ns = (config->lost_ms ? config->lost_ms : RAFT_LOST_MS) * RP_NS_PER_MS;
 	r->heartbeat_ns = config->heartbeat_ms * RP_NS_PER_MS;
 	r->snapshot_entries = config->snapshot_entries;
 	r->chunk_bytes = config->chunk_bytes ? config->chunk_bytes : CHUNK_BYTES;

@@ -50,6 +50,8 @@ int raft_step_event(struct rp_raft *r, struct raft_event *event)
 	}
 	if (raft_leads(r) && r->led_term != r->lib.current_term) {
 		r->led_term = r->lib.current_term;
+		r->led_ns = r->now_ns;
+		r->votes.probe_end_ns = 0;
 		r->transfer.target = 0;
 		r->own_read.sequence = 0;
 		for (uint32_t i = 0; i < r->peer_count; i++)

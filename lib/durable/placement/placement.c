@@ -386,6 +386,19 @@ static void await_stopped_nodes(struct rp_placement *p, struct rp_durable_settin
 	}
 }
 
+/* Passes the racks and the planned stops to the Raft member, which chooses the voters by them. */
+static void inform_raft(struct rp_placement *p, const struct rp_durable_settings *settings)
+{
+	struct rp_raft_place places[RP_DURABLE_NODES_MAX];
+
+	for (uint32_t i = 0; i < settings->node_count; i++)
+		places[i] = (struct rp_raft_place){.id = settings->nodes[i],
+			.rack = settings->places[i].rack,
+			.is_stopping = settings->places[i].flags & RP_PLACE_STOPPING,
+			.is_awaited = settings->places[i].flags & RP_PLACE_AWAITED};
+	rp_raft_set_places(p->registry->raft, places, settings->node_count);
+}
+
 /* ---- The model ---- */
 
 /* The planner's model, and where its queues are in the store. */
@@ -758,6 +771,7 @@ void rp_placement_tick(struct rp_placement *p, const struct rp_placement_options
 	settings->may_lack_records = status->was_forced;
 	read_places(p, settings);
 	await_stopped_nodes(p, settings, options->stop_wait_ns, now_ns);
+	inform_raft(p, settings);
 	count_copies(p, settings);
 	if (status->ready)
 		report_self(p, options, settings, now_ns);

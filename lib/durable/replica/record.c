@@ -6,7 +6,7 @@
 
 /* The time after which a proposal is repeated. */
 #define PROPOSAL_RETRY_NS (250 * RP_NS_PER_MS)
-/* Raft has at most five voters, so its majority is never larger than this number. */
+/* The majority of five voters. Raft has a sixth voter only for a moment. */
 #define MAJORITY_MAX 3u
 
 static bool storage_is_valid(struct rp_queue_storage storage)

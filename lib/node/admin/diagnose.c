@@ -707,6 +707,23 @@ static void report_consumer(
 		name_consumer(x, &who);
 }
 
+/* Adds the facts from which `ringpostctl doctor` derives what the cluster can lose. */
+static void describe_vote(struct rp_admin *admin, Ringpost__V1__DiagnoseReply *r)
+{
+	const struct rp_raft_status *raft = admin_node_state(admin).raft;
+	struct rp_raft_server server;
+
+	if (!raft)
+		return;
+	r->rack = (char *)admin->conf->rack;
+	r->voters = raft->voters;
+	if (raft->leader == 0 || raft->disk_full || raft->behind != RP_RAFT_BEHIND_NONE)
+		return;
+	for (uint32_t i = 0; admin->ops->raft_server(admin->ctx, i, &server); i++)
+		if (server.id == admin->config.self.node)
+			r->is_working_voter = server.voter;
+}
+
 static void diagnose_reply(
 	struct rp_admin *admin, struct admin_scan *scan, struct rp_ranking *rankings)
 {
@@ -735,6 +752,7 @@ static void diagnose_reply(
 	/* Only the conditions, of which each peer can cause several, may exceed FINDINGS_MAX. */
 	check_conditions(admin, all);
 	r.node = admin->config.self.node;
+	describe_vote(admin, &r);
 	r.findings = all->list;
 	r.n_findings = all->count;
 	r.omitted = queues->matched - queues->count + consumers->matched - consumers->count;

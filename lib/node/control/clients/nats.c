@@ -546,7 +546,8 @@ static void update(void *ctx)
 	memset(&s, 0, sizeof(s));
 	s.node = n->env->config.self.node;
 	if (n->raft->kv)
-		s.replicas_max = RP_MAX(n->raft->status->voters, 1u);
+		s.replicas_max =
+			RP_MIN(RP_MAX(n->raft->status->voters, 1u), (uint32_t)RP_RAFT_VOTERS_MAX);
 	describe_node(n, &s);
 	s.leader = leader_state(n);
 	leaderless_ns = time_without_leader_ns(n, s.leader);

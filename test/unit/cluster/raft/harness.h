@@ -61,7 +61,7 @@ struct harness {
 	struct rp_raft_member founders[HARNESS_NODES];
 	struct harness_hooks hooks;
 	bool shrinking; /**< the operator has asked for a removal, so no disk may be lost */
-	uint32_t founder_count, election_ms, snapshot_entries, chunk_bytes;
+	uint32_t founder_count, election_ms, snapshot_entries, chunk_bytes, lost_ms;
 	uint64_t quota_bytes, history_ns;
 	bool cut[HARNESS_NODES][HARNESS_NODES]; /**< by sender and receiver */
 	uint32_t loss_percent, delay_ms, disk_ms;
@@ -85,6 +85,7 @@ struct harness {
 /** Totals over all seeds, which show that the faults have had an effect. */
 /* clang-format off */
 #define HARNESS_TOTALS(X) \
+	X(swaps) X(swaps_interrupted) \
 	X(writes) X(reads) X(crashes) X(torn_writes) X(damage_found) X(empty_disks_refused) \
 	X(members_added) X(members_removed) X(snapshots_installed) X(proposals_repeated) \
 	X(leases_expired) X(no_space) X(disk_full) X(lost_writes) X(leader_changes)
@@ -157,6 +158,17 @@ uint64_t harness_run(uint64_t duration_ns);
 
 /** Frees the nodes and the packets. */
 void harness_free(void);
+
+/* ---- sim_votes.c, which only sim_test.c links ---- */
+
+/** Puts the nodes into random racks, and shortens the time after which a voter is swapped. */
+void votes_init(void);
+
+/** Checks how a run has changed a node's voters, and tells the node the places of the members. */
+void votes_check(struct member *n);
+
+/** Runs a fault in a recovered cluster that has a stand-by. `recover` restarts all members. */
+void votes_exercise(void (*recover)(void));
 
 /* ---- sim_faults.c ---- */
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Runs clusters of three and five members, and sometimes one, through random faults. Afterwards
+ * Runs clusters of three to seven members, and sometimes one, through random faults. Afterwards
  * the faults end, and the cluster must recover. sim_clients.c checks safety all the time.
  *
  * Usage: raft_sim_test [COUNT]. RP_SEED gives the first seed, which is 1 by default.
@@ -235,6 +235,7 @@ static void force_survivors(void)
 
 static void run(uint64_t seed)
 {
+	static const uint32_t sizes[] = {5, 3, 6, 3, 5, 3, 7, 6};
 	bool membership = seed % 3 != 0;
 	uint64_t fault_period;
 
@@ -247,7 +248,9 @@ static void run(uint64_t seed)
 	harness.delay_ms = 1 + (uint32_t)pick(15);
 	harness.disk_ms = 1 + (uint32_t)pick(15);
 	fault_period = 4 + pick(20);
-	harness_found(seed % 20 == 19 ? 1 : seed % 2 ? 3 : 5, 1);
+	votes_init();
+	harness.hooks.ran = votes_check;
+	harness_found(seed % 20 == 19 ? 1 : sizes[seed % RP_ARRAY_SIZE(sizes)], 1);
 	for (uint32_t i = 0; i < harness.founder_count; i++)
 		member_start(&harness.nodes[i]);
 	for (int step = 0; step < STEPS; step++) {
@@ -261,6 +264,7 @@ static void run(uint64_t seed)
 		harness_run(pick(30 * MS));
 	}
 	recover();
+	votes_exercise(recover);
 	if (seed % 7 == 0)
 		force_new_cluster();
 	else if (seed % 2 == 0 || seed % 7 == 1)

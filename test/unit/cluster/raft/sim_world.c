@@ -128,6 +128,7 @@ bool member_start(struct member *n)
 		.heartbeat_ms = harness.election_ms / 5,
 		.snapshot_entries = harness.snapshot_entries,
 		.chunk_bytes = harness.chunk_bytes,
+		.lost_ms = harness.lost_ms,
 		.peer_urls = urls,
 		.client_urls = urls,
 		/* The quotas differ, because only the leader's quota may have an effect. */
