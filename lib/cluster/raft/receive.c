@@ -297,6 +297,9 @@ static void dispatch(struct rp_raft *r, enum raft_wire_type type, struct message
 
 	switch (type) {
 	case WIRE_HELLO:
+		/* The response shows an edge node whether the cluster has been founded again. */
+		if ((m->peer->flags & WIRE_FLAG_EDGE) && raft_leads(r))
+			raft_send_numbers(r, m->from, WIRE_HELLO, NULL, 0);
 		return;
 	case WIRE_FORCED:
 		raft_force_on_announced(r, m->peer, m->term, &m->body);
@@ -378,5 +381,11 @@ enum rp_raft_end rp_raft_receive(
 		dispatch(r, type, &m);
 	}
 	r->status.messages_refused += m.body.bad || refusal;
-	return refusal;
+	if (!r->edge.is_self)
+		return refusal;
+	/* A working leader with another directory leads a new cluster that has the same ids. */
+	if (refusal == RP_RAFT_END_DISK_LOST && (flags & WIRE_FLAG_CAN_COMMIT))
+		rp_raft_end(r, RP_RAFT_END_REMOVED);
+	/* An edge node may have outlived its cluster, and therefore ends no other member. */
+	return RP_RAFT_END_NONE;
 }

@@ -174,7 +174,7 @@ static void edge_removal_handle(struct control_raft *h)
 		return;
 	}
 	RP_LOG(RP_LOG_REPL, RP_LOG_ERROR,
-		"raft: this edge node is no longer a member, because it was out of reach or an operator has removed it; start the node again to join as a new member");
+		"raft: this edge node is no longer a member, because it was out of reach, an operator has removed it, or the cluster or its secret has been replaced; start the node again to join as a new member");
 	h->view.exit_status = RP_EXIT_SERVE;
 	h->events->ended(h->ctx);
 }

@@ -398,6 +398,32 @@ static bool is_member(void *ctx, uint64_t node)
 	return rp_raft_member_find(rp_raft_machine(control_raft_core(t->member)), node) != NULL;
 }
 
+/* Returns true if most voters reject this node, as those of a restored cluster do. */
+static bool is_rejected(struct control_raft_transport *t, const bool voters[RP_PEERS_MAX])
+{
+	struct control_peer_info info;
+	uint32_t count = 0;
+
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
+		if (voters[i] && control_peer_get(t->peers, i, &info))
+			count += info.dial_result == CONTROL_DIAL_REJECTED;
+	return count > t->raft->status->voters / 2;
+}
+
+/* Ends an edge node whose cluster is gone, because only a new start can join another cluster. */
+static void edge_check_cluster(struct control_raft_transport *t)
+{
+	struct rp_raft *raft = control_raft_core(t->member);
+	bool voters[RP_PEERS_MAX] = {0};
+	struct rp_raft_server server;
+
+	for (uint32_t i = 0; rp_raft_server_get(raft, i, &server); i++)
+		if (server.voter)
+			peer_want(t, server.id, server.peer_urls, voters);
+	if (is_rejected(t, voters))
+		rp_raft_end(raft, RP_RAFT_END_REMOVED);
+}
+
 /* Makes the peers follow the members. Configured peers stay until the member list is current. */
 static void on_peers_timer(void *ctx)
 {
@@ -419,6 +445,8 @@ static void on_peers_timer(void *ctx)
 		rp_queue_proxy_peer_remove(control_queue_proxy(t->host), i, control_now(t->env));
 		control_kick(t->host);
 	}
+	if (t->env->conf->edge && t->raft->status->leader == 0)
+		edge_check_cluster(t);
 	/* Only the leader knows a new member before that member can write its record. */
 	if (t->raft->status->ready && t->raft->status->leader == t->env->config.self.node &&
 		rp_queue_proxy_prune_nodes(

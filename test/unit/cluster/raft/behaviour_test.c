@@ -116,7 +116,7 @@ static void test_old_copy(void)
 /* Such a command could come from a newer version. */
 static void test_unusable_command(void)
 {
-	const struct rp_raft_command commands[] = {{.type = RP_RAFT_IMPORT + 1},
+	const struct rp_raft_command commands[] = {{.type = RP_RAFT_EDGE_REPORT + 1},
 		{.type = RP_RAFT_IMPORT}, {.type = RP_RAFT_ALARM_ON, .number = 9}};
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(commands); i++) {
@@ -313,13 +313,79 @@ static void test_new_member_alone(void)
 	CHECK(!status_of(follower)->restored, "a member with an empty disk serves clients");
 }
 
+static bool is_member(uint64_t id)
+{
+	return rp_raft_member_find(rp_raft_machine(follower->raft), id) != NULL;
+}
+
+static void add(uint64_t id, enum rp_raft_add kind)
+{
+	clients_propose(follower, (struct rp_raft_command){RP_RAFT_MEMBER_ADD, .member = id,
+					  .number = kind, .urls = urls_of(id)});
+	harness_run(ELECTION_MS * MS / 5);
+}
+
+static struct member *start_edge(void)
+{
+	struct member *edge = &harness.nodes[harness.next_id - 1];
+
+	edge->id = harness.next_id++;
+	edge->is_edge = true;
+	disk_wipe(&edge->disk);
+	add(edge->id, RP_RAFT_ADD_EDGE);
+	member_start(edge);
+	harness_run(SETTLE_NS);
+	return edge;
+}
+
+static void test_edges_at_the_limit(void)
+{
+	struct member *running = start_edge(), *second = start_edge(), *first = start_edge();
+
+	while (harness.next_id <= RP_RAFT_MEMBERS_MAX)
+		add(harness.next_id++, RP_RAFT_ADD_LEARNER);
+	member_crash(running);
+	harness_run(SETTLE_NS);
+	member_start(running);
+	member_crash(first);
+	harness_run(SETTLE_NS);
+	member_crash(second);
+	harness_run(SETTLE_NS);
+	add(100, RP_RAFT_ADD_JOINING);
+	CHECK(is_member(100) && !is_member(first->id), "the longest absent node is not displaced");
+	add(101, RP_RAFT_ADD_EDGE);
+	CHECK(is_member(101) && !is_member(second->id), "an edge node displaces nobody");
+	add(102, RP_RAFT_ADD_EDGE);
+	CHECK(!is_member(102), "a running or starting node is displaced");
+	harness_run(10 * SETTLE_NS);
+	CHECK(!is_member(101) && is_member(100), "silence does not remove just the edge nodes");
+	CHECK(rp_raft_machine(leader->raft)->removed_count == 0, "edge nodes leave a trace");
+}
+
+static void test_edge_and_outages(void)
+{
+	struct member *edge = start_edge();
+
+	for (int i = 0; i < 3; i++)
+		harness.nodes[i].paused_ns = harness.now_ns + 10 * SETTLE_NS;
+	harness_run(12 * SETTLE_NS);
+	CHECK(edge->raft && is_member(edge->id), "an outage of the voters removes an edge node");
+	for (int i = 0; i < 3; i++)
+		harness.cut[i][3] = harness.cut[3][i] = true;
+	harness_run(10 * SETTLE_NS);
+	memset(harness.cut, 0, sizeof(harness.cut));
+	harness_run(SETTLE_NS);
+	CHECK(!edge->raft, "an edge node does not learn of its removal");
+}
+
 int main(void)
 {
 	static void (*const tests[])(void) = {test_appends_do_not_leak, test_old_copy,
 		test_unusable_command, test_hung_disk, test_hung_disk_with_one_write, test_lag,
 		test_stalled_process, test_stalled_disk_under_load, test_behind_without_leader,
 		test_full_disks, test_full_leader, test_restart_alone,
-		test_restart_during_auth_change, test_new_member_alone};
+		test_restart_during_auth_change, test_new_member_alone, test_edges_at_the_limit,
+		test_edge_and_outages};
 	static struct raft_heap heap;
 
 	heap = *raft_heap_get();

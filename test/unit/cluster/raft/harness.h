@@ -29,7 +29,7 @@ struct member_disk {
 
 struct member {
 	uint64_t id; /**< 0 if the slot is free */
-	bool founder, force_new;
+	bool founder, force_new, is_edge;
 	bool lost; /**< the disk is damaged or replaced, so the member must be removed */
 	bool disk_full;
 	struct rp_raft *raft; /**< NULL while the node is down */
@@ -88,7 +88,7 @@ struct harness {
 	X(swaps) X(swaps_interrupted) \
 	X(writes) X(reads) X(crashes) X(torn_writes) X(damage_found) X(empty_disks_refused) \
 	X(members_added) X(members_removed) X(snapshots_installed) X(proposals_repeated) \
-	X(leases_expired) X(no_space) X(disk_full) X(lost_writes) X(leader_changes)
+	X(leases_expired) X(no_space) X(disk_full) X(lost_writes) X(leader_changes) X(edges_ended)
 /* clang-format on */
 
 extern struct harness harness;
@@ -102,6 +102,17 @@ static inline uint64_t pick(uint64_t n)
 {
 	return rp_rand_below(&harness.rand, n);
 }
+
+/* ---- sim_edges.c ---- */
+
+/** Checks after a node's run that no edge node votes, or ends while it is a member. */
+void edges_check(struct member *n);
+
+/** Lets an edge node join through `via`, leave, or vanish. */
+void edges_step(struct member *via);
+
+/** Destroys all edge nodes, which the cluster must then remove by itself. */
+void edges_vanish(void);
 
 /* ---- sim_clients.c ---- */
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 if dep_libraft.found()
 	raft_harness = declare_dependency(
-		link_with: static_library('raft_harness', 'sim_clients.c', 'sim_faults.c', 'sim_world.c', dependencies: dep_raft,
+		link_with: static_library('raft_harness', 'sim_clients.c', 'sim_edges.c', 'sim_faults.c', 'sim_world.c', dependencies: dep_raft,
 			c_args: control_plane_args),
 		include_directories: include_directories('.'), dependencies: dep_raft)
 	test('unit/cluster/raft/behaviour', executable('raft_behaviour_test', 'behaviour_test.c',

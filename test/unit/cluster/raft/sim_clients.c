@@ -139,7 +139,7 @@ static uint64_t state_hash(const struct member *n)
 		hash = hash * 1000003 + parts[i];
 	for (uint32_t i = 0; i < m->member_count; i++)
 		hash = hash * 1000003 + m->members[i].id + m->members[i].disk +
-		       m->members[i].learner;
+		       m->members[i].learner + m->members[i].down_rank;
 	return hash | 1;
 }
 

@@ -258,11 +258,14 @@ static void run(uint64_t seed)
 
 		if (pick(fault_period) == 0)
 			fault(n, any_node(), membership);
+		if (seed % 5 < 2 && pick(12) == 0)
+			edges_step(any_node());
 		for (uint64_t i = pick(4); i > 0; i--)
 			if ((n = any_node())->raft && n->paused_ns <= harness.now_ns)
 				clients_request(n);
 		harness_run(pick(30 * MS));
 	}
+	edges_vanish();
 	recover();
 	votes_exercise(recover);
 	if (seed % 7 == 0)

@@ -136,6 +136,7 @@ bool member_start(struct member *n)
 		.founders = harness.founders,
 		.founder_count = n->founder ? harness.founder_count : 0,
 		.force_new_cluster = n->force_new,
+		.is_edge = n->is_edge,
 		.ops = &ops,
 		.ctx = n};
 
@@ -216,6 +217,7 @@ static void member_step(struct member *n)
 	n->run_ns =
 		rp_raft_run(n->raft, harness.now_ns, harness.now_ns / RP_NS_PER_US + n->id * 1000);
 	clients_check(n);
+	edges_check(n);
 	if (harness.hooks.ran)
 		harness.hooks.ran(n);
 	end = rp_raft_status(n->raft)->end;
