@@ -74,6 +74,8 @@ int cluster_open(struct cluster *cluster, struct client *c, const struct options
 	for (size_t i = 0; i < cluster->nodes->n_nodes; i++) {
 		const Ringpost__V1__NodeView *n = cluster->nodes->nodes[i];
 
+		if (!cluster->restricted && n->edge && !n->self && !n->connected)
+			continue;
 		if (!cluster->restricted || (c->node ? n->node == c->node : n->self))
 			cluster->members[cluster->count++].view = n;
 	}
@@ -143,11 +145,16 @@ bool cluster_failed(const struct cluster *cluster)
 	return cluster->members[0].error[0];
 }
 
+bool member_is_missed(const struct member *m)
+{
+	return m->error[0] && !m->view->edge;
+}
+
 void cluster_warn(const struct cluster *cluster)
 {
 	fflush(stdout);
 	for (size_t i = 0; i < cluster->count; i++)
-		if (cluster->members[i].error[0])
+		if (member_is_missed(&cluster->members[i]))
 			fprintf(stderr, "ringpostctl: the output is incomplete, because %s\n",
 				cluster->members[i].error);
 }
@@ -157,7 +164,7 @@ void cluster_add_unanswered(const struct cluster *cluster, json_t *root)
 	json_t *list = json_array();
 
 	for (const struct member *m = cluster->members; m < cluster->members + cluster->count; m++)
-		if (m->error[0])
+		if (member_is_missed(m))
 			json_array_append_new(list,
 				json_pack("{s:o, s:o, s:o}", "node", json_node_id(m->view->node),
 					"name", json_text(MEMBER_NAME(m)), "error",

@@ -97,3 +97,6 @@ void cluster_add_unanswered(const struct cluster *cluster, json_t *root);
  * @return The plan, which the caller frees, or NULL after printing an error.
  */
 Ringpost__V1__RebalanceReply *rebalance_call(struct client *c, bool dry_run);
+
+/** Returns true if a permanent member has not answered. An edge node may vanish at any time. */
+bool member_is_missed(const struct member *m);

@@ -398,7 +398,7 @@ static void cluster_check(
 		node_diagnose(findings, votes, cluster, m, o->seconds);
 		if (m != first && facts_fetch(cluster, m, &own))
 			nodes_compare(findings, m, &own, first, &expected);
-		if (m->error[0])
+		if (member_is_missed(m))
 			report_silence(findings, cluster, m);
 		json_decref(own.options);
 	}

@@ -526,13 +526,15 @@ static int put_with_fewer_copies(
 	return rc;
 }
 
-/* Returns the number of nodes, or 0 after printing a failure. */
+/* Returns the number of permanent members, or 0 after printing a failure. */
 static size_t count_nodes(struct client *c)
 {
 	struct cluster cluster;
 	int rc = cluster_open(&cluster, c, c->options);
-	size_t count = rc == 0 ? cluster.nodes->n_nodes : 0;
+	size_t count = 0;
 
+	for (size_t i = 0; rc == 0 && i < cluster.nodes->n_nodes; i++)
+		count += !cluster.nodes->nodes[i]->edge;
 	cluster_close(&cluster);
 	return count;
 }

@@ -169,7 +169,7 @@ static void head_write(const struct page *p, const struct top_sample *l)
 	size_t silent = 0;
 
 	for (size_t i = 0; i < l->cluster.count; i++)
-		if (l->cluster.members[i].error[0] && silent++ < 3)
+		if (member_is_missed(&l->cluster.members[i]) && silent++ < 3)
 			snprintf(names + strlen(names), sizeof(names) - strlen(names), "%s%.60s",
 				silent == 1 ? "; no answer from " : ", ",
 				MEMBER_NAME(&l->cluster.members[i]));

@@ -381,11 +381,35 @@ static void on_session_frame(struct rp_queues *qs, const struct frame *f)
 		publisher_on_frame(qs, q, f);
 }
 
+static void on_opened(struct rp_queues *qs, struct queue *q, uint64_t edge_node,
+	const struct rp_queue_result *result)
+{
+	ownership_answer_edge(qs, q, edge_node, result->status == RP_Q_OK);
+}
+
+/*
+ * Handles FRAME_SPONSOR. This node finds or creates the queue as for a client of its own, so the
+ * usual rules for memory queues and durable queues apply. A refused edge node asks another member.
+ */
+static void sponsor_queue(struct rp_queues *qs, const struct frame *f)
+{
+	struct queue *q = directory_open(qs, f->name, hash_of(f->name));
+
+	if (!q || queue_isolated(qs, q, f->node))
+		return;
+	if (publisher_admit(q, RP_QUEUE_OPEN, 0) == RP_Q_OK)
+		publisher_submit(qs, q, RP_QUEUE_OPEN, 0, 0, on_opened, f->node);
+}
+
 /* Passes a frame of an election, or an announcement of a dispatcher, to ownership.c. */
 static void on_ownership_frame(struct rp_queues *qs, const struct frame *f)
 {
 	struct queue *q;
 
+	if (f->type == FRAME_SPONSOR) {
+		sponsor_queue(qs, f);
+		return;
+	}
 	/* An arbiter must remember the elected node, so only an election creates the queue. */
 	if (f->type == FRAME_ELECT)
 		q = directory_open(qs, f->name, hash_of(f->name));
@@ -1686,7 +1710,7 @@ static bool has_hidden_member(const struct rp_queues *qs)
 	if (qs->unidentified)
 		return true;
 	for (const struct peer *p = qs->peers; p < qs->peers + qs->peer_count; p++) {
-		if (p->state == RP_NODE_GONE)
+		if (p->state == RP_NODE_GONE || p->is_edge)
 			continue;
 		/* The records come over gRPC, which can be cut while the links work. */
 		if (!p->reachable || p->state != RP_NODE_ONLINE)
@@ -1714,15 +1738,28 @@ static void peer_update(
 	bool was_in_contact = p->reachable || p->state == RP_NODE_ONLINE;
 	bool is_in_contact = reachable || state == RP_NODE_ONLINE;
 
-	if (was_in_contact && !is_in_contact)
+	if (was_in_contact && !is_in_contact && !p->is_edge)
 		census_start(qs, p);
 	/* A running node that is removed keeps its queues, as in a partition. */
-	if (state == RP_NODE_GONE && p->state != RP_NODE_GONE)
+	if (state == RP_NODE_GONE && p->state != RP_NODE_GONE && !p->is_edge)
 		split_start_countdown(qs);
 	p->state = state;
 	p->reachable = reachable;
 	split_update(qs);
 	wake_active(qs);
+}
+
+void rp_queues_set_edge(struct rp_queues *qs, uint64_t node, bool is_edge)
+{
+	struct peer *p;
+
+	if (node == qs->config.node) {
+		qs->is_edge = is_edge;
+		return;
+	}
+	p = peer_open(qs, node);
+	if (p)
+		p->is_edge = is_edge;
 }
 
 void rp_queues_set_node(

@@ -279,6 +279,8 @@ struct rp_queue_ops {
 	bool (*congested_large)(void *ctx, uint64_t node, uint32_t hash);
 	/** Returns true if the zone policy keeps a queue from a node. See rp_queues_set_zones(). */
 	bool (*isolated)(void *ctx, struct rp_span name, uint64_t node);
+	/** Returns true for a queue under local_prefix. Only an edge node calls this function. */
+	bool (*is_node_local)(void *ctx, struct rp_span name);
 	/**
 	 * Passes on the contents of a FRAME_NATS, which lie in `buffer` unless that is NULL.
 	 * Returns false to reset the stream. May be NULL.
@@ -413,6 +415,13 @@ bool rp_queues_is_handing_over(struct rp_queues *qs);
  */
 void rp_queues_set_node(
 	struct rp_queues *qs, uint64_t node, enum rp_node_state state, uint64_t now_ns);
+
+/**
+ * States whether a node, which may be this node, is an edge node. Such a node dispatches only the
+ * inboxes of its requesters and its queues under local_prefix. Call this function directly before
+ * rp_queues_set_node(), and at the latest when the node comes online.
+ */
+void rp_queues_set_edge(struct rp_queues *qs, uint64_t node, bool is_edge);
 
 /** Applies the text of the ownership record /q/NAME. An empty text means a deleted record. */
 void rp_queue_set_record(

@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 #
 # Alert rules for Prometheus (rule_files). The rules expect the scrape job to be named ringpost, as in docs/paths/operator.md.
+# Give the targets of edge nodes the label edge="true", so that their absence raises no alert.
 groups:
   - name: ringpost
     rules:
       - alert: RingpostDown
-        expr: up{job="ringpost"} == 0
+        expr: up{job="ringpost", edge!="true"} == 0
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} does not respond to scrapes"}

@@ -15,6 +15,7 @@
 struct entry {
 	uint64_t node; /**< 0 in an unused entry */
 	char name[RP_NODE_NAME_BYTES];
+	bool is_member;
 };
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
@@ -31,6 +32,29 @@ static struct entry *entry_find(uint64_t node)
 	return NULL;
 }
 
+/* Returns the entry for a new node, which is a member's only if all are. The caller holds the lock. */
+static struct entry *entry_take(void)
+{
+	struct entry *e;
+
+	for (unsigned i = 0; i < ENTRIES_MAX && entries[next_entry].is_member; i++)
+		next_entry = (next_entry + 1) % ENTRIES_MAX;
+	e = &entries[next_entry];
+	next_entry = (next_entry + 1) % ENTRIES_MAX;
+	return e;
+}
+
+void rp_node_name_retire(uint64_t node)
+{
+	struct entry *e;
+
+	pthread_mutex_lock(&lock);
+	e = entry_find(node);
+	if (e)
+		e->is_member = false;
+	pthread_mutex_unlock(&lock);
+}
+
 void rp_node_name_set(uint64_t node, const char *name)
 {
 	struct entry *e;
@@ -39,11 +63,10 @@ void rp_node_name_set(uint64_t node, const char *name)
 		return;
 	pthread_mutex_lock(&lock);
 	e = entry_find(node);
-	if (!e) {
-		e = &entries[next_entry];
-		next_entry = (next_entry + 1) % ENTRIES_MAX;
-		e->node = node;
-	}
+	if (!e)
+		e = entry_take();
+	e->node = node;
+	e->is_member = true;
 	snprintf(e->name, sizeof(e->name), "%s", name);
 	pthread_mutex_unlock(&lock);
 }

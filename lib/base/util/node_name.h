@@ -33,6 +33,9 @@
  */
 void rp_node_name_set(uint64_t node, const char *name);
 
+/** Notes that a node has left the cluster. A full table drops the names of such nodes first. */
+void rp_node_name_retire(uint64_t node);
+
 /**
  * Writes the name of a node, or the node's id if no name is known. Tables use this short form.
  *

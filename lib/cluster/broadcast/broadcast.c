@@ -167,7 +167,7 @@ static void repl_ready_check(struct rp_repl *r)
 	repl_boot_extend(r);
 	late = r->now.ns >= r->boot_deadline_ns;
 	for (struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++)
-		if (p->used && p->blocks_ready && (p->connected || !late))
+		if (p->used && p->blocks_ready && !p->is_edge && (p->connected || !late))
 			return;
 	r->ready = true;
 	r->alone = r->last_sync_wall_us == 0;
@@ -678,6 +678,7 @@ bool rp_repl_peer_get(const struct rp_repl *r, rp_repl_peer_id peer, struct rp_r
 		.node = p->self ? r->config.node : p->node,
 		.state = p->self ? rp_repl_state_of(r, r->config.node) : p->state,
 		.self = p->self,
+		.is_edge = p->is_edge,
 		.connected = p->connected,
 		.queued_writes = p->queued_writes,
 		.queued_bytes = p->queued_bytes,

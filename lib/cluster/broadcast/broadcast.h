@@ -126,6 +126,7 @@ struct rp_repl_ops {
 /** The parameters of rp_repl_create(). A time or size of 0 selects the default in brackets. */
 struct rp_repl_config {
 	uint64_t node;
+	bool is_edge;			    /**< this node is an edge node */
 	uint64_t cluster_high, cluster_low; /**< the cluster UUID; all zero disables dialing */
 	uint64_t seed;			    /**< random seed for the jitter of dials and rounds */
 	uint32_t ack_ms;		    /**< [1000] longest wait for a write's majority */
@@ -343,7 +344,7 @@ struct rp_repl_peer_info {
 	const char *address; /**< valid until the peer is removed */
 	uint64_t node;	     /**< 0 if the peer has never connected */
 	enum rp_repl_state state;
-	bool self, connected;
+	bool self, connected, is_edge;
 	uint32_t queued_writes, queued_bytes, calls_open;
 	uint64_t synced_ns; /**< start of the last completed round; 0 if none */
 	/**
@@ -352,6 +353,15 @@ struct rp_repl_peer_info {
 	 */
 	int64_t clock_skew_s;
 };
+
+/**
+ * States whether a peer is an edge node, for which neither a write nor this node's start waits.
+ * A connected peer states that itself, so the call then has no effect.
+ */
+void rp_repl_peer_set_edge(struct rp_repl *r, rp_repl_peer_id peer, bool is_edge);
+
+/** Returns true if a node, which may be this node, is known to be an edge node. */
+bool rp_repl_is_edge(struct rp_repl *r, uint64_t node);
 
 /**
  * Describes an entry of the peer table in `out`.

@@ -70,7 +70,7 @@ void repl_put_end(struct rp_bytebuf *b, size_t mark);
 /** The sender's identity, wall clock and readiness, which every request and response carries. */
 struct repl_hello {
 	uint64_t node, cluster_high, cluster_low, wall_us;
-	bool ready, isolated;
+	bool ready, isolated, is_edge;
 };
 
 /** A key range [begin, end) with the number of shared records and the sum of their digests. */
@@ -237,6 +237,7 @@ struct repl_peer {
 	bool synced;	   /**< a round has completed on this connection */
 	bool ready;	   /**< the peer's hello says that it accepts client writes */
 	bool isolated;	   /**< the peer's hello says that it cannot connect to its peers */
+	bool is_edge;	   /**< see rp_repl_peer_set_edge() */
 	bool refused;	   /**< the last dial reached this node, a duplicate or another cluster */
 	bool skew_logged, cluster_logged;
 	bool clock_known;	 /**< a hello has arrived on this connection */

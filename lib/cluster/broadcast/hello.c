@@ -19,6 +19,7 @@ void repl_hello_make(const struct rp_repl *r, struct repl_hello *hello)
 		.wall_us = r->now.wall_us,
 		.ready = r->ready,
 		.isolated = r->isolated,
+		.is_edge = r->config.is_edge,
 	};
 }
 
@@ -41,6 +42,7 @@ int repl_hello_receive(struct rp_repl *r, struct repl_peer *p, const struct repl
 	if (p && p->connected) {
 		p->ready = hello->ready;
 		p->isolated = hello->isolated;
+		p->is_edge = hello->is_edge;
 		repl_clock_observe(r, p, hello->wall_us);
 		repl_state_update(r, p);
 	}

@@ -30,6 +30,22 @@ struct repl_peer *repl_peer_by_node(struct rp_repl *r, uint64_t node)
 	return NULL;
 }
 
+void rp_repl_peer_set_edge(struct rp_repl *r, rp_repl_peer_id peer, bool is_edge)
+{
+	RP_ASSERT(peer < RP_PEERS_MAX);
+	if (!r->peers[peer].connected)
+		r->peers[peer].is_edge = is_edge;
+}
+
+bool rp_repl_is_edge(struct rp_repl *r, uint64_t node)
+{
+	const struct repl_peer *p = repl_peer_by_node(r, node);
+
+	if (node == r->config.node)
+		return r->config.is_edge;
+	return p && p->is_edge;
+}
+
 void repl_set_state(struct rp_repl *r, struct repl_peer *p, enum rp_repl_state state)
 {
 	if (p->state == state)

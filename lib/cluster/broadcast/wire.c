@@ -144,6 +144,7 @@ void repl_put_hello(struct rp_bytebuf *b, uint32_t field, const struct repl_hell
 	repl_put_uint(b, 4, hello->ready);
 	repl_put_fixed64(b, 5, hello->wall_us);
 	repl_put_uint(b, 6, hello->isolated);
+	repl_put_uint(b, 7, hello->is_edge);
 	repl_put_end(b, mark);
 }
 
@@ -172,6 +173,9 @@ bool repl_get_hello(struct rp_span bytes, struct repl_hello *hello)
 			break;
 		case REPL_KEY(6, RP_PB_VARINT):
 			hello->isolated = f.value != 0;
+			break;
+		case REPL_KEY(7, RP_PB_VARINT):
+			hello->is_edge = f.value != 0;
 			break;
 		default:
 			break;

@@ -90,7 +90,7 @@ void repl_writes_free(struct rp_repl *r)
 
 /* ---- queues ---- */
 
-/* Queues a blob for a peer. If the peer is ONLINE, the write being proposed waits for the item. */
+/* Queues a blob for a peer. The write being proposed waits for an ONLINE permanent member. */
 static void repl_enqueue(struct rp_repl *r, struct repl_peer *p, struct repl_blob *b, bool for_sync)
 {
 	/*
@@ -114,7 +114,7 @@ static void repl_enqueue(struct rp_repl *r, struct repl_peer *p, struct repl_blo
 	item->for_sync = for_sync;
 	if (for_sync)
 		p->round.items_open++;
-	if (r->proposing && !for_sync && p->state == RP_REPL_ONLINE) {
+	if (r->proposing && !for_sync && p->state == RP_REPL_ONLINE && !p->is_edge) {
 		item->write = r->proposing;
 		item->write->references++;
 		item->write->eligible++;
@@ -248,7 +248,7 @@ static bool repl_misses_peer(
 	const struct rp_repl *r, const struct rp_kv_event *events, uint32_t count)
 {
 	for (const struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++) {
-		if (!p->used || p->self || p->state == RP_REPL_ONLINE)
+		if (!p->used || p->self || p->is_edge || p->state == RP_REPL_ONLINE)
 			continue;
 		for (uint32_t i = 0; i < count; i++)
 			if (repl_eligible(r, p->node, rp_kv_version_key(events[i].kv)))

@@ -234,12 +234,13 @@ static bool count_down(struct link_peer *p, enum rp_link_down why, uint64_t now_
 	struct link_lead *lead = &p->lead;
 	bool planned = why == RP_LINK_DOWN_STOPPED || why == RP_LINK_DOWN_MOVED;
 
-	p->links->counters.downs[why]++;
+	if (!p->is_edge)
+		p->links->counters.downs[why]++;
 	lead->downs++;
 	lead->last_down = why;
 	lead->down_ns = now_ns;
-	RP_LOG(RP_LOG_LINK, planned ? RP_LOG_INFO : RP_LOG_WARNING, "down: node %s: %s",
-		RP_NODE_TEXT(p->node), rp_link_down_text(why));
+	RP_LOG(RP_LOG_LINK, planned || p->is_edge ? RP_LOG_INFO : RP_LOG_WARNING,
+		"down: node %s: %s", RP_NODE_TEXT(p->node), rp_link_down_text(why));
 	if (link_down_is_orderly(why))
 		return false;
 	if (!planned && !link_paths_blame(p, now_ns))

@@ -287,6 +287,17 @@ void rp_links_place_peer(struct rp_links *l, uint64_t node, const struct rp_plac
 	p->far_owners = owners;
 }
 
+void rp_links_set_edge(struct rp_links *l, uint64_t node, bool is_edge)
+{
+	struct link_peer *p;
+
+	if (node == l->config.node)
+		return;
+	p = is_edge ? link_peer_get(l, node) : link_peer_of(l, node);
+	if (p)
+		p->is_edge = is_edge;
+}
+
 void rp_links_remove_peer(struct rp_links *l, uint64_t node, uint64_t now_ns)
 {
 	struct link_peer *p = link_peer_of(l, node);

@@ -400,6 +400,12 @@ void rp_links_place_peer(struct rp_links *l, uint64_t node, const struct rp_plac
 void rp_links_remove_peer(struct rp_links *l, uint64_t node, uint64_t now_ns);
 
 /**
+ * States whether a peer is an edge node, which may vanish at any time. The end of its bundle then
+ * causes no warning, and counts only for that peer. Ignores the id of this node.
+ */
+void rp_links_set_edge(struct rp_links *l, uint64_t node, bool is_edge);
+
+/**
  * Queues a frame for the next rp_links_flush().
  *
  * @param bundle The bundle that the frame was built for, from on_up().

@@ -272,7 +272,8 @@ struct link_peer {
 	struct rp_links *links;
 	uint64_t node;
 	struct rp_hmap_node by_node; /* The entry in rp_links.by_node. */
-	bool added; /* false if the peer was removed or is known only from messages */
+	bool added;   /* false if the peer was removed or is known only from messages */
+	bool is_edge; /* see rp_links_set_edge() */
 	uint8_t path_count;
 	uint8_t dial_links; /* the number of links in a bundle that this node dials */
 	/** The peer's RSS configuration; see rp_links_place_peer(). */

@@ -55,7 +55,7 @@ void link_path_set_state(
 	}
 	/* The loss of the whole peer has its own log line. */
 	if (p->up && (was_up || (state == RP_LINK_PATH_UP && path->faults > 0)))
-		RP_LOG(RP_LOG_LINK, was_up ? RP_LOG_WARNING : RP_LOG_INFO,
+		RP_LOG(RP_LOG_LINK, was_up && !p->is_edge ? RP_LOG_WARNING : RP_LOG_INFO,
 			"the path from ports[%u] to ports[%u] of node %s is %s", path->route.port,
 			path->route.peer_port, RP_NODE_TEXT(p->node),
 			rp_link_path_state_text(state));

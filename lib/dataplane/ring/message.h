@@ -156,6 +156,7 @@ struct rp_ring_set_consumer {
 struct rp_ring_set_node {
 	uint64_t node;
 	enum rp_node_state state;
+	bool is_edge;
 };
 
 /**

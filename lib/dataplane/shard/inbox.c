@@ -48,6 +48,11 @@ static void update_mode(struct rp_datapath *dp, uint64_t now_ns)
 
 static void on_set_node(struct rp_datapath *dp, const struct rp_ring_msg *m, uint64_t now_ns)
 {
+	if (m->set_node.state >= RP_NODE_SYNCING) {
+		rp_queues_set_edge(dp->queues, m->set_node.node, m->set_node.is_edge);
+		if (dp->links)
+			rp_links_set_edge(dp->links, m->set_node.node, m->set_node.is_edge);
+	}
 	rp_queues_set_node(dp->queues, m->set_node.node, m->set_node.state, now_ns);
 	if (m->set_node.state != RP_NODE_GONE || m->set_node.node == 0)
 		return;

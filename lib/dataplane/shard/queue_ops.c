@@ -14,6 +14,14 @@
 
 #include <dataplane/shard/datapath_priv.h>
 
+static bool queue_is_node_local(void *ctx, struct rp_span name)
+{
+	const struct rp_datapath *dp = ctx;
+
+	return dp->rules &&
+	       !rp_policy_queue_may_leave(dp->rules->policy, name, /* same_zone= */ true);
+}
+
 static bool queue_isolated(void *ctx, struct rp_span name, uint64_t node)
 {
 	const struct rp_datapath *dp = ctx;
@@ -96,6 +104,7 @@ const struct rp_queue_ops datapath_queue_ops = {
 	.send_shared = datapath_stream_send_shared,
 	.congested_large = datapath_stream_congested_large,
 	.isolated = queue_isolated,
+	.is_node_local = queue_is_node_local,
 	.nats_frame = datapath_nats_frame,
 	.exhausted = datapath_nats_exhausted,
 	.result = datapath_client_result,

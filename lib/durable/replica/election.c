@@ -12,6 +12,8 @@
 /* The pause between two probes during a search, and once the search has a result. */
 #define PROBE_NS (100 * RP_NS_PER_MS)
 #define PROBE_SLOW_NS RP_NS_PER_S
+/* An edge node asks the next member for a record after this time. */
+#define SPONSOR_NS (200 * RP_NS_PER_MS)
 /* A copy that the dispatcher does not need is deleted after this time. */
 #define SURPLUS_NS (60 * RP_NS_PER_S)
 /* No copy has this incarnation; see random_id(). */
@@ -253,6 +255,16 @@ static void set_single_copy(const struct durable_queue *dq, struct rp_durable_re
 	record->count = 1;
 }
 
+/* Leaves the first record to a permanent member, because the proposer gets the first copy. */
+static void ask_for_record(struct durable_queue *dq)
+{
+	if (is_due(dq, dq->propose_ns)) {
+		ownership_ask_sponsor(dq->d->qs, dq->q);
+		dq->propose_ns = now_of(dq) + SPONSOR_NS;
+	}
+	wake_at(dq, dq->propose_ns);
+}
+
 /* Proposes the first record of a queue. */
 static void create_record(struct durable_queue *dq)
 {
@@ -282,6 +294,10 @@ static void create_record(struct durable_queue *dq)
 	/* Epoch 0 means that the epochs have run out. A memory queue needs no record. */
 	if (next.epoch == 0 || next.storage.durability == RP_QUEUE_MEMORY)
 		return;
+	if (dq->d->qs->is_edge) {
+		ask_for_record(dq);
+		return;
+	}
 	election_expect_record(dq->d->qs, dq->q);
 	record_propose_paced(dq, &next);
 }
@@ -366,7 +382,7 @@ static bool is_eligible(const struct durable_queue *dq)
 	 * A queue without a copy set has no changes, so the node only has to be able to keep
 	 * a copy.
 	 */
-	if (store_of(dq)->disk.failed)
+	if (store_of(dq)->disk.failed || dq->d->qs->is_edge)
 		return false;
 	return !dq->copy || has_copy_of_record(dq);
 }

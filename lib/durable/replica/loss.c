@@ -101,7 +101,8 @@ static int collect_answers(const struct durable_queue *dq, struct answers *answe
 		if (!answer)
 			return -EAGAIN;
 		answers->at[answers->count] = *answer;
-		if (is_better(dq, answer, answers->best))
+		if (is_better(dq, answer, answers->best) ||
+			!queue_may_live_on(dq->d->qs, dq->q, answers->best->node))
 			answers->best = &answers->at[answers->count];
 		answers->count++;
 	}

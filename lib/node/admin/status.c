@@ -30,6 +30,8 @@ static void status_peers(struct rp_admin *admin, Ringpost__V1__StatusReply *r)
 		if (!rp_repl_peer_get(rp_queue_proxy_repl(admin->queue_proxy), i, &info) ||
 			info.self)
 			continue;
+		if (info.is_edge && info.state != RP_REPL_ONLINE)
+			continue;
 		r->peers++;
 		r->peers_online += info.state == RP_REPL_ONLINE;
 	}
@@ -202,6 +204,7 @@ static void node_self(struct rp_admin *admin, struct node_item *x)
 	node_record_fill(x);
 	x->n.node = admin->config.self.node;
 	x->n.self = true;
+	x->n.edge = admin->conf->edge;
 	x->n.draining = admin_node_state(admin).draining;
 	x->n.state = (char *)rp_repl_state_name(
 		rp_repl_state_of(rp_queue_proxy_repl(admin->queue_proxy), x->n.node));
@@ -221,6 +224,7 @@ static void node_peer(
 	x->n.state = (char *)rp_repl_state_name(info->state);
 	x->n.address = x->address;
 	x->n.connected = info->connected;
+	x->n.edge = info->is_edge;
 	x->n.link_up = link_is_up(admin, info->node);
 	x->n.queued_writes = info->queued_writes;
 	x->n.queued_bytes = info->queued_bytes;

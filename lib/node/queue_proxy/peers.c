@@ -17,6 +17,7 @@ struct state_change {
 	struct rp_list node;
 	uint64_t id;
 	enum rp_node_state state;
+	bool is_edge;
 };
 
 /* ---- The callbacks of replication ---- */
@@ -63,6 +64,7 @@ static void repl_node_state(void *ctx, uint64_t node, enum rp_repl_state state)
 
 	s->id = node;
 	s->state = states[state];
+	s->is_edge = rp_repl_is_edge(proxy->repl, node);
 	rp_list_push_back(&proxy->peers.changes, &s->node);
 }
 
@@ -101,6 +103,12 @@ rp_repl_peer_id rp_queue_proxy_peer_add(
 	proxy->now = now;
 	proxy->peers.table_changed = true;
 	return rp_repl_peer_add(proxy->repl, address, now);
+}
+
+void rp_queue_proxy_peer_set_edge(struct rp_queue_proxy *proxy, rp_repl_peer_id peer, bool is_edge)
+{
+	proxy->peers.table_changed = true;
+	rp_repl_peer_set_edge(proxy->repl, peer, is_edge);
 }
 
 void rp_queue_proxy_peer_remove(
@@ -173,7 +181,7 @@ static void publish_changes(struct rp_queue_proxy *proxy)
 		struct state_change *s = rp_list_entry(n, struct state_change, node);
 		struct rp_ring_msg m = {
 			.type = RP_RING_MSG_SET_NODE,
-			.set_node = {.node = s->id, .state = s->state},
+			.set_node = {.node = s->id, .state = s->state, .is_edge = s->is_edge},
 		};
 
 		for (uint32_t i = 0; i < proxy->shards; i++)
@@ -209,7 +217,7 @@ static void publish_unidentified(struct rp_queue_proxy *proxy)
 
 	proxy->peers.table_changed = false;
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
-		any |= rp_repl_peer_get(proxy->repl, i, &info) && info.node == 0;
+		any |= rp_repl_peer_get(proxy->repl, i, &info) && info.node == 0 && !info.is_edge;
 	if (any == proxy->peers.unidentified || (any && !rp_repl_ready(proxy->repl)))
 		return;
 	proxy->peers.unidentified = any;

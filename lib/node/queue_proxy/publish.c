@@ -129,6 +129,7 @@ static void forget_node(struct rp_queue_proxy *proxy, uint64_t node)
 		.type = RP_RING_MSG_SET_NODE, .set_node = {.node = node, .state = RP_NODE_GONE}};
 	struct rp_repl_peer_info info;
 
+	rp_node_name_retire(node);
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
 		if (rp_repl_peer_get(proxy->repl, i, &info) && info.node == node)
 			return;

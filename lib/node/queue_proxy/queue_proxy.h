@@ -275,6 +275,9 @@ bool rp_queue_proxy_node_get(
 void rp_queue_proxy_set_names(
 	struct rp_queue_proxy *proxy, const char *name, const char *zone, struct rp_repl_now now);
 
+/** States whether a peer is an edge node; see rp_repl_peer_set_edge(). */
+void rp_queue_proxy_peer_set_edge(struct rp_queue_proxy *proxy, rp_repl_peer_id peer, bool is_edge);
+
 /** Sets the draining flag in this node's record, from which the peers display the state. */
 void rp_queue_proxy_set_draining(
 	struct rp_queue_proxy *proxy, bool draining, struct rp_repl_now now);

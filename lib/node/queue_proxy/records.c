@@ -20,6 +20,7 @@
 
 #include <base/util/log.h>
 #include <base/util/node_name.h>
+#include <model/inbox.h>
 #include <model/key.h>
 #include <node/queue_proxy/queue_proxy_priv.h>
 
@@ -169,27 +170,6 @@ uint64_t queue_proxy_node_of_key(struct rp_span key)
 	return strtoull(digits, NULL, 10);
 }
 
-bool rp_queue_proxy_prune_nodes(struct rp_queue_proxy *proxy,
-	bool (*is_member)(void *ctx, uint64_t node), void *ctx, struct rp_repl_now now)
-{
-	struct rp_kv_record r = {.key = rp_span_of(RP_QUEUE_PROXY_NODE_PREFIX)};
-	struct rp_kv_system_op op = {.type = RP_KV_SYSTEM_DELETE};
-	char key[64];
-
-	proxy->now = now;
-	while (rp_kv_record_page(
-		proxy->kv, r.key, true, rp_span_of(RP_QUEUE_PROXY_PREFIX "node0"), &r, 1)) {
-		uint64_t node = queue_proxy_node_of_key(r.key);
-
-		if (r.deleted || node == 0 || node == proxy->self.node || is_member(ctx, node))
-			continue;
-		op.key = (struct rp_span){memcpy(key, r.key.data, r.key.length), r.key.length};
-		write_txn(proxy, &(struct rp_kv_txn){.system = &op, .system_count = 1});
-		r.key = op.key;
-	}
-	return op.key.length > 0;
-}
-
 /* Records this node as a queue's dispatcher for an epoch. Returns false if a newer claim exists. */
 static bool record_claim(
 	struct rp_queue_proxy *proxy, struct rp_span name, uint32_t epoch, bool pinned)
@@ -265,10 +245,10 @@ static void write_cleanup(struct rp_queue_proxy *proxy, struct rp_span key, stru
 
 /*
  * Updates a consumer's record. A consumer that arrives always takes the record. When a consumer
- * goes, the record changes only if the record still names this node. An absent consumer's record is
+ * goes, the record changes only if the record still names `node`. An absent consumer's record is
  * kept if it has settings.
  */
-static void record_presence(struct rp_queue_proxy *proxy, struct rp_span name,
+static void record_presence(struct rp_queue_proxy *proxy, uint64_t node, struct rp_span name,
 	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence,
 	const struct rp_consumer_settings *settings)
 {
@@ -292,8 +272,8 @@ static void record_presence(struct rp_queue_proxy *proxy, struct rp_span name,
 			r = (struct rp_consumer_record){.settings = {.cap = settings->cap,
 								.match = settings->match,
 								.prefetch = settings->prefetch}};
-		r.node = proxy->self.node;
-	} else if (r.node != proxy->self.node) {
+		r.node = node;
+	} else if (r.node != node) {
 		return;
 	} else if (presence == RP_QUEUE_CONSUMER_AWAY &&
 		   !rp_consumer_settings_are_default(&r.settings) &&
@@ -324,10 +304,68 @@ bool queue_proxy_on_record_change(struct rp_queue_proxy *proxy, const struct rp_
 	} else {
 		struct rp_consumer_settings settings = rp_ring_msg_settings(m);
 
-		record_presence(proxy, name, m->consumer_presence.consumer_uuid,
+		record_presence(proxy, proxy->self.node, name, m->consumer_presence.consumer_uuid,
 			m->consumer_presence.presence, &settings);
 	}
 	return true;
+}
+
+/* ---- The records of removed nodes ---- */
+
+/* Ends the record of a consumer or an inbox if the record names `node`. */
+static void prune_record(
+	struct rp_queue_proxy *proxy, struct rp_span key, struct rp_span value, uint64_t node)
+{
+	struct rp_dispatcher_record dispatcher;
+	struct rp_route_key parsed;
+
+	rp_route_key_parse(&parsed, key.data, key.length);
+	if (parsed.kind == RP_KEY_CONSUMER) {
+		record_presence(proxy, node, parsed.name, parsed.uuid, RP_QUEUE_CONSUMER_AWAY,
+			/* settings= */ NULL);
+	} else if (parsed.kind == RP_KEY_DISPATCHER && rp_inbox_home(parsed.name) != 0) {
+		rp_route_dispatcher_parse(&dispatcher, value.data, value.length);
+		if (dispatcher.node == node)
+			write_key(proxy, key, (struct rp_span){0}, /* delete= */ true);
+	}
+}
+
+/* Deletes the records of a removed node's clients, which only that node would have deleted. */
+static void prune_clients(struct rp_queue_proxy *proxy, uint64_t node)
+{
+	struct rp_kv_record r = {.key = rp_span_of("/q/")};
+	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
+
+	while (rp_kv_record_page(proxy->kv, r.key, /* after= */ true, rp_span_of("/q0"), &r, 1)) {
+		if (r.deleted || r.key.length > sizeof(key))
+			continue;
+		/* A write invalidates the record's own copy of the key. */
+		rp_span_write(key, r.key);
+		r.key.data = key;
+		prune_record(proxy, r.key, r.value, node);
+	}
+}
+
+bool rp_queue_proxy_prune_nodes(struct rp_queue_proxy *proxy,
+	bool (*is_member)(void *ctx, uint64_t node), void *ctx, struct rp_repl_now now)
+{
+	struct rp_kv_record r = {.key = rp_span_of(RP_QUEUE_PROXY_NODE_PREFIX)};
+	struct rp_kv_system_op op = {.type = RP_KV_SYSTEM_DELETE};
+	char key[64];
+
+	proxy->now = now;
+	while (rp_kv_record_page(
+		proxy->kv, r.key, true, rp_span_of(RP_QUEUE_PROXY_PREFIX "node0"), &r, 1)) {
+		uint64_t node = queue_proxy_node_of_key(r.key);
+
+		if (r.deleted || node == 0 || node == proxy->self.node || is_member(ctx, node))
+			continue;
+		op.key = (struct rp_span){memcpy(key, r.key.data, r.key.length), r.key.length};
+		write_txn(proxy, &(struct rp_kv_txn){.system = &op, .system_count = 1});
+		prune_clients(proxy, node);
+		r.key = op.key;
+	}
+	return op.key.length > 0;
 }
 
 /* ---- Writes by clients ---- */

@@ -58,8 +58,13 @@ static void observe_cluster(struct rp_stop_guard *g)
 	rp_stop_intents_read(rp_raft_machine(raft), &cluster->intents);
 	cluster->member_count = 0;
 	for (uint32_t i = 0; i < RP_RAFT_MEMBERS_MAX && rp_raft_server_get(raft, i, &server); i++) {
+		const struct rp_raft_member *member =
+			rp_raft_member_find(rp_raft_machine(raft), server.id);
 		bool is_self = server.id == cluster->self;
 
+		/* No stop depends on an edge node, which has neither a vote nor a copy. */
+		if (member && member->is_edge && !is_self)
+			continue;
 		cluster->members[cluster->member_count++] = (struct rp_stop_member){
 			.node = server.id,
 			.is_voter = server.voter,

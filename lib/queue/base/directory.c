@@ -604,6 +604,19 @@ struct peer *peer_find(const struct rp_queues *qs, uint64_t node)
 	return NULL;
 }
 
+bool queue_may_live_on(const struct rp_queues *qs, const struct queue *q, uint64_t node)
+{
+	const struct peer *p;
+
+	/* Only its requester brings an inbox to an edge node. */
+	if (q->is_inbox)
+		return true;
+	if (node == qs->config.node)
+		return !qs->is_edge || qs->ops->is_node_local(qs->ctx, queue_name(q));
+	p = peer_find(qs, node);
+	return !p || !p->is_edge;
+}
+
 bool queue_reaches(const struct rp_queues *qs, const struct queue *q, uint64_t node)
 {
 	const struct peer *p;

@@ -127,8 +127,9 @@ struct roles {
 	struct job_stats *jobs; /**< NULL until the queue has a job on this node. */
 
 	/* An election. */
-	bool claiming;	   /**< This node has offered to dispatch, and has not merely asked. */
-	bool found_vacant; /**< The arbiter has just answered that there is no dispatcher. */
+	bool claiming;	      /**< This node has offered to dispatch, and has not merely asked. */
+	bool found_vacant;    /**< The arbiter has just answered that there is no dispatcher. */
+	uint8_t sponsor_turn; /**< Makes an edge node ask the permanent members in turn. */
 	uint64_t arbiter, election_ns;
 	uint64_t abstain_until_ns; /**< See ownership_abstain(). */
 	/** The time at which a dispatcher outbids a winner that it cannot reach, or 0. */
@@ -166,6 +167,7 @@ struct peer {
 	uint64_t node;
 	enum rp_node_state state;
 	bool reachable;
+	bool is_edge;
 	bool knows_removals;	   /**< No FRAME_REMOVED to the peer can have been lost. */
 	uint64_t refuses_until_ns; /**< The peer has refused a transfer, and is not asked again. */
 	/** The time since which the peer has refused every transfer, or 0. */
@@ -222,6 +224,7 @@ struct rp_queues {
 	struct memory memory; /**< The account of the shard's own tables and scratch space. */
 	enum rp_queues_mode mode;
 	bool online;			   /**< This node may claim queues. */
+	bool is_edge;			   /**< See rp_queues_set_edge(). */
 	bool zones;			   /**< The zone policy may keep queues from peers. */
 	const struct rp_catalog *catalog;  /**< Never NULL. */
 	uint32_t policy_version;	   /**< The version is never 0. */
@@ -651,6 +654,12 @@ static inline bool queue_isolated(const struct rp_queues *qs, const struct queue
 	return qs->zones && node != qs->config.node &&
 	       qs->ops->isolated(qs->ctx, queue_name(q), node);
 }
+
+/**
+ * Returns false if a node, which may be this node, is an edge node that must not dispatch a queue.
+ * Every claim and every transfer depends on this function.
+ */
+bool queue_may_live_on(const struct rp_queues *qs, const struct queue *q, uint64_t node);
 
 /** Returns true if frames of a queue can be sent to a node, which may be this node. */
 bool queue_reaches(const struct rp_queues *qs, const struct queue *q, uint64_t node);

@@ -333,6 +333,11 @@ static void consumer_place_in_pool(struct consumer *c)
 		replies->reroute = true;
 }
 
+static bool is_attracting(const struct consumer *c)
+{
+	return c->state == CONSUMER_ACTIVE && !c->is_on_edge;
+}
+
 void consumer_set_state(struct consumer *c, enum consumer_state state)
 {
 	static const uint8_t successors[] = {
@@ -353,6 +358,7 @@ void consumer_set_state(struct consumer *c, enum consumer_state state)
 		rp_hmap_remove(&s->qs->consumers, &c->by_attach);
 	if (c->state == CONSUMER_ACTIVE)
 		s->consumers.active--;
+	s->consumers.attracting -= is_attracting(c);
 
 	c->state = state;
 
@@ -360,6 +366,7 @@ void consumer_set_state(struct consumer *c, enum consumer_state state)
 		rp_hmap_add(&s->qs->consumers, &c->by_attach, c->attach_id);
 	if (c->state == CONSUMER_ACTIVE)
 		s->consumers.active++;
+	s->consumers.attracting += is_attracting(c);
 	consumer_leave_line(c);
 	consumer_place_in_pool(c);
 	pool_health_update(c);
@@ -378,6 +385,9 @@ void consumer_set_node(struct consumer *c, uint64_t node)
 		s->consumers.local--;
 	if (node == s->qs->config.node)
 		s->consumers.local++;
+	s->consumers.attracting -= is_attracting(c);
+	c->is_on_edge = !queue_may_live_on(s->qs, s->queue, node);
+	s->consumers.attracting += is_attracting(c);
 	c->node = node;
 	c->attached_ns = s->qs->now_ns;
 }

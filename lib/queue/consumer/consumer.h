@@ -107,6 +107,7 @@ struct consumer {
 	struct run *timeout_cursor;
 	uint64_t timeout_ns; /**< The earliest timeout among the runs that the search has passed. */
 	uint64_t return_event; /**< The first event that is being returned. */
+	bool is_on_edge;       /**< The queue cannot follow the consumer to its node. */
 	bool had_one_message;  /**< A closed consumer had only one message. */
 	bool leaves_orphans;   /**< A closed consumer's client may still be at work elsewhere. */
 	uint64_t last_node;    /**< The node that a closed consumer was on. */
@@ -149,10 +150,11 @@ struct consumers {
 	struct rp_list_walk review;   /**< Applies resets and a new policy to the consumers. */
 	struct rp_list_walk redirect; /**< Sends the consumers of a frozen state elsewhere. */
 	struct rp_hmap by_uuid;
-	uint32_t local;	   /**< The number of consumers on this node. */
-	uint32_t workers;  /**< The number of consumers that do not pull. */
-	uint32_t active;   /**< The number of consumers in state CONSUMER_ACTIVE. */
-	uint32_t unblocks; /**< rp_queues.unblocks when `congested` got its first consumer. */
+	uint32_t local;	     /**< The number of consumers on this node. */
+	uint32_t workers;    /**< The number of consumers that do not pull. */
+	uint32_t active;     /**< The number of consumers in state CONSUMER_ACTIVE. */
+	uint32_t attracting; /**< The number of those to whose nodes the queue could move. */
+	uint32_t unblocks;   /**< rp_queues.unblocks when `congested` got its first consumer. */
 	/** The settings of the policy that the last review has applied, or is applying. */
 	uint32_t prefetch;
 	uint64_t ack_timeout_ns;

@@ -280,6 +280,8 @@ static enum rp_qstatus execute(struct state *s, const struct frame *f, struct fr
 		return execute_return(s, f->node, head);
 	case RP_QUEUE_PULL:
 		return execute_pull(s, f->node, head, result);
+	case RP_QUEUE_OPEN:
+		return RP_Q_OK;
 	case RP_QUEUE_PIN:
 		s->pin_node = f->node;
 		return RP_Q_OK;

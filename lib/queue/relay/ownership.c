@@ -8,6 +8,8 @@
 
 /* A claimant asks again after this time. The arbiter repeats its earlier answer. */
 #define ELECTION_RETRY_NS (200 * RP_NS_PER_MS)
+/* An edge node asks the next member this long after a useless answer. */
+#define SPONSOR_RETRY_NS (20 * RP_NS_PER_MS)
 /* A dispatcher that inherits nothing starts its message ids at a random number below this limit. */
 #define FIRST_SEQUENCE_MAX (1ull << 39)
 
@@ -235,25 +237,35 @@ static uint64_t arbiter_weight(const struct queue *q, uint64_t node)
 	return rp_rand_u64(&mix);
 }
 
+/* Returns true if a peer may be the arbiter or the sponsor of a queue. */
+static bool may_decide(const struct rp_queues *qs, const struct queue *q, const struct peer *p)
+{
+	if (p->state != RP_NODE_ONLINE || !p->reachable || p->is_edge)
+		return false;
+	return !queue_isolated(qs, q, p->node);
+}
+
 /*
  * Returns the node that decides a queue's elections, which may be this node. That is the home of an
  * inbox if possible. Otherwise it is the usable node with the highest weight, so that nodes with
- * the same peers choose the same arbiter without talking to each other.
+ * the same peers choose the same arbiter without talking to each other. Returns 0 on an edge
+ * node that needs a permanent member and reaches none.
  */
 static uint64_t arbiter_of(const struct rp_queues *qs, const struct queue *q)
 {
 	uint64_t home = rp_inbox_home(queue_name(q));
-	uint64_t best = qs->config.node;
+	uint64_t best = qs->is_edge ? 0 : qs->config.node;
 
 	if (home && queue_reaches(qs, q, home))
 		return home;
 	for (const struct peer *p = qs->peers; p < qs->peers + qs->peer_count; p++) {
-		if (p->state != RP_NODE_ONLINE || !p->reachable)
+		if (best && arbiter_weight(q, p->node) <= arbiter_weight(q, best))
 			continue;
-		if (arbiter_weight(q, p->node) > arbiter_weight(q, best) &&
-			!queue_isolated(qs, q, p->node))
+		if (may_decide(qs, q, p))
 			best = p->node;
 	}
+	if (!best && queue_may_live_on(qs, q, qs->config.node))
+		return qs->config.node;
 	return best;
 }
 
@@ -274,15 +286,47 @@ void ownership_announce(struct rp_queues *qs, const struct queue *q, struct fram
 	}
 }
 
+uint64_t ownership_ask_sponsor(struct rp_queues *qs, struct queue *q)
+{
+	uint64_t members[RP_PEERS_MAX];
+	uint32_t count = 0;
+	uint64_t sponsor;
+
+	for (const struct peer *p = qs->peers; p < qs->peers + qs->peer_count; p++) {
+		if (may_decide(qs, q, p))
+			members[count++] = p->node;
+	}
+	if (count == 0)
+		return 0;
+	/* The hash spreads the queues over the members. */
+	sponsor = members[(queue_hash(q) + q->roles->sponsor_turn) % count];
+	q->roles->sponsor_turn++;
+	send_owner(qs, sponsor, FRAME_SPONSOR, queue_name(q), (struct frame_owner){0});
+	return sponsor;
+}
+
+void ownership_answer_edge(struct rp_queues *qs, const struct queue *q, uint64_t node, bool is_open)
+{
+	const struct frame_owner view = {q->owner, q->epoch}, none = {0};
+
+	send_owner(qs, node, FRAME_ELECTED, queue_name(q), is_open ? view : none);
+}
+
 /* Asks the arbiter for the queue's dispatcher. With `claim`, this node offers to dispatch. */
 static void election_start(struct rp_queues *qs, struct queue *q, bool claim)
 {
+	bool needs_sponsor = claim && !queue_may_live_on(qs, q, qs->config.node);
 	struct roles *r = q->roles;
 
 	r->claiming = claim;
-	r->arbiter = arbiter_of(qs, q);
+	r->arbiter = needs_sponsor ? ownership_ask_sponsor(qs, q) : arbiter_of(qs, q);
+	/* The return of a permanent member wakes the queue. */
+	if (!r->arbiter)
+		return;
 	r->election_ns = qs->now_ns + ELECTION_RETRY_NS;
 	set_ownership(qs, q, OWNERSHIP_ACQUIRING);
+	if (needs_sponsor)
+		return;
 	send_owner(qs, r->arbiter, claim ? FRAME_ELECT : FRAME_LOOKUP, queue_name(q),
 		(struct frame_owner){q->owner, q->epoch});
 }
@@ -323,6 +367,20 @@ static bool may_claim(const struct rp_queues *qs, const struct queue *q, enum cl
 	return need >= CLAIM_IF_SERVING;
 }
 
+/*
+ * Returns true if an inbox's node may be alive, and merely has no path to this node yet. An edge
+ * node serves as soon as it reaches the permanent members, and meets the other edge nodes later.
+ */
+static bool awaits_home(const struct rp_queues *qs, const struct queue *q)
+{
+	uint64_t home = rp_inbox_home(queue_name(q));
+	const struct peer *p = peer_find(qs, home);
+
+	if (!qs->is_edge || !home || home == qs->config.node)
+		return false;
+	return !p || (!p->reachable && p->state >= RP_NODE_SYNCING);
+}
+
 enum route ownership_route(struct rp_queues *qs, struct queue *q, enum claim need, uint64_t *node)
 {
 	bool claims;
@@ -359,7 +417,7 @@ enum route ownership_route(struct rp_queues *qs, struct queue *q, enum claim nee
 	if (!claims && q->ownership == OWNERSHIP_REMOTE)
 		return ROUTE_UNAVAILABLE;
 	if (!claims && q->roles->found_vacant)
-		return ROUTE_VACANT;
+		return awaits_home(qs, q) ? ROUTE_WAIT : ROUTE_VACANT;
 	election_start(qs, q, claims);
 	return ROUTE_WAIT;
 }
@@ -423,6 +481,22 @@ static void win_election(struct rp_queues *qs, struct queue *q, bool is_failover
 	ownership_take(qs, q, q->epoch, /* pinned= */ false);
 }
 
+/* Handles a sponsor's answer. An edge node cannot outbid, so even a lower view replaces its own. */
+static void on_sponsored(struct rp_queues *qs, struct queue *q, const struct frame_owner *answer)
+{
+	struct roles *r = q->roles;
+
+	if (!answer->node || !is_usable(qs, q, answer->node)) {
+		r->election_ns = RP_MIN(r->election_ns, qs->now_ns + SPONSOR_RETRY_NS);
+		return;
+	}
+	if (!queue_is_durable(q)) {
+		q->owner = answer->node;
+		q->epoch = answer->epoch;
+	}
+	follow_view(qs, q);
+}
+
 /*
  * Ends an election with the arbiter's answer, which names this node, another node or no node. This
  * node starts to dispatch only if it has claimed the queue and knows of no higher claim.
@@ -437,6 +511,10 @@ static void on_elected(struct rp_queues *qs, struct queue *q, const struct frame
 	/* The answer belongs to an election that this node has abandoned. */
 	if (q->ownership != OWNERSHIP_ACQUIRING || r->arbiter != f->node)
 		return;
+	if (r->claiming && !queue_may_live_on(qs, q, qs->config.node)) {
+		on_sponsored(qs, q, answer);
+		return;
+	}
 	if (!answer->node) {
 		/* A claim that has been refused is repeated when the election times out. */
 		if (r->claiming)

@@ -11,6 +11,9 @@
  * nodes. Nodes that agree on which nodes are reachable therefore agree on one dispatcher. Nodes
  * that disagree may produce a split brain, which transfer.c resolves.
  *
+ * An edge node is no arbiter and does not claim. It asks a permanent member, its *sponsor*, which
+ * finds or claims the queue in the usual way.
+ *
  * Unless stated otherwise, `q` must have roles. Only the shard's thread may call these functions.
  */
 
@@ -40,6 +43,17 @@ enum route {
  * @param node Receives the dispatcher if the result is ROUTE_FOUND.
  */
 enum route ownership_route(struct rp_queues *qs, struct queue *q, enum claim need, uint64_t *node);
+
+/**
+ * Asks a permanent member to give the queue a dispatcher. Each call asks the next member.
+ *
+ * @return That member, or 0 if none is reachable.
+ */
+uint64_t ownership_ask_sponsor(struct rp_queues *qs, struct queue *q);
+
+/** Answers an edge node's FRAME_SPONSOR with the view if `is_open`, and otherwise with no node. */
+void ownership_answer_edge(
+	struct rp_queues *qs, const struct queue *q, uint64_t node, bool is_open);
 
 /** Merges (epoch, node) into the view, and wakes the queue if that is news. */
 void ownership_learn(struct rp_queues *qs, struct queue *q, uint32_t epoch, uint64_t node);

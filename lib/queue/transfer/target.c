@@ -132,7 +132,9 @@ bool target_may_receive(const struct rp_queues *qs, const struct queue *q, uint6
 	const struct peer *p = peer_find(qs, node);
 	const struct state *s = q->roles->state;
 
-	if (!p || !peer_is_available(p) || qs->now_ns < p->refuses_until_ns)
+	if (!p || p->state != RP_NODE_ONLINE || !p->reachable)
+		return false;
+	if (qs->now_ns < p->refuses_until_ns || !queue_may_live_on(qs, q, node))
 		return false;
 	if (s && search_has_refusal(qs, &s->search, p))
 		return false;
@@ -167,7 +169,7 @@ uint64_t target_choose(const struct rp_queues *qs, const struct queue *q)
 		const struct peer *p = &qs->peers[(queue_hash(q) + (uint64_t)i) % qs->peer_count];
 		uint64_t pressure = pressure_of(p, bytes);
 
-		if (pressure >= least_pressure || !target_may_receive(qs, q, p->node))
+		if (p->is_edge || pressure >= least_pressure || !target_may_receive(qs, q, p->node))
 			continue;
 		best_node = p->node;
 		least_pressure = pressure;

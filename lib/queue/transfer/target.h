@@ -18,10 +18,10 @@
 
 #include <queue/state.h>
 
-/** Returns true if a peer is online and reachable. */
+/** Returns true if a peer is a permanent member that is online and reachable. */
 static inline bool peer_is_available(const struct peer *p)
 {
-	return p->state == RP_NODE_ONLINE && p->reachable;
+	return p->state == RP_NODE_ONLINE && p->reachable && !p->is_edge;
 }
 
 /** Returns the memory that a state needs on another node. */

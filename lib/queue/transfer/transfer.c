@@ -172,6 +172,8 @@ static bool may_follow(const struct rp_queues *qs, const struct queue *q, const 
 
 	if (!may_inherit(q, offer->epoch) || queue_isolated(qs, q, f->node))
 		return false;
+	if (!queue_may_live_on(qs, q, qs->config.node))
+		return false;
 	if (!is_regrant(offer))
 		return qs->mode == RP_QUEUES_SERVING && qs->online;
 	/* Only the follower that the grant was made for is sure that the state was never served. */
@@ -939,7 +941,7 @@ static uint64_t choose_better_node(struct rp_queues *qs, struct queue *q, struct
 		return 0;
 	if (s->pin_node)
 		return s->pin_node;
-	if (s->consumers.active == 0)
+	if (s->consumers.attracting == 0)
 		return 0;
 	/* A pinned queue follows only its sole consumer. */
 	if (q->pinned && s->consumers.by_uuid.count > 1)

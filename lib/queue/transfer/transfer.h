@@ -46,7 +46,7 @@ static inline bool transfer_is_settled(const struct rp_queues *qs, const struct 
 	if (!s)
 		return true;
 	/* A queue moves to a node that has asked for it, or to its consumers if none is here. */
-	return !s->pin_node && (s->consumers.local > 0 || s->consumers.active == 0);
+	return !s->pin_node && (s->consumers.local > 0 || s->consumers.attracting == 0);
 }
 
 /** Returns true if a transfer of the queue's served state is in progress. */

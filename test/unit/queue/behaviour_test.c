@@ -343,6 +343,72 @@ static void test_a_queue_follows_its_consumer_unless_it_is_pinned(void **state)
 	assert_true(info(2, "pinned").local);
 }
 
+/* Makes a random node use a queue, or disturbs the cluster of three members and two edge nodes. */
+static void take_random_step(uint16_t consumer)
+{
+	unsigned node = (unsigned)cluster_random(c, 5), other = (unsigned)cluster_random(c, 5);
+	const char queue[] = {(char)('a' + cluster_random(c, 4)), '\0'};
+
+	if (!c->nodes[node].up) {
+		cluster_start(c, node);
+		return;
+	}
+	switch (cluster_random(c, 8)) {
+	case 0:
+		cluster_crash(c, node);
+		break;
+	case 1:
+		c->cut[node][other] = node != other && !c->cut[node][other];
+		break;
+	case 2:
+		cluster_set_mode(c, node, other < 3 ? RP_QUEUES_DRAINING : RP_QUEUES_SERVING);
+		break;
+	case 3:
+		cluster_submit(c, node, queue, RP_QUEUE_PIN, text(""), text(""), NULL, NULL);
+		break;
+	case 4:
+		cluster_subscribe(c, node, queue, consumer, consumer, 0, "");
+		break;
+	default:
+		put_sized(node, queue, "k", 1);
+	}
+}
+
+static void heal_cluster(void)
+{
+	memset(c->cut, 0, sizeof(c->cut));
+	for (unsigned i = 0; i < c->node_count; i++) {
+		if (!c->nodes[i].up)
+			cluster_start(c, i);
+		cluster_set_mode(c, i, RP_QUEUES_SERVING);
+	}
+	cluster_run(c, 10 * SEC);
+}
+
+static void test_edge_nodes_use_queues_and_never_dispatch_them(void **state)
+{
+	for (uint64_t seed = 1; seed <= 30; seed++) {
+		memset(clients, 0, sizeof(clients));
+		cluster_init(c, seed, 5);
+		c->edge_nodes = 1u << 3 | 1u << 4;
+		c->hooks = (struct cluster_hooks){on_event, on_ended, is_stalled};
+		heal_cluster();
+		for (uint16_t step = 1; step <= 60; step++) {
+			take_random_step(step);
+			cluster_run(c, cluster_random(c, SEC));
+			assert_int_equal(cluster_totals(c, 3).local_queues, 0);
+			assert_int_equal(cluster_totals(c, 4).local_queues, 0);
+		}
+		heal_cluster();
+		for (char queue[] = "a"; queue[0] <= 'e'; queue[0]++) {
+			put_sized(3 + seed % 2, queue, "k", 1);
+			cluster_run(c, SEC);
+			assert_int_equal(last.status, RP_Q_OK);
+		}
+		cluster_fini(c);
+	}
+}
+
 static void test_a_large_queue_moves_while_it_is_in_use(void **state)
 {
 	char keys[501] = "";
@@ -1661,6 +1727,7 @@ int main(void)
 			test_a_deletion_that_overtakes_the_detach_releases_the_messages, stop),
 		cmocka_unit_test_teardown(test_ages_and_limits_apply_after_a_transfer, stop),
 		cmocka_unit_test_teardown(test_cancel_and_overflow_end_jobs, stop),
+		cmocka_unit_test(test_edge_nodes_use_queues_and_never_dispatch_them),
 		cmocka_unit_test_teardown(test_a_requester_resumes_within_the_kept_outputs, stop),
 		cmocka_unit_test_teardown(
 			test_the_record_of_a_dead_winner_does_not_keep_two_dispatchers_apart, stop),

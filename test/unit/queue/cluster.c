@@ -579,6 +579,13 @@ static bool on_isolated(void *ctx, struct rp_span name, uint64_t node)
 	       (c->local_queue && rp_span_equal(name, text(c->local_queue)));
 }
 
+static bool on_is_node_local(void *ctx, struct rp_span name)
+{
+	const struct cluster *c = ((struct shard *)ctx)->node->cluster;
+
+	return c->local_queue && rp_span_equal(name, text(c->local_queue));
+}
+
 static unsigned count_frames_with_messages(struct rp_span frames)
 {
 	unsigned count = 0;
@@ -709,6 +716,7 @@ static void set_reachable(struct node *n, unsigned peer, bool reachable)
 	n->reachable[peer] = reachable;
 	for (struct shard *s = n->shards; s < n->shards + CLUSTER_SHARDS; s++) {
 		rp_queues_set_reachable(s->qs, c->nodes[peer].id, reachable, c->now_ns);
+		rp_queues_set_edge(s->qs, c->nodes[peer].id, c->edge_nodes & 1u << peer);
 		rp_queues_set_node(s->qs, c->nodes[peer].id,
 			reachable ? RP_NODE_ONLINE : RP_NODE_DOWN, c->now_ns);
 	}
@@ -748,8 +756,10 @@ static void run_online(void *ctx)
 {
 	struct node *n = *(struct node **)ctx;
 
-	for (struct shard *s = n->shards; s < n->shards + CLUSTER_SHARDS; s++)
+	for (struct shard *s = n->shards; s < n->shards + CLUSTER_SHARDS; s++) {
+		rp_queues_set_edge(s->qs, n->id, n->cluster->edge_nodes & 1u << n->index);
 		rp_queues_set_node(s->qs, n->id, RP_NODE_ONLINE, n->cluster->now_ns);
+	}
 }
 
 static void catalog_add_quota(struct rp_catalog *catalog, const char *prefix, uint64_t bytes)
@@ -794,6 +804,7 @@ void cluster_start(struct cluster *c, unsigned node)
 	static const struct rp_queue_ops ops = {.send = on_send,
 		.congested = on_congested,
 		.isolated = on_isolated,
+		.is_node_local = on_is_node_local,
 		.result = on_result,
 		.deliver = on_deliver,
 		.notify = on_notice,

@@ -115,6 +115,7 @@ struct cluster {
 	uint64_t quota_bytes;	  /**< The `memory_bytes` of that quota. */
 	const char *user;	  /**< The user of the next subscriptions, or NULL. */
 	const char *local_queue;  /**< A queue that the zone policy keeps on each node, or NULL. */
+	unsigned edge_nodes;	  /**< A bit for each node that is an edge node. */
 	unsigned zone_crossings;  /**< The frames with messages that were sent to another zone. */
 	unsigned urgent_chunks;	  /**< The deliveries that have asked for a quick report. */
 	struct cluster_hooks hooks;

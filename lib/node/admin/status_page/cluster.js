@@ -116,11 +116,13 @@ export class Cluster {
 		cluster.members = nodes.sort((a, b) => a.label.localeCompare(b.label, "en", {numeric: true}));
 		for (const {member, reply} of await cluster.askAll("Status"))
 			member.status = reply;
+		// An edge node may vanish at any time.
+		cluster.members = cluster.members.filter(m => !m.edge || !m.error);
 		return cluster;
 	}
 
 	get silent() {
-		return this.members.filter(m => m.error);
+		return this.members.filter(m => m.error && !m.edge);
 	}
 
 	label(id) {

@@ -20,6 +20,8 @@
 #define PEER_RESPONSE_NS (PEER_CALL_NS / 2)
 /* A write waits for a silent peer for this fraction of links.dead_after_ms. */
 #define PATIENCE_DIVISOR 3
+/* A write waits this long for an edge node, and then succeeds without that node. */
+#define EDGE_PATIENCE_NS (100 * RP_NS_PER_MS)
 #define QUEUE_VERSION_SLOTS 4096
 
 /** How far a peer has confirmed the writes of this node, in control_catalog.write_serial. */
@@ -57,6 +59,7 @@ struct wait {
 	uint64_t version; /* The version of the catalog at that time. */
 	uint64_t serial;  /* What the peers must confirm, or 0. */
 	bool skips_late_peers;
+	uint64_t edge_deadline_ns; /* 0 if edge nodes are not asked. */
 	uint64_t deadline_ns;
 	uint64_t token; /* For a peer's call, which has no `done`. */
 	void (*done)(void *ctx, uint64_t node);
@@ -248,6 +251,7 @@ static void on_peer_response(void *ctx, enum rp_grpc_code code)
  */
 static uint64_t ask_peers(struct control_catalog *c, const struct wait *w, bool is_overdue)
 {
+	bool has_edge_patience = !is_overdue && rp_loop_now_ns(c->env->loop) < w->edge_deadline_ns;
 	uint64_t missing = 0;
 
 	for (unsigned i = 0; i < RP_PEERS_MAX; i++) {
@@ -259,11 +263,13 @@ static uint64_t ask_peers(struct control_catalog *c, const struct wait *w, bool 
 			p->is_late = false;
 			continue;
 		}
-		if (p->confirmed >= w->serial)
+		if (p->confirmed >= w->serial || (peer.is_edge && w->edge_deadline_ns == 0))
 			continue;
 		/* Such a peer serves no clients, or is about to send its clients away. */
 		if (rp_queue_proxy_node_lags(control_queue_proxy(c->host), peer.node))
 			continue;
+		if (peer.is_edge && !has_edge_patience)
+			p->is_late = true;
 		if (!p->is_late || !w->skips_late_peers)
 			missing = peer.node;
 		if (is_overdue)
@@ -330,6 +336,7 @@ void control_catalog_confirm(
 
 	wait_add(c, (struct wait){.serial = ++c->write_serial,
 			    .skips_late_peers = true,
+			    .edge_deadline_ns = rp_loop_now_ns(c->env->loop) + EDGE_PATIENCE_NS,
 			    .deadline_ns = rp_loop_now_ns(c->env->loop) + patience_ns,
 			    .done = done,
 			    .ctx = ctx});

@@ -440,7 +440,7 @@ static enum rp_nats_leader leader_state(const struct control_nats *n)
 }
 
 /*
- * Lists the NATS addresses of the peers that serve. A node without a leader may be the one that is
+ * Lists the NATS addresses of the permanent members that serve. A node without a leader may be the one that is
  * cut off, and therefore lists its unreachable peers too. Returns true if any peer is known to
  * serve.
  */
@@ -455,7 +455,7 @@ static bool list_peers(struct control_nats *n, struct rp_nats_settings *s)
 
 		if (!rp_repl_peer_get(
 			    rp_queue_proxy_repl(control_queue_proxy(n->host)), i, &info) ||
-			info.self ||
+			info.self || info.is_edge ||
 			!rp_queue_proxy_node_get(
 				control_queue_proxy(n->host), info.node, &record) ||
 			record.draining)

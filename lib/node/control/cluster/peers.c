@@ -123,6 +123,11 @@ static void announce_later(struct control_peer *p)
 
 /* ---- the result of a dial ---- */
 
+static bool is_edge(const struct control_peer *p)
+{
+	return rp_repl_is_edge(rp_queue_proxy_repl(control_queue_proxy(p->owner->host)), p->node);
+}
+
 /*
  * Ends a dial or a connection, records the cause for the health check, and notifies the
  * queue proxy.
@@ -139,8 +144,8 @@ static void peer_end(struct control_peer *p, enum control_dial_result result, co
 	if (p->state == CONTROL_PEER_IDLE)
 		return;
 	if (p->state == CONTROL_PEER_CONNECTED)
-		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING, "lost the connection to %s: %s", p->address,
-			why);
+		RP_LOG(RP_LOG_REPL, is_edge(p) ? RP_LOG_INFO : RP_LOG_WARNING,
+			"lost the connection to %s: %s", p->address, why);
 	else
 		RP_LOG(RP_LOG_REPL, RP_LOG_DEBUG, "no connection to %s: %s", p->address, why);
 	p->dial_result = result;
@@ -692,7 +697,7 @@ bool control_peer_get(
 	if (p)
 		*info = (struct control_peer_info){p->id, p->node, p->address,
 			p->state == CONTROL_PEER_CONNECTED, p->dial_result, p->dial_error,
-			lookup_fault(p)};
+			lookup_fault(p), is_edge(p)};
 	return p != NULL;
 }
 

@@ -34,6 +34,7 @@ struct control_peer_info {
 	enum control_dial_result dial_result;
 	const char *dial_error;	  /**< the cause, unless dial_result is CONTROL_DIAL_OK */
 	const char *lookup_fault; /**< "hangs" or "fails" for a sick name server, or else NULL */
+	bool is_edge;
 };
 
 struct control_peers;

@@ -53,7 +53,7 @@ bool control_reaches_no_peer(struct control_queue_proxy_host *host)
 		struct rp_repl_peer_info info;
 
 		if (rp_repl_peer_get(rp_queue_proxy_repl(host->queue_proxy), i, &info) &&
-			!info.self && info.connected)
+			!info.self && !info.is_edge && info.connected)
 			return false;
 	}
 	return control_has_peers(host);
@@ -201,6 +201,7 @@ static int queue_proxy_init(void *ctx, struct control_error *error)
 			.quota_bytes = c->quota_backend_bytes,
 			.txn_ops_max = c->max_txn_ops},
 		.repl = {.ack_ms = c->repl.ack_ms,
+			.is_edge = c->edge,
 			.sync_s = c->repl.sync_s,
 			.tombstone_s = c->repl.tombstone_s,
 			.timeout_ms = c->links.dead_after_ms,

@@ -78,7 +78,7 @@ static struct rp_admin_drain_progress count_remaining(struct control_drain *d)
 		struct rp_repl_peer_info info;
 
 		if (rp_repl_peer_get(rp_queue_proxy_repl(control_queue_proxy(d->host)), i, &info) &&
-			!info.self)
+			!info.self && !info.is_edge)
 			left.peers_online += info.state == RP_REPL_ONLINE;
 	}
 	return left;

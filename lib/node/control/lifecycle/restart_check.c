@@ -382,7 +382,7 @@ static struct rehearsal *rehearsal_new(struct control_restart_check *check)
 		struct control_peer_info info;
 		bool exists = control_peer_get(check->peers, i, &info);
 
-		if (!exists || info.node == r->self.node)
+		if (!exists || info.node == r->self.node || info.is_edge)
 			continue;
 		r->has_peers = true;
 		add_peer(r, &info);

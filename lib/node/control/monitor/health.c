@@ -293,6 +293,9 @@ static void check_link(struct control_health *h, const struct control_peer_info 
 	/* A peer that offers no links is meant to use gRPC. */
 	if (bundle.up || offers_no_links(h, p->node))
 		return;
+	/* An edge node may just have vanished. If it runs, it reports its missing links itself. */
+	if (p->is_edge && bundle.downs > 0)
+		return;
 	if (bundle.last_refusal != RP_LINK_REFUSAL_NONE)
 		snprintf(refusal, sizeof(refusal), " (link refused: %s)",
 			rp_link_refusal_text(bundle.last_refusal));
@@ -398,6 +401,9 @@ static void check_peers(struct control_health *h)
 
 		if (!control_peer_get(h->peers, i, p) || !rp_repl_peer_get(repl, i, &info) ||
 			info.self)
+			continue;
+		/* An edge node may vanish at any time. */
+		if (info.is_edge && !info.connected)
 			continue;
 		if (!info.connected)
 			check_disconnected(
@@ -513,7 +519,8 @@ static const char *no_leader_remedy(struct control_health *h)
 	struct rp_repl_peer_info info;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
-		if (rp_repl_peer_get(repl, i, &info) && !info.self && !info.connected)
+		if (rp_repl_peer_get(repl, i, &info) && !info.self && !info.is_edge &&
+			!info.connected)
 			return "start or reconnect a majority of the members, or if a majority is lost "
 			       "for good and stays off, run `ringpostctl force-new-cluster SURVIVOR... "
 			       "--accept-loss` with the names of all running members";

@@ -367,6 +367,8 @@ static void on_join_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, v
 static void peer_want(
 	struct control_raft_transport *t, uint64_t id, const char *urls, bool wanted[RP_PEERS_MAX])
 {
+	const struct rp_raft_member *member =
+		rp_raft_member_find(rp_raft_machine(control_raft_core(t->member)), id);
 	struct rp_conf_endpoint e;
 	char address[280], url[300];
 	rp_repl_peer_id peer;
@@ -380,15 +382,19 @@ static void peer_want(
 
 		if (rp_repl_peer_get(
 			    rp_queue_proxy_repl(control_queue_proxy(t->host)), peer, &info) &&
-			strcmp(info.address, url) == 0) {
-			wanted[peer] = true;
-			return;
-		}
+			strcmp(info.address, url) == 0)
+			break;
 	}
-	peer = rp_queue_proxy_peer_add(control_queue_proxy(t->host), url, control_now(t->env));
-	if (peer != RP_REPL_NO_PEER)
-		wanted[peer] = true;
-	control_kick(t->host);
+	if (peer == RP_PEERS_MAX) {
+		peer = rp_queue_proxy_peer_add(
+			control_queue_proxy(t->host), url, control_now(t->env));
+		control_kick(t->host);
+	}
+	if (peer == RP_REPL_NO_PEER)
+		return;
+	wanted[peer] = true;
+	if (member)
+		rp_queue_proxy_peer_set_edge(control_queue_proxy(t->host), peer, member->is_edge);
 }
 
 static bool is_member(void *ctx, uint64_t node)
