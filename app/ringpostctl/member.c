@@ -92,25 +92,32 @@ int member_remove(struct client *c, const struct options *o)
 
 /* ---- member replace ---- */
 
-/* Returns 0 if the connected node has no contact with a member, or 1 after printing the failure. */
+/* Returns 0 if the connected node has no contact with a permanent member, or 1 after printing the failure. */
 static int require_absence(struct client *c, uint64_t id, const char *name)
 {
 	Ringpost__V1__NodesRequest q = RINGPOST__V1__NODES_REQUEST__INIT;
 	Ringpost__V1__NodesReply *r = call_unpack(
 		c, "/ringpost.v1.Admin/Nodes", &q.base, &ringpost__v1__nodes_reply__descriptor);
-	bool is_running = false;
+	bool is_running = false, is_edge = false;
 
 	if (!r)
 		return 1;
-	for (size_t i = 0; i < r->n_nodes; i++)
-		is_running |=
-			r->nodes[i]->node == id && (r->nodes[i]->self || r->nodes[i]->connected);
+	for (size_t i = 0; i < r->n_nodes; i++) {
+		if (r->nodes[i]->node != id)
+			continue;
+		is_running |= r->nodes[i]->self || r->nodes[i]->connected;
+		is_edge |= r->nodes[i]->edge;
+	}
 	ringpost__v1__nodes_reply__free_unpacked(r, NULL);
-	if (is_running)
+	if (is_edge)
+		fprintf(stderr,
+			"ringpostctl: member %s is an edge node, which needs no replacement; start the node again\n",
+			ESCAPED(name));
+	else if (is_running)
 		fprintf(stderr,
 			"ringpostctl: member %s is running with its data; stop that node first, or give the new node another name\n",
 			ESCAPED(name));
-	return is_running;
+	return is_edge || is_running;
 }
 
 /*

@@ -194,8 +194,8 @@ static void node_row(char (*row)[TABLE_CELL_SIZE], const Ringpost__V1__NodeView 
 		snprintf(row[1], TABLE_CELL_SIZE, "%" RP_PRI_NODE, n->node);
 	else
 		snprintf(row[1], TABLE_CELL_SIZE, "-");
-	snprintf(row[2], TABLE_CELL_SIZE, "%s%s%s", n->state, n->self ? ", this node" : "",
-		n->draining ? ", draining" : "");
+	snprintf(row[2], TABLE_CELL_SIZE, "%s%s%s%s", n->state, n->edge ? ", edge" : "",
+		n->self ? ", this node" : "", n->draining ? ", draining" : "");
 	snprintf(row[3], TABLE_CELL_SIZE, "%s", n->self ? "-" : n->connected ? "up" : "down");
 	snprintf(row[4], TABLE_CELL_SIZE, "%s", n->self ? "-" : n->link_up ? "up" : "down");
 	if (n->synced_ago_ns)
