@@ -5,7 +5,7 @@
  *
  * Operators change only the member list, with ordinary commands. The leader then changes one server
  * at a time. A new member starts as a stand-by, and becomes a voter after it has caught up. Adding
- * a member therefore never costs the cluster its quorum. votes.h has the rule that chooses the voters.
+ * a member therefore never costs the cluster its quorum. The rule in votes.h chooses the voters.
  */
 
 #include <inttypes.h>
