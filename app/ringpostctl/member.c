@@ -92,7 +92,10 @@ int member_remove(struct client *c, const struct options *o)
 
 /* ---- member replace ---- */
 
-/* Returns 0 if the connected node has no contact with a permanent member, or 1 after printing the failure. */
+/*
+ * Returns 0 if the connected node has no contact with a permanent member, or 1 after printing the
+ * failure.
+ */
 static int require_absence(struct client *c, uint64_t id, const char *name)
 {
 	Ringpost__V1__NodesRequest q = RINGPOST__V1__NODES_REQUEST__INIT;

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Answers a new node on behalf of a member; see join.h. No answer removes or changes a permanent member. */
+/*
+ * Answers a new node on behalf of a member; see join.h. No answer removes or changes a permanent
+ * member.
+ */
 
 #include <stdio.h>
 
@@ -24,7 +27,10 @@ static bool has_name_of(const struct rp_raft_member *member, const struct rp_joi
 	return member->name[0] != '\0' && strcmp(member->name, node->name) == 0;
 }
 
-/* Returns the member with the node's name, or else the member with the node's URL, or NULL. An edge node that is down does not count, because the new node displaces that member. */
+/*
+ * Returns the member with the node's name, or else the member with the node's URL, or NULL. An edge
+ * node that is down does not count, because the new node displaces that member.
+ */
 static const struct rp_raft_member *namesake_of(
 	const struct rp_raft_machine *m, const struct rp_join_self *node)
 {

@@ -139,8 +139,8 @@ struct rp_raft_machine {
 const struct rp_raft_member *rp_raft_member_find(const struct rp_raft_machine *m, uint64_t id);
 
 /**
- * Returns a number other than 0 that changes with each removal of a permanent member. A removal with an
- * outdated mark as its `number` fails with AUTH_CHANGED, so that its checks are repeated.
+ * Returns a number other than 0 that changes with each removal of a permanent member. A removal
+ * with an outdated mark as its `number` fails with AUTH_CHANGED, so that its checks are repeated.
  */
 uint64_t rp_raft_removal_mark(const struct rp_raft_machine *m);
 

@@ -84,8 +84,8 @@ static bool is_running(struct control_force *f, uint64_t id)
 }
 
 /*
- * Checks that the survivors are exactly the permanent members that this node reaches. Returns NULL, or an
- * error that the caller frees.
+ * Checks that the survivors are exactly the permanent members that this node reaches. Returns NULL,
+ * or an error that the caller frees.
  */
 static char *check_survivors(struct control_force *f, const struct survivors *s)
 {

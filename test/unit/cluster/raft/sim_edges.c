@@ -57,7 +57,9 @@ void edges_step(struct member *via)
 	} else if (n->is_edge) {
 		edge_vanish(n);
 	} else if (n->id == 0 && via->raft) {
-		/* The node has its predecessor's name, and so displaces that member or is refused. */
+		/*
+		 * The node has its predecessor's name, and so displaces that member or is refused.
+		 */
 		snprintf(name, sizeof(name), HARNESS_NAME, slot);
 		n->id = harness.next_id++;
 		n->is_edge = true;
