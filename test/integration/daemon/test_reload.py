@@ -117,7 +117,7 @@ ELSEWHERE = {
         "peer_key_file", "peer_ca_file")},
     **{n: "integration/raft, and unit/node/conf/reload" for n in (
         "data_dir", "listen_peer_urls", "initial_cluster", "initial_cluster_state", "initial_cluster_token",
-        "force_new_cluster", "restore_accept_loss", "heartbeat_interval", "snapshot_count")},
+        "edge", "force_new_cluster", "restore_accept_loss", "heartbeat_interval", "snapshot_count")},
     "links.tls": "unit/node/conf/reload: it wants certificates", "auth.token": "unit/node/conf/reload: it wants keys",
     "auth.required": "unit/node/conf/reload", "auth.root_password_file": "integration/security",
     "nats.tls": "integration/nats", "nats.advertise": "it needs nats.listen",

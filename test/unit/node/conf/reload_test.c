@@ -348,11 +348,11 @@ static void test_each_option(void **state)
 		const struct conf_entry *e = &conf_entries[i];
 
 		/*
-		 * initial_cluster needs data_dir, which test_golden.py checks. No valid
+		 * initial_cluster and edge need data_dir, which other tests check. No valid
 		 * file differs from another in auth.required alone; see test_auth_required.
 		 */
 		if (e->kind != CONF_OPTION || strcmp(e->name, "initial_cluster") == 0 ||
-			strcmp(e->name, "required") == 0)
+			strcmp(e->name, "required") == 0 || strcmp(e->name, "edge") == 0)
 			continue;
 		/* A file cannot set this option. */
 		if (strcmp(e->name, "force_new_cluster") == 0)
