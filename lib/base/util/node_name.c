@@ -32,7 +32,7 @@ static struct entry *entry_find(uint64_t node)
 	return NULL;
 }
 
-/* Returns the entry for a new node, which is a member's only if all are. The caller holds the lock. */
+/* Returns the entry for a new node, sparing members if possible. The caller holds the lock. */
 static struct entry *entry_take(void)
 {
 	struct entry *e;

@@ -440,9 +440,9 @@ static enum rp_nats_leader leader_state(const struct control_nats *n)
 }
 
 /*
- * Lists the NATS addresses of the permanent members that serve. A node without a leader may be the one that is
+ * Lists the NATS addresses of the peers that serve. A node without a leader may be the one that is
  * cut off, and therefore lists its unreachable peers too. Returns true if any peer is known to
- * serve.
+ * serve. Edge nodes are only for the clients on their own hosts.
  */
 static bool list_peers(struct control_nats *n, struct rp_nats_settings *s)
 {
