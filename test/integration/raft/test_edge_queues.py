@@ -204,7 +204,7 @@ def test_more_edge_nodes_than_peer_slots(start):
             edge.process.terminate()
         assert [edge.exit_status() for edge in edges] == [0] * len(edges)
     subscriber.close()
-    c.wait_clean()
+    assert member.stat("queue_messages") == 280
 
 
 class Host(threading.Thread):
