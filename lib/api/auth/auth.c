@@ -93,12 +93,19 @@ uint32_t rp_auth_token_count(const struct rp_auth *auth)
 
 int rp_auth_enforce(struct rp_auth *auth, const char *root_password)
 {
+	bool has_password = auth->root_hash && auth->root_hash[0] != '\0';
 	char *hash;
 
+	if (root_password[0] == '\0') {
+		/* A user with an empty hash cannot log in. */
+		auth->root_digest = 0;
+		auth_store_enforce(auth, "");
+		return has_password ? 1 : 0;
+	}
 	/*
 	 * Hashing again would choose a new salt, which would invalidate root's tokens without need.
 	 */
-	if (auth->root_hash && auth_hash_matches(root_password, auth->root_hash))
+	if (has_password && auth_hash_matches(root_password, auth->root_hash))
 		return 0;
 	hash = auth_hash_make(root_password,
 		auth->rpc->config.bcrypt_cost ? auth->rpc->config.bcrypt_cost : AUTH_BCRYPT_COST);

@@ -67,6 +67,7 @@ bool rp_auth_is_enabled(const struct rp_auth *auth);
  * client and no peer can undo these settings. Call the function again to change the password. The
  * function blocks for up to two bcrypt hashes.
  *
+ * @param root_password If empty, no password logs root in at this node.
  * @return 1 if the password is new, 0 if the password is unchanged, or -EIO if hashing fails.
  */
 int rp_auth_enforce(struct rp_auth *auth, const char *root_password);

@@ -291,12 +291,16 @@ static struct rp_tls_session *channel_tls_new(struct rp_grpc_channel *c)
 	const char *name = c->server_name ? c->server_name : c->target.host;
 	uint8_t address[16];
 	struct rp_span span = {.data = address};
+	struct rp_tls_session *session;
 
 	if (inet_pton(AF_INET, name, address) == 1)
 		span.length = 4;
 	else if (inet_pton(AF_INET6, name, address) == 1)
 		span.length = 16;
-	return rp_tls_session_new(c->config.tls, span.length > 0 ? NULL : name, span);
+	session = rp_tls_session_new(c->config.tls, span.length > 0 ? NULL : name, span);
+	if (session)
+		rp_tls_session_set_address_alias(session, c->config.address_alias);
+	return session;
 }
 
 /* Starts TLS and HTTP/2 on the connected socket `fd`, which the channel now owns. */

@@ -53,7 +53,8 @@ struct rp_grpc_channel_config {
 	struct rp_tls_config *tls; /* NULL selects plaintext. The channel takes a reference. */
 	/* The name that TLS verifies. NULL selects the address's host. */
 	const char *server_name;
-	const char *user_agent; /* NULL selects "ringpost/<version>". */
+	const char *address_alias; /**< See rp_tls_session_set_address_alias(). */
+	const char *user_agent;	   /* NULL selects "ringpost/<version>". */
 	/*
 	 * Covers TCP, TLS and the server's SETTINGS, for each address of the host. The lookup of
 	 * the host's name does not count.

@@ -13,6 +13,7 @@
 #include <mbedtls/ssl.h>
 
 #include <base/tls/compat.h>
+#include <base/util/span.h>
 #include "tls_priv.h"
 
 #ifndef MBEDTLS_THREADING_C
@@ -448,19 +449,32 @@ static void session_read_cn(struct rp_tls_session *s, const mbedtls_x509_crt *cr
 	}
 }
 
-static bool session_has_address(const struct rp_tls_session *s, struct rp_span address)
+/* Returns true if the peer's certificate has exactly this subject alternative name. */
+static bool session_has_alt_name(const struct rp_tls_session *s, int type, struct rp_span name)
 {
 	const mbedtls_x509_crt *crt = mbedtls_ssl_get_peer_cert(&session_of(s)->ssl);
 
 	if (!crt)
 		return false;
 	for (const mbedtls_x509_sequence *n = &crt->subject_alt_names; n; n = n->next) {
-		if (n->buf.tag == (MBEDTLS_ASN1_CONTEXT_SPECIFIC | 7) &&
-			n->buf.len == address.length &&
-			memcmp(n->buf.p, address.data, address.length) == 0)
+		if (n->buf.tag == (MBEDTLS_ASN1_CONTEXT_SPECIFIC | type) &&
+			n->buf.len == name.length && memcmp(n->buf.p, name.data, name.length) == 0)
 			return true;
 	}
 	return false;
+}
+
+static bool session_has_address(const struct rp_tls_session *s, struct rp_span address)
+{
+	return session_has_alt_name(s, MBEDTLS_X509_SAN_IP_ADDRESS, address);
+}
+
+static bool session_has_server_address(const struct rp_tls_session *s)
+{
+	if (s->address_alias &&
+		session_has_alt_name(s, MBEDTLS_X509_SAN_DNS_NAME, rp_span_of(s->address_alias)))
+		return true;
+	return session_has_address(s, (struct rp_span){s->address, s->address_length});
 }
 
 static int session_handshake(struct rp_tls_session *s)
@@ -473,8 +487,7 @@ static int session_handshake(struct rp_tls_session *s)
 	if (ret != 0)
 		return session_result(s, ret);
 	/* mbedtls has verified the server's name, but does not verify an IP address. */
-	if (s->config->verify && s->address_length > 0 &&
-		!session_has_address(s, (struct rp_span){s->address, s->address_length})) {
+	if (s->config->verify && s->address_length > 0 && !session_has_server_address(s)) {
 		(void)mbedtls_ssl_send_alert_message(
 			ssl, MBEDTLS_SSL_ALERT_LEVEL_FATAL, MBEDTLS_SSL_ALERT_MSG_BAD_CERT);
 		return session_result(s, MBEDTLS_ERR_X509_CERT_VERIFY_FAILED);

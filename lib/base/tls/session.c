@@ -130,6 +130,11 @@ struct rp_tls_session *rp_tls_session_new(
 	return NULL;
 }
 
+void rp_tls_session_set_address_alias(struct rp_tls_session *s, const char *name)
+{
+	s->address_alias = name;
+}
+
 void rp_tls_session_set_io(struct rp_tls_session *s, const struct rp_tls_io *io, void *ctx)
 {
 	s->io = io;

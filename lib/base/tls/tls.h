@@ -101,6 +101,13 @@ void rp_tls_config_unref(struct rp_tls_config *config);
 struct rp_tls_session *rp_tls_session_new(
 	struct rp_tls_config *config, const char *server_name, struct rp_span server_address);
 
+/**
+ * Makes a new client session of rp_tls_mbedtls accept a certificate that has exactly this DNS name
+ * in place of `server_address`.
+ * @param name A static text, or NULL.
+ */
+void rp_tls_session_set_address_alias(struct rp_tls_session *session, const char *name);
+
 /** Moves the ciphertext of a session. The functions must not call the session. */
 struct rp_tls_io {
 	/** Moves up to `size` received bytes to `out`, and returns their number, which may be 0. */

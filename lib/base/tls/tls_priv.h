@@ -56,6 +56,7 @@ struct rp_tls_session {
 	uint64_t key_records; /* The records written with the current key. */
 	const struct rp_tls_io *io;
 	void *io_ctx;
+	const char *address_alias; /* See rp_tls_session_set_address_alias(). */
 	struct rp_bytebuf in, out; /* Unused after rp_tls_session_set_io(). */
 	uint8_t address[16];
 	/* The size of the IP address that the peer's certificate must contain, or 0. */

@@ -99,6 +99,7 @@ static uint64_t match_of(struct rp_raft *r, uint64_t id)
 
 bool rp_raft_server_get(struct rp_raft *r, uint32_t i, struct rp_raft_server *out)
 {
+	const struct rp_raft_member *member;
 	const struct raft_server *s;
 
 	if (i >= r->lib.configuration.n)
@@ -106,6 +107,8 @@ bool rp_raft_server_get(struct rp_raft *r, uint32_t i, struct rp_raft_server *ou
 	s = &r->lib.configuration.servers[i];
 	*out = (struct rp_raft_server){
 		.id = s->id, .peer_urls = raft_server_urls(s), .voter = s->role == RAFT_VOTER};
+	member = rp_raft_member_find(&r->machine, s->id);
+	out->is_edge = member && member->is_edge;
 	if (raft_leads(r) && match_of(r, s->id) < r->lib.commit_index)
 		out->lag = r->lib.commit_index - match_of(r, s->id);
 	return true;

@@ -267,6 +267,7 @@ struct rp_raft_server {
 	uint64_t id;
 	const char *peer_urls; /**< valid until the next call into the module */
 	bool voter;
+	bool is_edge;
 	uint64_t lag; /**< on the leader, the number of committed entries that the server lacks */
 };
 

@@ -501,7 +501,7 @@ static void check_auth(const struct checker *c)
 	const struct rp_conf *conf = c->conf;
 	bool has_password = conf->auth.root_password_file[0] != '\0';
 
-	if (conf->auth.required && !has_password)
+	if (conf->auth.required && !has_password && !conf->edge)
 		report_option(c, RP_CONF_ERROR, at_option("auth", "required"),
 			"nobody could log in; set auth.root_password_file");
 	if (!conf->auth.required && has_password)

@@ -29,6 +29,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include <base/tls/edge_name.h>
 #include <base/util/alloc.h>
 #include <base/util/arena.h>
 #include <base/util/assert.h>
@@ -561,6 +562,9 @@ void node_advertise_choose(const struct rp_conf *conf, struct node_advertise *ou
 		url_append(out->client_urls, &e);
 	}
 	choose_nats(conf, self.host, out);
+	/* The peers' links accept a certificate with either this name or the node's address. */
+	if (conf->edge && out->host[0] == '\0')
+		strcpy(out->host, RP_TLS_EDGE_NAME);
 	if (is_wildcard(&out->link_listen) && !is_wildcard(&out->link))
 		out->link_listen = (struct rp_endpoint){.family = out->link.family};
 	warn_about_aliases(conf, &names, out);

@@ -24,6 +24,7 @@
 #include <cluster/raft/raft.h>
 #include <etcdserverpb/rpc.pb-c.h>
 
+#include <base/tls/edge_name.h>
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <base/util/node_name.h>
@@ -198,6 +199,22 @@ static bool is_misdirected(const struct control_peer *p)
 		node_elsewhere |= !same && server.id == p->node;
 	}
 	return p->node == p->owner->env->config.self.node || (url_of_other && node_elsewhere);
+}
+
+/* Returns true if the member list gives this peer URL to an edge node. */
+static bool is_edge_url(const struct control_peers *peers, const struct rp_conf_endpoint *url)
+{
+	struct rp_conf_endpoint listed;
+	struct rp_raft_server server;
+
+	if (!peers->raft->kv)
+		return false;
+	for (uint32_t i = 0; peers->raft_server(peers->raft_ctx, i, &server); i++) {
+		if (server.is_edge && rp_conf_member_endpoint(server.peer_urls, &listed) == 0 &&
+			rp_conf_endpoint_equal(&listed, url))
+			return true;
+	}
+	return false;
 }
 
 /* Returns the IP address of a connected peer. A peer behind a unix socket is on this host. */
@@ -445,6 +462,7 @@ static void dial_now(struct control_peer *p)
 	p->dial_refusal = NULL;
 	rp_conf_endpoint_format(&e, address, sizeof(address));
 	config.tls = e.tls ? control_tls_current(peers->tls)->peer : NULL;
+	config.address_alias = is_edge_url(peers, &e) ? RP_TLS_EDGE_NAME : NULL;
 	config.connect_timeout_ns = peers->env->conf->election_timeout * RP_NS_PER_MS;
 	config.ping_interval_ns = peers->env->conf->links.heartbeat_ms * RP_NS_PER_MS;
 	config.ping_timeout_ns = peers->env->conf->links.dead_after_ms * RP_NS_PER_MS;

@@ -48,6 +48,16 @@ void control_auth_review(struct control_auth *auth)
 
 /* ---- root's password ---- */
 
+/* Reads root's password. The password is empty without a file, as on an edge node. */
+static int password_read(const struct rp_conf *conf, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
+	char *why, size_t why_size)
+{
+	password[0] = '\0';
+	if (!conf->auth.required || conf->auth.root_password_file[0] == '\0')
+		return 0;
+	return rp_conf_password_read(conf->auth.root_password_file, password, why, why_size);
+}
+
 static int auth_init(void *ctx, struct control_error *error)
 {
 	struct control_auth *auth = ctx;
@@ -60,8 +70,7 @@ static int auth_init(void *ctx, struct control_error *error)
 			unlink(warned_path(auth, path));
 		return 0;
 	}
-	rc = rp_conf_password_read(
-		auth->env->conf->auth.root_password_file, password, why, sizeof(why));
+	rc = password_read(auth->env->conf, password, why, sizeof(why));
 	if (rc == 0)
 		rc = rp_auth_enforce(rp_api_auth(control_api(auth->services)), password);
 	explicit_bzero(password, sizeof(password));
@@ -78,9 +87,7 @@ int control_auth_load(const struct rp_conf *c, char password[RP_CONF_PASSWORD_BY
 {
 	char why[300];
 
-	password[0] = '\0';
-	if (!c->auth.required ||
-		rp_conf_password_read(c->auth.root_password_file, password, why, sizeof(why)) == 0)
+	if (password_read(c, password, why, sizeof(why)) == 0)
 		return 0;
 	rp_conf_report_error(report, PASSWORD_OPTION, why);
 	return -EINVAL;
@@ -89,7 +96,7 @@ int control_auth_load(const struct rp_conf *c, char password[RP_CONF_PASSWORD_BY
 void control_auth_use(struct control_auth *auth, const struct rp_conf *next, const char *password,
 	struct rp_conf_changes *changes)
 {
-	int rc = password[0] != '\0'
+	int rc = auth->env->conf->auth.required && next->auth.required
 			 ? rp_auth_enforce(rp_api_auth(control_api(auth->services)), password)
 			 : 0;
 

@@ -8,6 +8,7 @@
 
 #include <api/auth/auth.h>
 #include <api/http/credentials.h>
+#include <base/tls/edge_name.h>
 #include <base/tls/tls.h>
 #include <node/control/security/auth.h>
 #include <node/control/security/credentials.h>
@@ -122,6 +123,8 @@ static bool trial_open(struct trial *t)
 		t->client = session_towards(client, t->host);
 		t->server = rp_tls_session_new(server, NULL, (struct rp_span){0});
 	}
+	if (t->client && t->conf->edge)
+		rp_tls_session_set_address_alias(t->client, RP_TLS_EDGE_NAME);
 	rp_tls_config_unref(client);
 	rp_tls_config_unref(server);
 	return t->client && t->server;
