@@ -50,6 +50,7 @@ STEPS = {
     'scheduling': Step('scheduling.md', 'scheduling --runs 1 --seconds 2'),
     'placement': Step('placement.md', 'placement --runs 1'),
     'transports': Step('transports.md', 'tcp --runs 2'),
+    'sizing': Step('sizing.md', 'sizing'),
     'page': Step('page.md', 'page --seconds 8'),
 }
 

@@ -48,6 +48,11 @@ def test_placement():
 
 
 @pytest.mark.long
+def test_sizing():
+    assert "between edge nodes" in bench("sizing")
+
+
+@pytest.mark.long
 @pytest.mark.downloads
 def test_appliance_latency():
     page = bench("appliance", "--only", "latency")
