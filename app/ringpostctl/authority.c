@@ -12,6 +12,7 @@
 #include <openssl/rand.h>
 #include <openssl/x509v3.h>
 
+#include <base/tls/edge_name.h>
 #include <base/util/assert.h>
 
 #include "authority.h"
@@ -229,10 +230,11 @@ static const char *kind_of(const char *name)
 	return is_ip_address(name) ? "IP" : "DNS";
 }
 
-int authority_issue(
-	const struct identity *ca, const char *name, const char *address, struct identity *node)
+/* Issues a node's certificate. `names` has the subject alternative names in OpenSSL's syntax. */
+static int issue(
+	const struct identity *ca, const char *name, const char *names, struct identity *node)
 {
-	char common_name[COMMON_NAME_BYTES], names[600];
+	char common_name[COMMON_NAME_BYTES];
 	const struct extension extensions[] = {
 		{NID_basic_constraints, "critical,CA:FALSE"},
 		{NID_key_usage, "critical,digitalSignature"},
@@ -247,12 +249,26 @@ int authority_issue(
 
 	/* With tls.client_cert_auth, a common name is a login, so the name must not be a user's. */
 	snprintf(common_name, sizeof(common_name), "Ringpost node %.50s", name);
+	rc = identity_create(node, &issuer, common_name, NODE_DAYS, extensions);
+	pair_free(&issuer);
+	return rc;
+}
+
+int authority_issue(
+	const struct identity *ca, const char *name, const char *address, struct identity *node)
+{
+	char names[600];
+
 	if (strcmp(name, address) == 0)
 		snprintf(names, sizeof(names), "%s:%s", kind_of(name), name);
 	else
 		snprintf(names, sizeof(names), "%s:%s,%s:%s", kind_of(name), name, kind_of(address),
 			address);
-	rc = identity_create(node, &issuer, common_name, NODE_DAYS, extensions);
-	pair_free(&issuer);
-	return rc;
+	return issue(ca, name, names, node);
+}
+
+int authority_issue_edge(const struct identity *ca, struct identity *node)
+{
+	return issue(ca, RP_TLS_EDGE_NAME,
+		"DNS:" RP_TLS_EDGE_NAME ",DNS:localhost,IP:127.0.0.1,IP:::1", node);
 }

@@ -35,6 +35,12 @@ void authority_id(const struct identity *ca, char id[AUTHORITY_ID_BYTES]);
 int authority_issue(
 	const struct identity *ca, const char *name, const char *address, struct identity *node);
 
+/**
+ * Creates the key and the certificate that all edge nodes share, as authority_issue() does. The
+ * certificate names RP_TLS_EDGE_NAME for the peers, and the loopback addresses for local clients.
+ */
+int authority_issue_edge(const struct identity *ca, struct identity *node);
+
 /** Erases the key, and frees both texts. Either text may be NULL. */
 void identity_free(struct identity *identity);
 

@@ -7,6 +7,8 @@
  *   env                                              the variables of the command-line clients
  *   members/NAME                                     the address of each host
  *   hosts/NAME/                                      the files for /etc/ringpost on that host
+ *   edge/                                            the same for the hosts of all edge nodes
+ *   crl.pem                                          the operator's revocation list, if any
  *
  * A later run reads the folder and adds hosts. The command only creates files, and removes the
  * files of its own run after a failure.
@@ -36,8 +38,8 @@
 #define FILE_BYTES_MAX 65536
 #define SECRET_BYTES 32
 #define PASSWORD_BYTES 24
-/* A run creates 8 common paths, and 8 paths for each host. */
-#define CREATED_MAX (8 + 8 * HOSTS_MAX)
+/* A run creates 8 common paths, 7 paths for the edge nodes, and 9 paths for each host. */
+#define CREATED_MAX (8 + 7 + 9 * HOSTS_MAX)
 
 struct host {
 	char name[NAME_BYTES];
@@ -54,6 +56,7 @@ struct plan {
 	unsigned host_count;
 	struct identity ca;
 	char *secret, *password;
+	char *revocations; /* The text of crl.pem, or NULL. */
 	char *created[CREATED_MAX];
 	unsigned created_count;
 };
@@ -218,8 +221,9 @@ static struct host *host_find(struct plan *p, const struct host *h)
 static int host_append(struct plan *p, const struct host *h)
 {
 	if (p->host_count == HOSTS_MAX) {
-		fprintf(stderr, "ringpostctl: %s: a cluster has at most %d hosts\n", h->name,
-			HOSTS_MAX);
+		fprintf(stderr,
+			"ringpostctl: %s: a cluster has at most %d members; connect further hosts as clients\n",
+			h->name, HOSTS_MAX);
 		return 1;
 	}
 	p->hosts[p->host_count++] = *h;
@@ -382,8 +386,6 @@ static int shared_files_write(struct plan *p, const char *directory)
 
 	if (rc == 0)
 		rc = file_create(p, directory, "cluster-secret", 0600, p->secret);
-	if (rc == 0)
-		rc = file_create(p, directory, "root-password", 0600, p->password);
 	return rc;
 }
 
@@ -402,6 +404,8 @@ static int cluster_create(struct plan *p)
 	if (rc == 0)
 		rc = shared_files_write(p, "");
 	if (rc == 0)
+		rc = file_create(p, "", "root-password", 0600, p->password);
+	if (rc == 0)
 		rc = env_write(p);
 	return rc;
 }
@@ -419,6 +423,8 @@ static int cluster_load(struct plan *p)
 		rc = file_read(p, "", "cluster-secret", &p->secret);
 	if (rc == 0)
 		rc = file_read(p, "", "root-password", &p->password);
+	if (rc == 0 && path_exists(p, "", "crl.pem"))
+		rc = file_read(p, "", "crl.pem", &p->revocations);
 	if (rc != 0)
 		return rc;
 	/* A host that lists only itself would found a second cluster. */
@@ -432,56 +438,86 @@ static int cluster_load(struct plan *p)
 
 /* ---- The files of a host ---- */
 
-static void configuration_print(FILE *out, const struct plan *p, const struct host *h)
+static void host_options_print(FILE *out, const struct host *h)
 {
 	/* A host may resolve its own name to a loopback address, as Debian's installer arranges. */
 	const char *listen = is_ip_address(h->address) ? h->url_host : "0.0.0.0";
-	char id[AUTHORITY_ID_BYTES];
 
-	authority_id(&p->ca, id);
 	fprintf(out,
-		"# Written by `ringpostctl init`. ringpostd(8) lists every option.\n"
 		"name: \"%s\"\n"
-		"# The packaged service has run alone in /var/lib/ringpost, and a member needs an empty directory.\n"
-		"data_dir: /var/lib/ringpost/cluster\n"
 		"listen_client_urls: \"https://%s:2379\"\n"
 		"advertise_client_urls: \"https://%s:2379\"\n"
-		"initial_cluster_token: ringpost-%s\n"
-		"initial_cluster:\n",
-		h->name, listen, h->url_host, id);
-	for (const struct host *m = p->hosts; m < p->hosts + p->host_count; m++)
-		fprintf(out, "  - \"%s=https://%s:2380\"\n", m->name, m->url_host);
-	fprintf(out,
 		"nats:\n"
 		"  listen: \"%s:4222\"\n"
 		"  advertise: \"%s:4222\"\n"
 		"  tls: true\n"
-		"links:\n"
-		"  secret_file: /etc/ringpost/cluster-secret\n"
-		"  tls: true\n"
-		"tls:\n"
-		"  cert_file: /etc/ringpost/node.pem\n"
-		"  key_file: /etc/ringpost/node.key\n"
-		"  peer_cert_file: /etc/ringpost/node.pem\n"
-		"  peer_key_file: /etc/ringpost/node.key\n"
-		"  peer_ca_file: /etc/ringpost/ca.pem\n"
 		"auth:\n"
 		"  required: true\n"
 		"  root_password_file: /etc/ringpost/root-password\n",
-		listen, h->url_host);
+		h->name, listen, h->url_host, listen, h->url_host);
 }
 
-static int host_write(struct plan *p, const struct host *h)
+static void edge_options_print(FILE *out)
 {
-	char *directory = rp_format("hosts/%s/", h->name);
-	char *address = rp_format("%s\n", h->address), *configuration;
+	fputs("# The node takes its host's name, and the address from which it reaches the members.\n"
+	      "edge: true\n"
+	      "listen_client_urls: \"https://127.0.0.1:2379\"\n"
+	      "nats:\n"
+	      "  listen: \"127.0.0.1:4222\"\n"
+	      "  tls: true\n"
+	      "shm:\n"
+	      "  socket: /run/ringpost/client.sock\n"
+	      "auth:\n"
+	      "  required: true\n",
+		out);
+}
+
+static void cluster_options_print(FILE *out, const struct plan *p)
+{
+	char id[AUTHORITY_ID_BYTES];
+
+	authority_id(&p->ca, id);
+	fprintf(out,
+		"# The packaged service has run alone in /var/lib/ringpost, and a member needs an empty directory.\n"
+		"data_dir: /var/lib/ringpost/cluster\n"
+		"initial_cluster_token: ringpost-%s\n"
+		"initial_cluster:\n",
+		id);
+	for (const struct host *m = p->hosts; m < p->hosts + p->host_count; m++)
+		fprintf(out, "  - \"%s=https://%s:2380\"\n", m->name, m->url_host);
+	fputs("links:\n"
+	      "  secret_file: /etc/ringpost/cluster-secret\n"
+	      "  tls: true\n"
+	      "tls:\n"
+	      "  cert_file: /etc/ringpost/node.pem\n"
+	      "  key_file: /etc/ringpost/node.key\n"
+	      "  peer_cert_file: /etc/ringpost/node.pem\n"
+	      "  peer_key_file: /etc/ringpost/node.key\n"
+	      "  peer_ca_file: /etc/ringpost/ca.pem\n",
+		out);
+	if (p->revocations)
+		fputs("  crl_file: /etc/ringpost/crl.pem\n", out);
+}
+
+/* Creates a directory with the files that every node needs. `h` is NULL for the edge nodes. */
+static int node_files_write(struct plan *p, const char *directory, const struct host *h)
+{
+	char *configuration;
 	size_t length;
 	FILE *out = open_memstream(&configuration, &length);
 	struct identity node = {0};
-	int rc = authority_issue(&p->ca, h->name, h->address, &node);
+	int rc;
 
 	RP_ASSERT(out != NULL);
-	configuration_print(out, p, h);
+	fputs("# Written by `ringpostctl init`. ringpostd(8) lists every option.\n", out);
+	if (h) {
+		host_options_print(out, h);
+		rc = authority_issue(&p->ca, h->name, h->address, &node);
+	} else {
+		edge_options_print(out);
+		rc = authority_issue_edge(&p->ca, &node);
+	}
+	cluster_options_print(out, p);
 	fclose(out);
 	if (rc == 0)
 		rc = directory_create(p, rp_format("%s/%s", p->folder, directory));
@@ -493,10 +529,23 @@ static int host_write(struct plan *p, const struct host *h)
 		rc = file_create(p, directory, "node.key", 0600, node.key);
 	if (rc == 0)
 		rc = shared_files_write(p, directory);
-	if (rc == 0 && !h->is_member)
-		rc = file_create(p, "members/", h->name, 0644, address);
+	if (rc == 0 && p->revocations)
+		rc = file_create(p, directory, "crl.pem", 0644, p->revocations);
 	identity_free(&node);
 	free(configuration);
+	return rc;
+}
+
+static int host_write(struct plan *p, const struct host *h)
+{
+	char *directory = rp_format("hosts/%s/", h->name);
+	char *address = rp_format("%s\n", h->address);
+	int rc = node_files_write(p, directory, h);
+
+	if (rc == 0)
+		rc = file_create(p, directory, "root-password", 0600, p->password);
+	if (rc == 0 && !h->is_member)
+		rc = file_create(p, "members/", h->name, 0644, address);
 	free(address);
 	free(directory);
 	return rc;
@@ -529,7 +578,16 @@ static void next_steps_print(const struct plan *p)
 	}
 	fputs("\n2. Check the cluster:\n  . ", stdout);
 	shell_word_print(stdout, p->folder);
-	fputs("/env\n  ringpostctl doctor\n", stdout);
+	fputs("/env\n  ringpostctl doctor\n\n", stdout);
+}
+
+static void edge_steps_print(const struct plan *p)
+{
+	fputs("To run an edge node on any further HOST, which needs the open TCP ports 2380 and 7400:\n  scp -r ",
+		stdout);
+	shell_word_print(stdout, p->folder);
+	puts("/edge root@HOST:ringpost-files\n"
+	     "  ssh root@HOST 'install -g ringpost -m 440 ringpost-files/* /etc/ringpost && rm -r ringpost-files && systemctl restart ringpost'");
 }
 
 static void plan_free(struct plan *p, bool keeps_files)
@@ -544,16 +602,28 @@ static void plan_free(struct plan *p, bool keeps_files)
 	identity_free(&p->ca);
 	free(p->secret);
 	free(p->password);
+	free(p->revocations);
 }
 
 int init(struct client *c, const struct options *o)
 {
 	struct plan p = {.folder = o->directory ? o->directory : FOLDER_DEFAULT};
+	bool lacks_edge = !path_exists(&p, "", "edge");
 	int rc = 0;
 
 	if (p.folder[0] == '\0')
 		return bad_usage("--dir: the name of the folder is empty");
 	p.is_new = !path_exists(&p, "", "members");
+	if (o->argc == 0 && p.is_new)
+		return bad_usage(
+			"%s has no cluster; name the hosts of a new cluster, or choose another folder with --dir",
+			p.folder);
+	if (o->argc == 0 && !lacks_edge) {
+		fprintf(stderr,
+			"ringpostctl: %s/edge exists; name new hosts, or move that folder away to get a new certificate\n",
+			p.folder);
+		return 1;
+	}
 	if (!p.is_new)
 		rc = cluster_load(&p);
 	for (int i = 0; rc == 0 && i < o->argc; i++)
@@ -568,8 +638,12 @@ int init(struct client *c, const struct options *o)
 		if (p.hosts[i].is_wanted)
 			rc = host_write(&p, &p.hosts[i]);
 	}
-	if (rc == 0)
+	if (rc == 0 && (lacks_edge || p.is_new))
+		rc = node_files_write(&p, "edge/", NULL);
+	if (rc == 0 && o->argc > 0)
 		next_steps_print(&p);
+	if (rc == 0 && lacks_edge)
+		edge_steps_print(&p);
 	plan_free(&p, /* keeps_files= */ rc == 0);
 	return rc;
 }

@@ -8,7 +8,8 @@ import pytest
 import yaml
 
 from harness import build
-from harness.common import need, run
+from harness.common import need, run, wait_until
+from harness.members import SmallCluster
 
 PUBLIC = ("ca.pem", "node.pem", "ringpost.yml")
 
@@ -61,6 +62,46 @@ def test_further_host(tmp_path):
     assert contents(folder) == before
     os.remove(folder / "ca.key")
     assert "ca.key: No such file" in init(folder, "d", status=1).stderr
+
+
+def test_edge_files(tmp_path):
+    folder = tmp_path / "cluster"
+    assert "has no cluster" in init(folder, status=2).stderr
+    init(folder, "a", "b")
+    assert "edge exists" in init(folder, status=1).stderr
+
+    # Version 0.4 wrote no such folder.
+    shutil.rmtree(folder / "edge")
+    before = contents(folder)
+    init(folder)
+    assert before.items() <= contents(folder).items()
+    assert sorted(os.listdir(folder / "edge")) == ["ca.pem", "cluster-secret", "node.key", "node.pem", "ringpost.yml"]
+    edge = yaml.safe_load((folder / "edge/ringpost.yml").read_text())
+    for option in ("initial_cluster", "initial_cluster_token", "links", "tls"):
+        assert edge[option] == configuration(folder, "a")[option]
+
+
+def test_shared_certificate_is_only_for_edge_nodes(tmp_path):
+    """An edge node may also have a certificate for its own address."""
+    init(tmp_path / "cluster", "a=127.0.0.2")
+    c = SmallCluster(0, "https")
+
+    def create(files, **options):
+        files = tmp_path / "cluster" / files
+        tls = {"peer_cert_file": f"{files}/node.pem", "peer_key_file": f"{files}/node.key", "peer_ca_file": f"{files}/ca.pem"}
+        n = c.create(tls=tls, **options)
+        n.peer_url = n.peer_url.replace("127.0.0.1", "127.0.0.2")
+        n.extra["initial_cluster"] = sorted({f"{m.name}={m.peer_url}" for m in (c.nodes[0], n)})
+        n.flags = ["--links-tls=true"]
+        return n
+
+    founder = create("hosts/a")
+    with c:
+        c.start(create("edge", edge=True), create("hosts/a", edge=True))
+        c.join()
+        create("edge").start()
+        wait_until("the certificate is refused", lambda: "certificate" in founder.run_ctl("doctor", status=None).stdout.lower())
+        c.kill()
 
 
 def test_growth_from_one_host(tmp_path):
