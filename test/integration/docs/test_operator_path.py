@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the commands of docs/paths/operator.md, then adds a host and renews a certificate as the guides describe.
+"""Runs the commands of docs/paths/operator.md, then adds hosts and replaces credentials as the guides describe.
 
 Each host is a network namespace with its own /etc/ringpost, /var/lib and /run. Small scripts stand in for ssh, scp and
 systemctl. The nodes run the command line of the packaged service, as the unprivileged user ringpost. Prometheus is real.
@@ -9,22 +9,27 @@ import contextlib
 import os
 import pathlib
 import re
+import shutil
 import signal
+import ssl
 import subprocess
 
 import pytest
 
 from clients.programs import nats_tool
 from clients.sdk.drivers import DRIVERS, Requester, Worker
-from harness import build
-from harness.common import need, need_library, run, skip
+from harness import build, nats_wire
+from harness.common import need, need_library, run, skip, wait_until
 from harness.guides import follow
 from harness.namespaces import Namespace, enter_new_mounts
 
 HOSTS = [f"node{i}.example.com" for i in range(1, 5)]
+# The hosts of edge nodes are in no name server.
+EDGES = ["10.98.0.5", "10.98.0.6", "10.98.0.7"]
 ACCOUNT = 64123
 SSH = """host={hosts}/${{1#root@}}
-exec env -i PATH="$PATH" ip netns exec $(cat $host/namespace) sh -ec '
+exec env -i PATH="$PATH" ip netns exec $(cat $host/namespace) unshare --uts sh -ec '
+    hostname $(cat $0/namespace)
     mount --bind $0/etc /etc/ringpost; mount --bind $0/hosts /etc/hosts
     mount --bind $0/lib /var/lib; mount --bind $0/run /run
     cd $0/home; eval "$1"' $host "$2"
@@ -36,6 +41,7 @@ cp -r "$1" {hosts}/${{target%%:*}}/home/${{target#*:}}
 # A node inherits the lock on descriptor 9, so the next start waits for the node's exit.
 SYSTEMCTL = """case "$*" in
 "disable --now ringpost") exit ;;
+"reload ringpost") exec ringpostctl --endpoint unix:/run/ringpost/admin.sock reload >&2 ;;
 "restart prometheus")
     prometheus --config.file /etc/prometheus/prometheus.yml --storage.tsdb.path tsdb >prometheus.log 2>&1 &
     exit ;;
@@ -82,7 +88,7 @@ def prepare_hosts(enter, folder):
     """Creates the hosts, and moves the test to the network between them."""
     hub = enter(Namespace("hub"))
     hub.sh("ip link add hub up type bridge; ip addr add 10.98.0.100/24 dev hub")
-    for i, name in enumerate(HOSTS, 1):
+    for i, name in enumerate(HOSTS + EDGES, 1):
         space, host = enter(Namespace(i)), folder / name
         hub.connect(f"n{i}", space, "eth")
         hub.ip("link", "set", f"n{i}", "master", "hub")
@@ -173,6 +179,69 @@ def test_restore_on_empty_hosts(shell, tmp_path):
     follow(shell, tmp_path, section("paths/operator.md", "Copy the files to the hosts", "## 3. "))
     as_root(tmp_path, "ringpostctl restore ringpost.backup")
     follow(shell, tmp_path, section("paths/operator.md", "The message from step 4", "## Where to go next"))
+
+
+def start_edges(shell, folder, edges):
+    follow(shell, folder, f"```sh\nedges='{' '.join(edges)}'\n```")
+    follow(shell, folder, section("how-to/edge-nodes.md", "## Add an edge node", "## Remove an edge node"))
+
+
+def linked_peers(folder, host):
+    command = "ringpostctl --endpoint unix:/run/ringpost/admin.sock --local stats --sum ringpost_link_bundles_up"
+    return int(as_root(folder, f"ssh root@{host} '{command}'").split()[-1])
+
+
+def check_edges(folder, first, second):
+    """Checks the health and the links of a cluster with two edge nodes, and passes a message between their local clients."""
+    wait_until("the cluster is healthy", lambda: "5 of 5 nodes: 0 errors, 0 warnings" in as_root(folder, "ringpostctl doctor"))
+    for host in (first, second):
+        wait_until(f"{host} has all links", lambda: linked_peers(folder, host) == 4)
+    local = "ringpostctl --endpoints https://localhost:2379 --cacert /etc/ringpost/ca.pem --user shop:$(cat shop-password)"
+    as_root(folder, f'ssh root@{first} "{local} publish --create shop-edge hello"')
+    assert "hello" in as_root(folder, f'ssh root@{second} "{local} consume --create shop-edge --count 1"')
+
+
+def test_edge_nodes(shell, tmp_path):
+    """The hosts share one set of files, which `init` has added to a folder without it."""
+    follow(shell, tmp_path, section("paths/operator.md", "## 3. ", "## 4. "))
+    shutil.rmtree(tmp_path / "ringpost-cluster/edge")
+    as_root(tmp_path, "ringpostctl init")
+    start_edges(shell, tmp_path, EDGES[:2])
+    check_edges(tmp_path, *EDGES[:2])
+    with Namespace(len(HOSTS) + 1).inside():
+        shop = {"user": "shop", "pass": (tmp_path / "shop-password").read_text().strip()}
+        trust = ssl.create_default_context(cafile=tmp_path / "ringpost-cluster/ca.pem")
+        assert nats_wire.Client("127.0.0.1:4222", trust, **shop).must("$RP.PUB.shop-edge", "hello")["id"]
+    for password in ("", login(tmp_path)["password"]):
+        etcdctl = f"etcdctl --endpoints https://127.0.0.1:2379 --cacert /etc/ringpost/ca.pem --user root:{password}"
+        as_root(tmp_path, f"! ssh root@{EDGES[0]} '{etcdctl} get greeting'")
+
+
+@pytest.mark.long
+def test_lock_out(shell, tmp_path):
+    """The host that is locked out keeps running. Neither its old certificate nor its old secret lets it in again."""
+    need("openssl")
+    kept, thief, later = EDGES
+    follow(shell, tmp_path, section("paths/operator.md", "## 3. ", "## 4. "))
+    start_edges(shell, tmp_path, [kept, thief])
+    check_edges(tmp_path, kept, thief)
+    stolen = shutil.copytree(tmp_path / "ringpost-cluster/edge", tmp_path / "stolen")
+
+    follow(shell, tmp_path, f"```sh\nedges={kept}\n```")
+    follow(shell, tmp_path, section("how-to/security.md", "## Rotate the secret", "## Secure a cluster by hand"))
+    wait_until("the host has lost its links", lambda: linked_peers(tmp_path, thief) == 0)
+    host = tmp_path / "hosts" / thief
+    as_root(tmp_path, f"ringpostctl member remove {(host / 'namespace').read_text()}")
+    for renewed, refusal in ((["cluster-secret"], "fatal alert"), (["node.pem", "node.key"], "another secret")):
+        as_root(tmp_path, f"ssh root@{thief} 'kill -9 $(cat log.pid); flock lock rm log log.pid'")
+        for name in ("cluster-secret", "node.pem", "node.key"):
+            shutil.copyfile((tmp_path / "ringpost-cluster/edge" if name in renewed else stolen) / name, host / "etc" / name)
+        as_root(tmp_path, f"ssh root@{thief} 'systemctl restart --no-block ringpost'")
+        wait_until("the node is refused", lambda: refusal in (host / "home/log").read_text())
+        assert "joining the cluster" not in (host / "home/log").read_text()
+
+    start_edges(shell, tmp_path, [later])
+    check_edges(tmp_path, kept, later)
 
 
 @pytest.fixture
