@@ -44,9 +44,9 @@ struct facts {
 struct votes {
 	uint32_t voters; /**< Includes those that do not work. 0 in broadcast mode. */
 	uint32_t working;
-	uint32_t
-		rack_count; /**< The racks with a working voter. A voter without a rack adds one. */
-	json_t *racks;	    /**< The number of working voters, by the name of the rack. */
+	/** The racks with a working voter. A voter without a rack adds one. */
+	uint32_t rack_count;
+	json_t *racks; /**< The number of working voters, by the name of the rack. */
 };
 
 static void finding_add(json_t *findings, const struct member *m, const Ringpost__V1__Finding *f)

@@ -87,10 +87,10 @@ struct raft_follower {
 	struct raft_read_request read;
 	uint64_t snapshot_index; /**< the snapshot that is being sent; 0 for none */
 	uint64_t snapshot_offset, chunk_ns;
-	uint64_t
-		edge_silence_ns; /**< the leader's running time since an edge node's last message */
-	bool can_store;		 /**< the last result of raft_can_store() */
-	uint64_t changed_ns;	 /**< when `can_store` got its value; 0 before the first result */
+	/** The leader's running time since an edge node's last message. */
+	uint64_t edge_silence_ns;
+	bool can_store;	     /**< the last result of raft_can_store() */
+	uint64_t changed_ns; /**< when `can_store` got its value; 0 before the first result */
 };
 
 /** Another member. */
