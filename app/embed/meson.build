@@ -2,10 +2,10 @@
 # The library that other programs link to embed a node, and an example. See docs/how-to/embedding.md.
 subdir('ringpost')
 
-embed_library = shared_library('ringpost-node',
+embed_library = shared_library('ringpost-node', 'libraft_data.c',
 	link_whole: [lib_embed, lib_client, lib_grpc, lib_http],
 	dependencies: [dep_embed],
-	link_args: '-Wl,--version-script=' + embed_exports.full_path(),
+	link_args: ['-Wl,--version-script=' + embed_exports.full_path(), '-Wl,--wrap=stderr,--wrap=__progname'],
 	link_depends: embed_exports,
 	version: meson.project_version(),
 	soversion: library_soversion,
