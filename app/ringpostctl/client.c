@@ -11,6 +11,7 @@
 
 #include <base/tls/tls.h>
 #include <base/util/alloc.h>
+#include <base/util/ca_file.h>
 #include <base/util/node_name.h>
 #include <base/util/units.h>
 #include <api/http/credentials.h>
@@ -198,12 +199,16 @@ static int login(struct client *c)
 static int tls_load(struct client *c, const char *address)
 {
 	const struct options *o = c->options;
-	const char *system_ca = getenv("SSL_CERT_FILE") ?: "/etc/ssl/certs/ca-certificates.crt";
+	const char *system_ca = rp_system_ca_file();
 	struct rp_http_tls_files files = {
 		.ca = o->cacert, .cert = o->cert, .key = o->key, .skip_verify = o->skip_verify};
 	char error[256];
 
 	if (!o->cacert && !o->skip_verify) {
+		if (!system_ca)
+			return bad_usage(
+				"TLS to %s needs --cacert FILE, because this host has no CA certificates",
+				address);
 		if (access(system_ca, R_OK) != 0)
 			return bad_usage("TLS to %s needs --cacert FILE, because %s is unreadable",
 				address, system_ca);

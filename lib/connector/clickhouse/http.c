@@ -15,6 +15,7 @@
 
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
+#include <base/util/ca_file.h>
 #include <base/util/list.h>
 
 struct ch_http_request {
@@ -176,6 +177,7 @@ struct ch_http_request *ch_http_post(struct ch_http *h, const char *url, const c
 	void *ctx)
 {
 	struct ch_http_request *r = rp_zalloc(sizeof(*r));
+	const char *ca_file = rp_system_ca_file();
 
 	r->h = h;
 	r->done = done;
@@ -201,6 +203,8 @@ struct ch_http_request *ch_http_post(struct ch_http *h, const char *url, const c
 	curl_easy_setopt(r->easy, CURLOPT_WRITEDATA, r);
 	curl_easy_setopt(r->easy, CURLOPT_PROXY, "");
 	curl_easy_setopt(r->easy, CURLOPT_PROTOCOLS_STR, "http,https");
+	if (ca_file)
+		curl_easy_setopt(r->easy, CURLOPT_CAINFO, ca_file);
 	if (user && user[0]) {
 		curl_easy_setopt(r->easy, CURLOPT_HTTPAUTH, (long)CURLAUTH_BASIC);
 		curl_easy_setopt(r->easy, CURLOPT_USERNAME, user);

@@ -422,7 +422,10 @@ int port_driver_find(struct port_driver *driver, const char *name, const char *f
 int port_driver_load(struct port_driver *driver, const char *name, const char *path, char *error,
 	size_t error_size)
 {
+	/* The tarball has no fixed place, so its launcher names the folder. */
+	const char *folder = secure_getenv("RP_DRIVERS_DIR") ?: RP_DRIVERS_DIR;
+
 	if (path && *path && strcmp(path, "auto") != 0)
 		return parse_file(driver, path, error, error_size);
-	return port_driver_find(driver, name, RP_DRIVERS_DIR, error, error_size);
+	return port_driver_find(driver, name, folder, error, error_size);
 }
