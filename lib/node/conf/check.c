@@ -664,7 +664,12 @@ static bool has_tcp_client_url(const struct rp_conf *conf)
 
 bool rp_conf_nats_is_default(const struct rp_conf *conf)
 {
-	return conf_origin(conf, at_option("nats", "listen"))->kind == CONF_FROM_DEFAULT;
+	const struct conf_at at = at_option("nats", "listen");
+
+	if (conf_origin(conf, at)->kind != CONF_FROM_DEFAULT)
+		return false;
+	/* An address from --default-nats-listen is served as a configured address is. */
+	return conf->nats.listen[0] == '\0' || strcmp(conf->nats.listen, at.entry->text) == 0;
 }
 
 void rp_conf_nats_withdraw(struct rp_conf *conf)
@@ -675,6 +680,10 @@ void rp_conf_nats_withdraw(struct rp_conf *conf)
 
 void conf_derive_defaults(struct rp_conf *conf, bool embedded)
 {
+	/* A cluster UUID selects broadcast mode, which --default-data-dir must not override. */
+	if (conf->cluster[0] != '\0' &&
+		conf_origin(conf, at_option("", "data_dir"))->kind == CONF_FROM_DEFAULT)
+		conf->data_dir = "";
 	if (conf->edge && conf_origin(conf, at_option("", "name"))->kind == CONF_FROM_DEFAULT) {
 		char host[128] = "";
 
@@ -684,7 +693,8 @@ void conf_derive_defaults(struct rp_conf *conf, bool embedded)
 	/*
 	 * A node that is guarded by the permissions of its socket files must not open a TCP port.
 	 */
-	if (rp_conf_nats_is_default(conf) && (embedded || !has_tcp_client_url(conf)))
+	if (conf_origin(conf, at_option("nats", "listen"))->kind == CONF_FROM_DEFAULT &&
+		(embedded || !has_tcp_client_url(conf)))
 		conf->nats.listen = "";
 	if (conf_origin(conf, at_option("nats", "tls"))->kind == CONF_FROM_DEFAULT)
 		conf->nats.tls = conf->nats.listen[0] != '\0' && rp_conf_has_https_client_url(conf);

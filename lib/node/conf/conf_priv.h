@@ -371,7 +371,7 @@ void conf_read_yaml(struct conf_loader *l, const void *text, size_t length);
 /** The flags that must be known before the file is read. */
 struct conf_flags {
 	enum rp_conf_request request;
-	const char *file;
+	const char *file, *default_file;
 };
 
 /**
@@ -381,8 +381,8 @@ struct conf_flags {
 void conf_flags_scan(struct conf_loader *l, int argc, char *const argv[], struct conf_flags *flags);
 
 /**
- * Makes the second pass over the command line, after the file has been read, and stores the
- * options.
+ * Stores the options of the command line: the --default-* flags if `l->kind` is CONF_FROM_DEFAULT,
+ * and otherwise the other flags.
  */
 void conf_flags_apply(struct conf_loader *l, int argc, char *const argv[]);
 

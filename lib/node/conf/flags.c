@@ -2,8 +2,8 @@
 
 /*
  * Parses the command line of ringpostd. Every option is a flag: links.per_peer is --links-per-peer.
- * The command line is read twice, because --config must be known before the file is read and the
- * other flags must override the file.
+ * The command line is read three times: for --config, for the flags that the file overrides, such as
+ * --default-data-dir, and for the flags that override the file.
  *
  * The parser does not use getopt_long(), for four reasons. The flags of list items contain an index
  * (--ports-1-mtu), and etcd's --experimental-* flags are an open set, so no fixed table lists them
@@ -21,6 +21,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#define DEFAULT_PREFIX "default-"
+
 /* A parsed flag, with its value. */
 struct flag {
 	/** `name` excludes the "--"; `value` is NULL if the flag has no value */
@@ -30,6 +32,7 @@ struct flag {
 	bool indexed;	   /**< the flag names an item of a list by its index */
 	const struct conf_other_key *other; /**< the ignored etcd option, or NULL */
 	bool taken_next;		    /**< the value is the next argument */
+	bool is_default; /**< the flag has DEFAULT_PREFIX, which `name` excludes */
 };
 
 static const struct {
@@ -210,6 +213,9 @@ static struct flag split(const char *argument)
 	struct flag f = {.name = argument + 2};
 	const char *equal = strchr(f.name, '=');
 
+	f.is_default = strncmp(f.name, DEFAULT_PREFIX, strlen(DEFAULT_PREFIX)) == 0;
+	if (f.is_default)
+		f.name += strlen(DEFAULT_PREFIX);
 	f.name_length = equal ? (size_t)(equal - f.name) : strlen(f.name);
 	f.value = equal ? equal + 1 : NULL;
 	return f;
@@ -282,14 +288,18 @@ static bool scan_request(struct conf_loader *l, struct flag *f, const char *argu
 	const char *next, struct conf_flags *flags)
 {
 	if (name_is(f, "config")) {
+		const char **file = f->is_default ? &flags->default_file : &flags->file;
+
 		take_value(f, next);
 		if (!f->value || !f->value[0])
 			usage(l, argument, "needs a value, expected the path of a file", "");
-		else if (flags->file)
+		else if (*file)
 			usage(l, argument, "given twice", "");
-		flags->file = f->value;
+		*file = f->value;
 		return true;
 	}
+	if (f->is_default)
+		return false;
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(requests); i++) {
 		if (!name_is(f, requests[i].name))
 			continue;
@@ -339,6 +349,9 @@ void conf_flags_scan(struct conf_loader *l, int argc, char *const argv[], struct
 			take_value(&f, next);
 			if (!f.value && !f.other && !is_bool(&f))
 				usage(l, argv[i], "needs a value; write --flag=value", "");
+			if (f.is_default && f.at.list)
+				unknown(l, argv[i], "the entries of a list take no default",
+					"; omit \"" DEFAULT_PREFIX "\"");
 		}
 		i += f.taken_next;
 	}
@@ -370,11 +383,18 @@ static unsigned seen_next(struct seen *s, struct conf_at at)
 
 /*
  * Stores the value of one flag, and appends a list item if the flag addresses the next free index.
+ * A flag that belongs to the other pass is skipped.
  */
 static void apply(struct conf_loader *l, struct flag *f, struct seen *seen)
 {
 	unsigned errors = l->report->errors;
 
+	if (f->is_default != (l->kind == CONF_FROM_DEFAULT))
+		return;
+	if (f->other) {
+		conf_note_unused(l, f->other, f->value ? f->value : "true", at_flag);
+		return;
+	}
 	if (f->at.list) {
 		unsigned count = *conf_list_count(l->conf, f->at.list);
 
@@ -415,9 +435,7 @@ void conf_flags_apply(struct conf_loader *l, int argc, char *const argv[])
 			take_value(&f, next);
 		} else if (find_option(&f)) {
 			take_value(&f, next);
-			if (f.other)
-				conf_note_unused(l, f.other, f.value ? f.value : "true", at_flag);
-			else if (f.value || is_bool(&f))
+			if (f.other || f.value || is_bool(&f))
 				apply(l, &f, &seen);
 		}
 		i += f.taken_next;

@@ -20,6 +20,7 @@ static const struct {
 	const char *flag, *help;
 } request_flags[] = {
 	{"--config FILE", "Read the configuration from FILE (default: ./config.yml)"},
+	{"--default-FLAG VALUE", "Change the default of --FLAG, which the file overrides"},
 	{"--check-config", "Report what would stop a start on this host and exit"},
 	{"--dump-config", "Print every value with its origin and exit"},
 	{"--dry-run", "Print the CPUs and the memory that the node would use and exit"},
@@ -282,6 +283,7 @@ void rp_conf_help_markdown(FILE *out)
 	      "<!-- Generated from lib/node/conf/options.def by `conf_docs markdown`. -->\n\n"
 	      "`ringpostd` reads the YAML file that `--config` names, or `config.yml` in its working directory.\n"
 	      "Every option is also a flag, which overrides the file: `nats.listen` is `--nats-listen`.\n"
+	      "The prefix `default-`, as in `--default-nats-listen`, changes only the default, which the file overrides.\n"
 	      "To set the entries of a list, repeat the flag or give the index, as in `--ports-1-device`.\n"
 	      "A number of bytes may have a unit, as in `1 MiB`.\n"
 	      "Retired options, and etcd's options that have no effect here, cause a warning.\n\n"

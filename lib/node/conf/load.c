@@ -247,7 +247,7 @@ static char *file_read(const char *path, size_t *length)
 
 static void load_file(struct conf_loader *l, const struct conf_flags *flags)
 {
-	const char *path = flags->file ? flags->file : FILE_DEFAULT;
+	const char *path = flags->file ?: flags->default_file ?: FILE_DEFAULT;
 	size_t length = 0;
 	char *text = file_read(path, &length);
 
@@ -292,6 +292,8 @@ static int load(const char *file, const void *text, size_t length,
 	report->request = flags.request;
 	if (report->errors == 0 && !needs_configuration(flags.request))
 		return 0;
+	l.kind = CONF_FROM_DEFAULT;
+	conf_flags_apply(&l, source->argc, source->argv);
 	if (text) {
 		l.kind = CONF_FROM_FILE;
 		conf->memory->file = strdup(file);
