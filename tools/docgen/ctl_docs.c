@@ -42,7 +42,8 @@ static const struct {
 static const char description[] =
 	"ringpostctl inspects and administers a cluster through any one of its nodes.\n"
 	"The unix socket that the option admin_socket names needs no login.\n"
-	"On a client URL, the caller needs the role root if authentication is on, and must otherwise be on the node's host.\n"
+	"On a client URL, the caller needs the role root.\n"
+	"While authentication is off, local callers count as root, and others as ringpost-monitor.\n"
 	"The role ringpost-monitor is enough for doctor, safe-to-stop, config, stats, and the commands that show nodes, links, queues and consumers.\n"
 	"The commands publish, consume, run, task, work and consumer remove, and those that change a definition or remove a queue, are ordinary etcd clients.\n"
 	"With authentication on, they need a user with permissions on the queue, even on the unix socket, and backup, restore and member need root.\n\n"

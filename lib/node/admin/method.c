@@ -21,8 +21,8 @@
 /* ---- access ---- */
 
 /*
- * The methods that the role RP_AUTH_MONITOR_ROLE may call. None of these methods changes anything,
- * or returns a secret or a part of a message.
+ * The methods that the role RP_AUTH_MONITOR_ROLE may call, and anybody while auth is off. None of
+ * these methods changes anything, or returns a secret or a part of a message.
  */
 static const char *const monitor_methods[] = {"Bus", "Config", "Connections", "Consumers", "Copies",
 	"Diagnose", "History", "Links", "Neighbours", "Nodes", "Queues", "Quotas", "Rank", "Route",
@@ -54,10 +54,10 @@ int admin_check_access(struct rp_admin *admin, struct rp_grpc_call *call, const 
 			"ringpost: the node has not caught up with its Raft cluster, and does not know yet whether auth is on; use admin_socket";
 		return RP_GRPC_UNAVAILABLE;
 	}
-	if (rp_http_conn_is_local(conn))
+	if (rp_http_conn_is_local(conn) || admits_monitor(method))
 		return RP_GRPC_OK;
 	*message =
-		"ringpost: while auth is off, Admin is served to callers on this host only; run the command on the node's host, or enable auth";
+		"ringpost: while auth is off, callers on other hosts may neither change anything nor read messages through Admin; run the command on the node's host or in its container, or enable auth";
 	return RP_GRPC_PERMISSION_DENIED;
 }
 

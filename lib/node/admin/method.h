@@ -64,7 +64,8 @@ bool admin_call_is_from_peer(const struct rp_grpc_call *call);
  * admin_socket always may. Other callers need the role root if authentication is on, and must be on
  * this host if authentication is off.
  *
- * @param method The name of the method. Some methods also admit RP_AUTH_MONITOR_ROLE.
+ * @param method The name of the method. The read-only methods also admit RP_AUTH_MONITOR_ROLE, and
+ *   every caller if authentication is off.
  * @param login NULL, or state for repeated checks of one call; see rp_auth_check_admin().
  * @param message Receives a static error text on failure.
  * @return RP_GRPC_OK, or the gRPC status with which to fail the call.

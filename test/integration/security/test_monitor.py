@@ -5,18 +5,22 @@ import os
 import re
 import time
 
+import grpc
 import pytest
 
 from harness import build, nats_wire
 from harness.browser import Browser
 from harness.cluster import Cluster
-from harness.common import b64, wait_until, write_private
+from harness.common import b64, run, wait_until, write_private
 from harness.members import RaftCluster
+from harness.namespaces import ip
 from harness.ports import free_port
+from harness.protobuf import field
 from harness.secure_cluster import PASSWORD, SecureCluster
-from harness.users import DENIED, User
+from harness.users import DENIED, NO_USER, User
 
 ROLE = "ringpost-monitor"
+METHODS = re.findall(r"^\trpc (\w+)", (build.ROOT / "proto/ringpost/v1/admin.proto").read_text(), re.M)
 READING = {"Bus", "Config", "Connections", "Consumers", "Copies", "Diagnose", "History", "Links", "Neighbours", "Nodes", "Queues",
            "Quotas", "Rank", "Route", "SafeToStop", "Settings", "Stats", "Status", "Streams"}
 
@@ -49,8 +53,7 @@ def test_monitor(node):
     assert not root.put("/q/orders/p/1", "body").error and not root.put("plain").error
     lease = root.ok("lease/grant", TTL=600)["ID"]
 
-    proto = (build.ROOT / "proto/ringpost/v1/admin.proto").read_text()
-    for method in re.findall(r"^\trpc (\w+)", proto, re.M):
+    for method in METHODS:
         error = monitor.unary(f"/ringpost.v1.Admin/{method}").error
         assert (DENIED in error) == (method not in READING), (method, error)
     for response in (monitor.get("plain"), monitor.get("/q/orders/p/1"), monitor.put("/ringpost/queues/orders", "{}"),
@@ -62,6 +65,46 @@ def test_monitor(node):
 
     root.ok("auth/user/revoke", name="oncall", role=ROLE)
     assert DENIED in User(node, "oncall").unary("/ringpost.v1.Admin/Status").error
+
+
+def test_remote_caller_without_auth(netns, start):
+    """A caller on another host gets the monitor's methods, whose replies have no secret and no part of a message."""
+    private, address, refusal = "confidential", "10.97.0.1", "callers on other hosts may neither"
+    ip("addr", "add", f"{address}/32", "dev", "lo")
+    c = RaftCluster(nodes=2)
+    secret_file = write_private(f"{c.dir}/links-secret", private * 4)
+    for n in c.nodes:
+        n.extra.update(listen_client_urls=f"http://{n.client},http://{address}:{n.port}", links={"secret_file": secret_file},
+                       clickhouse_url=f"http://u:{private}@127.0.0.1:1", store={"url": f"redis://u:{private}@127.0.0.1:1"},
+                       postgres={"url": f"postgresql://u:{private}@127.0.0.1:1/db"})
+    node, peer = start(c).nodes
+    far, local = f"{address}:{node.port}", User(node)
+    assert not local.put(f"/q/orders/p/{private}", private).error
+    consumer = local.consume("orders")
+    assert consumer.value() == private
+    remote = User(node, source=address)
+    remote.channel = grpc.insecure_channel(far, [("grpc.enable_http_proxy", 0)])
+
+    requests = {"Route": field(1, "orders"), "Settings": field(1, "orders"), "Rank": field(2, "name") + field(5, 10),
+                "Diagnose": field(1, 1), "Clear": field(1, "orders") + field(2, "purge")}
+    to_peer = [("ringpost-node", f"{User(peer).unary('/ringpost.v1.Admin/Status')[1]:016x}")]
+    for method in METHODS:
+        call = f"/ringpost.v1.Admin/{method}", requests.get(method, b"")
+        for metadata in ((), to_peer):
+            if method in READING:
+                assert private.encode() not in remote.call(*call, metadata), method
+            else:
+                assert refusal in remote.unary(*call, metadata).error, method
+        assert remote.unary(f"/ringpost.v1.PeerAdmin/{method}").error
+        page = remote.http("POST", f"/ui/api/{method}", "{}")
+        assert private.encode() not in page.body
+        assert method in READING or page.status in (403, 404), method
+    assert b"orders" in b"".join(User(n, source=address).http("POST", "/ui/api/Queues", "{}").body for n in c.nodes)
+    assert "checked 2 of 2 nodes" in run(build.program("ringpostctl"), "--endpoints", far, "doctor", status=None).stdout
+    assert private in node.ctl("queue", "peek", "orders")
+
+    local.enable_auth()
+    assert NO_USER in remote.unary("/ringpost.v1.Admin/Status").error
 
 
 def test_removal_without_login(node):

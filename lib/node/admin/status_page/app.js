@@ -172,9 +172,12 @@ function taskCard(tasks) {
 	return card("Tasks", el("span.muted", `the kept outcomes take ${bytes(tasks.kept_bytes)}`), table(columns, [tasks]));
 }
 
+const hiddenNote = what => note(user() ? `Only a user with the role root sees ${what}.` :
+	`While auth is off, only a browser on the node's host sees ${what}.`);
+
 const failureCard = (total, reply) => card("Failed tasks",
 	el("span.muted", `${plural(total, "task")}; run again with `, el("code", "ringpostctl task retry QUEUE --all")),
-	reply.hidden ? note("Only a user with the role root sees tasks.") : [table([
+	reply.hidden ? hiddenNote("tasks") : [table([
 		["Task", "text", t => t.id],
 		["Code", "", t => pill(t.code, "red")],
 		["Reason", "wrap", t => t.reason || DASH],
@@ -184,7 +187,7 @@ const failureCard = (total, reply) => card("Failed tasks",
 
 function messageTable(queue, reply) {
 	if (reply.hidden)
-		return note("Only a user with the role root sees messages.");
+		return hiddenNote("messages");
 	const rows = reply.messages.map(decode);
 	// A producer can forge a header, so a member may have any type.
 	const member = (m, name) => ["string", "number"].includes(typeof m.letter?.[name]) ? String(m.letter[name]) : "";
