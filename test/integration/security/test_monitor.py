@@ -75,7 +75,8 @@ def test_remote_caller_without_auth(netns, start):
     secret_file = write_private(f"{c.dir}/links-secret", private * 4)
     for n in c.nodes:
         n.extra.update(listen_client_urls=f"http://{n.client},http://{address}:{n.port}", links={"secret_file": secret_file},
-                       clickhouse_url=f"http://u:{private}@127.0.0.1:1", store={"url": f"redis://u:{private}@127.0.0.1:1"},
+                       clickhouse_url=f"http://u:{private}@127.0.0.1:1",
+                       store={"url": f"redis://u:{private}@127.0.0.1:1", "twin": n.index + 1},
                        postgres={"url": f"postgresql://u:{private}@127.0.0.1:1/db"})
     node, peer = start(c).nodes
     far, local = f"{address}:{node.port}", User(node)
@@ -87,7 +88,7 @@ def test_remote_caller_without_auth(netns, start):
 
     requests = {"Route": field(1, "orders"), "Settings": field(1, "orders"), "Rank": field(2, "name") + field(5, 10),
                 "Diagnose": field(1, 1), "Clear": field(1, "orders") + field(2, "purge")}
-    to_peer = [("ringpost-node", f"{User(peer).unary('/ringpost.v1.Admin/Status')[1]:016x}")]
+    to_peer = [("ringpost-node", peer.ctl_json("status")["node"])]
     for method in METHODS:
         call = f"/ringpost.v1.Admin/{method}", requests.get(method, b"")
         for metadata in ((), to_peer):

@@ -1,0 +1,132 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests the defaults of the node's image, and runs the image and the Compose file with Podman."""
+import json
+import os
+import re
+
+import pytest
+import yaml
+
+from harness import build
+from harness.common import need, run, wait_until
+from harness.podman import Podman
+from integration.package import roots
+
+CONTAINERFILE = build.ROOT / "tools/packaging/Containerfile"
+COMPOSE_FILE = build.ROOT / "tools/packaging/compose.yaml"
+IMAGE = "localhost/ringpost"
+DEFAULTS = {"data": "/var/lib/ringpost", "admin": "/run/ringpost/admin.sock", "etcd": ["http://0.0.0.0:2379"],
+            "nats": "0.0.0.0:4222"}
+
+
+@pytest.mark.parametrize("file_name", ["ringpost.yml", "own.yml"])
+@pytest.mark.parametrize("config, flags, changes", [
+    (None, ["--log-level=debug"], {}),
+    (None, ["--nats-advertise=192.0.2.1:4222"], {}),
+    (None, ["--listen-client-urls=http://127.0.0.1:1"], {"etcd": ["http://127.0.0.1:1"]}),
+    ("data_dir: /file", [], {"data": "/file"}),
+    ("{data_dir: /file, nats: {listen: ''}}", ["--data-dir=/flag"], {"data": "/flag", "nats": ""}),
+    ("listen_client_urls: unix:///run/a", [], {"etcd": ["unix:///run/a"], "nats": ""}),
+    ("cluster: 6f1c0b52-3c1e-4a55-9d0e-2b7f5f0c9a11", [], {"data": ""}),
+])
+def test_defaults(tmp_path, file_name, config, flags, changes):
+    """A flag overrides the file, which overrides the image. The node takes no options from the environment, and says so."""
+    entrypoint = re.search(r"^ENTRYPOINT (\[.*?\])", CONTAINERFILE.read_text(), re.M | re.S)[1]
+    program, *words = json.loads(entrypoint.replace("\\\n", "").replace("/etc/ringpost", str(tmp_path)))
+    if config:
+        (tmp_path / file_name).write_text(config)
+    if file_name == "own.yml":
+        (tmp_path / "ringpost.yml").write_text("admin_socket: /unread")
+        words.append(f"--config={tmp_path / file_name}")
+    result = run(build.program(program), *words, *flags, "--dump-config", env={**os.environ, "ETCD_DATA_DIR": "/variable"})
+    dump = yaml.safe_load(result.stdout)
+    assert {"data": dump["data_dir"], "admin": dump["admin_socket"], "etcd": dump["listen_client_urls"],
+            "nats": dump["nats"]["listen"]} == DEFAULTS | changes
+    assert "ETCD_DATA_DIR: ignored" in result.stderr
+
+
+def test_published_ports():
+    services = yaml.safe_load(COMPOSE_FILE.read_text())["services"].values()
+    assert {port.split(":")[0] for service in services for port in service.get("ports", ())} == {"127.0.0.1"}
+
+
+def with_release(test):
+    for mark in (pytest.mark.downloads, pytest.mark.timeout(7200), pytest.mark.xdist_group("trixie")):
+        test = mark(test)
+    return test
+
+
+@pytest.fixture
+def podman(enter):
+    """A Podman that has the release's image."""
+    archive = enter(roots.release("trixie")).file("ringpost-image_*.tar")
+    podman = enter(Podman())
+    podman("load", "--input", archive)
+    podman("tag", f"ringpost:{build.VERSION}", IMAGE)
+    return podman
+
+
+def ctl(*words, status=0):
+    return run(build.program("ringpostctl"), "--endpoints=127.0.0.1:2379", *words, status=status).stdout
+
+
+def curl(*words):
+    return run("curl", "--noproxy", "*", "--fail", "--max-time", "20", *words).stdout
+
+
+def compose(podman, *words):
+    need("podman-compose", "curl")
+    podman.run("podman-compose", "--file", COMPOSE_FILE, "--project-name=ringpost", *words)
+
+
+def compose_up(podman):
+    compose(podman, "up", "--detach")
+    wait_until("a job succeeds", lambda: curl("127.0.0.1:8000/jobs/shout", "-d", "hello") == "HELLO")
+    wait_until("the cluster is healthy", lambda: "checked 3 of 3 nodes: 0 errors" in ctl("doctor", status=None))
+
+
+@pytest.mark.long
+@with_release
+@pytest.mark.parametrize("user", ["10001:10001", "123456:0"])
+def test_one_node(podman, user):
+    """A container with a flag and without privileges keeps its data on the volume."""
+    def start_node():
+        podman("run", "--detach", "--name=node", f"--user={user}", "--passwd=false", "--cap-drop=all",
+               "--volume=data:/var/lib/ringpost", "--publish=127.0.0.1:2379:2379", IMAGE, "--name=flagged")
+        wait_until("the node is ready", lambda: curl("127.0.0.1:2379/readyz"))
+
+    start_node()
+    assert "flagged" in ctl("status")
+    podman("exec", "node", "etcdctl", "put", "key", "kept")
+    podman("stop", "--time=60", "node")
+    assert podman("wait", "node") == "0\n"
+    podman("rm", "node")
+    start_node()
+    assert "kept" in podman("exec", "node", "etcdctl", "get", "key")
+
+
+@pytest.mark.long
+@with_release
+def test_compose(podman):
+    compose_up(podman)
+    assert "/ui/app.js" in curl("127.0.0.1:2379/ui")
+    nodes = json.loads(curl("127.0.0.1:2379/ui/api/Nodes", "-H", "Content-Type: application/json", "-d", "{}"))["nodes"]
+    assert sorted(node["name"] for node in nodes) == ["node1", "node2", "node3"]
+    ctl("queue", "set", "orders", "durability=disk")
+    ctl("publish", "orders", "pizza")
+
+    compose(podman, "down")
+    assert not podman("ps", "--all", "--quiet")
+    compose_up(podman)
+    wait_until("the message is back", lambda: "pizza" in podman("exec", "ringpost_node2_1", "ringpostctl", "queue", "peek", "orders"))
+
+
+@pytest.mark.release
+@with_release
+def test_compose_from_source(enter):
+    """The build stage compiles the source, which the release's images skip."""
+    root = enter(roots.release("trixie")).root("base")
+    podman = enter(Podman(downloads=True))
+    podman.import_base(root.path, "base")
+    os.environ["RP_BASE_IMAGE"] = "base"
+    compose_up(podman)

@@ -1,0 +1,54 @@
+# SPDX-License-Identifier: Apache-2.0
+#
+# Three nodes, a worker and the HTTP front door on one machine. See docs/how-to/containers.md.
+# The cluster has no logins, so the ports are published on 127.0.0.1 only.
+name: ringpost
+
+x-members: &members --initial-cluster=node1=http://node1:2380,node2=http://node2:2380,node3=http://node3:2380
+
+# All services use the image that node1 builds.
+x-service: &service
+  image: localhost/ringpost
+  pull_policy: never
+  restart: on-failure
+  stop_grace_period: 30s
+
+services:
+  node1:
+    <<: *service
+    build:
+      context: ../..
+      dockerfile: tools/packaging/Containerfile
+      args:
+        BASE: ${RP_BASE_IMAGE:-docker.io/library/debian:trixie-slim}
+    command: [--name=node1, *members]
+    volumes: ["node1:/var/lib/ringpost"]
+    ports: ["127.0.0.1:2379:2379", "127.0.0.1:4222:4222"]
+
+  node2:
+    <<: *service
+    command: [--name=node2, *members]
+    volumes: ["node2:/var/lib/ringpost"]
+
+  node3:
+    <<: *service
+    command: [--name=node3, *members]
+    volumes: ["node3:/var/lib/ringpost"]
+
+  worker:
+    <<: *service
+    entrypoint: [ringpostctl]
+    command: ["--endpoints=node1:2379,node2:2379,node3:2379", work, shout, --, tr, a-z, A-Z]
+    depends_on: [node1, node2, node3]
+
+  http:
+    <<: *service
+    entrypoint: [ringpost-http]
+    command: [serve, --queue=shout, "--listen=:8000", "--servers=node1:4222,node2:4222,node3:4222"]
+    ports: ["127.0.0.1:8000:8000"]
+    depends_on: [node1, node2, node3]
+
+volumes:
+  node1:
+  node2:
+  node3:
