@@ -68,7 +68,7 @@ dpdk:
   # The device as in the option ports[].device. The default is the PCI address that the SR-IOV device plugin provides.
   device: ""
   # The address of each pod's device with the prefix length, in the order of the ordinals.
-  # After you change the address of a running pod, restart that pod.
+  # A change of this list restarts the pods. The list may have spare addresses for later pods.
   addresses: []
   # Further options of the port, such as {mtu: 9000}.
   port: {}

@@ -50,32 +50,32 @@ $(PCIDEVICE_{{ .resourceName | upper | replace "." "_" | replace "/" "_" }})
 {{- end -}}
 {{- end -}}
 
-{{/* The configuration file of the pod with the number `ordinal`. `root` is the chart's context. */}}
+{{/* The option initial_cluster. A pod with an empty volume asks these peers whether to found the cluster or to join. */}}
+{{- define "ringpost.members" -}}
+{{- $scheme := ternary "http" "https" (empty .Values.secrets.peerTLS) -}}
+{{- $members := list -}}
+{{- range $i := until (int .Values.replicas) -}}
+{{- $pod := printf "%s-%d" (include "ringpost.name" $) $i -}}
+{{- $members = append $members (printf "%s=%s://%s.%s:2380" $pod $scheme $pod (include "ringpost.domain" $)) -}}
+{{- end -}}
+{{- join "," $members -}}
+{{- end -}}
+
+{{/* A configuration file. `root` is the chart's context, and `address` is that of the DPDK device, if there is one. */}}
 {{- define "ringpost.config" -}}
 {{- $values := .root.Values -}}
 {{- $name := include "ringpost.name" .root -}}
-{{- $domain := include "ringpost.domain" .root -}}
-{{- $host := printf "%s-%d.%s" $name .ordinal $domain -}}
 {{- $service := printf "%s.%s" $name .root.Release.Namespace -}}
 {{- $any := $values.listenAddress -}}
 {{- $clientScheme := ternary "http" "https" (empty $values.secrets.clientTLS) -}}
 {{- $peerScheme := ternary "http" "https" (empty $values.secrets.peerTLS) -}}
 
-{{- /* A pod with an empty volume asks these peers whether it has to found the cluster or to join. */ -}}
-{{- $members := list -}}
-{{- range $i := until (int $values.replicas) -}}
-{{- $members = append $members (printf "%s-%d=%s://%s-%d.%s:2380" $name $i $peerScheme $name $i $domain) -}}
-{{- end -}}
-
 {{- $own := dict
-  "name" (printf "%s-%d" $name .ordinal)
   "data_dir" "/var/lib/ringpost/data"
   "admin_socket" "/run/ringpost/admin.sock"
   "listen_client_urls" (printf "%s://%s:2379" $clientScheme $any)
-  "advertise_client_urls" (printf "%s://%s:2379" $clientScheme $host)
   "listen_peer_urls" (printf "%s://%s:2380" $peerScheme $any)
-  "initial_cluster" $members
-  "nats" (dict "listen" (printf "%s:4222" $any) "advertise" (printf "%s:4222" $host))
+  "nats" (dict "listen" (printf "%s:4222" $any))
   "metrics" (dict "listen" (printf "%s:2381" $any))
   "links" (dict "listen" 7400 "secret_file" "/etc/ringpost/cluster/secret")
   "stop" (dict "grace_ms" (mul $values.stopGraceSeconds 1000)) -}}
@@ -101,17 +101,15 @@ $(PCIDEVICE_{{ .resourceName | upper | replace "." "_" | replace "/" "_" }})
   "peer_ca_file" "/etc/ringpost/peer-tls/ca.crt")) -}}
 {{- end -}}
 {{- if include "ringpost.device" .root -}}
-{{- if lt (len $values.dpdk.addresses) (int $values.replicas) -}}
-{{- fail "dpdk.addresses has fewer entries than there are replicas; list an address for each pod" -}}
-{{- end -}}
-{{- $address := index $values.dpdk.addresses .ordinal -}}
 {{- /* The device is an argument of the container, because Kubernetes expands variables only there. */ -}}
-{{- $port := dict "device" (include "ringpost.device" .root) (ternary "ipv6" "ipv4" (contains ":" $address)) $address -}}
+{{- $port := dict "device" (include "ringpost.device" .root) (ternary "ipv6" "ipv4" (contains ":" .address)) .address -}}
 {{- include "ringpost.refuseOverlap" (dict "own" $port "user" $values.dpdk.port "path" "dpdk.port") -}}
 {{- $_ := set $own "ports" (list (merge (omit $port "device") $values.dpdk.port)) -}}
 {{- $_ := set $own "dpdk" (dict "hugepages" (ternary "off" "on" (empty $values.dpdk.hugepages.amount))) -}}
 {{- end -}}
 
+{{- $flags := dict "name" "" "advertise_client_urls" "" "initial_cluster" "" "nats" (dict "advertise" "") -}}
+{{- include "ringpost.refuseOverlap" (dict "own" $flags "user" $values.config "path" "config") -}}
 {{- include "ringpost.refuseOverlap" (dict "own" $own "user" $values.config "path" "config") -}}
 {{- $defaults := dict "host_whitelist" (list $name $service (printf "%s.svc" $service) (printf "%s.svc.%s" $service $values.clusterDomain)) -}}
 {{- /* JSON is valid YAML, and toYaml would write a large number with an exponent. */ -}}

@@ -1,6 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-# One configuration file for each pod.
+# The list of members is outside the pods' template, so that a new member restarts no pod.
 {{- $name := include "ringpost.name" . }}
+{{- $members := include "ringpost.members" . }}
+{{- $installed := (lookup "v1" "ConfigMap" .Release.Namespace $name).data | default dict }}
+{{- $before := $installed.members | default $members | splitList "," | first }}
+{{- $after := $members | splitList "," | first }}
+{{- if ne $before $after }}
+{{- fail (printf "the member %s would become %s, but peer URLs cannot change; restore clusterDomain and secrets.peerTLS" $before $after) }}
+{{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -9,7 +16,5 @@ metadata:
   labels:
     {{- include "ringpost.labels" . | nindent 4 }}
 data:
-  {{- range $i := until (int .Values.replicas) }}
-  {{ $name }}-{{ $i }}.yml: |
-    {{- include "ringpost.config" (dict "root" $ "ordinal" $i) | nindent 4 }}
-  {{- end }}
+  {{- /* The other keys stay, because the pods of chart 0.4.0 read their configuration files from here. */}}
+  {{- merge (dict "members" $members) $installed | toYaml | nindent 2 }}

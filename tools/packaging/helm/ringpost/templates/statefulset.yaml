@@ -3,14 +3,6 @@
 {{- $device := include "ringpost.device" . }}
 {{- $hugepages := and $device .Values.dpdk.hugepages.amount }}
 
-{{- /* The volume of each Secret. */}}
-{{- $secrets := dict "cluster" (required "secrets.cluster is missing; set it to the name of a Secret with the key `secret`" .Values.secrets.cluster) }}
-{{- range $volume, $secret := dict "root-password" .Values.secrets.rootPassword "client-tls" .Values.secrets.clientTLS "peer-tls" .Values.secrets.peerTLS }}
-{{- if $secret }}
-{{- $_ := set $secrets $volume $secret }}
-{{- end }}
-{{- end }}
-
 {{- $devices := dict }}
 {{- if .Values.dpdk.resourceName }}
 {{- $_ := set $devices .Values.dpdk.resourceName "1" }}
@@ -22,9 +14,6 @@
 {{- if $devices }}
 {{- $_ := merge $resources (dict "limits" $devices) }}
 {{- end }}
-
-{{- /* A change of the configuration restarts the pods. A change of the members does not. */}}
-{{- $settings := omit (include "ringpost.config" (dict "root" . "ordinal" 0) | fromJson) "initial_cluster" }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -47,27 +36,11 @@ spec:
       labels:
         {{- merge (include "ringpost.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
       annotations:
-        {{- merge (dict "checksum/config" (toJson $settings | sha256sum)) .Values.podAnnotations | toYaml | nindent 8 }}
+        {{- merge (include "ringpost.annotations" . | fromYaml) .Values.podAnnotations | toYaml | nindent 8 }}
     spec:
       terminationGracePeriodSeconds: {{ add (mul .Values.stopGraceSeconds 2) 10 }}
-      automountServiceAccountToken: false
-      enableServiceLinks: false
-      securityContext:
-        {{- /* Kubernetes gives added capabilities only to root. */}}
-        runAsUser: {{ if $device }}0{{ else }}10001{{ end }}
-        runAsNonRoot: {{ empty $device }}
-        runAsGroup: 10001
-        fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ quote . }}
-        {{- end }}
-      {{- end }}
-      {{- range $key, $value := pick .Values "nodeSelector" "tolerations" "topologySpreadConstraints" "priorityClassName" "affinity" }}
+      {{- include "ringpost.pod" . | nindent 6 }}
+      {{- range $key, $value := pick .Values "topologySpreadConstraints" "priorityClassName" "affinity" }}
       {{- if $value }}
       {{- dict $key $value | toYaml | nindent 6 }}
       {{- end }}
@@ -85,11 +58,9 @@ spec:
       {{- end }}
       containers:
         - name: ringpost
-          image: "{{ required "image.repository is missing; set it to the repository of your image" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
-          command: [ringpostd]
+          {{- include "ringpost.container" . | nindent 10 }}
           args:
-            - --config=/etc/ringpost/config/$(POD_NAME).yml
+            {{- include "ringpost.arguments" . | nindent 12 }}
             {{- if $device }}
             - {{ printf "--ports-0-device=%s" $device | quote }}
             {{- end }}
@@ -98,6 +69,12 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            - name: MEMBERS
+              valueFrom:
+                configMapKeyRef: {name: {{ $name }}, key: members}
+            # `ringpostctl restore -` needs space for a copy of the backup.
+            - name: TMPDIR
+              value: /var/lib/ringpost
             # DPDK would otherwise write to the root file system, which is read-only.
             - name: RUNTIME_DIRECTORY
               value: /run/ringpost
@@ -128,32 +105,8 @@ spec:
             failureThreshold: 2
           resources:
             {{- toYaml $resources | nindent 12 }}
-          terminationMessagePolicy: FallbackToLogsOnError
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
-              {{- if $device }}
-              add: {{ toJson .Values.dpdk.capabilities }}
-              {{- end }}
-          volumeMounts:
-            - {name: data, mountPath: /var/lib/ringpost}
-            - {name: run, mountPath: /run/ringpost}
-            - {name: config, mountPath: /etc/ringpost/config, readOnly: true}
-            {{- range $volume, $_ := $secrets }}
-            - {name: {{ $volume }}, mountPath: /etc/ringpost/{{ $volume }}, readOnly: true}
-            {{- end }}
       volumes:
-        - name: run
-          emptyDir: {medium: Memory}
-        - name: config
-          configMap: {name: {{ $name }}}
-        {{- range $volume, $secret := $secrets }}
-        - name: {{ $volume }}
-          # 288 is mode 0440. The node refuses a secret that other accounts can read.
-          secret: {secretName: {{ quote $secret }}, defaultMode: 288}
-        {{- end }}
+        {{- include "ringpost.volumes" . | nindent 8 }}
   volumeClaimTemplates:
     - metadata:
         name: data
