@@ -129,7 +129,7 @@ without_raft_hint='To build without Raft mode and durable queues, add the option
 # conda_install COMMAND PACKAGE: puts a test program that Debian lacks on the PATH. If the host has micromamba, the
 # program comes from conda-forge. A failure is not fatal, because the tests that need the program are then skipped.
 conda_install() {
-	local prefix=$state_dir/conda/$2
+	local prefix=$state_dir/conda/${2/=/-}
 	! command -v "$1" >/dev/null || return 0
 	if [ ! -x "$prefix/bin/$1" ] && command -v micromamba >/dev/null; then
 		say "installing $2 from conda-forge in $prefix"

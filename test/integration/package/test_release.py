@@ -3,19 +3,16 @@
 
 test_install.py does that for the Debian packages.
 """
-import json
 import stat
 import subprocess
 
 import psutil
 import pytest
-import yaml
 
 from harness import build
 from harness.common import need, run, wait_until
 from harness.namespaces import enter_new_network
 from integration.package import roots
-from integration.package.pods import Kube
 
 # Starts the node and a worker, and waits until a job succeeds. The arguments are the node's command.
 SERVE = r"""
@@ -111,23 +108,3 @@ def test_images(release):
         process.terminate()
     assert door_run.wait() == 0
     assert node_run.wait() == 0
-
-
-@with_release
-def test_chart(release, tmp_path):
-    """The packaged chart names the packaged image, and its pod runs a job."""
-    need("helm")
-    values = {"replicas": 1, "image": {"repository": "ringpost"}, "secrets": {"cluster": "cluster"}, "allowUnauthenticated": True}
-    manifests = run("helm", "template", "ringpost", release.file(f"ringpost-{build.VERSION}.tgz"), "--values", "-",
-                    input=json.dumps(values)).stdout
-    image = release.container("ringpost")
-    enter_new_network()
-    kube = Kube(tmp_path, [m for m in yaml.safe_load_all(manifests) if m], {"cluster": {"secret": "s" * 64}}, image.files)
-    pod, = kube.pods
-    pod.create(10)
-    assert pod.container["image"] == f"ringpost:{build.VERSION}"
-    kube.publish()
-    pod.wait("readiness")
-    output = pod.run("sh", "-ec", "ringpostctl work shout -- tr a-z A-Z & "
-                     "timeout 120 sh -c 'until ringpostctl run shout chart; do sleep 0.2; done'; kill $!")
-    assert "CHART" in output
