@@ -17,8 +17,10 @@ ENV = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root", "LC_ALL": "C.UT
        **{k: v for k, v in os.environ.items() if k.lower().endswith("_proxy") or k in ("GOPROXY", "PIP_INDEX_URL")}}
 LOCAL_AUTHORITIES = "/usr/local/share/ca-certificates"
 
-# An optimized build takes three times as long, so only one release gets one.
-BUILD_SETTINGS = {"bookworm": "DPKG_DEB_COMPRESSOR_LEVEL=1 DEB_BUILD_OPTIONS=noopt", "trixie": "DPKG_DEB_COMPRESSOR_LEVEL=1"}
+# An optimized build takes three times as long, so only the tarball gets one.
+BUILD_SETTINGS = "DPKG_DEB_COMPRESSOR_LEVEL=1 DEB_BUILD_OPTIONS=noopt"
+# Debian 13 builds all parts of the release.
+PARTS = {"bookworm": "debs", "trixie": ""}
 
 
 def run(*command, **options):
@@ -118,11 +120,6 @@ class Release:
         run("debootstrap", "--variant=minbase", self.suite, root.path, mirror(), env=ENV)
         root.write("/etc/dpkg/dpkg.cfg.d/test", "force-unsafe-io\n")
         root.write("/usr/sbin/policy-rc.d", "#!/bin/sh\nexit 101\n", 0o755)
-        if self.suite == "bookworm":
-            # The packages need a newer libraft than Debian 12 has.
-            root.write("/etc/apt/sources.list.d/backports.list", f"deb {mirror()} bookworm-backports main\n")
-            root.write("/etc/apt/preferences.d/libraft",
-                       "Package: libraft*\nPin: release n=bookworm-backports\nPin-Priority: 500\n")
         root.run("apt-get clean; apt-get update -q")
 
     def root(self, name):
@@ -144,7 +141,7 @@ class Release:
             builder = self.root("builder")
             builder.copy_in([self.source], "/source")
             builder.trust_local_authorities()
-            builder.run(f"cd /source; tar -xf source.tar; {BUILD_SETTINGS[self.suite]} tools/package")
+            builder.run(f"cd /source; tar -xf source.tar; {BUILD_SETTINGS} tools/package {PARTS[self.suite]}")
             builder.install("lintian")
             builder.run("lintian --allow-root --fail-on error /source/build-packages/*.changes")
             shutil.copytree(builder.path / "source/build-packages", f"{output}.new", dirs_exist_ok=True)

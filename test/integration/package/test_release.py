@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests the release that tools/package builds in a clean Debian 12 without Go: runs a job with each of its files.
+"""Tests the release that tools/package builds in a clean Debian 13 without Go: runs a job with each of its files.
 
-test_install.py does that for the Debian packages.
+test_install.py does that for the Debian packages, test_tarball.py for the tarball, and test_kubelet.py for the chart.
 """
 import stat
 import subprocess
@@ -37,14 +37,14 @@ timeout 120 sh -c 'until /venv/bin/python requester.py 127.0.0.1:4222 wheel | gr
 
 
 def with_release(test):
-    for mark in (pytest.mark.long, pytest.mark.downloads, pytest.mark.timeout(7200), pytest.mark.xdist_group("bookworm")):
+    for mark in (pytest.mark.long, pytest.mark.downloads, pytest.mark.timeout(7200), pytest.mark.xdist_group("trixie")):
         test = mark(test)
     return test
 
 
 @pytest.fixture
 def release(enter):
-    return enter(roots.release("bookworm"))
+    return enter(roots.release("trixie"))
 
 
 def test_links_of_the_docs(tmp_path):
@@ -94,7 +94,7 @@ def test_images(release):
     program = [*door.prefix, *door.config["Entrypoint"]]
     assert run(*program, "--version").stdout == f"ringpost-http {build.VERSION}\n"
 
-    command = [*node.config["Entrypoint"], *node.config["Cmd"]]
+    command = [*node.config["Entrypoint"], *(node.config.get("Cmd") or [])]
     node_run = subprocess.Popen([*node.prefix, "sh", "-ec", SERVE + "echo served; wait", "sh", *command],
                                 stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
     assert "served\n" in node_run.stdout
