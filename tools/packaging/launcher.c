@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * The static program bin/NAME of the tarball, which runs lib/ringpost/programs/NAME with the
+ * The static program bin/NAME of the tarball, which runs the real program NAME with the
  * tarball's own loader and libraries. An ELF file can name its loader only by a fixed path.
  *
  * The process keeps its id, which systemd's notifications require. The kernel names a process after

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/**
- * @file
+#pragma once
+
+/*
  * Finds the host's CA certificates. A library knows only the path of the distribution on which it
  * was built, but the programs of the tarball run on any distribution.
  */
-#pragma once
 
 #include <stdlib.h>
 #include <unistd.h>
