@@ -95,6 +95,15 @@ struct raft_item {
 	Ringpost__V1__RaftMember members[RP_PEERS_MAX], *list[RP_PEERS_MAX];
 };
 
+static char *raft_role(const struct rp_raft_server *server, uint64_t leader)
+{
+	if (server->id == leader)
+		return "leader";
+	if (server->is_edge)
+		return "edge";
+	return server->voter ? "follower" : "learner";
+}
+
 /* Fills `x` and returns the view in `x`, or returns NULL in broadcast mode. */
 static Ringpost__V1__RaftView *status_raft(struct rp_admin *admin, struct raft_item *x)
 {
@@ -115,7 +124,7 @@ static Ringpost__V1__RaftView *status_raft(struct rp_admin *admin, struct raft_i
 
 		ringpost__v1__raft_member__init(m);
 		m->node = server.id;
-		m->role = server.id == s->leader ? "leader" : server.voter ? "follower" : "learner";
+		m->role = raft_role(&server, s->leader);
 		m->lag_entries = server.lag;
 	}
 	return &x->view;

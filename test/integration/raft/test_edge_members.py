@@ -41,6 +41,7 @@ def test_life(c):
     assert (old["name"], old["peerURLs"]) == (socket.gethostname(), [edge.peer_url])
     assert "edge node cannot be promoted" in first.post("cluster/member/promote", {"ID": old["ID"]})["message"]
     wait_until("the role is shown", lambda: "online, edge" in first.ctl("nodes"))
+    assert {m["role"] for m in first.ctl_json("status")["raft"]["members"]} == {"leader", "edge"}
     assert "needs no replacement" in first.run_ctl("member", "replace", edge.id(), status=1).stderr
     edge.put("k", "v")
 
