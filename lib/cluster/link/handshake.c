@@ -187,6 +187,7 @@ static void step_hello(struct link_conn *c, const uint8_t *bytes, uint64_t now_n
 bool link_handshake_verdict(struct link_conn *c, enum rp_link_refusal refusal, uint64_t now_ns)
 {
 	struct rp_links *l = c->links;
+	enum rp_log_level level = link_refusal_level(refusal);
 	uint8_t out[LINK_VERDICT_BYTES];
 
 	link_verdict_write((uint8_t)refusal, out);
@@ -197,8 +198,9 @@ bool link_handshake_verdict(struct link_conn *c, enum rp_link_refusal refusal, u
 	if (refusal == RP_LINK_REFUSAL_NONE)
 		return true;
 	l->counters.refused[refusal]++;
-	if (rp_log_limit_allow(&l->refusal_log, RP_LOG_LINK, "refused links", now_ns))
-		RP_LOG(RP_LOG_LINK, RP_LOG_WARNING, "refused a link from node %s: %s%s",
+	if (level == RP_LOG_DEBUG ||
+		rp_log_limit_allow(&l->refusal_log, RP_LOG_LINK, "refused links", now_ns))
+		RP_LOG(RP_LOG_LINK, level, "refused a link from node %s: %s%s",
 			RP_NODE_TEXT(c->hello.dialer), rp_link_refusal_text(refusal),
 			link_refusal_remedy(refusal));
 	link_conn_close(c, now_ns);

@@ -306,8 +306,8 @@ static void on_failed(struct link_peer *p, const struct rp_link_msg *m, uint64_t
 	if (lead->state == LINK_LEAD_IDLE || lead->bundle != m->bundle)
 		return;
 	if (m->why != RP_LINK_REFUSAL_NONE && lead->last_refusal != m->why)
-		RP_LOG(RP_LOG_LINK, RP_LOG_WARNING, "cannot connect to node %s (link %u): %s%s",
-			RP_NODE_TEXT(p->node), m->link,
+		RP_LOG(RP_LOG_LINK, link_refusal_level((enum rp_link_refusal)m->why),
+			"cannot connect to node %s (link %u): %s%s", RP_NODE_TEXT(p->node), m->link,
 			rp_link_refusal_text((enum rp_link_refusal)m->why),
 			link_refusal_remedy((enum rp_link_refusal)m->why));
 	if (m->why != RP_LINK_REFUSAL_NONE)

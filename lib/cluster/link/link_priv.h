@@ -614,3 +614,6 @@ void link_line_mark(struct link_line *line);
  * Returns advice to append to a log line about a refusal, starting with "; ", or an empty string.
  */
 const char *link_refusal_remedy(enum rp_link_refusal why);
+
+/* Returns the level at which a refusal is logged. */
+enum rp_log_level link_refusal_level(enum rp_link_refusal why);

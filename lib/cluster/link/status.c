@@ -227,6 +227,15 @@ const char *link_refusal_remedy(enum rp_link_refusal why)
 	return (unsigned)why < RP_LINK_REFUSAL_COUNT && texts[why] ? texts[why] : "";
 }
 
+enum rp_log_level link_refusal_level(enum rp_link_refusal why)
+{
+	/*
+	 * At every join, one node learns of the other first. If the refusals last, the dialer's
+	 * health check reports the missing link with this reason.
+	 */
+	return why == RP_LINK_REFUSAL_UNKNOWN_PEER ? RP_LOG_DEBUG : RP_LOG_WARNING;
+}
+
 const struct rp_link_counters *rp_links_counters(const struct rp_links *l)
 {
 	return &l->counters;
