@@ -208,6 +208,8 @@ def test_edge_nodes(shell, tmp_path):
     as_root(tmp_path, "ringpostctl init")
     start_edges(shell, tmp_path, EDGES[:2])
     check_edges(tmp_path, *EDGES[:2])
+    for log in tmp_path.glob("hosts/*/home/log"):
+        assert not re.search("(refused a link|cannot connect).*not a configured peer", log.read_text())
     with Namespace(len(HOSTS) + 1).inside():
         shop = {"user": "shop", "pass": (tmp_path / "shop-password").read_text().strip()}
         trust = ssl.create_default_context(cafile=tmp_path / "ringpost-cluster/ca.pem")
@@ -230,6 +232,10 @@ def test_lock_out(shell, tmp_path):
     follow(shell, tmp_path, f"```sh\nedges={kept}\n```")
     follow(shell, tmp_path, section("how-to/security.md", "## Rotate the secret", "## Secure a cluster by hand"))
     wait_until("the host has lost its links", lambda: linked_peers(tmp_path, thief) == 0)
+    # A host that is set up again from the folder must refuse the certificate too.
+    for member in HOSTS[:3]:
+        for file in (tmp_path / "hosts" / member / "etc").iterdir():
+            assert (tmp_path / "ringpost-cluster/hosts" / member / file.name).read_text() == file.read_text()
     host = tmp_path / "hosts" / thief
     as_root(tmp_path, f"ringpostctl member remove {(host / 'namespace').read_text()}")
     for renewed, refusal in ((["cluster-secret"], "fatal alert"), (["node.pem", "node.key"], "another secret")):
