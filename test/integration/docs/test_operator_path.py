@@ -213,7 +213,10 @@ def test_edge_nodes(shell, tmp_path):
     with Namespace(len(HOSTS) + 1).inside():
         shop = {"user": "shop", "pass": (tmp_path / "shop-password").read_text().strip()}
         trust = ssl.create_default_context(cafile=tmp_path / "ringpost-cluster/ca.pem")
-        assert nats_wire.Client("127.0.0.1:4222", trust, **shop).must("$RP.PUB.shop-edge", "hello")["id"]
+        client = nats_wire.Client("127.0.0.1:4222", trust, **shop)
+        assert client.must("$RP.PUB.shop-edge", "hello")["id"]
+        # A client trusts only the addresses that arrive over TLS, which the greeting does not.
+        assert any(f"{HOSTS[0]}:4222" in info["connect_urls"] for info in client.infos[1:])
     for password in ("", login(tmp_path)["password"]):
         etcdctl = f"etcdctl --endpoints https://127.0.0.1:2379 --cacert /etc/ringpost/ca.pem --user root:{password}"
         as_root(tmp_path, f"! ssh root@{EDGES[0]} '{etcdctl} get greeting'")

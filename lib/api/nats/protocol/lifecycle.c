@@ -492,4 +492,6 @@ void nats_conn_start(struct rp_nats_conn *conn)
 	rp_login_clock_start(&conn->protocol.login_clock, LOGIN_NS, nats->now_ns);
 	set_deadline(conn, LOGIN_NS);
 	nats_send_info(conn);
+	/* The greeting precedes TLS, so nats-py takes the peers only from a later INFO. */
+	conn->protocol.info_outdated = conn->client.uses_tls;
 }
