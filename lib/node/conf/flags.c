@@ -2,8 +2,8 @@
 
 /*
  * Parses the command line of ringpostd. Every option is a flag: links.per_peer is --links-per-peer.
- * The command line is read three times: for --config, for the flags that the file overrides, such as
- * --default-data-dir, and for the flags that override the file.
+ * The command line is read three times: for --config, for the flags that the file overrides, such
+ * as --default-data-dir, and for the flags that override the file.
  *
  * The parser does not use getopt_long(), for four reasons. The flags of list items contain an index
  * (--ports-1-mtu), and etcd's --experimental-* flags are an open set, so no fixed table lists them

@@ -118,7 +118,8 @@ def test_compose(podman):
     compose(podman, "down")
     assert not podman("ps", "--all", "--quiet")
     compose_up(podman)
-    wait_until("the message is back", lambda: "pizza" in podman("exec", "ringpost_node2_1", "ringpostctl", "queue", "peek", "orders"))
+    peek = ["exec", "ringpost_node2_1", "ringpostctl", "queue", "peek", "orders"]
+    wait_until("the message is back", lambda: "pizza" in podman(*peek))
 
 
 @pytest.mark.release
