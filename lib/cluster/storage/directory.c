@@ -23,6 +23,8 @@
 
 #define LOCK "lock"
 #define QUEUES "queues"
+#define TOKEN "cluster-token"
+#define TOKEN_NEW "cluster-token.new"
 #define IDENTITY "identity"
 #define IDENTITY_NEW "identity.new"
 #define IDENTITY_FORMAT 1
@@ -331,25 +333,64 @@ bool rp_storage_is_of_edge(const struct rp_storage *s)
 	return s->identity.origin == RP_STORAGE_EDGE;
 }
 
-static int identity_write(struct rp_storage *s, const struct rp_storage_identity *identity)
+bool rp_storage_has_nested(const struct rp_storage *s, const char *name)
 {
-	int status, fd = openat(s->directory_fd, IDENTITY_NEW,
+	char *path = rp_format("%s/" IDENTITY, name);
+	bool exists = faccessat(s->directory_fd, path, F_OK, AT_EACCESS) == 0;
+
+	free(path);
+	return exists;
+}
+
+/* Creates or replaces a small file atomically. Returns 0 or -errno. */
+static int file_write(struct rp_storage *s, const char *temporary, const char *name,
+	const void *data, size_t length)
+{
+	int status, fd = openat(s->directory_fd, temporary,
 			    O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC | O_NOFOLLOW, 0600);
-	struct rp_bytebuf b = {0};
 
 	if (fd < 0)
 		return -errno;
+	status = storage_write_all(fd, data, length);
+	if (status == 0)
+		status = storage_publish(s, fd, temporary, name);
+	close(fd);
+	return status;
+}
+
+char *rp_storage_token_settle(struct rp_storage *s, const char *configured)
+{
+	int fd = openat(s->directory_fd, TOKEN, O_RDONLY | O_CLOEXEC | O_NOFOLLOW);
+	struct rp_bytebuf b = {0};
+	char *token;
+
+	if (fd < 0) {
+		/* A node must start on a full disk, so a failure leaves the file to the next start. */
+		if (errno == ENOENT && !s->is_read_only)
+			file_write(s, TOKEN_NEW, TOKEN, configured, strlen(configured));
+		return rp_format("%s", configured);
+	}
+	read_all(fd, &b);
+	close(fd);
+	rp_raft_put8(&b, 0);
+	token = rp_format("%s", (const char *)b.data);
+	rp_bytebuf_free(&b);
+	return token;
+}
+
+static int identity_write(struct rp_storage *s, const struct rp_storage_identity *identity)
+{
+	struct rp_bytebuf b = {0};
+	int status;
+
 	rp_raft_put8(&b, IDENTITY_FORMAT);
 	rp_bytebuf_append(&b, identity->node, RP_UUID_BYTES);
 	rp_bytebuf_append(&b, identity->cluster, RP_UUID_BYTES);
 	rp_raft_put64(&b, identity->disk);
 	rp_raft_put8(&b, identity->origin);
 	rp_raft_put32(&b, rp_crc32c(0, b.data, b.length));
-	status = storage_write_all(fd, b.data, b.length);
-	if (status == 0)
-		status = storage_publish(s, fd, IDENTITY_NEW, IDENTITY);
+	status = file_write(s, IDENTITY_NEW, IDENTITY, b.data, b.length);
 	rp_bytebuf_free(&b);
-	close(fd);
 	return status;
 }
 
@@ -358,6 +399,7 @@ bool rp_storage_init(struct rp_storage *s, const struct rp_storage_identity *ide
 {
 	int status;
 
+	unlinkat(s->directory_fd, TOKEN, 0);
 	if (rp_storage_is_of_edge(s))
 		unlinkat(s->directory_fd, STORAGE_SNAPSHOT, 0);
 	/* An interrupted start may have left half of the file. */
@@ -394,7 +436,8 @@ static int chown_tree(int parent_fd, const char *name, uid_t user, gid_t group, 
 
 int rp_storage_chown(const char *path, uid_t user, gid_t group)
 {
-	static const char *const names[] = {LOCK, IDENTITY, STORAGE_LOG, STORAGE_SNAPSHOT, QUEUES};
+	static const char *const names[] = {
+		LOCK, IDENTITY, TOKEN, STORAGE_LOG, STORAGE_SNAPSHOT, QUEUES};
 	int status = 0, fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 	struct stat st;
 

@@ -75,6 +75,17 @@ const struct rp_storage_identity *rp_storage_identity(const struct rp_storage *s
 /** Returns true if the last node that has used the directory is an edge node. */
 bool rp_storage_is_of_edge(const struct rp_storage *s);
 
+/** Returns true if the subdirectory `name` is a data directory too. */
+bool rp_storage_has_nested(const struct rp_storage *s, const char *name);
+
+/**
+ * Reads the initial_cluster_token to which the directory belongs. A directory without a token
+ * records `configured`, if the directory can be written.
+ *
+ * @return The token, which the caller frees.
+ */
+char *rp_storage_token_settle(struct rp_storage *s, const char *configured);
+
 /** Creates the files of a new directory. Returns false on failure, with a message in `error`. */
 bool rp_storage_init(struct rp_storage *s, const struct rp_storage_identity *identity,
 	char error[RP_STORAGE_ERROR_BYTES]);

@@ -237,10 +237,29 @@ static bool directory_load(struct rp_control_data *d, const struct rp_conf *conf
 	       rp_conf_uuid_id(fresh.node) == rp_conf_uuid_id(known->node);
 }
 
+/*
+ * Refuses to hide the data of a member that `ringpostctl init` of version 0.4 has configured. That
+ * data is in a subdirectory, beside the files of the lone node that the package had started.
+ */
+static bool nesting_check(const struct rp_control_data *d, const struct rp_conf *conf, char *error)
+{
+	const struct rp_storage_identity *known = rp_storage_identity(d->storage);
+	bool is_of_member = known && known->origin != RP_STORAGE_FOUNDED;
+
+	if (conf->initial_cluster.count == 0 || is_of_member ||
+		!rp_storage_has_nested(d->storage, "cluster"))
+		return true;
+	snprintf(error, RP_STORAGE_ERROR_BYTES,
+		"data_dir %s has the data of a member in its subdirectory cluster. "
+		"To keep the data, set data_dir to %s/cluster. To start without the data, move data_dir away",
+		conf->data_dir, conf->data_dir);
+	return false;
+}
+
 static bool directory_open(struct rp_control_data *d, const struct rp_conf *conf, char *error)
 {
 	d->storage = rp_storage_open(conf->data_dir, error);
-	if (!d->storage)
+	if (!d->storage || !nesting_check(d, conf, error))
 		return false;
 	if (rp_storage_identity(d->storage))
 		return directory_load(d, conf, error);
@@ -250,11 +269,40 @@ static bool directory_open(struct rp_control_data *d, const struct rp_conf *conf
 	return d->members.count > 1 || new_directory_init(d, d->as_founder, error);
 }
 
+/* Ties the directory to the configured cluster, or refuses the data of another cluster. */
+static bool cluster_claim(struct rp_control_data *d, const struct rp_conf *conf,
+	const struct rp_raft *raft, char *error)
+{
+	bool was_founded_alone = rp_storage_identity(d->storage)->origin == RP_STORAGE_FOUNDED;
+	bool is_foreign;
+	char *token;
+
+	if (d->members.count > 1 && was_founded_alone && rp_raft_was_always_alone(raft)) {
+		snprintf(error, RP_STORAGE_ERROR_BYTES,
+			"initial_cluster: the option names other nodes, but data_dir %s belongs to a cluster of only this node. "
+			"To found or join the listed cluster, move data_dir away, which leaves its keys and queues behind. "
+			"To keep the data, remove initial_cluster, and add the other nodes with `etcdctl member add`",
+			conf->data_dir);
+		return false;
+	}
+	token = rp_storage_token_settle(d->storage, conf->initial_cluster_token);
+	/* As in etcd, a member may drop all its initial options after the first start. */
+	is_foreign =
+		conf->initial_cluster.count > 0 && strcmp(token, conf->initial_cluster_token) != 0;
+	if (is_foreign)
+		snprintf(error, RP_STORAGE_ERROR_BYTES,
+			"initial_cluster_token: data_dir %s belongs to another cluster. "
+			"To found or join the listed cluster, move data_dir away, which leaves its keys and queues behind. "
+			"To keep the data and its members, set initial_cluster_token to \"%s\"",
+			conf->data_dir, token);
+	free(token);
+	return !is_foreign;
+}
+
 struct rp_raft *raft_data_member_create(struct rp_control_data *d, const struct rp_conf *conf,
 	struct rp_raft_config *config, uint64_t now_ns, char error[RP_STORAGE_ERROR_BYTES])
 {
 	const struct rp_storage_identity *identity = rp_storage_identity(d->storage);
-	bool was_founded_alone = identity->origin == RP_STORAGE_FOUNDED;
 	struct rp_raft *raft;
 	const char *why;
 
@@ -275,12 +323,7 @@ struct rp_raft *raft_data_member_create(struct rp_control_data *d, const struct 
 		rp_storage_damage_text(d->storage, why, error);
 		return NULL;
 	}
-	if (d->members.count > 1 && was_founded_alone && rp_raft_was_always_alone(raft)) {
-		snprintf(error, RP_STORAGE_ERROR_BYTES,
-			"initial_cluster: the option names other nodes, but data_dir %s belongs to a cluster of only this node. "
-			"To found or join the listed cluster, move data_dir away, which leaves its keys and queues behind. "
-			"To keep the data, remove initial_cluster, and add the other nodes with `etcdctl member add`",
-			conf->data_dir);
+	if (!cluster_claim(d, conf, raft, error)) {
 		rp_raft_destroy(raft);
 		return NULL;
 	}
@@ -295,6 +338,8 @@ static bool directory_check(struct rp_control_data *d, const struct rp_conf *con
 	struct rp_raft_config config = {.client_urls = "", .ops = &no_ops};
 	struct rp_raft *raft;
 
+	if (!nesting_check(d, conf, error))
+		return false;
 	if (!known)
 		return new_directory_prepare(d, conf, error);
 	if (!directory_load(d, conf, error))
