@@ -478,8 +478,7 @@ static void cluster_options_print(FILE *out, const struct plan *p)
 
 	authority_id(&p->ca, id);
 	fprintf(out,
-		"# The packaged service has run alone in /var/lib/ringpost, and a member needs an empty directory.\n"
-		"data_dir: /var/lib/ringpost/cluster\n"
+		"data_dir: /var/lib/ringpost\n"
 		"initial_cluster_token: ringpost-%s\n"
 		"initial_cluster:\n",
 		id);
@@ -563,7 +562,7 @@ static void host_steps_print(const struct plan *p, const struct host *h)
 		printf("  ssh root@%s 'install -g ringpost -m 440 ringpost-files/node.* /etc/ringpost && rm -r ringpost-files'\n",
 			h->address);
 	else
-		printf("  ssh root@%s 'install -g ringpost -m 440 ringpost-files/* /etc/ringpost && rm -r ringpost-files && systemctl restart --no-block ringpost'\n",
+		printf("  ssh root@%s 'install -g ringpost -m 440 ringpost-files/* /etc/ringpost && rm -r ringpost-files && systemctl enable ringpost && systemctl restart --no-block ringpost'\n",
 			h->address);
 }
 
@@ -587,7 +586,7 @@ static void edge_steps_print(const struct plan *p)
 		stdout);
 	shell_word_print(stdout, p->folder);
 	puts("/edge root@HOST:ringpost-files\n"
-	     "  ssh root@HOST 'install -g ringpost -m 440 ringpost-files/* /etc/ringpost && rm -r ringpost-files && systemctl restart ringpost'");
+	     "  ssh root@HOST 'install -g ringpost -m 440 ringpost-files/* /etc/ringpost && rm -r ringpost-files && systemctl enable ringpost && systemctl restart ringpost'");
 }
 
 static void plan_free(struct plan *p, bool keeps_files)

@@ -1,4 +1,4 @@
-# Configuration of ringpost.service.
+# An example for /etc/ringpost/ringpost.yml, the configuration of ringpost.service.
 #
 # With this file as it is, the service runs one node that needs no NIC and no hugepages. The node serves
 # etcd clients on localhost:2379 and NATS clients on localhost:4222.
@@ -30,8 +30,8 @@ data_dir: /var/lib/ringpost
 #nats:
 #  listen: 192.0.2.1:4222
 
-## The names and peer addresses of all nodes, including this node. A node that has run alone, as the
-## service does after its installation, refuses to start with this list until you empty data_dir.
+## The names and peer addresses of all nodes, including this node. A node that has run alone
+## refuses to start with this list until you empty data_dir.
 #initial_cluster:
 #  - host-a=http://192.0.2.1:2380
 #  - host-b=http://192.0.2.2:2380

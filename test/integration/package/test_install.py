@@ -7,6 +7,7 @@ from integration.package import roots
 # Runs the service's own command line as the service's user, with the sample configuration.
 SERVE = r"""
 until_ok() { timeout 120 sh -c 'until "$@" >/dev/null 2>&1; do sleep 0.2; done' sh "$@" || { echo "timed out: $*"; exit 1; }; }
+cp /usr/share/doc/ringpost/examples/ringpost.yml /etc/ringpost
 install -d -o ringpost -g ringpost /run/ringpost /var/lib/ringpost
 setpriv --reuid=ringpost --regid=ringpost --clear-groups \
     $(sed -n 's/^ExecStart=//p' /lib/systemd/system/ringpost.service) &
@@ -28,7 +29,7 @@ ringpostctl reload
 kill $watch $node
 wait $node
 rmdir /run/ringpost
-rm -r /var/lib/ringpost
+rm -r /var/lib/ringpost /etc/ringpost/ringpost.yml
 """
 
 CONTENTS = r"""
@@ -42,7 +43,7 @@ done
 test -z "$(find /usr/share/doc/*ringpost* -name .gitignore)"
 # The sample is also valid with all its examples enabled, although this host lacks their addresses and NICs.
 install -m 600 <(head -c 32 /dev/urandom | base64) /etc/ringpost/secret
-sed -E 's/^#([a-z]|  (- |[a-z_]+: |  [a-z0-9]+: ))/\1/' /etc/ringpost/ringpost.yml >/tmp/all.yml
+sed -E 's/^#([a-z]|  (- |[a-z_]+: |  [a-z0-9]+: ))/\1/' /usr/share/doc/ringpost/examples/ringpost.yml >/tmp/all.yml
 grep -q '^  - device' /tmp/all.yml
 ringpostd --config /tmp/all.yml --dump-config >/dev/null
 rm /etc/ringpost/secret

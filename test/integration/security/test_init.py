@@ -1,14 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests the files that `ringpostctl init` writes. The test of the operator's path runs a cluster with them."""
+"""Tests the files that `ringpostctl init` writes, and the nodes that run with them."""
 import os
 import shutil
 import stat
+import subprocess
 
 import pytest
 import yaml
 
 from harness import build
-from harness.common import need, run, wait_until
+from harness.common import WAIT_S, need, need_library, run, wait_until
 from harness.members import SmallCluster
 
 PUBLIC = ("ca.pem", "node.pem", "ringpost.yml")
@@ -24,6 +25,94 @@ def contents(folder):
 
 def configuration(folder, host):
     return yaml.safe_load((folder / "hosts" / host / "ringpost.yml").read_text())
+
+
+class Host:
+    """Runs a node with the files for /etc/ringpost. The node's data and sockets are in `home`."""
+
+    def __init__(self, home):
+        need_library("raft")
+        home.mkdir()
+        self.home, self.data = home, home / "data"
+        self.command = [build.program("ringpostd"), "--config", home / "ringpost.yml", "--admin-socket", home / "admin"]
+
+    def install(self, files):
+        text = (files / "ringpost.yml").read_text()
+        for folder, own in (("/etc/ringpost", files), ("/var/lib/ringpost", self.data), ("/run/ringpost", self.home)):
+            text = text.replace(folder, str(own))
+        (self.home / "ringpost.yml").write_text(text)
+
+    def start(self, *flags):
+        self.process = subprocess.Popen([*self.command, *flags])
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait(WAIT_S)
+
+    def ctl(self, *words):
+        """Repeats a command until the node accepts it, and returns the output."""
+        command = [build.program("ringpostctl"), "--endpoints", f"unix:{self.home}/admin", *words]
+        return wait_until(f"`{words[0]}` succeeds", lambda: run(*command)).stdout
+
+    def refuses(self, remedy):
+        for flags in (["--check-config"], []):
+            assert remedy in run(*self.command, *flags, status=13).stderr
+
+
+def test_cluster_of_the_files(netns, tmp_path):
+    """Three members and an edge node form a healthy cluster that requires a login."""
+    need("etcdctl")
+    folder = tmp_path / "cluster"
+    init(folder, "a=127.0.0.2", "b=127.0.0.3", "c=127.0.0.4")
+    for files in (*(folder / "hosts").iterdir(), folder / "edge"):
+        host = Host(tmp_path / files.name)
+        host.install(files)
+        host.start()
+
+    def as_root(command, status=0):
+        return run("sh", "-c", f". {folder}/env; {build.program('ringpostctl')} {command}", status=status).stdout
+
+    wait_until("the cluster is healthy", lambda: "4 of 4 nodes: 0 errors" in as_root("doctor", status=None))
+    as_root("queue set orders durability=disk")
+    as_root("publish orders pizza")
+    assert as_root("consume orders -n 1") == "pizza\n"
+    stranger = run("etcdctl", "--endpoints", "https://127.0.0.2:2379", "--cacert", folder / "ca.pem", "get", "k", status=1)
+    assert "user name is empty" in stranger.stderr
+
+
+def test_data_of_a_lone_node(netns, tmp_path):
+    host = Host(tmp_path / "host")
+    host.install(build.ROOT / "tools/packaging")
+    host.start()
+    host.ctl("queue", "set", "orders", "durability=disk")
+    host.ctl("publish", "orders", "pizza")
+    host.kill()
+
+    init(tmp_path / "two", "a=127.0.0.2", "b=127.0.0.3")
+    host.install(tmp_path / "two/hosts/a")
+    host.refuses("To keep the data, remove initial_cluster")
+    init(tmp_path / "one", "a=127.0.0.2")
+    host.install(tmp_path / "one/hosts/a")
+    host.refuses('set initial_cluster_token to "etcd-cluster"')
+    host.start("--initial-cluster-token=etcd-cluster")
+    login = "root:" + (tmp_path / "one/root-password").read_text().strip()
+    assert host.ctl("--user", login, "consume", "orders", "-n", "1") == "pizza\n"
+
+
+def test_data_of_a_member(netns, tmp_path):
+    host = Host(tmp_path / "host")
+    for name in ("old", "new"):
+        init(tmp_path / name, "a=127.0.0.2")
+    host.install(tmp_path / "old/hosts/a")
+    # The configurations of version 0.4 have this directory.
+    host.start(f"--data-dir={host.data}/cluster")
+    host.ctl("doctor")
+    host.kill()
+    host.refuses(f"set data_dir to {host.data}/cluster")
+
+    host.data /= "cluster"
+    host.install(tmp_path / "new/hosts/a")
+    host.refuses(configuration(tmp_path / "old", "a")["initial_cluster_token"])
 
 
 def test_files(tmp_path):
