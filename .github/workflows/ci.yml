@@ -1,0 +1,80 @@
+# SPDX-License-Identifier: Apache-2.0
+# Runs .ci/run for every change, and builds the release for a tag. The release's files become artifacts of the run.
+name: CI
+
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      # Only Debian 12 has the versions of clang-format and ClickHouse that the tests use.
+      image: debian:12
+      # The tests create namespaces and mounts. An overlay cannot have its files on the container's own overlay.
+      options: --privileged --init --volume /tmp --volume /var/tmp
+    steps:
+      - name: Install git
+        run: |
+          apt-get update -q
+          apt-get install -y -q --no-install-recommends ca-certificates git
+          git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: .ci/run
+      - if: failure()
+        uses: actions/upload-artifact@v6
+        with:
+          name: logs
+          path: build-*/meson-logs
+
+  release:
+    if: github.ref_type == 'tag'
+    needs: check
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        debian: [12, 13]
+        # Debian 13 builds all parts.
+        include:
+          - debian: 12
+            parts: debs
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    container:
+      image: debian:${{ matrix.debian }}
+      # debootstrap and buildah mount file systems.
+      options: --privileged --init --volume /var/tmp
+    steps:
+      - name: Install git
+        run: |
+          apt-get update -q
+          apt-get install -y -q --no-install-recommends ca-certificates git
+          git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - name: Compare the tag with the version
+        run: |
+          . tools/common.sh
+          [ "$GITHUB_REF_NAME" = "v$(ringpost_version)" ] ||
+            die "the tag is $GITHUB_REF_NAME, but meson.build has the version $(ringpost_version); correct one of them"
+      - run: tools/package ${{ matrix.parts }}
+      - uses: actions/upload-artifact@v6
+        with:
+          name: ringpost-${{ github.ref_name }}-debian${{ matrix.debian }}-${{ runner.arch }}
+          path: build-packages
+          if-no-files-found: error
