@@ -37,9 +37,9 @@
 #define ARGUMENTS_MAX (48 + RP_EAL_NICS_MAX)
 #define LCORES_TEXT_SIZE 4096
 /** Bytes per mbuf for the mempool's header and trailer, and for padding. */
-#define POOL_OBJECT_OVERHEAD 128
+#define POOL_OBJECT_OVERHEAD (2 * RTE_CACHE_LINE_SIZE)
 /** Bytes per pool for the per-lcore caches, the stack and the memzones. */
-#define POOL_OVERHEAD (2ull << 20)
+#define POOL_OVERHEAD (RTE_MAX_LCORE * (16ull << 10))
 #define POOL_CHUNK_BYTES_MIN (1u << 20)
 #define POOL_CACHE_MAX 256u
 /** Wait at most 5 s for another starting process to release the hugepage lock. */
@@ -548,8 +548,9 @@ int rp_region_reserve(struct rp_buffer_region *region, size_t bytes, int socket)
 	uint8_t *start = rte_malloc_socket("buffers", bytes, RTE_CACHE_LINE_SIZE, socket);
 	uint64_t *addresses = calloc(bytes / page_bytes + 2, sizeof(*addresses));
 	bool is_virtual = rte_eal_iova_mode() == RTE_IOVA_VA;
-	/* Physical addresses are contiguous only within a hugepage. */
-	bool is_usable = start && addresses && (is_virtual || rte_eal_has_hugepages());
+	/* Physical addresses are contiguous only within a page. arm64 has hugepages of 64 KiB. */
+	bool is_usable = start && addresses &&
+			 (is_virtual || rte_mem_virt2memseg_list(start)->page_sz >= page_bytes);
 
 	for (size_t at = 0, i = 0; is_usable && at < bytes; i++) {
 		size_t offset = (uintptr_t)(start + at) % page_bytes;

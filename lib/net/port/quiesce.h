@@ -116,5 +116,7 @@ static inline void rp_quiesce_rest_end(struct rp_quiesce_lcore *lcore)
 {
 	atomic_store_explicit(&lcore->active, 1, memory_order_relaxed);
 	atomic_thread_fence(memory_order_seq_cst);
-	rp_quiesce_point(lcore);
+	/* The load must acquire the changes of a thread that has only just released the lcores. */
+	if (atomic_load_explicit(&rp_quiesce_wanted.count, memory_order_acquire) != 0)
+		rp_quiesce_hold(lcore);
 }

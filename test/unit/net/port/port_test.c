@@ -622,7 +622,10 @@ static void pools_are_packed_and_refused(void **state)
 	assert_int_equal(rte_pktmbuf_priv_size(p), 16);
 	assert_int_equal(rte_pktmbuf_data_room_size(p), 2048 + RTE_PKTMBUF_HEADROOM);
 	assert_int_equal(p->nb_mem_chunks, 1);
-	assert_true(STAILQ_FIRST(&p->mem_list)->len <= rp_pool_bytes(512, 2048, 16));
+	/* Both parts of the estimate depend on the architecture. */
+	assert_in_range(p->mz->len, 0, rp_pool_bytes(0, 2048, 16));
+	assert_in_range(STAILQ_FIRST(&p->mem_list)->len, 0,
+		rp_pool_bytes(512, 2048, 16) - rp_pool_bytes(0, 2048, 16));
 	assert_null(rp_pool_create("small", 512, 2048, 0, -1, error, sizeof(error)));
 	assert_non_null(strstr(error, "small"));
 	rte_mempool_free(p);
