@@ -98,19 +98,23 @@ void rp_clock_publish(struct rp_clock *c)
 static void reload(struct rp_clock_reader *r)
 {
 	const struct rp_clock *c = r->clock;
+	struct rp_clock_reader copy = *r;
 
 	for (int i = 0; i < 1000; i++) {
 		uint32_t before = atomic_load_explicit(&c->sequence, memory_order_acquire);
 
 		if (before & 1)
 			continue;
-		r->tsc = atomic_load_explicit(&c->tsc, memory_order_relaxed);
-		r->mono_ns = atomic_load_explicit(&c->mono_ns, memory_order_relaxed);
-		r->ns_per_tsc_q32 = atomic_load_explicit(&c->ns_per_tsc_q32, memory_order_relaxed);
-		r->wall_offset_ns = atomic_load_explicit(&c->wall_offset_ns, memory_order_relaxed);
+		copy.tsc = atomic_load_explicit(&c->tsc, memory_order_relaxed);
+		copy.mono_ns = atomic_load_explicit(&c->mono_ns, memory_order_relaxed);
+		copy.ns_per_tsc_q32 =
+			atomic_load_explicit(&c->ns_per_tsc_q32, memory_order_relaxed);
+		copy.wall_offset_ns =
+			atomic_load_explicit(&c->wall_offset_ns, memory_order_relaxed);
 		atomic_thread_fence(memory_order_acquire);
 		if (atomic_load_explicit(&c->sequence, memory_order_relaxed) == before) {
-			r->sequence = before;
+			copy.sequence = before;
+			*r = copy;
 			return;
 		}
 	}
