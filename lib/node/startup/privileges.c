@@ -153,6 +153,20 @@ static bool contains(const pid_t *tids, size_t count, pid_t tid)
 	return false;
 }
 
+static bool links_to_qemu(const char *link)
+{
+	char path[PATH_MAX] = "";
+
+	return readlink(link, path, sizeof(path) - 1) > 0 &&
+	       strncmp(basename(path), "qemu-", 5) == 0;
+}
+
+/* qemu-user shows the emulated program as the process's executable, but not as a thread's. */
+static bool is_emulated(void)
+{
+	return links_to_qemu("/proc/thread-self/exe") && !links_to_qemu("/proc/self/exe");
+}
+
 static int call_in_all_threads(
 	int (*fn)(uint64_t argument), uint64_t argument, char *error, size_t error_size)
 {
@@ -176,7 +190,14 @@ static int call_in_all_threads(
 		tid = atoi(entry->d_name);
 		if (tid <= 0 || contains(done, count, tid))
 			continue;
-		rc = call_in_thread(tid);
+		/* The second thread is the emulator's own, and cannot run our signal handler. */
+		if (count == 1 && is_emulated())
+			RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
+				"thread %d belongs to qemu-user and keeps its privileges; "
+				"in production, use the build for this host's architecture",
+				(int)tid);
+		else
+			rc = call_in_thread(tid);
 		done = reallocarray(done, count + 1, sizeof(*done));
 		RP_ASSERT(done != NULL);
 		done[count++] = tid;
