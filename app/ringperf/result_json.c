@@ -81,6 +81,9 @@ static json_t *machine_json(const struct perf_host *h)
 
 	uname(&u);
 	line_of("/proc/cpuinfo", "model name", processor, sizeof(processor));
+	/* The kernel of arm64 names no model. */
+	if (processor[0] == '\0')
+		snprintf(processor, sizeof(processor), "%s", u.machine);
 	line_of("/etc/os-release", "PRETTY_NAME", os, sizeof(os));
 	return json_pack("{s:s, s:I, s:i, s:s, s:s, s:b, s:s}", "processor", processor, "cores",
 		(json_int_t)sysconf(_SC_NPROCESSORS_ONLN), "cpu",

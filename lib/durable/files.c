@@ -39,7 +39,6 @@
 #define FILE_BYTES_MIN (64u << 10)
 /* A worker that has written more files than this syncs the whole file system instead. */
 #define OPEN_FILES_MAX 8
-#define PAGE_BYTES 4096
 /* After so many groups in a row below this size, the log is filled with zeros in advance. */
 #define SMALL_GROUPS 32
 #define SMALL_GROUP_BYTES (32u << 10)
@@ -512,12 +511,13 @@ static int worker_open(struct worker *w, const struct rp_durable_file *file, int
 /* Makes the kernel forget the pages of an uncached read. */
 static void drop_cache(int fd, const struct rp_durable_io *io)
 {
-	uint64_t before = io->offset % PAGE_BYTES;
+	uint64_t page_bytes = (uint64_t)getpagesize();
+	uint64_t before = io->offset % page_bytes;
 
 	/* The kernel drops only the pages that lie entirely in the range. */
 	if (io->action == RP_DURABLE_READ_UNCACHED)
 		posix_fadvise(fd, (off_t)(io->offset - before),
-			(off_t)(before + io->bytes + PAGE_BYTES - 1), POSIX_FADV_DONTNEED);
+			(off_t)(before + io->bytes + page_bytes - 1), POSIX_FADV_DONTNEED);
 }
 
 /*
