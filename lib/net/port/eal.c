@@ -436,10 +436,9 @@ void rp_eal_stop(void)
 
 uint64_t rp_pool_bytes(uint32_t count, uint16_t data_room, uint16_t priv_size)
 {
-	uint64_t object = sizeof(struct rte_mbuf) + priv_size + RTE_PKTMBUF_HEADROOM + data_room +
-			  POOL_OBJECT_OVERHEAD;
+	uint64_t object = sizeof(struct rte_mbuf) + priv_size + RTE_PKTMBUF_HEADROOM + data_room;
 
-	return count * object + POOL_OVERHEAD;
+	return count * (RTE_CACHE_LINE_ROUNDUP(object) + POOL_OBJECT_OVERHEAD) + POOL_OVERHEAD;
 }
 
 static void free_chunk(struct rte_mempool_memhdr *chunk, void *memzone)
