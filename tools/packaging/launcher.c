@@ -33,6 +33,7 @@ static void set_node_environment(const char *top)
 	const char *ca_file = rp_system_ca_file();
 
 	setenv("RP_DRIVERS_DIR", path_in(top, "share/ringpost", "drivers-config"), 0);
+	setenv("LIBXDP_OBJECT_PATH", path_in(top, "lib/ringpost", "bpf"), 0);
 	/* libpq leaves sslrootcert=system to OpenSSL, which reads this variable. */
 	if (ca_file)
 		setenv("SSL_CERT_FILE", ca_file, 0);

@@ -12,7 +12,7 @@ import pytest
 
 from harness import build
 from harness.certificates import Authority
-from harness.common import WAIT_S, need, run, wait_until
+from harness.common import WAIT_S, need, run, skip, wait_until
 from harness.members import RaftCluster
 from harness.namespaces import enter_new_network
 from harness.ports import free_port
@@ -156,6 +156,18 @@ def test_uses_the_settings_of_the_host_but_not_its_code(tmp_path, tarball, enter
     node.start()
     assert node.exit_status() != 0
     assert "drivers-config/mine.yaml" in node.log_text()
+
+
+def test_af_xdp_finds_its_bpf_programs(tmp_path, tarball, enter):
+    if "\nXDP " not in pathlib.Path("/proc/net/protocols").read_text():
+        skip("the kernel gives no AF_XDP socket")
+    run("tar", "-xf", tarball, "-C", tmp_path, "--strip-components=1", timeout=None)
+    run("sh", "-ec", "ip link add va up type veth peer vb; ip link set vb up")
+    cluster = RaftCluster(1, {"ports": [{"device": "net_af_xdp0,iface=vb", "ipv4": "10.77.0.1/24"}]})
+    node, = cluster.nodes
+    node.program = tmp_path / "bin/ringpostd"
+    enter(cluster).wait_ready()
+    node.wait_log("net_af_xdp0: link up")
 
 
 def test_contents(tmp_path, tarball):
