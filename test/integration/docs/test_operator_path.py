@@ -3,6 +3,7 @@
 
 The admin machine and the hosts run systemd, and install the release's package.
 """
+import re
 import shutil
 import ssl
 import subprocess
@@ -117,10 +118,15 @@ def test_edge_nodes(operator, tmp_path):
     operator.run("rm -r ringpost-cluster/edge; ringpostctl init")
     first, second = map(operator.add_edge, EDGES[:2])
     check_edges(operator, first, second)
+    for host in (*operator.members, first, second):
+        assert not re.search("(refused a link|cannot connect).*not a configured peer", host.log())
     with first.space.inside():
         shop = {"user": "shop", "pass": operator.password("shop-password")}
         trust = ssl.create_default_context(cafile=tmp_path / "ringpost-cluster/ca.pem")
-        assert nats_wire.Client("127.0.0.1:4222", trust, **shop).must("$RP.PUB.shop-edge", "hello")["id"]
+        client = nats_wire.Client("127.0.0.1:4222", trust, **shop)
+        assert client.must("$RP.PUB.shop-edge", "hello")["id"]
+        # A client trusts only the addresses that arrive over TLS, which the greeting does not.
+        assert any(f"{HOSTS[0]}:4222" in info["connect_urls"] for info in client.infos[1:])
     for password in ("", operator.password("ringpost-cluster/root-password")):
         first.run(f"! etcdctl --endpoints https://127.0.0.1:2379 --cacert /etc/ringpost/ca.pem --user root:{password} get k")
 
@@ -140,6 +146,9 @@ def test_lock_out(operator, tmp_path):
     operator.type(f"edges={EDGES[0]}")
     operator.follow("how-to/security.md", "## Rotate the secret", "## Secure a cluster by hand")
     wait_until("the host has lost its links", lambda: linked_peers(thief) == 0)
+    # A host that is set up again from the folder must refuse the certificate too.
+    for member in operator.members:
+        member.run(f"cd /etc/ringpost; for file in *; do cmp $file {tmp_path}/ringpost-cluster/hosts/{member.name}/$file; done")
     operator.run(f"ringpostctl member remove {thief.name}")
     for renewed, refusal in (("cluster-secret", "fatal alert"), ("node.*", "another secret")):
         thief.run(f"""systemctl stop ringpost; journalctl --sync
