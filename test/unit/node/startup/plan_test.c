@@ -195,6 +195,13 @@ static const char *list_of(const cpu_set_t *set)
 		assert_string_equal(list_of(&plan.control_cpus), control_list); \
 	} while (0)
 
+/* DPDK's pools are larger on arm64, which has longer cache lines and more lcores. */
+#ifdef __aarch64__
+#define BY_ARCH(amd64, arm64) arm64
+#else
+#define BY_ARCH(amd64, arm64) amd64
+#endif
+
 static void default_node_is_small_on_any_host(void **state)
 {
 	for (unsigned cpus = 1; cpus <= 64; cpus *= 4) {
@@ -207,7 +214,7 @@ static void default_node_is_small_on_any_host(void **state)
 		assert_int_equal(conf.links.transport, RP_CONF_TRANSPORT_KTCP);
 		assert_int_equal(conf.shards.idle, RP_CONF_IDLE_ADAPTIVE);
 		assert_int_equal(plan.memory_mib, conf.dpdk.memory_mib);
-		assert_int_equal(plan.memory_mib, 128);
+		assert_int_equal(plan.memory_mib, BY_ARCH(128, 144));
 	}
 }
 
@@ -370,15 +377,15 @@ static void nats_on_a_port_starts_with_the_memory_of_version_0_3(void **state)
 {
 	machine(1, 4, 1);
 	assert_int_equal(resolve(MEMIF NATS_ON_PORT "dpdk: {memory_mib: 144}"), 0);
-	assert_true(reported("dpdk.memory_mib", "so the node takes 176 MiB"));
-	assert_int_equal(plan.memory_mib, 176);
+	assert_true(reported("dpdk.memory_mib", "so the node takes " BY_ARCH("176", "192") " MiB"));
+	assert_int_equal(plan.memory_mib, BY_ARCH(176, 192));
 	assert_int_equal(conf.dpdk.memory_mib, 144);
 	assert_true(node_sizes(&conf, &plan).queue_mbufs >= 4096);
 	assert_true(resolve(MEMIF NATS_ON_PORT "dpdk: {memory_mib: 64}") < 0);
 
 	hugepages(0, SMALL_KIB, 112, 112);
 	assert_int_equal(resolve(MEMIF NATS_ON_PORT "dpdk: {hugepages: on}"), 0);
-	assert_true(reported("dpdk.hugepages", "320 MiB wanted, 224 MiB free"));
+	assert_true(reported("dpdk.hugepages", BY_ARCH("320", "336") " MiB wanted, 224 MiB free"));
 	assert_int_equal(plan.memory_mib, 224);
 	assert_true(node_sizes(&conf, &plan).queue_mbufs >= 4096);
 	hugepages(0, SMALL_KIB, 64, 64);
