@@ -12,6 +12,12 @@ die() {
 	exit 1
 }
 
+# host_is_debian: succeeds on the releases whose packages the tools know.
+host_is_debian() {
+	grep -qsxE 'VERSION_CODENAME="?(bookworm|trixie)"?' /etc/os-release && command -v apt-get >/dev/null &&
+		dpkg-query -W dpkg >/dev/null 2>&1
+}
+
 # packages_of SECTION...: prints the packages that those sections of packages.txt list for this Debian release.
 packages_of() {
 	local section release
@@ -33,12 +39,18 @@ as_root() {
 	sudo bash -c '. "$1" && "${@:2}"' "$0" "$root/tools/common.sh" "$@"
 }
 
+# packages_missing SECTION...: prints the packages of those sections that are not installed.
+packages_missing() {
+	local name
+	for name in $(packages_of "$@"); do
+		[ "$(dpkg-query -W -f='${db:Status-Status}' "$name" 2>/dev/null)" = installed ] || echo "$name"
+	done
+}
+
 # packages_install SECTION...: installs the missing packages of those sections, or exits with the remedy.
 packages_install() {
-	local missing=() name
-	for name in $(packages_of "$@"); do
-		[ "$(dpkg-query -W -f='${db:Status-Status}' "$name" 2>/dev/null)" = installed ] || missing+=("$name")
-	done
+	local missing
+	mapfile -t missing < <(packages_missing "$@")
 	[ ${#missing[@]} -gt 0 ] || return 0
 	if ! command -v apt-get >/dev/null; then
 		die "these Debian packages are missing and there is no apt-get: ${missing[*]}"
@@ -76,20 +88,29 @@ apt_install() {
 # stable update of this revision. tools/packaging/debian/control has the same pin.
 libraft_version=0.22.1-1
 
+# Only dpkg knows the revision. A libraft from elsewhere must have the right version, and a unit test checks its rules.
 libraft_is_installed() {
 	case $(dpkg-query -W -f='${db:Status-Status} ${Version}' libraft-dev 2>/dev/null) in
 	"installed $libraft_version" | "installed $libraft_version"[~+]*) return 0 ;;
-	*) return 1 ;;
+	"installed "*) ! host_is_debian || return 1 ;;
 	esac
+	"${PKG_CONFIG:-pkg-config}" --exact-version="${libraft_version%-*}" raft 2>/dev/null
+}
+
+libraft_remedy() {
+	if ! host_is_debian; then
+		echo "Raft mode and durable queues need the release ${libraft_version%-*} of libraft. Install it where pkg-config finds it."
+		return
+	fi
+	echo "libraft-dev $libraft_version is not installed. Raft mode and durable queues need exactly that version." \
+		"Install it as root: apt-get install 'libraft-dev=$libraft_version*' 'libraft0=$libraft_version*'." \
+		"On Debian 12, first add bookworm-backports to apt's sources."
 }
 
 # libraft_require [ALTERNATIVE]: exits with the remedy unless that revision of libraft is installed. ALTERNATIVE is a
 # further sentence for the error.
 libraft_require() {
-	libraft_is_installed && return 0
-	die "libraft-dev $libraft_version is not installed. Raft mode and durable queues need exactly that version." \
-		"Install it as root: apt-get install 'libraft-dev=$libraft_version*' 'libraft0=$libraft_version*'." \
-		"On Debian 12, first add bookworm-backports to apt's sources. ${1:-}"
+	libraft_is_installed || die "$(libraft_remedy) ${1:-}"
 }
 
 # libraft_install: tries to install that revision of libraft. The caller checks the result with libraft_require.
@@ -273,6 +294,8 @@ hugepages_undo() {
 
 # The tools use the same release options, so that they can share one build folder without rebuilding.
 release_options=(--buildtype=release -Dwerror=true)
+# A new warning of an untested compiler must not stop the build.
+host_is_debian || release_options=(--buildtype=release -Dwerror=false)
 
 # show_progress DIR: reads ninja's output, and reports the finished steps. A terminal gets one line that is updated,
 # and any other reader gets a line for each tenth of the build.
@@ -308,7 +331,8 @@ build_in() {
 	mkdir -p "$root/$dir"
 	exec {lock}>"$root/$dir/.lock"
 	flock -w 3600 "$lock"
-	log=$(mktemp)
+	# The /tmp of a container ends with the container.
+	log=$(mktemp ${RP_TOOLS_CONTAINER:+"--tmpdir=$root/$dir"})
 	# Reconfiguring finds the programs and libraries that were installed since the last build.
 	[ ! -e "$root/$dir/build.ninja" ] || options+=(--reconfigure)
 	meson setup "$root/$dir" "$root" "${options[@]}" >"$log" 2>&1 || status=$?

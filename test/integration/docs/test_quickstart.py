@@ -41,7 +41,7 @@ class Quickstart:
         need("etcdctl", "bash", "awk", "flock")
         self.folder, self.here = folder, folder / "state/quickstart"
         (folder / "tools").mkdir(parents=True)
-        for name in "quickstart", "common.sh", "packages.txt", "check":
+        for name in "quickstart", "common.sh", "container.sh", "packages.txt":
             shutil.copy(build.ROOT / "tools" / name, folder / "tools")
         for name in "ringpostd", "ringpostctl":
             (folder / "build/app" / name).mkdir(parents=True)
@@ -62,10 +62,10 @@ class Quickstart:
         # The nodes are not descendants of the test.
         self.run("--stop")
 
-    def run(self, *args, status=0, tool="quickstart"):
-        r = subprocess.run([self.folder / "tools" / tool, *args], env=self.env, cwd=self.folder, text=True, timeout=240,
+    def run(self, *args):
+        r = subprocess.run([self.folder / "tools/quickstart", *args], env=self.env, cwd=self.folder, text=True, timeout=240,
                            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False, **self.user)
-        assert r.returncode == status, f"{args}: status {r.returncode}\n{r.stdout}"
+        assert r.returncode == 0, f"{args}: status {r.returncode}\n{r.stdout}"
         return r.stdout
 
     def start(self):
@@ -196,24 +196,3 @@ def test_start_restart_and_stop(enter, tmp_path):
         assert quickstart.leftovers(started) == []
         quickstart.run("--undo")
         assert not quickstart.here.exists()
-
-
-def test_tools_stop_without_the_pinned_libraft(tmp_path):
-    """Plays a host that has another revision of libraft, and on which no installation succeeds."""
-    quickstart = Quickstart(tmp_path / "one", free_port())
-    assert "unknown argument" in quickstart.run("--no-such", status=1)
-    host = quickstart.folder / "host"
-    host.mkdir()
-    programs = {"dpkg-query": 'case $* in *libraft-dev) echo "installed 0.15.0-1" ;; *) echo installed ;; esac',
-                "sudo": "exit 1", "meson": 'echo "error: meson got $*"; exit 1'}
-    for name, script in programs.items():
-        (host / name).write_text(f"#!/bin/sh\n{script}\n")
-        (host / name).chmod(0o755)
-    quickstart.env["PATH"] = f"{host}:{quickstart.env['PATH']}"
-    quickstart.env["TMPDIR"] = str(quickstart.folder)
-    for tool in "quickstart", "check":
-        for options in [], ["--no-install"]:
-            output = quickstart.run(*options, tool=tool, status=1)
-            assert "apt-get install 'libraft-dev=" in output and "--without-raft" in output
-            assert "meson got" not in output
-    assert "-Draft=disabled" in quickstart.run("--without-raft", status=1)

@@ -1,0 +1,100 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests how tools/quickstart and tools/check choose between the host and a container.
+
+Scripts play the host's programs here. package/test_other_linux.py has a real host and a real Podman.
+"""
+import shutil
+
+import pytest
+
+from harness import build
+from harness.common import run, skip
+
+BASIC = "bash sh awk basename cat cp dirname flock grep head mkdir mktemp nproc rm sed sha256sum tail".split()
+WITH_LIBRARIES = {"ninja": "", "etcdctl": "", "pkg-config": "",
+                  "meson": 'case $* in *build-release*) echo "error: meson got $*"; exit 1 ;; esac'}
+both_tools = pytest.mark.parametrize("tool", ["quickstart", "check"])
+
+
+def engine(info=""):
+    return f'case $1 in info) echo "{info}" ;; run) echo "${{0##*/}} $*"; exit 7 ;; esac'
+
+
+def debian(missing, state):
+    """Returns the programs of a Debian on which one package is in an unusable state."""
+    if run("bash", "-c", '. "$0"; host_is_debian', build.ROOT / "tools/common.sh", status=None).returncode != 0:
+        skip("the test needs Debian's /etc/os-release")
+    return {"apt-get": "exit 1", "dpkg-query": f'case $* in *{missing}) echo "{state}" ;; '
+                                               '*libraft-dev) echo installed 0.22.1-1 ;; *) echo installed ;; esac'}
+
+
+@pytest.fixture
+def host(tmp_path):
+    """host(programs, tool, ...) runs a tool as the user 1000, on a host that has only those programs and the basic ones."""
+    tools, path = tmp_path / "tools", tmp_path / "bin"
+    tools.mkdir()
+    path.mkdir()
+    for name in "quickstart", "check", "common.sh", "container.sh", "packages.txt":
+        shutil.copy(build.ROOT / "tools" / name, tools)
+    with open(tools / "common.sh", "a") as common:
+        common.write("hugepages_take() { :; }\n")
+    for name in BASIC:
+        (path / name).symlink_to(shutil.which(name))
+
+    def run_tool(programs, tool, *options, status=1):
+        for name, script in {"id": "echo 1000", "uname": "echo x86_64", **programs}.items():
+            (path / name).write_text(f"#!/bin/sh\n{script}\n")
+            (path / name).chmod(0o755)
+        result = run(tools / tool, *options, status=status, env={"PATH": path, "HOME": tmp_path, "TMPDIR": tmp_path})
+        return result.stdout + result.stderr
+    return run_tool
+
+
+@both_tools
+def test_host_with_the_libraries_needs_neither_dpkg_nor_a_container(host, tool):
+    output = host({**WITH_LIBRARIES, "podman": engine(), "python3": "exit 1"}, tool)
+    assert "meson got" in output and "-Dwerror=false -Draft=enabled" in output
+
+
+def test_missing_library_is_named(host):
+    meson = "echo 'meson.build:1:0: ERROR: Dependency libisal not found'; exit 1"
+    output = host({**WITH_LIBRARIES, "meson": meson, "podman": engine()}, "quickstart", status=7)
+    assert "libisal not found" in output and "using a Debian container" in output
+
+
+@both_tools
+def test_both_remedies_are_named_if_the_engine_does_not_run(host, tool):
+    output = host({"docker": "echo Cannot connect >&2; exit 1"}, tool)
+    assert "docker is installed, but does not work: Cannot connect" in output
+    assert "Install Podman or Docker" in output and "tools/packages.txt" in output and "apt-get" not in output
+
+
+@both_tools
+@pytest.mark.parametrize("name, info, user", [("podman", "true", "--user=0:0"), ("docker", "", "--user=1000:1000"),
+                                              ("docker", "[name=rootless]", "--user=0:0")])
+def test_container_gets_the_user_and_the_options_and_returns_its_status(host, tool, name, info, user):
+    output = host({"podman": "exit 125", name: engine(info)}, tool, "--without-raft", status=7)
+    assert f"{name} run " in output and user in output and f"tools/{tool} --no-install --without-raft" in output
+
+
+@both_tools
+def test_debian_uses_a_container_only_if_it_cannot_install(host, tool):
+    programs = {**debian("meson", "not-installed"), "podman": engine()}
+    assert "needs root or sudo" in host(programs, tool, status=7)
+    output = host({**programs, "sudo": 'case $* in *apt_install*) echo "$*"; exit 1 ;; esac'}, tool)
+    assert "apt_install meson" in output and "podman" not in output
+
+
+@both_tools
+def test_debian_refuses_another_revision_of_libraft(host, tool):
+    programs = {**WITH_LIBRARIES, **debian("libraft-dev", "installed 0.22.1-9"), "sudo": "exit 1", "python3": "exit 1"}
+    for options in [], ["--no-install"]:
+        output = host(programs, tool, *options)
+        assert "apt-get install 'libraft-dev=" in output and "--without-raft" in output
+        assert "meson got" not in output
+    assert "-Dwerror=true -Draft=disabled" in host(programs, tool, "--without-raft")
+
+
+@both_tools
+def test_unknown_argument(host, tool):
+    assert "unknown argument" in host({}, tool, "--no-such")

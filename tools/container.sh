@@ -1,0 +1,171 @@
+# SPDX-License-Identifier: Apache-2.0
+# Shell functions with which tools/quickstart and tools/check choose between the host and a Debian container.
+# They need common.sh.
+
+# The container has other compilers and libraries than the host, so the two never share a build folder.
+container_build=build-container
+exported=$root/$container_build/host
+
+in_container() { [ -n "${RP_TOOLS_CONTAINER:-}" ]; }
+
+# --- The host
+
+sudo_works() {
+	command -v sudo >/dev/null || return 1
+	! sudo -n true 2>/dev/null || return 0
+	say "packages are missing; asking sudo for the permission to install them"
+	sudo true
+}
+
+# debian_provides RAFT SECTION...: succeeds if the packages of those sections are installed, or can be installed.
+debian_provides() {
+	[ "$(id -u)" != 0 ] || return 0
+	if [ -z "$(packages_missing "${@:2}")" ]; then
+		[ "$1" = enabled ] || return 0
+		! libraft_is_installed || return 0
+	fi
+	sudo_works
+}
+
+# host_problem RAFT SECTION...: prints the first reason why the host cannot do what those sections are for, or nothing.
+host_problem() {
+	local name folder
+	for name in meson ninja "${PKG_CONFIG:-pkg-config}" etcdctl; do
+		command -v "$name" >/dev/null || { echo "$name is missing" && return; }
+	done
+	if [ "$1" = enabled ] && ! libraft_is_installed; then
+		echo "libraft $libraft_version is missing"
+		return
+	fi
+	if [[ " $* " == *" core "* ]]; then
+		# pytest cannot collect the tests without these modules. A test that lacks anything else is skipped.
+		for name in pytest pytest_forked xdist psutil yaml grpc google.protobuf etcd3 jsonschema redis; do
+			/usr/bin/python3 -c "import $name" 2>/dev/null || { echo "/usr/bin/python3 lacks the module $name" && return; }
+		done
+	fi
+	folder=$(mktemp -d)
+	if ! meson setup "$folder/build" "$root" "-Draft=$1" >"$folder/log" 2>&1; then
+		grep -m 1 -o 'ERROR: .*' "$folder/log" || echo "meson setup fails"
+	fi
+	rm -rf "$folder"
+}
+
+# choose_environment RAFT SECTION...: decides where a tool that needs those sections of packages.txt runs. RAFT is the
+# value of meson's option. The function sets $engine to podman or docker, or to nothing for the host. It clears $install
+# if the tool must not install packages. If neither place will do, it exits with both remedies.
+choose_environment() {
+	local problem reason="the tools install packages only on Debian 12 and 13"
+	engine=
+	if host_is_debian; then
+		[ -n "$install" ] || return 0
+		! debian_provides "$@" || return 0
+		reason="installing packages needs root or sudo"
+	fi
+	install=
+	problem=$(host_problem "$@")
+	[ -n "$problem" ] || return 0
+	say "this host is not ready ($problem), and $reason"
+	find_engine || die "neither the host nor a container can build Ringpost. There are two remedies:
+  1. Install Podman or Docker, and make sure that \`podman info\` or \`docker info\` works for this user.
+  2. $(install_remedy "$@")"
+	say "using a Debian container of $engine instead"
+}
+
+# install_remedy RAFT SECTION...
+install_remedy() {
+	local missing
+	if host_is_debian; then
+		missing=$(packages_missing "${@:2}")
+		[ -z "$missing" ] || printf 'Run as root: apt-get install -y --no-install-recommends %s. ' "${missing//$'\n'/ }"
+	else
+		printf "Install this system's equivalents of the packages in tools/packages.txt, sections: %s. " "${*:2}"
+	fi
+	[ "$1" = disabled ] || libraft_is_installed || echo "$(libraft_remedy) $without_raft_hint"
+}
+
+# --- The container
+
+# find_engine: sets $engine to the first engine that works for this user, and reports those that do not.
+find_engine() {
+	local error
+	for engine in podman docker; do
+		command -v $engine >/dev/null || continue
+		error=$($engine info 2>&1 >/dev/null) && return 0
+		say "$engine is installed, but does not work: ${error%%$'\n'*}"
+	done
+	return 1
+}
+
+# container_recipe SECTION...: prints a Containerfile. The images of all tools share the first layer.
+container_recipe() {
+	cat <<-END
+		FROM ${RP_BASE_IMAGE:-docker.io/library/debian:trixie-slim}
+		COPY common.sh packages.txt /setup/tools/
+		RUN bash -ec '. /setup/tools/common.sh; packages_install build run container; libraft_install; libraft_require'
+		RUN bash -ec '. /setup/tools/common.sh; packages_install $*'
+		ENV RP_TOOLS_CONTAINER=yes LANG=C.UTF-8
+		ENTRYPOINT ["tini", "-g", "--"]
+	END
+}
+
+# container_prepare SECTION...: sets $image to an image that has those packages, and builds the image if it is missing.
+container_prepare() {
+	local digest context
+	digest=$({ container_recipe "$@" && echo "$libraft_version" && cat "$root/tools/packages.txt"; } | sha256sum)
+	image=localhost/ringpost-tools:${digest:0:12}
+	! $engine image inspect "$image" >/dev/null 2>&1 || return 0
+	say "installing the packages in an image, which takes a few minutes once; \`$engine rmi $image\` removes it"
+	context=$(mktemp -d)
+	cp "$root"/tools/{common.sh,packages.txt} "$context"
+	container_recipe "$@" >"$context/Dockerfile"
+	if ! $engine build --network=host --force-rm --tag "$image" "$context" >"$context.log" 2>&1 </dev/null; then
+		rm -rf "$context"
+		tail -n 20 "$context.log" >&2
+		die "$engine could not build the image; the full output is in $context.log." \
+			"If the base image is out of reach, name another image of Debian 12 or 13 in RP_BASE_IMAGE."
+	fi
+	rm -rf "$context" "$context.log"
+}
+
+# The two engines answer in different ways, and the command `docker` may also be Podman.
+engine_is_rootless() {
+	[ "$($engine info --format '{{.Host.Security.Rootless}}' 2>/dev/null)" = true ] ||
+		[[ $($engine info --format '{{.SecurityOptions}}' 2>/dev/null) == *rootless* ]]
+}
+
+# container_exec COMMAND...: replaces this shell with a container of $image, which receives the shell's signals.
+# The container sees only the source tree, under the same path, so that the paths in its output are valid on the host.
+container_exec() {
+	local home=$root/$container_build/home user=0:0 options name
+	# New files must belong to the caller, who is root in a rootless container.
+	engine_is_rootless || user=$(id -u):$(id -g)
+	mkdir -p "$home" || die "cannot write to $root; use a source tree that belongs to you"
+	# Without label=disable, SELinux would require new labels on the user's files.
+	options=(--rm --network=host --security-opt label=disable --shm-size=1g --pids-limit=-1 "--user=$user"
+		--volume "$root:$root" --workdir "$root" --env "HOME=$home" --env "USER=${USER:-ringpost}")
+	for name in RP_SEED GOPROXY PIP_INDEX_URL {http,https,no}_proxy {HTTP,HTTPS,NO}_PROXY; do
+		[ -z "${!name:-}" ] || options+=(--env "$name")
+	done
+	[ ! -t 0 ] || [ ! -t 1 ] || options+=(--interactive --tty)
+	exec $engine run "${options[@]}" "$image" "$@"
+}
+
+# export_programs FILE...: gives Ringpost's programs and etcdctl their libraries, as the tarball does, so that they run
+# on the host from $exported/bin.
+export_programs() {
+	local last=$exported/bin/etcdctl
+	if [ -x "$last" ] && [ -z "$(find "$@" -newer "$last")" ]; then
+		return 0
+	fi
+	rm -rf "$exported"
+	mkdir -p "$exported/bin"
+	cp "$@" "$exported/bin"
+	"$root/tools/packaging/bundle" "$exported"
+	cp /usr/bin/etcdctl "$exported/lib/ringpost/programs"
+	cat >"$last" <<-'END'
+		#!/bin/sh
+		lib=$(dirname "$(readlink -f "$0")")/../lib/ringpost
+		exec "$lib"/ld-linux* --inhibit-cache --library-path "$lib" "$lib/programs/etcdctl" "$@"
+	END
+	chmod +x "$last"
+}
