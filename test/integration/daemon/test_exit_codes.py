@@ -112,7 +112,9 @@ def test_files_and_users(tmp_path):
 
 
 def test_host():
-    refused("hugepages that do not exist", 14, ["dpdk.hugepages: 1000000 MiB wanted", "nr_hugepages"],
+    # Rootless Podman hides this folder.
+    remedy = "nr_hugepages" if os.path.isdir("/sys/kernel/mm/hugepages") else "CONFIG_HUGETLBFS"
+    refused("hugepages that do not exist", 14, ["dpdk.hugepages: 1000000 MiB wanted", remedy],
             "--dpdk-hugepages", "on", "--dpdk-memory-mib", "1000000")
     refused("memory that does not exist", 14, ["dpdk.memory_mib: 1000000 MiB wanted"],
             "--dpdk-hugepages", "off", "--dpdk-memory-mib", "1000000")
