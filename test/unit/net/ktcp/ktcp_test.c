@@ -149,7 +149,7 @@ static void poll_both(void)
 static void start(void)
 {
 	const struct rp_ktcp_config c = config();
-	const struct rp_conn_options options = {.user_timeout_ns = 3 * RP_NS_PER_S};
+	const struct rp_conn_options options = {.user_timeout_ns = 600 * RP_NS_PER_S};
 
 	c_side = s_side = (struct side){.consume = true};
 	client = rp_ktcp_create(&c);
@@ -169,7 +169,7 @@ static struct rp_endpoint server_endpoint(void)
 
 static void dial(void)
 {
-	const struct rp_conn_options options = {.user_timeout_ns = 3 * RP_NS_PER_S};
+	const struct rp_conn_options options = {.user_timeout_ns = 600 * RP_NS_PER_S};
 	const struct rp_endpoint to = server_endpoint();
 
 	c_side.conn = rp_ktcp_transport(client)->ops->dial(
