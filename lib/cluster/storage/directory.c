@@ -365,7 +365,7 @@ char *rp_storage_token_settle(struct rp_storage *s, const char *configured)
 	char *token;
 
 	if (fd < 0) {
-		/* A node must start on a full disk, so a failure leaves the file to the next start. */
+		/* A node must start on a full disk, so the next start repeats a failed write. */
 		if (errno == ENOENT && !s->is_read_only)
 			file_write(s, TOKEN_NEW, TOKEN, configured, strlen(configured));
 		return rp_format("%s", configured);
