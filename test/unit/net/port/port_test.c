@@ -635,6 +635,8 @@ static void pools_are_packed_and_refused(void **state)
 
 static int start_eal(void **state)
 {
+	/* Rootless Podman hides this folder. */
+	bool has_hugepages = access("/sys/kernel/mm/hugepages", F_OK) == 0;
 	struct rp_eal_config c;
 	struct rp_eal_info info;
 	char error[RP_PORT_ERROR_SIZE], prefix[32];
@@ -649,7 +651,7 @@ static int start_eal(void **state)
 	c.hugepages = RP_EAL_HUGEPAGES_ON;
 	c.memory_mib = 1 << 20;
 	if (rp_eal_start(&c, &info, error, sizeof(error)) != -ENOMEM ||
-		!strstr(error, "nr_hugepages"))
+		!strstr(error, has_hugepages ? "nr_hugepages" : "CONFIG_HUGETLBFS"))
 		return -1;
 	c.hugepages = RP_EAL_HUGEPAGES_OFF;
 	c.shards = 1;
