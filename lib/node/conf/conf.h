@@ -170,7 +170,7 @@ struct rp_conf_report {
 /**
  * Loads a configuration from the defaults, the file and the flags, in that order, and validates it.
  * The file is the one that --config names, or else config.yml in the working directory. A missing
- * file is not an error. The report lists all errors, not only the first.
+ * config.yml is an error only if named. The report lists all errors, not only the first.
  *
  * @param argc, argv The arguments of main().
  * @param conf Receives the configuration. Call rp_conf_free() even after a failure.

@@ -260,8 +260,9 @@ static void load_file(struct conf_loader *l, const struct conf_flags *flags)
 	} else if (errno == ENOENT && !flags->file) {
 		return;
 	} else if (errno == ENOENT) {
-		conf_report_add(l->report, RP_CONF_WARNING, (struct conf_place){path, 0, 0}, "",
-			"the file does not exist; using flags and defaults only");
+		/* The node would otherwise serve without the file's data_dir, TLS and logins. */
+		conf_report_add(l->report, RP_CONF_ERROR, (struct conf_place){path, 0, 0}, "",
+			"no such file; create or restore the file, or correct --config");
 	} else {
 		conf_report_add(l->report, RP_CONF_ERROR, (struct conf_place){path, 0, 0}, "",
 			"cannot be read: %s; expected a YAML file of at most 1 MiB",

@@ -245,8 +245,8 @@ int rp_conf_reload(const struct rp_conf *running, const struct rp_conf_source *s
 
 	memset(changes, 0, sizeof(*changes));
 	/*
-	 * A missing file is allowed at startup, but in a reload it would reset every option to its
-	 * default.
+	 * The default file may be missing at startup, but in a reload that would reset every option
+	 * to its default.
 	 */
 	if (next->memory && running->memory->file && !next->memory->file && report->errors == 0)
 		conf_report_add(report, RP_CONF_ERROR,

@@ -75,6 +75,7 @@ def test_listeners():
         refused("a link port that is in use", 10, ["links.listen", "in use"],
                 "--listen-client-urls", f"127.0.0.1:{free_port()}", "--cluster", str(uuid.uuid4()),
                 "--links-listen", taken.split(":")[1])
+    refused("a configuration file that is missing", 11, ["none.yml", "no such file"], "--config", "none.yml")
     refused("an admin socket in a missing folder", 10, ["admin_socket", "No such file"],
             "--listen-client-urls", f"127.0.0.1:{free_port()}", "--admin-socket", "/nonexistent/s")
     free = f"127.0.0.1:{free_port()}"

@@ -67,8 +67,9 @@ static void test_missing_file(void **state)
 	assert_int_equal(LOAD(), 0);
 	assert_int_equal(report.exit_code, 0);
 	assert_int_equal(report.request, RP_CONF_RUN);
-	assert_int_equal(LOAD("--config", "none.yml"), 0);
-	assert_int_equal(report.warnings, 2);
+	assert_int_equal(LOAD("--default-config", "none.yml"), 0);
+	assert_true(LOAD("--config", "none.yml") < 0);
+	assert_int_equal(report.errors, 1);
 	assert_string_equal(report.messages[0].origin, "none.yml");
 }
 
