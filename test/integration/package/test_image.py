@@ -33,8 +33,8 @@ def test_defaults(tmp_path, file_name, config, flags, changes):
     """A flag overrides the file, which overrides the image. The node takes no options from the environment, and says so."""
     entrypoint = re.search(r"^ENTRYPOINT (\[.*?\])", CONTAINERFILE.read_text(), re.M | re.S)[1]
     program, *words = json.loads(entrypoint.replace("\\\n", "").replace("/etc/ringpost", str(tmp_path)))
-    if config:
-        (tmp_path / file_name).write_text(config)
+    if config or file_name == "own.yml":
+        (tmp_path / file_name).write_text(config or "")
     if file_name == "own.yml":
         (tmp_path / "ringpost.yml").write_text("admin_socket: /unread")
         words.append(f"--config={tmp_path / file_name}")
