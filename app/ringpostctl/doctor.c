@@ -42,9 +42,9 @@ struct facts {
 
 /** The Raft votes of the nodes that have answered. */
 struct votes {
-	uint32_t voters; /**< Includes those that do not work. 0 in broadcast mode. */
+	uint32_t voters; /**< All voters, including failed voters. 0 in broadcast mode. */
 	uint32_t working;
-	/** The racks with a working voter. A voter without a rack adds one. */
+	/** The racks with a working voter. A voter without a rack counts as a rack. */
 	uint32_t rack_count;
 	json_t *racks; /**< The number of working voters, by the name of the rack. */
 };
@@ -201,7 +201,7 @@ static void votes_check(json_t *findings, const struct member *first, const stru
 	const char *rack;
 	json_t *count;
 
-	/* A missing voter has its own finding, and one of two racks is always indispensable. */
+	/* A missing voter is reported elsewhere. Two racks are too few for a safe spread. */
 	if (votes->working != votes->voters || votes->rack_count < 3)
 		return;
 	json_object_foreach(votes->racks, rack, count)
@@ -214,7 +214,7 @@ static void votes_check(json_t *findings, const struct member *first, const stru
 	}
 }
 
-/* Returns the names of the racks that the cluster can lose, or of those that it cannot lose. */
+/* Returns the names of the racks that the cluster can lose if `can_lose`, or else the rest. */
 static json_t *racks_select(const struct votes *votes, bool can_lose)
 {
 	json_t *names = json_array(), *count;
@@ -325,7 +325,7 @@ static void node_diagnose(json_t *findings, struct votes *votes, struct cluster 
 	r = cluster_call(cluster, m, "Diagnose", &q.base);
 	if (!r)
 		return;
-	/* One node's answer says nothing about the votes of the others. */
+	/* One node's answer says nothing about the votes of the other nodes. */
 	if (!cluster->restricted)
 		votes_add(votes, r);
 	for (size_t i = 0; i < r->n_findings; i++)

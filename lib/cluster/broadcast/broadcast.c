@@ -166,9 +166,12 @@ static void repl_ready_check(struct rp_repl *r)
 		return;
 	repl_boot_extend(r);
 	late = r->now.ns >= r->boot_deadline_ns;
-	for (struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++)
-		if (p->used && p->blocks_ready && !p->is_edge && (p->connected || !late))
+	for (struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++) {
+		if (!p->used || !p->blocks_ready || p->is_edge)
+			continue;
+		if (p->connected || !late)
 			return;
+	}
 	r->ready = true;
 	r->alone = r->last_sync_wall_us == 0;
 	RP_LOG(RP_LOG_REPL, RP_LOG_INFO,

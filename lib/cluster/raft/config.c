@@ -4,7 +4,7 @@
  * Makes the Raft configuration follow the member list, and transfers the leadership.
  *
  * Operators change only the member list, with ordinary commands. The leader then changes one server
- * at a time. A new member starts as a stand-by, and becomes a voter after it has caught up. Adding
+ * at a time. A new member starts as a stand-by, and becomes a voter after catching up. Adding
  * a member therefore never costs the cluster its quorum. The rule in votes.h chooses the voters.
  */
 
@@ -238,7 +238,7 @@ static void observe_followers(struct rp_raft *r)
 
 static enum rp_vote_health health_of(struct rp_raft *r, struct rp_raft_place place)
 {
-	/* A new leader thus knows its steady members before it finds a voter lost. */
+	/* Under a new leader, the stand-bys thus become steady before any voter counts as lost. */
 	uint64_t steady_ns = r->votes.lost_ns * 2 / 3;
 	const struct raft_follower *f;
 	uint64_t lasted_ns;
@@ -295,7 +295,7 @@ static bool set_role(struct rp_raft *r, uint64_t id, int role, const char *reaso
 }
 
 /*
- * Promotes a stand-by once it has stored a new entry. The majority of six voters may depend on the
+ * Promotes a stand-by that has stored a new entry. The majority of six voters may depend on the
  * stand-by, and only a write reveals a full or hung disk.
  */
 static void swap_begin(struct rp_raft *r, uint64_t id, const char *reason)
@@ -329,7 +329,7 @@ static void votes_run(struct rp_raft *r)
 		swap_begin(r, next.id, "one rack has a majority of the votes");
 		break;
 	case RP_VOTE_DEMOTE:
-		/* A new leader cannot yet tell a silent voter from one that answers late. */
+		/* A new leader cannot yet tell a silent voter from a slow voter. */
 		if (r->now_ns - r->led_ns >= r->election_ns)
 			set_role(r, next.id, RAFT_STANDBY, "enough other members vote");
 		break;
@@ -354,11 +354,11 @@ void raft_config_run(struct rp_raft *r)
 		transfer_run(r);
 		return;
 	}
-	/* A leader may change the configuration only after it has committed an entry of its own. */
+	/* A leader may change the configuration only after a commit in the current term. */
 	if (!raft_leads_fully(r) || r->lib.configuration_uncommitted_index != 0 ||
 		raft_transferee(&r->lib) != 0)
 		return;
-	/* A leader never removes itself. Its successor does that. */
+	/* A leader never removes itself. The next leader makes that change. */
 	if ((disk_is_stuck(r) || !rp_raft_member_find(&r->machine, r->id)) &&
 		raft_transfer_begin(r, 0))
 		return;

@@ -11,7 +11,7 @@
 
 static struct {
 	struct rp_raft_place places[HARNESS_NODES];
-	/* What each node had after its last run. `led_term` is 0 unless the node was the leader. */
+	/* Each node's state after the last run. `led_term` is 0 unless the node was the leader. */
 	struct view {
 		uint64_t led_term, change_index;
 		struct voters {
@@ -20,7 +20,7 @@ static struct {
 		} voters;
 	} views[HARNESS_NODES];
 	uint64_t changes;
-	struct member *promoted; /* by the latest swap */
+	struct member *promoted; /* the stand-by that the latest swap has promoted */
 	struct member *hung;	 /* this node's writes do not end */
 } votes;
 
@@ -138,7 +138,7 @@ static struct member *any_follower(bool votes_now)
 	return NULL;
 }
 
-/* Waits until the votes rest. They must then be as healthy and as spread as is possible. */
+/* Waits for the last swap, and checks that the voters are as healthy and spread as possible. */
 static void settle(void)
 {
 	uint32_t members[RACKS + 1] = {0}, voters[RACKS + 1] = {0};
