@@ -1,0 +1,17 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The cluster version names the newest formats that the nodes of a cluster may use: frames, Raft
+ * commands, settings and records on disk. Version N has the formats of release 0.N.
+ */
+
+/** The oldest cluster version at which this release can run. */
+#define RP_CLUSTER_VERSION_MIN 5
+/** The version of this release's own formats. */
+#define RP_CLUSTER_VERSION_MAX 5
+/** The version of data and backups that record none, because they are older than release 0.5. */
+#define RP_CLUSTER_VERSION_FIRST 5
+
+/** The printf format of a cluster version. */
+#define RP_CLUSTER_VERSION_FORMAT "0.%u"
