@@ -129,4 +129,4 @@ def test_docs_are_short():
     pages = [path for path in [*tree.ROOT.glob("*.md"), *below]
              if path.name != "CHANGELOG.md" and "node_modules" not in path.parts]
     total = sum(words(path) for path in pages)
-    assert total <= 130_000, f"the docs have {total} words; cut a page before you add to another"
+    assert total <= 124_500, f"the docs have {total} words; cut a page before you add to another"

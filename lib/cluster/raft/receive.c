@@ -2,8 +2,8 @@
 
 /*
  * Handles the messages of other members. libraft asserts on unexpected input and mishandles a few
- * legal messages, so this file checks and reshapes each message first. "Guards" in
- * docs/internals/raft.md lists the cases.
+ * legal messages, so this file checks and reshapes each message first. See "Guards" in
+ * docs/internals/raft.md.
  */
 
 #include <stdlib.h>
