@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/cluster_version.h>
 #include <cluster/membership/node_record.h>
 
 int rp_endpoint_format(const struct rp_endpoint *e, char *out, size_t size)
@@ -162,6 +163,10 @@ int rp_node_record_format(const struct rp_node_record *r, char *out, size_t size
 	append_text(out, size, &n, "draining", r->draining ? "1" : "");
 	append_text(out, size, &n, "log_full", r->log_full ? "1" : "");
 	append_text(out, size, &n, "behind", r->behind ? "1" : "");
+	snprintf(number, sizeof(number), "%u", RP_CLUSTER_VERSION_MIN);
+	append_text(out, size, &n, "oldest", number);
+	snprintf(number, sizeof(number), "%u", RP_CLUSTER_VERSION_MAX);
+	append_text(out, size, &n, "newest", number);
 	append_text(out, size, &n, "version", RP_VERSION);
 	return n < (int)size ? n : -ENOSPC;
 }
@@ -201,6 +206,10 @@ static void take_field(struct rp_node_record *r, const char *field, char *value)
 		r->log_full = value[0] == '1';
 	else if (!strcmp(field, "behind"))
 		r->behind = value[0] == '1';
+	else if (!strcmp(field, "oldest"))
+		r->oldest_version = (uint8_t)strtoul(value, NULL, 10);
+	else if (!strcmp(field, "newest"))
+		r->newest_version = (uint8_t)strtoul(value, NULL, 10);
 	else if (!strcmp(field, "version"))
 		snprintf(r->version, sizeof(r->version), "%s", value);
 }

@@ -9,7 +9,8 @@
  *
  *   1;boot=<n>[;tcp=<endpoint>[@<index>],...][;ktcp=<endpoint>];k=<n>[;kauto=1];shards=<n>
  *   [;rss=<key>,<entries>,<shards>][;rings=<n>][;name=<text>][;zone=<text>][;url=<url>]
- *   [;host=<name>][;nats=<host>:<port>][;draining=1][;log_full=1][;behind=1];version=<text>
+ *   [;host=<name>][;nats=<host>:<port>][;draining=1][;log_full=1][;behind=1]
+ *   ;oldest=<n>;newest=<n>;version=<text>
  *
  * An endpoint is <address>:<port>. The index is that of the node's DPDK port, and 0 if absent.
  * The leading 1 is the format version. The parser ignores unknown fields, so a newer node can add
@@ -60,6 +61,8 @@ struct rp_node_record {
 	char host[256];	      /**< the DNS name in the node's peer URL; empty for an IP address */
 	char nats[128];	      /**< the host:port of the NATS listener, or empty */
 	char version[32];     /**< set by parsing; formatting writes this build's version */
+	/** Likewise, the cluster versions that the node supports. Both are 0 before release 0.5. */
+	uint8_t oldest_version, newest_version;
 };
 
 #define RP_NODE_RECORD_BYTES_MAX 3072

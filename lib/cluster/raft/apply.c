@@ -29,6 +29,7 @@ static void apply_commands(struct rp_raft *r, struct rp_span payload)
 		 */
 		r->state_changed |= raft_machine_apply(
 			&r->machine, rp_raft_read_span(&commands), &context, &result);
+		raft_version_learn(r, r->machine.version);
 		/* A newer version may understand the command, so skipping it would diverge. */
 		if (result.error == RP_RAFT_MALFORMED)
 			rp_raft_end(r, RP_RAFT_END_DIVERGED);
@@ -65,6 +66,8 @@ bool raft_apply_run(struct rp_raft *r, uint64_t budget_bytes)
 			raft_proposals_repeat(r, e.term);
 		if (e.type == RAFT_COMMAND)
 			apply_commands(r, e.payload);
+		if (r->status.end != RP_RAFT_END_NONE)
+			break;
 		if (e.type == RAFT_CHANGE) {
 			raft_config_applied(r, e.index, e.payload);
 			raft_commit_config(r, e.index);

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The work that a member starts by itself. Every member publishes its name and client URLs. The
- * leader also expires leases and compacts the history. Each duty has at most one open proposal.
+ * The work that a member starts by itself. Every member publishes its name, its client URLs and
+ * its newest version. The leader also expires leases and compacts the history. Each duty has at
+ * most one open proposal.
  */
 
 #include <kv/mvcc/lease.h>
@@ -60,6 +61,7 @@ static void on_checked(void *ctx, const struct rp_raft_result *result)
 /* Makes the member ready once its store is current and the cluster knows its data directory. */
 static void publish(struct rp_raft *r)
 {
+	static const uint8_t newest_version = RP_CLUSTER_VERSION_MAX;
 	const struct rp_raft_member *self = rp_raft_member_find(&r->machine, r->id);
 
 	if (!r->current && !r->checking) {
@@ -72,7 +74,7 @@ static void publish(struct rp_raft *r)
 		return;
 	r->status.ready |= self->disk != 0;
 	if (self->disk != 0 && strcmp(self->name, r->settings.name) == 0 &&
-		strcmp(self->client_urls, r->client_urls) == 0)
+		strcmp(self->client_urls, r->client_urls) == 0 && self->newest_version == newest_version)
 		return;
 	if (duty_begin(r, &r->publish))
 		rp_raft_propose(r,
@@ -80,7 +82,8 @@ static void publish(struct rp_raft *r)
 				.member = r->id,
 				.number = r->disk,
 				.name = r->settings.name,
-				.urls = r->client_urls},
+				.urls = r->client_urls,
+.bytes = {&newest_version, sizeof(newest_version)}},
 			on_published, r);
 }
 

@@ -106,7 +106,6 @@ void rp_join_hear(
 	copy_printable(p->answer.reason, sizeof(p->answer.reason), answer->reason);
 	p->heard_ns = now_ns;
 	p->failure[0] = '\0';
-	p->is_old = false;
 	if (answer->kind == RP_JOIN_TAKEN && answer->is_current)
 		j->replaces_learner = answer->is_learner;
 }
@@ -114,12 +113,6 @@ void rp_join_hear(
 void rp_join_miss(struct rp_join *j, uint32_t peer, const char *failure)
 {
 	copy_printable(j->peers[peer].failure, sizeof(j->peers[peer].failure), failure);
-	j->peers[peer].is_old = false;
-}
-
-void rp_join_miss_old(struct rp_join *j, uint32_t peer)
-{
-	j->peers[peer].is_old = true;
 }
 
 /* ---- the decision ---- */
@@ -128,7 +121,7 @@ struct rp_join_request rp_join_ask(const struct rp_join *j, uint64_t random, uin
 {
 	const struct rp_join_peer *host = peer_with(j, RP_JOIN_VACANT, now_ns);
 	struct rp_join_request request = {
-		.self = j->self, .member = random, .stays_learner = j->replaces_learner};
+		.self = j->self, .member = random, .stays_learner = j->replaces_learner, .oldest_version = RP_CLUSTER_VERSION_MIN, .newest_version = RP_CLUSTER_VERSION_MAX};
 
 	if (j->self.is_edge)
 		request.member = j->self.founder;
@@ -169,6 +162,22 @@ struct rp_join_answer rp_join_answer_empty(const struct rp_join *j)
 
 	memcpy(answer.cluster, j->self.cluster, RP_UUID_BYTES);
 	return answer;
+}
+
+void rp_join_check_version(const struct rp_join_request *request, uint8_t oldest, uint8_t newest, struct rp_join_answer *answer)
+{
+	if (request->newest_version < oldest) {
+		answer->kind = RP_JOIN_REFUSED;
+		snprintf(answer->reason, sizeof(answer->reason),
+			"the new node is too old for the cluster version " RP_CLUSTER_VERSION_FORMAT
+			"; install release " RP_CLUSTER_VERSION_FORMAT " on the new node", oldest, oldest);
+	} else if (request->oldest_version > newest) {
+		answer->kind = RP_JOIN_REFUSED;
+		snprintf(answer->reason, sizeof(answer->reason),
+			"the new node is too new for the cluster version " RP_CLUSTER_VERSION_FORMAT
+			"; install release " RP_CLUSTER_VERSION_FORMAT
+			" on the new node, or upgrade the cluster one release at a time, each with `ringpostctl upgrade finish`", newest, newest);
+	}
 }
 
 /* ---- the explanation ---- */
@@ -242,14 +251,6 @@ static bool explain_peers(const struct rp_join *j, uint64_t now_ns, char *text)
 	return has_silent || has_different;
 }
 
-static const struct rp_join_peer *old_peer(const struct rp_join *j)
-{
-	for (const struct rp_join_peer *p = j->peers; p < j->peers + j->peer_count; p++)
-		if (p->is_old)
-			return p;
-	return NULL;
-}
-
 void rp_join_explain(const struct rp_join *j, uint64_t now_ns, char text[RP_JOIN_TEXT_BYTES])
 {
 	const struct rp_join_peer *foreign = member_without_snapshot(j, now_ns);
@@ -259,7 +260,6 @@ void rp_join_explain(const struct rp_join *j, uint64_t now_ns, char text[RP_JOIN
 	const struct rp_join_peer *taken = peer_with(j, RP_JOIN_TAKEN, now_ns);
 	const struct rp_join_peer *refuser = peer_with(j, RP_JOIN_REFUSED, now_ns);
 	const struct rp_join_peer *leaderless = peer_with(j, RP_JOIN_NO_LEADER, now_ns);
-	const struct rp_join_peer *old = old_peer(j);
 
 	snprintf(text, RP_JOIN_TEXT_BYTES, "this node is new and waits, because ");
 	if (foreign)
@@ -282,10 +282,6 @@ void rp_join_explain(const struct rp_join *j, uint64_t now_ns, char text[RP_JOIN
 		text_add(text,
 			"peer %.128s belongs to a cluster that has no leader; start a majority of that cluster's members, or if they are lost for good, see `ringpostctl force-new-cluster --help`",
 			leaderless->name);
-	else if (old)
-		text_add(text,
-			"peer %.128s runs version 0.3, which cannot form a cluster with this version; upgrade all nodes of that cluster first",
-			old->name);
 	else if (explain_peers(j, now_ns, text))
 		return;
 	else if (j->may_found)
@@ -317,6 +313,8 @@ void rp_join_request_encode(const struct rp_join_request *request, struct rp_byt
 	rp_raft_put64(b, request->member);
 	rp_raft_put8(b, request->stays_learner);
 	rp_raft_put8(b, request->self.is_edge);
+	rp_raft_put8(b, request->oldest_version);
+	rp_raft_put8(b, request->newest_version);
 }
 
 bool rp_join_request_decode(struct rp_span bytes, struct rp_join_request *out)
@@ -332,6 +330,11 @@ bool rp_join_request_decode(struct rp_span bytes, struct rp_join_request *out)
 	out->member = rp_read_le64(&r);
 	out->stays_learner = rp_read_u8(&r);
 	out->self.is_edge = rp_read_u8(&r);
+	out->oldest_version = out->newest_version = 0;
+	if (rp_reader_left(&r) > 0) {
+		out->oldest_version = rp_read_u8(&r);
+		out->newest_version = rp_read_u8(&r);
+	}
 	return !r.bad && out->self.urls[0] != '\0';
 }
 
@@ -345,6 +348,7 @@ void rp_join_answer_encode(const struct rp_join_answer *answer, struct rp_bytebu
 	rp_raft_put8(b, answer->is_learner);
 	rp_raft_put8(b, answer->is_edge);
 	rp_raft_put_text(b, answer->reason);
+	rp_raft_put8(b, RP_CLUSTER_VERSION_MAX);
 }
 
 bool rp_join_answer_decode(struct rp_span bytes, struct rp_join_answer *out)
@@ -360,5 +364,10 @@ bool rp_join_answer_decode(struct rp_span bytes, struct rp_join_answer *out)
 	out->is_edge = rp_read_u8(&r);
 	strcpy(out->reason, rp_raft_read_text(&r, RP_JOIN_REASON_BYTES));
 	r.bad |= out->kind == RP_JOIN_RESERVED && out->member == 0;
+	/* A peer that does not append its own version has not checked this node's version either. */
+	if (rp_reader_left(&r) == 0) {
+		out->kind = RP_JOIN_REFUSED;
+		strcpy(out->reason, "the peer runs release 0.4, for which the new node is too new; stop all nodes of that cluster, and upgrade them to release 0.5 first");
+	}
 	return !r.bad && out->kind <= RP_JOIN_REFUSED;
 }

@@ -38,6 +38,8 @@ struct rp_join_request {
 	/** The id for the new member. A cluster accepts a permanent member's id only once. */
 	uint64_t member;
 	bool stays_learner; /**< the node replaces a learner, and must not become a voter */
+	/** The cluster versions that the node supports. Both are 0 before release 0.5. */
+	uint8_t oldest_version, newest_version;
 };
 
 /** The kinds of answers. The wire format has these numbers. */
@@ -79,7 +81,6 @@ struct rp_join {
 		uint64_t heard_ns;
 		uint64_t agreed_ns; /**< the start of the peer's unbroken agreement to found */
 		char failure[128];  /**< why the last question has failed */
-		bool is_old;	    /**< the last question has reached a node of version 0.3 */
 	} peers[RP_RAFT_MEMBERS_MAX];
 	bool replaces_learner;
 };
@@ -111,9 +112,6 @@ void rp_join_hear(
 /** Records a copy of the reason why a peer has not answered, for rp_join_explain(). */
 void rp_join_miss(struct rp_join *j, uint32_t peer, const char *failure);
 
-/** Records that a peer runs version 0.3 and so cannot answer, for rp_join_explain(). */
-void rp_join_miss_old(struct rp_join *j, uint32_t peer);
-
 /** Returns what the node must do, given the recent answers. */
 struct rp_join_decision rp_join_decide(const struct rp_join *j, uint64_t now_ns);
 
@@ -122,6 +120,12 @@ void rp_join_explain(const struct rp_join *j, uint64_t now_ns, char text[RP_JOIN
 
 /** Returns the answer that the new node gives to another new node. */
 struct rp_join_answer rp_join_answer_empty(const struct rp_join *j);
+
+/**
+ * Turns `answer` into a refusal with the remedy, unless the node that asks supports one of the
+ * cluster versions from `oldest` to `newest`.
+ */
+void rp_join_check_version(const struct rp_join_request *request, uint8_t oldest, uint8_t newest, struct rp_join_answer *answer);
 
 /* ---- the member ---- */
 
@@ -146,7 +150,7 @@ struct rp_join_call {
  */
 void rp_join_serve(struct rp_join_call *call);
 
-/* ---- the wire format ---- */
+/* ---- the wire format, to which later releases may append fields ---- */
 
 /** Appends a request to `b`. */
 void rp_join_request_encode(const struct rp_join_request *request, struct rp_bytebuf *b);

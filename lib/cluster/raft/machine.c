@@ -32,6 +32,48 @@ const char *rp_raft_error_text(enum rp_raft_error error)
 	return texts[error];
 }
 
+/* ---- versions ---- */
+
+static const struct {
+	uint8_t version;
+	bool is_forwarded;
+} command_types[] = {
+#define RP_RAFT_COMMAND(name, version, is_forwarded) [RP_RAFT_##name] = {version, is_forwarded},
+#include <cluster/raft/commands.def>
+#undef RP_RAFT_COMMAND
+};
+
+uint8_t raft_command_version(enum rp_raft_command_type type)
+{
+	return type < RP_ARRAY_SIZE(command_types) ? command_types[type].version : 0;
+}
+
+bool rp_raft_member_blocks(const struct rp_raft_member *member, uint64_t version)
+{
+	/* An edge node has no data to lose, and may never return. */
+	return member->down_rank == 0 && member->newest_version < version;
+}
+
+/* The outcome is the same in every release, including one that does not support `version`. */
+static enum rp_raft_error version_raise(struct rp_raft_machine *m, uint64_t version)
+{
+	if (version <= m->version)
+		return RP_RAFT_OK;
+	for (uint32_t i = 0; i < m->member_count; i++)
+		if (rp_raft_member_blocks(&m->members[i], version))
+			return RP_RAFT_MEMBER_TOO_OLD;
+	m->version = (uint8_t)version;
+	return RP_RAFT_OK;
+}
+
+/* The last founder that publishes its version thereby gives a new cluster its version. */
+static void version_publish(struct rp_raft_machine *m, struct rp_raft_member *member, struct rp_span bytes)
+{
+	member->newest_version = bytes.length > 0 ? bytes.data[0] : RP_CLUSTER_VERSION_FIRST;
+	m->founding_version = RP_MIN(m->founding_version, member->newest_version);
+	version_raise(m, m->founding_version);
+}
+
 /* ---- members ---- */
 
 const struct rp_raft_member *rp_raft_member_find(const struct rp_raft_machine *m, uint64_t id)
@@ -114,11 +156,14 @@ static void displace_edges(struct rp_raft_machine *m, const char *name, const ch
 	}
 }
 
-/* Only a node that adds itself has a name in the command. */
+/* Only a node that adds itself has a name and a version in the command. */
 static enum rp_raft_error member_add(struct rp_raft_machine *m, const struct rp_raft_command *c)
 {
+	uint8_t newest_version = c->bytes.length > 0 ? c->bytes.data[0] : 0;
 	struct rp_raft_member *member;
 
+	if (newest_version != 0 && newest_version < m->version)
+		return RP_RAFT_MEMBER_TOO_OLD;
 	if (c->member == 0 || rp_raft_member_find(m, c->member))
 		return RP_RAFT_MEMBER_EXISTS;
 	for (member = m->members; member < m->members + m->member_count; member++) {
@@ -136,6 +181,7 @@ static enum rp_raft_error member_add(struct rp_raft_machine *m, const struct rp_
 		raft_machine_erase(m, &m->members[longest_down(m)]);
 	member = &m->members[m->member_count++];
 	*member = (struct rp_raft_member){.id = c->member,
+		.newest_version = newest_version,
 		.learner = c->number != RP_RAFT_ADD_VOTER,
 		.is_joining = c->number == RP_RAFT_ADD_JOINING,
 		.is_edge = c->number == RP_RAFT_ADD_EDGE};
@@ -206,6 +252,7 @@ static enum rp_raft_error member_change(struct rp_raft_machine *m, const struct 
 		if (member->is_joining)
 			member->learner = member->is_joining = false;
 		member->disk = c->number;
+		version_publish(m, member, c->bytes);
 		snprintf(member->name, sizeof(member->name), "%s", c->name);
 		snprintf(member->client_urls, sizeof(member->client_urls), "%s", c->urls);
 		/* The name of a permanent member may have been unknown when an edge node joined. */
@@ -371,7 +418,13 @@ static void command_apply(struct rp_raft_machine *m, const struct raft_decoded *
 	case RP_RAFT_MEMBERS_RESET:
 		out->error = members_reset(m, c);
 		return;
+	case RP_RAFT_VERSION_RAISE:
+		out->error = version_raise(m, c->number);
+		return;
+	case RP_RAFT_NO_COMMAND:
+		break;
 	case RP_RAFT_IMPORT:
+		m->version = RP_MAX(m->version, (uint8_t)c->number);
 		if (rp_kv_revision(m->kv) == 1 && rp_kv_image_load(m->kv, c->bytes) == 0)
 			return;
 		break;
@@ -383,8 +436,7 @@ bool raft_machine_may_propose(struct rp_span bytes)
 {
 	struct raft_decoded d;
 	const struct rp_raft_command *c = &d.command;
-	bool valid = raft_command_decode(bytes, &d) && c->type >= RP_RAFT_TXN &&
-		     c->type <= RP_RAFT_MEMBER_PUBLISH;
+	bool valid = raft_command_decode(bytes, &d) && c->type < RP_ARRAY_SIZE(command_types) && command_types[c->type].is_forwarded;
 
 	if (c->type == RP_RAFT_ALARM_ON || c->type == RP_RAFT_ALARM_OFF)
 		valid &= is_alarm(c->number);
@@ -466,10 +518,29 @@ void raft_machine_save(const struct rp_raft_machine *m, struct rp_bytebuf *b)
 	}
 	for (uint32_t i = 0; i < m->removed_count; i++)
 		rp_raft_put64(b, m->removed[i]);
+	rp_raft_put8(b, m->founding_version);
+	for (uint32_t i = 0; i < m->member_count; i++)
+		rp_raft_put8(b, m->members[i].newest_version);
+}
+
+static void versions_read(struct rp_raft_machine *m, struct rp_reader *r, uint8_t format)
+{
+	bool has_versions = format != RAFT_FORMAT_UNVERSIONED;
+
+	m->version = raft_format_version(format);
+	m->founding_version = has_versions ? rp_read_u8(r) : RP_CLUSTER_VERSION_FIRST;
+	for (uint32_t i = 0; !r->bad && i < m->member_count; i++) {
+		struct rp_raft_member *member = &m->members[i];
+
+		if (has_versions)
+			member->newest_version = rp_read_u8(r);
+		else
+			member->newest_version = member->disk != 0 ? RP_CLUSTER_VERSION_FIRST : 0;
+	}
 }
 
 /* Reads what raft_machine_save() wrote into `m`, and returns the quota. Sets r->bad on failure. */
-static uint64_t tables_read(struct rp_raft_machine *m, struct rp_reader *r)
+static uint64_t tables_read(struct rp_raft_machine *m, struct rp_reader *r, uint8_t format)
 {
 	uint64_t quota_bytes;
 
@@ -502,24 +573,25 @@ static uint64_t tables_read(struct rp_raft_machine *m, struct rp_reader *r)
 	}
 	for (uint32_t i = 0; !r->bad && i < m->removed_count; i++)
 		m->removed[i] = rp_read_le64(r);
+	versions_read(m, r, format);
 	return quota_bytes;
 }
 
-bool raft_machine_is_valid(struct rp_span bytes)
+bool raft_machine_is_valid(struct rp_span bytes, uint8_t format)
 {
 	struct rp_raft_machine *scratch = rp_zalloc(sizeof(*scratch));
 	struct rp_reader r = rp_reader_of(bytes.data, bytes.length);
 
-	tables_read(scratch, &r);
+	tables_read(scratch, &r, format);
 	free(scratch);
 	return !r.bad && rp_kv_image_is_valid((struct rp_span){r.pos, rp_reader_left(&r)});
 }
 
-void raft_machine_load(struct rp_raft_machine *m, struct rp_span bytes)
+void raft_machine_load(struct rp_raft_machine *m, struct rp_span bytes, uint8_t format)
 {
 	struct rp_reader r = rp_reader_of(bytes.data, bytes.length);
 
-	rp_kv_set_limits(m->kv, tables_read(m, &r), rp_kv_txn_ops_max(m->kv));
+	rp_kv_set_limits(m->kv, tables_read(m, &r, format), rp_kv_txn_ops_max(m->kv));
 	rp_kv_image_load(m->kv, (struct rp_span){r.pos, rp_reader_left(&r)});
 	alarms_publish(m);
 }

@@ -2,13 +2,15 @@
 #pragma once
 
 /*
- * The replicated state machine: the key-value store, the member list and the alarms.
+ * The replicated state machine: the key-value store, the member list, the alarms and the cluster
+ * version.
  *
  * Only commands change the machine. The outcome of a command depends on nothing but the earlier
  * commands and the log entry, so all members reach the same state. In particular, the quota comes
  * from the entry, and the work of a compaction advances only with commands.
  */
 
+#include <base/util/cluster_version.h>
 #include <kv/mvcc/kv.h>
 
 #define RP_RAFT_MEMBERS_MAX 32
@@ -43,6 +45,8 @@
 		"ringpost: 128 alarms are already active; deactivate some alarms first")                                                                    \
 	X(NOT_LEADER, "etcdserver: not leader")                                                                                                             \
 	X(BAD_TRANSFEREE, "etcdserver: bad leader transferee")                                                                                              \
+	X(MEMBER_TOO_OLD, "ringpost: a member does not support the cluster version; upgrade that member") \
+	X(COMMAND_TOO_NEW, "ringpost: the request needs a newer cluster version; upgrade all nodes, and run `ringpostctl upgrade finish`") \
 	X(MALFORMED,                                                                                                                                        \
 		"ringpost: the command in the Raft log is malformed; run the same version on all members")
 
@@ -55,22 +59,12 @@ enum rp_raft_error {
 /** Returns the message that a client receives for an error, as a static string. */
 const char *rp_raft_error_text(enum rp_raft_error error);
 
-/** The commands, and the fields that each one uses. The log stores these numbers. */
+/** The commands; see commands.def. */
 enum rp_raft_command_type {
-	RP_RAFT_TXN = 1,	/**< applies `txn` */
-	RP_RAFT_COMPACT,	/**< compacts up to the revision `number` */
-	RP_RAFT_COMPACT_STEP,	/**< frees some compacted versions */
-	RP_RAFT_EXPIRE,		/**< revokes the leases whose 64-bit ids are in `bytes` */
-	RP_RAFT_ALARM_ON,	/**< raises the enum rp_kv_alarm `number` for `member` */
-	RP_RAFT_ALARM_OFF,	/**< clears that alarm */
-	RP_RAFT_MEMBER_ADD,	/**< adds `member` at `urls`; `number` is an enum rp_raft_add */
-	RP_RAFT_MEMBER_REMOVE,	/**< removes `member`; see rp_raft_removal_mark() for `number` */
-	RP_RAFT_MEMBER_UPDATE,	/**< gives `member` the peer URLs `urls` */
-	RP_RAFT_MEMBER_PROMOTE, /**< allows the learner `member` to vote */
-	RP_RAFT_MEMBER_PUBLISH, /**< records the `name`, client `urls` and disk id `number` */
-	RP_RAFT_MEMBERS_RESET,	/**< makes `member`, at `urls`, the only member */
-	RP_RAFT_IMPORT,		/**< loads the image `bytes` into an unused store */
-	RP_RAFT_EDGE_REPORT,	/**< reports the enum rp_raft_edge_state `number` of `member` */
+	RP_RAFT_NO_COMMAND,
+#define RP_RAFT_COMMAND(name, version, is_forwarded) RP_RAFT_##name,
+#include <cluster/raft/commands.def>
+#undef RP_RAFT_COMMAND
 };
 
 /** What the leader has found out about an edge node. The log stores these numbers. */
@@ -115,6 +109,8 @@ struct rp_raft_member {
 	bool learner;
 	bool is_joining; /**< the member is a learner of the kind RP_RAFT_ADD_JOINING */
 	bool is_edge;	 /**< the member is an edge node: a learner that cannot be promoted */
+	/** The newest cluster version that the member supports; 0 while that is unknown. */
+	uint8_t newest_version;
 	/** Not 0 for an edge node that is down. The lowest rank has been down longest. */
 	uint64_t down_rank;
 	char name[RP_RAFT_NAME_BYTES];
@@ -126,6 +122,12 @@ struct rp_raft_machine {
 	struct rp_kv *kv;
 	/** 1 plus the number of changes to users, roles and auth settings */
 	uint64_t auth_version;
+	uint8_t version; /**< the cluster version, which never drops */
+	/**
+	 * The lowest `newest_version` that any member has ever published, or UINT8_MAX. No node can go
+	 * back to an older release, so the cluster takes this version without an operator's command.
+	 */
+	uint8_t founding_version;
 	uint32_t member_count, alarm_count, removed_count;
 	struct rp_raft_member members[RP_RAFT_MEMBERS_MAX];
 	struct rp_raft_alarm {
@@ -137,6 +139,9 @@ struct rp_raft_machine {
 
 /** Returns the member with this id, or NULL. The pointer is valid until the next command. */
 const struct rp_raft_member *rp_raft_member_find(const struct rp_raft_machine *m, uint64_t id);
+
+/** Returns true if a member keeps the cluster from taking the version `version`. */
+bool rp_raft_member_blocks(const struct rp_raft_member *member, uint64_t version);
 
 /**
  * Returns a number other than 0 that changes with each removal of a permanent member. A removal

@@ -106,6 +106,8 @@ static struct raft_proposal *proposal_new(struct rp_raft *r, struct rp_list *lis
 	p->deadline_ns = raft_deadline_ns(r);
 	p->done = done;
 	p->ctx = ctx;
+	if (raft_command_version(p->type) > r->status.cluster_version)
+		list = &r->too_new;
 	rp_list_push_back(list, &p->link);
 	r->status.proposals_pending++;
 	return p;
@@ -309,7 +311,7 @@ static void fail_due(
 
 void raft_proposals_expire(struct rp_raft *r, uint64_t until_ns)
 {
-	struct rp_list *lists[] = {&r->sent, &r->settling, &r->unsent}, *n, *t;
+	struct rp_list *lists[] = {&r->sent, &r->settling, &r->unsent, &r->too_new}, *n, *t;
 
 	/* A removed member learns that its own removal is committed only by being refused. */
 	for (unsigned i = 0; r->status.end == RP_RAFT_END_REMOVED && i < 2; i++) {
@@ -348,6 +350,7 @@ void raft_proposals_run(struct rp_raft *r)
 	rp_list_foreach_safe (n, t, &r->settling)
 		if (has_settled(r, proposal_of(n)))
 			complete(r, proposal_of(n), &(struct rp_raft_result){0});
+	fail_due(r, &r->too_new, RP_NEVER, RP_RAFT_COMMAND_TOO_NEW);
 	/* The other voters can commit the proposals of a member with a full disk. */
 	if (r->status.disk_full && raft_voter_count(&r->lib.configuration) < 3)
 		raft_proposals_abandon(r, RP_RAFT_DISK_FILLED);
@@ -372,6 +375,7 @@ void raft_proposals_free(struct rp_raft *r)
 
 	rp_list_splice_back(&r->unsent, &r->settling);
 	rp_list_splice_back(&r->unsent, &r->sent);
+	rp_list_splice_back(&r->unsent, &r->too_new);
 	while ((n = rp_list_pop_front(&r->unsent)))
 		free(proposal_of(n));
 	r->by_sequence.count = 0;

@@ -59,6 +59,9 @@ static uint64_t work(struct rp_raft *r)
 	raft_step_timeout(r);
 	raft_send_commit(r);
 	backlog = raft_apply_run(r, APPLY_BYTES);
+	/* The machine may have stopped within an entry, and no snapshot may record that state. */
+	if (r->status.end != RP_RAFT_END_NONE)
+		return RP_NEVER;
 	raft_behind_review(r);
 	raft_duties_follow_leader(r);
 	raft_reads_ask(r);

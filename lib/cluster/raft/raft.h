@@ -70,11 +70,18 @@ struct rp_raft_config {
 	const struct rp_raft_member *founders;
 	uint32_t founder_count;
 	struct rp_span import;	/**< the image with which the founders start, or an empty span */
+	uint8_t import_version; /**< the cluster version that `import` needs, or 0 */
 	bool force_new_cluster; /**< makes this member the only member, but only once */
 	bool is_edge;		/**< the member has joined as an edge node */
 	const struct rp_raft_ops *ops;
 	void *ctx;
 };
+
+/**
+ * Returns the cluster version of a disk, or 0 if the disk is empty or too damaged to tell.
+ * rp_raft_create() refuses a version that this release does not support.
+ */
+uint8_t rp_raft_stored_version(const struct rp_raft_stored *stored);
 
 /**
  * Creates a member from the contents of its disk. The store receives the entries that the disk
@@ -126,6 +133,7 @@ enum rp_raft_end {
 	RP_RAFT_END_IO,	       /**< the disk has failed */
 	RP_RAFT_END_DIVERGED,  /**< the log contradicts a committed entry, or cannot be applied */
 	RP_RAFT_END_OLD_COPY,  /**< the log lacks entries that the member has acknowledged */
+	RP_RAFT_END_TOO_OLD, /**< the cluster version is newer than this release supports */
 };
 
 /**
@@ -155,7 +163,8 @@ typedef void (*rp_raft_done_fn)(void *ctx, const struct rp_raft_result *result);
 /**
  * Proposes a command, and calls `done` when this member has applied it. After TIMED_OUT or
  * DISK_FILLED the command may still take effect, but at most once. The removal or promotion of a
- * member completes only when the set of voters has changed accordingly.
+ * member completes only when the set of voters has changed accordingly. A command that is newer
+ * than the cluster version fails with COMMAND_TOO_NEW.
  *
  * @param command Copied.
  */
@@ -223,6 +232,8 @@ struct rp_raft_status {
 	uint64_t leader; /**< 0 if no leader is known */
 	uint64_t term, last_index, commit_index, applied_index;
 	uint32_t voters, proposals_pending;
+	/** The cluster version. Only with RP_RAFT_END_TOO_OLD is it outside this release's range. */
+	uint8_t cluster_version;
 	bool ready; /**< the store has been current at some time since the start */
 	/**
 	 * The member has started without finding a leader, but its disk has restored the users and

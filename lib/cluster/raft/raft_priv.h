@@ -30,8 +30,6 @@
 #include "machine_priv.h"
 
 #define RAFT_PEERS_MAX (4 * RP_RAFT_MEMBERS_MAX)
-/** The first byte of the state record and of a snapshot. */
-#define RAFT_FORMAT 1
 /** The number of revisions that automatic compaction samples during one period of history. */
 #define RAFT_HISTORY_SAMPLES 10
 
@@ -44,7 +42,10 @@
 /** A member takes no further entries while this many wait for its disk. */
 #define RAFT_UNWRITTEN_MAX 256
 
-/** The types of messages; see "Raft messages" in docs/internals/raft.md. */
+/**
+ * The types of messages; see "Raft messages" in docs/internals/raft.md. A member ignores unknown
+ * types and flags, and the bytes that follow a body of fixed size.
+ */
 enum raft_wire_type {
 	WIRE_HELLO = 1,
 	WIRE_APPEND,
@@ -109,7 +110,7 @@ struct raft_peer {
 
 /** A proposal of this member, or a transfer of leadership. */
 struct raft_proposal {
-	struct rp_list link;	  /**< in the list unsent, sent or settling */
+	struct rp_list link;	  /**< in the list unsent, sent, settling or too_new */
 	struct rp_hmap_node node; /**< in rp_raft.by_sequence while sent; the key is `sequence` */
 	uint64_t sequence, deadline_ns;
 	uint64_t term; /**< the only term in which a leader may append the command; 0 for any */
@@ -123,6 +124,7 @@ struct raft_proposal {
 
 /** The position of a snapshot in the log, and the configuration at that position. */
 struct raft_snapshot_head {
+	uint8_t format;
 	uint64_t index, term, config_index;
 	struct rp_span config, machine;
 };
@@ -196,7 +198,7 @@ struct rp_raft {
 	} votes;
 
 	/* propose.c */
-	struct rp_list unsent, sent, settling;
+	struct rp_list unsent, sent, settling, too_new;
 	struct rp_hmap by_sequence;
 	uint64_t sequence_last;
 	size_t sent_bytes;
@@ -344,6 +346,9 @@ void raft_send_commit(struct rp_raft *r);
 
 /* ---- step.c ---- */
 
+/** Records that the cluster has reached a version, and ends a member that is too old for it. */
+void raft_version_learn(struct rp_raft *r, uint8_t version);
+
 /** Passes an event to libraft and carries out the update. Returns libraft's status. */
 int raft_step_event(struct rp_raft *r, struct raft_event *event);
 
@@ -460,6 +465,9 @@ bool raft_auth_is_changing(const struct rp_raft *r);
 bool raft_has_reset_members(const struct rp_raft *r);
 
 /* ---- snapshot.c ---- */
+
+/** Returns the cluster version of a state record or a snapshot, or 0 if the bytes are damaged. */
+uint8_t raft_version_of(struct rp_span bytes);
 
 /** Verifies and decodes a complete snapshot. Returns false if the snapshot is damaged. */
 bool raft_snapshot_parse(struct rp_span bytes, struct raft_snapshot_head *out);

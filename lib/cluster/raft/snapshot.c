@@ -23,12 +23,19 @@
 #define TRAILING_BYTES (16u << 20)
 #define SAVE_RETRY_NS (2 * RP_NS_PER_S)
 
+uint8_t raft_version_of(struct rp_span bytes)
+{
+	if (bytes.length == 0 || !rp_crc32c_matches(bytes))
+		return 0;
+	return raft_format_version(bytes.data[0]);
+}
+
 /* Decodes the head of a snapshot, which may lack the rest. */
 static bool head_parse(struct rp_span bytes, struct raft_snapshot_head *out)
 {
 	struct rp_reader r = rp_reader_of(bytes.data, bytes.length);
-	uint8_t format = rp_read_u8(&r);
 
+	out->format = rp_read_u8(&r);
 	out->index = rp_read_le64(&r);
 	out->term = rp_read_le64(&r);
 	out->config_index = rp_read_le64(&r);
@@ -36,14 +43,14 @@ static bool head_parse(struct rp_span bytes, struct raft_snapshot_head *out)
 	if (r.bad || rp_reader_left(&r) < sizeof(uint32_t))
 		return false;
 	out->machine = (struct rp_span){r.pos, rp_reader_left(&r) - sizeof(uint32_t)};
-	return format == RAFT_FORMAT && out->term > 0 && out->config_index > 0 &&
+	return out->format <= RP_CLUSTER_VERSION_MAX && out->term > 0 && out->config_index > 0 &&
 	       out->config_index <= out->index && out->index < INT64_MAX;
 }
 
 bool raft_snapshot_parse(struct rp_span bytes, struct raft_snapshot_head *out)
 {
 	return rp_crc32c_matches(bytes) && head_parse(bytes, out) &&
-	       raft_config_is_valid(out->config) && raft_machine_is_valid(out->machine);
+	       raft_config_is_valid(out->config) && raft_machine_is_valid(out->machine, out->format);
 }
 
 struct raft_snapshot_metadata raft_snapshot_metadata(const struct raft_snapshot_head *head)
@@ -64,7 +71,8 @@ static void stored_set(struct rp_raft *r, const struct raft_snapshot_head *head,
 
 void raft_snapshot_load(struct rp_raft *r, const struct raft_snapshot_head *head, uint64_t bytes)
 {
-	raft_machine_load(&r->machine, head->machine);
+	raft_machine_load(&r->machine, head->machine, head->format);
+	raft_version_learn(r, r->machine.version);
 	raft_config_applied(r, head->config_index, head->config);
 	r->applied = head->index;
 	r->applied_term = head->term;
@@ -94,7 +102,7 @@ static void take(struct rp_raft *r)
 {
 	struct rp_bytebuf *b = &r->save.request.bytes;
 
-	rp_raft_put8(b, RAFT_FORMAT);
+	rp_raft_put8(b, r->machine.version);
 	rp_raft_put64(b, r->applied);
 	rp_raft_put64(b, r->applied_term);
 	rp_raft_put64(b, r->applied_config_index);
@@ -193,6 +201,7 @@ static uint64_t chunk_store(struct rp_raft *r, uint64_t from, uint64_t index, ui
 {
 	struct rp_bytebuf *b = &r->incoming.bytes;
 	struct raft_snapshot_head head;
+	uint8_t version;
 
 	if (raft_is_installing(r) || index <= r->snapshot.index)
 		return total;
@@ -210,7 +219,12 @@ static uint64_t chunk_store(struct rp_raft *r, uint64_t from, uint64_t index, ui
 	if (b->length < total || (raft_snapshot_parse(rp_bytebuf_span(b), &head) &&
 					 head.index == index && head.term <= r->lib.current_term))
 		return b->length;
-	r->status.snapshots_failed++;
+	/* A snapshot of a newer version is not damaged, and must not replace this member's data. */
+	version = raft_version_of(rp_bytebuf_span(b));
+	if (version > RP_CLUSTER_VERSION_MAX)
+		raft_version_learn(r, version);
+	else
+		r->status.snapshots_failed++;
 	rp_bytebuf_free(b);
 	return RAFT_OFFSET_DAMAGED;
 }

@@ -26,8 +26,8 @@ static const char *log_load(
 
 	if (!rp_crc32c_matches(stored->state))
 		return "the record of the term and vote has a wrong checksum";
-	if (rp_read_u8(&s) != RAFT_FORMAT)
-		return "the log was written by a newer version";
+	/* The caller has checked the format. */
+	rp_read_u8(&s);
 	if (rp_read_le64(&s) != r->disk)
 		return "the log belongs to another member";
 	r->durable_term = rp_read_le64(&s);
@@ -118,7 +118,7 @@ static void bootstrap(struct rp_raft *r, const struct rp_raft_config *config)
 				.urls = config->founders[i].peer_urls});
 	if (config->import.length > 0)
 		append_command(r, 1,
-			&(struct rp_raft_command){.type = RP_RAFT_IMPORT, .bytes = config->import});
+			&(struct rp_raft_command){.type = RP_RAFT_IMPORT, .number = config->import_version, .bytes = config->import});
 }
 
 /* Returns true if the newest configuration has this member as its only voter. */
@@ -210,10 +210,14 @@ static struct rp_raft *member_new(const struct rp_raft_config *config, uint64_t 
 	rp_list_init(&r->unsent);
 	rp_list_init(&r->sent);
 	rp_list_init(&r->settling);
+	rp_list_init(&r->too_new);
 	rp_list_init(&r->reads);
 	rp_list_init(&r->reads_indexed);
 	raft_log_reset(&r->log, 1);
 	r->machine.auth_version = 1;
+	r->machine.version = RP_CLUSTER_VERSION_FIRST;
+	r->machine.founding_version = UINT8_MAX;
+	r->status.cluster_version = RP_CLUSTER_VERSION_MIN;
 	r->machine.kv = rp_kv_create(&(struct rp_kv_config){.initial_revision = 1,
 		.node = r->id,
 		.replica = true,
@@ -230,15 +234,28 @@ static struct rp_raft *member_new(const struct rp_raft_config *config, uint64_t 
 	return r;
 }
 
+uint8_t rp_raft_stored_version(const struct rp_raft_stored *stored)
+{
+	uint8_t version = raft_version_of(stored->state);
+
+	/* A member saves the leader's snapshot before the state record. */
+	if (stored->snapshot.length > 0 && stored->snapshot.data[0] > version)
+		return RP_MAX(version, raft_version_of(stored->snapshot));
+	return version;
+}
+
 struct rp_raft *rp_raft_create(const struct rp_raft_config *config,
 	const struct rp_raft_stored *stored, uint64_t now_ns, const char **why)
 {
 	struct rp_raft *r = member_new(config, now_ns);
 	struct raft_snapshot_head head = {0};
 	uint64_t committed = 0;
+	uint8_t version = rp_raft_stored_version(stored);
 
 	*why = NULL;
-	if (stored->state.length > 0 || stored->count > 0)
+	if (version != 0 && (version < RP_CLUSTER_VERSION_MIN || version > RP_CLUSTER_VERSION_MAX))
+		*why = "the log has a cluster version that this release does not support";
+	else if (stored->state.length > 0 || stored->count > 0)
 		*why = log_load(r, stored, &committed);
 	if (!*why)
 		*why = snapshot_load(r, stored->snapshot, &head);

@@ -21,6 +21,13 @@ void rp_raft_end(struct rp_raft *r, enum rp_raft_end reason)
 		r->status.end = reason;
 }
 
+void raft_version_learn(struct rp_raft *r, uint8_t version)
+{
+	r->status.cluster_version = RP_MAX(r->status.cluster_version, version);
+	if (version > RP_CLUSTER_VERSION_MAX)
+		rp_raft_end(r, RP_RAFT_END_TOO_OLD);
+}
+
 static void take_entries(struct rp_raft *r, const struct raft_update *u)
 {
 	raft_log_truncate(&r->log, u->entries.index);
@@ -138,7 +145,7 @@ void raft_step_timeout(struct rp_raft *r)
 static void state_encode(const struct rp_raft *r, struct rp_bytebuf *b)
 {
 	b->length = 0;
-	rp_raft_put8(b, RAFT_FORMAT);
+	rp_raft_put8(b, r->status.cluster_version);
 	rp_raft_put64(b, r->disk);
 	rp_raft_put64(b, r->lib.current_term);
 	rp_raft_put64(b, r->lib.voted_for);

@@ -45,6 +45,8 @@ enum rp_exit {
 	RP_EXIT_PORT = 15,
 	/** The node stopped with messages that no other node took. */
 	RP_EXIT_MESSAGES_LOST = 16,
+	/** This release does not support the version of the cluster or of data_dir. */
+	RP_EXIT_VERSION = 17,
 };
 
 /**

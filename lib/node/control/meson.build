@@ -8,7 +8,7 @@ raft_mode = dep_libraft.found() ? files(
 lib_control = static_library('rp_control',
 	'assembly.c', 'check.c', 'control.c', 'operations.c',
 	'core/queue_proxy_host.c', 'core/queue_proxy_writes.c', 'core/component.c', 'core/grpc_services.c', 'core/phase.c',
-	'core/resource_limits.c', 'core/server_limits.c', 'core/snapshots.c', 'core/stores.c',
+	'core/resource_limits.c', 'core/server_limits.c', 'core/snapshots.c', 'core/stores.c', 'core/version.c',
 	'security/auth.c', 'security/credentials.c', 'security/file_probe.c', 'security/link_tls.c', 'security/proof.c', 'security/secrets.c', 'security/tls.c',
 	'cluster/link_mismatch.c', 'cluster/members.c', 'cluster/peers.c', 'cluster/policy.c', 'cluster/trial_dial.c', 'cluster/zone.c',
 	'catalog/catalog.c', 'catalog/catalog_check.c', 'catalog/catalog_write.c', 'catalog/change_log.c', 'catalog/store_share.c',

@@ -26,17 +26,14 @@ void *raft_join_frame(const struct rp_join_request *request, struct rp_span secr
 /** Completes a call of Raft.Join with an answer. */
 void raft_join_reply(struct rp_grpc_call *call, const struct rp_join_answer *answer);
 
-/**
- * Decodes what raft_join_frame() wrote.
- *
- * @param mac Receives the signature, which points into `message` and is empty without a secret.
- * @return False if the message is malformed.
- */
-bool raft_join_parse(struct rp_span message, struct rp_join_request *request, struct rp_span *mac);
+/** The signature of a request. Both spans point into the message. */
+struct raft_join_signature {
+	struct rp_span mac; /**< empty without a secret */
+	struct rp_span request; /**< the signed bytes, including the fields of later releases */
+};
 
-/** Returns true for a request of version 0.3, which has only the node's peer URLs. */
-bool raft_join_is_old(struct rp_span message);
+/** Decodes what raft_join_frame() wrote. Returns false if the message is malformed. */
+bool raft_join_parse(struct rp_span message, struct rp_join_request *request, struct raft_join_signature *signature);
 
-/** Returns true if `mac` signs a request with `secret`, whose `data` may be NULL. */
-bool raft_join_is_signed(
-	const struct rp_join_request *request, struct rp_span mac, struct rp_span secret);
+/** Returns true if a request has been signed with `secret`, whose `data` may be NULL. */
+bool raft_join_is_signed(const struct raft_join_signature *signature, struct rp_span secret);

@@ -106,10 +106,10 @@ static void lobby_on_join(struct rp_grpc_call *call, const uint8_t *data, size_t
 	const struct lobby *l = ctx;
 	struct rp_join_answer answer = rp_join_answer_empty(l->join);
 	struct rp_join_request request;
-	struct rp_span mac;
+	struct raft_join_signature signature;
 
 	if (!rp_http_conn_is_on_peer_port(rp_grpc_call_conn(call)) ||
-		!raft_join_parse((struct rp_span){data, length}, &request, &mac)) {
+		!raft_join_parse((struct rp_span){data, length}, &request, &signature)) {
 		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE,
 			"the request is malformed or was not sent to a peer URL");
 		return;
@@ -117,6 +117,7 @@ static void lobby_on_join(struct rp_grpc_call *call, const uint8_t *data, size_t
 	/* A fellow founder knows the cluster's id already, and nobody else needs the id. */
 	if (memcmp(request.self.cluster, answer.cluster, RP_UUID_BYTES) != 0)
 		memset(answer.cluster, 0, RP_UUID_BYTES);
+	rp_join_check_version(&request, RP_CLUSTER_VERSION_MIN, RP_CLUSTER_VERSION_MAX, &answer);
 	raft_join_reply(call, &answer);
 }
 

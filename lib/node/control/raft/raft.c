@@ -43,6 +43,7 @@ struct control_raft {
 	struct rp_loop_fd disk_watch;
 	struct rp_loop_timer timer;
 	uint64_t leader, term;	     /**< as last logged */
+	uint8_t cluster_version; /**< as last logged */
 	uint64_t leader_ns;	     /**< when a leader was last known */
 	bool leader_lost, loss_seen; /**< the loss is yet to be, or has been, reported to clients */
 	bool disk_full, is_behind, stop_seen, ended;
@@ -154,6 +155,14 @@ static void leader_follow(struct control_raft *h, uint64_t now_ns)
 	}
 }
 
+static void version_follow(struct control_raft *h)
+{
+	if (!h->view.status->ready || h->cluster_version == h->view.status->cluster_version)
+		return;
+	h->cluster_version = h->view.status->cluster_version;
+	RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: the cluster version is " RP_CLUSTER_VERSION_FORMAT, h->cluster_version);
+}
+
 static void behind_follow(struct control_raft *h)
 {
 	bool is_behind = h->view.status->behind != RP_RAFT_BEHIND_NONE;
@@ -179,6 +188,17 @@ static void edge_removal_handle(struct control_raft *h)
 	h->events->ended(h->ctx);
 }
 
+static void too_old_handle(struct control_raft *h)
+{
+	uint8_t version = h->view.status->cluster_version;
+
+	RP_LOG(RP_LOG_REPL, RP_LOG_CRIT,
+		"raft: release " RP_VERSION " is too old for the cluster version " RP_CLUSTER_VERSION_FORMAT
+		"; install release " RP_CLUSTER_VERSION_FORMAT " on this node, and keep data_dir, which is intact", version, version);
+	h->view.exit_status = RP_EXIT_VERSION;
+	h->events->ended(h->ctx);
+}
+
 static void end_handle(struct control_raft *h, enum rp_raft_end end)
 {
 	static const char *const texts[] = {
@@ -197,6 +217,10 @@ static void end_handle(struct control_raft *h, enum rp_raft_end end)
 	if (end == RP_RAFT_END_NONE || h->ended)
 		return;
 	h->ended = true;
+	if (end == RP_RAFT_END_TOO_OLD) {
+		too_old_handle(h);
+		return;
+	}
 	if (h->env->conf->edge && end == RP_RAFT_END_REMOVED) {
 		edge_removal_handle(h);
 		return;
@@ -260,6 +284,7 @@ static void on_run(void *ctx)
 	rp_loop_timer_at(h->env->loop, &h->timer, next_ns);
 	duration_note(h, h->write_ns ? now.ns - h->write_ns : 0, now.ns);
 	leader_follow(h, now.ns);
+	version_follow(h);
 	behind_follow(h);
 	if (h->view.status->ready && !h->view.ready) {
 		h->view.ready = true;

@@ -259,14 +259,14 @@ struct join {
 
 /* Returns NULL, or the reason why a request does not prove the secret of a cluster that has one. */
 static const char *join_secret_fault(
-	struct control_raft_transport *t, const struct rp_join_request *request, struct rp_span mac)
+	struct control_raft_transport *t, const struct raft_join_signature *signature)
 {
 	if (!control_secret(t->secrets).data)
 		return NULL;
-	if (mac.length == 0)
+	if (signature->mac.length == 0)
 		return "the new node has no secret; set links.secret_file to the cluster's secret, and restart the node";
-	if (!raft_join_is_signed(request, mac, control_secret(t->secrets)) &&
-		!raft_join_is_signed(request, mac, control_secret_previous(t->secrets)))
+	if (!raft_join_is_signed(signature, control_secret(t->secrets)) &&
+		!raft_join_is_signed(signature, control_secret_previous(t->secrets)))
 		return "the new node has another secret; set links.secret_file to the cluster's secret, and restart the node";
 	return NULL;
 }
@@ -314,23 +314,18 @@ static void on_join(struct rp_grpc_call *call, const uint8_t *data, size_t lengt
 {
 	struct control_raft_transport *t = ctx;
 	struct rp_join_request request;
-	struct rp_span mac;
+	struct raft_join_signature signature;
 	const char *fault;
 	struct join *j;
 
-	if (raft_join_is_old((struct rp_span){data, length})) {
-		rp_grpc_call_finish(call, RP_GRPC_FAILED_PRECONDITION,
-			"a node of version 0.3 cannot join a cluster of a later version; upgrade the new node");
-		return;
-	}
 	if (!rp_http_conn_is_on_peer_port(rp_grpc_call_conn(call)) ||
 		t->join_count == RP_RAFT_MEMBERS_MAX ||
-		!raft_join_parse((struct rp_span){data, length}, &request, &mac)) {
+		!raft_join_parse((struct rp_span){data, length}, &request, &signature)) {
 		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE,
 			"the request is malformed or was not sent to a peer URL, or too many are open");
 		return;
 	}
-	fault = join_secret_fault(t, &request, mac);
+	fault = join_secret_fault(t, &signature);
 	if (fault) {
 		join_refuse(t, call, fault);
 		return;

@@ -70,10 +70,7 @@ static void wait_on_answer(
 	p->is_asked = false;
 	if (wait_is_over(w))
 		return;
-	if (code == RP_GRPC_FAILED_PRECONDITION) {
-		/* Only version 0.3 gives that status, because it takes the request for a URL. */
-		rp_join_miss_old(w->join, p->index);
-	} else if (code != RP_GRPC_OK) {
+	if (code != RP_GRPC_OK) {
 		rp_join_miss(w->join, p->index, message);
 	} else if (rp_peer_decode_frame((struct rp_span){data, length}, &frame) != 0 ||
 		   !rp_join_answer_decode(frame, &answer)) {
