@@ -32,6 +32,7 @@
 #include <ringpost/v1/admin.pb-c.h>
 
 #include <base/util/alloc.h>
+#include <base/util/cluster_version.h>
 #include <base/util/assert.h>
 #include <model/status.h>
 #include <queue/command.h>
@@ -667,17 +668,44 @@ static void save_gaps(struct backup *b)
 
 /* ---- The command ---- */
 
+unsigned backup_cluster_version(struct client *c)
+{
+	Ringpost__V1__NodesRequest q = RINGPOST__V1__NODES_REQUEST__INIT;
+	Ringpost__V1__NodesReply *r;
+	struct response a = {0};
+	unsigned version;
+
+	call_silently(c, "/ringpost.v1.Admin/Nodes", &q.base, &a);
+	r = a.failed ? NULL : ringpost__v1__nodes_reply__unpack(NULL, a.length, a.data);
+	if (!r || sscanf(r->cluster_version, RP_CLUSTER_VERSION_FORMAT, &version) != 1)
+		version = 0;
+	ringpost__v1__nodes_reply__free_unpacked(r, NULL);
+	free(a.data);
+	return version;
+}
+
 static int save_all(struct backup *b)
 {
+	unsigned version;
 	bool has_raft;
-	int rc = client_connect(b->client) || catch_up(b) ||
-		 backup_list_queues(b->client, on_queue, b, &has_raft) || save_keys(b) ||
-		 save_queues(b);
+	int rc;
 
+	if (client_connect(b->client) != 0 || catch_up(b) != 0)
+		return 1;
+	version = backup_cluster_version(b->client);
+	rc = backup_list_queues(b->client, on_queue, b, &has_raft) || save_keys(b) ||
+	     save_queues(b);
 	progress_clear();
-	if (rc == 0)
-		save_gaps(b);
-	return rc;
+	if (rc != 0)
+		return rc;
+	/* The pages could be newer than the version that the snapshot has recorded. */
+	if (version != 0 && backup_cluster_version(b->client) > version) {
+		fputs("ringpostctl: the cluster version was raised during the backup; repeat the backup\n",
+			stderr);
+		return 1;
+	}
+	save_gaps(b);
+	return 0;
 }
 
 static void print_summary(const struct backup *b, const char *name)

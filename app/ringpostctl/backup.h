@@ -11,6 +11,7 @@
  *
  * A *gap* is a part that names what a partial backup lacks. In place of the page, a gap has a text
  * with the cause. A gap without a name concerns the keys. Version 1 has no gaps.
+ * From version 3 on, the snapshot records the cluster version, which also applies to the pages.
  */
 
 #include <base/util/span.h>
@@ -18,7 +19,7 @@
 #include "client.h"
 
 #define BACKUP_MAGIC "ringpost backup\n"
-#define BACKUP_VERSION 2
+#define BACKUP_VERSION 3
 #define BACKUP_VERSION_MIN 1
 /** The value of backup_part.durability for a gap. */
 #define BACKUP_GAP UINT8_MAX
@@ -40,6 +41,9 @@ struct __attribute__((packed)) backup_part {
 	uint8_t durability; /**< An enum rp_queue_durability, or BACKUP_GAP. */
 	uint8_t name_bytes;
 };
+
+/** Returns the cluster version at the connected node, or 0 if the node does not report one. */
+unsigned backup_cluster_version(struct client *c);
 
 /** Returns the time for which the commands wait for a failover. */
 static inline uint64_t backup_patience_ns(const struct client *c)

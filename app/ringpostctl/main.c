@@ -60,7 +60,7 @@ static bool needs_own_connection(const struct options *o)
 {
 	static command_fn *const list[] = {capture, impair, reset_port, backup, restore, publish,
 		consume, consumer_remove, queue_set, queue_unset, queue_pause, queue_resume,
-		member_remove, member_replace, force_new_cluster, NULL};
+		member_remove, member_replace, force_new_cluster, upgrade_finish, NULL};
 
 	return is_among(o, list) || fails_over(o);
 }

@@ -25,6 +25,8 @@
 
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
+#include <base/util/bytes.h>
+#include <base/util/cluster_version.h>
 #include <base/util/glob.h>
 #include <base/util/units.h>
 #include <catalog/definition.h>
@@ -89,6 +91,7 @@ struct keys {
 	bool broken;
 	/* A node has saved the keys, so all keys under the internal prefixes are records. */
 	bool is_backup;
+	unsigned cluster_version; /* 0 in a file of etcd, or of a release before 0.5. */
 	struct restore_auth auth;
 };
 
@@ -145,6 +148,16 @@ static bool on_lease(void *ctx, struct rp_span key, struct rp_span value)
 	}
 	k->leases[k->lease_count++] = (struct lease){.id = l->id, .ttl_s = l->ttl};
 	leasepb__lease__free_unpacked(l, NULL);
+	return true;
+}
+
+static bool on_meta(void *ctx, struct rp_span key, struct rp_span value)
+{
+	struct rp_reader r = rp_reader_of(value.data, value.length);
+	struct keys *k = ctx;
+
+	if (rp_span_equal(key, rp_span_of(RP_CLUSTER_VERSION_SNAPSHOT_KEY)))
+		k->cluster_version = (unsigned)rp_read_be64(&r);
 	return true;
 }
 
@@ -259,6 +272,8 @@ static int read_keys(const char *path, struct rp_span file, struct keys *k)
 			path, "not an etcd 3 snapshot: an entry of the bucket \"key\" is invalid");
 	if (error == 0)
 		error = rp_bolt_each(&f, "lease", on_lease, k, &why);
+	if (error == 0 || error == -ENOENT)
+		error = rp_bolt_each(&f, "meta", on_meta, k, &why);
 	if (error == 0 || error == -ENOENT)
 		error = restore_auth_read(&k->auth, &f, &why);
 	if (error < 0 && error != -ENOENT)
@@ -911,6 +926,18 @@ static int restore_selected(
 
 /* ---- the input ---- */
 
+/* Returns 0, or 1 after printing why the cluster is too old for a file. */
+static int check_version(struct client *c, const char *path, unsigned version)
+{
+	if (version <= RP_CLUSTER_VERSION_FIRST || version <= backup_cluster_version(c))
+		return 0;
+	fprintf(stderr,
+		"ringpostctl: %s: the file needs the cluster version " RP_CLUSTER_VERSION_FORMAT
+		", which the cluster does not report; upgrade all nodes to that release, and run `ringpostctl upgrade finish`\n",
+		path, version);
+	return 1;
+}
+
 static int restore_contents(
 	struct client *c, const char *path, struct keys *k, struct restore_queues *r)
 {
@@ -923,7 +950,7 @@ static int restore_contents(
 	if (!k->is_backup && r->selection_count > 0)
 		return file_error(path,
 			"a snapshot has no queues to select; omit the names, or give a backup");
-	if (client_connect(c) != 0)
+	if (client_connect(c) != 0 || check_version(c, path, k->cluster_version) != 0)
 		return 1;
 	if (!k->is_backup)
 		return restore_snapshot(c, k);

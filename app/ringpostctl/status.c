@@ -227,6 +227,9 @@ int nodes(struct client *c, const struct options *o)
 		for (size_t i = 0; i < r->n_nodes; i++)
 			node_row(table_row(&t), r->nodes[i]);
 		table_print(&t);
+		if (r->upgrade_unfinished)
+			printf("the upgrade is unfinished, and the cluster version is still %s; upgrade all nodes, and run `ringpostctl upgrade finish`\n",
+				ESCAPED(r->cluster_version));
 	}
 	ringpost__v1__nodes_reply__free_unpacked(r, NULL);
 	return rc;

@@ -50,7 +50,7 @@ static const char description[] =
 	"The commands status, doctor, links, queues, copies, consumers and top cover all nodes, and show a question mark for a node that does not answer.\n"
 	"A command about one queue goes to the queue's dispatcher.\n"
 	"The other commands act on the connected node.\n"
-	"The ordinary etcd clients, and backup, restore, member, force-new-cluster, capture, impair and port reset, do not take --node.\n";
+	"The ordinary etcd clients, and backup, restore, upgrade, member, force-new-cluster, capture, impair and port reset, do not take --node.\n";
 static const char jobs[] =
 	"When their node drains, stops or freezes, run and work try all of --endpoints and resume.\n"
 	"A job survives if they find a node within queues.resume_ms, so list several nodes.\n\n"

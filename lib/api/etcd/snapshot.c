@@ -18,6 +18,7 @@
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
+#include <base/util/cluster_version.h>
 #include <base/util/cost.h>
 #include <kv/snapshot/bolt.h>
 #include <etcdserverpb/rpc.pb-c.h>
@@ -236,11 +237,15 @@ static void auth_add(struct etcd_snapshot *s)
 	rp_auth_export(auth, auth_record_add, s);
 }
 
-/* Adds the compacted revision, and the store's revision in place of etcd's Raft index. */
+/* Adds the cluster version, the compacted revision, and the revision in place of a Raft index. */
 static void meta_add(struct etcd_snapshot *s)
 {
+	const struct rp_api_backend *backend = s->sliced.e->backend;
 	int64_t compacted = s->dump.compacted;
 
+	if (backend->cluster_version)
+		number_add(s, BUCKET_META, RP_CLUSTER_VERSION_SNAPSHOT_KEY,
+			backend->cluster_version(backend->ctx));
 	number_add(s, BUCKET_META, "consistent_index", (uint64_t)s->dump.revision);
 	if (compacted <= 0)
 		return;

@@ -226,6 +226,9 @@ struct rp_api_backend {
 		const struct rp_api_caller *caller, const char **message);
 	/** Fills in a zeroed status. The strings must stay valid until the next call. */
 	void (*status)(void *ctx, struct rp_api_status *status);
+
+	/** Returns the cluster version that a snapshot records. May be NULL. */
+	uint8_t (*cluster_version)(void *ctx);
 	/** Returns true if the node has peers. NULL means that the node is standalone. */
 	bool (*has_peers)(void *ctx);
 	/**

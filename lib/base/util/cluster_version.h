@@ -13,5 +13,8 @@
 /** The version of data and backups that record none, because they are older than release 0.5. */
 #define RP_CLUSTER_VERSION_FIRST 5
 
+/** The key, in the bucket "meta" of a snapshot, of the version as a big-endian 64-bit number. */
+#define RP_CLUSTER_VERSION_SNAPSHOT_KEY "ringpostClusterVersion"
+
 /** The printf format of a cluster version. */
 #define RP_CLUSTER_VERSION_FORMAT "0.%u"

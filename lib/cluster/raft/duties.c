@@ -74,7 +74,8 @@ static void publish(struct rp_raft *r)
 		return;
 	r->status.ready |= self->disk != 0;
 	if (self->disk != 0 && strcmp(self->name, r->settings.name) == 0 &&
-		strcmp(self->client_urls, r->client_urls) == 0 && self->newest_version == newest_version)
+		strcmp(self->client_urls, r->client_urls) == 0 &&
+		self->newest_version == newest_version)
 		return;
 	if (duty_begin(r, &r->publish))
 		rp_raft_propose(r,
@@ -83,7 +84,7 @@ static void publish(struct rp_raft *r)
 				.number = r->disk,
 				.name = r->settings.name,
 				.urls = r->client_urls,
-.bytes = {&newest_version, sizeof(newest_version)}},
+				.bytes = {&newest_version, sizeof(newest_version)}},
 			on_published, r);
 }
 

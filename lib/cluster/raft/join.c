@@ -120,8 +120,11 @@ void rp_join_miss(struct rp_join *j, uint32_t peer, const char *failure)
 struct rp_join_request rp_join_ask(const struct rp_join *j, uint64_t random, uint64_t now_ns)
 {
 	const struct rp_join_peer *host = peer_with(j, RP_JOIN_VACANT, now_ns);
-	struct rp_join_request request = {
-		.self = j->self, .member = random, .stays_learner = j->replaces_learner, .oldest_version = RP_CLUSTER_VERSION_MIN, .newest_version = RP_CLUSTER_VERSION_MAX};
+	struct rp_join_request request = {.self = j->self,
+		.member = random,
+		.stays_learner = j->replaces_learner,
+		.oldest_version = RP_CLUSTER_VERSION_MIN,
+		.newest_version = RP_CLUSTER_VERSION_MAX};
 
 	if (j->self.is_edge)
 		request.member = j->self.founder;
@@ -164,19 +167,22 @@ struct rp_join_answer rp_join_answer_empty(const struct rp_join *j)
 	return answer;
 }
 
-void rp_join_check_version(const struct rp_join_request *request, uint8_t oldest, uint8_t newest, struct rp_join_answer *answer)
+void rp_join_check_version(const struct rp_join_request *request, uint8_t oldest, uint8_t newest,
+	struct rp_join_answer *answer)
 {
 	if (request->newest_version < oldest) {
 		answer->kind = RP_JOIN_REFUSED;
 		snprintf(answer->reason, sizeof(answer->reason),
 			"the new node is too old for the cluster version " RP_CLUSTER_VERSION_FORMAT
-			"; install release " RP_CLUSTER_VERSION_FORMAT " on the new node", oldest, oldest);
+			"; install release " RP_CLUSTER_VERSION_FORMAT " on the new node",
+			oldest, oldest);
 	} else if (request->oldest_version > newest) {
 		answer->kind = RP_JOIN_REFUSED;
 		snprintf(answer->reason, sizeof(answer->reason),
 			"the new node is too new for the cluster version " RP_CLUSTER_VERSION_FORMAT
 			"; install release " RP_CLUSTER_VERSION_FORMAT
-			" on the new node, or upgrade the cluster one release at a time, each with `ringpostctl upgrade finish`", newest, newest);
+			" on the new node, or upgrade the cluster one release at a time, each with `ringpostctl upgrade finish`",
+			newest, newest);
 	}
 }
 
@@ -367,7 +373,8 @@ bool rp_join_answer_decode(struct rp_span bytes, struct rp_join_answer *out)
 	/* A peer that does not append its own version has not checked this node's version either. */
 	if (rp_reader_left(&r) == 0) {
 		out->kind = RP_JOIN_REFUSED;
-		strcpy(out->reason, "the peer runs release 0.4, for which the new node is too new; stop all nodes of that cluster, and upgrade them to release 0.5 first");
+		strcpy(out->reason,
+			"the peer runs release 0.4, for which the new node is too new; stop all nodes of that cluster, and upgrade them to release 0.5 first");
 	}
 	return !r.bad && out->kind <= RP_JOIN_REFUSED;
 }

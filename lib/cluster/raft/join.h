@@ -125,7 +125,8 @@ struct rp_join_answer rp_join_answer_empty(const struct rp_join *j);
  * Turns `answer` into a refusal with the remedy, unless the node that asks supports one of the
  * cluster versions from `oldest` to `newest`.
  */
-void rp_join_check_version(const struct rp_join_request *request, uint8_t oldest, uint8_t newest, struct rp_join_answer *answer);
+void rp_join_check_version(const struct rp_join_request *request, uint8_t oldest, uint8_t newest,
+	struct rp_join_answer *answer);
 
 /* ---- the member ---- */
 

@@ -85,7 +85,8 @@ static void answer_refuse(struct rp_join_answer *a, const char *reason)
 /* A cluster that still awaits a founder may start at any version up to that of the others. */
 static uint8_t newest_version_of(const struct rp_raft *r)
 {
-	uint8_t founding_version = RP_MIN(r->machine.founding_version, (uint8_t)RP_CLUSTER_VERSION_MAX);
+	uint8_t founding_version =
+		RP_MIN(r->machine.founding_version, (uint8_t)RP_CLUSTER_VERSION_MAX);
 
 	return RP_MAX(r->status.cluster_version, founding_version);
 }
@@ -120,7 +121,8 @@ static struct rp_join_answer answer_of(const struct rp_join_call *call, bool is_
 		answer_refuse(&a, refusal);
 	else
 		a.kind = RP_JOIN_VACANT;
-	rp_join_check_version(&call->request, call->raft->status.cluster_version, newest_version_of(call->raft), &a);
+	rp_join_check_version(&call->request, call->raft->status.cluster_version,
+		newest_version_of(call->raft), &a);
 	return a;
 }
 
@@ -161,7 +163,7 @@ static void on_members_current(void *ctx, const struct rp_raft_result *result)
 			.number = add_kind_for(request),
 			.name = request->self.name,
 			.urls = request->self.urls,
-.bytes = {&request->newest_version, sizeof(request->newest_version)}},
+			.bytes = {&request->newest_version, sizeof(request->newest_version)}},
 		on_node_added, call);
 }
 

@@ -67,7 +67,8 @@ static enum rp_raft_error version_raise(struct rp_raft_machine *m, uint64_t vers
 }
 
 /* The last founder that publishes its version thereby gives a new cluster its version. */
-static void version_publish(struct rp_raft_machine *m, struct rp_raft_member *member, struct rp_span bytes)
+static void version_publish(
+	struct rp_raft_machine *m, struct rp_raft_member *member, struct rp_span bytes)
 {
 	member->newest_version = bytes.length > 0 ? bytes.data[0] : RP_CLUSTER_VERSION_FIRST;
 	m->founding_version = RP_MIN(m->founding_version, member->newest_version);
@@ -436,7 +437,8 @@ bool raft_machine_may_propose(struct rp_span bytes)
 {
 	struct raft_decoded d;
 	const struct rp_raft_command *c = &d.command;
-	bool valid = raft_command_decode(bytes, &d) && c->type < RP_ARRAY_SIZE(command_types) && command_types[c->type].is_forwarded;
+	bool valid = raft_command_decode(bytes, &d) && c->type < RP_ARRAY_SIZE(command_types) &&
+		     command_types[c->type].is_forwarded;
 
 	if (c->type == RP_RAFT_ALARM_ON || c->type == RP_RAFT_ALARM_OFF)
 		valid &= is_alarm(c->number);

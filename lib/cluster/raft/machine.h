@@ -45,8 +45,10 @@
 		"ringpost: 128 alarms are already active; deactivate some alarms first")                                                                    \
 	X(NOT_LEADER, "etcdserver: not leader")                                                                                                             \
 	X(BAD_TRANSFEREE, "etcdserver: bad leader transferee")                                                                                              \
-	X(MEMBER_TOO_OLD, "ringpost: a member does not support the cluster version; upgrade that member") \
-	X(COMMAND_TOO_NEW, "ringpost: the request needs a newer cluster version; upgrade all nodes, and run `ringpostctl upgrade finish`") \
+	X(MEMBER_TOO_OLD,                                                                                                                                   \
+		"ringpost: a member does not support the cluster version; upgrade that member")                                                             \
+	X(COMMAND_TOO_NEW,                                                                                                                                  \
+		"ringpost: the request needs a newer cluster version; upgrade all nodes, and run `ringpostctl upgrade finish`")                             \
 	X(MALFORMED,                                                                                                                                        \
 		"ringpost: the command in the Raft log is malformed; run the same version on all members")
 

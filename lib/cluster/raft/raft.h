@@ -133,7 +133,7 @@ enum rp_raft_end {
 	RP_RAFT_END_IO,	       /**< the disk has failed */
 	RP_RAFT_END_DIVERGED,  /**< the log contradicts a committed entry, or cannot be applied */
 	RP_RAFT_END_OLD_COPY,  /**< the log lacks entries that the member has acknowledged */
-	RP_RAFT_END_TOO_OLD, /**< the cluster version is newer than this release supports */
+	RP_RAFT_END_TOO_OLD,   /**< the cluster version is newer than this release supports */
 };
 
 /**

@@ -50,7 +50,8 @@ static bool head_parse(struct rp_span bytes, struct raft_snapshot_head *out)
 bool raft_snapshot_parse(struct rp_span bytes, struct raft_snapshot_head *out)
 {
 	return rp_crc32c_matches(bytes) && head_parse(bytes, out) &&
-	       raft_config_is_valid(out->config) && raft_machine_is_valid(out->machine, out->format);
+	       raft_config_is_valid(out->config) &&
+	       raft_machine_is_valid(out->machine, out->format);
 }
 
 struct raft_snapshot_metadata raft_snapshot_metadata(const struct raft_snapshot_head *head)

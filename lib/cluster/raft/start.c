@@ -118,7 +118,9 @@ static void bootstrap(struct rp_raft *r, const struct rp_raft_config *config)
 				.urls = config->founders[i].peer_urls});
 	if (config->import.length > 0)
 		append_command(r, 1,
-			&(struct rp_raft_command){.type = RP_RAFT_IMPORT, .number = config->import_version, .bytes = config->import});
+			&(struct rp_raft_command){.type = RP_RAFT_IMPORT,
+				.number = config->import_version,
+				.bytes = config->import});
 }
 
 /* Returns true if the newest configuration has this member as its only voter. */

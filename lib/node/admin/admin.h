@@ -35,6 +35,7 @@ struct rp_admin_node_state {
 	uint64_t started_ns;		   /**< loop time at which the node began to serve */
 	const char *peer_url;		   /**< the URL at which peers dial this node, or "" */
 	const struct rp_raft_status *raft; /**< NULL in broadcast mode */
+	uint8_t cluster_version;
 };
 
 /** One active health condition of the node, a port or a peer. */

@@ -94,6 +94,12 @@ static void log_force(const char *actor, const void *request)
 		rp_audit(actor, "force a new cluster");
 }
 
+static void log_upgrade(const char *actor, const void *request)
+{
+	if (!((const Ringpost__V1__FinishUpgradeRequest *)request)->dry_run)
+		rp_audit(actor, "raise the cluster version");
+}
+
 static void log_capture(const char *actor, const void *request)
 {
 	rp_audit(actor, "capture packets");
@@ -112,6 +118,7 @@ static const struct audited_method {
 	{"Export", &ringpost__v1__export_request__descriptor, log_export},
 	{"Rebalance", &ringpost__v1__rebalance_request__descriptor, log_rebalance},
 	{"ForceNewCluster", &ringpost__v1__force_new_cluster_request__descriptor, log_force},
+	{"FinishUpgrade", &ringpost__v1__finish_upgrade_request__descriptor, log_upgrade},
 	{"Capture", &ringpost__v1__capture_request__descriptor, log_capture},
 };
 

@@ -187,6 +187,22 @@ static void check_store_quota(struct rp_admin *admin, struct findings *all)
 	REMEDY(x, "set quota_backend_bytes to the same value on all members");
 }
 
+/* An unfinished upgrade is no health condition, because an operator may keep the way back open. */
+static void check_upgrade(struct rp_admin *admin, struct findings *all)
+{
+	const struct rp_admin_node_state state = admin_node_state(admin);
+	struct finding *x;
+
+	if (!state.raft || !state.raft->ready || state.cluster_version == RP_CLUSTER_VERSION_MAX)
+		return;
+	x = report(all, false, "upgrade_unfinished",
+		"the node runs release " RP_VERSION
+		", but the cluster version is still " RP_CLUSTER_VERSION_FORMAT,
+		state.cluster_version);
+	REMEDY(x,
+		"upgrade all nodes, and run `ringpostctl upgrade finish`, after which no node can go back");
+}
+
 static void check_resources(struct rp_admin *admin, struct findings *all)
 {
 	struct rp_grpc_server_stats server = rp_grpc_server_stats(admin->config.server);
@@ -734,6 +750,7 @@ static void diagnose_reply(
 	RP_ASSERT(all != NULL);
 	all->count = 0;
 	check_resources(admin, all);
+	check_upgrade(admin, all);
 	check_restore(admin, all);
 	check_definitions(admin, all);
 	check_certificates(admin, all);

@@ -210,6 +210,7 @@ static void node_self(struct rp_admin *admin, struct node_item *x)
 	x->record = admin->config.self;
 	snprintf(x->record.name, sizeof(x->record.name), "%s", admin->conf->name);
 	snprintf(x->record.version, sizeof(x->record.version), "%s", RP_VERSION);
+	x->record.newest_version = RP_CLUSTER_VERSION_MAX;
 	node_record_fill(x);
 	x->n.node = admin->config.self.node;
 	x->n.self = true;
@@ -247,6 +248,8 @@ static void nodes_reply(struct rp_admin *admin, struct admin_request *a)
 	Ringpost__V1__NodesReply r = RINGPOST__V1__NODES_REPLY__INIT;
 	struct node_item *items = calloc(RP_PEERS_MAX + 1, sizeof(*items));
 	Ringpost__V1__NodeView *list[RP_PEERS_MAX + 1];
+	uint8_t version = admin_node_state(admin).cluster_version;
+	char version_text[8];
 
 	RP_ASSERT(items != NULL);
 	node_self(admin, &items[0]);
@@ -263,6 +266,10 @@ static void nodes_reply(struct rp_admin *admin, struct admin_request *a)
 	}
 	r.node = admin->config.self.node;
 	r.nodes = list;
+	snprintf(version_text, sizeof(version_text), RP_CLUSTER_VERSION_FORMAT, version);
+	r.cluster_version = version_text;
+	for (size_t i = 0; i < r.n_nodes; i++)
+		r.upgrade_unfinished |= items[i].record.newest_version > version;
 	admin_reply(a->call, &r.base);
 	free(items);
 }

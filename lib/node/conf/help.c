@@ -91,6 +91,8 @@ static const struct {
 		"see the error, which names the port and gives DPDK's reason"},
 	{RP_EXIT_MESSAGES_LOST, "The node stopped and lost messages; the log says how many",
 		"empty the queues or run ringpostctl drain --exit before a stop"},
+	{RP_EXIT_VERSION, "The release is too old or too new for the cluster version",
+		"install the release that the error names"},
 };
 
 /* Prints the heading of a section or a list. */

@@ -284,10 +284,11 @@ static void create_components(struct rp_control *ctl, const struct rp_control_co
 		control_sinks_create(env, ctl->host, raft, ctl->stores, ctl->writer, ctl->client);
 	ctl->health = control_health_create(env, ctl->host, raft, ctl->phase, ctl->services,
 		ctl->peers, ctl->durable, ctl->safety);
-	ctl->etcd_backend = control_etcd_backend_create(env, ctl->host, ctl->stores, ctl->phase,
-		ctl->services, ctl->proofs, ctl->members, ctl->peers, ctl->safety, ctl->catalog,
-		ctl->writer, raft_ops, control_peer_service_backend(ctl->peer_service),
-		control_health_status, ctl->health);
+	ctl->etcd_backend = control_etcd_backend_create(env, ctl->host, raft, ctl->stores,
+		ctl->phase, ctl->services, ctl->proofs, ctl->members, ctl->peers, ctl->safety,
+		ctl->catalog, ctl->writer, raft_ops,
+		control_peer_service_backend(ctl->peer_service), control_health_status,
+		ctl->health);
 	ctl->metrics = control_metrics_create(env, ctl->host, raft, ctl->stores, ctl->services,
 		ctl->writes, snapshots, ctl->member, ctl->durable, ctl->catalog, ctl->nats,
 		ctl->rmb, ctl->shm, ctl->sinks, ctl->health, ctl->tls);

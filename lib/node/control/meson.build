@@ -3,7 +3,7 @@ control_deps = [dep_admin, dep_conf, dep_queue_proxy, dep_raft_adapter, dep_shar
 		dep_proto, dep_mbedtls, dep_clickhouse, dep_postgres, dep_rmb, dep_storage, dep_snapshot]
 raft_mode = dep_libraft.found() ? files(
 	'raft/durable.c', 'raft/durable_admin.c', 'raft/durable_restore.c', 'raft/force_admin.c', 'raft/io_threads.c', 'raft/raft.c', 'raft/raft_backend.c', 'raft/raft_data.c', 'raft/raft_restore.c',
-	'raft/raft_transport.c', 'raft/raft_wait.c', 'raft/join_wire.c', 'raft/lobby.c', 'raft/safety.c',
+	'raft/raft_transport.c', 'raft/raft_wait.c', 'raft/join_wire.c', 'raft/lobby.c', 'raft/safety.c', 'raft/upgrade_admin.c',
 ) : files('raft/raft_absent.c')
 lib_control = static_library('rp_control',
 	'assembly.c', 'check.c', 'control.c', 'operations.c',

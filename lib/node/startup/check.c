@@ -85,7 +85,8 @@ static bool check_instance(const struct rp_conf *conf, struct rp_conf_report *re
 	const char *sign = sign_of_running(conf, rc == -EBUSY);
 
 	if (rc != 0 && rc != -EBUSY)
-		rp_conf_report_failure(report, RP_EXIT_START, text);
+		rp_conf_report_failure(
+			report, rc == -EPROTO ? RP_EXIT_VERSION : RP_EXIT_START, text);
 	if (!sign)
 		return false;
 	snprintf(text, sizeof(text),

@@ -219,7 +219,7 @@ static int read_identity(struct rp_node *n, const struct failure *f)
 		n->data = rp_control_data_open(
 			n->conf, n->uuid, n->cluster_uuid, f->error, f->error_size);
 		if (!n->data)
-			return fail(f, RP_EXIT_START, NULL);
+			return fail(f, errno == EPROTO ? RP_EXIT_VERSION : RP_EXIT_START, NULL);
 	} else if (rp_conf_uuid_or_random(n->conf->cluster, random, n->cluster_uuid)) {
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "no cluster UUID is set; running standalone");
 	}

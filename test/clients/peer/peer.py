@@ -404,7 +404,7 @@ class Peer:
         self.server.start()
         self.merge(self.pb.ReplRecord(
             key=b"/_ringpost/node/%d" % self.node, stamp=int(time.time() * 1e6), node=self.node,
-            value=b"1;boot=%d;k=1;shards=1;name=python;version=foreign" % self.boot))
+            value=b"1;boot=%d;k=1;shards=1;name=python;oldest=5;newest=5;version=foreign" % self.boot))
 
     def dial(self, address):
         other = Other(self, address)

@@ -11,10 +11,12 @@
 #include <base/util/log.h>
 #include <model/key.h>
 #include <node/control/clients/etcd_backend.h>
+#include <node/control/core/version.h>
 
 struct control_etcd_backend {
 	struct control_env *env;
 	struct control_queue_proxy_host *host;
+	const struct control_raft_view *raft;
 	struct control_stores *stores;
 	struct control_phase *phase;
 	struct control_services *services;
@@ -141,6 +143,13 @@ static void backend_status(void *ctx, struct rp_api_status *status)
 		b->raft_ops->status(b->raft_ops->ctx, status);
 }
 
+static uint8_t backend_cluster_version(void *ctx)
+{
+	struct control_etcd_backend *b = ctx;
+
+	return control_cluster_version(b->raft, b->host);
+}
+
 /* ---- broadcast mode ---- */
 
 /*
@@ -249,6 +258,7 @@ static int backend_init(void *ctx, struct control_error *error)
 		.member_remove = backend_member_remove,
 		.member_update = backend_member_update,
 		.status = backend_status,
+		.cluster_version = backend_cluster_version,
 		.has_peers = backend_has_peers,
 		.coordination_unsafe = backend_coordination_unsafe,
 		.synced = backend_synced,
@@ -262,17 +272,17 @@ static int backend_init(void *ctx, struct control_error *error)
 }
 
 struct control_etcd_backend *control_etcd_backend_create(struct control_env *env,
-	struct control_queue_proxy_host *host, struct control_stores *stores,
-	struct control_phase *phase, struct control_services *services,
-	struct control_proofs *proofs, struct control_members *members, struct control_peers *peers,
-	struct control_safety *safety, struct control_catalog *catalog,
-	struct control_writer *writer, const struct rp_api_backend *raft_ops,
-	const struct rp_peer_backend *peer_backend,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
+	struct control_stores *stores, struct control_phase *phase,
+	struct control_services *services, struct control_proofs *proofs,
+	struct control_members *members, struct control_peers *peers, struct control_safety *safety,
+	struct control_catalog *catalog, struct control_writer *writer,
+	const struct rp_api_backend *raft_ops, const struct rp_peer_backend *peer_backend,
 	void (*add_conditions)(void *ctx, struct rp_api_status *status), void *conditions_ctx)
 {
-	return CONTROL_NEW(struct control_etcd_backend, env, host, stores, phase, services, proofs,
-		members, peers, safety, catalog, writer, raft_ops, peer_backend, add_conditions,
-		conditions_ctx);
+	return CONTROL_NEW(struct control_etcd_backend, env, host, raft, stores, phase, services,
+		proofs, members, peers, safety, catalog, writer, raft_ops, peer_backend,
+		add_conditions, conditions_ctx);
 }
 
 const struct control_component control_etcd_backend_component = {

@@ -20,12 +20,12 @@ struct control_etcd_backend;
  * @param add_conditions Adds the active health conditions to a status.
  */
 struct control_etcd_backend *control_etcd_backend_create(struct control_env *env,
-	struct control_queue_proxy_host *host, struct control_stores *stores,
-	struct control_phase *phase, struct control_services *services,
-	struct control_proofs *proofs, struct control_members *members, struct control_peers *peers,
-	struct control_safety *safety, struct control_catalog *catalog,
-	struct control_writer *writer, const struct rp_api_backend *raft_ops,
-	const struct rp_peer_backend *peer_backend,
+	struct control_queue_proxy_host *host, const struct control_raft_view *raft,
+	struct control_stores *stores, struct control_phase *phase,
+	struct control_services *services, struct control_proofs *proofs,
+	struct control_members *members, struct control_peers *peers, struct control_safety *safety,
+	struct control_catalog *catalog, struct control_writer *writer,
+	const struct rp_api_backend *raft_ops, const struct rp_peer_backend *peer_backend,
 	void (*add_conditions)(void *ctx, struct rp_api_status *status), void *conditions_ctx);
 
 /**

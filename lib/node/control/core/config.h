@@ -118,7 +118,8 @@ void rp_control_link_tls_free(struct rp_control_link_tls *tls);
  * Any thread may call this function.
  *
  * @param node,cluster Receive the UUIDs, unless rp_control_data_is_new() is true afterwards.
- * @return The value for rp_control_config.data, or NULL with a message in `error`.
+ * @return The value for rp_control_config.data, or NULL with a message in `error`. errno is then
+ *   EPROTO if this release does not support the version of the data, or else EINVAL.
  */
 struct rp_control_data *rp_control_data_open(const struct rp_conf *conf,
 	uint8_t node[RP_UUID_BYTES], uint8_t cluster[RP_UUID_BYTES], char *error,
@@ -157,6 +158,6 @@ void rp_control_data_close(struct rp_control_data *data);
  * another member. Any thread may call this function.
  *
  * @return 0, or with a message in `error`: -EBUSY if a node is running in the directory, whose
- *   contents are then not tested, or -EINVAL.
+ *   contents are then not tested, or the negated errno of rp_control_data_open().
  */
 int rp_control_data_check(const struct rp_conf *conf, char *error, size_t error_size);

@@ -4,7 +4,8 @@
 
 #include <node/control/core/version.h>
 
-uint8_t control_cluster_version(const struct control_raft_view *raft, const struct control_queue_proxy_host *host)
+uint8_t control_cluster_version(
+	const struct control_raft_view *raft, const struct control_queue_proxy_host *host)
 {
 	struct rp_queue_proxy *proxy = control_queue_proxy(host);
 	uint8_t version = RP_CLUSTER_VERSION_MAX;

@@ -11,4 +11,5 @@
  * version never drops. In broadcast mode, the result is the newest version that this node and all
  * its known peers support, and the function parses the record of each peer.
  */
-uint8_t control_cluster_version(const struct control_raft_view *raft, const struct control_queue_proxy_host *host);
+uint8_t control_cluster_version(
+	const struct control_raft_view *raft, const struct control_queue_proxy_host *host);

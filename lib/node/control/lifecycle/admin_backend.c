@@ -4,6 +4,8 @@
 
 #include <node/control/lifecycle/admin_backend.h>
 #include <node/control/raft/force_admin.h>
+#include <node/control/raft/upgrade_admin.h>
+#include <node/control/core/version.h>
 #include <node/control/cluster/link_mismatch.h>
 #include <node/control/lifecycle/restart_check.h>
 
@@ -31,6 +33,7 @@ struct control_admin_backend {
 
 	struct rp_admin *admin;
 	struct control_force force;
+	struct control_upgrade upgrade;
 	struct control_restart_check *restart_check;
 };
 
@@ -69,6 +72,7 @@ static struct rp_admin_node_state node_state(void *ctx)
 		.started_ns = b->env->started_ns,
 		.peer_url = control_own_peer_url(b->members),
 		.raft = b->raft->status,
+		.cluster_version = control_cluster_version(b->raft, b->host),
 	};
 }
 
@@ -199,6 +203,10 @@ static int register_more(void *ctx, struct rp_admin *admin)
 	struct control_admin_backend *b = ctx;
 	int rc = control_durable_admin_register(b->durable, admin);
 
+	if (rc != 0)
+		return rc;
+	b->upgrade = (struct control_upgrade){b->env, b->host, b->member, b->peers};
+	rc = control_upgrade_admin_register(&b->upgrade, admin);
 	if (rc != 0)
 		return rc;
 	b->force = (struct control_force){b->env, b->raft, b->member, b->peers};

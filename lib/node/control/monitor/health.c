@@ -16,15 +16,10 @@
 
 #include <base/util/log.h>
 #include <base/util/node_name.h>
-#include <cluster/deliver/stream.h>
 #include <node/admin/admin.h>
 #include <node/control/monitor/health.h>
 #include <node/control/cluster/link_mismatch.h>
 #include <api/gateway/health.h>
-
-/** The first release that has a version of the peer protocol in common with this build. */
-#define PEER_RELEASE_MIN "0.5"
-_Static_assert(RP_STREAM_VERSION_MIN == 5, "PEER_RELEASE_MIN must follow the peer protocol");
 
 /* The message memory counts as nearly full above this level. Refusals begin at 87.5 %. */
 #define MEMORY_LOW_PERCENT 75
@@ -372,18 +367,15 @@ static void check_disconnected(
 			lost_peer_remedy(h));
 }
 
-/*
- * Reports a peer that is too old. The streams notice that only when they carry a message, and only
- * the newer node knows which releases fit.
- */
+/* Reports a peer without a common version, which the streams notice only with a message. */
 static void check_version(struct control_health *h, const struct control_peer_info *p)
 {
 	struct rp_node_record r;
 
 	if (!rp_queue_proxy_node_get(control_queue_proxy(h->host), p->node, &r))
 		return;
-	/* A development build can have a new protocol before it has that release's number. */
-	if (strverscmp(r.version, PEER_RELEASE_MIN) >= 0 || strcmp(r.version, RP_VERSION) == 0)
+	if (r.newest_version >= RP_CLUSTER_VERSION_MIN &&
+		r.oldest_version <= RP_CLUSTER_VERSION_MAX)
 		return;
 	report(h, CONTROL_CONDITION_peer_version, p->id,
 		"node %s at %.200s runs version %s, and cannot exchange messages with this node, "

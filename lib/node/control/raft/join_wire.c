@@ -15,8 +15,7 @@ uint64_t raft_join_token(const struct rp_conf *conf)
 		RP_FNV1A_BASIS, conf->initial_cluster_token, strlen(conf->initial_cluster_token));
 }
 
-static void join_sign(struct rp_span request, struct rp_span secret,
-	uint8_t mac[CONTROL_MAC_BYTES])
+static void join_sign(struct rp_span request, struct rp_span secret, uint8_t mac[CONTROL_MAC_BYTES])
 {
 	struct rp_bytebuf text = {0};
 
@@ -44,7 +43,8 @@ void *raft_join_frame(const struct rp_join_request *request, struct rp_span secr
 	return frame;
 }
 
-bool raft_join_parse(struct rp_span message, struct rp_join_request *request, struct raft_join_signature *signature)
+bool raft_join_parse(struct rp_span message, struct rp_join_request *request,
+	struct raft_join_signature *signature)
 {
 	struct rp_span frame;
 	struct rp_reader r;
@@ -54,8 +54,7 @@ bool raft_join_parse(struct rp_span message, struct rp_join_request *request, st
 	r = rp_reader_of(frame.data, frame.length);
 	signature->mac = rp_raft_read_span(&r);
 	signature->request = (struct rp_span){r.pos, rp_reader_left(&r)};
-	return !r.bad &&
-	       rp_join_request_decode(signature->request, request);
+	return !r.bad && rp_join_request_decode(signature->request, request);
 }
 
 void raft_join_reply(struct rp_grpc_call *call, const struct rp_join_answer *answer)

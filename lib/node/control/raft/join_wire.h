@@ -28,12 +28,13 @@ void raft_join_reply(struct rp_grpc_call *call, const struct rp_join_answer *ans
 
 /** The signature of a request. Both spans point into the message. */
 struct raft_join_signature {
-	struct rp_span mac; /**< empty without a secret */
+	struct rp_span mac;	/**< empty without a secret */
 	struct rp_span request; /**< the signed bytes, including the fields of later releases */
 };
 
 /** Decodes what raft_join_frame() wrote. Returns false if the message is malformed. */
-bool raft_join_parse(struct rp_span message, struct rp_join_request *request, struct raft_join_signature *signature);
+bool raft_join_parse(struct rp_span message, struct rp_join_request *request,
+	struct raft_join_signature *signature);
 
 /** Returns true if a request has been signed with `secret`, whose `data` may be NULL. */
 bool raft_join_is_signed(const struct raft_join_signature *signature, struct rp_span secret);

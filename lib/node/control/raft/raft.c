@@ -43,7 +43,7 @@ struct control_raft {
 	struct rp_loop_fd disk_watch;
 	struct rp_loop_timer timer;
 	uint64_t leader, term;	     /**< as last logged */
-	uint8_t cluster_version; /**< as last logged */
+	uint8_t cluster_version;     /**< as last logged */
 	uint64_t leader_ns;	     /**< when a leader was last known */
 	bool leader_lost, loss_seen; /**< the loss is yet to be, or has been, reported to clients */
 	bool disk_full, is_behind, stop_seen, ended;
@@ -160,7 +160,8 @@ static void version_follow(struct control_raft *h)
 	if (!h->view.status->ready || h->cluster_version == h->view.status->cluster_version)
 		return;
 	h->cluster_version = h->view.status->cluster_version;
-	RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: the cluster version is " RP_CLUSTER_VERSION_FORMAT, h->cluster_version);
+	RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: the cluster version is " RP_CLUSTER_VERSION_FORMAT,
+		h->cluster_version);
 }
 
 static void behind_follow(struct control_raft *h)
@@ -193,8 +194,11 @@ static void too_old_handle(struct control_raft *h)
 	uint8_t version = h->view.status->cluster_version;
 
 	RP_LOG(RP_LOG_REPL, RP_LOG_CRIT,
-		"raft: release " RP_VERSION " is too old for the cluster version " RP_CLUSTER_VERSION_FORMAT
-		"; install release " RP_CLUSTER_VERSION_FORMAT " on this node, and keep data_dir, which is intact", version, version);
+		"raft: release " RP_VERSION
+		" is too old for the cluster version " RP_CLUSTER_VERSION_FORMAT
+		"; install release " RP_CLUSTER_VERSION_FORMAT
+		" on this node, and keep data_dir, which is intact",
+		version, version);
 	h->view.exit_status = RP_EXIT_VERSION;
 	h->events->ended(h->ctx);
 }

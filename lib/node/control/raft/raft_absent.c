@@ -9,6 +9,7 @@
 #include <node/control/raft/raft_backend.h>
 #include <node/control/raft/raft_transport.h>
 #include <node/control/raft/safety.h>
+#include <node/control/raft/upgrade_admin.h>
 
 const struct control_component control_raft_component = {.name = "raft"};
 const struct control_component control_raft_transport_component = {.name = "raft transport"};
@@ -102,6 +103,11 @@ int control_force_admin_register(struct control_force *force, struct rp_admin *a
 	return 0;
 }
 
+int control_upgrade_admin_register(struct control_upgrade *upgrade, struct rp_admin *admin)
+{
+	return 0;
+}
+
 uint32_t control_durable_shared_racks(struct control_durable *d, struct rp_span *example)
 {
 	return 0;
@@ -161,7 +167,7 @@ int rp_control_data_check(const struct rp_conf *conf, char *error, size_t error_
 struct rp_control_data *rp_control_data_open(const struct rp_conf *conf,
 	uint8_t node[RP_UUID_BYTES], uint8_t cluster[RP_UUID_BYTES], char *error, size_t error_size)
 {
-	rp_control_data_check(conf, error, error_size);
+	errno = -rp_control_data_check(conf, error, error_size);
 	return NULL;
 }
 

@@ -80,6 +80,30 @@ static int founder_order(const void *a, const void *b)
 	return (x > y) - (x < y);
 }
 
+/* Refuses data whose cluster version is outside this release's range. The version 0 is unknown. */
+static bool version_check(
+	struct rp_control_data *d, const struct rp_conf *conf, uint8_t version, char *error)
+{
+	if (version > RP_CLUSTER_VERSION_MAX)
+		snprintf(error, RP_STORAGE_ERROR_BYTES,
+			"data_dir %s: release " RP_VERSION
+			" is too old for the cluster version " RP_CLUSTER_VERSION_FORMAT
+			"; install release " RP_CLUSTER_VERSION_FORMAT
+			" on this node, and keep the directory, which is intact",
+			conf->data_dir, version, version);
+	else if (version != 0 && version < RP_CLUSTER_VERSION_MIN)
+		snprintf(error, RP_STORAGE_ERROR_BYTES,
+			"data_dir %s: release " RP_VERSION
+			" is too new for the cluster version " RP_CLUSTER_VERSION_FORMAT
+			"; first upgrade all nodes to release " RP_CLUSTER_VERSION_FORMAT
+			", and run `ringpostctl upgrade finish`",
+			conf->data_dir, version, version + 1u);
+	else
+		return true;
+	d->has_wrong_version = true;
+	return false;
+}
+
 /* Lists the founders and reads a restored snapshot. Both determine the identity. */
 static bool found(struct rp_control_data *d, const struct rp_conf *conf,
 	struct rp_storage_identity *identity, char *error)
@@ -90,6 +114,10 @@ static bool found(struct rp_control_data *d, const struct rp_conf *conf,
 	const char *damage = raft_restore_read(conf, &d->import, &restored);
 	uint64_t cluster;
 
+	/* A snapshot cannot be too old. */
+	if (restored.version > RP_CLUSTER_VERSION_MAX)
+		return version_check(d, conf, restored.version, error);
+	d->import_version = restored.version;
 	if (damage || (restored.members > 1 && conf->initial_cluster.count == 0)) {
 		snprintf(error, RP_STORAGE_ERROR_BYTES,
 			"data_dir %s: cannot import member/snap/db: %s; %s", conf->data_dir,
@@ -120,6 +148,8 @@ static bool found(struct rp_control_data *d, const struct rp_conf *conf,
 		rp_raft_put64(&b, htobe64(d->founders[i].id));
 	/* Founders with different snapshots must derive different cluster ids. */
 	rp_bytebuf_append(&b, d->import.data, d->import.length);
+	if (d->import_version != 0)
+		rp_raft_put8(&b, d->import_version);
 	cluster = id_of(&b);
 	uuid_make(identity->cluster, cluster * 0x9e3779b97f4a7c15, cluster);
 	return true;
@@ -219,6 +249,8 @@ static bool directory_load(struct rp_control_data *d, const struct rp_conf *conf
 	}
 	if (!rp_storage_load(d->storage, &d->stored, error))
 		return false;
+	if (!version_check(d, conf, rp_raft_stored_version(&d->stored), error))
+		return false;
 	if (rp_conf_uuid_parse(conf->node, uuid) == 0 &&
 		rp_conf_uuid_id(uuid) != rp_conf_uuid_id(known->node)) {
 		snprintf(error, RP_STORAGE_ERROR_BYTES,
@@ -314,6 +346,7 @@ struct rp_raft *raft_data_member_create(struct rp_control_data *d, const struct 
 	config->founders = d->founders;
 	config->founder_count = d->founder_count;
 	config->import = rp_bytebuf_span(&d->import);
+	config->import_version = d->import_version;
 	config->force_new_cluster = conf->force_new_cluster;
 	config->is_edge = conf->edge;
 	config->hash_key = rp_hash_key_random();
@@ -364,6 +397,8 @@ int rp_control_data_check(const struct rp_conf *conf, char *error, size_t error_
 		rc = directory_check(d, conf, text) ? 0 : -EINVAL;
 	else
 		rc = errno == EBUSY ? -EBUSY : -EINVAL;
+	if (d->has_wrong_version)
+		rc = -EPROTO;
 	if (rc != 0)
 		snprintf(error, error_size, "%s", text);
 	rp_control_data_close(d);
@@ -410,8 +445,11 @@ struct rp_control_data *rp_control_data_open(const struct rp_conf *conf,
 
 	RP_ASSERT(rp_conf_members(conf, &d->members) == NULL);
 	if (!directory_open(d, conf, text)) {
+		int cause = d->has_wrong_version ? EPROTO : EINVAL;
+
 		snprintf(error, error_size, "%s", text);
 		rp_control_data_close(d);
+		errno = cause;
 		return NULL;
 	}
 	if (!rp_control_data_is_new(d))

@@ -19,12 +19,15 @@ struct rp_control_data {
 	struct rp_raft_member founders[RP_RAFT_MEMBERS_MAX];
 	uint32_t founder_count;
 	struct rp_bytebuf import;
+	uint8_t import_version;
+	bool has_wrong_version; /**< the directory has been refused because of its cluster version */
 	/** the identity with which a new node would found */
 	struct rp_storage_identity as_founder;
 };
 
 /** What raft_restore_read() has found besides the image. */
 struct raft_restored {
+	uint8_t version;  /**< the cluster version that the snapshot records, or 0 */
 	uint32_t members; /**< the number of members that the database names */
 	/** The keys under a prefix that the Raft store does not serve, and the first of them. */
 	uint32_t lost_keys;

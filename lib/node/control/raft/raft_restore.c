@@ -41,6 +41,7 @@ struct restore {
 	struct rp_bytebuf items;
 	int64_t revision, compacted;
 	uint32_t members;
+	uint8_t version;
 	const char *kind; /* the part of a hidden key that precedes the name of a user or a role */
 };
 
@@ -150,6 +151,8 @@ static bool on_meta(void *ctx, struct rp_span key, struct rp_span value)
 
 	if (span_is(key, "finishedCompactRev") || span_is(key, "scheduledCompactRev"))
 		x->compacted = RP_MAX(x->compacted, number_of(value));
+	else if (span_is(key, RP_CLUSTER_VERSION_SNAPSHOT_KEY))
+		x->version = (uint8_t)number_of(value);
 	return true;
 }
 
@@ -244,6 +247,7 @@ const char *raft_restore_read(
 	rp_bytebuf_append(image, x.items.data, x.items.length);
 	rp_bytebuf_free(&x.items);
 	out->members = x.members;
+	out->version = x.version;
 	if (!why && image->length > UINT32_MAX / 2)
 		return "the keys are larger than 2 GiB";
 	return why || rp_kv_image_is_valid(rp_bytebuf_span(image))

@@ -116,8 +116,8 @@ static void test_old_copy(void)
 /* Such a command could come from a newer version. */
 static void test_unusable_command(void)
 {
-	const struct rp_raft_command commands[] = {{.type = RP_RAFT_EDGE_REPORT + 1},
-		{.type = RP_RAFT_IMPORT}, {.type = RP_RAFT_ALARM_ON, .number = 9}};
+	const struct rp_raft_command commands[] = {{.type = UINT8_MAX}, {.type = RP_RAFT_IMPORT},
+		{.type = RP_RAFT_ALARM_ON, .number = 9}};
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(commands); i++) {
 		clients_propose(follower, commands[i]);

@@ -44,11 +44,42 @@ static void peers_that_are_empty_in_turn_found_nothing(void **state)
 		assert_int_equal(hear_empty(1, now_ms), RP_JOIN_WAIT);
 }
 
+static void a_node_without_a_common_version_is_refused(void **state)
+{
+	const struct rp_join_request request = {.oldest_version = 6, .newest_version = 7};
+	struct rp_join_answer answer = {RP_JOIN_VACANT};
+
+	rp_join_check_version(&request, 5, 6, &answer);
+	rp_join_check_version(&request, 7, 7, &answer);
+	assert_int_equal(answer.kind, RP_JOIN_VACANT);
+	rp_join_check_version(&request, 5, 5, &answer);
+	assert_int_equal(answer.kind, RP_JOIN_REFUSED);
+	assert_non_null(strstr(answer.reason, "too new for the cluster version 0.5"));
+	rp_join_check_version(&request, 8, 8, &answer);
+	assert_non_null(strstr(answer.reason, "too old for the cluster version 0.8"));
+}
+
+static void an_answer_may_grow_but_needs_a_version(void **state)
+{
+	struct rp_join_answer answer = {RP_JOIN_VACANT};
+	struct rp_bytebuf b = {0};
+
+	rp_join_answer_encode(&answer, &b);
+	assert_true(rp_join_answer_decode((struct rp_span){b.data, b.length - 1}, &answer));
+	assert_int_equal(answer.kind, RP_JOIN_REFUSED);
+	rp_raft_put64(&b, UINT64_MAX);
+	assert_true(rp_join_answer_decode(rp_bytebuf_span(&b), &answer));
+	assert_int_equal(answer.kind, RP_JOIN_VACANT);
+	rp_bytebuf_free(&b);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test_setup(peers_that_are_empty_together_found_the_cluster, prepare),
 		cmocka_unit_test_setup(peers_that_are_empty_in_turn_found_nothing, prepare),
+		cmocka_unit_test(a_node_without_a_common_version_is_refused),
+		cmocka_unit_test(an_answer_may_grow_but_needs_a_version),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -224,7 +224,9 @@ static void member_step(struct member *n)
 	if (end == RP_RAFT_END_NONE)
 		return;
 	CHECK(end == RP_RAFT_END_REMOVED ||
-			((end == RP_RAFT_END_DISK_LOST || end == RP_RAFT_END_OLD_COPY) && n->lost),
+			((end == RP_RAFT_END_DISK_LOST || end == RP_RAFT_END_OLD_COPY ||
+				 end == RP_RAFT_END_TOO_OLD) &&
+				n->lost),
 		"node %" PRIu64 " has ended with reason %d", n->id, end);
 	totals.empty_disks_refused += end == RP_RAFT_END_DISK_LOST;
 	member_crash(n);
