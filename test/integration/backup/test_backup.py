@@ -426,7 +426,7 @@ def test_refusals():
         files += [good[:at] + bytes([good[at] ^ 1]) + good[at + 1:] for at in (0, 16, 24, 5000, size - 40, size - 1)]
         # These files have a valid checksum: a cut part, a snapshot beyond the end, and another version.
         files += [data + hashlib.sha256(data).digest() for data in (
-            good[:-33], good[:24] + b"\xff" * 8 + good[32:-32], good[:16] + b"\3" + good[17:-32])]
+            good[:-33], good[:24] + b"\xff" * 8 + good[32:-32], good[:16] + b"\xff" + good[17:-32])]
         revision = node.status()["header"]["revision"]
         for data in files:
             pathlib.Path("bad").write_bytes(data)
