@@ -71,6 +71,9 @@ static json_t *value_of(const char *name, const char *text)
 	}
 	if (strcmp(name, "stream") == 0)
 		return json_loads(text, 0, NULL) ?: json_null();
+	/* A newer node may know the field, as a number or a boolean. */
+	if (!f)
+		return json_loads(text, JSON_DECODE_ANY, NULL) ?: json_text(text);
 	if (f && f->kind == RP_FIELD_BOOL && (!strcmp(text, "true") || !strcmp(text, "false")))
 		return json_boolean(text[0] == 't');
 	if (f && (f->kind == RP_FIELD_BYTES || (f->kind == RP_FIELD_NUMBER && !has_unit)) &&

@@ -468,6 +468,27 @@ const struct rp_queue_policy *rp_catalog_policy(const struct rp_catalog *c, stru
 	return NULL;
 }
 
+/* ---- The cluster version ---- */
+
+void rp_catalog_set_cluster_version(struct rp_catalog *c, uint8_t version, bool has_raft)
+{
+	c->cluster_version = version;
+	c->has_raft = has_raft;
+	c->version++;
+}
+
+bool rp_catalog_allows_field(const struct rp_catalog *c, const struct rp_queue_field *f,
+	char error[RP_DEFINITION_ERROR_BYTES])
+{
+	if (rp_catalog_has_version(c, f->version))
+		return true;
+	return rp_definition_fail(error,
+		"%s: the setting needs cluster version " RP_CLUSTER_VERSION_FORMAT
+		", but the cluster has version " RP_CLUSTER_VERSION_FORMAT "; upgrade all nodes%s",
+		f->name, f->version, c->cluster_version,
+		c->has_raft ? ", and then run `ringpostctl upgrade finish`" : "");
+}
+
 /* ---- Changes ---- */
 
 static bool is_in(const struct rp_definition *d, enum rp_catalog_index index)

@@ -14,6 +14,7 @@
  * for a catalog and its snapshots. The process aborts if memory runs out.
  */
 
+#include <base/util/cluster_version.h>
 #include <base/util/hash.h>
 #include <catalog/definition.h>
 
@@ -54,7 +55,23 @@ struct rp_catalog {
 	/** What has been put or deleted since the previous snapshot. A key may occur repeatedly. */
 	struct rp_definition **changed;
 	uint32_t changed_count;
+	/** See base/util/cluster_version.h. 0 stands for RP_CLUSTER_VERSION_MIN. */
+	uint8_t cluster_version;
+	bool has_raft; /**< The cluster version also limits the frames between two newer nodes. */
 };
+
+/** Sets the cluster version, which reaches the shards with the next snapshot. */
+void rp_catalog_set_cluster_version(struct rp_catalog *c, uint8_t version, bool has_raft);
+
+/** Returns true if the cluster may use the settings, commands and records of `version`. */
+static inline bool rp_catalog_has_version(const struct rp_catalog *c, uint8_t version)
+{
+	return !RP_IS_GATED(version) || version <= c->cluster_version;
+}
+
+/** Returns false, with the cause and the remedy in `error`, if a field is newer than the cluster. */
+bool rp_catalog_allows_field(const struct rp_catalog *c, const struct rp_queue_field *f,
+	char error[RP_DEFINITION_ERROR_BYTES]);
 
 /**
  * Adds a definition, or replaces that of the same key. Takes over the reference to `d`. A quota

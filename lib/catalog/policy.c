@@ -29,9 +29,9 @@ static const char *const durabilities[] = {RP_DURABILITY_NAMES(SPELLING) NULL};
 #define KIND_E_DURABILITY RP_FIELD_CHOICE, durabilities
 
 const struct rp_queue_field rp_queue_fields[RP_FIELD_COUNT] = {
-#define RP_FIELD(name, member, ctype, type, unit, scale, text, max, nats, help) \
-	{#name, nats, unit, help, KIND_##type, scale, max,                      \
-		offsetof(struct rp_queue_policy, member), sizeof(ctype)},
+#define RP_FIELD(name, member, ctype, type, unit, scale, text, max, nats, version, help) \
+	{#name, nats, unit, help, KIND_##type, scale, max,                               \
+		offsetof(struct rp_queue_policy, member), sizeof(ctype), version},
 #include <catalog/fields.def>
 };
 

@@ -75,6 +75,7 @@ struct rp_queue_field {
 	const char *const *choices; /**< The spellings of a choice, which end with NULL. */
 	uint64_t scale, max;
 	uint16_t offset, bytes; /**< The place of the member in struct rp_queue_policy. */
+	uint8_t version;
 };
 
 extern const struct rp_queue_field rp_queue_fields[RP_FIELD_COUNT];

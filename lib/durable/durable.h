@@ -176,6 +176,8 @@ struct rp_durable_io {
 	uint32_t read_bytes;
 	/** The owner sets this flag if a read has failed for a reason other than damage. */
 	bool is_unavailable;
+	/** Before a write, the owner must make the releases below this version refuse the log. */
+	uint8_t version;
 };
 
 /** The workers of a shard run independently, and each has at most one batch at a time. */

@@ -78,7 +78,7 @@ struct shard {
 	struct worker workers[RP_DURABLE_WORKER_COUNT];
 	struct rp_durable_entry *entries; /* The files at the start. */
 	size_t entry_count;
-	bool has_version; /* SHARD.head names the present format. */
+	uint8_t version; /* The cluster version that SHARD.head names, or 0. */
 	int start_error;
 	_Atomic uint64_t write_began_ns, write_longest_ns;
 };
@@ -388,11 +388,11 @@ static int set_aside(const struct directory *dir, const char *name, bool keep_na
  * Writes SHARD.head, a single head that names only the format. Every version of ringpostd refuses a
  * log if that file has another format, so the file is written before the log is changed.
  */
-static int store_version(const struct directory *dir, uint32_t shard)
+static int store_version(const struct directory *dir, uint32_t shard, uint8_t version)
 {
-	const struct log_head version = version_make();
+	const struct log_head head = version_make(version);
 	char name[NAME_BYTES];
-	int rc = store_file(dir, version_name(name, shard), BYTES_OF(version));
+	int rc = store_file(dir, version_name(name, shard), BYTES_OF(head));
 
 	if (rc != 0)
 		return rc;
@@ -413,15 +413,14 @@ static int check_head_format(const struct directory *dir, const char *name)
 	return rc;
 }
 
-/* Finds out whether SHARD.head already has the content that store_version() writes. */
-static int load_version(const struct directory *dir, uint32_t shard, bool *is_present)
+/* Raises `*version` to the version that SHARD.head names, if any. */
+static int load_version(const struct directory *dir, uint32_t shard, uint8_t *version)
 {
-	const struct log_head version = version_make();
 	char name[NAME_BYTES];
 	struct rp_span bytes;
 	int rc = load_file(dir, version_name(name, shard), &bytes);
 
-	*is_present = rp_span_equal(bytes, BYTES_OF(version));
+	*version = RP_MAX(*version, head_version(bytes));
 	free((void *)bytes.data);
 	return rc;
 }
@@ -650,20 +649,21 @@ static int write_log(struct worker *w, int fd, const struct rp_durable_io *io)
 }
 
 /*
- * Performs a write, without a sync. The first write to a shard's log is preceded by the file that
- * names the format, so that another version of ringpostd refuses the log.
+ * Performs a write, without a sync. The first write of each version to a shard's log is preceded by
+ * the file that names the version, so that an older release refuses the log.
  */
 static int do_write(struct worker *w, const struct rp_durable_io *io)
 {
 	struct shard *shard = &w->files->shards[w->shard];
+	uint8_t version = RP_MAX(io->version, (uint8_t)RP_CLUSTER_VERSION_FIRST);
 	int fd;
 
-	if (directory_of(&io->file) == LOGS && !shard->has_version) {
-		int rc = store_version(&w->files->directories[LOGS], w->shard);
+	if (directory_of(&io->file) == LOGS && shard->version < version) {
+		int rc = store_version(&w->files->directories[LOGS], w->shard, version);
 
 		if (rc != 0)
 			return rc;
-		shard->has_version = true;
+		shard->version = version;
 	}
 	fd = open_for_write(w, &io->file);
 	if (fd < 0)
@@ -1153,7 +1153,8 @@ struct rewrite {
 	struct generation present;
 	struct directory from, to;
 	struct splitter *splitter;
-	uint32_t shard; /* The old log that is being read. */
+	uint32_t shard;	 /* The old log that is being read. */
+	uint8_t version; /* The newest version of the old logs. */
 	int rc;
 };
 
@@ -1228,7 +1229,9 @@ static void rewrite_log(struct rewrite *r)
 	struct rp_span head;
 	int rc;
 
-	r->rc = load_file(&r->from, file_name(name, r->shard, log_file(0)), &head);
+	r->rc = load_version(&r->from, r->shard, &r->version);
+	if (r->rc == 0)
+		r->rc = load_file(&r->from, file_name(name, r->shard, log_file(0)), &head);
 	if (r->rc != 0)
 		return;
 	split_log_begin(r->splitter, head);
@@ -1245,7 +1248,7 @@ static int rewrite_commit(struct rewrite *r)
 	const struct directory *root = &r->files->root;
 
 	for (uint32_t shard = 0; shard < r->present.shards; shard++) {
-		int rc = store_version(&r->to, shard);
+		int rc = store_version(&r->to, shard, r->version);
 
 		if (rc != 0)
 			return rc;
@@ -1331,13 +1334,13 @@ static int prepare_generation(struct rewrite *r)
 /* Opens the generation for the present number of shards, and removes all other generations. */
 static int open_generation(struct rp_durable_files *f)
 {
-	struct rewrite r = {.files = f};
+	struct rewrite r = {.files = f, .version = RP_CLUSTER_VERSION_FIRST};
 	int rc = prepare_generation(&r);
 
 	if (rc == 0)
 		rc = subdirectory_open(&f->directories[LOGS], &f->root, r.present.name);
 	for (uint32_t i = 0; rc == 0 && i < f->config.shards; i++)
-		rc = load_version(&f->directories[LOGS], i, &f->shards[i].has_version);
+		rc = load_version(&f->directories[LOGS], i, &f->shards[i].version);
 	if (rc == 0)
 		rc = directory_visit(&f->root, remove_obsolete, &r);
 	return rc;

@@ -59,6 +59,8 @@ struct rp_nats_mesh {
 	 */
 	uint8_t *(*send_shared)(void *ctx, uint64_t node, uint32_t hash, uint32_t head_bytes,
 		struct rp_buffer *buffer, struct rp_span rest);
+	/** Returns the newest version that a stream allows. NULL allows all of this release. */
+	uint8_t (*version)(void *ctx, uint64_t node, uint32_t hash);
 };
 
 /** The functions of api/nats/nats.h through which the datapath reaches a NATS listener. */

@@ -2090,6 +2090,9 @@ static bool submit_command(struct rp_queues *qs, struct queue *q,
 		request->type == RP_QUEUE_RESPOND ? on_response_result : on_client_result;
 	enum rp_qstatus status = shard_admission(qs, request);
 
+	/* Any node may become the dispatcher while a command waits. */
+	if (!rp_catalog_has_version(qs->catalog, rp_frames[request->type].version))
+		status = RP_Q_INVALID;
 	if (status == RP_Q_OK && !q)
 		q = create_for(qs, request, &status);
 	if (status != RP_Q_OK) {

@@ -332,6 +332,8 @@ struct rp_queue_ops {
 		enum rp_queue_presence presence, const struct rp_consumer_settings *settings);
 	/** Returns true while record writes have a backlog, which postpones background work. */
 	bool (*records_congested)(void *ctx);
+	/** Returns the newest version that a stream allows. NULL allows all of this release. */
+	uint8_t (*version)(void *ctx, uint64_t node, uint32_t hash);
 };
 
 /**

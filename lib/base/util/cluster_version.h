@@ -18,3 +18,10 @@
 
 /** The printf format of a cluster version. */
 #define RP_CLUSTER_VERSION_FORMAT "0.%u"
+
+/**
+ * True if a cluster of this release may still be too old for the formats of `version`. Each gate
+ * asks this first, so that the older formats cost a comparison at most.
+ */
+#define RP_IS_GATED(version) \
+	(RP_CLUSTER_VERSION_MAX > RP_CLUSTER_VERSION_MIN && (version) > RP_CLUSTER_VERSION_MIN)

@@ -140,6 +140,7 @@ struct rp_streams {
 	uint64_t trim_ns;
 	struct rp_rand rand;
 	struct rp_log_limit violation_log;
+	uint8_t version_min, version_max; /* The versions that the streams may use. */
 	struct rp_stream_counters counters;
 };
 
@@ -516,6 +517,8 @@ struct rp_streams *rp_streams_create(
 	ss->ctx = ctx;
 	ss->timer_ns = ss->trim_ns = RP_NEVER;
 	ss->rand.state = config->seed;
+	ss->version_min = RP_CLUSTER_VERSION_MIN;
+	ss->version_max = RP_CLUSTER_VERSION_MAX;
 	rp_list_init(&ss->due);
 	return ss;
 }
@@ -575,6 +578,21 @@ void rp_streams_on_bundle(struct rp_streams *ss, uint64_t node, uint32_t links, 
 			s->handshake_due = true;
 		stream_wake(s);
 	}
+}
+
+void rp_streams_set_cluster_version(struct rp_streams *ss, uint8_t version)
+{
+	ss->version_min = ss->version_max = version;
+}
+
+uint8_t rp_stream_version(struct rp_streams *ss, uint64_t node, uint32_t hash)
+{
+	const struct stream *s = stream_lookup(ss, node, hash);
+
+	/* A frame that waits for the handshake must suit every peer that can complete it. */
+	if (!s || s->state != STREAM_OPEN)
+		return ss->version_min;
+	return RP_MIN(s->version, ss->version_max);
 }
 
 /* ---- Sending ---- */
@@ -873,8 +891,9 @@ static bool send_handshake(struct stream *s)
 	const struct rp_frame_open open = {
 		.from = s->id,
 		.to = s->remote_id,
-		.version_min = RP_STREAM_VERSION_MIN,
-		.version_max = RP_STREAM_VERSION_MAX,
+		.version_min = s->peer->ss->version_min,
+		/* An open stream then follows a raise of the cluster version. */
+		.version_max = RP_CLUSTER_VERSION_MAX,
 		.shards = (uint8_t)config->shards,
 		.links = (uint8_t)config->links,
 		.last_hash = s->last_hash,
@@ -1131,14 +1150,14 @@ void rp_streams_fallback_done(struct rp_streams *ss, uint64_t node, uint32_t has
 /* Checks the versions in a handshake, and gives up on a peer that has no version in common. */
 static bool versions_agree(struct stream_peer *p, const struct rp_frame_open *k)
 {
-	if (k->version_min <= RP_STREAM_VERSION_MAX && k->version_max >= RP_STREAM_VERSION_MIN)
+	if (k->version_min <= RP_CLUSTER_VERSION_MAX && k->version_max >= p->ss->version_min)
 		return true;
 	p->ss->counters.version_mismatches++;
 	if (!p->warned)
 		RP_LOG(RP_LOG_LINK, RP_LOG_ERROR,
 			"cannot exchange messages with node %s: that node supports versions %u to %u of the peer protocol, and this node supports %u to %u; upgrade the older node",
 			RP_NODE_TEXT(p->by_node.key), k->version_min, k->version_max,
-			RP_STREAM_VERSION_MIN, RP_STREAM_VERSION_MAX);
+			p->ss->version_min, RP_CLUSTER_VERSION_MAX);
 	p->warned = true;
 	peer_give_up(p);
 	return false;
@@ -1159,7 +1178,7 @@ static void stream_open(struct stream *s, const struct rp_frame_open *k)
 	struct rp_streams *ss = p->ss;
 
 	s->state = STREAM_OPEN;
-	s->version = RP_MIN(k->version_max, (uint8_t)RP_STREAM_VERSION_MAX);
+	s->version = RP_MIN(k->version_max, (uint8_t)RP_CLUSTER_VERSION_MAX);
 	s->window_bytes = RP_MIN(k->window_bytes, ss->config.window_bytes);
 	ss->counters.opens++;
 	if (p->reachable)

@@ -27,15 +27,13 @@
 #include <stdint.h>
 
 #include <base/util/buffer.h>
+#include <base/util/cluster_version.h>
 #include <cluster/link/frame.h>
 
 struct rte_mbuf;
 struct rte_mempool;
 struct rp_streams;
 
-/** The range of versions of the queue protocol that this build implements. */
-#define RP_STREAM_VERSION_MIN 5
-#define RP_STREAM_VERSION_MAX 5
 /** rp_stream_send() treats a record of this size as large. No batch of small messages is. */
 #define RP_STREAM_LARGE_BYTES (80u << 10)
 /** A larger head of a record in rp_stream_send_shared() takes frames of its own. */
@@ -148,6 +146,15 @@ void rp_streams_destroy(struct rp_streams *ss);
 
 /** Raises rp_streams_config.peer_bytes_max. A lower value is ignored. */
 void rp_streams_raise_limit(struct rp_streams *ss, uint64_t peer_bytes_max);
+
+/**
+ * Sets the version of a cluster in Raft mode. No stream then uses a newer version, or opens to a
+ * peer that lacks this one. Without the call, each stream uses the newest version of both ends.
+ */
+void rp_streams_set_cluster_version(struct rp_streams *ss, uint8_t version);
+
+/** Returns the version of the newest frames that may be sent for `hash` to `node`. */
+uint8_t rp_stream_version(struct rp_streams *ss, uint64_t node, uint32_t hash);
 
 /**
  * Sets the path to a node. A first path makes the node reachable, and RP_STREAM_PATH_NONE makes the

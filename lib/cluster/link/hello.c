@@ -7,8 +7,18 @@
 
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
+#include <base/util/cluster_version.h>
 
 #include "hello_priv.h"
+
+/* A node closes a link at an unknown type, and a link has no gate that could withhold one. */
+#define LINK_FRAME(name, number, version, ...) \
+	_Static_assert(!RP_IS_GATED(version), "a field of the handshake must announce " #name);
+#define LINK_MESSAGE LINK_FRAME
+#include <cluster/link/frames.def>
+#include <cluster/link/messages.def>
+#undef LINK_MESSAGE
+#undef LINK_FRAME
 
 static const uint8_t preamble_magic[4] = {'R', 'P', 'L', 'K'};
 static const char mac_tag[] = "ringpost link 1";

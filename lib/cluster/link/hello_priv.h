@@ -19,7 +19,10 @@
 #include <base/util/growth.h>
 #include <base/util/units.h>
 
-/** The version of the handshake and the frame header. Streams negotiate the queue protocol. */
+/**
+ * The layout of the heads and of the frame header. Nodes with different values cannot connect, so
+ * a release keeps this value, and lets the structs grow instead.
+ */
 #define LINK_VERSION 3
 #define LINK_MODE_PLAIN 0
 #define LINK_MODE_TLS 1

@@ -253,6 +253,9 @@ int datapath_streams_create(struct rp_datapath *dp, const struct rp_datapath_con
 /** Implements rp_queue_ops.send with rp_stream_send(). `ctx` is the datapath. */
 uint8_t *datapath_stream_send(void *ctx, uint64_t node, uint32_t hash, uint32_t bytes);
 
+/** Implements rp_queue_ops.version with rp_stream_version(). `ctx` is the datapath. */
+uint8_t datapath_stream_version(void *ctx, uint64_t node, uint32_t hash);
+
 /** Implements rp_queue_ops.congested with rp_stream_congested(). `ctx` is the datapath. */
 bool datapath_stream_congested(void *ctx, uint64_t node, uint32_t hash);
 uint8_t *datapath_stream_send_shared(void *ctx, uint64_t node, uint32_t hash, uint32_t head_bytes,

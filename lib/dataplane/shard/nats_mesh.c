@@ -19,6 +19,8 @@ void rp_datapath_set_nats(
 
 void rp_datapath_set_catalog(struct rp_datapath *dp, const struct rp_catalog *catalog)
 {
+	if (catalog->has_raft)
+		rp_streams_set_cluster_version(dp->streams, catalog->cluster_version);
 	rp_queues_set_catalog(dp->queues, catalog);
 	if (dp->nats)
 		dp->nats_ops->catalog(dp->nats, catalog);
@@ -98,4 +100,5 @@ const struct rp_nats_mesh rp_datapath_nats_mesh = {
 	.congested = mesh_congested,
 	.isolated = mesh_isolated,
 	.send_shared = mesh_send_shared,
+	.version = datapath_stream_version,
 };

@@ -100,6 +100,7 @@ static bool queue_records_congested(void *ctx)
 
 const struct rp_queue_ops datapath_queue_ops = {
 	.send = datapath_stream_send,
+	.version = datapath_stream_version,
 	.congested = datapath_stream_congested,
 	.send_shared = datapath_stream_send_shared,
 	.congested_large = datapath_stream_congested_large,

@@ -90,6 +90,13 @@ uint8_t *datapath_stream_send(void *ctx, uint64_t node, uint32_t hash, uint32_t 
 	return rp_stream_send(dp->streams, node, hash, bytes);
 }
 
+uint8_t datapath_stream_version(void *ctx, uint64_t node, uint32_t hash)
+{
+	struct rp_datapath *dp = ctx;
+
+	return rp_stream_version(dp->streams, node, hash);
+}
+
 bool datapath_stream_congested(void *ctx, uint64_t node, uint32_t hash)
 {
 	struct rp_datapath *dp = ctx;

@@ -20,9 +20,11 @@
 #define LOG_FORMAT_0_2 0x32515052u /* "RPQ2", which is only recognized, to explain the refusal. */
 /*
  * "RPQ4": the files have the headers of LOG_FORMAT, but may contain CHANGE_DELIVERY and tasks.
- * Version 0.3 would take those for damage, and refuses a log with this version instead.
+ * Version 0.3 would take those for damage, and refuses a log with this version instead. The last
+ * byte grows with each cluster version after RP_CLUSTER_VERSION_FIRST.
  */
 #define LOG_VERSION 0x34515052u
+#define LOG_VERSION_STEP (1u << 24)
 /* Numbers beyond these limits can only come from damage. */
 #define FILES_MAX (1u << 20)
 #define FILE_NUMBER_MAX (1ull << 62)
@@ -224,6 +226,38 @@ static bool body_is_valid(const struct change *change)
 	default:
 		return false;
 	}
+}
+
+/* Returns the cluster version that a type needs. The compiler insists on a case for a new type. */
+static uint8_t type_version(enum change_type type)
+{
+	switch (type) {
+	case CHANGE_ITEMS:
+	case CHANGE_SETTLE:
+	case CHANGE_MARK:
+	case CHANGE_POSITION:
+	case CHANGE_COPY:
+	case CHANGE_DROP:
+	case CHANGE_SEAL:
+	case CHANGE_COMMIT:
+	case CHANGE_MANIFEST:
+	case CHANGE_INDEX:
+	case CHANGE_LOST:
+	case CHANGE_BLOCK:
+	case CHANGE_ASIDE:
+	case CHANGE_DELIVERY:
+		break;
+	}
+	return RP_CLUSTER_VERSION_FIRST;
+}
+
+uint8_t changes_version(struct rp_span changes)
+{
+	uint8_t version = RP_CLUSTER_VERSION_FIRST;
+
+	foreach_change (change, changes)
+		version = RP_MAX(version, type_version(change->type));
+	return version;
 }
 
 const struct change *change_check_shared(const struct rp_buffer *buffer, struct rp_span bytes)
@@ -442,12 +476,13 @@ struct head_file head_make(uint64_t first_file, uint64_t last_file, uint64_t syn
 	return (struct head_file){.first = head, .second = head};
 }
 
-struct log_head version_make(void)
+struct log_head version_make(uint8_t version)
 {
-	struct log_head version = {/* crc= */ 0, LOG_VERSION};
+	uint32_t steps = version - RP_CLUSTER_VERSION_FIRST;
+	struct log_head head = {/* crc= */ 0, LOG_VERSION + steps * LOG_VERSION_STEP};
 
-	version.crc = checksum(&version, sizeof(version));
-	return version;
+	head.crc = checksum(&head, sizeof(head));
+	return head;
 }
 
 /* Returns the first of the two heads of an untrusted head file that is intact, or NULL. */
@@ -468,11 +503,22 @@ static const struct log_head *head_of_any_format(struct rp_span bytes)
 	return NULL;
 }
 
+uint8_t head_version(struct rp_span bytes)
+{
+	const struct log_head *head = head_of_any_format(bytes);
+
+	for (uint8_t v = RP_CLUSTER_VERSION_FIRST; head && v <= RP_CLUSTER_VERSION_MAX; v++) {
+		if (head->format == version_make(v).format)
+			return v;
+	}
+	return 0;
+}
+
 bool head_has_other_format(struct rp_span bytes)
 {
 	const struct log_head *head = head_of_any_format(bytes);
 
-	return head && head->format != LOG_FORMAT && head->format != LOG_VERSION;
+	return head && head->format != LOG_FORMAT && head_version(bytes) == 0;
 }
 
 bool head_is_of_version_0_2(struct rp_span bytes)

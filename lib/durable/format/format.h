@@ -30,6 +30,7 @@
  * - unit: UNIT_BYTES of a buffer's data.
  */
 
+#include <base/util/cluster_version.h>
 #include <durable/format/checksum.h>
 #include <queue/base/frame.h>
 #include <queue/base/memory.h>
@@ -323,8 +324,14 @@ struct RP_PACKED head_file {
 /** Returns the content of a head file. */
 struct head_file head_make(uint64_t first_file, uint64_t last_file, uint64_t synced_bytes);
 
-/** Returns a head that names only the version of the format, for older programs to refuse. */
-struct log_head version_make(void);
+/** Returns the cluster version of the newest type among valid changes. */
+uint8_t changes_version(struct rp_span changes);
+
+/** Returns a head that names only a cluster version, for older programs to refuse. */
+struct log_head version_make(uint8_t version);
+
+/** Returns the version in an untrusted result of version_make(), or 0 if this code knows none. */
+uint8_t head_version(struct rp_span bytes);
 
 /** Returns true if untrusted bytes are an intact head of a format that this code cannot read. */
 bool head_has_other_format(struct rp_span bytes);

@@ -25,7 +25,7 @@ static void store_batch(struct durable_queue *dq, struct change_list *batch)
 
 	leader->sequence++;
 	commit_append_position(dq, &batch->bytes);
-	changes_sign(&batch->bytes, 0);
+	disk_sign(&dq->d->store, &batch->bytes, 0);
 	leader->sent_bytes += changes_size(batch);
 	dq->copy->applied = (struct progress){leader->claim, leader->sent_bytes, leader->sequence};
 	copy_store_batch(dq->copy, batch);

@@ -165,7 +165,7 @@ static void send_contents(struct durable_queue *dq, struct list_cursor cursor)
 			vector_span(&ranges));
 		vector_free(memory, &ranges);
 	}
-	changes_sign(body, 0);
+	disk_sign(&dq->d->store, body, 0);
 	frame.contents = (struct durable_contents){dq->follower.incarnation, cursor};
 	frame.rest = vector_span(body);
 	durable_send(dq, dq->record.dispatcher, frame);

@@ -13,6 +13,12 @@ static const uint8_t fixed_bytes[] = {
 #undef DURABLE_FRAME
 };
 
+static const uint8_t versions[] = {
+#define DURABLE_FRAME(name, number, version, ...) [number] = version,
+#include <durable/replica/frames.def>
+#undef DURABLE_FRAME
+};
+
 static bool fields_are_valid(const struct durable_frame *frame)
 {
 	if (frame->type == DURABLE_OPEN || frame->type == DURABLE_CLOSE)
@@ -69,8 +75,11 @@ void durable_send_named(
 	struct rp_queues *qs, uint64_t node, struct rp_span name, const struct durable_frame *frame)
 {
 	uint32_t hash = rp_queue_hash(name.data, name.length);
-	uint8_t *out = frame_send_raw(qs, node, hash, FRAME_DURABLE, 0, name, encoded_bytes(frame));
+	uint8_t *out;
 
+	if (!frame_passes_gate(qs, node, hash, versions[frame->type]))
+		return;
+	out = frame_send_raw(qs, node, hash, FRAME_DURABLE, 0, name, encoded_bytes(frame));
 	encode(out, frame);
 }
 
@@ -85,6 +94,8 @@ void durable_send_large(struct durable_queue *dq, uint64_t node, struct durable_
 {
 	uint8_t *out;
 
+	if (!frame_passes_gate(dq->d->qs, node, queue_hash(dq->q), versions[frame.type]))
+		return;
 	complete_from_record(dq, &frame);
 	frame.rest = BYTES_OF(large->head);
 	out = frame_send_shared(dq->d->qs, node, queue_hash(dq->q), FRAME_DURABLE, 0,

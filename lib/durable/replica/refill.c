@@ -213,7 +213,7 @@ bool refill_on_contents(
 	}
 	if (is_compared(remote))
 		log_removed_items(dq, remote);
-	changes_sign(corrections, 0);
+	disk_sign(&dq->d->store, corrections, 0);
 	remote_send(dq, remote, &(struct change_list){.bytes = *corrections});
 	return true;
 }
@@ -365,7 +365,7 @@ static void fill(struct durable_queue *dq, struct remote_copy *remote)
 		if (awaits_read)
 			break;
 	}
-	changes_sign(&out->bytes, 0);
+	disk_sign(&dq->d->store, &out->bytes, 0);
 	charge_refill(dq, remote, changes_size(out));
 	remote_send(dq, remote, out);
 

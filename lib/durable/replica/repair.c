@@ -31,7 +31,7 @@ static void send_items(struct durable_queue *dq, const struct request *request)
 	if (items->large_bytes > 0) {
 		durable_send_large(dq, request->node, frame, (const void *)items->large.data);
 	} else {
-		changes_sign(&items->bytes, 0);
+		disk_sign(&dq->d->store, &items->bytes, 0);
 		frame.rest = vector_span(&items->bytes);
 		durable_send(dq, request->node, frame);
 	}

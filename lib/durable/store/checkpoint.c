@@ -235,7 +235,7 @@ static void append_label(struct copy *copy, enum space space, struct segment *se
 		ranges_add(memory, &ranges, (struct id_range){log_id(&ref), /* count= */ 1});
 	change_append_body(
 		memory, &label, copy_header(copy, CHANGE_MARK, space), vector_span(&ranges));
-	changes_sign(&label, 0);
+	disk_sign(copy->store, &label, 0);
 	file->label.offset = file->bytes;
 	file->label.space = (uint8_t)space;
 	file->label.total_bytes += label.length;
@@ -354,7 +354,7 @@ static void index_write(struct copy *copy)
 		return;
 	if (!copy->index_file)
 		copy->index_file = file_create(copy, RP_DURABLE_INDEX);
-	changes_sign(changes, 0);
+	disk_sign(copy->store, changes, 0);
 	file_append_span(copy->store, copy->index_file, vector_span(changes));
 	copy->index_file->crc = checksum_add(copy->index_file->crc, vector_span(changes));
 	vector_free(copy_memory(copy), changes);

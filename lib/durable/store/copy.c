@@ -197,7 +197,7 @@ void copy_log(struct copy *copy, enum change_type type, struct rp_span fixed, st
 		copy_header(copy, type, /* space= */ 0), fixed.length + rest.length);
 	out = rp_span_write(change->body, fixed);
 	rp_span_write(out, rest);
-	changes_sign(group, offset);
+	disk_sign(copy->store, group, offset);
 }
 
 /* Deletes a copy for good. Later calls of copy_free_deleted() free the rest of a large copy. */
@@ -233,7 +233,7 @@ void copy_log_aside(struct store *store, const struct file *file)
 	if (store->disk.failed)
 		return;
 	change_append_body(&store->io_memory, group, header, BYTES_OF(file->id.number));
-	changes_sign(group, offset);
+	disk_sign(store, group, offset);
 }
 
 void copy_set_aside(struct copy *copy)
@@ -762,7 +762,7 @@ void copy_remove_damaged(struct copy *copy)
 			is_found = copy_seek_damaged(copy, space, end_id, &ref);
 		}
 	}
-	changes_sign(&removals.bytes, 0);
+	disk_sign(copy->store, &removals.bytes, 0);
 	copy_store(copy, vector_span(&removals.bytes));
 	vector_free(memory, &removals.bytes);
 }

@@ -101,13 +101,24 @@ uint64_t disk_stuck_at(const struct store *store)
 	return store->disk.busy_ns + store->qs->config.dead_after_ns;
 }
 
+void disk_sign(const struct store *store, struct vector *changes, size_t offset)
+{
+	struct rp_span added = vector_span(changes);
+
+	if (offset == changes->length)
+		return;
+	span_take(&added, offset);
+	RP_ASSERT(rp_catalog_has_version(store->qs->catalog, changes_version(added)));
+	changes_sign(changes, offset);
+}
+
 static void batch_add(struct store *store, struct rp_durable_io io)
 {
 	vector_add_span(&store->io_memory, &store->disk.batch, BYTES_OF(io));
 }
 
 /* Adds the write of the next part of a group to the batch. */
-static void add_part(struct store *store, struct rp_span bytes)
+static void add_part(struct store *store, uint8_t version, struct rp_span bytes)
 {
 	struct disk *disk = &store->disk;
 
@@ -117,7 +128,8 @@ static void add_part(struct store *store, struct rp_span bytes)
 				 .file = last_file_id(disk),
 				 .offset = disk->last_bytes,
 				 .data = (uint8_t *)bytes.data,
-				 .bytes = (uint32_t)bytes.length});
+				 .bytes = (uint32_t)bytes.length,
+				 .version = version});
 	disk->last_bytes += bytes.length;
 }
 
@@ -127,6 +139,18 @@ void disk_release(struct copy *copy, uint64_t *bytes)
 	*bytes = 0;
 }
 
+/*
+ * Returns the version that a program needs for the log, once the log has a group. The group may
+ * commit an index with any type of the cluster version. A dispatcher that has learned of a raise
+ * before this node may have sent even newer types.
+ */
+static uint8_t group_version(const struct store *store, const struct change_list *group)
+{
+	uint8_t version = changes_version(vector_span(&group->bytes));
+
+	return RP_MAX(version, store->qs->catalog->cluster_version);
+}
+
 /* Completes the group that has been filling, and adds its writes and its sync to the batch. */
 static void add_group(struct store *store)
 {
@@ -134,6 +158,7 @@ static void add_group(struct store *store)
 	const struct change_list *group = &disk->writing;
 	struct change_list emptied = disk->writing;
 	size_t done = 0;
+	uint8_t version;
 
 	RP_ASSERT(changes_size(&emptied) == 0);
 	if (disk->last_bytes >= store->config.file_bytes)
@@ -142,15 +167,16 @@ static void add_group(struct store *store)
 	/* The two lists trade places, so that both keep their memory. */
 	disk->writing = disk->filling;
 	disk->filling = emptied;
+	version = group_version(store, group);
 
 	/* A large message is written straight from its buffer. */
 	foreach_large (large, group) {
-		add_part(store, changes_between(group, done, large->offset));
-		add_part(store, BYTES_OF(large->head));
-		add_part(store, large->message);
+		add_part(store, version, changes_between(group, done, large->offset));
+		add_part(store, version, BYTES_OF(large->head));
+		add_part(store, version, large->message);
 		done = large->offset;
 	}
-	add_part(store, changes_between(group, done, group->bytes.length));
+	add_part(store, version, changes_between(group, done, group->bytes.length));
 	batch_add(store, (struct rp_durable_io){RP_DURABLE_SYNC});
 	store->checkpoint.log_bytes += changes_size(group);
 

@@ -89,6 +89,12 @@ bool disk_refuses_puts(const struct store *store);
 /** Returns the time at which the open write counts as stuck, or RP_NEVER if no write is open. */
 uint64_t disk_stuck_at(const struct store *store);
 
+/**
+ * Works as changes_sign() for the changes that this node has made, for its own disk or for another.
+ * Aborts at a type that is newer than the cluster, which would bar the way back to the old release.
+ */
+void disk_sign(const struct store *store, struct vector *changes, size_t offset);
+
 /** Starts the next write if possible. Returns the time at which the head is due, or RP_NEVER. */
 uint64_t disk_flush(struct store *store);
 

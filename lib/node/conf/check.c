@@ -423,6 +423,7 @@ static void check_policies(const struct checker *c)
 		ignore_unusable_queue(c, i, "dead_letter", &p->dead_letter);
 		ignore_unusable_queue(c, i, "reply_to", &p->reply_to);
 	}
+	rp_catalog_set_cluster_version(&catalog, RP_CLUSTER_VERSION_MAX, /* has_raft= */ false);
 	rp_conf_set_policies(c->conf, &catalog);
 	for (unsigned i = 0; i < catalog.policy_count; i++)
 		check_policy(c, &catalog, i);

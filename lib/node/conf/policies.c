@@ -2,7 +2,24 @@
 
 /* Converts the entries of queues.policies to the catalog's units. See policies.h. */
 
+#include <base/util/log.h>
 #include <node/conf/policies.h>
+
+/* A node learns the cluster version only after its start, too late to refuse a configuration. */
+static void withhold_newer_fields(struct rp_queue_policy *policy, const struct rp_catalog *catalog)
+{
+	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
+		const struct rp_queue_field *f = &rp_queue_fields[i];
+		char error[RP_DEFINITION_ERROR_BYTES];
+
+		if (!rp_queue_field_is_set(f, policy) || rp_catalog_allows_field(catalog, f, error))
+			continue;
+		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
+			"queues.policies: the policy \"%s\" applies without %s", policy->match,
+			error);
+		memset((char *)policy + f->offset, 0, f->bytes);
+	}
+}
 
 void rp_conf_set_policies(const struct rp_conf *conf, struct rp_catalog *catalog)
 {
@@ -15,9 +32,10 @@ void rp_conf_set_policies(const struct rp_conf *conf, struct rp_catalog *catalog
 			.match = entry->match,
 #define RP_FIELD(name, member, ctype, type, unit, scale, ...) \
 	.member = (ctype)(uint64_t){entry->name * (scale)},
-#define RP_QUEUE_FIELD(name, help) .name = entry->name,
+#define RP_QUEUE_FIELD(name, ...) .name = entry->name,
 #include <catalog/fields.def>
 		};
+		withhold_newer_fields(&policies[i], catalog);
 	}
 	rp_catalog_set_policies(catalog, policies, conf->queues.policies_count);
 }

@@ -6,5 +6,8 @@
 #include <catalog/catalog.h>
 #include <node/conf/conf.h>
 
-/** Makes the entries of queues.policies the lowest layer of a catalog, on the catalog's thread. */
+/**
+ * Makes the entries of queues.policies the lowest layer of a catalog, on the catalog's thread. A
+ * setting that is newer than the catalog's cluster version is left out, with a warning.
+ */
 void rp_conf_set_policies(const struct rp_conf *conf, struct rp_catalog *catalog);

@@ -724,11 +724,11 @@ void *frame_send_raw(struct rp_queues *qs, uint64_t node, uint32_t hash, uint8_t
 	struct rp_span name, size_t bytes)
 {
 	uint32_t total = (uint32_t)(sizeof(struct frame_header) + name.length + bytes);
-	uint8_t *out;
+	uint8_t *out = NULL;
 
 	if (node == qs->config.node) {
 		out = vector_append(&qs->memory, &qs->loopback, total);
-	} else {
+	} else if (frame_passes_gate(qs, node, hash, rp_frames[type].version)) {
 		if (qs->confirmation_count > 0)
 			confirmations_send(qs, node);
 		out = qs->ops->send(qs->ctx, node, hash, total);
@@ -755,6 +755,8 @@ void *frame_send_shared(struct rp_queues *qs, uint64_t node, uint32_t hash, uint
 		*kept = (struct loopback_rest){qs->loopback.length, rp_buffer_get(buffer), rest};
 		return frame_send_raw(qs, node, hash, type, to, name, fixed_bytes);
 	}
+	if (!frame_passes_gate(qs, node, hash, rp_frames[type].version))
+		return discarded_frame(qs, head_bytes);
 	/* An owner that cannot refer to a buffer gets a copy. */
 	if (!qs->ops->send_shared) {
 		out = frame_send_raw(qs, node, hash, type, to, name, fixed_bytes + rest.length);

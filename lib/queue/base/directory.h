@@ -23,6 +23,7 @@
 #include <base/util/list_walk.h>
 #include <base/util/rand.h>
 #include <base/util/slab.h>
+#include <base/util/soft_assert.h>
 #include <base/util/wheel.h>
 #include <queue/base/admission.h>
 #include <queue/base/frame.h>
@@ -682,8 +683,28 @@ bool queue_is_congested_large(const struct rp_queues *qs, const struct queue *q,
  */
 void queue_wait_for_space(struct rp_queues *qs, struct queue *q);
 
+/** Returns true if the frames of `version` may be sent to a node, for the queues with `hash`. */
+static inline bool peer_has_version(
+	const struct rp_queues *qs, uint64_t node, uint32_t hash, uint8_t version)
+{
+	if (!RP_IS_GATED(version) || node == qs->config.node || !qs->ops->version)
+		return true;
+	return version <= qs->ops->version(qs->ctx, node, hash);
+}
+
+/** Works as peer_has_version() for a frame that is being sent, so that false is a bug. */
+static inline bool frame_passes_gate(
+	const struct rp_queues *qs, uint64_t node, uint32_t hash, uint8_t version)
+{
+	bool peer_knows_frame = peer_has_version(qs, node, hash, version);
+
+	RP_SOFT_ASSERT(peer_knows_frame);
+	return peer_knows_frame;
+}
+
 /**
- * Sends a frame. A frame for an unreachable node is discarded.
+ * Sends a frame. A frame for an unreachable node is discarded. The sender of a type that this
+ * release has introduced must ask peer_has_version() first.
  *
  * @param hash The hash of the queue that the frame belongs to.
  * @param to The value of frame_header.to.

@@ -233,7 +233,8 @@ static void a_rewrite_removes_an_intact_generation(void **state)
 	put_log(OWNER, false);
 	assert_true(reopen(2));
 	assert_int_equal(size_of("queues/1-of-1"), -1);
-	assert_int_equal(format_of("queues/2-of-2/1.head"), version_make().format);
+	assert_int_equal(
+		format_of("queues/2-of-2/1.head"), version_make(RP_CLUSTER_VERSION_FIRST).format);
 }
 
 /* Version 0.3 accepts only "RPQ3", and must refuse the log once this version has changed it. */

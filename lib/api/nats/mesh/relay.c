@@ -6,6 +6,7 @@
 #include <api/nats/mesh/relay_priv.h>
 #include <base/util/alloc.h>
 #include <base/util/bytes.h>
+#include <base/util/cluster_version.h>
 
 #define BLOCK_BYTES_MIN 4096
 #define BLOCK_BYTES_MAX 65536
@@ -153,6 +154,12 @@ bool nats_relay_flush(struct rp_nats *nats)
 
 static const uint8_t fixed_bytes[] = {
 #define NATS_RECORD(name, number, version, type, ...) [number] = sizeof(struct type),
+#include <api/nats/mesh/records.def>
+#undef NATS_RECORD
+};
+
+static const uint8_t versions[] = {
+#define NATS_RECORD(name, number, version, ...) [number] = version,
 #include <api/nats/mesh/records.def>
 #undef NATS_RECORD
 };
@@ -336,6 +343,10 @@ static void stream_append(struct rp_nats *nats, struct nats_peer *peer, struct n
 	uint8_t *p;
 
 	record_prepare(nats, r, m);
+	/* Most records go to all peers, so a peer that is too old for one is left out. */
+	if (RP_IS_GATED(versions[r->type]) && mesh->version &&
+		versions[r->type] > mesh->version(ctx, peer->node.key, r->from))
+		return;
 	bytes = r->bytes - sizeof(*r) + sizeof(struct record_head) + fixed_bytes[r->type];
 	peer_update_backlog(nats, peer);
 	if (is_charged(r, peer, peer->backlog_bytes)) {

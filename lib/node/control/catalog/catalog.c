@@ -10,6 +10,7 @@
 #include <dataplane/shard/shard.h>
 #include <node/conf/policies.h>
 #include <node/control/catalog/catalog.h>
+#include <node/control/core/version.h>
 #include <node/metrics/metrics.h>
 #include <node/queue_proxy/catalog_feed.h>
 
@@ -23,6 +24,7 @@
 /* A write waits this long for an edge node, and then succeeds without that node. */
 #define EDGE_PATIENCE_NS (100 * RP_NS_PER_MS)
 #define QUEUE_VERSION_SLOTS 4096
+#define CLUSTER_VERSION_POLL_NS (250 * RP_NS_PER_MS)
 
 /** How far a peer has confirmed the writes of this node, in control_catalog.write_serial. */
 struct control_catalog_peer {
@@ -49,7 +51,7 @@ struct control_catalog {
 	bool delays_peers;
 	struct control_catalog_peer confirmations[RP_PEERS_MAX];
 	struct rp_loop_task task;
-	struct rp_loop_timer timer;
+	struct rp_loop_timer timer, version_timer;
 };
 
 /* Somebody who waits until the shards, and perhaps the peers, have the definitions. */
@@ -217,6 +219,26 @@ void control_catalog_publish(struct control_catalog *c)
 {
 	if (rp_catalog_feed_publish(&c->feed, control_now(c->env)))
 		control_kick(c->host);
+}
+
+void control_catalog_follow_version(struct control_catalog *c)
+{
+	uint8_t version = control_cluster_version(c->raft, c->host);
+
+	if (version == c->current.cluster_version)
+		return;
+	rp_catalog_set_cluster_version(&c->current, version, c->raft->kv != NULL);
+	rp_conf_set_policies(c->env->conf, &c->current);
+	review_soon(c);
+}
+
+static void poll_version(void *ctx)
+{
+	struct control_catalog *c = ctx;
+
+	control_catalog_follow_version(c);
+	if (RP_IS_GATED(RP_CLUSTER_VERSION_MAX))
+		rp_loop_timer_in(c->env->loop, &c->version_timer, CLUSTER_VERSION_POLL_NS);
 }
 
 /* ---- Waiting ---- */
@@ -391,10 +413,11 @@ static int catalog_init(void *ctx, struct control_error *error)
 	rp_list_init(&c->waits);
 	rp_loop_task_setup(&c->task, review, c);
 	rp_loop_timer_setup(&c->timer, review, c);
+	rp_loop_timer_setup(&c->version_timer, poll_version, c);
 	c->hook = (struct rp_kv_hook){.on_commit = on_commit, .on_load = on_load, .ctx = c};
 	rp_kv_hook_add(control_keys(c->stores), &c->hook);
 	/* The policies precede any message of a peer. The definitions follow in the event loop. */
-	rp_conf_set_policies(c->env->conf, &c->current);
+	poll_version(c);
 	control_catalog_publish(c);
 	on_load(c);
 	return 0;
@@ -419,6 +442,7 @@ static void catalog_fini(void *ctx)
 	rp_kv_hook_remove(control_keys(c->stores), &c->hook);
 	rp_loop_task_cancel(&c->task);
 	rp_loop_timer_cancel(&c->timer);
+	rp_loop_timer_cancel(&c->version_timer);
 	for (uint32_t i = 0; c->env->config.shards && i < c->env->config.self.shards; i++)
 		rp_datapath_set_catalog(rp_shard_datapath(c->env->config.shards[i]), &empty);
 	while ((n = rp_list_pop_front(&c->waits)))

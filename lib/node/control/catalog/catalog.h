@@ -29,6 +29,9 @@ extern const struct control_component control_catalog_component;
 /** Sends the changes to the shards now, ahead of any message that the caller sends afterwards. */
 void control_catalog_publish(struct control_catalog *c);
 
+/** Gives the catalog the present cluster version, and the policies as that version allows them. */
+void control_catalog_follow_version(struct control_catalog *c);
+
 /**
  * Returns the settings in force for a queue, without the storage that a dead-letter queue inherits.
  * The strings are valid until the next write or reload.

@@ -206,6 +206,21 @@ static bool check_durability(struct run *r, const struct rp_definition *d)
 	return true;
 }
 
+/* Refuses to add a setting that is newer than the cluster, even with its default value. */
+static bool check_version(struct run *r, const struct rp_definition *d)
+{
+	const struct rp_definition *old = rp_catalog_find(r->before, d->key.path);
+	uint32_t added = d->set & ~(old ? old->set : 0);
+
+	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
+		if (!(added & 1u << i))
+			continue;
+		if (!rp_catalog_allows_field(r->before, &rp_queue_fields[i], r->error))
+			return false;
+	}
+	return true;
+}
+
 /* Checks the share of the store for a put, which leaves a version even if the value stays. */
 static bool check_share(struct run *r, const struct rp_kv_put *put)
 {
@@ -257,7 +272,7 @@ static bool apply_put(struct run *r, const struct rp_kv_put *put, bool runs)
 	/* A restore keeps even a key that is no definition, which then has no effect. */
 	if (!d)
 		return restores;
-	valid = check_durability(r, d);
+	valid = check_version(r, d) && check_durability(r, d);
 	if (valid && r->put_bytes > CONTROL_CHECK_BYTES_MAX && !restores)
 		valid = rp_definition_fail(r->error,
 			"the txn puts more than %u bytes of definitions; split the txn",
@@ -696,9 +711,11 @@ enum rp_stop_verdict control_check_txn(const struct control_checker *checker,
 		.before = control_catalog_current(checker->catalog),
 		.out = out,
 		.work = txn->is_confined ? CONFINED_WORK_MAX : WORK_MAX};
-	bool valid = check_branch(&r, txn->success, txn->success_count) &&
-		     check_branch(&r, txn->failure, txn->failure_count);
+	bool valid;
 
+	control_catalog_follow_version(checker->catalog);
+	valid = check_branch(&r, txn->success, txn->success_count) &&
+		check_branch(&r, txn->failure, txn->failure_count);
 	out->cost_bytes += r.put_bytes;
 	if (!valid)
 		return r.is_exhausted ? CONTROL_CHECK_EXHAUSTED : CONTROL_CHECK_REFUSED;

@@ -338,7 +338,7 @@ static void nodes_with_different_shards_agree_on_intervals(void **state)
 	assert_int_equal(info.first_hash, 0x55555556);
 	assert_int_equal(info.last_hash, 0x7fffffff);
 	assert_int_equal(info.link, 1);
-	assert_int_equal(info.version, RP_STREAM_VERSION_MAX);
+	assert_int_equal(info.version, RP_CLUSTER_VERSION_MAX);
 	assert_int_equal(counters(0)->resets + counters(1)->resets, 0);
 	assert_null(rp_stream_send(nodes[0].shards[0].streams, 2, UINT32_MAX, 16));
 	assert_null(rp_stream_send(nodes[0].shards[0].streams, 3, 0, 16));
@@ -565,7 +565,7 @@ static void a_version_mismatch_makes_the_peer_unreachable(void **state)
 	poll_node(1);
 	versions =
 		rte_pktmbuf_mtod_offset(w->frames[0].frame, uint8_t *, RP_FRAME_HEADER_BYTES + 8);
-	versions[0] = versions[1] = RP_STREAM_VERSION_MAX + 1;
+	versions[0] = versions[1] = RP_CLUSTER_VERSION_MAX + 1;
 	wire_move(1, LINK, 1);
 	assert_false(nodes[0].shards[0].reachable);
 	assert_int_equal(counters(0)->version_mismatches, 1);
