@@ -88,7 +88,7 @@ int upgrade_finish(struct client *c, const struct options *o)
 
 	if (!r)
 		return 1;
-	/* A new member that waits for its peers has neither Raft nor shards, and refuses the raise. */
+	/* A new member that still waits has neither Raft nor shards, and refuses the raise. */
 	is_broadcast = !r->raft && r->shards > 0;
 	ringpost__v1__status_reply__free_unpacked(r, NULL);
 	return is_broadcast ? report_broadcast_mode(c) : raise_version(c);

@@ -126,8 +126,8 @@ struct rp_raft_machine {
 	uint64_t auth_version;
 	uint8_t version; /**< the cluster version, which never drops */
 	/**
-	 * The lowest `newest_version` that any member has ever published, or UINT8_MAX. No node can go
-	 * back to an older release, so the cluster takes this version without an operator's command.
+	 * The lowest `newest_version` that any member has ever published, or UINT8_MAX. No node
+	 * has an older release to go back to, so the cluster takes this version by itself.
 	 */
 	uint8_t founding_version;
 	uint32_t member_count, alarm_count, removed_count;

@@ -232,7 +232,7 @@ struct rp_raft_status {
 	uint64_t leader; /**< 0 if no leader is known */
 	uint64_t term, last_index, commit_index, applied_index;
 	uint32_t voters, proposals_pending;
-	/** The cluster version. Only with RP_RAFT_END_TOO_OLD is it outside this release's range. */
+	/** The cluster version. This release supports it, except with RP_RAFT_END_TOO_OLD. */
 	uint8_t cluster_version;
 	bool ready; /**< the store has been current at some time since the start */
 	/**

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The cluster version (base/util/cluster_version.h), as the control thread sees it in either mode. */
+/* The cluster version (base/util/cluster_version.h), as the control thread sees it. */
 
 #include <node/control/core/queue_proxy_host.h>
 #include <node/control/core/raft_view.h>

@@ -20,7 +20,7 @@ struct rp_control_data {
 	uint32_t founder_count;
 	struct rp_bytebuf import;
 	uint8_t import_version;
-	bool has_wrong_version; /**< the directory has been refused because of its cluster version */
+	bool has_wrong_version; /**< the directory is refused for its cluster version */
 	/** the identity with which a new node would found */
 	struct rp_storage_identity as_founder;
 };
