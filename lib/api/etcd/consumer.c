@@ -84,9 +84,9 @@ void etcd_consumer_close(struct etcd_watch *w, enum rp_queue_close how)
 	w->stream->e->rpc->stats.consumers--;
 }
 
-static void consumer_mark_ended(struct etcd_watch *w)
+static void consumer_mark_ended(struct etcd_watch *w, enum rp_queue_close how)
 {
-	etcd_consumer_close(w, RP_QUEUE_CLOSE_LOST);
+	etcd_consumer_close(w, how);
 	w->kind = ETCD_WATCH_ENDED;
 	etcd_watch_count(w);
 	w->stream->e->rpc->stats.watches--;
@@ -96,7 +96,7 @@ static void consumer_mark_ended(struct etcd_watch *w)
 static void consumer_end(struct etcd_watch *w, const char *reason)
 {
 	etcd_watch_end(w, reason, 0);
-	consumer_mark_ended(w);
+	consumer_mark_ended(w, RP_QUEUE_CLOSE_LOST);
 }
 
 /*
@@ -105,8 +105,20 @@ static void consumer_end(struct etcd_watch *w, const char *reason)
  */
 static void consumer_evict(struct etcd_watch *w, const char *reason)
 {
-	consumer_mark_ended(w);
+	consumer_mark_ended(w, RP_QUEUE_CLOSE_LOST);
 	etcd_stream_end_in(w->stream, w->stream->consumer_count > 0 ? EVICT_WAIT_NS : 0, reason);
+}
+
+void etcd_consumer_remove(struct rp_etcd_service *e, const struct rp_route_key *key)
+{
+	struct etcd_consumer *k = consumer_find(e, key);
+	struct etcd_watch *w;
+
+	if (!k)
+		return;
+	w = k->watch;
+	etcd_watch_end(w, rp_queue_end_text(RP_QUEUE_END_REMOVED), 0);
+	consumer_mark_ended(w, RP_QUEUE_CLOSE_LEFT);
 }
 
 static bool filters_puts(const Etcdserverpb__WatchCreateRequest *r)
@@ -182,7 +194,7 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 	}
 	w = etcd_watch_new(s, id, key->name, key->consumer);
 	if ((reason = consumer_open(w, key, r))) {
-		consumer_mark_ended(w);
+		consumer_mark_ended(w, RP_QUEUE_CLOSE_LOST);
 		etcd_watch_free(w);
 		etcd_stream_refuse(s, reason);
 		return;

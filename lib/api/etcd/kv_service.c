@@ -18,6 +18,7 @@
 #include "kv_priv.h"
 #include "queue_user_priv.h"
 #include "reply_priv.h"
+#include "watch_priv.h"
 
 #define TEXT_TOO_LARGE "etcdserver: request is too large"
 
@@ -215,6 +216,23 @@ static void write_one(struct etcd_call *c, struct rp_kv_op op)
 }
 
 /*
+ * Finishes the write of a record. A shard notices a consumer's deletion only after it has written
+ * that record, which can be later than the watch's confirmation, so the delete ends the watch here.
+ */
+static void on_record_written(
+	void *done_ctx, int status, const char *message, const struct rp_kv_result *result)
+{
+	struct etcd_call *c = done_ctx;
+	bool is_deleted = c->kind == ETCD_CALL_DELETE && status == RP_GRPC_OK && !result->error;
+	struct rp_route_key key;
+
+	rp_route_key_parse(&key, c->key.data, c->key.length);
+	if (is_deleted && key.kind == RP_KEY_CONSUMER)
+		etcd_consumer_remove(c->e, &key);
+	etcd_write_done(c, status, message, result);
+}
+
+/*
  * Writes or deletes the record of a queue or a consumer. record_write() takes a NULL value to mean
  * a delete, so an empty value needs a pointer that is not NULL.
  */
@@ -240,7 +258,7 @@ static void write_record(struct etcd_call *c, const struct rp_route_key *key, st
 				.data = op.put.value.data ? op.put.value.data : (const uint8_t *)"",
 				.length = op.put.value.length};
 		b->record_write(b->ctx, key, value, put ? op.put.lease : 0,
-			put ? op.put.prev_kv : op.del.prev_kv, &caller, etcd_write_done, c);
+			put ? op.put.prev_kv : op.del.prev_kv, &caller, on_record_written, c);
 		return;
 	}
 	if (put)

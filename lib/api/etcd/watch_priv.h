@@ -267,6 +267,9 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 /** Closes the consumer of a watch. The watch stays in its stream. */
 void etcd_consumer_close(struct etcd_watch *w, enum rp_queue_close how);
 
+/** Ends the consumer that `key` names for good and cancels its watch, if this node has that. */
+void etcd_consumer_remove(struct rp_etcd_service *e, const struct rp_route_key *key);
+
 /** Resumes the deliveries to a consumer whose stream had no space. */
 void etcd_consumer_notify_space(struct etcd_watch *w);
 

@@ -279,6 +279,19 @@ static void test_ended(void **state)
 	assert_int_equal(r->node.closes, 0);
 }
 
+/* The delete ends a consumer even if no shard has written the consumer's record yet. */
+static void test_deleted_at_once(void **state)
+{
+	struct rig *r = *state;
+	struct rp_grpc_call *c = consumer(r, CONSUMER, 0, NULL);
+
+	rig_delete(r, CONSUMER, "");
+	assert_int_equal(r->node.closes, 1);
+	assert_int_equal(r->node.last_close, RP_QUEUE_CLOSE_LEFT);
+	assert_string_equal(next(r, c)->cancel_reason, rp_queue_end_text(RP_QUEUE_END_REMOVED));
+	fake_call_free(c);
+}
+
 /* A single response carries many small deliveries, but a large delivery travels alone. */
 static void test_batches(void **state)
 {
@@ -345,6 +358,7 @@ int main(void)
 		T(test_progress),
 		T(test_repeated_revision),
 		T(test_ended),
+		T(test_deleted_at_once),
 		T(test_batches),
 		T(test_many),
 	};
