@@ -83,7 +83,7 @@ func Retry(after time.Duration, reason string) error {
 }
 
 // Fail returns an error with which a [Handler] fails for good. A task or a job fails with the code and the reason. A plain
-// message is dead-lettered or parked, except at a node of version 0.3, which retries the message.
+// message is dead-lettered or parked.
 func Fail(code, reason string) error { return &JobError{Code: code, Reason: reason, retry: retryNever} }
 
 func errorf(code, format string, args ...any) error {

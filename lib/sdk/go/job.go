@@ -53,8 +53,7 @@ type Job struct {
 
 	// ID is the id that `ringpostctl job list` shows. A task or a plain message has its message id.
 	ID uint64
-	// Waited is the time from the job's submission until this delivery. A task or a plain message has 0. A job from a
-	// node of version 0.3 has 0 as its ID and Waited.
+	// Waited is the time from the job's submission until this delivery. A task or a plain message has 0.
 	Waited time.Duration
 
 	recording recording
@@ -130,7 +129,7 @@ func (job *Job) Send(chunk []byte) error {
 }
 
 // Progress restarts the queue's ack timeout for a task or a plain message. Any goroutine may call Progress, and frequent
-// calls are cheap. The call has no effect for a job, or at a node of version 0.3.
+// calls are cheap. The call has no effect for a job.
 func (job *Job) Progress() {
 	if job.worker == nil || job.isJob() {
 		return
@@ -204,7 +203,7 @@ func (job *Job) verify() {
 	case w.state != open: // The resume verifies every delivery.
 	case job.isJob():
 		w.command("sync").number(job.id).number(job.count).number(0).send()
-	case w.hasTasks:
+	default:
 		w.command("progress").number(job.id).send()
 	}
 }
@@ -407,11 +406,8 @@ func (job *Job) recordFailure(failure *JobError) {
 	}
 }
 
-// reason returns the payload of a command that reports the failure. A returned delivery has none.
+// reason returns the payload of a command that reports the failure.
 func (job *Job) reason(prefix string) []byte {
-	if job.failure == nil {
-		return nil
-	}
 	return []byte(truncate(prefix+truncate(job.failure.Reason, reasonBytesMax), job.worker.messageBytes))
 }
 
@@ -439,8 +435,10 @@ func (job *Job) flush() {
 		job.sendBatch()
 	}
 	switch {
-	case job.state == returned || job.state == rejected:
-		job.sendRefusal()
+	case job.state == returned:
+		w.command("return").number(job.id).number(job.event).send()
+	case job.state == rejected:
+		w.command("reject").number(job.id).send(job.reason(""))
 	case job.state == failed:
 		job.sendFaultMark()
 		job.sendFailure()
@@ -453,25 +451,11 @@ func (job *Job) flush() {
 	}
 }
 
-// sendRefusal returns or rejects the delivery. A node of version 0.3 has only `retry`, which rejects a job.
-func (job *Job) sendRefusal() {
-	switch w := job.worker; {
-	case w.hasExactSlots && job.state == returned:
-		w.command("return").number(job.id).number(job.event).send()
-	case w.hasExactSlots:
-		w.command("reject").number(job.id).send(job.reason(""))
-	case job.IsMessage && job.state == rejected:
-		job.sendRetry(job.backoff()) // The message may come back to this worker.
-	default:
-		job.sendRetry("0")
-	}
-}
-
 func (job *Job) sendFailure() {
 	switch w, failure := job.worker, job.failure; {
 	case job.isJob():
 		w.command("error").number(job.id).number(job.count).send(job.reason(failure.Code + "\n"))
-	case failure.retry == retryNever && w.hasTasks:
+	case failure.retry == retryNever:
 		w.command("fail").number(job.id).send(job.reason(failure.Code + "\n"))
 	case failure.retry == retryRequested:
 		job.sendRetry(formatDelay(failure.retryAfter))
@@ -483,11 +467,9 @@ func (job *Job) sendFailure() {
 func (job *Job) sendRetry(delay string) {
 	command := job.worker.command("retry").number(job.id).name(delay)
 	// With the attempt, the node can tell a resent command from one about the next delivery.
-	if job.worker.hasTasks {
-		command.number(uint64(job.Attempt))
-	}
+	command.number(uint64(job.Attempt))
 	// The code becomes the task's last error. A requested retry has no code of its own.
-	if job.IsTask && job.state == failed && job.failure.retry != retryRequested {
+	if job.IsTask && job.failure.retry != retryRequested {
 		command.name(job.failure.Code)
 	}
 	command.send(job.reason(""))
@@ -507,7 +489,7 @@ func formatDelay(delay time.Duration) string {
 }
 
 func (job *Job) sendFaultMark() {
-	if job.IsFault() && job.worker.hasExactSlots {
+	if job.IsFault() {
 		job.worker.command("fault").number(job.id).send()
 	}
 }

@@ -156,7 +156,7 @@ func WithMaxBytes(limit int) ResponseOption {
 }
 
 // WithWaitMax fails a job with [CodeOverloaded] if no worker has taken the job within this time, which may be up to 49
-// days. Such a job has certainly not run. A node of version 0.3 refuses a job with this option.
+// days. Such a job has certainly not run.
 func WithWaitMax(limit time.Duration) JobOption {
 	var err error
 	if limit < time.Millisecond || limit > delayMax {
@@ -225,7 +225,6 @@ func WithExitIfStuck(after time.Duration) WorkOption {
 
 // WithAtMostOnce keeps a job from running again after a crash of this worker. The job fails with [CodeWorkerLost] instead,
 // even if it has had no chunk. [Reject] still passes a job on, and tasks and plain messages are still redelivered.
-// [Client.Work] fails at a node of version 0.3, which cannot honour the option.
 func WithAtMostOnce() WorkOption {
 	return func(w *worker) error {
 		w.isAtMostOnce = true

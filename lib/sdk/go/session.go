@@ -62,13 +62,8 @@ type session struct {
 	prefix       string // of the subjects of commands
 	token        string
 	messageBytes int // the size limit of a job or a chunk, or 0 until a node has answered
-	// hasExactSlots tells that the node of the latest open session has the ability exactSlots.
-	hasExactSlots bool
-	// hasBackoff tells the same about the ability backoffAbility.
+	// hasBackoff tells that the node of the latest open session has the ability backoffAbility.
 	hasBackoff bool
-	// hasTasks tells the same about the ability tasksAbility.
-	hasTasks     bool
-	isAtMostOnce bool
 	// mustVanish forbids `close`, which would pass on jobs that have begun and must not run again.
 	mustVanish bool
 	openedAt   time.Time
@@ -187,14 +182,13 @@ func (c *Client) onEvent(m *nats.Msg) {
 			s.leave()
 			return
 		}
-		if s.isAtMostOnce && !slices.Contains(reply.Abilities, atMostOnce) {
-			s.role.fail(errorf(CodeInvalidArgument, "the node cannot keep jobs from running twice; upgrade the node to version 0.4"))
+		_, isWorker := s.role.(*worker)
+		if isWorker && !slices.Contains(reply.Abilities, exactSlots) {
+			s.role.fail(errorf(CodeInvalidArgument, "the node is too old for this SDK; upgrade the cluster"))
 			s.leave()
 			return
 		}
 		s.messageBytes = min(reply.MessageBytes, c.maxPayload)
-		s.hasExactSlots = slices.Contains(reply.Abilities, exactSlots)
-		s.hasTasks = slices.Contains(reply.Abilities, tasksAbility)
 		s.hasBackoff = slices.Contains(reply.Abilities, backoffAbility)
 		s.setState(open)
 		s.role.opened(reply.Inbox)

@@ -3,8 +3,7 @@
 // This file counts a worker's slots, and reports them to the node.
 //
 // A delivery takes a slot from its arrival until its handler has returned, even if the node has revoked the delivery long
-// before. A delivery that finds no free slot is returned. A node of version 0.3 cannot take a delivery back, so the
-// delivery then waits in the worker.
+// before. A delivery that finds no free slot is returned.
 
 package ringpost
 
@@ -85,45 +84,14 @@ func (w *worker) setSlots(count int) {
 	defer w.client.mu.Unlock()
 	w.slots = count
 	w.reportSoon()
-	w.admitBacklog()
-	w.leaveIfIdle()
 }
 
-// admit gives a new delivery a slot, returns the delivery, or lets it wait.
+// admit gives a new delivery a slot, or returns the delivery.
 func (w *worker) admit(job *Job) {
-	switch {
-	case !w.hasExactSlots:
-		w.backlog.push(job)
-		w.admitBacklog()
-	case w.phase == serving && w.taken < w.slots:
-		w.takeSlot(job)
-	default:
+	if w.phase != serving || w.taken >= w.slots {
 		job.giveBack()
+		return
 	}
-}
-
-func (w *worker) admitBacklog() {
-	for w.taken < w.slots {
-		job := w.popBacklog()
-		if job == nil {
-			return
-		}
-		w.takeSlot(job)
-	}
-}
-
-// popBacklog returns the oldest delivery that still waits for a slot, or nil.
-func (w *worker) popBacklog() *Job {
-	for w.backlog.len() > 0 {
-		job := w.backlog.pop()
-		if job.state == running {
-			return job
-		}
-	}
-	return nil
-}
-
-func (w *worker) takeSlot(job *Job) {
 	job.slot = slotTaken
 	w.taken++
 	if job.stall != 0 {
@@ -151,7 +119,6 @@ func (w *worker) freeSlot(job *Job) {
 	}
 	job.slot = slotNone
 	w.taken--
-	w.admitBacklog()
 }
 
 // exitIfStuck applies WithExitIfStuck. The caller does not hold the lock.
@@ -188,13 +155,6 @@ func (w *worker) reportSoon() {
 func (w *worker) report() {
 	w.isReportDue = false
 	if w.state != open || w.phase != serving {
-		return
-	}
-	if !w.hasExactSlots {
-		// A node of version 0.3 reads the slots only from `open`, so the session resumes.
-		if w.slots != w.reported.slots {
-			w.start()
-		}
 		return
 	}
 	current := slotReport{w.slots, w.orphans}

@@ -111,13 +111,14 @@ type worker struct {
 	waited   time.Duration   // how long a stopping worker has had no session
 	jobs     map[uint64]*Job // from their delivery until the node confirms or revokes them
 
+	isAtMostOnce bool
+
 	stalls stalls
 
 	stuckSince time.Time     // since when the same orphans have held all slots, or zero
 	stuckMax   time.Duration // of WithExitIfStuck, or 0
 
 	slots, taken, orphans   int        // See slotUse. `taken` includes the orphans.
-	backlog                 fifo[*Job] // the deliveries of a node of version 0.3 that wait for a slot
 	reported                slotReport // what the node knows
 	hasUnreportedRevocation bool
 	isReportDue             bool // in outbox.reports
@@ -144,16 +145,7 @@ func (w *worker) stop() {
 }
 
 func (w *worker) leaveIfIdle() {
-	if w.phase != stopping {
-		return
-	}
-	if w.slots == 0 {
-		// No slot will become free. `close` returns these deliveries to the queue.
-		for w.backlog.len() > 0 {
-			w.forget(w.backlog.pop())
-		}
-	}
-	if len(w.jobs) == 0 {
+	if w.phase == stopping && len(w.jobs) == 0 {
 		w.fail(nil)
 		w.leave()
 	}
@@ -185,7 +177,6 @@ func (w *worker) forget(job *Job) {
 }
 
 func (w *worker) forgetAll() {
-	w.backlog = fifo[*Job]{} // A freed slot must not start another job.
 	for _, job := range w.jobs {
 		w.forget(job)
 	}
@@ -218,11 +209,6 @@ func (w *worker) opened(string) {
 		job.resend()
 	}
 	w.reportSoon()
-	if w.hasExactSlots {
-		for job := w.popBacklog(); job != nil; job = w.popBacklog() {
-			job.giveBack()
-		}
-	}
 }
 
 func (w *worker) event(verb string, args tokens, m *nats.Msg) {

@@ -666,7 +666,7 @@ def test_an_interrupted_call_cancels_its_job(blocking, queue):
 
 
 async def test_a_node_without_tasks(rp, queue):
-    """A node answers an unknown subject as version 0.3 answers the subjects of tasks."""
+    """An older node does not know the subjects of newer requests."""
     connection = rp._requester.connection
     send = connection.send
     connection.send = lambda subject, *rest: send(subject.replace("$RP.TASK.", "$RP.UNKNOWN."), *rest)

@@ -19,7 +19,6 @@ from harness.ports import free_port
 pytestmark = DOWNLOADS
 
 LONG = "timeout=500000"
-NEW_VERBS = {"slots", "return", "reject", "fault"}
 # Longer than the gap that an SDK takes for a stall.
 FREEZE_S = 0.7
 
@@ -232,24 +231,10 @@ def a_woken_worker_skips_jobs_that_have_ended(p):
     assert [worker.runs(job) for job in [*stale, wanted]] == [0, 0, 0, 1]
 
 
-def a_delivery_waits_in_the_worker(p):
-    """A node without exact slots reuses the slot of a hung handler."""
-    worker, gate = p.add_worker(), Gate()
-    hung = p.leave_hanging(worker, gate)
-    job = p.start("fault")
-    wait_until("the node has sent the next job", lambda: len(events(worker, "job")) == 2)
-    gate.open()
-    p.requester.expect(job, [])
-    worker.wait("start", job)
-    assert worker.lines.index(["end", hung]) < [line[:2] for line in worker.lines].index(["start", job])
-
-
 CASES = [healthy_jobs_send_only_their_results, a_hung_handler_keeps_its_slot, slots_start_at_zero_and_change,
          a_delivery_without_a_slot_is_returned, a_stopping_worker_returns_deliveries,
          a_rejected_job_goes_to_another_worker, a_rejected_message_goes_to_another_worker, faults_are_marked,
          a_repeated_result_keeps_its_fault_mark, workers_have_names_and_jobs_have_ids, a_woken_worker_skips_jobs_that_have_ended]
-CASES_WITHOUT_EXACT_SLOTS = [a_delivery_waits_in_the_worker, slots_start_at_zero_and_change,
-                             a_rejected_job_goes_to_another_worker, a_woken_worker_skips_jobs_that_have_ended]
 
 
 @pytest.fixture(params=["python", "go"])
@@ -269,29 +254,7 @@ def test_exact_slots(new_pool):
             case(p)
 
 
-def test_node_without_exact_slots(new_pool):
-    """The proxies hide the ability, so that both sides behave as with version 0.3."""
-    for case in CASES_WITHOUT_EXACT_SLOTS:
-        with new_pool(hidden=b"exact_slots") as p:
-            case(p)
-            assert all(NEW_VERBS.isdisjoint(verbs(worker)) for worker in p.workers)
-
-
-def test_resume_at_another_version(new_pool):
+def test_a_worker_refuses_a_node_without_exact_slots(new_pool):
     with new_pool(hidden=b"exact_slots") as p:
-        worker, gate = p.add_worker(name="picky"), Gate()
-        p.leave_hanging(worker, gate)
-        job = p.start("")
-        wait_until("the node has sent the next job", lambda: len(events(worker, "job")) == 2)
-        worker.proxy.hidden = b""
-        worker.proxy.cut()
-        wait_until("the worker returns the job that has waited", lambda: "return" in verbs(worker))
-        gate.open()
-        p.requester.expect(job, [])
-        # The next rejection is lost, and the worker has to repeat it without the command `reject`.
-        with worker.proxy.losing(UP, ".reject"):
-            worker.proxy.hidden = b"exact_slots"
-            job = p.start("reject:picky")
-        p.requester.expect(job, [], "error", "REJECTED")
-        # The resume can also repeat the result of the previous job, in any order.
-        assert [verb for verb in verbs(worker) if verb != "final"][-2:] == ["reject", "retry"]
+        worker = p.add_worker()
+        assert worker.finish() != 0

@@ -122,11 +122,6 @@ class Connection:
             self._numbered[session.number] = session
             self.send(f"$RP.C.{session.number}.open", json.dumps(session.describe()).encode())
 
-    def resume(self, session: Session) -> None:
-        """Replaces an open session by a new one, for which the node reads the session's description again."""
-        self._give_up(session)
-        self.attach(session)
-
     def detach(self, session: Session) -> None:
         """Closes a session for good, without waiting for the node."""
         if session in self._sessions:

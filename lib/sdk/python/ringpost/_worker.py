@@ -68,8 +68,6 @@ class Job:
         id: The id that `ringpostctl job list` shows. A task or a plain message has its message id.
         waited: The seconds from the job's submission until this delivery. A task or a plain message has 0.
         is_fault: True after mark_fault().
-
-    A job from a node of version 0.3 has 0 as its `id` and `waited`.
     """
 
     def __init__(self, data: bytes, headers: dict[str, str] | None = None, attempt: int = 1,
@@ -147,12 +145,9 @@ class Response:
     unsynced_chunks = 0
     # The last element of `chunks` is the final chunk.
     final = False
-    # The command `error`, `ack`, `retry` or `result` that follows the chunks.
+    # The command that follows the chunks and ends the delivery.
     outcome: Command | None = None
-    # The command `fail`, or `retry` with the attempt and the code, which replaces `outcome` at a node that has tasks.
-    failure: Command | None = None
-    # The command `reject` or `return`, which replaces `outcome` at a node that has exact slots.
-    refusal: Command | None = None
+    is_rejected = False
     is_returned = False
     flush_due = False
     resend_due = False
@@ -260,28 +255,24 @@ class Response:
         count = self.confirmed + len(self.chunks)
         is_for_good = self._forbids_retry(error)
         if code == "REJECTED" and count == 0 and not is_for_good:
-            self.refusal = Command(f"reject.{self.id}", reason)
-        if self.job.key is not None:
+            self.is_rejected = True
+            self._end(Command(f"reject.{self.id}", reason))
+        elif self.job.key is not None:
             # The node does not tell a fault from the code of a task or message.
             if code == "WORKER_ERROR" and not isinstance(error, Retry):
                 self.job.mark_fault()
-            retry = f"retry.{self.id}.{self._retry_delay(error)}"
             if is_for_good:
-                self.failure = Command(f"fail.{self.id}", payload)
+                self._end(Command(f"fail.{self.id}", payload))
             else:
-                self.failure = Command(f"{retry}.{self.job.attempt}.{escape(code)}", reason)
-            self._end(Command(retry, reason))
-        elif self.refusal:
-            # A node of version 0.3 takes the retry of a job as a rejection.
-            self._end(Command(f"retry.{self.id}.0", reason))
+                delay = self._retry_delay(error)
+                self._end(Command(f"retry.{self.id}.{delay}.{self.job.attempt}.{escape(code)}", reason))
         else:
             self._end(Command(f"error.{self.id}.{count}", payload))
 
     def give_back(self) -> None:
         """Returns a delivery that no handler has begun."""
         self.is_returned = True
-        self.refusal = Command(f"return.{self.id}.{self.event}")
-        self._end(Command(f"retry.{self.id}.0"))
+        self._end(Command(f"return.{self.id}.{self.event}"))
 
     def report_progress(self) -> None:
         """Serves a call of Job.progress(), at once or when the previous report is old enough."""
@@ -345,7 +336,7 @@ class Response:
         return math.ceil(retry_delay(self.job.attempt) * 1000)
 
     def _send_progress(self) -> None:
-        if self.session.has_tasks and not (self.has_ended or self.job.cancelled):
+        if not (self.has_ended or self.job.cancelled):
             self.session.command(f"progress.{self.id}")
 
     def _next_confirmation(self) -> asyncio.Future[None]:
@@ -389,14 +380,12 @@ class Response:
             self.session.command(f"{verb}.{self.id}.{self.sent}.{end - start}", payload)
             self.sent += end - start
             start = end
-        if self.refusal and self.session.has_exact_slots:
-            self.session.command(*self.refusal)
-        elif self.outcome:
+        if self.outcome:
             self._send_fault_mark()
-            self.session.command(*(self.failure if self.failure and self.session.has_tasks else self.outcome))
+            self.session.command(*self.outcome)
 
     def _send_fault_mark(self) -> None:
-        if self.job.is_fault and self.session.has_exact_slots:
+        if self.job.is_fault and not self.is_rejected:
             self.session.command(f"fault.{self.id}")
 
 
@@ -412,16 +401,13 @@ class Worker(Session):
     """One call of Client.work().
 
     A delivery takes a slot from its arrival until its thread and its task have ended, even if the node has revoked
-    the delivery long before. A delivery that finds no free slot is returned. A node of version 0.3 cannot take a
-    delivery back, so the delivery then waits here.
+    the delivery long before. A delivery that finds no free slot is returned.
     """
 
     def __init__(self, connection: Connection, queue: str, handler: Handler, slots: Slots, capabilities: list[str],
                  name: str, stuck_max_s: float | None) -> None:
         super().__init__(connection)
-        # The node of the latest session has the abilities _EXACT_SLOTS, _TASKS and _BACKOFF.
-        self.has_exact_slots = False
-        self.has_tasks = False
+        # The node of the latest session has the ability _BACKOFF.
         self.has_backoff = False
         self._queue = queue
         self._handler = handler
@@ -440,8 +426,6 @@ class Worker(Session):
         # Since when the same orphans have held all slots, and after how long that ends the process.
         self._stuck_since = math.inf
         self._stuck_max_s = stuck_max_s
-        # The deliveries that wait for a slot, in their order.
-        self._waiting: dict[str, Response] = {}
         # What the node knows from the last `open` or `slots`.
         self._reported_slots = 0
         self._reported_busy = 0
@@ -493,18 +477,16 @@ class Worker(Session):
 
     def on_open(self, details: dict[str, object]) -> None:
         abilities = details.get("abilities")
-        self.has_exact_slots = isinstance(abilities, list) and _EXACT_SLOTS in abilities
-        self.has_tasks = isinstance(abilities, list) and _TASKS in abilities
-        self.has_backoff = isinstance(abilities, list) and _BACKOFF in abilities
+        if not isinstance(abilities, list) or _EXACT_SLOTS not in abilities:
+            self._error = client_error("UNIMPLEMENTED", "the node is too old for this SDK; upgrade the cluster")
+            self.abort()
+            return
+        self.has_backoff = _BACKOFF in abilities
         if self._state is not State.WORKING:
             self.command("close" if self._state is State.LEAVING else "stop")
         self._report_soon()
         for response in self._responses.values():
             response.resend()
-        if self.has_exact_slots:
-            for response in self._waiting.values():
-                response.give_back()
-            self._waiting.clear()
 
     def on_event(self, words: list[str], message: Message) -> None:
         verb = words[3]
@@ -591,13 +573,7 @@ class Worker(Session):
         self.stop()
 
     def _leave_if_idle(self) -> None:
-        if self._state is not State.STOPPING:
-            return
-        if self._slots == 0:
-            # No slot will become free. `close` returns these deliveries to the queue.
-            for delivery in list(self._waiting):
-                self._drop(delivery)
-        if not self._responses:
+        if self._state is State.STOPPING and not self._responses:
             self._state = State.LEAVING
             self.command("close")
 
@@ -618,7 +594,6 @@ class Worker(Session):
             self._thread_count = count
             self._threads = ThreadPoolExecutor(count, "ringpost-handler")
         self._report_soon()
-        self._start_waiting()
 
     def _report_soon(self) -> None:
         if not self._report_due:
@@ -630,11 +605,6 @@ class Worker(Session):
         self._report_due = False
         if not self.is_open or self._state is not State.WORKING:
             return
-        if not self.has_exact_slots:
-            # A node of version 0.3 reads the slots only from `open`.
-            if self._slots != self._reported_slots:
-                self.connection.resume(self)
-            return
         busy = len(self._orphans)
         has_changed = (self._slots, busy) != (self._reported_slots, self._reported_busy)
         if has_changed or self._has_unreported_revocation:
@@ -643,7 +613,7 @@ class Worker(Session):
             self._has_unreported_revocation = False
 
     def _accept(self, response: Response) -> None:
-        """Starts a delivery, returns it, or lets it wait."""
+        """Starts a delivery, or returns it."""
         if self._state is State.LEAVING:
             return
         if earlier := self._responses.get(response.id):
@@ -654,18 +624,10 @@ class Worker(Session):
         if response.job.key is None:
             response.stall = self._stalls.pending()
         self._follow_slots()
-        if not self.has_exact_slots:
-            self._waiting[response.id] = response
-            self._start_waiting()
-        elif self._state is State.WORKING and len(self._running) < self._slots:
+        if self._state is State.WORKING and len(self._running) < self._slots:
             self._start(response)
         else:
             response.give_back()
-
-    def _start_waiting(self) -> None:
-        while self._waiting and len(self._running) < self._slots:
-            oldest = next(iter(self._waiting))
-            self._start(self._waiting.pop(oldest))
 
     def _start(self, response: Response) -> None:
         self._running.add(response)
@@ -709,7 +671,6 @@ class Worker(Session):
         response = self._responses.pop(delivery, None)
         if not response:
             return
-        self._waiting.pop(delivery, None)
         response.job.cancelled = True
         if response.task:
             response.task.cancel()
@@ -751,7 +712,6 @@ class Worker(Session):
             self._orphans.remove(response)
             self._stuck_since = math.inf
             self._report_soon()
-        self._start_waiting()
 
     def _call_handler(self, job: Job) -> Any:
         if job.time_left == 0:
@@ -855,8 +815,7 @@ def _job_of(words: list[str], message: Message) -> Job:
     if verb != "job":
         key = urllib.parse.unquote(".".join(rest[1:] if verb == "task" else rest))
         return Job(message.data, message.headers, int(attempt), key=key, id=int(delivery))
-    # A node of version 0.3 sends only the time that is left.
-    left_ms, waited_ms, job_id = rest[:3] if len(rest) >= 3 else (rest[0], "0", "0")
+    left_ms, waited_ms, job_id = rest[:3]
     return Job(message.data, message.headers, int(attempt), int(left_ms) / 1000, id=int(job_id),
                waited=int(waited_ms) / 1000)
 

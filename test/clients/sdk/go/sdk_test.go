@@ -32,8 +32,6 @@ type proxy struct {
 	hasReported  atomic.Bool  // progress
 	frozen       sync.RWMutex // locked while the proxy takes nothing from the client
 
-	isOld atomic.Bool // hides the node's abilities at_most_once and tasks
-
 	listener net.Listener
 	mu       sync.Mutex
 	clients  []net.Conn
@@ -80,12 +78,7 @@ func (p *proxy) copyToClient(client, node net.Conn) {
 	buffer := make([]byte, 32<<10)
 	for {
 		n, err := node.Read(buffer)
-		data := buffer[:n]
-		if p.isOld.Load() {
-			data = bytes.ReplaceAll(data, []byte("at_most_once"), []byte("unknown_word"))
-			data = bytes.ReplaceAll(data, []byte(`"tasks"`), []byte(`"other"`))
-		}
-		if _, writeErr := client.Write(data); err != nil || writeErr != nil {
+		if _, writeErr := client.Write(buffer[:n]); err != nil || writeErr != nil {
 			return
 		}
 	}
@@ -608,20 +601,6 @@ func TestAtMostOnceSurvivesADisconnectAndCanReject(t *testing.T) {
 	if runs.Load() != 2 {
 		t.Errorf("%d handlers have run for 2 jobs", runs.Load())
 	}
-}
-
-func TestAtMostOnceNeedsTheNodesAbility(t *testing.T) {
-	p, requester := newProxy(t), connect(t, os.Getenv("RP_NATS"))
-	p.isOld.Store(true)
-	client := connect(t, p.url)
-	must(t, requester.Publish(t.Context(), t.Name(), nil))
-	err := client.Work(t.Context(), t.Name(), func(context.Context, *ringpost.Job) ([]byte, error) {
-		t.Error("the worker has run a handler")
-		return nil, nil
-	}, ringpost.WithAtMostOnce())
-	expect(t, err, ringpost.CodeInvalidArgument, "upgrade the node")
-	serve(t, client, t.Name(), echo)
-	expectEcho(t, requester, t.Name())
 }
 
 func TestIsConnectedAndMaxBytes(t *testing.T) {

@@ -305,25 +305,8 @@ func TestASubmissionWithoutANodeHasItsId(t *testing.T) {
 	expect(t, <-result, ringpost.CodeCancelled, "closed")
 }
 
-func TestANodeWithoutTasksRetriesAFailedMessage(t *testing.T) {
-	p, attempts := newProxy(t), make(chan int, 2)
-	p.isOld.Store(true)
-	client := connect(t, p.url)
-	serve(t, client, t.Name(), func(_ context.Context, job *ringpost.Job) ([]byte, error) {
-		job.Progress()
-		attempts <- job.Attempt
-		if job.Attempt == 1 {
-			return nil, ringpost.Fail("BAD_INPUT", "empty")
-		}
-		return nil, nil
-	})
-	must(t, client.Publish(t.Context(), t.Name(), nil))
-	<-attempts
-	<-attempts
-}
-
-// answerAsVersion03 gives every request of one client the answer that a node of version 0.3 has for an unknown subject.
-func answerAsVersion03(listener net.Listener) {
+// refuseAllSubjects gives every request of one client the answer that a node has for an unknown subject.
+func refuseAllSubjects(listener net.Listener) {
 	const header = "NATS/1.0\r\nNats-Service-Error-Code: INVALID_ARGUMENT\r\n" +
 		"Nats-Service-Error: the subjects under $RP. are reserved; use $RP.JOB.QUEUE or $RP.PUB.QUEUE\r\n\r\n"
 	conn, err := listener.Accept()
@@ -347,7 +330,7 @@ func TestANodeWithoutTasksGivesAClearError(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	defer listener.Close()
-	go answerAsVersion03(listener)
+	go refuseAllSubjects(listener)
 	_, err = connect(t, listener.Addr().String()).Submit(t.Context(), t.Name(), nil)
 	expect(t, err, ringpost.CodeInvalidArgument, "upgrade the cluster")
 }
