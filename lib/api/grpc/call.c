@@ -767,13 +767,6 @@ bool rp_grpc_call_refuse_if_unread(struct rp_grpc_call *call)
 	return true;
 }
 
-size_t rp_grpc_call_space(const struct rp_grpc_call *call)
-{
-	if (call->bridge)
-		return rp_http_space(call->bridge_request);
-	return h2_stream_space(&call->exchange.stream);
-}
-
 bool rp_grpc_call_fits(struct rp_grpc_call *call, size_t length)
 {
 	/* JSON needs about twice the space, because of base64 and the field names. */

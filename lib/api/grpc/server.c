@@ -122,8 +122,7 @@ int rp_grpc_server_attach(struct rp_grpc_server *server, int fd, struct rp_tls_c
 	return http_server_attach(server->http, fd, tls);
 }
 
-void rp_grpc_server_drain(struct rp_grpc_server *server, uint64_t grace_ns, const char *text,
-	rp_loop_fn on_drained, void *ctx)
+void rp_grpc_server_drain(struct rp_grpc_server *server, uint64_t grace_ns, const char *text)
 {
-	http_server_drain(server->http, grace_ns, text, on_drained, ctx);
+	http_server_drain(server->http, grace_ns, text);
 }

@@ -289,11 +289,8 @@ int rp_grpc_server_attach(struct rp_grpc_server *server, int fd, struct rp_tls_c
  * @param grace_ns After this time, the remaining calls fail with UNAVAILABLE and the connections
  *   close.
  * @param text The status message for those calls. The server copies the text.
- * @param on_drained Called once with `ctx` when no connection is left, and may destroy the server.
- *   May be NULL.
  */
-void rp_grpc_server_drain(struct rp_grpc_server *server, uint64_t grace_ns, const char *text,
-	rp_loop_fn on_drained, void *ctx);
+void rp_grpc_server_drain(struct rp_grpc_server *server, uint64_t grace_ns, const char *text);
 
 /** Calls `fn` with `ctx` for each method and its statistics, in the order of registration. */
 void rp_grpc_server_each_method(const struct rp_grpc_server *server,
@@ -350,12 +347,6 @@ void rp_grpc_call_reply_take(struct rp_grpc_call *call, void *data, size_t lengt
  * that the service need not build a response. Returns true if the call has been finished.
  */
 bool rp_grpc_call_refuse_if_unread(struct rp_grpc_call *call);
-
-/**
- * Returns how many message bytes can be sent now without waiting for the client. The result
- * considers the HTTP/2 windows and the queued output, and is 0 while the socket is blocked.
- */
-size_t rp_grpc_call_space(const struct rp_grpc_call *call);
 
 /**
  * Checks for backpressure before a message of `length` bytes is sent. A message larger than half of

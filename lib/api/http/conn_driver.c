@@ -409,16 +409,6 @@ int http_conn_new(struct http_server *server, int fd, const struct http_addr *pe
 	return 0;
 }
 
-void http_server_check_drained(struct http_server *server)
-{
-	if (!server->draining || server->drained || !rp_list_empty(&server->conns))
-		return;
-	server->drained = true;
-	rp_loop_timer_cancel(&server->drain_timer);
-	if (server->on_drained)
-		rp_loop_task_post(server->loop, &server->drained_task);
-}
-
 void http_conn_destroy(struct rp_http_conn *conn, enum http_close_reason why)
 {
 	struct http_server *server = conn->server;
@@ -443,7 +433,6 @@ void http_conn_destroy(struct rp_http_conn *conn, enum http_close_reason why)
 	if (conn->on_close)
 		conn->on_close(conn->user);
 	free(conn);
-	http_server_check_drained(server);
 }
 
 void http_conn_evict(struct rp_http_conn *conn)

@@ -313,11 +313,19 @@ bool http1_has_turn(struct rp_http_request *r)
 	return false;
 }
 
+/* Returns how many bytes of the response can be sent now without waiting for the client. */
+static size_t http1_space(const struct rp_http_request *r)
+{
+	size_t queued = http1_queued_bytes(r);
+
+	return r->conn->io.dead || queued >= HTTP_SPACE_BYTES ? 0 : HTTP_SPACE_BYTES - queued;
+}
+
 bool http1_fits(struct rp_http_request *r, size_t length)
 {
 	struct http_space_wait *wait = &r->conn->http1->space_wait;
 
-	if (!http_space_admit(wait, length, rp_http_space(r), HTTP_SPACE_BYTES / 2))
+	if (!http_space_admit(wait, length, http1_space(r), HTTP_SPACE_BYTES / 2))
 		return false;
 	if (http_account_has_memory(r->conn, length))
 		return true;
@@ -339,7 +347,7 @@ void http1_after_flush(struct rp_http_conn *conn)
 		http_heap_free(&conn->io.heap_bytes, m);
 		http_request_written(h->request, cookie);
 	}
-	if (h->request && http_space_wait_end(&h->space_wait, rp_http_space(h->request)))
+	if (h->request && http_space_wait_end(&h->space_wait, http1_space(h->request)))
 		http_request_space(h->request);
 	if (h->backlogged && http_io_queued_bytes(&conn->io) <= HTTP1_UNREAD_BYTES)
 		http_io_post_work(&conn->io);

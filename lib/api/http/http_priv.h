@@ -47,9 +47,6 @@ void http_conn_stop(struct rp_http_conn *conn);
 /** Frees the queued output at once, and closes the connection later in this loop iteration. */
 void http_conn_evict(struct rp_http_conn *conn);
 
-/** Schedules the server's `on_drained` callback if a drain has closed the last connection. */
-void http_server_check_drained(struct http_server *server);
-
 /* ---- router.c ---- */
 
 /** Returns the handler for a path of `length` bytes, or NULL. The longest match wins. */

@@ -217,16 +217,6 @@ size_t rp_http_queued_bytes(const struct rp_http_request *r)
 	return r->exchange ? r->exchange->stream.out_bytes : http1_queued_bytes(r);
 }
 
-size_t rp_http_space(const struct rp_http_request *r)
-{
-	size_t queued;
-
-	if (r->exchange)
-		return h2_stream_space(&r->exchange->stream);
-	queued = http1_queued_bytes(r);
-	return r->conn->io.dead || queued >= HTTP_SPACE_BYTES ? 0 : HTTP_SPACE_BYTES - queued;
-}
-
 struct rp_http_conn *rp_http_request_conn(const struct rp_http_request *r)
 {
 	return r->conn;

@@ -121,9 +121,6 @@ int rp_http_write(
  */
 int rp_http_write_take(struct rp_http_request *request, void *data, size_t length, uint64_t cookie);
 
-/** Returns how many bytes of the response can be sent now without waiting for the client. */
-size_t rp_http_space(const struct rp_http_request *request);
-
 /**
  * Checks for backpressure before a chunk of `length` bytes is written.
  * @return True if the chunk should be written now. After false, on_space() follows once.

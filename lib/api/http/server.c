@@ -41,13 +41,6 @@ struct rp_http_config rp_http_config_default(void)
 	};
 }
 
-static void server_on_drained(void *ctx)
-{
-	struct http_server *server = ctx;
-
-	server->on_drained(server->drained_ctx);
-}
-
 /*
  * Aborts the remaining calls when the grace period ends. Fires once more to destroy the remaining
  * connections.
@@ -90,7 +83,6 @@ struct http_server *http_server_new(struct rp_loop *loop, const struct rp_http_c
 	http_server_set_limits(server, &config->limits);
 	rp_list_init(&server->conns);
 	rp_loop_timer_setup(&server->drain_timer, server_on_drain_timer, server);
-	rp_loop_task_setup(&server->drained_task, server_on_drained, server);
 	return server;
 }
 
@@ -106,14 +98,12 @@ void http_server_destroy(struct http_server *server)
 {
 	if (!server)
 		return;
-	server->on_drained = NULL;
 	http_server_close_listeners(server);
 	while (!rp_list_empty(&server->conns))
 		http_conn_destroy(rp_list_entry(server->conns.next, struct rp_http_conn, node),
 			HTTP_CLOSED_STOPPED);
 	http_handshakes_destroy(server->handshakes);
 	rp_loop_timer_cancel(&server->drain_timer);
-	rp_loop_task_cancel(&server->drained_task);
 	for (int i = 0; i < server->listener_count; i++)
 		free(server->listeners[i]);
 	free(server->listeners);
@@ -137,20 +127,16 @@ int http_server_attach(struct http_server *server, int fd, struct rp_tls_config 
 	return http_conn_new(server, fd, &peer, -1, false, tls);
 }
 
-void http_server_drain(struct http_server *server, uint64_t grace_ns, const char *text,
-	rp_loop_fn on_drained, void *ctx)
+void http_server_drain(struct http_server *server, uint64_t grace_ns, const char *text)
 {
 	struct rp_list *n, *t;
 
 	if (server->draining)
 		return;
 	server->draining = true;
-	server->on_drained = on_drained;
-	server->drained_ctx = ctx;
 	server->drain_text = strdup(text);
 	http_server_close_listeners(server);
 	rp_loop_timer_in(server->loop, &server->drain_timer, grace_ns);
 	rp_list_foreach_safe (n, t, &server->conns)
 		http_conn_drain(rp_list_entry(n, struct rp_http_conn, node));
-	http_server_check_drained(server);
 }

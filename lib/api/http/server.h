@@ -136,12 +136,8 @@ struct http_server {
 	struct http_stats stats;
 	bool draining;	  /**< A drain has begun. */
 	bool stopped;	  /**< The grace period of the drain is over. */
-	bool drained;	  /**< The drain has closed the last connection. */
 	char *drain_text; /**< The error message for calls that outlast the grace period. */
 	struct rp_loop_timer drain_timer;
-	struct rp_loop_task drained_task;
-	rp_loop_fn on_drained;
-	void *drained_ctx;
 };
 
 enum http_conn_mode {
@@ -303,6 +299,5 @@ void http_server_close_listeners(struct http_server *server);
 /** Serves the connected socket `fd`, which is closed on failure. Returns 0 or -errno. */
 int http_server_attach(struct http_server *server, int fd, struct rp_tls_config *tls);
 
-/** Starts a graceful shutdown, and calls `on_drained` when the last connection has closed. */
-void http_server_drain(struct http_server *server, uint64_t grace_ns, const char *text,
-	rp_loop_fn on_drained, void *ctx);
+/** Starts a graceful shutdown; see rp_grpc_server_drain(). */
+void http_server_drain(struct http_server *server, uint64_t grace_ns, const char *text);

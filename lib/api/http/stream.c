@@ -232,7 +232,8 @@ static size_t window_left(int32_t window, size_t queued)
 	return window > 0 && (size_t)window > queued ? (size_t)window - queued : 0;
 }
 
-size_t h2_stream_space(const struct h2_stream *s)
+/* Returns the payload bytes that the flow-control windows and the socket allow to be sent now. */
+static size_t h2_stream_space(const struct h2_stream *s)
 {
 	const struct http_io *io = s->io;
 	int32_t stream_window, conn_window;

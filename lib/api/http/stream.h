@@ -102,9 +102,6 @@ void h2_stream_drop_output(struct h2_stream *s);
 ssize_t h2_stream_read(nghttp2_session *session, int32_t id, uint8_t *buf, size_t length,
 	uint32_t *flags, nghttp2_data_source *source, void *user);
 
-/** Returns the payload bytes that the flow-control windows and the socket allow to be sent now. */
-size_t h2_stream_space(const struct h2_stream *s);
-
 /**
  * Checks whether a message of `length` bytes can be sent now. A message larger than half of the
  * peer's window fits as soon as half of that window is free.

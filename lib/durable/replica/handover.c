@@ -31,7 +31,7 @@ bool handover_send(struct durable_queue *dq, uint64_t node)
 	/*
 	 * The engine's frames for the successor are held like any others, and form the next part.
 	 */
-	is_done = replica_send_delivery_state(leader->state, &leader->successor, /* all= */ false);
+	is_done = replica_send_delivery_state(leader->state, &leader->successor);
 	frame.rest = vector_span(&leader->held);
 	frame.handover.offset = leader->handed_bytes;
 	if (is_done) {

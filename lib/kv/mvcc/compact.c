@@ -62,7 +62,7 @@ static uint32_t compact_key(
 	*all = drop <= max;
 	drop = RP_MIN(drop, max);
 	kv_scans_rescue(kv, k, drop);
-	kv_key_drop(kv, k, 0, drop);
+	kv_key_drop(kv, k, drop);
 	if (k->version_count == 0)
 		kv_index_reap(kv, k);
 	return drop;

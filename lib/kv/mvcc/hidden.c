@@ -41,7 +41,7 @@ static void hidden_trim(struct rp_kv *kv, struct rp_kv_key *k)
 
 	if (!k->indexed || k->version_count <= keep)
 		return;
-	kv_key_drop(kv, k, 0, k->version_count - keep);
+	kv_key_drop(kv, k, k->version_count - keep);
 	kv_index_reap(kv, k);
 }
 

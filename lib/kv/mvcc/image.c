@@ -215,7 +215,7 @@ static void load_version(struct rp_kv *kv, const struct rp_kv_image_item *item)
 	kv_key_append(kv, k, v);
 	/* A database of etcd may still hold versions that its compaction has not removed yet. */
 	if (item->mod_revision < kv->log.compacted) {
-		kv_key_drop(kv, k, 0, k->version_count - k->live);
+		kv_key_drop(kv, k, k->version_count - k->live);
 		kv_index_reap(kv, k);
 		return;
 	}

@@ -370,14 +370,14 @@ void kv_key_append(struct rp_kv *kv, struct rp_kv_key *k, struct rp_kv_version *
 		kv_lease_key_changed(kv, k);
 }
 
-void kv_key_drop(struct rp_kv *kv, struct rp_kv_key *k, uint32_t first, uint32_t count)
+void kv_key_drop(struct rp_kv *kv, struct rp_kv_key *k, uint32_t count)
 {
 	size_t weight = 0;
 
 	if (count == 0)
 		return;
-	RP_ASSERT(first + count <= k->version_count);
-	for (uint32_t i = first; i < first + count; i++) {
+	RP_ASSERT(count <= k->version_count);
+	for (uint32_t i = 0; i < count; i++) {
 		bool is_history = !k->live || i + 1 < k->version_count;
 
 		weight += version_cost(k->versions[i]) + (is_history ? RP_KV_HISTORY_WEIGHT : 0);
@@ -386,8 +386,8 @@ void kv_key_drop(struct rp_kv *kv, struct rp_kv_key *k, uint32_t first, uint32_t
 		rp_kv_version_unref(k->versions[i]);
 	}
 	key_add_weight(k, -(int64_t)weight);
-	memmove(k->versions + first, k->versions + first + count,
-		(k->version_count - first - count) * sizeof(struct rp_kv_version *));
+	memmove(k->versions, k->versions + count,
+		(k->version_count - count) * sizeof(struct rp_kv_version *));
 	k->version_count -= count;
 	/* Free the array when the inline slot is enough again. */
 	if (k->version_count <= 1 && k->versions != &k->one) {

@@ -65,7 +65,7 @@ static void tree_clear(struct rp_kv *kv, struct kv_tree *t)
 
 		if (!k->hidden)
 			kv_scans_rescue(kv, k, k->version_count);
-		kv_key_drop(kv, k, 0, k->version_count);
+		kv_key_drop(kv, k, k->version_count);
 		kv_key_set_tombstone(kv, k, false);
 		kv_index_reap(kv, k);
 	}

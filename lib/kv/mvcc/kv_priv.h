@@ -264,8 +264,8 @@ void kv_index_reap(struct rp_kv *kv, struct rp_kv_key *k);
  */
 void kv_key_append(struct rp_kv *kv, struct rp_kv_key *k, struct rp_kv_version *v);
 
-/** Removes `count` versions from a key, starting at index `first`, and releases them. */
-void kv_key_drop(struct rp_kv *kv, struct rp_kv_key *k, uint32_t first, uint32_t count);
+/** Removes the oldest `count` versions from a key, and releases them. */
+void kv_key_drop(struct rp_kv *kv, struct rp_kv_key *k, uint32_t count);
 
 /** Adds a key to the list of tombstones, or removes the key from that list. */
 void kv_key_set_tombstone(struct rp_kv *kv, struct rp_kv_key *k, bool on);

@@ -36,7 +36,6 @@ struct quiesce_mutex {
 	pthread_mutex_t lock;
 	pthread_cond_t freed;
 	bool owned;
-	uint64_t since_ns; /* when the owner quiesced the lcores */
 };
 
 static struct quiesce_mutex quiesce_mutex = {
@@ -51,7 +50,6 @@ static _Thread_local unsigned quiesce_depth; /* this thread's nesting depth in r
 
 static _Atomic uint64_t count_quiesces, count_callbacks, count_cancelled, count_wrapped,
 	count_stale;
-static _Atomic uint64_t wait_ns_max, hold_ns_max;
 
 static uint64_t now_ns(void)
 {
@@ -73,12 +71,6 @@ static void back_off(unsigned *spins)
 
 		nanosleep(&ts, NULL);
 	}
-}
-
-static void raise_max(_Atomic uint64_t *max, uint64_t value)
-{
-	if (value > atomic_load_explicit(max, memory_order_relaxed))
-		atomic_store_explicit(max, value, memory_order_relaxed);
 }
 
 struct rp_quiesce_lcore *rp_quiesce_join(void)
@@ -154,7 +146,6 @@ static void wait_for_lcores(void)
 			}
 		}
 	}
-	raise_max(&wait_ns_max, now_ns() - begin_ns);
 }
 
 bool quiesce_mutex_lock(const bool *cancelled)
@@ -200,17 +191,14 @@ void rp_quiesce_all(void)
 	atomic_store_explicit(&rp_quiesce_wanted.count, 1, memory_order_seq_cst);
 	atomic_thread_fence(memory_order_seq_cst);
 	wait_for_lcores();
-	quiesce_mutex.since_ns = now_ns();
 	atomic_fetch_add_explicit(&count_quiesces, 1, memory_order_relaxed);
 }
 
 void rp_quiesce_release(void)
 {
 	RP_ASSERT(quiesce_depth > 0);
-	if (--quiesce_depth == 0) {
-		raise_max(&hold_ns_max, now_ns() - quiesce_mutex.since_ns);
+	if (--quiesce_depth == 0)
 		atomic_store_explicit(&rp_quiesce_wanted.count, 0, memory_order_release);
-	}
 	quiesce_mutex_unlock();
 }
 
@@ -250,7 +238,5 @@ void rp_quiesce_stats(struct rp_quiesce_stats *stats)
 		.cancelled = atomic_load_explicit(&count_cancelled, memory_order_relaxed),
 		.stale = atomic_load_explicit(&count_stale, memory_order_relaxed),
 		.wrapped = atomic_load_explicit(&count_wrapped, memory_order_relaxed),
-		.wait_ns_max = atomic_load_explicit(&wait_ns_max, memory_order_relaxed),
-		.hold_ns_max = atomic_load_explicit(&hold_ns_max, memory_order_relaxed),
 	};
 }

@@ -47,13 +47,11 @@ extern struct rp_quiesce_wanted rp_quiesce_wanted;
 
 /** Process-wide quiescing statistics. */
 struct rp_quiesce_stats {
-	uint64_t quiesces;    /**< times the lcores were quiesced */
-	uint64_t callbacks;   /**< driver callbacks that ran with the lcores quiesced */
-	uint64_t cancelled;   /**< callbacks unregistered while waiting for the quiesce mutex */
-	uint64_t stale;	      /**< callbacks removed because a driver had closed their descriptor */
-	uint64_t wrapped;     /**< callbacks that are currently wrapped */
-	uint64_t wait_ns_max; /**< longest wait for the lcores to quiesce */
-	uint64_t hold_ns_max; /**< longest time that the lcores stayed quiesced */
+	uint64_t quiesces;  /**< times the lcores were quiesced */
+	uint64_t callbacks; /**< driver callbacks that ran with the lcores quiesced */
+	uint64_t cancelled; /**< callbacks unregistered while waiting for the quiesce mutex */
+	uint64_t stale;	    /**< callbacks removed because a driver had closed their descriptor */
+	uint64_t wrapped;   /**< callbacks that are currently wrapped */
 };
 
 /**

@@ -329,12 +329,11 @@ void rp_conf_changes_note(
  * Resets each option of `next` that differs from `running` and requires a restart. rp_conf_reload()
  * calls this function.
  *
- * @param report Receives a warning for each such option; may be NULL.
  * @param changes Receives all differences; may be NULL.
  * @return The number of options that were reset.
  */
-unsigned rp_conf_keep_fixed(const struct rp_conf *running, struct rp_conf *next,
-	struct rp_conf_report *report, struct rp_conf_changes *changes);
+unsigned rp_conf_keep_fixed(
+	const struct rp_conf *running, struct rp_conf *next, struct rp_conf_changes *changes);
 
 /**
  * Parses a UUID of 32 hexadecimal digits, with or without hyphens.

@@ -21,7 +21,6 @@
 /* The state of one comparison between the running and the new configuration. */
 struct compare {
 	const struct rp_conf *running;
-	struct rp_conf_report *report;	 /**< may be NULL */
 	struct rp_conf_changes *changes; /**< may be NULL */
 	unsigned kept;
 	/** For each list, the number of items that exist in both configurations. */
@@ -76,13 +75,6 @@ static void change_add(struct compare *k, const char *path, char *was, char *is,
 	}
 	list->items = grown;
 	list->items[list->count++] = c;
-}
-
-static void report_restart_needed(struct compare *k, struct conf_place place, const char *path)
-{
-	if (k->report)
-		conf_report_add(k->report, RP_CONF_WARNING, place, path,
-			"cannot change while the node runs; restart the node to apply it");
 }
 
 static void set_back(struct compare *k, struct rp_conf *next, struct conf_at at)
@@ -145,12 +137,6 @@ static void compare_one(struct rp_conf *next, struct conf_at at, void *arg)
 		free(is);
 	} else {
 		conf_path(at, path, sizeof(path));
-		if (fixed)
-			report_restart_needed(k,
-				(struct conf_place){
-					origin->kind == CONF_FROM_FILE ? next->memory->file : "",
-					origin->line, origin->column},
-				path);
 		change_add(k, path, was, is, fixed);
 	}
 	if (fixed)
@@ -183,7 +169,7 @@ static void compare_list(struct compare *k, struct rp_conf *next, const struct c
 	unsigned was = *conf_list_count((struct rp_conf *)(uintptr_t)k->running, list);
 	unsigned *is = conf_list_count(next, list);
 	struct rp_conf_report none = {0};
-	struct conf_loader l = {.conf = next, .report = k->report ? k->report : &none};
+	struct conf_loader l = {.conf = next, .report = &none};
 	char path[128];
 
 	RP_ASSERT(k->list_count < LISTS_MAX);
@@ -196,7 +182,6 @@ static void compare_list(struct compare *k, struct rp_conf *next, const struct c
 	change_add(k, path, entries_text(was), entries_text(*is), list_is_fixed(list));
 	if (!list_is_fixed(list))
 		return;
-	report_restart_needed(k, (struct conf_place){"", 0, 0}, path);
 	/*
 	 * Initialize the restored items, so that compare_one() can overwrite each of their values.
 	 */
@@ -205,10 +190,10 @@ static void compare_list(struct compare *k, struct rp_conf *next, const struct c
 	*is = was;
 }
 
-unsigned rp_conf_keep_fixed(const struct rp_conf *running, struct rp_conf *next,
-	struct rp_conf_report *report, struct rp_conf_changes *changes)
+unsigned rp_conf_keep_fixed(
+	const struct rp_conf *running, struct rp_conf *next, struct rp_conf_changes *changes)
 {
-	struct compare k = {.running = running, .report = report, .changes = changes};
+	struct compare k = {.running = running, .changes = changes};
 
 	for (unsigned i = 0; i < conf_entries_count; i++)
 		if (conf_entries[i].kind == CONF_LIST)
@@ -255,7 +240,7 @@ int rp_conf_reload(const struct rp_conf *running, const struct rp_conf_source *s
 	if (rc != 0 || report->errors > 0)
 		return rc ? rc : -EINVAL;
 	rp_conf_budgets_refit(running, next, report);
-	rp_conf_keep_fixed(running, next, NULL, changes);
+	rp_conf_keep_fixed(running, next, changes);
 	check_together(next, report);
 	if (next->memory->out_of_memory)
 		return -ENOMEM;

@@ -297,7 +297,7 @@ static void send_desc(struct state *s, const struct replica *to, const struct lo
  * Sends the marks of the messages without an entry, from `to->desc_id` on. That id becomes
  * UINT64_MAX at the end. Returns false if the budget has run out.
  */
-static bool send_descs(struct state *s, struct replica *to, bool all)
+static bool send_descs(struct state *s, struct replica *to)
 {
 	struct log *log = &s->backlog.log;
 	struct log_ref r;
@@ -308,7 +308,7 @@ static bool send_descs(struct state *s, struct replica *to, bool all)
 		const struct log_desc *desc = log_desc(&r);
 
 		to->desc_id = log_id(&r);
-		if (!all && !work_is_left(s->qs))
+		if (!work_is_left(s->qs))
 			return false;
 		work_spend(s->qs, RP_COST_STEP);
 		if (!r.segment->is_marked)
@@ -474,7 +474,7 @@ static bool send_item(struct state *s, struct replica *to, const struct rp_list 
  * Continues to send the items of a list, which may be NULL. Returns false if the work budget has
  * run out.
  */
-static bool send_list(struct state *s, struct replica *to, const struct rp_list *list, bool all)
+static bool send_list(struct state *s, struct replica *to, const struct rp_list *list)
 {
 	if (!list)
 		return true;
@@ -483,7 +483,7 @@ static bool send_list(struct state *s, struct replica *to, const struct rp_list 
 	while (to->item != list) {
 		bool is_complete;
 
-		if (!all && !work_is_left(s->qs))
+		if (!work_is_left(s->qs))
 			return false;
 		is_complete = send_item(s, to, list);
 		if (is_complete)
@@ -494,7 +494,7 @@ static bool send_list(struct state *s, struct replica *to, const struct rp_list 
 	return true;
 }
 
-bool replica_send_delivery_state(struct state *s, struct replica *to, bool all)
+bool replica_send_delivery_state(struct state *s, struct replica *to)
 {
 	/*
 	 * Entries refer to groups, and the runs of consumers refer to entries, so the order
@@ -508,9 +508,9 @@ bool replica_send_delivery_state(struct state *s, struct replica *to, bool all)
 	work_allow(s->qs);
 	/* Nothing may expire meanwhile, because `to` points into the lists. */
 	s->is_being_sent = true;
-	is_sent = send_descs(s, to, all);
+	is_sent = send_descs(s, to);
 	while (is_sent && to->part < RP_ARRAY_SIZE(lists)) {
-		is_sent = send_list(s, to, lists[to->part], all);
+		is_sent = send_list(s, to, lists[to->part]);
 		if (is_sent)
 			to->part++;
 	}

@@ -38,11 +38,11 @@ bool replica_send_changes(struct state *s, const struct replica *to, bool all);
 
 /**
  * Continues to send the groups, entries, consumers, reply streams and sessions of a frozen state.
+ * Stops when the work budget is used up, and wakes the queue.
  *
- * @param all If false, the function stops when the work budget is used up, and wakes the queue.
  * @return True if everything has been sent.
  */
-bool replica_send_delivery_state(struct state *s, struct replica *to, bool all);
+bool replica_send_delivery_state(struct state *s, struct replica *to);
 
 /** Applies one frame of a copy to a frozen state. Returns false if the frame is inconsistent. */
 bool replica_apply(struct state *s, const struct frame *f);

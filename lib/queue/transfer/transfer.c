@@ -495,7 +495,7 @@ static void send_grant(struct rp_queues *qs, struct transfer *t)
 			return;
 		}
 	}
-	is_done = replica_send_delivery_state(t->state, &t->to, /* all= */ false);
+	is_done = replica_send_delivery_state(t->state, &t->to);
 	if (!is_done)
 		return;
 	transfer_set_stage(t, TRANSFER_GRANTING);

@@ -309,11 +309,10 @@ static void to_shard(struct rp_nats *nats, unsigned shard, const struct nats_rec
 	parts_write(p + sizeof(*r), m, !shares);
 }
 
-static void to_all_shards(
-	struct rp_nats *nats, const struct nats_record *r, const struct nats_message *m)
+static void to_all_shards(struct rp_nats *nats, const struct nats_record *r)
 {
 	for (unsigned shard = 0; shard < nats->config.shards; shard++)
-		to_shard(nats, shard, r, m);
+		to_shard(nats, shard, r, NULL);
 }
 
 /* Restarts the count of a peer's backlog if the stream has space, or gives the listener a turn. */
@@ -562,7 +561,7 @@ void nats_relay_sync(struct rp_nats *nats, struct record_sync sync)
 	struct nats_record r = {.type = RECORD_SYNC, .sync = sync};
 
 	record_prepare(nats, &r, NULL);
-	to_all_shards(nats, &r, NULL);
+	to_all_shards(nats, &r);
 }
 
 /* ---- Receiving ---- */
@@ -763,7 +762,7 @@ void rp_nats_on_reset(struct rp_nats *nats, uint64_t node, uint32_t first, uint3
 	bool is_own_stream = first <= own_hash && own_hash <= last;
 
 	/* Every shard of this node drops the interests that it has learned through the stream. */
-	to_all_shards(nats, &r, NULL);
+	to_all_shards(nats, &r);
 	/* The other end of the stream forgets this shard in the same way. */
 	if (peer && is_own_stream) {
 		peer->greeted = false;
@@ -822,7 +821,7 @@ void nats_relay_init(struct rp_nats *nats)
 	/* The greeting gives that key to the node's shards. */
 	r = hello(nats);
 	record_prepare(nats, &r, NULL);
-	to_all_shards(nats, &r, NULL);
+	to_all_shards(nats, &r);
 }
 
 void nats_relay_stop(struct rp_nats *nats)

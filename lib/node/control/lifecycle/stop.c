@@ -45,8 +45,7 @@ static void continue_leaving(struct control_stop *stop)
 		return;
 	}
 	control_phase_set_stop(stop->phase, CONTROL_STOP_CLOSING);
-	rp_grpc_server_drain(
-		control_server(stop->services), 0, "etcdserver: server stopped", NULL, NULL);
+	rp_grpc_server_drain(control_server(stop->services), 0, "etcdserver: server stopped");
 	rp_queue_proxy_stop(control_queue_proxy(stop->host), SHARD_PHASE_CLOSE);
 	rp_loop_timer_in(stop->env->loop, &stop->timer, LINK_CLOSE_NS);
 }

@@ -245,7 +245,7 @@ static void test_drain(void **state)
 
 	start();
 	call = bidi("/t.S/Bidi");
-	rp_grpc_server_drain(server, 500 * RP_NS_PER_MS, "etcdserver: server stopped", NULL, NULL);
+	rp_grpc_server_drain(server, 500 * RP_NS_PER_MS, "etcdserver: server stopped");
 	rp_grpc_client_call_send(call, "x", 1);
 	run_until(is_finished);
 	assert_int_equal(seen.messages, 1);

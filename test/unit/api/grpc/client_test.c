@@ -211,7 +211,7 @@ static void test_backpressure(void **state)
 	start();
 	call = bidi("/t.S/Bidi");
 	run_iterations(3);
-	assert_true(rp_grpc_call_space(seen.call) > 100000);
+	assert_true(rp_grpc_call_fits(seen.call, 100000));
 	rp_grpc_client_call_pause_reading(call);
 	for (int i = 0; i < 2000 && seen.spaces == 0; i++) {
 		while (rp_grpc_call_fits(seen.call, sizeof(data))) {
@@ -261,11 +261,11 @@ static void test_backpressure_is_per_stream(void **state)
 		;
 	assert_true(rp_grpc_call_queued_bytes(stuck) <= server_config.http.limits.call_out_bytes);
 	run_iterations(20);
-	assert_int_equal(rp_grpc_call_space(stuck), 0);
+	assert_false(rp_grpc_call_fits(stuck, 1));
 	seen.starts = 0;
 	(void)bidi("/t.S/Bidi");
 	run_iterations(5);
-	assert_true(rp_grpc_call_space(seen.call) > 100000);
+	assert_true(rp_grpc_call_fits(seen.call, 100000));
 	rp_grpc_client_call_cancel(call);
 	run_until(is_cancelled);
 	assert_int_equal(rp_grpc_server_stats(server).response_buffer_bytes, 0);

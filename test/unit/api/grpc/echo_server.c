@@ -214,8 +214,7 @@ static void on_input(void *ctx, uint32_t events)
 	if (n <= 0)
 		is_stopping = true;
 	else if (text[0] == 'd')
-		rp_grpc_server_drain(
-			echo.server, 2 * RP_NS_PER_S, "etcdserver: server stopped", NULL, NULL);
+		rp_grpc_server_drain(echo.server, 2 * RP_NS_PER_S, "etcdserver: server stopped");
 }
 
 static void print_stats(void)

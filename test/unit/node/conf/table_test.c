@@ -308,15 +308,13 @@ static void load_or_fail(struct rp_conf *c, const char *text)
 
 static void test_keep_fixed(void **state)
 {
-	struct rp_conf_report r = {0};
-
 	load_or_fail(&conf_a,
 		"name: old\nlinks: {listen: 1}\nports:\n"
 		"  - {device: a, ipv4: 10.0.0.1/24}\n  - {device: b, ipv4: 10.0.1.1/24}\n");
 	load_or_fail(&conf_b, "name: new\nlinks: {listen: 2}\nlimits: {queue_depth: 3}\nports:\n"
 			      "  - {device: c, ipv4: 10.0.0.1/24}\n");
 	/* listen, ports, and the first port's device; the second port comes back whole */
-	rp_conf_keep_fixed(&conf_a, &conf_b, &r, NULL);
+	assert_true(rp_conf_keep_fixed(&conf_a, &conf_b, NULL) >= 3);
 	assert_string_equal(conf_b.name, "new");
 	assert_int_equal(conf_b.limits.queue_depth, 3);
 	assert_int_equal(conf_b.links.listen, 1);
@@ -324,9 +322,6 @@ static void test_keep_fixed(void **state)
 	assert_string_equal(conf_b.ports[0].device, "a");
 	assert_string_equal(conf_b.ports[1].device, "b");
 	assert_string_equal(conf_b.ports[1].ipv4.items[0], "10.0.1.1/24");
-	assert_int_equal(r.errors, 0);
-	assert_true(r.warnings >= 3);
-	rp_conf_report_free(&r);
 	rp_conf_free(&conf_a);
 	/* The strings must be copies that outlive the running configuration. */
 	assert_string_equal(conf_b.ports[1].device, "b");
