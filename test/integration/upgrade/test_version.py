@@ -1,0 +1,157 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests `ringpostctl upgrade finish`, and the refusal of nodes and files that do not fit the cluster version."""
+import json
+import pathlib
+import signal
+
+import pytest
+
+from harness import build
+from harness.cluster import Cluster
+from harness.common import wait_until
+from harness.members import SmallCluster
+from integration.upgrade import next_release
+
+# The first test builds the next release.
+pytestmark = pytest.mark.timeout(900)
+
+OLD, NEW = f"0.{next_release.PRESENT}", f"0.{next_release.NEXT}"
+TOO_OLD = f"too old for the cluster version {NEW}; install release {NEW}"
+EXIT_VERSION = 17
+
+
+def switch(node, is_next):
+    node.kill()
+    next_release.use(node, is_next)
+    node.start()
+
+
+def wait_version(node, version, unfinished=False):
+    def is_shown():
+        view = node.ctl_json("nodes")
+        return (view["cluster_version"], view["upgrade_unfinished"]) == (version, unfinished)
+    wait_until(f"node {node.index} shows the cluster version {version}", is_shown)
+
+
+def wait_finish(node, text, status):
+    """Waits for an answer of the command, because a node learns of another node's start or stop with a delay."""
+    def has_answer():
+        r = node.run_ctl("upgrade", "finish", status=None)
+        return r.returncode == status and text in r.stdout + r.stderr
+    wait_until(f"the command says {text!r}", has_answer)
+
+
+def checks(node):
+    return {f["check"] for f in json.loads(node.run_ctl("doctor", "-j", status=None).stdout)["findings"]}
+
+
+def files(node):
+    return {path: path.read_bytes() for path in pathlib.Path(node.data).rglob("*") if path.is_file()}
+
+
+def test_members(start):
+    """Mixed founders start at the old version. An old or stopped member blocks the raise, and none goes back after it."""
+    c = SmallCluster(snapshot_count=2)
+    a, b, last = c.nodes
+    next_release.use(a)
+    next_release.use(b)
+    start(c)
+    wait_version(last, OLD, unfinished=True)
+    assert "the upgrade is unfinished" in a.ctl("nodes")
+    wait_until("doctor shows the upgrade", lambda: {"version_differs", "upgrade_unfinished"} <= checks(a))
+    wait_until("the node is healthy", lambda: not a.conditions())
+    wait_until("the node may stop", lambda: a.ctl("safe-to-stop"))
+    for node in (a, last):
+        wait_finish(node, f"node n2 runs release {build.VERSION}; upgrade", status=1)
+
+    switch(last, is_next=True)
+    c.wait_ready()
+    # A member that installs a snapshot cannot tell the outcome of its own write, so the leader writes.
+    c.leader().put("k", "v")
+    with c.crashed(last):
+        wait_until("the connection ends", lambda: not any(
+            n["connected"] for n in a.ctl_json("nodes")["nodes"] if n["address"] == last.peer_url))
+        wait_finish(a, "member n2 is down", status=1)
+    wait_version(a, OLD, unfinished=True)
+    wait_finish(a, NEW, status=0)
+    assert a.ctl("upgrade", "finish") == f"the cluster version is already {NEW}\n"
+    a.wait_log("asked to raise the cluster version")
+
+    switch(last, is_next=False)
+    assert last.exit_status() == EXIT_VERSION and TOO_OLD in last.log_text()
+    switch(last, is_next=True)
+    c.wait_ready()
+    assert last.get("k") == "v"
+    wait_version(last, NEW)
+
+
+def test_edge_node(start):
+    """An old edge node blocks the raise only while it runs, and can neither continue nor join afterwards."""
+    c = start(SmallCluster(1))
+    member = c.nodes[0]
+    switch(member, is_next=True)
+    edge = c.create(edge=True, initial_cluster=f"{member.name}={member.peer_url}")
+    edge.extra["initial_advertise_peer_urls"] = edge.peer_url
+    c.start()
+    wait_finish(member, "node n1 runs release", status=1)
+
+    edge.process.send_signal(signal.SIGSTOP)
+    wait_finish(member, NEW, status=0)
+    edge.process.send_signal(signal.SIGCONT)
+    assert edge.exit_status() == EXIT_VERSION and TOO_OLD in edge.log_text()
+    edge.start()
+    edge.wait_log(f"the new node is {TOO_OLD}")
+
+
+def test_new_cluster(start, tmp_path):
+    """A cluster of the next release has its version at once. The old release refuses that cluster and all its files."""
+    c = SmallCluster(1)
+    node = c.nodes[0]
+    next_release.use(node)
+    start(c)
+    wait_version(node, NEW)
+    node.put("k", "v")
+    backup, snapshot = tmp_path / "backup", tmp_path / "snapshot"
+    node.run_ctl("backup", backup)
+    node.etcdctl("snapshot", "save", snapshot)
+
+    joiner = c.create()
+    joiner.start()
+    joiner.wait_log(f"the new node is {TOO_OLD}")
+    assert len(node.post("cluster/member/list", {})["members"]) == 1
+    c.kill()
+    c.nodes.remove(joiner)
+
+    before = files(node)
+    switch(node, is_next=False)
+    assert node.exit_status() == EXIT_VERSION and TOO_OLD in node.log_text()
+    assert node.check_config()[0] == EXIT_VERSION
+    assert files(node) == before
+
+    node.restore(snapshot)
+    node.start()
+    assert node.exit_status() == EXIT_VERSION
+    switch(node, is_next=True)
+    c.wait_ready()
+    assert node.get("k") == "v"
+
+    old = start(SmallCluster(1)).nodes[0]
+    for file in (backup, snapshot):
+        assert f"needs the cluster version {NEW}" in old.run_ctl("restore", file, status=1).stderr
+    switch(old, is_next=True)
+    wait_finish(old, f"the cluster version is now {NEW}", status=0)
+    old.run_ctl("restore", backup)
+    assert old.get("k") == "v"
+
+
+def test_broadcast_mode(start):
+    c = Cluster(2)
+    new, old = c.nodes
+    next_release.use(new)
+    start(c)
+    wait_version(new, OLD, unfinished=True)
+    wait_finish(new, "some nodes run an older release", status=1)
+    switch(old, is_next=True)
+    c.join()
+    wait_version(new, NEW)
+    wait_finish(new, "needs no command", status=0)
