@@ -149,5 +149,5 @@ def use(node, is_next=True):
 
 
 def used(node):
-    """Returns those of "frame", "command" and "record" that the node has ever sent or written."""
+    """Returns those of "frame", "command" and "record" that the node has ever sent, applied or written."""
     return set(re.findall(r"next release: used its (\w+)", node.log_text()))

@@ -151,7 +151,7 @@ def upgraded(start):
 
 def test_setting_waits_for_the_raise(upgraded):
     def settings():
-        return {name: str(x["value"]) for name, x in upgraded.ctl_json("queue", "disk")["settings"].items()}
+        return {name: str(x["value"]) for name, x in upgraded.ctl_json("queue", "show", "disk")["settings"].items()}
 
     upgraded.ctl("publish", "disk", "x")
     for value in (0, 1):
@@ -191,11 +191,10 @@ def test_newer_log_is_refused_and_kept(upgraded, start):
     assert contents() == before
 
 
-@pytest.mark.parametrize("kind, assertion", [("frame", "peer_knows_frame"), ("record", "rp_catalog_has_version")])
-def test_gate_catches_a_missing_check(start, kind, assertion):
-    c = start(SmallCluster(2))
-    newer, older = c.nodes
-    older.define("disk", durability="disk", copies=2)
+@pytest.mark.parametrize("kind, nodes, assertion", [("frame", 2, "peer_knows_frame"), ("record", 1, "rp_catalog_has_version")])
+def test_gate_catches_a_missing_check(start, kind, nodes, assertion):
+    newer = start(SmallCluster(nodes)).nodes[0]
+    newer.define("disk", durability="disk", copies=nodes)
     newer.kill()
     next_release.use(newer)
     newer.launcher = ["env", f"NEXT_SKIPS_CHECK={kind}"]
