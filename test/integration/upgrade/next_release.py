@@ -108,12 +108,21 @@ def build_daemon(folder):
     def copies_of(command):
         return [root / os.path.relpath(path, build.ROOT) for path in sources_of(command)]
 
+    def compile_copy(command, source, output, *flags):
+        first = next(i for i, word in enumerate(command) if word.startswith("-I"))
+        command = [*command[:first], f"-I{root / 'lib'}", *command[first:]]
+        compile_file(command, source, output, "-g0", "-DRP_TEST_GROWN_FRAMES", f'-DRP_VERSION="0.{NEXT}.0"', *flags)
+
+    def precompile(command):
+        """Precompiles a library's header, and returns the folder of the library's objects with their flags."""
+        header, = copies_of(command)
+        compile_copy(command, header, f"{header}.gch")
+        return os.path.dirname(object_of(command)), ["-include", header]
+
     def compile_unit(command, sources):
         unit = root / str(sources[0].relative_to(root)).replace("/", "_")
         unit.write_text("".join(f'#include "{path}"\n' for path in sources))
-        first = next(i for i, word in enumerate(command) if word.startswith("-I"))
-        command = [*command[:first], f"-I{root / 'lib'}", *command[first:]]
-        compile_file(command, unit, unit.with_suffix(".o"), "-g0", "-DRP_TEST_GROWN_FRAMES", f'-DRP_VERSION="0.{NEXT}.0"')
+        compile_copy(command, unit, unit.with_suffix(".o"), *header_flags.get(os.path.dirname(object_of(command)), []))
         return unit.with_suffix(".o")
 
     root = folder / "sources"
@@ -130,6 +139,7 @@ def build_daemon(folder):
     stream_command = next(command for command in compilations if "cluster/deliver" in object_of(command))
     units.append((stream_command, [root / "lib" / FILLER.name]))
     with concurrent.futures.ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+        header_flags = dict(pool.map(precompile, [x for x in steps if "-MQ" in x and object_of(x).endswith(".gch")]))
         objects = list(pool.map(lambda unit: compile_unit(*unit), units))
 
     replaced = {object_of(command) for command, _ in units}
