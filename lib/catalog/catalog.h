@@ -69,7 +69,7 @@ static inline bool rp_catalog_has_version(const struct rp_catalog *c, uint8_t ve
 	return !RP_IS_GATED(version) || version <= c->cluster_version;
 }
 
-/** Returns false, with the cause and the remedy in `error`, if a field is newer than the cluster. */
+/** Returns false, with the remedy in `error`, if a field is newer than the cluster. */
 bool rp_catalog_allows_field(const struct rp_catalog *c, const struct rp_queue_field *f,
 	char error[RP_DEFINITION_ERROR_BYTES]);
 
