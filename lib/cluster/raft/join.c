@@ -335,9 +335,11 @@ bool rp_join_request_decode(struct rp_span bytes, struct rp_join_request *out)
 	uuid_read(&r, out->target);
 	out->member = rp_read_le64(&r);
 	out->stays_learner = rp_read_u8(&r);
-	out->self.is_edge = rp_read_u8(&r);
+	out->self.is_edge = false;
 	out->oldest_version = out->newest_version = 0;
+	/* The request of release 0.4 ends here. */
 	if (rp_reader_left(&r) > 0) {
+		out->self.is_edge = rp_read_u8(&r);
 		out->oldest_version = rp_read_u8(&r);
 		out->newest_version = rp_read_u8(&r);
 	}
@@ -352,9 +354,8 @@ void rp_join_answer_encode(const struct rp_join_answer *answer, struct rp_bytebu
 	rp_raft_put8(b, answer->is_current);
 	rp_raft_put8(b, answer->has_name);
 	rp_raft_put8(b, answer->is_learner);
-	rp_raft_put8(b, answer->is_edge);
 	rp_raft_put_text(b, answer->reason);
-	rp_raft_put8(b, RP_CLUSTER_VERSION_MAX);
+	rp_raft_put8(b, answer->is_edge);
 }
 
 bool rp_join_answer_decode(struct rp_span bytes, struct rp_join_answer *out)
@@ -367,14 +368,16 @@ bool rp_join_answer_decode(struct rp_span bytes, struct rp_join_answer *out)
 	out->is_current = rp_read_u8(&r);
 	out->has_name = rp_read_u8(&r);
 	out->is_learner = rp_read_u8(&r);
-	out->is_edge = rp_read_u8(&r);
 	strcpy(out->reason, rp_raft_read_text(&r, RP_JOIN_REASON_BYTES));
 	r.bad |= out->kind == RP_JOIN_RESERVED && out->member == 0;
-	/* A peer that does not append its own version has not checked this node's version either. */
+	/* The answer of release 0.4 ends here. Such a peer has not checked this node's version. */
 	if (rp_reader_left(&r) == 0) {
 		out->kind = RP_JOIN_REFUSED;
 		strcpy(out->reason,
 			"the peer runs release 0.4, for which the new node is too new; stop all nodes of that cluster, and upgrade them to release 0.5 first");
+		out->is_edge = false;
+	} else {
+		out->is_edge = rp_read_u8(&r);
 	}
 	return !r.bad && out->kind <= RP_JOIN_REFUSED;
 }

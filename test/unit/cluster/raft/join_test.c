@@ -59,7 +59,7 @@ static void a_node_without_a_common_version_is_refused(void **state)
 	assert_non_null(strstr(answer.reason, "too old for the cluster version 0.8"));
 }
 
-static void an_answer_may_grow_but_needs_a_version(void **state)
+static void an_answer_may_grow_and_that_of_0_4_refuses(void **state)
 {
 	struct rp_join_answer answer = {RP_JOIN_VACANT};
 	struct rp_bytebuf b = {0};
@@ -79,7 +79,7 @@ int main(void)
 		cmocka_unit_test_setup(peers_that_are_empty_together_found_the_cluster, prepare),
 		cmocka_unit_test_setup(peers_that_are_empty_in_turn_found_nothing, prepare),
 		cmocka_unit_test(a_node_without_a_common_version_is_refused),
-		cmocka_unit_test(an_answer_may_grow_but_needs_a_version),
+		cmocka_unit_test(an_answer_may_grow_and_that_of_0_4_refuses),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
