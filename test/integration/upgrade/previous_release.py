@@ -1,0 +1,46 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Builds the previous minor release from its commit."""
+import contextlib
+import os
+
+import pytest
+
+from harness import build, toolchains
+from harness.common import run, skip
+
+VERSION, COMMIT = "0.4.0", "e0c52df78ddb672ec0ed3807a50f566cba810be4"
+TARGETS = ["ringpostd:executable", "ringpostctl:executable", "ringpost:shared_library"]
+
+
+def git(*words, **options):
+    return run("git", "-C", build.ROOT, *words, **options)
+
+
+def sources():
+    """Returns the folder with the release's tree. Only a tree without the full history skips the test."""
+    def extract(folder):
+        if not (build.ROOT / ".git").exists():
+            skip(f"the sources are not a git clone, so they lack version {VERSION}")
+        has_commit = git("cat-file", "-e", COMMIT, status=None).returncode == 0
+        if not has_commit and git("rev-parse", "--is-shallow-repository").stdout == "true\n":
+            skip(f"the clone lacks version {VERSION}; run `git fetch --unshallow`")
+        folder.mkdir()
+        run("tar", "-x", "-C", folder, input=git("archive", COMMIT, text=False).stdout, text=False)
+    return toolchains.cached("previous-sources", [COMMIT], extract)
+
+
+def programs():
+    """Returns a build folder with the release's ringpostd, ringpostctl and libringpost, which are not optimized."""
+    def make(folder):
+        run("meson", "setup", folder, sources(), "--buildtype=plain", "-Dtests=false", "-Draft=enabled",
+            *(f"-D{connector}={build.option(connector)}" for connector in ("clickhouse", "postgres", "rmb")), timeout=None)
+        run("meson", "compile", "-C", folder, "-j", len(os.sched_getaffinity(0)), *TARGETS, timeout=None)
+    return toolchains.cached("previous-build", [COMMIT], make)
+
+
+@contextlib.contextmanager
+def in_use():
+    """Within the block, the harness starts the release's programs."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("RP_BUILD", str(programs()))
+        yield
