@@ -243,4 +243,5 @@ struct nats_conn_commands {
 	uint32_t queued;       /**< The API requests among them. */
 	uint64_t bytes;	       /**< The memory of all of these. */
 	uint64_t published_ns; /**< The time of the client's last publish. */
+	bool has_used_pub;     /**< The client uses $RP.PUB, which it cannot repeat safely. */
 };

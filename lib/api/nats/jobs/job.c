@@ -237,6 +237,7 @@ bool nats_job_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 	} else if (nats_skip(&rest, SPAN(JOB_PREFIX "TASK."))) {
 		done = task_request(conn, rest, m);
 	} else if (nats_skip(&rest, SPAN(JOB_PREFIX "PUB."))) {
+		conn->commands.has_used_pub = true;
 		job_publish(conn, rest, m);
 	} else {
 		nats_inbox_reserve(conn, m->reply, &reply);

@@ -21,6 +21,8 @@
 /* In lame-duck mode, a client has this long to ack its messages and to pause between publishes. */
 #define LEAVING_NS (3 * RP_NS_PER_S)
 #define QUIET_NS (20 * RP_NS_PER_MS)
+/* A library may answer a PING this long before its other threads stop publishing. */
+#define REACTION_NS (100 * RP_NS_PER_MS)
 /* A client that never pauses gets refusals for this long, so that no publish stays unanswered. */
 #define REFUSING_NS (100 * RP_NS_PER_MS)
 #define CLOSING_NS (1 * RP_NS_PER_S)
@@ -179,6 +181,12 @@ void nats_conn_ping(struct rp_nats_conn *conn)
 	update_info(conn);
 }
 
+void nats_conn_pong(struct rp_nats_conn *conn)
+{
+	if (conn->protocol.informed_ns == RP_NEVER)
+		conn->protocol.informed_ns = conn->nats->now_ns + REACTION_NS;
+}
+
 /* The client will reconnect to another node, and may ack its remaining messages there. */
 static void evict(struct rp_nats_conn *conn)
 {
@@ -194,6 +202,11 @@ static void start_leaving(struct rp_nats_conn *conn)
 	enter(conn, CONN_LEAVING, LEAVING_NS);
 	nats_pullers_wake(conn);
 	nats_jobs_leave(conn);
+	/* A slow or distant client looks quiet while its publish crosses the announcement. */
+	if (conn->commands.has_used_pub) {
+		conn->protocol.informed_ns = RP_NEVER;
+		nats_send(conn, SPAN("PING\r\n"));
+	}
 }
 
 void nats_conn_announce(struct rp_nats_conn *conn)
@@ -228,6 +241,8 @@ static bool is_publishing(const struct rp_nats_conn *conn)
 /* Returns true if a leaving client would lose nothing if its connection ended now. */
 static bool is_quiet(const struct rp_nats_conn *conn)
 {
+	if (conn->nats->now_ns < conn->protocol.informed_ns)
+		return false;
 	if (is_publishing(conn) || conn->commands.count > 0)
 		return false;
 	if (nats_conn_has_open_replies(conn) || nats_jobs_are_running(conn))

@@ -21,6 +21,9 @@ void nats_conn_log_in(struct rp_nats_conn *conn, struct rp_span options);
 /** Executes PING. The first PING ends the handshake, so a postponed announcement follows. */
 void nats_conn_ping(struct rp_nats_conn *conn);
 
+/** Executes PONG, which shows that a leaving client has read the announcement. */
+void nats_conn_pong(struct rp_nats_conn *conn);
+
 /** Announces changed settings to a client, and starts to leave in lame-duck mode. */
 void nats_conn_announce(struct rp_nats_conn *conn);
 

@@ -327,6 +327,7 @@ static enum parse_result parse_operation(
 		nats_conn_ping(conn);
 		return PARSE_DONE;
 	} else if (is_verb(verb, SPAN("PONG"))) {
+		nats_conn_pong(conn);
 		return PARSE_DONE;
 	} else {
 		result = parse_other(conn, line);

@@ -111,6 +111,8 @@ struct nats_conn_protocol {
 	struct rp_login_clock login_clock; /**< Sets `deadline_ns` until the login. */
 	struct nats_conn_anonymous anonymous;
 	struct rp_login *login;
+	/** When a leaving client will have stopped publishing; RP_NEVER until its PONG. */
+	uint64_t informed_ns;
 	uint32_t source_index; /**< After the admission, the index in rp_nats_node.by_source. */
 	bool pong_sent;	       /**< The client's first PING has been answered. */
 	bool info_outdated;    /**< The settings have changed since the last INFO. */

@@ -398,6 +398,24 @@ static void a_lame_duck_closes_the_remaining_connections_after_three_seconds(voi
 	assert_true(is_closed(worker));
 }
 
+static void a_lame_duck_waits_until_a_publisher_has_read_the_announcement(void **state)
+{
+	struct client *c = connect_client();
+
+	request(c, "$RP.PUB.q");
+	c->is_frozen = true;
+	enter_lame_duck_mode();
+	pass_ms(1000);
+	assert_false(is_closed(c));
+	expect_line(c, "INFO *");
+	expect_line(c, "PING");
+	request(c, "$RP.PUB.q");
+
+	say(c, "PONG\r\n");
+	pass_ms(200);
+	assert_true(is_closed(c));
+}
+
 /* ---- Liveness ---- */
 
 static void a_client_is_closed_in_place_of_its_third_ping(void **state)
@@ -463,6 +481,7 @@ int main(void)
 		DIALOGUE(the_input_of_a_client_that_does_not_read_stays_unread),
 		DIALOGUE(a_lame_duck_closes_a_connection_when_its_messages_are_acked),
 		DIALOGUE(a_lame_duck_closes_the_remaining_connections_after_three_seconds),
+		DIALOGUE(a_lame_duck_waits_until_a_publisher_has_read_the_announcement),
 		DIALOGUE(a_client_is_closed_in_place_of_its_third_ping),
 		DIALOGUE(a_stall_of_the_node_is_not_the_silence_of_a_client),
 	};
