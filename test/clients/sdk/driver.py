@@ -84,6 +84,10 @@ async def operate(rp, line):
     try:
         if verb == "publish":
             await rp.publish(queue, data, headers=headers)
+        elif verb == "task":
+            task = await rp.submit(queue, data)
+            result = await task.result()
+            say("chunk", name, len(result), zlib.crc32(result))
         elif verb == "call":
             response = await rp.call(queue, data, **options)
             say("chunk", name, len(response), zlib.crc32(response))

@@ -28,6 +28,7 @@ The worker prints `start NAME ATTEMPT LEFT_MS SIZE CRC HEADERS`, runs the steps,
 A requester starts a concurrent operation for each input line `stream|call|publish NAME QUEUE KEY=VALUE... -- STEP...`,
 and exits at the end of the input. The line `cancel NAME` cancels an operation. The requester prints
 `chunk NAME SIZE CRC` for each chunk, and then `done NAME`, `left NAME` or `error NAME CODE REASON`.
+The SDKs' drivers also have the operation `task`, which submits a task and prints its result as one chunk.
 
     size=N                  pads the data to N bytes, as body() does
     leave=N                 leaves the loop after N chunks

@@ -219,6 +219,16 @@ func (o operation) run(ctx context.Context, client *ringpost.Client) error {
 	switch o.verb {
 	case "publish":
 		return client.Publish(ctx, o.queue, o.data, ringpost.WithHeaders(o.header))
+	case "task":
+		task, err := client.Submit(ctx, o.queue, o.data)
+		if err != nil {
+			return err
+		}
+		result, err := task.Result(ctx)
+		if err == nil {
+			report(result)
+		}
+		return err
 	case "call":
 		response, err := client.Call(ctx, o.queue, o.data, o.options...)
 		if err == nil {
