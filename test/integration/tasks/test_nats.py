@@ -247,6 +247,7 @@ def test_a_worker_keeps_what_it_runs(start, disruption):
     submit(first, "finished")
     submit(first, "cancelled")
     first.must("$RP.PUB.q", b"", {"Ringpost-Key": "plain"})
+    first.close()
     dispatcher = durable.dispatcher(cluster, "q")
     near, far = (node for node in cluster.nodes if node is not dispatcher)
     reader = connect(far.nats)
