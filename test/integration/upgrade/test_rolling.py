@@ -18,12 +18,13 @@ pytestmark = [pytest.mark.long, *DOWNLOADS]
 
 # These options undo what the harness sets to make other tests faster.
 DEFAULTS = {"election_timeout": 1000, "heartbeat_interval": 100, "health": {}, "shards": {}, "dpdk": {"hugepages": "off"}}
+HELM_DEFAULTS = {"stop": {"grace_ms": 60000}}
 USE_NEXT_SETTING = ("queue", "set", "disk-shared", "next_setting=1")
 
 
 class WiredCluster(SmallCluster):
-    def __init__(self):
-        super().__init__(3, **DEFAULTS)
+    def __init__(self, **config):
+        super().__init__(3, **DEFAULTS, **config)
         self.resume_ms = None
         self.permanent = list(self.nodes)
         self.edge = self.create(edge=True)
@@ -49,13 +50,18 @@ def releases(sandbox):
 
 
 @pytest.fixture
-def traffic(releases, enter, start):
+def config():
+    return {}
+
+
+@pytest.fixture
+def traffic(releases, config, enter, start):
     """The clients of a running cluster. The test leaves the host's network when all programs are built."""
     drivers, http_program = {name: prepare() for name, prepare in DRIVERS.items()}, http_proxy.program()
     namespaces.enter_new_network()
     if glob.glob("/usr/lib/*/dpdk/pmds-*") and namespaces.enter_new_mounts():
         namespaces.sh(namespaces.only_drivers("net_af_packet"))
-    return enter(Traffic(enter, start(WiredCluster()), drivers, http_program))
+    return enter(Traffic(enter, start(WiredCluster(**config)), drivers, http_program))
 
 
 def restart_as_operator(node):
@@ -128,7 +134,8 @@ def test_forward_back_and_forward(releases, traffic):
     traffic.finish()
 
 
-@pytest.mark.parametrize("restart", [restart_as_operator, restart_as_kubernetes])
+@pytest.mark.parametrize("restart, config", [(restart_as_operator, {}), (restart_as_kubernetes, HELM_DEFAULTS)],
+                         ids=["operator", "kubernetes"])
 def test_without_pauses(releases, traffic, restart):
     """A script turns to the next node at once, when the previous one may still lack its links and its copies."""
     old, new = releases
