@@ -281,6 +281,12 @@ bool tcp_xmit(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
 
 	if (!out_cut(c, t, c->mss))
 		return false;
+	/*
+	 * A D-SACK goes first, in a pure ACK. This segment may lack the space, or be a duplicate
+	 * that the peer discards. The peer would then take its needless probe for a repaired loss.
+	 */
+	if (c->flags & TCPF_DSACK)
+		tcp_send_control(c, c->snd_nxt, TCP_ACK, now_ns);
 	m = t->length > 0 ? out_alloc(s) : out_alloc_control(s);
 	if (!m)
 		return false;

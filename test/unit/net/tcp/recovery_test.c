@@ -285,6 +285,50 @@ static void tail_loss_probe(void **state)
 	wire_free(w);
 }
 
+/* Delivers the peer's first 100 bytes and a needless probe for them, without polling the stack. */
+static void receive_twice(struct wire *w)
+{
+	uint8_t data[100];
+
+	for (uint32_t i = 0; i < sizeof(data); i++)
+		data[i] = app_byte(w->app.peer_pattern, i);
+	w->burst = true;
+	wire_put(w, ACK, 1, 1, data, sizeof(data));
+	wire_put(w, ACK, 1, 1, data, sizeof(data));
+	w->burst = false;
+}
+
+/* The peer discards a needless probe, and would never see a D-SACK in that segment. */
+static void duplicate_sack_precedes_a_probe(void **state)
+{
+	struct wire *w = start(true, 2 * RICH);
+
+	more(w, 100);
+	w->out_next = w->out_count;
+	w->sim->now_ns += 2 * MS;
+	receive_twice(w);
+	sim_poll(w->sim, 0);
+	assert_int_equal(info(w).tlps, 1);
+	assert_int_equal(wire_expect(w, ACK, 101 + 2 * RICH, 101, 0)->blocks, 1);
+	assert_int_equal(wire_expect(w, ACK, 1 + 2 * RICH, 101, 100)->blocks, 0);
+	wire_none(w);
+	wire_free(w);
+}
+
+/* A full segment has no space for the D-SACK, and its ACK would make a probe look needed. */
+static void duplicate_sack_precedes_a_full_segment(void **state)
+{
+	struct wire *w = start(true, 100);
+
+	wire_take(w);
+	receive_twice(w);
+	more(w, RICH);
+	assert_int_equal(wire_expect(w, ACK, 101, 101, 0)->blocks, 1);
+	wire_expect(w, ACK, 101, 101, RICH);
+	wire_none(w);
+	wire_free(w);
+}
+
 /*
  * After a pause of the lcore, the ACK and the expired timer fall into the same loop iteration. The
  * stack must not probe or retransmit the acknowledged data.
@@ -431,6 +475,8 @@ int main(void)
 		cmocka_unit_test(invalid_sack_blocks),
 		cmocka_unit_test(peer_that_reneges),
 		cmocka_unit_test(tail_loss_probe),
+		cmocka_unit_test(duplicate_sack_precedes_a_probe),
+		cmocka_unit_test(duplicate_sack_precedes_a_full_segment),
 		cmocka_unit_test(acknowledged_while_the_lcore_paused),
 		cmocka_unit_test(false_recovery_is_undone),
 		cmocka_unit_test(copies_of_a_duplicate_sack_undo_nothing),
