@@ -5,6 +5,7 @@ import functools
 import json
 import os
 import resource
+import select
 import socket
 import threading
 import time
@@ -263,7 +264,8 @@ def test_the_long_timeouts(rig, ca):
     for client in stalled:
         client.communicate()
         assert client.returncode != 0
-    assert unserved.reply().error == (503, "NO_WORKER")
+    # By default, only its deadline ends a request's wait for a server.
+    assert not select.select([unserved.sock], [], [], 0)[0]
     paused.open()
     assert [client.communicate()[0] for client in patient] == [b"b", b"b"]
     assert rest_of(idle).endswith(b"ok\n")

@@ -126,14 +126,14 @@ class Scene:
         return True
 
     def evict_attacker(self):
-        """A node still executes the API requests of a client that has hung up, which could delete the next attack's stream."""
-        def has_left():
-            return all(n.stat("nats_connections") <= 1 for n in self.cluster.nodes)
+        """Ends her logins, because a node still executes the requests of a client that has hung up.
 
-        if not has_left():
-            User(self.cluster.nodes[0], "root").ok("auth/user/changepw", name="eve", password=PASSWORD)
-            wait_synced(*self.cluster.nodes)
-            wait_until("only the other tenant is connected", has_left)
+        Such a request of any protocol could delete or overwrite the next attack's stream.
+        """
+        User(self.cluster.nodes[0], "root").ok("auth/user/changepw", name="eve", password=PASSWORD)
+        wait_synced(*self.cluster.nodes)
+        wait_until("only the other tenant is connected",
+                   lambda: all(n.stat("nats_connections") <= 1 for n in self.cluster.nodes))
 
     def queues_at(self, node):
         """Returns the names of the other tenant's queues that a node dispatches."""
