@@ -190,6 +190,10 @@ func (s *search) tryNode(index int) {
 			offer(s.ctx, s.found, conn)
 			return
 		}
+		// The error of an interrupted attempt would hide why the earlier attempts have failed.
+		if hasEnded(s.ctx) {
+			return
+		}
 		startNext()
 		if !s.mayRetry(err, count == 1) {
 			return
@@ -198,6 +202,12 @@ func (s *search) tryNode(index int) {
 			return
 		}
 	}
+}
+
+// hasEnded reports whether ctx is done or past its deadline, which a dial can notice before ctx does.
+func hasEnded(ctx context.Context) bool {
+	deadline, hasDeadline := ctx.Deadline()
+	return ctx.Err() != nil || hasDeadline && !time.Now().Before(deadline)
 }
 
 // offer passes a connection on, or closes the connection if ctx ends first.

@@ -252,10 +252,18 @@ func TestConnectRefusesOptionsThatCannotWork(t *testing.T) {
 func TestWaitingForANodeEndsWithTheContext(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
-	_, err := ringpost.ConnectWhenReady(ctx, "127.0.0.1:1")
+	_, err := ringpost.ConnectWhenReady(lateContext{ctx}, "127.0.0.1:1")
 	if !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, nats.ErrNoServers) {
 		t.Errorf("got the error %v without a node", err)
 	}
+}
+
+// lateContext ends well after its deadline, as a context does on a busy machine.
+type lateContext struct{ context.Context }
+
+func (c lateContext) Deadline() (time.Time, bool) {
+	deadline, ok := c.Context.Deadline()
+	return deadline.Add(-190 * time.Millisecond), ok
 }
 
 func TestNamesAreEscaped(t *testing.T) {
