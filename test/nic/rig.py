@@ -58,6 +58,12 @@ SMALL = {"shards": {"idle": "adaptive"}, "limits": {"queue_bytes": "32 MiB"}, "s
 VIRTIO = "virtio-net-pci"
 
 
+def host_tsc_khz():
+    """Returns the rate of the TSC, which the guest shares. On a busy host, the guest's own calibration can be far off."""
+    bogomips = re.search(r"^bogomips\s*: (\S+)", pathlib.Path("/proc/cpuinfo").read_text(), re.M | re.I)[1]
+    return round(float(bogomips) / 2 * 1000)
+
+
 def wait_for(what, condition):
     """Waits until condition() is true. Only a network error counts as false, and the pauses spare the guest's CPU."""
     end = time.monotonic() + DEADLINE_S
@@ -180,7 +186,7 @@ class Guest:
                 "-smp", str(cpus), "-m", str(memory_mib), "-nodefaults", "-display", "none", "-no-reboot",
                 "-serial", f"file:{files}.console", "-monitor", f"unix:{files}.monitor,server=on,wait=off",
                 "-kernel", kernel / "boot/kernel", "-initrd", initramfs,
-                "-append", f"{KERNEL_ARGS} intel_iommu=on rig_ip={self.ip} {kernel_args}",
+                "-append", f"{KERNEL_ARGS} tsc_early_khz={host_tsc_khz()} intel_iommu=on rig_ip={self.ip} {kernel_args}",
                 "-device", "intel-iommu,intremap=on,aw-bits=48",
                 "-virtfs", "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap",
                 "-netdev", self.tap(f"m{self.n}", "mgmt"),

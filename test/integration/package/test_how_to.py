@@ -21,7 +21,8 @@ from nic import rig
 # The guests have no network to download from, so the image has the dependencies of the page's packages.
 SYSTEM = ("systemd-sysv udev dbus iproute2 kmod linux-image-cloud-amd64 initramfs-tools zstd grub2-common grub-pc-bin "
           "openssh-client openssh-server driverctl etcd-client")
-KERNEL_ARGS = "console=ttyS0 mitigations=off no_timer_check tsc=reliable cryptomgr.notests systemd.default_timeout_start_sec=900"
+KERNEL_ARGS = (f"console=ttyS0 mitigations=off no_timer_check tsc=reliable tsc_early_khz={rig.host_tsc_khz()} "
+               "cryptomgr.notests systemd.default_timeout_start_sec=900")
 FILES = {
     "/etc/fstab": "/dev/vda / ext4 defaults 0 0\n",
     "/etc/default/grub": f'GRUB_TIMEOUT=0\nGRUB_TERMINAL=console\nGRUB_CMDLINE_LINUX="{KERNEL_ARGS}"\n',
