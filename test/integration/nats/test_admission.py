@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from harness.common import WAIT_S, wait_until
+from harness.common import WAIT_S, run, wait_until
 from harness.faults import frozen
 from harness.nats_wire import Client, hello, with_listeners
 from harness.ports import free_port
@@ -32,6 +32,11 @@ def greeted(node):
     sock = dial(node)
     assert sock.recv(65536).startswith(b"INFO ")
     return sock
+
+
+def has_read_all_input(node):
+    sockets = run("ss", "-Htn", "state", "established", "src", node.nats).stdout.splitlines()
+    return all(line.split()[0] == "0" for line in sockets)
 
 
 @pytest.fixture
@@ -76,6 +81,8 @@ def test_a_remembered_password_does_not_speed_up_guessing(node):
         began = time.monotonic()
         for i, sock in enumerate(guessers):
             sock.sendall(hello(**credentials("ann", f"guess {i}")))
+        # A new connection can overtake the guesses that are still in their sockets.
+        wait_until("the node has read the guesses", lambda: has_read_all_input(node))
         Client(node.nats, **credentials("ann")).close()
         assert time.monotonic() - began > 1
 
