@@ -381,6 +381,17 @@ static bool awaits_home(const struct rp_queues *qs, const struct queue *q)
 	return !p || (!p->reachable && p->state >= RP_NODE_SYNCING);
 }
 
+/* Returns true if the arbiter has just found no dispatcher, and no better arbiter has appeared. */
+static bool is_found_vacant(const struct rp_queues *qs, const struct queue *q)
+{
+	uint64_t home = rp_inbox_home(queue_name(q));
+
+	/* Only its home knows of an inbox without a record, so a substitute's answer is void. */
+	if (home && home != q->roles->arbiter && queue_reaches(qs, q, home))
+		return false;
+	return q->roles->found_vacant;
+}
+
 enum route ownership_route(struct rp_queues *qs, struct queue *q, enum claim need, uint64_t *node)
 {
 	bool claims;
@@ -416,7 +427,7 @@ enum route ownership_route(struct rp_queues *qs, struct queue *q, enum claim nee
 	}
 	if (!claims && q->ownership == OWNERSHIP_REMOTE)
 		return ROUTE_UNAVAILABLE;
-	if (!claims && q->roles->found_vacant)
+	if (!claims && is_found_vacant(qs, q))
 		return awaits_home(qs, q) ? ROUTE_WAIT : ROUTE_VACANT;
 	election_start(qs, q, claims);
 	return ROUTE_WAIT;

@@ -11,6 +11,7 @@
 #include <cmocka.h>
 
 #include <base/util/log.h>
+#include <model/inbox.h>
 #include <model/job_meta.h>
 #include <queue/base/frame.h>
 #include <queue/relay/ownership.h>
@@ -405,6 +406,30 @@ static void test_edge_nodes_use_queues_and_never_dispatch_them(void **state)
 			cluster_run(c, SEC);
 			assert_int_equal(last.status, RP_Q_OK);
 		}
+		cluster_fini(c);
+	}
+}
+
+/* A worker's edge node gets its first path to a requester's node at any moment of the lookup. */
+static void test_a_response_finds_the_inbox_of_a_new_peer(void **state)
+{
+	const struct rp_queue_respond head = {.job_id = 1, .attempt = 1, .key_bytes = 1};
+	char inbox[RP_INBOX_NAME_BYTES + 1] = "";
+
+	rp_inbox_name_write((uint8_t *)inbox, node_id(1), 1);
+	for (uint64_t delay_ns = 0; delay_ns < MS; delay_ns += 50 * RP_NS_PER_US) {
+		cluster_init(c, 1, 3);
+		c->edge_nodes = 1u << 1 | 1u << 2;
+		c->hooks = (struct cluster_hooks){on_event, on_ended, is_stalled};
+		heal_cluster();
+		subscribe(1, inbox, 1, "");
+		rp_queues_set_reachable(cluster_engine(c, 2, inbox), node_id(1), false, c->now_ns);
+		cluster_submit(c, 2, inbox, RP_QUEUE_RESPOND, RP_COMMAND_SPAN(head), text("k"),
+			keep_result, NULL);
+		cluster_run(c, delay_ns);
+		rp_queues_set_reachable(cluster_engine(c, 2, inbox), node_id(1), true, c->now_ns);
+		/* Only the inbox itself can say that it lacks the job. */
+		assert_int_equal(status(), RP_Q_NOT_LIVE);
 		cluster_fini(c);
 	}
 }
@@ -1728,6 +1753,7 @@ int main(void)
 		cmocka_unit_test_teardown(test_ages_and_limits_apply_after_a_transfer, stop),
 		cmocka_unit_test_teardown(test_cancel_and_overflow_end_jobs, stop),
 		cmocka_unit_test(test_edge_nodes_use_queues_and_never_dispatch_them),
+		cmocka_unit_test(test_a_response_finds_the_inbox_of_a_new_peer),
 		cmocka_unit_test_teardown(test_a_requester_resumes_within_the_kept_outputs, stop),
 		cmocka_unit_test_teardown(
 			test_the_record_of_a_dead_winner_does_not_keep_two_dispatchers_apart, stop),
