@@ -418,6 +418,9 @@ int main(int argc, char **argv)
 		}
 		switches_fail_at_random();
 	}
+	/* In this run, the dialer starts a hold-down while the acceptor waits for a bundle. */
+	run.seed = 69;
+	all_ports_damage_bytes(1, 0.02);
 	/* The mean has room for one unlucky run, which matters with few seeds. */
 	RP_ASSERT(light_ms <= (2 * seeds - 1) * LIGHT_LOSS_MEAN_MS + LIGHT_LOSS_MAX_MS);
 	return 0;

@@ -243,8 +243,12 @@ static bool count_down(struct link_peer *p, enum rp_link_down why, uint64_t now_
 		"down: node %s: %s", RP_NODE_TEXT(p->node), rp_link_down_text(why));
 	if (link_down_is_orderly(why))
 		return false;
-	if (!planned && !link_paths_blame(p, now_ns))
+	if (!planned && !link_paths_blame(p, now_ns)) {
 		count_flap(p, now_ns);
+		/* The waits for several bundles in a row would outlast the commands' timeout. */
+		if (lead->flaps > 1 && has_fallback(p))
+			return false;
+	}
 	return why != RP_LINK_DOWN_REVOKED && lead->held_until_ns == 0 &&
 	       link_paths_alive(p, now_ns);
 }

@@ -144,6 +144,9 @@ void datapath_peer_set_bundle(
 /** Records that the bundle to a node has ended, and that the streams wait for the next one. */
 void datapath_peer_set_moving(struct rp_datapath *dp, uint64_t node);
 
+/** Ends the wait for a peer's next bundle, because the peer itself has turned to the fallback. */
+void datapath_peer_follow_fallback(struct rp_datapath *dp, uint64_t node, uint64_t now_ns);
+
 /** Handles SET_FALLBACK, which reports whether a gRPC connection to a node is up. */
 void datapath_on_set_fallback(struct rp_datapath *dp, const struct rp_ring_msg *m, uint64_t now_ns);
 

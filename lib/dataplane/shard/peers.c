@@ -83,6 +83,16 @@ void datapath_peer_set_moving(struct rp_datapath *dp, uint64_t node)
 	p->moving = true;
 }
 
+void datapath_peer_follow_fallback(struct rp_datapath *dp, uint64_t node, uint64_t now_ns)
+{
+	struct datapath_peer *p = datapath_peer_get(dp, node);
+
+	if (!p || !p->moving || !p->unary || dp->fallback_disabled)
+		return;
+	p->moving = false;
+	update_path(dp, p, now_ns);
+}
+
 void datapath_on_set_fallback(struct rp_datapath *dp, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	struct datapath_peer *p = datapath_peer_get(dp, m->set_fallback.node);

@@ -124,6 +124,7 @@ void datapath_on_fallback_in(struct rp_datapath *dp, const struct rp_ring_msg *m
 	struct rp_ring_msg done = {
 		.type = RP_RING_MSG_FALLBACK_IN_DONE, .fallback_in_done = m->fallback_in};
 
+	datapath_peer_follow_fallback(dp, m->fallback_in.node, now_ns);
 	done.fallback_in_done.failed = !rp_streams_on_frame(
 		dp->streams, m->fallback_in.node, RP_STREAM_PATH_FALLBACK, m->mbuf, now_ns);
 	datapath_send(dp, DATAPATH_THREAD_CONTROL, &done);
