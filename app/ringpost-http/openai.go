@@ -258,10 +258,16 @@ func modelsInForm(body []byte, boundary string) ([]string, error) {
 	}
 }
 
+// dispositionBytesMax bounds a part's Content-Disposition, whose parsed parameters take many times their size.
+const dispositionBytesMax = 16 << 10
+
 // hasOneName reports whether all servers find the same name for a part. Only some know the syntax name*=.
 func hasOneName(part *multipart.Part) bool {
 	dispositions := part.Header["Content-Disposition"]
-	if len(dispositions) != 1 || part.FormName() == "" {
+	if len(dispositions) != 1 || len(dispositions[0]) > dispositionBytesMax {
+		return false
+	}
+	if part.FormName() == "" {
 		return false
 	}
 	text := strings.ToLower(dispositions[0])

@@ -48,6 +48,7 @@ func TestTheModelInAForm(t *testing.T) {
 		`{"model":"b"}` + "\r\n" + part("model", "a") + "--b--":             "",
 		part("model", "a") + part(`model"; name*="UTF-8''x`, "b") + "--b--": "",
 		part("model", "a") + part(`model"; name="x`, "b") + "--b--":         "",
+		part(`model"; x="`+strings.Repeat("x", 20000), "a") + "--b--":       "",
 		part("file", "a") + "--b--":                                         "",
 		part("model", "a"):                                                  "",
 	} {
