@@ -330,8 +330,9 @@ static const char *lost_peer_remedy(const struct control_health *h)
 	if (!h->raft->kv)
 		return "remove its URL from initial_advertise_peer_urls on every node, and run "
 		       "`ringpostctl reload` there";
+	/* The condition no_leader, which has the full remedy, can appear later than this one. */
 	if (lacks_leader(h))
-		return "resolve no_leader first";
+		return "resolve no_leader first; without a majority, see `ringpostctl force-new-cluster --help`";
 	return "run `ringpostctl member remove NAME` or `ringpostctl member replace NAME`, with "
 	       "--user root if auth is on";
 }
