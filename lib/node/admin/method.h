@@ -60,7 +60,7 @@ int admin_add_methods_for(
 bool admin_call_is_from_peer(const struct rp_grpc_call *call);
 
 /**
- * Checks that a caller may use the service (docs/reference/threat-model.md). Callers on
+ * Checks that a caller may use the service (docs/how-to/security.md). Callers on
  * admin_socket always may. Other callers need the role root if authentication is on, and must be on
  * this host if authentication is off.
  *

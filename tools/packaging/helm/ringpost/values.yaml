@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# docs/how-to/kubernetes.md explains these values.
+# docs/how-to/kubernetes.md is the guide to this chart.
 
 image:
   # Required: the repository to which you have pushed the image of tools/packaging/Containerfile.
