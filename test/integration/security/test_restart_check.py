@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests that `doctor` and `safe-to-stop` notice the files with which a running node could not join again."""
+import concurrent.futures
 import contextlib
 import fcntl
 import json
@@ -150,18 +151,43 @@ def test_rotation(members):
             expect_no_fault(n)
 
 
+def leased(path):
+    """Opens a file with a write lease, which makes every other open() block, as a hung file system would."""
+    file = open(path, "rb+")
+    fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)
+    fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+    return file
+
+
 def test_hung_file(start):
-    """A write lease makes every open() of the file block, as a hung file system would."""
     c = start(SecureCluster(nodes=2))
     node = c.nodes[0]
     expect_no_fault(node)
     path = pathlib.Path(node.dir, "peer.pem")
     shutil.copy(path, f"{path}.new")
-    with open(f"{path}.new", "rb+") as file:
-        fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)
-        fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+    with leased(f"{path}.new") as file:
         os.replace(file.name, path)
         expect_fault(node, "reading tls.peer_cert_file hangs")
         node.etcdctl("put", "still", "serving")
     expect_no_fault(node)
     node.wait_log("certificates reloaded")
+
+
+def test_slow_check_is_no_hung_file(start):
+    """Together, the steps take longer than a hung file is given, as they do on an overloaded host."""
+    def release_late(file):
+        with file:
+            wait_until(f"the node opens {file.name}", lambda: fcntl.fcntl(file, fcntl.F_GETLEASE) != fcntl.F_WRLCK)
+            time.sleep(0.8)
+
+    def answer_with_slow_files():
+        expect_no_fault(node)
+        files = [leased(node.extra["tls"][option]) for option in ("cert_file", "key_file", "peer_cert_file", "peer_ca_file")]
+        with concurrent.futures.ThreadPoolExecutor(1 + len(files)) as pool:
+            answer = pool.submit(stop_answer, node)
+            list(pool.map(release_late, files))
+        return answer.result()
+
+    node = start(SecureCluster(nodes=1)).nodes[0]
+    # A stall of the test itself would make a file really hang.
+    assert any(answer_with_slow_files().startswith("safe to stop") for _ in range(3))

@@ -17,8 +17,8 @@
 #include <node/control/security/file_probe.h>
 
 /*
- * The files count as hung after this many ticks. A deadline would also pass while the whole process
- * is stalled.
+ * A file counts as hung when the thread has not run for this many ticks. A deadline would also pass
+ * while the whole process is stalled, or while a busy host works through the TLS handshakes.
  */
 #define TICK_NS (100 * RP_NS_PER_MS)
 #define TICKS_MAX 25
@@ -36,7 +36,8 @@ struct control_restart_check {
 	struct rp_background *thread;
 	struct rehearsal *rehearsal;
 	bool is_awaited; /* A check has started, and `done` has not been called. */
-	unsigned ticks;	 /* The ticks since the start of the thread. */
+	unsigned ticks;	 /* The ticks since the thread last ran. */
+	uint64_t cpu_ns; /* The thread's CPU time at the latest tick. */
 	struct rp_loop_timer timer;
 };
 
@@ -409,9 +410,11 @@ static void on_tick(void *ctx)
 {
 	struct control_restart_check *check = ctx;
 	const char *reading = check->rehearsal ? check->rehearsal->reading : NULL;
+	uint64_t cpu_ns = check->thread ? rp_background_cpu_ns(check->thread) : 0;
 	struct rp_restart_report report = {0};
 
-	check->ticks++;
+	check->ticks = cpu_ns == check->cpu_ns ? check->ticks + 1 : 0;
+	check->cpu_ns = cpu_ns;
 	if (!check->thread)
 		add_fault(&report, /* is_error= */ false, "repeat the command",
 			"the node has no thread or file descriptor left to check its credentials");
