@@ -217,7 +217,8 @@ static void explain(char *text, const struct rp_stop_finding *finding, const cha
 static void explain_blocking(const struct rp_stop_check *check, char *text)
 {
 	const struct rp_stop_cluster *cluster = &check->cluster;
-	char remedy[RP_STOP_TEXT_BYTES / 2] = "wait for the refill or start the missing nodes";
+	char remedy[RP_STOP_TEXT_BYTES / 2] =
+		"wait for the refill, start the missing nodes or repair a slow or full disk";
 
 	for (const struct rp_stop_member *member = cluster->members;
 		member < cluster->members + cluster->member_count; member++) {
