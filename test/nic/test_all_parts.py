@@ -65,7 +65,8 @@ def test_faults(driver, guest, start, tmp_path):
         # The nodes must still notice a fault well within the 30 s for which the SDK repeats a task.
         host.flags |= {"links-dead-after-ms": 15000, "election-timeout": 10000, "heartbeat-interval": 1000, "auth-bcrypt-cost": 4}
     # The SDK gives a task or a put 30 s, in which the guest may not copy 8 MiB to its peers. A job has its own deadline.
-    Shop(start(cluster), driver, largest=MIB).survive_faults(cluster.members[0])
+    # At the pace of the other two members, the guest's copies would stay behind, and no drain of those members would be safe.
+    Shop(start(cluster), driver, largest=MIB, pause_s=3).survive_faults(cluster.members[0])
     with Clients(cluster, driver, cluster.members[0]) as clients:
         clients.run(["call"], [8 * MIB])
     assert not guest.dma_faults()

@@ -74,8 +74,10 @@ class Clients(contextlib.ExitStack):
 
 
 class Shop:
-    def __init__(self, cluster, driver, largest=8 * MIB):
-        self.cluster, self.driver = cluster, driver
+    """`largest` is the size of the largest body, and `pause_s` separates the rounds of the load during a fault."""
+
+    def __init__(self, cluster, driver, largest=8 * MIB, pause_s=0.05):
+        self.cluster, self.driver, self.pause_s = cluster, driver, pause_s
         self.largest, self.sizes = largest, [*SMALL_SIZES, largest]
         cluster.ctl("queue", "set", "shop-disk-*", "durability=disk")
 
@@ -120,7 +122,7 @@ class Shop:
                 operations[verb] = clients.submit(verb, self.largest, f"{gate.step} echo")
                 clients.wait_received(*operations[verb])
             self.cluster.wait_copies()
-            lanes = [Lane(stopping, clients.run, [verb], SMALL_SIZES) for verb in repeated]
+            lanes = [Lane(stopping, clients.run, [verb], SMALL_SIZES, pause_s=self.pause_s) for verb in repeated]
             yield clients
             stopping.set()
             for lane in lanes:
