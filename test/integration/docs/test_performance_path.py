@@ -6,7 +6,8 @@ import re
 
 import pytest
 
-from harness import build
+from harness import build, guides
+from harness.common import run
 from integration.docs.test_tutorials import follow_page
 
 # The nodes take hugepages if the host has some, and load/test_peer_loss.py counts the free pages.
@@ -26,3 +27,14 @@ def test_path(tmp_path, monkeypatch):
 
     sweeps = [json.loads((tmp_path / name).read_text())["sweep"] for name in ("dpdk.json", "kernel.json")]
     assert (tmp_path / "slowdown.svg").exists() or any(sweep["points"][0]["saturated"] for sweep in sweeps)
+
+
+@pytest.mark.long
+def test_round_trips_in_the_reference(tmp_path, monkeypatch, netns):
+    pytest.importorskip("matplotlib")
+    monkeypatch.setenv("PATH", os.path.dirname(build.program("ringperf")), prepend=os.pathsep)
+    commands = guides.block("reference/performance.md", "rr.json").replace("ringperf-plot", str(build.ROOT / "tools/plot"))
+
+    run("bash", "-ec", f"trap 'kill $!' EXIT\n{commands}", cwd=tmp_path)
+
+    assert "<svg" in (tmp_path / "rr.svg").read_text()

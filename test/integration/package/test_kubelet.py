@@ -11,14 +11,15 @@ import ssl
 import psutil
 import pytest
 
-from harness import build
+from harness import build, guides
 from harness.common import WAIT_S, run
 from harness.nats_wire import hello
 from integration.package import roots
-from integration.package.chart import (DEVICE, NAME, NAMESPACE, PASSWORD, PEERS, SCHEDULING, SECURE, SECURE_DOORS,
-                                       SERVICE, SMALL, create_secrets, helm, render)
+from integration.package.chart import (CHART, DEVICE, NAME, NAMESPACE, PASSWORD, PEERS, SCHEDULING, SECURE,
+                                       SECURE_DOORS, SERVICE, SMALL, create_secrets, helm, render)
 from integration.package.kubernetes import Kubernetes, eventually, get, kubectl, need_kubernetes
 
+PAGE = "how-to/kubernetes.md"
 LOGIN = f"--user=root:{PASSWORD}"
 QUEUES = ("replicated", "disk")
 
@@ -51,6 +52,12 @@ class Pod:
 
 
 A, B, C = PODS = [Pod(i) for i in range(3)]
+
+
+def shell(script):
+    """Runs commands of the page in the test's folder, with the page's function as_root."""
+    script = script.replace("tools/packaging/helm/ringpost", str(CHART))
+    run("bash", "-ec", guides.block(PAGE, "as_root() {") + script, input="", timeout=600)
 
 
 def upgrade(chart, *options, status=0):
@@ -185,11 +192,21 @@ def roll(chart):
     wait_messages()
 
 
+def connect_a_sink():
+    """The pods get the URL, but their descriptions do not show its password."""
+    shell("echo http://writer:sink-password@127.0.0.1:8123 >clickhouse-url.txt")
+    shell(guides.block(PAGE, "clickhouseURL"))
+    wait_rollout()
+    assert "clickhouse-url/url" in A.run("ringpostctl", "config")
+    assert "sink-password" not in kubectl("get", "pods,statefulsets,configmaps", "--output=json")
+    wait_messages()
+
+
 def replace_a_volume():
     eventually("a stop is safe", lambda: B.run("ringpostctl", "safe-to-stop"))
     kubectl("delete", f"pvc/data-{B.name}", f"pod/{B.name}")
     eventually("the pod names the remedy", lambda: "member replace" in kubectl("logs", B.name))
-    A.run("ringpostctl", LOGIN, "member", "replace", B.name)
+    shell(guides.block(PAGE, "member replace"))
     wait_voters(3)
     wait_messages()
 
@@ -213,10 +230,10 @@ def crash_all_pods(kube):
     wait_messages()
 
 
-def restore_a_queue(backup):
+def restore_a_queue():
     """The pod has a read-only root, and no privileges."""
     A.run("ringpostctl", LOGIN, "queue", "remove", "disk", "--accept-loss")
-    A.run("ringpostctl", LOGIN, "restore", "-", "disk", input=backup, text=False)
+    shell("as_root restore - disk < ringpost.backup")
     wait_messages()
 
 
@@ -227,7 +244,7 @@ def uninstall():
     run("helm", "uninstall", NAME)
 
 
-def restore_and_grow(chart, backup):
+def restore_and_grow(chart, restore_command):
     """Two new pods are a majority of the new list of members, but must not found a second cluster.
 
     This cluster has no TLS. Its links use a DPDK port, which is af_packet on the pod's own interface.
@@ -238,20 +255,17 @@ def restore_and_grow(chart, backup):
     plain = {"secrets": {"cluster": "cluster", "rootPassword": "root"}, "requireClientCertificates": False}
     helm("install", NAME, chart, values={**SECURE, **SMALL, **plain, "replicas": 1, "dpdk": dpdk})
     wait_rollout()
-    A.run("ringpostctl", LOGIN, "restore", "-", input=backup, text=False)
+    shell(restore_command)
     before = A.uid()
-    upgrade(chart, "--set=replicas=3")
+    shell(guides.block(PAGE, "replicas=5").replace("replicas=5", "replicas=3"))
     wait_voters(3)
     assert A.uid() == before
     wait_messages()
     assert A.run("ringpostctl", "--local", "links").count("10.96.0.") >= 2
 
 
-def shrink(chart):
-    C.run("ringpostctl", "drain")
-    A.run("ringpostctl", LOGIN, "member", "remove", C.name)
-    upgrade(chart, "--set=replicas=2")
-    kubectl("delete", "pvc", f"data-{C.name}")
+def shrink():
+    shell(guides.block(PAGE, "member remove").replace("4", "2"))
     wait_voters(2)
     eventually("the message is kept", lambda: "kept-disk" in B.run("ringpostctl", "queue", "peek", "disk"))
 
@@ -260,7 +274,7 @@ def shrink(chart):
 @pytest.mark.downloads
 @pytest.mark.timeout(7200)
 @pytest.mark.xdist_group("trixie")
-def test_guide(enter, ca, tmp_path):
+def test_guide(enter, ca, tmp_path, monkeypatch):
     need_kubernetes()
     release = enter(roots.release("trixie"))
     chart, image = release.file(f"ringpost-{build.VERSION}.tgz"), release.file("ringpost-image_*.tar")
@@ -269,6 +283,7 @@ def test_guide(enter, ca, tmp_path):
     kube.add_volumes(7)
     create_secrets(ca)
     validate_other_values()
+    monkeypatch.chdir(tmp_path)
 
     install(chart)
     use_the_service(ca)
@@ -278,8 +293,10 @@ def test_guide(enter, ca, tmp_path):
     roll(chart)
     replace_a_volume()
     crash_all_pods(kube)
-    backup = A.run("ringpostctl", LOGIN, "backup", "-", text=False)
-    restore_a_queue(backup)
+    backup_command, restore_command = guides.block(PAGE, "as_root backup").splitlines()
+    shell(backup_command)
+    restore_a_queue()
+    connect_a_sink()
     uninstall()
-    restore_and_grow(chart, backup)
-    shrink(chart)
+    restore_and_grow(chart, restore_command)
+    shrink()
