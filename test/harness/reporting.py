@@ -3,6 +3,7 @@
 import json
 import os
 import pathlib
+import re
 import time
 
 import pytest
@@ -31,8 +32,7 @@ def pytest_configure(config):
 
 def plain_name(node_id):
     """Removes the suffix that xdist gives to the tests of a group."""
-    name, at, group = node_id.rpartition("@")
-    return name if at and group.isidentifier() else node_id
+    return re.sub(r"@[\w-]+$", "", node_id)
 
 
 def pytest_collection_modifyitems(config, items):

@@ -12,7 +12,7 @@ from harness.common import MIB
 from integration.appliance.shop import Clients, Shop
 from nic import rig
 
-pytestmark = [pytest.mark.downloads, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.downloads, pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(3600)]
 
 
 class GuestHost(Host):

@@ -17,7 +17,7 @@ from harness.appliances import Appliances, create_network
 from integration.upgrade import previous_release
 from integration.upgrade.traffic import BODY_BYTES, LARGE_BYTES, Traffic
 
-pytestmark = [pytest.mark.long, pytest.mark.xdist_group("previous-release"), *DOWNLOADS]
+pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.xdist_group("previous-release"), *DOWNLOADS]
 
 OLD, NEW = previous_release.VERSION, build.VERSION
 CHART_FLAGS = {"stop-grace-ms": 60000}
