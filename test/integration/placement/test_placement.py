@@ -163,8 +163,8 @@ def test_impaired_disk(start, role, state):
             ballast = faults.fill_disk(node)
         wait_slowly("the node reports its disk", lambda: {"slow": "slow_disk", "full": "disk_full"}[state] in node.conditions())
         wait_slowly("the queue does without the node", lambda: state_of_node() == state)
-        wait_slowly("another node gives that reason against its stop",
-                    lambda: "slow or full disk" in c.nodes[1].run_ctl("safe-to-stop", status=None).stdout)
+        wait_slowly("another node names the disk as the obstacle to its stop",
+                    lambda: " disk" in c.nodes[1].run_ctl("safe-to-stop", status=1).stdout)
         before = confirmed["S0"]
         wait_slowly("publishes succeed", lambda: confirmed["S0"] > before + 10)
     if state == "slow":
