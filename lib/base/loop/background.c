@@ -12,7 +12,6 @@
 
 #include <base/loop/background.h>
 #include <base/util/alloc.h>
-#include <base/util/units.h>
 
 #define ABANDON_WAIT_S 2
 
@@ -98,17 +97,6 @@ struct rp_background *rp_background_start(
 	rp_loop_fd_remove(&work->watch);
 	background_free(work);
 	return NULL;
-}
-
-uint64_t rp_background_cpu_ns(const struct rp_background *work)
-{
-	struct timespec used = {0};
-	clockid_t clock;
-	int error = pthread_getcpuclockid(work->thread, &clock);
-
-	if (error == 0)
-		clock_gettime(clock, &used);
-	return (uint64_t)used.tv_sec * RP_NS_PER_S + (uint64_t)used.tv_nsec;
 }
 
 void rp_background_abandon(struct rp_background *work)

@@ -29,12 +29,6 @@ struct rp_background *rp_background_start(
 	struct rp_loop *loop, const struct rp_background_ops *ops, void *ctx);
 
 /**
- * Returns the CPU time that the work's thread has used, or 0 if the thread has ended. The time
- * stands still while the thread is blocked, which tells work that hangs from work that is slow.
- */
-uint64_t rp_background_cpu_ns(const struct rp_background *work);
-
-/**
  * Gives up a piece of work at shutdown. The function waits for up to two seconds, because the
  * libraries that the thread uses free their state when the process exits. `work` may be NULL.
  */

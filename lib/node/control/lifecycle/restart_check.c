@@ -17,11 +17,18 @@
 #include <node/control/security/file_probe.h>
 
 /*
- * A file counts as hung when the thread has not run for this many ticks. A deadline would also pass
- * while the whole process is stalled, or while a busy host works through the TLS handshakes.
+ * Each step of the thread counts as hung after a number of ticks. A deadline would also pass while
+ * the whole process is stalled.
  */
 #define TICK_NS (100 * RP_NS_PER_MS)
-#define TICKS_MAX 25
+#define FILE_TICKS_MAX 25
+/*
+ * The last step reads only files that have just been probed, but makes TLS handshakes, which take
+ * seconds on an overloaded host. `ringpostctl safe-to-stop` waits for 30 s.
+ */
+#define CREDENTIALS_TICKS_MAX 200
+
+static const char credentials_step[] = "the credentials";
 
 #define REMEDY_FILE "repair the file before the node stops"
 #define REMEDY_PEERS \
@@ -35,9 +42,9 @@ struct control_restart_check {
 	/* Both are NULL unless a thread runs. A thread that hangs outlives its check. */
 	struct rp_background *thread;
 	struct rehearsal *rehearsal;
-	bool is_awaited; /* A check has started, and `done` has not been called. */
-	unsigned ticks;	 /* The ticks since the thread last ran. */
-	uint64_t cpu_ns; /* The thread's CPU time at the latest tick. */
+	bool is_awaited;  /* A check has started, and `done` has not been called. */
+	unsigned ticks;	  /* The ticks since the thread began its present step. */
+	const char *step; /* The thread's `reading` at the latest tick. */
 	struct rp_loop_timer timer;
 };
 
@@ -126,7 +133,7 @@ static void probe_credentials(struct rehearsal *r, const struct rp_conf *c)
 		if (files[i].is_used)
 			probe_file(r, files[i].option, files[i].path);
 	}
-	r->reading = "the credentials";
+	r->reading = credentials_step;
 }
 
 static void load_credentials(struct rehearsal *r, const struct rp_conf *conf)
@@ -410,15 +417,17 @@ static void on_tick(void *ctx)
 {
 	struct control_restart_check *check = ctx;
 	const char *reading = check->rehearsal ? check->rehearsal->reading : NULL;
-	uint64_t cpu_ns = check->thread ? rp_background_cpu_ns(check->thread) : 0;
+	unsigned ticks_max = reading == credentials_step ? CREDENTIALS_TICKS_MAX : FILE_TICKS_MAX;
 	struct rp_restart_report report = {0};
 
-	check->ticks = cpu_ns == check->cpu_ns ? check->ticks + 1 : 0;
-	check->cpu_ns = cpu_ns;
+	if (reading != check->step)
+		check->ticks = 0;
+	check->step = reading;
+	check->ticks++;
 	if (!check->thread)
 		add_fault(&report, /* is_error= */ false, "repeat the command",
 			"the node has no thread or file descriptor left to check its credentials");
-	else if (reading && check->ticks >= TICKS_MAX)
+	else if (reading && check->ticks >= ticks_max)
 		add_fault(&report, /* is_error= */ true,
 			"repair the file system before the node stops",
 			"the node could not start again, because reading %s hangs", reading);
