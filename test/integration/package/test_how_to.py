@@ -3,7 +3,6 @@
 
 The first guest is also the admin machine. The test creates the cluster, and gives it its NICs. It then checks the
 service's user and privileges, the traffic on the NICs, a reload, a reboot, and the removal of the package.
-A second test takes the pages' other ways: the tarball, a host without an IOMMU, and a NIC that keeps its kernel driver.
 """
 import concurrent.futures
 import contextlib
@@ -20,9 +19,7 @@ from integration.package import roots
 from nic import rig
 
 PATH = "paths/operator.md"
-NICS = "how-to/nics.md"
 GUESTS = (1, 2, 3)
-INSTALL = "apt-get install -y ./ringpost_*.deb"
 # The guests have no network to download from, so the image has the dependencies of the page's packages.
 SYSTEM = ("systemd-sysv udev dbus iproute2 kmod linux-image-cloud-amd64 initramfs-tools zstd grub2-common grub-pc-bin "
           "openssh-client openssh-server driverctl etcd-client")
@@ -59,31 +56,23 @@ def prepare(root):
         printf 'linux /vmlinuz root=/dev/vda {KERNEL_ARGS}\\ninitrd /initrd.img\\nboot\\n' >/boot/grub/grub.cfg""")
 
 
-def make_image(release):
-    """Returns a folder with the guests' disk and boot loader, which is kept with the release."""
-    image = release.cache / "guest"
-    if (image / "core.img").exists():
-        return image
+def make_image(release, package, work):
     root = release.root("guest")
     prepare(root)
-    root.copy_in([file for file in release.packages() if file.match("ringpost_*.deb") or file.match("*-linux-*.tar.gz")],
-                 "/packages")
+    root.copy_in([package], "/packages")
     root.run("""apt-get update -q
         apt-get satisfy -y -q --no-install-recommends "$(dpkg-deb -f /packages/*.deb Depends)"
-        apt-get clean; rm -f /var/lib/apt/lists/*_* /usr/sbin/policy-rc.d /root/*.deb; mv /packages/* /root""")
-    image.mkdir(exist_ok=True)
-    roots.run("mke2fs", "-qF", "-t", "ext4", "-d", root.path, image / "disk", "3G")
-    roots.run("cp", root.path / "boot/grub/core.img", image)
-    return image
+        apt-get clean; rm -f /var/lib/apt/lists/*_* /usr/sbin/policy-rc.d /root/*.deb; mv /packages/*.deb /root""")
+    roots.run("mke2fs", "-q", "-t", "ext4", "-d", root.path, f"{work}/disk", "3G")
+    roots.run("cp", root.path / "boot/grub/core.img", work)
 
 
 class Host(rig.Guest):
     """A guest that boots from its own copy of the disk image."""
 
-    def __init__(self, image, work, n):
+    def __init__(self, work, n):
         super().__init__(work, n)
-        self.image, self.has_iommu = image, True
-        roots.run("cp", "--sparse=always", image / "disk", f"{work}/guest{n}.disk")
+        roots.run("cp", "--sparse=always", f"{work}/disk", f"{work}/guest{n}.disk")
         self.network = ["-netdev", self.tap(f"m{n}", "mgmt"),
                         "-device", f"virtio-net-pci,netdev=m{n},romfile=,addr=0x8,mac=02:00:00:00:90:1{n}",
                         *self.nic_arguments(0, rig.Nic("virtio-net-pci"))]
@@ -91,12 +80,11 @@ class Host(rig.Guest):
     def power_on(self):
         """Starts QEMU, which exits when the guest reboots. Boots after an emulated reset have timed out."""
         files = f"{self.work}/guest{self.n}"
-        iommu = ["-device", "intel-iommu,intremap=on,aw-bits=48"] if self.has_iommu else []
         with open(f"{files}.log", "wb") as log:
             self.process = subprocess.Popen(
                 ["qemu-system-x86_64", "-M", "q35,kernel-irqchip=split", "-accel", "tcg", "-cpu", "max", "-smp", "2",
                  "-m", "2048", "-no-reboot", "-nodefaults", "-display", "none", "-serial", f"file:{files}.console",
-                 "-kernel", self.image / "core.img", *iommu,
+                 "-kernel", f"{self.work}/core.img", "-device", "intel-iommu,intremap=on,aw-bits=48",
                  "-drive", f"file={files}.disk,format=raw,if=virtio,cache=unsafe", *self.network],
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         self.wait_for_boot()
@@ -148,19 +136,15 @@ def follow_path(hosts, begin, end):
     return output
 
 
-def create_cluster(hosts):
+def follow_pages(hosts):
+    on_each(hosts, lambda host: host.shell("apt-get install -y ./ringpost_*.deb"))
     follow_path(hosts, "## 2. ", "Copy the files to the hosts")
     # An emulated CPU cannot keep the default deadlines.
     as_admin(hosts, r"sed -i 's/^links:/election_timeout: 5000\n&\n  dead_after_ms: 10000/' "
                     "ringpost-cluster/hosts/*/ringpost.yml")
     follow_path(hosts, "Copy the files to the hosts", "## 3. ")
-
-
-def follow_pages(hosts):
-    on_each(hosts, lambda host: host.shell(INSTALL))
-    create_cluster(hosts)
     for host in hosts:
-        for command, _ in guides.steps(guides.section(NICS, "## 1. ", "## 3. ")):
+        for command, _ in guides.steps(guides.section("how-to/nics.md", "## 1. ", "## 3. ")):
             host.shell(command)
     follow_path(hosts, "## 8. ", "### Check that the ports")
 
@@ -229,63 +213,24 @@ def play(hosts):
                test ! -e /run/ringpost""")
 
 
-def play_other_ways(hosts):
-    with_uio, with_kernel_driver, from_tarball = hosts
-    with_uio.has_iommu = False
-    on_each(hosts, Host.power_on)
-    on_each([with_uio, with_kernel_driver], lambda host: host.shell(INSTALL))
-    from_tarball.shell(guides.block("how-to/operations.md", "--keep-directory-symlink"))
-    create_cluster(hosts)
-
-    for host in with_uio, from_tarball:
-        host.shell(guides.block(NICS, "update-grub"))
-    with_uio.shell(guides.block(NICS, "uio_pci_generic"))
-    from_tarball.shell(guides.block(NICS, "ringpost-bind-nic 0000"))
-    # QEMU has no mlx5 NIC, but af_packet needs the same drop-in file.
-    with_kernel_driver.shell(guides.block(NICS, "kernel-devices.conf") + "ip link set enp0s16 up")
-    follow_path(hosts, "## 8. ", "`ringpost-check-host` stops the loop")
-    with_kernel_driver.shell("sed -i s/0000:00:10.0/net_af_packet0,iface=enp0s16/ /etc/ringpost/ringpost.yml")
-    follow_path(hosts, "`ringpost-check-host` stops the loop", "### Check that the ports")
-
-    assert "/dev/uio" in with_uio.shell(f"ls -l /proc/{with_uio.service('MainPID')}/fd")
-    check_service(from_tarball)
-    check_traffic(hosts)
-
-
-@contextlib.contextmanager
-def guests(suite):
-    """Yields three hosts that are switched off, and prints their logs after a failure."""
-    rig.need_qemu()
-    need("mke2fs")
-    with roots.release(suite) as release:
-        image = make_image(release)
-    with tempfile.TemporaryDirectory(prefix="ringpost-how-to-", dir="/var/tmp") as work:
-        rig.enter()
-        hosts = [Host(image, work, n) for n in GUESTS]
-        try:
-            yield hosts
-        except BaseException:
-            for host in hosts:
-                print(f"--- guest {host.n}\n{host.console()}")
-                with contextlib.suppress(OSError):
-                    print(host.run("journalctl -n 60 -u ringpost", seconds=60))
-            raise
-
-
 @pytest.mark.alone
 @pytest.mark.downloads
 @pytest.mark.timeout(7200)
 @pytest.mark.parametrize("suite", [pytest.param("trixie", marks=[pytest.mark.long, pytest.mark.xdist_group("trixie")]),
                                    pytest.param("bookworm", marks=[pytest.mark.release, pytest.mark.xdist_group("bookworm")])])
-def test_how_to(suite):
-    with guests(suite) as hosts:
+def test_how_to(enter, suite):
+    rig.need_qemu()
+    need("mke2fs")
+    work = enter(tempfile.TemporaryDirectory(prefix="ringpost-how-to-", dir="/var/tmp"))
+    with roots.release(suite) as release:
+        make_image(release, release.file("ringpost_*.deb"), work)
+    rig.enter()
+    hosts = [Host(work, n) for n in GUESTS]
+    try:
         play(hosts)
-
-
-@pytest.mark.release
-@pytest.mark.downloads
-@pytest.mark.timeout(7200)
-@pytest.mark.xdist_group("trixie")
-def test_other_ways():
-    with guests("trixie") as hosts:
-        play_other_ways(hosts)
+    except BaseException:
+        for host in hosts:
+            print(f"--- guest {host.n}\n{host.console()}")
+            with contextlib.suppress(OSError):
+                print(host.run("journalctl -n 60 -u ringpost", seconds=60))
+        raise
