@@ -97,8 +97,8 @@ def nats_node(program="main.js"):
     return ["node", toolchains.npm_install(HERE / "nats-node") / program]
 
 
-def nats_python():
-    return [sdk_python(), HERE / "nats-python/main.py"]
+def nats_python(program="main.py"):
+    return [toolchains.virtualenv("nats-py", "nats-py==2.17.0"), HERE / "nats-python" / program]
 
 
 def nats_python_core():

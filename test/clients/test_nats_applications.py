@@ -13,7 +13,7 @@ import signal
 
 import pytest
 
-from clients.programs import DOWNLOADS, HERE, Program, nats_go, nats_node, nats_tool, sdk_python
+from clients.programs import DOWNLOADS, HERE, Program, nats_go, nats_node, nats_python, nats_tool
 from harness import toolchains
 from harness.common import WAIT_S, run, wait_until
 from harness.nats_wire import API, connect, frame, make_cluster
@@ -222,4 +222,4 @@ def test_dynamo(ends, spawn):
 
 def test_tasks_with_a_stock_client(start):
     node, = start(make_cluster()).nodes
-    call(node, sdk_python(), HERE / "nats-python/tasks.py", f"nats://{node.nats}")
+    call(node, *nats_python("tasks.py"), f"nats://{node.nats}")

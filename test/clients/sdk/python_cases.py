@@ -163,8 +163,7 @@ async def test_errors_without_a_requester_are_logged(rp, queue):
         finally:
             raise ValueError("bad cleanup")
 
-    with unittest.mock.patch.object(logging.getLogger("ringpost"), "error",
-                                    lambda *_, exc_info: logged.put_nowait(str(exc_info))):
+    with unittest.mock.patch.object(ringpost._log.log, "error", lambda *_, exc_info: logged.put_nowait(str(exc_info))):
         async with working(rp, queue, handle):
             async for _ in rp.stream(queue):
                 break
@@ -178,8 +177,9 @@ async def test_every_kind_of_token_function():
         return "token"
 
     for function in (coroutine, lambda: "token", lambda: coroutine()):
-        async with ringpost.connect(URL, token=function) as rp:
-            assert rp._requester.connection._socket.options["token"] == "token"
+        with Proxy(URL.removeprefix("nats://")) as proxy:
+            async with ringpost.connect(proxy.url, token=function):
+                assert b'"auth_token": "token"' in proxy.seen[UP]
     for function, text in ((lambda: None, "NoneType"), (lambda: 1 / 0, "ZeroDivisionError")):
         with pytest.raises(ConnectionError, match=f"token function.*{text}"):
             await ringpost.connect(URL, token=function)
@@ -627,21 +627,39 @@ def test_reads_may_end_anywhere(read_bytes):
     block = b"NATS/1.0 503 No one\r\nA:  b: c \r\nno colon\r\nx y: z\r\nB: \xff\r\n\r\n"
     stream = (b"PING\r\nMSG a 1 7\r\nPONG\r\n.\r\nHMSG b 2 reply %d %d\r\n%sdata\r\nINFO {}\r\nMSG c 1 0\r\n\r\n"
               % (len(block), len(block) + 4, block))
-    transport, messages = unittest.mock.Mock(), []
-    wire = ringpost._wire.Wire(transport, messages.extend, pytest.fail)
+    control_lines, messages = [], []
+    wire = ringpost._wire.Wire(control_lines.append, pytest.fail)
+    wire.subscribe(messages.extend)
     for start in range(0, len(stream), read_bytes):
         part = stream[start:start + read_bytes]
         wire.get_buffer(-1)[:len(part)] = part
         wire.buffer_updated(len(part))
     headers = {"Status": "503", "Description": "No one", "A": "b: c", "B": "\ufffd"}
     assert messages == [("a", b"PONG\r\n.", None), ("b", b"data", headers), ("c", b"", None)]
-    control_lines = [call.args[0] for call in transport.get_protocol().data_received.call_args_list]
-    assert control_lines == [b"PING\r\n", b"INFO {}\r\n"]
+    assert control_lines == [b"PING", b"INFO {}"]
+
+
+@pytest.mark.parametrize("scheme, greeting, answer, text", [
+    ("nats", b"SSH-2.0\r\n", b"", "does not speak NATS"), ("nats", b"INFO {}\r\n-ERR 'full'\r\n", b"", "full"),
+    ("nats", b"INFO {}\r\nPONG\r\n", b"", "closed the connection"), ("nats", b"INFO {}\r\n", b"what\r\n", "unknown line"),
+    ("nats", b"INFO {}\r\n", bytes(2 << 20), "a line of more than"), ("tls", b"INFO {}\r\n", b"PONG\r\n", "requires TLS"),
+], ids=["other_protocol", "refusal", "early_pong", "unknown_line", "endless_line", "no_tls"])
+async def test_a_wrong_server_is_refused_with_the_reason(scheme, greeting, answer, text):
+    async def serve(reader, writer):
+        with contextlib.closing(writer), contextlib.suppress(EOFError, ConnectionError):
+            writer.write(greeting)
+            await reader.readuntil(b"PING\r\n")
+            writer.write(answer)
+
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+        with pytest.raises(ConnectionError, match=text):
+            await ringpost.connect(f"{scheme}://127.0.0.1:{server.sockets[0].getsockname()[1]}")
 
 
 async def test_messages_wait_while_the_transport_is_full():
     transport = unittest.mock.Mock(is_closing=lambda: False)
-    wire = ringpost._wire.Wire(transport, pytest.fail, pytest.fail)
+    wire = ringpost._wire.Wire(pytest.fail, pytest.fail)
+    wire.connection_made(transport)
     wire.pause_writing()
     wire.queue("a", b"1", "", None)
     wire.queue("b", b"2", "reply", {"A": " b "})
@@ -750,7 +768,7 @@ async def test_a_slow_lookup_and_a_silent_address_leave_time_to_connect(queue):
         return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (ip, int(port))) for ip in ("127.0.0.77", host)]
 
     with (socket.create_server(("127.0.0.77", int(port))),
-          unittest.mock.patch("ringpost._dialer._CONNECT_S", timeout_s),
+          unittest.mock.patch("ringpost._socket._GREETING_S", timeout_s),
           unittest.mock.patch.object(asyncio.get_running_loop(), "getaddrinfo", look_up)):
         async with ringpost.connect(f"node.test:{port}", wait_for_node=WAIT_S) as rp:
             await rp.publish(queue)

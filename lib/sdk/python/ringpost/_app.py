@@ -15,9 +15,10 @@ from ._batches import OVERSTAY_S, Batcher
 from ._blocking import BlockingClient
 from ._client import Client, check_exit_rule, connect
 from ._definition import Definition, called_name, function_name, refuse
-from ._dialer import DEFAULT_SERVER, Path, Token, log
+from ._dialer import DEFAULT_SERVER, Path, Token
 from ._exit import GRACE_S
 from ._functions import Backend, BackendOf, BatchFunction, Function, GeneratorFunction
+from ._log import log
 from ._runs import Hook, current_run
 from ._signals import stop_on_signal
 from ._slots import SLOTS_MAX, Slots, check_slots

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from . import _exit
 from ._connection import TICK_S
 from ._definition import Definition
-from ._dialer import log
+from ._log import log
 from ._protocol import Retry
 from ._worker import Job, NotBegun, Raised, TimeLimitExceeded
 

@@ -13,8 +13,10 @@ from collections.abc import Callable
 
 from . import codes
 from ._backoff import PAUSE_MAX_S, RESUME_PAUSE_MAX_S, Backoff
-from ._dialer import Dialer, DialError, Socket, log
+from ._dialer import Dialer, DialError
+from ._log import log
 from ._protocol import JobError, client_error, header_bytes
+from ._socket import Socket
 from ._wire import Message, Wire
 
 # The period of Session.tick().
@@ -208,7 +210,7 @@ class Connection:
         try:
             if socket := self._socket:
                 with contextlib.suppress(Exception):
-                    await asyncio.wait_for(self._flush(socket), _FLUSH_S)
+                    await self._flush(socket)
         finally:
             self._task.cancel()
             await asyncio.wait([self._task])
@@ -221,7 +223,7 @@ class Connection:
         if self._wire:
             # The PING has to follow all messages.
             self._wire.write(despite_congestion=True)
-        await socket.flush()
+        await socket.flush(_FLUSH_S)
 
     async def _run(self, first: Socket | None) -> None:
         # A node that accepts connections and closes them at once must not make the client spin.
@@ -275,11 +277,8 @@ class Connection:
         self._socket = socket
         self._failure = None
         self.max_payload = socket.max_payload
-        self._wire = socket.open_wire(self._on_messages)
-        if self._wire:
-            self._wire.subscribe("$RP.E.>", f"{self._inbox}*")
-        else:
-            socket.abandon()
+        self._wire = socket.wire
+        self._wire.subscribe(self._on_messages, "$RP.E.>", f"{self._inbox}*")
         for session in self._sessions:
             self.attach(session)
         self._wake_waiters()

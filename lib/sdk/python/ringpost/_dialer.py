@@ -16,40 +16,27 @@ import random
 import ssl
 import time
 import urllib.parse
-import weakref
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Any
-
-from nats.aio.client import Client as Nats
-from nats.errors import SecureConnWantedError
 
 from ._backoff import Backoff, probe_pauses
+from ._log import log
 from ._probe import Address, find_leader, is_ip, look_up
-from ._wire import Message, Wire
-
-log = logging.getLogger("ringpost")
+from ._socket import ServerError, Socket, TlsMissing
 
 Path = str | os.PathLike[str]
 Token = str | Callable[[], str | Awaitable[str]]
 
 DEFAULT_SERVER = "nats://localhost:4222"
-# The time for a node's greeting, which even a busy node sends at once.
-_CONNECT_S = 5
-# How long an attempt lasts after the greeting. An overloaded node prefers a new attempt to an older attempt.
-_LOGIN_S = 12
+# The time for the application's token function.
+_TOKEN_S = 5
 # The next node is tried when an attempt has failed, or after one of these times. The second time is longer, because a
 # second login adds to the load of a busy cluster.
 _STAGGER_BEFORE_GREETING_S = 0.25
 _STAGGER_AFTER_GREETING_S = 2
-_CLOSE_S = 1
 # How long a new connection to a node without a leader waits for the probes of the other nodes.
 _DETOUR_S = 2
 # After an election, the client's node may report the leader this much later than another node.
 _ELECTION_SKEW_S = 1
-# A connection ends after this many pings, which are a second apart, without any input.
-_PINGS_MAX = 3
-
-_sockets: weakref.WeakSet["Socket"] = weakref.WeakSet()
 
 
 class DialError(ConnectionError):
@@ -72,98 +59,6 @@ RetryPolicy = Callable[[DialError], float]
 
 class _TokenError(Exception):
     """Reports that the application's function has not returned a first token."""
-
-
-class Socket(Nats):
-    """One NATS connection, which never reconnects. The future `lost` tells that the connection has ended."""
-
-    def __init__(self, address: Address, on_greeting: Callable[[], None]) -> None:
-        super().__init__()
-        self._on_greeting = on_greeting
-        self.address = address
-        self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self.draining = False
-        # The event is set while the node reports that it has no Raft leader.
-        self.leaderless = asyncio.Event()
-        _sockets.add(self)
-
-    def descriptor(self) -> int:
-        """Returns the file descriptor of the connection, or -1."""
-        writer = getattr(self._transport, "_bare_io_writer", None)
-        if writer is None or writer.transport.is_closing():
-            return -1
-        return int(writer.get_extra_info("socket").fileno())
-
-    def open_wire(self, on_messages: Callable[[list[Message]], None]) -> Wire | None:
-        """Returns the carrier of the connection's messages, or None if the connection has ended."""
-        writer = getattr(self._transport, "_io_writer", None)
-        if writer is None or writer.transport.is_closing():
-            return None
-
-        def on_read(messages: list[Message]) -> None:
-            # Any input answers the pings, because a PING or its PONG can wait behind a large message.
-            self._pings_outstanding = 0
-            on_messages(messages)
-
-        return Wire(writer.transport, on_read, self._fail)
-
-    def abandon(self) -> None:
-        """Marks the connection as ended."""
-        if not self.lost.done():
-            self.lost.set_result(None)
-
-    async def open(self, ip: str, **options: Any) -> None:
-        """Connects to one IP address of the node and logs in, with one attempt."""
-        port = self.address[1]
-        await self.connect(
-            f"nats://[{ip}]:{port}" if ":" in ip else f"nats://{ip}:{port}", allow_reconnect=False,
-            connect_timeout=_CONNECT_S, ping_interval=1, max_outstanding_pings=_PINGS_MAX, skip_subject_validation=True,
-            error_cb=self._on_error, closed_cb=self._on_closed, lame_duck_mode_cb=self._on_draining, **options)
-
-    def _connect_command(self) -> bytes:
-        # nats-py has just started TLS without telling asyncio's reader. asyncio would therefore log a warning when the
-        # node closes the connection, as it does at once after a wrong password.
-        writer = getattr(self._transport, "_io_writer", None)
-        if writer is not None and not writer.is_closing() and writer.get_extra_info("sslcontext") is not None:
-            writer.transport.get_protocol()._over_ssl = True
-        return super()._connect_command()
-
-    async def discard(self) -> None:
-        """Closes the connection, without waiting for a node that accepts no data."""
-        with contextlib.suppress(Exception):
-            await asyncio.wait_for(self.close(), _CLOSE_S)
-
-    async def _close(self, status: int, do_cbs: bool = True) -> None:
-        # nats-py writes its buffer before it cleans up and calls back, which fails or hangs on a broken connection.
-        self._pending_data_size = 0
-        self.abandon()
-        await super()._close(status, do_cbs)
-
-    async def _process_info(self, info: dict[str, Any], initial_connection: bool = False) -> None:
-        if info.get("ringpost_leader", True):
-            self.leaderless.clear()
-        else:
-            self.leaderless.set()
-        # A busy node queues the TLS handshake and the login. A client that left meanwhile would waste the node's work.
-        if initial_connection:
-            self.options["connect_timeout"] = _LOGIN_S
-            self._on_greeting()
-        await super()._process_info(info, initial_connection)
-
-    async def _on_error(self, error: Exception) -> None:
-        if not self.is_connected and not self.is_closed:
-            raise error  # Otherwise nats-py repeats the attempt to connect.
-        self._fail(error)
-
-    def _fail(self, error: Exception) -> None:
-        log.info("the connection to %s:%d has failed: %r", *self.address, error)
-        self.abandon()
-
-    async def _on_closed(self) -> None:
-        self.abandon()
-
-    async def _on_draining(self) -> None:
-        self.draining = True
 
 
 class Dialer:
@@ -197,7 +92,9 @@ class Dialer:
         if math.isnan(wait_for_node) or wait_for_node < 0:
             raise ValueError(f"wait_for_node must be at least 0 seconds, but is {wait_for_node}")
         self._wait_s = wait_for_node
-        self._options = {"user": user, "password": password, "tls": tls}
+        self._user = user
+        self._password = password
+        self._tls = tls
         self._token = None if callable(token) else token
         self._token_function = token if callable(token) else None
         self._renewing = asyncio.Lock()
@@ -218,8 +115,8 @@ class Dialer:
 
     def describe_wrong_login(self) -> str:
         """Returns why a node may have refused these credentials. A node does not tell whether a user exists."""
-        if self._options["user"] is not None:
-            return f"the password of the user {self._options['user']!r} is wrong, or that user does not exist"
+        if self._user is not None:
+            return f"the password of the user {self._user!r} is wrong, or that user does not exist"
         if self._token is not None:
             return "the token is wrong or has expired"
         return "the nodes require a user and a password, a token, or the client certificate of a user"
@@ -228,12 +125,11 @@ class Dialer:
         """Takes over what a connection has found out about the cluster."""
         self._previous = socket.address
         name = self._announced.get(socket.address, socket.address[0])
-        peers = [(url.hostname or "", url.port or 4222) for url in socket.discovered_servers]
         # A node without a leader may have restarted, and may not know its peers.
         kept = self._announced if socket.leaderless.is_set() else {}
         # A peer without a DNS name inherits this node's. An IP address is never inherited, because it names only one node.
         self._announced = kept | {address: name if is_ip(address[0]) and not is_ip(name) else address[0]
-                                  for address in (*peers, socket.address) if address not in self._configured}
+                                  for address in (*socket.peers, socket.address) if address not in self._configured}
 
     def _addresses(self) -> list[Address]:
         """Returns the nodes in a random order, except that the node of the latest connection is the last."""
@@ -347,18 +243,17 @@ class Dialer:
         *others, last = await look_up(address)
         for ip in others:
             try:
-                return await self._open_ip(Socket(address, on_greeting), ip)
+                return await self._open_ip(Socket(address, ip), on_greeting)
             except (OSError, asyncio.TimeoutError) as error:
                 if isinstance(error, ssl.SSLError):
                     raise  # The node has answered.
-        return await self._open_ip(Socket(address, on_greeting), last)
+        return await self._open_ip(Socket(address, last), on_greeting)
 
-    async def _open_ip(self, socket: Socket, ip: str) -> Socket:
+    async def _open_ip(self, socket: Socket, on_greeting: Callable[[], None]) -> Socket:
+        credentials = {"user": self._user, "pass": self._password, "auth_token": self._token}
+        login = {name: value for name, value in credentials.items() if value is not None}
         try:
-            await socket.open(ip, tls_hostname=self._announced.get(socket.address, socket.address[0]),
-                              token=self._token, **self._options)
-            if not socket.is_connected:
-                raise ConnectionError("the node closed the connection during the login")
+            await socket.open(login, self._tls, self._announced.get(socket.address, socket.address[0]), on_greeting)
         except BaseException:
             await socket.discard()
             raise
@@ -448,13 +343,13 @@ class _Search:
             summary = DialError(f"cannot connect to Ringpost ({'; '.join(failures)}); check that ringpostd listens "
                                 "there (nats.listen), and check the login and TLS options")
         summary.is_refusal = any(map(_is_refusal, errors))
-        summary.is_misconfigured = any(isinstance(e, (ssl.SSLCertVerificationError, SecureConnWantedError)) for e in errors)
+        summary.is_misconfigured = any(isinstance(e, (ssl.SSLCertVerificationError, TlsMissing)) for e in errors)
         summary.is_complete = len(errors) == len(self._addresses)
         return summary
 
 
 async def _fetch_token(function: Callable[[], object]) -> str:
-    token = await asyncio.wait_for(_call_function(function), _CONNECT_S)
+    token = await asyncio.wait_for(_call_function(function), _TOKEN_S)
     if not isinstance(token, str) or not token:
         raise TypeError(f"the token must be a string that is not empty, but has the type {type(token).__name__}")
     return token
@@ -473,8 +368,7 @@ def _is_refusal(error: BaseException) -> bool:
 
 
 def _is_wrong_login(error: BaseException) -> bool:
-    # nats-py has no exception type for an error during the login.
-    return "authorization violation" in str(error).lower()
+    return isinstance(error, ServerError) and "authorization violation" in str(error).lower()
 
 
 def _parse_servers(servers: str | Iterable[str]) -> list[urllib.parse.SplitResult]:
@@ -504,18 +398,3 @@ def _tls_context(ca: Path | None, cert: Path | None, key: Path | None) -> ssl.SS
     except OSError as error:
         raise ValueError(f"cannot load the TLS files (ca={ca}, cert={cert}, key={key}): {error}") from error
     return context
-
-
-def _disconnect_child() -> None:
-    """Takes the connections from a forked child, which would keep them open after the parent has died."""
-    for socket in _sockets:
-        descriptor = socket.descriptor()
-        if descriptor >= 0:
-            # The child's copy of the socket object still owns the number, so the number must stay in use.
-            null = os.open(os.devnull, os.O_RDWR)
-            os.dup2(null, descriptor, inheritable=False)
-            os.close(null)
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_disconnect_child)

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Protocol
 
 from ._connection import TICK_S
-from ._dialer import log
+from ._log import log
 
 # The default of `exit_grace`.
 GRACE_S = 30

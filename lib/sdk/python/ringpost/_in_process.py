@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 from . import codes
 from ._client import Client
 from ._definition import Definition, called_name
-from ._dialer import log
+from ._log import log
 from ._protocol import TaskFailed, client_error
 from ._tasks import TaskStatus
 from ._worker import Job, code_and_reason

@@ -1,19 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reads and writes the messages of a NATS connection in the callbacks of its transport.
-
-nats-py passes a message through two tasks in each direction, which takes longer than the node's part of a request.
-nats-py therefore keeps only the login, the pings, the node's announcements and the errors.
-"""
+"""Reads and writes the messages of a NATS connection in the callbacks of its transport."""
 import asyncio
 import collections
+import contextlib
 from collections.abc import Callable
 from typing import NamedTuple, cast
 
+LINE_BYTES_MAX = 1 << 20
 _READ_BYTES = 64 << 10
 # A write takes no further message beyond this size, so a ping never waits behind the whole backlog.
 _WRITE_BYTES = 256 << 10
 _CRLF = b"\r\n"
 _HEADER_VERSION = "NATS/1.0"
+_CLOSED = "the node has closed the connection"
 
 
 class Message(NamedTuple):
@@ -25,27 +24,31 @@ class Message(NamedTuple):
 
 
 class Wire(asyncio.BufferedProtocol):
-    """Stands between a transport and the protocol of nats-py, which gets everything but the messages."""
+    """Splits a connection's input into messages and control lines, and collects its messages into few writes."""
 
-    def __init__(self, transport: asyncio.Transport, on_messages: Callable[[list[Message]], None],
-                 on_error: Callable[[Exception], None]) -> None:
-        """Takes over a connection that has no subscription yet. `on_messages` gets the messages of each read."""
-        self._transport = transport
-        self._control = cast(asyncio.Protocol, transport.get_protocol())
-        self._on_messages = on_messages
+    def __init__(self, on_line: Callable[[bytes], None], on_error: Callable[[Exception], None]) -> None:
+        """`on_line` gets each control line without its end, and `on_error` gets the cause of the connection's end."""
+        # The number of reads that have brought data.
+        self.reads = 0
+        self._transport: asyncio.Transport | None = None
+        self._closed = asyncio.Event()
+        self._on_line = on_line
+        self._on_messages: Callable[[list[Message]], None] = lambda messages: None
         self._on_error = on_error
         self._buffer = memoryview(bytearray(_READ_BYTES))
         self._unparsed = bytearray()
         self._outbox: collections.deque[tuple[str, bytes, str, dict[str, str] | None]] = collections.deque()
         self._is_congested = False
-        # uvloop notices the kind of a protocol only when reading starts.
-        transport.pause_reading()
-        transport.set_protocol(self)
-        transport.resume_reading()
 
-    def subscribe(self, *subjects: str) -> None:
-        """Makes all subscriptions of the connection."""
-        self._transport.write("".join(f"SUB {subject} {sid}\r\n" for sid, subject in enumerate(subjects, 1)).encode())
+    def subscribe(self, on_messages: Callable[[list[Message]], None], *subjects: str) -> None:
+        """Makes all subscriptions of the connection. `on_messages` gets the messages of each read."""
+        self._on_messages = on_messages
+        self.write_lines(*(f"SUB {subject} {sid}" for sid, subject in enumerate(subjects, 1)))
+
+    def write_lines(self, *lines: str) -> None:
+        """Writes control lines, which overtake the queued messages."""
+        if self._transport and not self._transport.is_closing():
+            self._transport.write("".join(f"{line}\r\n" for line in lines).encode())
 
     def queue(self, subject: str, payload: bytes, reply: str, headers: dict[str, str] | None) -> None:
         """Adds a message to the next write. The caller has checked the subject, the headers and the size."""
@@ -53,7 +56,7 @@ class Wire(asyncio.BufferedProtocol):
 
     def write(self, despite_congestion: bool = False) -> None:
         """Writes the queued messages. Those that the transport has no space for follow by themselves."""
-        while self._outbox and not self._transport.is_closing():
+        while self._outbox and self._transport and not self._transport.is_closing():
             if self._is_congested and not despite_congestion:
                 return
             batch = bytearray()
@@ -61,32 +64,53 @@ class Wire(asyncio.BufferedProtocol):
                 _encode(batch, *self._outbox.popleft())
             self._transport.write(batch)
 
+    async def close(self, timeout_s: float) -> None:
+        """Ends the connection, and drops the data that the node has not taken within the timeout."""
+        if self._transport is None:
+            return
+        if not self._transport.is_closing():
+            self._transport.close()
+        try:
+            with contextlib.suppress(asyncio.TimeoutError):
+                await asyncio.wait_for(self._closed.wait(), timeout_s)
+        finally:
+            self._abort()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+
     def get_buffer(self, sizehint: int) -> memoryview:
         return self._buffer
 
     def buffer_updated(self, nbytes: int) -> None:
+        self.reads += 1
         self._unparsed += self._buffer[:nbytes]
         try:
             self._on_messages(self._parse())
         except Exception as error:
-            self._transport.abort()
+            self._abort()
             self._on_error(error)
 
     def pause_writing(self) -> None:
         self._is_congested = True
-        self._control.pause_writing()
 
     def resume_writing(self) -> None:
         self._is_congested = False
-        self._control.resume_writing()
         # The transport is in the middle of a write of its own.
         asyncio.get_running_loop().call_soon(self.write)
 
-    def eof_received(self) -> bool | None:
-        return self._control.eof_received()
+    def eof_received(self) -> None:
+        # The transport calls connection_lost() only when it has written its buffer.
+        self._on_error(ConnectionError(_CLOSED))
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._control.connection_lost(exc)
+        self._transport = None
+        self._closed.set()
+        self._on_error(exc or ConnectionError(_CLOSED))
+
+    def _abort(self) -> None:
+        if self._transport:
+            self._transport.abort()
 
     def _parse(self) -> list[Message]:
         """Consumes the complete messages and control lines, and returns the messages."""
@@ -95,7 +119,7 @@ class Wire(asyncio.BufferedProtocol):
         while (line_end := data.find(_CRLF, start)) >= 0:
             body = line_end + len(_CRLF)
             if not data.startswith((b"MSG ", b"HMSG "), start):
-                self._control.data_received(bytes(data[start:body]))
+                self._on_line(bytes(data[start:line_end]))
                 start = body
                 continue
             words = data[start:line_end].split()
@@ -110,6 +134,8 @@ class Wire(asyncio.BufferedProtocol):
             messages.append(Message(words[1].decode(), bytes(data[body:end]), headers))
             start = end + len(_CRLF)
         del data[:start]
+        if line_end < 0 and len(data) > LINE_BYTES_MAX:
+            raise ValueError(f"the server has sent a line of more than {LINE_BYTES_MAX} bytes")
         return messages
 
 

@@ -23,7 +23,7 @@ from typing import Any, NamedTuple, NoReturn, TypeGuard
 from . import _exit, codes
 from ._backoff import retry_delay
 from ._connection import TICK_S, Connection, Session
-from ._dialer import log
+from ._log import log
 from ._protocol import (WINDOW_BYTES, WINDOW_CHUNKS, Bytes, Fail, JobError, Reject, Retry, check_bytes, client_error,
                         escape, join_chunks)
 from ._slots import Slots
