@@ -110,7 +110,7 @@ async def test_faulty_handlers(rp, queue):
     for handler, code, text in (
             (lambda _: "text", "WORKER_ERROR", "must be bytes"), (lambda _: iter([1]), "WORKER_ERROR", "must be bytes"),
             (lambda _: next(iter(())), "WORKER_ERROR", "StopIteration"), (cancelled, "WORKER_ERROR", "CancelledError"),
-            (invalid_code, "WORKER_ERROR", "two words: why"), (long_text, "WORKER_ERROR", "\u20ac" * 1365),
+            (invalid_code, "WORKER_ERROR", "two words: why"), (long_text, "WORKER_ERROR", "ValueError: " + "\u20ac" * 1361),
             (unprintable, "WORKER_ERROR", "Unprintable"), (lambda _: iter([bytes(9 << 20)]), "TOO_LARGE", "smaller chunks")):
         async with working(rp, queue, handler):
             with pytest.raises(ringpost.JobError) as caught:

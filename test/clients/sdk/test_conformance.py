@@ -14,7 +14,7 @@ import urllib.request
 
 import pytest
 
-from clients.programs import DOWNLOADS, available, sdk_python
+from clients.programs import DOWNLOADS, available, functions_python, sdk_python
 from clients.sdk.drivers import DRIVERS, Gate, Requester, Worker, body, chunks, digest, unique
 from clients.sdk.proxy import DOWN, UP, Proxy
 from harness.cluster import LONG_RESUME_MS, Cluster
@@ -93,7 +93,10 @@ def headers(p):
 
 def errors(p):
     p.check("fail:BAD_INPUT:no-prompt", [], "error", "BAD_INPUT", "no-prompt")
-    p.check("chunks:2:8:0 raise:broken", chunks(8, 8), "error", "WORKER_ERROR", "broken")
+    broken = p.start("chunks:2:8:0 raise:broken")
+    p.requester.expect(broken, chunks(8, 8), "error", "WORKER_ERROR")
+    # Only Python's errors have a type to name.
+    assert p.requester.outcome(broken)[2:] in (["broken"], ["RuntimeError:", "broken"])
     p.requester.expect(p.requester.start(unique("unserved"), "echo", "fail_fast=1"), [], "error", "NO_WORKER")
 
 
@@ -329,6 +332,14 @@ def test_python_names_a_wrong_password_over_tls(enter, ca):
     program = f"import ringpost; ringpost.connect_blocking({url!r}, ca={str(ca.cert)!r}, user='root', password='x')"
     errors = run(sdk_python(), "-c", program, status=1).stderr
     assert errors.startswith("Traceback") and "the password of the user 'root' is wrong" in errors.splitlines()[-1]
+
+    # An app connects in the background, so the reason must reach its calls.
+    for method, ca_file, reason in (("submit", str(ca.cert), "the password of the user 'root' is wrong"),
+                                    ("call", None, "CERTIFICATE_VERIFY_FAILED")):
+        program = (f"import ringpost; app = ringpost.App({url!r}, ca={ca_file!r}, user='root', password='x'); "
+                   f"app.function(name='f')(lambda: 1).options(timeout=5).{method}()")
+        last_line = run(functions_python(), "-c", program, status=1).stderr.splitlines()[-1]
+        assert "no node was reachable" in last_line and reason in last_line
 
 
 def test_worker_that_starts_before_its_node_serves(enter, sdk):

@@ -14,7 +14,7 @@ from ._connection import TICK_S
 from ._definition import Definition
 from ._log import log
 from ._protocol import Retry
-from ._worker import Job, NotBegun, Raised, TimeLimitExceeded
+from ._worker import Job, NotBegun, Raised, TimeLimitExceeded, drop_tracebacks
 
 # How long a function may keep running after its time limit before it counts as stuck, unless exit_if_stuck is set.
 OVERSTAY_S = 5
@@ -96,6 +96,7 @@ class Batcher:
             except Exception as error:  # Python cannot start the thread.
                 outcome = Raised(error)
             self._distribute(batch, outcome)
+            del outcome  # The next batch may need the memory.
             # The handlers hand in their results before the next batch takes the interpreter.
             await asyncio.sleep(0)
 
@@ -141,12 +142,15 @@ class Batcher:
         if not isinstance(outcome, Raised):
             for item, value in zip(batch, outcome):
                 item.settle(value)
+        elif not wanted:
+            drop_tracebacks(outcome.error)
         elif len(batch) == 1 or isinstance(outcome.error, (SystemExit, KeyboardInterrupt)):
             for item in wanted:
                 item.settle(outcome)
-        elif wanted:
+        else:
             log.warning("%s() has failed on a batch of %d items with %r; repeating the items one by one",
                         self._definition.name, len(batch), outcome.error)
+            drop_tracebacks(outcome.error)
             for item in reversed(wanted):
                 self._repeat_alone(item)
 

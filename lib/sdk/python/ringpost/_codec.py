@@ -12,6 +12,7 @@ import inspect
 import json
 import math
 import re
+import sys
 import typing
 from collections.abc import Callable, Iterator, Mapping
 from typing import Annotated, Any
@@ -30,6 +31,10 @@ _STREAMS = (collections.abc.Iterator, collections.abc.Iterable, collections.abc.
             collections.abc.AsyncIterable, collections.abc.AsyncGenerator)
 _LISTS = (list, collections.abc.Sequence, collections.abc.Iterable)
 _FAULTS_SHOWN = 3
+# Pydantic describes either all faults or none, and takes a kilobyte for each.
+_FAULTS_DESCRIBED_MAX = 1000
+# The types of pydantic's core schemas that have the option fail_fast.
+_COLLECTIONS = ("list", "tuple", "set", "frozenset", "dict")
 # The name of the only argument in a call of a batch function.
 ITEM = "item"
 
@@ -48,7 +53,8 @@ class Codec:
         except pydantic.PydanticUserError as error:
             raise TypeError(f"{function}(): {field} has the type {hint!r}, which cannot be sent as JSON; use a model, a "
                             "dataclass or plain types, such as the id of a database row") from error
-        self._validator, self._serializer = adapter.validator, adapter.serializer
+        self._validator = pydantic_core.SchemaValidator(_failing_fast(adapter.core_schema))
+        self._serializer = adapter.serializer
 
     def from_plain(self, value: object) -> Any:
         """Returns a value of the hinted type."""
@@ -56,12 +62,13 @@ class Codec:
             # A strict model would refuse the form in which JSON carries a date or a tuple.
             return self._validator.validate_python(value, strict=False, by_alias=True, by_name=True)
         except pydantic.ValidationError as error:
-            faults = [f"{'.'.join(map(str, (self._field, *fault['loc'])))}: {fault['msg']}" for fault in error.errors()]
-            raise Mismatch(f"{self._function}(): {'; '.join(faults[:_FAULTS_SHOWN])}") from None
+            faults = self._describe(error)
+        # Within the `except`, the exception would keep all faults as its context.
+        raise Mismatch(f"{self._function}(): {faults}")
 
     def to_json(self, value: object) -> bytes:
         """Checks a value, and returns its JSON."""
-        valid = self.from_plain(value)
+        valid = self._check(value)
         try:
             plain = self._serializer.to_python(valid, by_alias=False, round_trip=True, warnings=False)
             text = pydantic_core.to_json(_tagged(plain))
@@ -79,6 +86,27 @@ class Codec:
     def decode(self, data: bytes) -> Any:
         """Undoes encode()."""
         return self.from_plain(data if self.is_bytes else _parse(data, f"{self._function}(): {self._field}"))
+
+    def _check(self, value: object) -> Any:
+        """Works as from_plain() for a value of the application, which may contain numpy's types."""
+        try:
+            return self.from_plain(value)
+        except Mismatch as mismatch:
+            if "numpy" not in sys.modules:
+                raise
+            # The conversion comes second, because a hint may have its own way to send an array.
+            try:
+                converted = _without_numpy(value)
+            except (ValueError, RecursionError):
+                raise mismatch from None
+        return self.from_plain(converted)
+
+    def _describe(self, error: pydantic.ValidationError) -> str:
+        # A model has its own validator, which continues after a fault.
+        if error.error_count() > _FAULTS_DESCRIBED_MAX:
+            return f"{self._field}: {error.error_count()} values do not fit their types in {error.title}"
+        faults = error.errors()[:_FAULTS_SHOWN]
+        return "; ".join(f"{'.'.join(map(str, (self._field, *fault['loc'])))}: {fault['msg']}" for fault in faults)
 
 
 class Signature:
@@ -159,6 +187,42 @@ def _without_annotations(hint: Any) -> Any:
     return typing.get_args(hint)[0] if typing.get_origin(hint) is Annotated else hint
 
 
+def _failing_fast(schema: Any) -> Any:
+    """Returns a copy of a core schema whose collections stop at their first wrong element."""
+    if type(schema) is list:
+        return [_failing_fast(part) for part in schema]
+    if type(schema) is not dict:
+        return schema
+    # A default is a value of the application, which may look like a schema.
+    copy = {key: part if key == "default" else _failing_fast(part) for key, part in schema.items()}
+    if copy.get("type") in _COLLECTIONS:
+        copy["fail_fast"] = True
+    return copy
+
+
+def _is_numpy(value: object) -> bool:
+    numpy = sys.modules.get("numpy")
+    return numpy is not None and isinstance(value, (numpy.generic, numpy.ndarray))
+
+
+def _without_numpy(value: Any) -> Any:
+    """Returns a value with Python's numbers and lists in place of numpy's scalars and arrays.
+
+    Raises ValueError for a value with an iterator, which an earlier check may have consumed.
+    """
+    if _is_numpy(value):
+        return value.tolist()
+    if isinstance(value, Iterator):
+        raise ValueError("an iterator can be read only once")
+    if isinstance(value, dict):
+        return {_without_numpy(key): _without_numpy(member) for key, member in value.items()}
+    if isinstance(value, tuple):
+        return tuple(map(_without_numpy, value))
+    if isinstance(value, _SEQUENCES):
+        return list(map(_without_numpy, value))
+    return value
+
+
 def _tagged(value: Any) -> Any:
     """Returns a plain value with tags in place of bytes and of floats that are not finite."""
     if type(value) in _SCALARS:
@@ -169,13 +233,15 @@ def _tagged(value: Any) -> Any:
         key = _tag_of(value)
         if key:
             return {"$" + key: _tagged(value[key])}
-        return {key: _tagged(member) for key, member in value.items()}
+        return {key if type(key) is str else _without_numpy(key): _tagged(member) for key, member in value.items()}
     if isinstance(value, (bytes, bytearray)):
         return {"$bytes": base64.b64encode(value).decode()}
     if isinstance(value, _SEQUENCES):
         return [_tagged(element) for element in value]
     if isinstance(value, _SECRETS):
         return _tagged(value.get_secret_value())  # The function would otherwise get asterisks.
+    if _is_numpy(value):
+        return _tagged(value.tolist())
     return value
 
 

@@ -109,6 +109,8 @@ class Connection:
         self.is_closed = False
         # The code and the reason with which all work fails until the next connection, if waiting is futile.
         self._failure: tuple[str, str] | None = None
+        # Why the latest connection, or the latest attempt to connect, has failed.
+        self._outage = "no node has answered yet"
         # The tasks of connections that have ended.
         self._ending: set[asyncio.Task[None]] = set()
         self._timer = self.loop.call_later(TICK_S, self._tick)
@@ -172,7 +174,16 @@ class Connection:
         """Returns the error for a request for which wait_for_node() has returned false."""
         if self._failure:
             return client_error(*self._failure)
-        return client_error(codes.UNAVAILABLE, "no node was reachable, so the message was not sent")
+        return client_error(codes.UNAVAILABLE, f"no node was reachable, so the message was not sent: {self.outage()}")
+
+    def outage(self) -> str:
+        """Returns the last known reason for which the client has no usable node."""
+        if self.is_closed:
+            return "the client was closed"
+        if self._socket is None:
+            return self._outage
+        host, port = self._socket.address
+        return f"the node at {host}:{port} {'is draining' if self._socket.draining else 'has not answered'}"
 
     async def exchange(self, subject: str, data: bytes, headers: dict[str, str], deadline: float) -> Message | None:
         """Sends a request on the current connection. Returns None if that connection or the time ends before the reply."""
@@ -250,6 +261,7 @@ class Connection:
 
         def retries(error: DialError) -> float:
             nonlocal level, refused_since
+            self._outage = str(error)
             if error.is_complete:
                 log.log(level, "%s; still trying", error)
                 level = logging.DEBUG
@@ -287,6 +299,7 @@ class Connection:
             await asyncio.wait([socket.lost])
         finally:
             socket.abandon()
+            self._outage = str(socket.failure)
             self._socket = None
             self._wire = None
             for session in self._sessions:

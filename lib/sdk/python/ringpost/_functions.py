@@ -3,13 +3,14 @@
 
 Each method that waits for a node has a twin for asyncio, whose name begins with "a".
 """
+import contextlib
 import copy
 import functools
 import secrets
-from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterable, Mapping
+from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar
 
-from . import _protocol
+from . import _protocol, codes
 from ._client import Client
 from ._definition import Definition
 from ._protocol import JobError
@@ -143,7 +144,8 @@ class FunctionTask(Generic[R]):
 
     async def _submit(self, client: Client, data: bytes, attributes: dict[str, Any], has_own_id: bool) -> "Self":
         try:
-            task = await client.submit(self.queue, data, **attributes)
+            with _explaining_size(data):
+                task = await client.submit(self.queue, data, **attributes)
         except JobError as error:
             error.task_id = self.id
             raise
@@ -241,14 +243,17 @@ class _Returning(_Remote, Generic[P, R]):
         """
         data, attributes = self._request(args, kwargs, is_task=False)
         backend = self._backend_of(False)
-        result: R = self._definition.signature.result.decode(backend.run(backend.client.call(self.queue, data, **attributes)))
+        with _explaining_size(data):
+            response = backend.run(backend.client.call(self.queue, data, **attributes))
+        result: R = self._definition.signature.result.decode(response)
         return result
 
     async def acall(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Works as call(), for asyncio. Cancelling the asyncio task cancels the job."""
         data, attributes = self._request(args, kwargs, is_task=False)
         backend = self._backend_of(True)
-        response = await backend.arun(backend.client.call(self.queue, data, **attributes))
+        with _explaining_size(data):
+            response = await backend.arun(backend.client.call(self.queue, data, **attributes))
         result: R = self._definition.signature.result.decode(response)
         return result
 
@@ -310,7 +315,7 @@ class GeneratorFunction(_Remote, Generic[P, R, Plain]):
         backend = self._backend_of(False)
         stream = backend.run(self._open(backend.client, data, attributes))
         try:
-            while (chunk := backend.run(_next_chunk(stream))) is not None:
+            while (chunk := backend.run(_next_chunk(stream, data))) is not None:
                 yield self._definition.signature.result.decode(chunk)
         finally:
             stream._cancel_from_any_thread()
@@ -319,7 +324,7 @@ class GeneratorFunction(_Remote, Generic[P, R, Plain]):
         backend = self._backend_of(True)
         stream = await backend.arun(self._open(backend.client, data, attributes))
         try:
-            while (chunk := await backend.arun(_next_chunk(stream))) is not None:
+            while (chunk := await backend.arun(_next_chunk(stream, data))) is not None:
                 yield self._definition.signature.result.decode(chunk)
         finally:
             stream._cancel_from_any_thread()
@@ -328,8 +333,22 @@ class GeneratorFunction(_Remote, Generic[P, R, Plain]):
         return client.stream(self.queue, data, **attributes)
 
 
-async def _next_chunk(stream: Stream) -> bytes | None:
-    return await anext(stream, None)
+async def _next_chunk(stream: Stream, data: bytes) -> bytes | None:
+    with _explaining_size(data):
+        return await anext(stream, None)
+
+
+@contextlib.contextmanager
+def _explaining_size(data: bytes) -> Iterator[None]:
+    """Adds the share of base64 to the refusal of a call whose data is too large."""
+    try:
+        yield
+    except JobError as error:
+        # A worker's refusal of a chunk may already have such a note.
+        if error.code == codes.TOO_LARGE and "base64" not in error.reason:
+            error.reason += _protocol.base64_note(data)
+            error.args = (error.code, error.reason)
+        raise
 
 
 def _key_of(definition: Definition, id: str) -> str:

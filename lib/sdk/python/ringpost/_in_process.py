@@ -103,7 +103,7 @@ class _Stream:
         if self._unread:
             return self._unread.popleft()
         if error := self._outcome.error:
-            raise client_error(*code_and_reason(error, self._job, is_task=False)) from error
+            raise client_error(*code_and_reason(error, self._job)) from error
         raise StopAsyncIteration
 
     def _cancel_from_any_thread(self) -> None:
@@ -126,7 +126,7 @@ class _Task:
             return TaskStatus("running", 1, None)
         if outcome.error is None:
             return TaskStatus("succeeded", 1, None)
-        failure = TaskFailed(*code_and_reason(outcome.error, outcome.job, is_task=True))
+        failure = TaskFailed(*code_and_reason(outcome.error, outcome.job))
         failure.__cause__ = outcome.error
         return TaskStatus("failed", 1, failure)
 

@@ -29,6 +29,7 @@ _HEADER_NAME = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _CAPABILITY = re.compile(r"[^,;/\x00-\x20\x7f]+")
 _NOT_IN_ATTRIBUTE = re.compile(r"[\r\n\0]")
 _NOT_IN_WORKER_NAME = re.compile(r"[^!-~]|;")
+_BASE64 = re.compile(rb'\{"\$bytes":"[^"]*')
 
 
 class JobError(Exception):
@@ -120,6 +121,15 @@ def client_error(code: str, reason: str) -> JobError:
     error = JobError(code, reason)
     error._from_client = True
     return error
+
+
+def base64_note(data: bytes) -> str:
+    """Returns an addition to the reason of TOO_LARGE if most of a function's JSON is base64, and otherwise ""."""
+    encoded_bytes = sum(match.end() - match.start() for match in _BASE64.finditer(data))
+    if 2 * encoded_bytes <= len(data):
+        return ""
+    return (f"; base64 has added about {encoded_bytes // 4} bytes, because bytes travel unchanged only as the sole argument or "
+            "the whole result, with the type hint `bytes`")
 
 
 def join_chunks(chunks: list[bytes]) -> bytes:

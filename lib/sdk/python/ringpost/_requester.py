@@ -228,7 +228,7 @@ class Requester(Session):
         for call in list(self._calls.values()):
             if call.overdue:
                 self.command(f"cancel.{call.number}")
-                cause = "" if self.is_open else " while no node was reachable"
+                cause = "" if self.is_open else f" while no node was reachable: {self.connection.outage()}"
                 self._finish(call, client_error(codes.DEADLINE_EXCEEDED, f"the job's deadline passed{cause}"))
             # The next tick ends the job, so that the events which have already arrived come first.
             call.overdue = now >= call.deadline or (

@@ -19,6 +19,8 @@ _FIRST_WAIT_S = 5
 _WAIT_MAX_S = 60
 # The further time that the node has for its reply.
 _REPLY_S = 5
+# The further time for asking why a task has no result yet.
+_LAST_ERROR_S = 1
 _TRANSIENT = (codes.UNAVAILABLE, codes.OUTCOME_UNKNOWN)
 # A full queue does not refuse a read, so OVERLOADED then means that the node has too many requests for now.
 _TRANSIENT_FOR_READS = (*_TRANSIENT, codes.OVERLOADED)
@@ -105,7 +107,7 @@ class Task:
 
         Raises:
             TaskFailed: The task has failed or was cancelled.
-            TimeoutError: No outcome has arrived within `timeout`.
+            TimeoutError: No outcome has arrived within `timeout`. The text has the last error of the task.
         """
         deadline = math.inf if timeout is None else time.monotonic() + check_seconds("timeout", timeout)
         node_deadline = deadline + _REPLY_S if timeout == 0 else deadline
@@ -127,9 +129,21 @@ class Task:
                 if state == "succeeded":
                     return reply.data
                 if time.monotonic() >= deadline:
-                    raise self._timeout(f"the task is {state}")
+                    raise self._timeout(f"the task is {state}{await self._last_error(reply)}")
                 outage = _Outage()
                 longest_s = min(2 * longest_s, _WAIT_MAX_S)
+
+    async def _last_error(self, reply: Message) -> str:
+        """Returns a clause about the last failed attempt of the unfinished task that `reply` describes, or ""."""
+        attempt = int((reply.headers or {}).get("Ringpost-Task-Attempt", 0))
+        ended_attempts = attempt - 1 if _state_of(reply) == "running" else attempt
+        if ended_attempts <= 0:
+            return ""
+        try:
+            status = await self.status(_LAST_ERROR_S)
+        except JobError:
+            return ""
+        return f", and its last error was {status.error}" if status.error else ""
 
     async def _submit(self, data: bytes, headers: dict[str, str], timeout: float) -> bool:
         """Returns true if the last request has created the task."""

@@ -24,8 +24,8 @@ from . import _exit, codes
 from ._backoff import retry_delay
 from ._connection import TICK_S, Connection, Session
 from ._log import log
-from ._protocol import (WINDOW_BYTES, WINDOW_CHUNKS, Bytes, Fail, JobError, Reject, Retry, check_bytes, client_error,
-                        escape, join_chunks)
+from ._protocol import (WINDOW_BYTES, WINDOW_CHUNKS, Bytes, Fail, JobError, Reject, Retry, base64_note, check_bytes,
+                        client_error, escape, join_chunks)
 from ._slots import Slots
 from ._stalls import Stalls
 from ._wire import Message
@@ -172,6 +172,10 @@ class BadCall(JobError):
     """Refuses a call that does not fit the worker's functions. The log shows it, because nobody may read the outcome."""
 
 
+class Reported(Exception):
+    """Stands for an uncaught exception or a crash in a child process. The text is complete, and is already in the log."""
+
+
 class Raised(NamedTuple):
     """The exception of a blocking handler, as the result of its thread."""
 
@@ -263,7 +267,7 @@ class Response:
         chunk = check_bytes("a chunk or result of the handler", value)
         if len(chunk) > self.session.message_bytes:
             raise ChunkTooLarge(codes.TOO_LARGE, f"a chunk has {len(chunk)} bytes, and the node accepts "
-                                f"{self.session.message_bytes}; yield smaller chunks")
+                                f"{self.session.message_bytes}; yield smaller chunks{base64_note(chunk)}")
         self.chunks.append(chunk)
         self.unconfirmed_bytes += len(chunk)
         if not self.flush_due:
@@ -311,7 +315,7 @@ class Response:
 
     def fail(self, error: BaseException) -> None:
         """Fails or rejects the job, or ends the attempt of the task or message."""
-        code, text = code_and_reason(error, self.job, self.is_task)
+        code, text = code_and_reason(error, self.job)
         limit = self.session.message_bytes
         reason = text.encode(errors="replace")[:min(_REASON_BYTES, limit)].decode(errors="ignore").encode()
         payload = (code.encode() + b"\n" + reason)[:limit]
@@ -381,7 +385,7 @@ class Response:
         limit = min(self.max_bytes, self.session.message_bytes)
         if len(self.joined) + len(chunk) > limit:
             raise BadResult(codes.TOO_LARGE, f"the result has more than {limit} bytes; store the result elsewhere and "
-                            "return its address, or raise max_bytes and limits.message_bytes")
+                            f"return its address, or raise max_bytes and limits.message_bytes{base64_note(chunk)}")
         self.joined += chunk
 
     def _forbids_retry(self, error: BaseException) -> bool:
@@ -539,6 +543,10 @@ class Worker(Session):
     def stop_soon(self) -> None:
         """Calls stop() from any thread."""
         self._call_on_loop(self.stop)
+
+    def is_stopping(self) -> bool:
+        """Returns true if the worker will start no further handler."""
+        return self._state is not State.WORKING
 
     def has_finished(self) -> bool:
         """Returns true if the worker has left its queue, and only stuck handlers still run. Any thread may ask."""
@@ -855,7 +863,7 @@ class Worker(Session):
         is_answer = has_reader and _has_own_code(cause) and not isinstance(cause, (ChunkTooLarge, BadResult, BadCall))
         if is_exit:
             self._stop_with(cause)
-        elif not is_cancellation and not is_answer and not isinstance(cause, Retry):
+        elif not is_cancellation and not is_answer and not isinstance(cause, (Retry, Reported)):
             # A bad call has reached no code of the application, so its traceback would tell nothing.
             log.error("%s of queue %s has failed on %s: %s", response.route.label, self._queue, response,
                       _text_of(cause, with_type=not _has_own_code(cause)),
@@ -863,6 +871,7 @@ class Worker(Session):
         if not response.job.cancelled:
             self._follow_slots()
             response.fail(cause)
+        drop_tracebacks(error)
 
     def _exit_if_forked(self, error: BaseException | None) -> None:
         """Ends a child that a handler has forked, when that child returns, raises or yields."""
@@ -928,13 +937,31 @@ def route_to(handler: Handler) -> Callable[[Job], Route]:
     return lambda job: route
 
 
-def code_and_reason(error: BaseException, job: Job, is_task: bool) -> tuple[str, str]:
+def code_and_reason(error: BaseException, job: Job) -> tuple[str, str]:
     """Returns what a requester or a task's reader learns of a handler's exception."""
     if isinstance(error, Retry) and job.key is None:
         error = Reject(str(error))
     if _has_own_code(error):
         return error.code, str(error.reason)
-    return codes.WORKER_ERROR, _text_of(error, with_type=is_task)
+    return codes.WORKER_ERROR, _text_of(error, with_type=True)
+
+
+def drop_tracebacks(error: BaseException) -> None:
+    """Frees the local variables of a failed handler, such as tensors, which would stay until a garbage collection.
+
+    traceback.clear_frames() would also close each suspended coroutine through which the exception has passed.
+    """
+    pending: list[BaseException | None] = [error]
+    seen = set()
+    while pending:
+        link = pending.pop()
+        if link is None or id(link) in seen:
+            continue
+        seen.add(id(link))
+        link.with_traceback(None)
+        pending += (link.__cause__, link.__context__)
+        if sys.version_info >= (3, 11) and isinstance(link, BaseExceptionGroup):
+            pending += link.exceptions
 
 
 def _job_of(words: list[str], message: Message) -> Job:
@@ -970,7 +997,7 @@ def _text_of(error: BaseException, with_type: bool) -> str:
         return f"a call of the handler has failed with {error}"
     with contextlib.suppress(Exception):
         text = str(error)
-        if text and with_type and not isinstance(error, Retry):
+        if text and with_type and not isinstance(error, (Retry, Reported)):
             return f"{type(error).__name__}: {text}"
         return text or type(error).__name__
     return type(error).__name__
