@@ -679,6 +679,22 @@ void rp_conf_nats_withdraw(struct rp_conf *conf)
 	conf_origin(conf, at_option("nats", "listen"))->withdrawn = true;
 }
 
+/* DCTCP needs ECN, so an explicit choice of DCTCP turns ECN on, unless links.ecn is set too. */
+static void derive_ecn(struct rp_conf *conf)
+{
+	if (conf_origin(conf, at_option("links", "ecn"))->kind != CONF_FROM_DEFAULT)
+		return;
+	if (conf_origin(conf, at_option("links", "congestion"))->kind != CONF_FROM_DEFAULT)
+		conf->links.ecn = conf->links.congestion == RP_CONF_CONGESTION_DCTCP;
+	for (unsigned i = 0; i < conf->tcp.routes_count; i++) {
+		struct rp_conf_route *r = &conf->tcp.routes[i];
+
+		if (r->congestion == RP_CONF_ROUTE_CONGESTION_DCTCP &&
+			r->ecn == RP_CONF_ROUTE_ECN_AUTO)
+			r->ecn = RP_CONF_ROUTE_ECN_INSIST;
+	}
+}
+
 void conf_derive_defaults(struct rp_conf *conf, bool embedded)
 {
 	/* A cluster UUID selects broadcast mode, which --default-data-dir must not override. */
@@ -699,6 +715,7 @@ void conf_derive_defaults(struct rp_conf *conf, bool embedded)
 		conf->nats.listen = "";
 	if (conf_origin(conf, at_option("nats", "tls"))->kind == CONF_FROM_DEFAULT)
 		conf->nats.tls = conf->nats.listen[0] != '\0' && rp_conf_has_https_client_url(conf);
+	derive_ecn(conf);
 }
 
 static bool is_set(const struct checker *c, struct conf_at at)

@@ -70,9 +70,9 @@ def play(cluster):
     forwarding(a, b)
     remote_delivery(a, b)
     if cluster.port:
-        # Links on a DPDK port use DCTCP with ECN, and a minimum retransmission timeout of at least 5 ms.
+        # Links on a DPDK port use CUBIC without ECN, and a minimum retransmission timeout of at least 5 ms.
         link, = a.ctl_json("show", "tcp")["connections"]
-        assert link["congestion"] == "dctcp" and link["ecn"]
+        assert link["congestion"] == "cubic" and not link["ecn"]
         assert 5_000_000 <= link["rto_floor_ns"] <= 200_000_000
 
 

@@ -150,7 +150,7 @@ static void test_same(void **state)
 static void test_kinds(void **state)
 {
 	start_with("name: a\nlog_levels: [tcp=debug]\nlinks: {listen: 7401}\n", no_flags);
-	file_is("name: b\nlinks: {listen: 7402, ecn: false}\nqueues: {resume_ms: 5}\n"
+	file_is("name: b\nlinks: {listen: 7402, ecn: true}\nqueues: {resume_ms: 5}\n"
 		"limits: {queue_bytes: 64 MiB}\n");
 	assert_int_equal(reload(no_flags), 0);
 	assert_change("name", "a", "b", false);
@@ -158,14 +158,14 @@ static void test_kinds(void **state)
 	assert_change("queues.resume_ms", "5000", "5", false);
 	assert_change("limits.queue_bytes", "256 MiB", "64 MiB", false);
 	assert_change("links.listen", "7401", "7402", true);
-	assert_change("links.ecn", "true", "false", true);
+	assert_change("links.ecn", "false", "true", true);
 	assert_int_equal(changes.count, 6);
 	assert_int_equal(changes.live, 4);
 	assert_int_equal(changes.fixed, 2);
 	assert_string_equal(next.name, "b");
 	assert_int_equal(next.log_levels.count, 0);
 	assert_int_equal(next.links.listen, 7401);
-	assert_true(next.links.ecn);
+	assert_false(next.links.ecn);
 }
 
 static void test_ports(void **state)

@@ -37,13 +37,41 @@ static void defaults_come_from_links(void **state)
 	assert_int_equal(t.route_count, 1);
 	assert_int_equal(t.routes[0].prefix_length, 0);
 	assert_int_equal(t.routes[0].options.congestion, RP_CONGESTION_DCTCP);
-	assert_int_equal(t.routes[0].options.ecn, RP_ECN_INSIST);
+	assert_int_equal(t.routes[0].options.ecn, RP_ECN_OFF);
 	assert_int_equal(t.routes[0].options.rto_min_ns, 5 * RP_NS_PER_MS);
 	assert_int_equal(t.routes[0].options.ack_delay_max_ns, RP_NS_PER_MS);
 	assert_int_equal(t.net.iface.addresses[0].prefix_length, 24);
 	assert_int_equal(t.net.iface.ttl, 64);
 	assert_int_equal(t.net.iface.dscp, 0);
 	rp_conf_free(&conf);
+}
+
+static void explicit_settings_turn_ecn_on(void **state)
+{
+	static const struct {
+		const char *links, *route;
+		enum rp_ecn of_links, of_route;
+	} cases[] = {
+		{"ecn: true", "auto", RP_ECN_INSIST, RP_ECN_INSIST},
+		{"congestion: dctcp", "auto", RP_ECN_INSIST, RP_ECN_INSIST},
+		{"congestion: cubic", "dctcp", RP_ECN_OFF, RP_ECN_INSIST},
+		{"congestion: dctcp, ecn: false", "dctcp", RP_ECN_OFF, RP_ECN_OFF},
+	};
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(cases); i++) {
+		struct rp_tcp_config t = {0};
+		char text[256];
+
+		snprintf(text, sizeof(text),
+			"ports: [{device: net_ring0, ipv4: 10.0.0.1/24}]\nlinks: {%s}\n"
+			"tcp: {routes: [{peers: 10.1.0.0/16, congestion: %s}]}\n",
+			cases[i].links, cases[i].route);
+		read_text(text);
+		node_tcp_config(&conf, 0, &t);
+		assert_int_equal(t.routes[0].options.ecn, cases[i].of_links);
+		assert_int_equal(t.routes[1].options.ecn, cases[i].of_route);
+		rp_conf_free(&conf);
+	}
 }
 
 static void routes_override_links(void **state)
@@ -107,6 +135,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(defaults_come_from_links),
+		cmocka_unit_test(explicit_settings_turn_ecn_on),
 		cmocka_unit_test(routes_override_links),
 		cmocka_unit_test(tables_follow_the_limits),
 	};
