@@ -669,6 +669,8 @@ static ssize_t session_read(struct rp_tls_session *base, void *out, size_t size)
 	s->starved = false;
 	s->fetches = 0;
 	n = SSL_read(s->ssl, out, (int)size);
+	/* OpenSSL does not read ahead, so it holds at most the rest of one record. */
+	base->library_is_drained = SSL_pending(s->ssl) == 0;
 	session_count_memory(s);
 	if (n > 0)
 		return n;

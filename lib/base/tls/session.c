@@ -185,12 +185,22 @@ int rp_tls_handshake(struct rp_tls_session *s)
 	return 0;
 }
 
+bool rp_tls_needs_input(const struct rp_tls_session *s)
+{
+	if (s->state != TLS_OPEN || s->failure || s->io != &buffers_io)
+		return false;
+	return s->library_is_drained && rp_bytebuf_used(&s->in) == 0;
+}
+
 ssize_t rp_tls_read(struct rp_tls_session *s, void *out, size_t size)
 {
 	ssize_t n = rp_tls_handshake(s);
 
 	if (n < 0 || s->state == TLS_PEER_CLOSED)
 		return n;
+	/* OpenSSL would allocate and free a record buffer only to find that out. */
+	if (rp_tls_needs_input(s))
+		return -EAGAIN;
 	n = s->config->library->read(s, out, RP_MIN(size, (size_t)INT32_MAX));
 	if (n == 0)
 		s->state = TLS_PEER_CLOSED;

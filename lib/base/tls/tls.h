@@ -165,6 +165,12 @@ int rp_tls_handshake(struct rp_tls_session *session);
 ssize_t rp_tls_read(struct rp_tls_session *session, void *out, size_t size);
 
 /**
+ * Returns true if rp_tls_read() is known to return -EAGAIN until the next rp_tls_feed(). False
+ * promises nothing.
+ */
+bool rp_tls_needs_input(const struct rp_tls_session *session);
+
+/**
  * Encrypts all of `data` and appends the records to the pending output, which has no size limit.
  * @return `length`, -EAGAIN during the handshake, or the -errno of a failed session.
  */

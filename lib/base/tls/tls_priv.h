@@ -53,6 +53,8 @@ struct rp_tls_session {
 	struct rp_tls_config *newer;
 	enum tls_state state;
 	int failure;	      /* 0, or the -errno that every call returns after a failure. */
+	/* The last read has left nothing to decrypt in the library. False if that is unknown. */
+	bool library_is_drained;
 	uint64_t key_records; /* The records written with the current key. */
 	const struct rp_tls_io *io;
 	void *io_ctx;

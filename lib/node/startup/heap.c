@@ -20,8 +20,11 @@ const char *malloc_conf =
 	 * message would fault in new pages.
 	 */
 	"oversize_threshold:16777216,"
-	/* An idle thread never empties its cache, so the cache gets only small blocks. */
-	"tcache_max:4096,"
+	/*
+	 * An idle thread never empties its cache, so the cache gets only small blocks. The largest
+	 * is the buffer of 17 KiB that OpenSSL allocates for each record of a client.
+	 */
+	"tcache_max:20480,"
 	/* One live block would keep a whole huge page resident. rp_table_alloc() overrides this. */
 	"thp:never";
 

@@ -405,9 +405,9 @@ static ssize_t read_tls(struct rp_nats_conn *conn, uint8_t *out, size_t size)
 /* Returns true if a further read is known to find nothing. A TLS session may hold further input. */
 static bool has_read_everything(const struct nats_conn_protocol *protocol)
 {
-	if (protocol->tls || !protocol->ops->is_drained)
+	if (protocol->tls && !rp_tls_needs_input(protocol->tls))
 		return false;
-	return protocol->ops->is_drained(protocol->io);
+	return protocol->ops->is_drained && protocol->ops->is_drained(protocol->io);
 }
 
 /*
