@@ -13,6 +13,7 @@
 #include <openssl/x509v3.h>
 
 #include <base/tls/edge_name.h>
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 
 #include "authority.h"
@@ -255,16 +256,22 @@ static int issue(
 }
 
 int authority_issue(
-	const struct identity *ca, const char *name, const char *address, struct identity *node)
+	const struct identity *ca, const char *const *hosts, size_t count, struct identity *node)
 {
-	char names[600];
+	char *names = rp_format("%s:%s", kind_of(hosts[0]), hosts[0]);
+	int rc;
 
-	if (strcmp(name, address) == 0)
-		snprintf(names, sizeof(names), "%s:%s", kind_of(name), name);
-	else
-		snprintf(names, sizeof(names), "%s:%s,%s:%s", kind_of(name), name, kind_of(address),
-			address);
-	return issue(ca, name, names, node);
+	for (size_t i = 1; i < count; i++) {
+		char *earlier = names;
+
+		if (hosts[i][0] == '\0' || strcmp(hosts[i], hosts[i - 1]) == 0)
+			continue;
+		names = rp_format("%s,%s:%s", earlier, kind_of(hosts[i]), hosts[i]);
+		free(earlier);
+	}
+	rc = issue(ca, hosts[0], names, node);
+	free(names);
+	return rc;
 }
 
 int authority_issue_edge(const struct identity *ca, struct identity *node)

@@ -7,6 +7,7 @@
  */
 
 #include <stdbool.h>
+#include <stddef.h>
 
 /** The size of the text of authority_id(), with the terminator. */
 #define AUTHORITY_ID_BYTES 17
@@ -29,11 +30,12 @@ void authority_id(const struct identity *ca, char id[AUTHORITY_ID_BYTES]);
  * Creates a key and a certificate with which a node is both a server and a client.
  *
  * @param ca A CA without a fault.
- * @param name,address The subject alternative names: DNS names or IP addresses, without commas.
+ * @param hosts The `count` subject alternative names: DNS names or IP addresses, without commas.
+ *   The first is the node's name. A text that is empty or repeats the previous one is skipped.
  * @return 0, or 1 after printing an error.
  */
 int authority_issue(
-	const struct identity *ca, const char *name, const char *address, struct identity *node);
+	const struct identity *ca, const char *const *hosts, size_t count, struct identity *node);
 
 /**
  * Creates the key and the certificate that all edge nodes share, as authority_issue() does. The

@@ -6,6 +6,7 @@
  *   ca.pem, ca.key, cluster-secret, root-password    what all hosts have in common
  *   env                                              the variables of the command-line clients
  *   members/NAME                                     the address of each host
+ *   ports/NAME                                       its DPDK port, if clients use that port
  *   hosts/NAME/                                      the files for /etc/ringpost on that host
  *   edge/                                            the same for the hosts of all edge nodes
  *   crl.pem                                          the operator's revocation list, if any
@@ -27,6 +28,7 @@
 
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
+#include <base/util/units.h>
 
 #include "authority.h"
 #include "commands.h"
@@ -38,8 +40,13 @@
 #define FILE_BYTES_MAX 65536
 #define SECRET_BYTES 32
 #define PASSWORD_BYTES 24
-/* A run creates 8 common paths, 7 paths for the edge nodes, and 9 paths for each host. */
-#define CREATED_MAX (8 + 7 + 9 * HOSTS_MAX)
+/* A run creates 9 common paths, 7 paths for the edge nodes, and 10 paths for each host. */
+#define CREATED_MAX (9 + 7 + 10 * HOSTS_MAX)
+
+/* Where clients reach a DPDK port. The two texts are equal if only one is known. */
+struct port {
+	char name[NAME_BYTES], address[NAME_BYTES];
+};
 
 struct host {
 	char name[NAME_BYTES];
@@ -47,6 +54,8 @@ struct host {
 	char url_host[NAME_BYTES + 2]; /* The address, in brackets if it is an IPv6 address. */
 	bool is_member;		       /* An earlier run has recorded the host. */
 	bool is_wanted;		       /* The command line names the host. */
+	struct port port;	       /* Empty unless clients use a port. */
+	bool has_new_port;	       /* No earlier run has recorded the port. */
 };
 
 struct plan {
@@ -187,32 +196,65 @@ static bool is_ipv6_host(const char *text)
 	return inet_pton(AF_INET6, text, &address) == 1 && !IN6_IS_ADDR_UNSPECIFIED(&address);
 }
 
-/* Parses NAME or NAME=ADDRESS. Returns false if the word is neither. */
+/* Parses the first `length` bytes of NAME=ADDRESS, or of one word that is both. */
+static bool pair_parse(
+	const char *text, size_t length, char name[NAME_BYTES], char address[NAME_BYTES])
+{
+	const char *equals = memchr(text, '=', length);
+	size_t name_length = equals ? (size_t)(equals - text) : length;
+	size_t address_length = equals ? length - name_length - 1 : length;
+
+	if (name_length >= NAME_BYTES || address_length >= NAME_BYTES)
+		return false;
+	snprintf(name, NAME_BYTES, "%.*s", (int)name_length, text);
+	snprintf(address, NAME_BYTES, "%.*s", (int)address_length, equals ? equals + 1 : text);
+	return is_host_name(address) || is_ipv6_host(address);
+}
+
+/* Parses a port's ADDRESS, NAME or NAME=ADDRESS. Returns false for any other text. */
+static bool port_parse(struct port *port, const char *text)
+{
+	bool is_valid = pair_parse(text, strlen(text), port->name, port->address);
+
+	if (!is_valid || strcmp(port->name, port->address) == 0)
+		return is_valid;
+	return is_host_name(port->name) && !is_ip_address(port->name) &&
+	       is_ip_address(port->address);
+}
+
+/* Parses NAME[=ADDRESS][,PORT]. Returns false for any other word. */
 static bool host_parse(struct host *h, const char *word)
 {
-	size_t length = strcspn(word, "=");
-	const char *address = word[length] ? word + length + 1 : word;
+	size_t length = strcspn(word, ",");
+	bool is_valid;
 
 	*h = (struct host){0};
-	if (length >= NAME_BYTES || strlen(address) >= NAME_BYTES)
-		return false;
-	memcpy(h->name, word, length);
-	strcpy(h->address, address);
-	snprintf(h->url_host, sizeof(h->url_host), is_ipv6_host(address) ? "[%s]" : "%s", address);
-	return is_host_name(h->name) && (is_host_name(address) || is_ipv6_host(address));
+	is_valid = pair_parse(word, length, h->name, h->address);
+	if (is_valid && word[length] == ',')
+		is_valid = port_parse(&h->port, word + length + 1);
+	snprintf(h->url_host, sizeof(h->url_host), is_ipv6_host(h->address) ? "[%s]" : "%s",
+		h->address);
+	return is_valid && is_host_name(h->name);
+}
+
+static bool has_port(const struct host *h)
+{
+	return h->port.name[0] != '\0';
 }
 
 /* Returns true if the certificate of `h` is valid for a name or an address. */
 static bool host_is_called(const struct host *h, const char *text)
 {
-	return strcasecmp(h->name, text) == 0 || strcasecmp(h->address, text) == 0;
+	if (strcasecmp(h->name, text) == 0 || strcasecmp(h->address, text) == 0)
+		return true;
+	return strcasecmp(h->port.name, text) == 0 || strcasecmp(h->port.address, text) == 0;
 }
 
-/* Returns the host that shares a name or an address with `h`, or NULL. */
-static struct host *host_find(struct plan *p, const struct host *h)
+/* Returns the host whose certificate is valid for `name` or for `address`, or NULL. */
+static struct host *host_find(struct plan *p, const char *name, const char *address)
 {
 	for (struct host *other = p->hosts; other < p->hosts + p->host_count; other++) {
-		if (host_is_called(other, h->name) || host_is_called(other, h->address))
+		if (host_is_called(other, name) || host_is_called(other, address))
 			return other;
 	}
 	return NULL;
@@ -230,15 +272,42 @@ static int host_append(struct plan *p, const struct host *h)
 	return 0;
 }
 
+/* Gives a host the port of the command line, which may be empty. Returns as host_request(). */
+static int port_request(struct plan *p, struct host *h, const struct port *port)
+{
+	bool is_recorded = path_exists(p, "ports/", h->name);
+	bool keeps_port = port->name[0] == '\0' || memcmp(port, &h->port, sizeof(*port)) == 0;
+	const struct host *owner;
+
+	if (is_recorded && !(h->is_member && keeps_port)) {
+		fprintf(stderr,
+			"ringpostctl: an earlier run has given %s a port; to change or remove that port, delete %s/ports/%s\n",
+			h->name, p->folder, h->name);
+		return 1;
+	}
+	if (keeps_port)
+		return 0;
+	owner = host_find(p, port->name, port->address);
+	if (owner)
+		return bad_usage(
+			"the port of %s has a name or an address that %s already uses; give each port its own",
+			h->name, owner->name);
+	h->port = *port;
+	h->has_new_port = true;
+	return 0;
+}
+
 /* Adds a host from the command line. Returns 0, or the exit status after printing an error. */
 static int host_request(struct plan *p, const char *word)
 {
 	struct host h, *known;
 	bool is_valid = host_parse(&h, word);
+	bool has_address = word[strcspn(word, "=,")] == '=';
+	struct port port = h.port;
 
 	if (!is_valid)
 		return bad_usage(
-			"\"%s\" is not a host; expected NAME or NAME=ADDRESS, with a host name and an IP address or a DNS name, and without a port",
+			"\"%s\" is not a host; expected NAME or NAME=ADDRESS, with a host name and an IP address or a DNS name, and without a TCP port; a comma and the ADDRESS, NAME or NAME=ADDRESS of a DPDK port may follow",
 			word);
 	if (path_exists(p, "hosts/", h.name)) {
 		fprintf(stderr,
@@ -247,21 +316,25 @@ static int host_request(struct plan *p, const char *word)
 		return 1;
 	}
 	h.is_wanted = true;
-	known = host_find(p, &h);
-	if (!known)
-		return host_append(p, &h);
+	h.port = (struct port){0};
+	known = host_find(p, h.name, h.address);
+	if (!known) {
+		int rc = host_append(p, &h);
+
+		return rc == 0 ? port_request(p, &p->hosts[p->host_count - 1], &port) : rc;
+	}
 	if (known->is_wanted)
 		return bad_usage("%s and %s have the same name or address; list each host once",
 			known->name, word);
 	if (strcmp(known->name, h.name) != 0 ||
-		(strchr(word, '=') && strcmp(known->address, h.address) != 0)) {
+		(has_address && strcmp(known->address, h.address) != 0)) {
 		fprintf(stderr,
 			"ringpostctl: %s conflicts with the member %s=%s; if that member has left the cluster, delete %s/members/%s\n",
 			word, known->name, known->address, p->folder, known->name);
 		return 1;
 	}
 	known->is_wanted = true;
-	return 0;
+	return port_request(p, known, &port);
 }
 
 /* Returns true if this run adds hosts to a cluster whose only member is `p->hosts[0]`. */
@@ -283,6 +356,24 @@ static int growth_check(const struct plan *p)
 	return 1;
 }
 
+static int port_load(const struct plan *p, struct host *h)
+{
+	char *text;
+	int rc = file_read(p, "ports/", h->name, &text);
+	bool is_valid;
+
+	text[strcspn(text, "\n")] = '\0';
+	is_valid = port_parse(&h->port, text);
+	if (rc == 0 && !is_valid) {
+		fprintf(stderr,
+			"ringpostctl: %s/ports/%s is not the address of a port; correct or delete the file\n",
+			p->folder, h->name);
+		rc = 1;
+	}
+	free(text);
+	return rc;
+}
+
 static int member_load(struct plan *p, const char *name)
 {
 	char *address, *word;
@@ -299,6 +390,8 @@ static int member_load(struct plan *p, const char *name)
 			p->folder, name);
 		rc = 1;
 	}
+	if (rc == 0 && path_exists(p, "ports/", name))
+		rc = port_load(p, &h);
 	if (rc == 0)
 		rc = host_append(p, &h);
 	free(address);
@@ -438,6 +531,21 @@ static int cluster_load(struct plan *p)
 
 /* ---- The files of a host ---- */
 
+static void nats_options_print(FILE *out, const struct host *h, const char *listen)
+{
+	fputs("nats:\n", out);
+	if (is_ipv6_host(h->port.address))
+		fprintf(out, "  listen: [\"%s:4222\", \"[%s]:4222\"]\n", listen, h->port.address);
+	else if (is_ip_address(h->port.address))
+		fprintf(out, "  listen: [\"%s:4222\", \"%s:4222\"]\n", listen, h->port.address);
+	else
+		fprintf(out, "  listen: \"%s:4222\"\n", listen);
+	fprintf(out, "  advertise: \"%s:4222\"\n", h->url_host);
+	if (has_port(h) && !is_ip_address(h->port.name))
+		fprintf(out, "  port_advertise: \"%s:4222\"\n", h->port.name);
+	fputs("  tls: true\n", out);
+}
+
 static void host_options_print(FILE *out, const struct host *h)
 {
 	/* A host may resolve its own name to a loopback address, as Debian's installer arranges. */
@@ -447,15 +555,13 @@ static void host_options_print(FILE *out, const struct host *h)
 		"name: \"%s\"\n"
 		"data_dir: /var/lib/ringpost\n"
 		"listen_client_urls: \"https://%s:2379\"\n"
-		"advertise_client_urls: \"https://%s:2379\"\n"
-		"nats:\n"
-		"  listen: \"%s:4222\"\n"
-		"  advertise: \"%s:4222\"\n"
-		"  tls: true\n"
-		"auth:\n"
-		"  required: true\n"
-		"  root_password_file: /etc/ringpost/root-password\n",
-		h->name, listen, h->url_host, listen, h->url_host);
+		"advertise_client_urls: \"https://%s:2379\"\n",
+		h->name, listen, h->url_host);
+	nats_options_print(out, h, listen);
+	fputs("auth:\n"
+	      "  required: true\n"
+	      "  root_password_file: /etc/ringpost/root-password\n",
+		out);
 }
 
 static void edge_options_print(FILE *out)
@@ -517,8 +623,10 @@ static int node_files_write(struct plan *p, const char *directory, const struct 
 	RP_ASSERT(out != NULL);
 	fputs("# Written by `ringpostctl init`. ringpostd(8) lists every option.\n", out);
 	if (h) {
+		const char *names[] = {h->name, h->address, h->port.name, h->port.address};
+
 		host_options_print(out, h);
-		rc = authority_issue(&p->ca, h->name, h->address, &node);
+		rc = authority_issue(&p->ca, names, RP_ARRAY_SIZE(names), &node);
 	} else {
 		edge_options_print(out);
 		rc = authority_issue_edge(&p->ca, &node);
@@ -542,6 +650,17 @@ static int node_files_write(struct plan *p, const char *directory, const struct 
 	return rc;
 }
 
+static int port_write(struct plan *p, const struct host *h)
+{
+	char *text = rp_format("%s=%s\n", h->port.name, h->port.address);
+	int rc = directory_create(p, rp_format("%s/ports", p->folder));
+
+	if (rc == 0)
+		rc = file_create(p, "ports/", h->name, 0644, text);
+	free(text);
+	return rc;
+}
+
 static int host_write(struct plan *p, const struct host *h)
 {
 	char *directory = rp_format("hosts/%s/", h->name);
@@ -552,6 +671,8 @@ static int host_write(struct plan *p, const struct host *h)
 		rc = file_create(p, directory, "root-password", 0600, p->password);
 	if (rc == 0 && !h->is_member)
 		rc = file_create(p, "members/", h->name, 0644, address);
+	if (rc == 0 && h->has_new_port)
+		rc = port_write(p, h);
 	free(address);
 	free(directory);
 	return rc;
@@ -559,13 +680,32 @@ static int host_write(struct plan *p, const struct host *h)
 
 /* ---- The command ---- */
 
+/* Names the options for a new port that this command cannot put into the node's configuration. */
+static void port_steps_print(const struct plan *p, const struct host *h, bool keeps_configuration)
+{
+	if (keeps_configuration)
+		printf("  # Afterwards, edit /etc/ringpost/ringpost.yml on %s, and drain and restart the node:\n",
+			h->name);
+	else
+		printf("  # First edit %s/hosts/%s/ringpost.yml:\n", p->folder, h->name);
+	printf("  #   `ports` needs the NIC that has %s.\n", h->port.address);
+	if (keeps_configuration || !is_ip_address(h->port.address))
+		puts("  #   nats.listen also needs that NIC's IP address, with the TCP port 4222.");
+	if (keeps_configuration && !is_ip_address(h->port.name))
+		printf("  #   nats.port_advertise must be %s:4222.\n", h->port.name);
+}
+
 static void host_steps_print(const struct plan *p, const struct host *h)
 {
+	/* A running node keeps its configuration, and loads a new certificate by itself. */
+	bool keeps_configuration = h->is_member && !grows_from_one(p);
+
+	if (h->has_new_port || (has_port(h) && !keeps_configuration))
+		port_steps_print(p, h, keeps_configuration);
 	fputs("  scp -r ", stdout);
 	shell_word_print(stdout, p->folder);
 	printf("/hosts/%s root@%s:ringpost-files\n", h->name, h->url_host);
-	/* A running node keeps its configuration, and loads a new certificate by itself. */
-	if (h->is_member && !grows_from_one(p))
+	if (keeps_configuration)
 		printf("  ssh root@%s 'install -g ringpost -m 440 ringpost-files/node.* /etc/ringpost && rm -r ringpost-files'\n",
 			h->address);
 	else

@@ -62,6 +62,8 @@ static void status_print(const Ringpost__V1__StatusReply *r)
 	printf("  streams    %u Deliver streams open\n", r->streams);
 	printf("  clients    %u connections; %" PRIu64 " keys, revision %" PRIu64 "\n",
 		r->connections, r->keys, r->revision);
+	printf("  nats       %u clients, %u of them on ports\n", r->nats_connections,
+		r->nats_port_connections);
 	printf("  shards     %u, ports %u, %u of %u message buffers free\n", r->shards, r->ports,
 		r->buffers_free, r->buffers);
 }

@@ -10,8 +10,8 @@
 The nodes run with the files of `ringpostctl init`, in which only the directories change. The test is the admin machine,
 and has the two bridges that nic/rig.py has too, so a host can also be a QEMU guest:
 
-    mgmt  10.90.0.1/24   the kernels' NICs, which carry the clients, Raft and the gRPC fallback
-    wire                 the DPDK ports
+    mgmt  10.90.0.1/24   the kernels' NICs, which carry Raft, the gRPC fallback and the clients of Host.nats_url
+    wire  10.91.0.1/24   the DPDK ports, which carry the links and the clients of Host.port_url
 """
 import collections
 import contextlib
@@ -37,7 +37,8 @@ def create_network():
     """Moves the test to a new network with the two bridges. The test can then download nothing."""
     enter_new_network()
     sh("""for b in mgmt wire; do ip link add $b up type bridge mcast_snooping 0; done
-          ip link set mgmt address 02:00:00:00:90:01; ip addr add 10.90.0.1/24 dev mgmt""")
+          ip link set mgmt address 02:00:00:00:90:01; ip addr add 10.90.0.1/24 dev mgmt
+          ip link set wire address 02:00:00:00:91:01; ip addr add 10.91.0.1/24 dev wire""")
     if glob.glob("/usr/lib/*/dpdk/pmds-*"):
         sh(only_drivers("net_af_packet"))
 
@@ -53,11 +54,13 @@ class Host:
         self.name, self.address = f"node{n}.example.com", f"10.90.0.1{n}"
         self.url_host = "127.0.0.1" if is_edge else self.name if cluster.by_name else self.address
         self.nats_url = f"tls://{self.url_host}:4222"
+        self.port_name, self.port_address = f"port{n}.example.com", f"10.91.0.1{n}"
+        self.port_url = f"tls://{self.port_name if cluster.by_name else self.port_address}:4222"
         self.files = cluster.folder / ("edge" if is_edge else f"hosts/{self.name}")
         self.home = cluster.work / f"host{n}"
         self.release = cluster.release
         self.options = {"shards": {"cpus": "0,1"}, "dpdk": {"hugepages": "off"},
-                        "ports": [{"device": "net_af_packet0,iface=nic", "ipv4": f"10.91.0.1{n}/24"}]}
+                        "ports": [{"device": "net_af_packet0,iface=nic", "ipv4": f"{self.port_address}/24"}]}
         self.flags = dict(PATIENCE)
         self.space, self.process = Namespace(n), None
 
@@ -98,6 +101,13 @@ class Host:
         return (self.home / "log").read_text(errors="replace")
 
     # ---- the node ----
+
+    def init_argument(self, with_port):
+        if self.cluster.by_name:
+            host, port = self.name, f"{self.port_name}={self.port_address}"
+        else:
+            host, port = f"{self.name}={self.address}", self.port_address
+        return f"{host},{port}" if with_port else host
 
     def configuration(self):
         text = (self.files / "ringpost.yml").read_text()
@@ -148,16 +158,17 @@ class Appliances:
     """The hosts run until the `with` block ends. `release` is the build folder whose programs create the cluster.
 
     With `first_joins`, the other members found the cluster, and a second `init` adds the first member.
+    With `clients_on_ports`, the members serve clients on their ports too.
     """
 
-    def __init__(self, work, by_name=False, release=None, wait_s=2 * WAIT_S, first_joins=False):
+    def __init__(self, work, by_name=False, release=None, wait_s=2 * WAIT_S, first_joins=False, clients_on_ports=False):
         need("etcdctl", "ethtool", "unshare", "hostname")
         need_library("raft")
         self.work, self.by_name, self.release, self.wait_s = work, by_name, release or build.folder(), wait_s
         self.folder = work / "ringpost-cluster"
         self.ca = str(self.folder / "ca.pem")
         self.members, self.edge = [Host(self, n) for n in (1, 2, 3)], Host(self, 4, is_edge=True)
-        hosts = [host.name if by_name else f"{host.name}={host.address}" for host in self.members]
+        hosts = [host.init_argument(clients_on_ports) for host in self.members]
         for group in [hosts[1:], hosts[:1]] if first_joins else [hosts]:
             run(f"{self.release}/app/ringpostctl/ringpostctl", "init", "--dir", self.folder, *group)
 
@@ -168,7 +179,7 @@ class Appliances:
     def __enter__(self):
         with contextlib.ExitStack() as stack:
             if self.by_name:
-                names = "".join(f"{host.address} {host.name}\n" for host in self.members)
+                names = "".join(f"{host.address} {host.name}\n{host.port_address} {host.port_name}\n" for host in self.members)
                 (self.work / "hosts").write_text(f"127.0.0.1 localhost\n{names}")
                 run("mount", "--bind", self.work / "hosts", "/etc/hosts")
             for host in reversed(self.hosts):

@@ -17,6 +17,7 @@
 #include <openssl/ssl.h>
 #include <openssl/x509v3.h>
 
+#include <base/util/assert.h>
 #include "tls_priv.h"
 
 /* The peer chooses among these. A finite-field group would cost the shard many milliseconds. */
@@ -505,6 +506,23 @@ static void config_fini(struct rp_tls_config *config)
 	free(c->crls);
 	SSL_CTX_free(c->ctx);
 	BIO_meth_free(c->bio);
+}
+
+bool rp_tls_config_has_host(const struct rp_tls_config *config, const char *host)
+{
+	/* Clients in Go ignore the common name. */
+	const unsigned flags =
+		X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS | X509_CHECK_FLAG_NEVER_CHECK_SUBJECT;
+	const int not_an_address = -2;
+	X509 *cert;
+	int rc;
+
+	RP_ASSERT(config->library == &rp_tls_openssl);
+	cert = SSL_CTX_get0_certificate(config_of(config)->ctx);
+	rc = X509_check_ip_asc(cert, host, 0);
+	if (rc == not_an_address)
+		rc = X509_check_host(cert, host, 0, flags, NULL);
+	return rc == 1;
 }
 
 /* ---- Sessions ---- */

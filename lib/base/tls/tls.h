@@ -91,6 +91,13 @@ struct rp_tls_config *rp_tls_config_ref(struct rp_tls_config *config);
 void rp_tls_config_unref(struct rp_tls_config *config);
 
 /**
+ * Returns true if a client would accept the configuration's own certificate for a host.
+ * @param config A configuration of rp_tls_openssl that has a certificate.
+ * @param host A DNS name, or an IP address without brackets.
+ */
+bool rp_tls_config_has_host(const struct rp_tls_config *config, const char *host);
+
+/**
  * Creates a session, which takes a reference to `config`. A server ignores the last two parameters.
  * @param server_name The DNS name that the server's certificate must contain, also sent as SNI. May
  *   be NULL.

@@ -52,7 +52,7 @@ struct rp_tls_session {
 	/* A configuration that has replaced `config` during the handshake, or NULL. */
 	struct rp_tls_config *newer;
 	enum tls_state state;
-	int failure;	      /* 0, or the -errno that every call returns after a failure. */
+	int failure; /* 0, or the -errno that every call returns after a failure. */
 	/* The last read has left nothing to decrypt in the library. False if that is unknown. */
 	bool library_is_drained;
 	uint64_t key_records; /* The records written with the current key. */

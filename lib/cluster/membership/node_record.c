@@ -187,6 +187,7 @@ int rp_node_record_format(const struct rp_node_record *r, char *out, size_t size
 	append_text(out, size, &n, "host", r->host);
 	append_endpoint(out, size, &n, "addr", &r->host_address);
 	append_text(out, size, &n, "nats", r->nats);
+	append_text(out, size, &n, "port_nats", r->port_nats);
 	append_text(out, size, &n, "draining", r->draining ? "1" : "");
 	append_text(out, size, &n, "log_full", r->log_full ? "1" : "");
 	append_text(out, size, &n, "behind", r->behind ? "1" : "");
@@ -230,6 +231,8 @@ static void take_field(struct rp_node_record *r, const char *field, char *value)
 		rp_endpoint_parse(&r->host_address, value);
 	else if (!strcmp(field, "nats"))
 		snprintf(r->nats, sizeof(r->nats), "%s", value);
+	else if (!strcmp(field, "port_nats"))
+		snprintf(r->port_nats, sizeof(r->port_nats), "%s", value);
 	else if (!strcmp(field, "draining"))
 		r->draining = value[0] == '1';
 	else if (!strcmp(field, "log_full"))

@@ -9,7 +9,8 @@
  *
  *   1;boot=<n>[;tcp=<endpoint>[@<index>],...][;ktcp=<endpoint>];k=<n>[;kauto=1];shards=<n>
  *   [;rss=<key>,<entries>,<shards>][;rings=<n>][;name=<text>][;zone=<text>][;url=<url>]
- *   [;host=<name>][;addr=<endpoint>][;nats=<host>:<port>][;draining=1][;log_full=1][;behind=1]
+ *   [;host=<name>][;addr=<endpoint>][;nats=<host>:<port>][;port_nats=<host>:<port>]
+ *   [;draining=1][;log_full=1][;behind=1]
  *   ;oldest=<n>;newest=<n>;version=<text>[;unreached=<id in hex>,...]
  *
  * An endpoint is <address>:<port>. The index is that of the node's DPDK port, and 0 if absent.
@@ -67,6 +68,7 @@ struct rp_node_record {
 	char client_url[256]; /**< "http://host:port"; several URLs are separated by commas */
 	char host[256];	      /**< the DNS name in the node's peer URL; empty for an IP address */
 	char nats[128];	      /**< the host:port of the NATS listener, or empty */
+	char port_nats[128];  /**< the same for the clients on DPDK ports, or empty */
 	char version[32];     /**< set by parsing; formatting writes this build's version */
 	/** Likewise, the cluster versions that the node supports. Both are 0 before release 0.5. */
 	uint8_t oldest_version, newest_version;

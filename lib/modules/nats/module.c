@@ -30,12 +30,14 @@
 #include <base/util/log.h>
 #include <dataplane/shard/shard.h>
 #include <model/subject.h>
+#include <node/admin/admin.h>
 #include <node/conf/budget.h>
 #include <modules/nats/handshaker.h>
 #include <node/control/catalog/catalog_write.h>
 #include <node/control/clients/logins.h>
 #include <node/control/core/module.h>
 #include <node/control/core/server_limits.h>
+#include <node/control/lifecycle/admin_backend.h>
 #include <node/raft/durable.h>
 #include <node/metrics/metrics.h>
 #include <service/channel.h>
@@ -107,6 +109,8 @@ struct nats_module {
 
 	struct rp_nats_settings settings; /* The value that was last sent. */
 	uint64_t tls_stamp;		  /* The certificates that the shards have. */
+	/* The addresses for which those certificates are not valid, separated by commas. */
+	char uncertified[RP_NATS_URLS_BYTES];
 	struct rp_loop_timer update_timer;
 };
 
@@ -465,8 +469,63 @@ static bool list_peers(struct nats_module *n, struct rp_nats_settings *s)
 			continue;
 		if (one_host || !is_loopback(record.nats))
 			advertise(s, record.nats);
+		list_append(s->port_urls, record.port_nats);
 	}
 	return any;
+}
+
+/*
+ * Completes the lists of list_peers(). Clients forget the addresses that are missing from a list,
+ * so this node is listed too.
+ */
+static void list_self(const struct nats_module *n, struct rp_nats_settings *s)
+{
+	const struct rp_node_record *self = &n->env->config.self;
+
+	/* The clients of a port leave the ports only if no other node serves on a port. */
+	if (s->port_urls[0] == '\0')
+		strcpy(s->port_urls, s->remote_urls);
+	if (s->local_urls[0] == '\0' || s->lame_duck)
+		return;
+	advertise(s, self->nats);
+	list_append(s->port_urls, self->port_nats);
+}
+
+/* Adds an address for other hosts to `uncertified`, unless the certificate is valid for it. */
+static void check_certified(
+	struct nats_module *n, const struct rp_tls_config *tls, const char *address)
+{
+	struct rp_conf_endpoint e;
+
+	if (rp_conf_endpoint_parse(address, 0, &e) != 0 || strstr(n->uncertified, address))
+		return;
+	if (rp_conf_endpoint_is_loopback(&e) || rp_conf_endpoint_is_wildcard(&e))
+		return;
+	if (!rp_tls_config_has_host(tls, e.host))
+		list_append(n->uncertified, address);
+}
+
+/* Finds the addresses at which a client that verifies the certificate would refuse this node. */
+static void find_uncertified(struct nats_module *n, const struct rp_tls_config *tls)
+{
+	const struct rp_node_record *self = &n->env->config.self;
+	const struct rp_conf *conf = n->env->conf;
+
+	n->uncertified[0] = '\0';
+	check_certified(n, tls, self->nats);
+	check_certified(n, tls, self->port_nats);
+	for (unsigned i = 0; i < n->addresses.count; i++) {
+		const struct rp_conf_endpoint *e = &n->addresses.items[i];
+		bool is_on_port = rp_conf_endpoint_port(conf, e) != RP_CONF_KERNEL;
+		const char *advertised = is_on_port ? self->port_nats : self->nats;
+		char address[300];
+
+		/* Clients know the listener under another address, such as a DNS name. */
+		if (!strstr(conf->nats.listen, advertised))
+			continue;
+		rp_conf_endpoint_format(e, address, sizeof(address));
+		check_certified(n, tls, address);
+	}
 }
 
 /* Gives each shard its own TLS configuration, because two shards must not share one. */
@@ -479,6 +538,8 @@ static int send_tls(struct nats_module *n, char *error, size_t error_size)
 
 		if (!tls)
 			return -EINVAL;
+		if (i == 0)
+			find_uncertified(n, tls);
 		send_tls_to_shard(&n->shards[i], tls);
 	}
 	return 0;
@@ -570,11 +631,7 @@ static void update(void *ctx)
 	s.lame_duck = control_phase_stop(n->env->phase) != CONTROL_STOP_NONE ||
 		      control_is_behind(n->env->phase) ||
 		      (control_is_draining(n->env->phase) && has_successor);
-	/*
-	 * Clients forget the addresses that are missing from the list, so this node is listed too.
-	 */
-	if (s.local_urls[0] && !s.lame_duck)
-		advertise(&s, n->env->config.self.nats);
+	list_self(n, &s);
 	if (memcmp(&s, &n->settings, sizeof(s)) != 0) {
 		memcpy(&n->settings, &s, sizeof(s));
 		for (uint32_t i = 0; i < n->shard_count; i++)
@@ -610,6 +667,17 @@ static uint32_t nats_consumers(void *ctx)
 	return n->is_enabled ? n->node.consumers : 0;
 }
 
+static struct rp_admin_nats_state nats_state(void *ctx)
+{
+	struct nats_module *n = ctx;
+
+	return (struct rp_admin_nats_state){
+		.connections = (uint32_t)n->node.limits[RP_NATS_LIMIT_CONNECTIONS].used,
+		.port_connections = n->node.port_connections,
+		.uncertified = n->uncertified,
+	};
+}
+
 static void nats_metrics(void *ctx, struct rp_metrics *m)
 {
 	struct nats_module *n = ctx;
@@ -618,6 +686,7 @@ static void nats_metrics(void *ctx, struct rp_metrics *m)
 		return;
 	rp_metrics_add(
 		m, RP_METRIC_nats_connections, "", n->node.limits[RP_NATS_LIMIT_CONNECTIONS].used);
+	rp_metrics_add(m, RP_METRIC_nats_port_connections, "", n->node.port_connections);
 	rp_metrics_add(m, RP_METRIC_nats_subscriptions, "", n->node.subscriptions);
 	for (uint32_t i = 0; i < n->shard_count; i++) {
 		const struct rp_nats_counters *c = rp_nats_counters(n->shards[i].nats);
@@ -961,6 +1030,7 @@ static int nats_init(void *ctx, struct control_error *error)
 	rp_kv_hook_add(rp_queue_proxy_kv(control_queue_proxy(n->env->host)), &n->hook);
 	rp_queue_proxy_set_handler(
 		control_queue_proxy(n->env->host), RP_RING_MSG_NATS_WRITE, on_write, n);
+	rp_admin_set_nats(control_admin(n->env->admin_backend), nats_state, n);
 	choose_serving_shards(n);
 	for (uint32_t i = 0; i < n->env->config.self.shards && rc == 0; i++)
 		rc = shard_open(n, n->env->config.shards[i]);

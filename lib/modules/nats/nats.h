@@ -89,6 +89,8 @@ struct rp_nats_node {
 	struct rp_hash_key hash_key; /**< Random; for all tables that clients fill. */
 	_Atomic uint32_t sockets;    /**< All open connections. */
 	_Atomic uint32_t consumers;  /**< The subscriptions that the connections have on queues. */
+	/** The connections on DPDK ports that have logged in. */
+	_Atomic uint32_t port_connections;
 	/** The connections that have logged in, by a hash of their address and their user. */
 	_Atomic uint32_t by_source[RP_NATS_SOURCES];
 	/** The subscriptions that the connections have to subjects. */
@@ -139,6 +141,8 @@ struct rp_nats_settings {
 	char local_urls[RP_NATS_URLS_BYTES];
 	/** The same list for other clients, without loopback addresses. */
 	char remote_urls[RP_NATS_URLS_BYTES];
+	/** The list for the clients on a DPDK port. */
+	char port_urls[RP_NATS_URLS_BYTES];
 	int64_t wall_offset_ns; /**< The wall clock minus the shard's clock. */
 	uint64_t memory_bytes;	/**< The memory for all connections of this shard. */
 	/** The silence after which a client gets a PING. 0 means never. */
@@ -248,8 +252,8 @@ struct rp_nats_io {
 	ssize_t (*write_parts)(void *io, const struct rp_nats_part *parts, unsigned count);
 	/** Reports a login, so that shared send buffers can be divided by user. May be NULL. */
 	void (*set_user)(void *io, uint64_t user);
-	/** The peer is on another host, even if the peer claims to have a loopback address. */
-	bool remote;
+	/** The socket is on a DPDK port, so even a peer with a loopback address is remote. */
+	bool is_on_port;
 };
 
 /**

@@ -85,6 +85,8 @@ static bool changes_info(const struct rp_nats_settings *old, const struct rp_nat
 	if (now->leader != old->leader ||
 		now->has_long_lacked_leader != old->has_long_lacked_leader)
 		return true;
+	if (strcmp(now->port_urls, old->port_urls) != 0)
+		return true;
 	return strcmp(now->local_urls, old->local_urls) != 0;
 }
 

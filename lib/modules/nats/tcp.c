@@ -247,7 +247,7 @@ static const struct rp_nats_io client_io = {
 	.has_ended = client_has_ended,
 	.write_parts = client_write_parts,
 	.set_user = client_set_user,
-	.remote = true,
+	.is_on_port = true,
 };
 
 static void on_data(void *ctx, struct rp_conn *c, struct rte_mbuf *chain, uint64_t now_ns)

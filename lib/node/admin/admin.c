@@ -86,6 +86,12 @@ void rp_admin_set_conf(struct rp_admin *admin, const struct rp_conf *conf)
 	admin->conf = admin->config.conf = conf;
 }
 
+void rp_admin_set_nats(struct rp_admin *admin, rp_admin_nats_fn fn, void *ctx)
+{
+	admin->nats_state = fn;
+	admin->nats_ctx = ctx;
+}
+
 void rp_admin_trust_listener(struct rp_admin *admin, int listener)
 {
 	admin->trusted_listener = listener;

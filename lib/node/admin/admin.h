@@ -169,6 +169,20 @@ typedef void (*rp_admin_list_users_fn)(void *ctx, struct rp_client_usage_list *l
  */
 void rp_admin_add_users(struct rp_admin *admin, rp_admin_list_users_fn fn, void *ctx);
 
+/** What the status and the diagnosis say about the NATS listener. */
+struct rp_admin_nats_state {
+	uint32_t connections;	   /**< the clients that have logged in */
+	uint32_t port_connections; /**< those of them that use a DPDK port */
+	/** The listener's addresses that its certificate lacks, separated by commas, or "". */
+	const char *uncertified;
+};
+
+/** Returns the listener's state, whose string is valid until the next loop iteration. */
+typedef struct rp_admin_nats_state (*rp_admin_nats_fn)(void *ctx);
+
+/** Makes the service report a NATS listener. `fn` runs on the control thread, and gets `ctx`. */
+void rp_admin_set_nats(struct rp_admin *admin, rp_admin_nats_fn fn, void *ctx);
+
 /** Copies the result of rp_admin_ops.check_restart, and continues the calls that wait for it. */
 void rp_admin_on_restart_checked(struct rp_admin *admin, const struct rp_restart_report *report);
 

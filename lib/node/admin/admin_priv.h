@@ -40,6 +40,8 @@ struct rp_admin {
 	int trusted_listener;		   /**< the listener of admin_socket, or -1 */
 	rp_admin_list_users_fn list_users; /**< may be NULL */
 	void *list_users_ctx;
+	rp_admin_nats_fn nats_state; /**< NULL without a NATS listener */
+	void *nats_ctx;
 
 	struct admin_capture *capture;	 /**< private to capture.c */
 	struct admin_impair *impair;	 /**< private to impair.c */

@@ -286,6 +286,21 @@ static void check_certificates(struct rp_admin *admin, struct findings *all)
 	}
 }
 
+static void check_nats_addresses(struct rp_admin *admin, struct findings *all)
+{
+	const char *addresses =
+		admin->nats_state ? admin->nats_state(admin->nats_ctx).uncertified : "";
+	struct finding *x;
+
+	if (addresses[0] == '\0')
+		return;
+	x = report(all, false, "certificate_address",
+		"the certificate of tls.cert_file is not valid for the NATS listener at %s, so clients that verify that address cannot connect",
+		addresses);
+	REMEDY(x,
+		"install a certificate with that address, which `ringpostctl init NAME,ADDRESS` issues for a DPDK port; or set nats.advertise, or nats.port_advertise for a port, to a name that the certificate has");
+}
+
 static void check_restart(struct rp_admin *admin, struct findings *all)
 {
 	const struct rp_restart_report *r = admin_restart_report(admin);
@@ -910,6 +925,7 @@ static void diagnose_reply(
 	check_restore(admin, all);
 	check_definitions(admin, all);
 	check_certificates(admin, all);
+	check_nats_addresses(admin, all);
 	check_restart(admin, all);
 	check_racks(admin, all);
 	check_broken_paths(admin, all);

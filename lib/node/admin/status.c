@@ -155,6 +155,12 @@ static void status_reply(struct rp_admin *admin, struct admin_request *a)
 	r.ports = c->port_count;
 	r.transport = (char *)(c->transport_tcp ? "tcp" : "ktcp");
 	r.connections = (uint32_t)rp_grpc_server_stats(c->server).conns_open;
+	if (admin->nats_state) {
+		struct rp_admin_nats_state nats = admin->nats_state(admin->nats_ctx);
+
+		r.nats_connections = nats.connections;
+		r.nats_port_connections = nats.port_connections;
+	}
 	r.keys = kv.keys;
 	r.revision =
 		(uint64_t)rp_kv_revision(c->keys ? c->keys : rp_queue_proxy_kv(admin->queue_proxy));

@@ -780,6 +780,23 @@ static void check_nats_addresses(const struct checker *c)
 			report_option(c, RP_CONF_ERROR, at,
 				"port %u of %s is listed twice; remove one", e->port, e->host);
 	}
+	if (conf->nats.port_advertise[0] != '\0' &&
+		rp_conf_nats_addresses_on(conf, RP_CONF_KERNEL) == all.count)
+		report_option(c, RP_CONF_ERROR, at_option("nats", "port_advertise"),
+			"nats.listen has no address of a DPDK port; add the port to `ports` and its IP address to nats.listen, or remove this option");
+}
+
+static void check_nats_advertised(const struct checker *c, const char *option, const char *address)
+{
+	struct rp_conf_endpoint e;
+
+	if (address[0] == '\0' || rp_conf_endpoint_parse(address, 0, &e) != 0)
+		return;
+	if (e.is_unix || rp_conf_endpoint_is_wildcard(&e) ||
+		strlen(e.host) > RP_CONF_NATS_HOST_BYTES_MAX)
+		report_option(c, RP_CONF_ERROR, at_option("nats", option),
+			"clients cannot connect to %s; give an address or a name of this host, of at most %d bytes",
+			address, RP_CONF_NATS_HOST_BYTES_MAX);
 }
 
 static void check_nats(const struct checker *c)
@@ -787,7 +804,6 @@ static void check_nats(const struct checker *c)
 	const struct rp_conf *conf = c->conf;
 	const struct rp_conf_nats *nats = &conf->nats;
 	size_t pattern_bytes = 0;
-	struct rp_conf_endpoint e;
 
 	for (unsigned i = 0; i < nats->as_workqueue.count; i++)
 		pattern_bytes += strlen(nats->as_workqueue.items[i]) + 1;
@@ -805,12 +821,8 @@ static void check_nats(const struct checker *c)
 		report_option(c, RP_CONF_ERROR, at_option("nats", "listen"),
 			"the default serves only this host, but nats.advertise is set; set the address to listen on");
 	check_nats_addresses(c);
-	if (nats->advertise[0] != '\0' && rp_conf_endpoint_parse(nats->advertise, 0, &e) == 0 &&
-		(e.is_unix || rp_conf_endpoint_is_wildcard(&e) ||
-			strlen(e.host) > RP_CONF_NATS_HOST_BYTES_MAX))
-		report_option(c, RP_CONF_ERROR, at_option("nats", "advertise"),
-			"clients cannot connect to %s; give an address or a name of this host, of at most %d bytes",
-			nats->advertise, RP_CONF_NATS_HOST_BYTES_MAX);
+	check_nats_advertised(c, "advertise", nats->advertise);
+	check_nats_advertised(c, "port_advertise", nats->port_advertise);
 	/* For an https client URL, check_tls() has reported the missing certificate. */
 	if (nats->tls && conf->tls.cert_file[0] == '\0' && !rp_conf_has_https_client_url(conf))
 		report_option(c, RP_CONF_ERROR, at_option("nats", "tls"),

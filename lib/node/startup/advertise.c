@@ -325,30 +325,68 @@ static void url_append(char list[RP_CONF_ADVERTISE_BYTES_MAX], const struct rp_c
 		list[used] = '\0';
 }
 
-/* Returns the first address that is not a loopback address, or else the first address. */
-static const struct rp_conf_endpoint *first_for_other_hosts(const struct rp_conf_endpoints *all)
+/* Returns the first address that serves other hosts on a DPDK port or on the kernel, or NULL. */
+static const struct rp_conf_endpoint *first_for_other_hosts(
+	const struct rp_conf *conf, const struct rp_conf_endpoints *all, bool on_port)
 {
-	for (unsigned i = 0; i < all->count; i++) {
-		if (!rp_conf_endpoint_is_loopback(&all->items[i]))
-			return &all->items[i];
+	for (const struct rp_conf_endpoint *e = all->items; e < all->items + all->count; e++) {
+		bool is_on_port = rp_conf_endpoint_port(conf, e) != RP_CONF_KERNEL;
+
+		if (is_on_port == on_port && !rp_conf_endpoint_is_loopback(e))
+			return e;
 	}
-	return &all->items[0];
+	return NULL;
 }
 
-/* Chooses the address for NATS clients. `host` replaces a wildcard. */
-static void choose_nats(const struct rp_conf *conf, const char *host, struct node_advertise *out)
+/* Returns true if a name or an address stands for one of the node's DPDK ports. */
+static bool resolves_to_port(const struct rp_conf *conf, struct names *names, const char *host)
 {
-	const char *text = conf->nats.advertise[0] ? conf->nats.advertise : conf->nats.listen;
-	struct rp_conf_endpoints all;
-	struct rp_conf_endpoint e;
+	struct rp_endpoint address = address_of(names, host);
+	struct rp_conf_endpoint e = {0};
 
-	if (rp_conf_endpoints_parse(text, &all) != 0 || all.count == 0)
-		return;
-	e = *first_for_other_hosts(&all);
+	inet_ntop(address.family == 6 ? AF_INET6 : AF_INET, address.addr, e.host, sizeof(e.host));
+	return rp_conf_endpoint_port(conf, &e) != RP_CONF_KERNEL;
+}
+
+/* Formats an address for NATS clients, or "" if it does not fit. `host` replaces a wildcard. */
+static void format_nats(
+	struct rp_conf_endpoint e, const char *host, char out[NODE_ADVERTISE_NATS_BYTES])
+{
+	int length;
+
 	if (rp_conf_endpoint_is_wildcard(&e))
 		snprintf(e.host, sizeof(e.host), "%s", host);
-	if (rp_conf_endpoint_format(&e, out->nats, sizeof(out->nats)) >= (int)sizeof(out->nats))
-		out->nats[0] = '\0';
+	length = rp_conf_endpoint_format(&e, out, NODE_ADVERTISE_NATS_BYTES);
+	if (length >= NODE_ADVERTISE_NATS_BYTES)
+		out[0] = '\0';
+}
+
+/* Chooses the addresses for the NATS clients on DPDK ports, and for all other NATS clients. */
+static void choose_nats(const struct rp_conf *conf, struct names *names, const char *host,
+	struct node_advertise *out)
+{
+	struct rp_conf_endpoints all, advertised, port_advertised;
+	const struct rp_conf_endpoint *general, *port;
+
+	if (rp_conf_endpoints_parse(conf->nats.listen, &all) != 0 || all.count == 0)
+		return;
+	rp_conf_endpoints_parse(conf->nats.advertise, &advertised);
+	rp_conf_endpoints_parse(conf->nats.port_advertise, &port_advertised);
+	general = first_for_other_hosts(conf, &all, /* on_port= */ false);
+	port = first_for_other_hosts(conf, &all, /* on_port= */ true);
+	if (advertised.count > 0) {
+		/* The option applies to the port too if it can only lead to the port. */
+		if (port && (!general || resolves_to_port(conf, names, advertised.items[0].host)))
+			port = &advertised.items[0];
+		general = &advertised.items[0];
+	}
+	if (port_advertised.count > 0)
+		port = &port_advertised.items[0];
+	if (!general)
+		general = port ? port : &all.items[0];
+	format_nats(*general, host, out->nats);
+	if (port)
+		format_nats(*port, host, out->port_nats);
 }
 
 /* Resolves the peer URLs of the other members. An unknown name gets the family 0. */
@@ -577,7 +615,7 @@ void node_advertise_choose(const struct rp_conf *conf, struct node_advertise *ou
 		e = url_of_listener(l, self.host);
 		url_append(out->client_urls, &e);
 	}
-	choose_nats(conf, self.host, out);
+	choose_nats(conf, &names, self.host, out);
 	if (is_identified_by_address(out))
 		out->host_address = out->link;
 	/* The peers' links accept a certificate with either this name or the node's address. */

@@ -6,6 +6,8 @@
 #include <base/util/transport.h>
 #include <node/conf/conf.h>
 
+#define NODE_ADVERTISE_NATS_BYTES (RP_CONF_NATS_HOST_BYTES_MAX + 10)
+
 struct node_advertise {
 	/** Comma-separated client URLs; empty if the node listens on unix sockets only. */
 	char client_urls[RP_CONF_ADVERTISE_BYTES_MAX];
@@ -21,7 +23,9 @@ struct node_advertise {
 	 */
 	char wildcard_host[256];
 	/** The host:port at which NATS clients reach this node; empty without a NATS listener. */
-	char nats[RP_CONF_NATS_HOST_BYTES_MAX + 10];
+	char nats[NODE_ADVERTISE_NATS_BYTES];
+	/** The same for the clients on DPDK ports; empty without a NATS listener on a port. */
+	char port_nats[NODE_ADVERTISE_NATS_BYTES];
 	/** Where links over kernel sockets listen. This address may be a wildcard. */
 	struct rp_endpoint link_listen;
 	/** Where peers dial links over kernel sockets; see rp_node_record.ktcp for a wildcard. */

@@ -675,6 +675,7 @@ static void fill_record(struct rp_node *n)
 	snprintf(n->record.host, sizeof(n->record.host), "%s", n->advertise.host);
 	n->record.host_address = n->advertise.host_address;
 	snprintf(n->record.nats, sizeof(n->record.nats), "%s", n->advertise.nats);
+	snprintf(n->record.port_nats, sizeof(n->record.port_nats), "%s", n->advertise.port_nats);
 }
 
 /* Returns the bit mask of the shards that poll a queue of at least one port. */

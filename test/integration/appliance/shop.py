@@ -1,12 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """An application on harness.appliances, and the faults through which the application must keep working."""
 import contextlib
+import json
 import signal
 import threading
 
 from clients.sdk.drivers import Gate, Requester, Worker, body, digest, unique
 from harness.appliances import PASSWORD, USER
 from harness.common import KIB, MIB
+from harness.http_proxy import FrontDoor, Relay
+from integration.http.rig import OK, Backend, fetch
 from integration.upgrade.traffic import Lane
 
 SMALL_SIZES = [100, 4 * KIB, 64 * KIB]
@@ -71,6 +74,62 @@ class Clients(contextlib.ExitStack):
     def check_single_runs(self):
         for worker in self.workers.values():
             assert not [words for words in worker.lines if words[0] == "start" and worker.runs(words[1]) > 1]
+
+
+class PortClients(contextlib.ExitStack):
+    """A requester and a worker of each SDK in `drivers`, a front door and a relay. `http` is the path of ringpost-http.
+
+    Each client is given only the port of `member`, which dispatches the clients' queues, and learns the other ports.
+    """
+
+    def __init__(self, cluster, drivers, http, member):
+        super().__init__()
+        self.cluster, self.http_queue, url = cluster, unique("shop-http"), member.port_url
+        login = {"user": USER, "password": PASSWORD, "ca": cluster.ca, "wait": "1"}
+        self.requesters = [self.enter_context(Requester(driver, url, **login)) for driver in drivers]
+        self.workers = [self.enter_context(Worker(driver, url, unique("shop-jobs"), SLOTS, **login)) for driver in drivers]
+        flags, env = [f"--user={USER}", f"--cacert={cluster.ca}"], {"RINGPOST_PASSWORD": PASSWORD}
+        self.backend = self.enter_context(Backend())
+        self.enter_context(Relay(http, url, self.http_queue, self.backend.url, f"--slots={SLOTS}", *flags, env=env))
+        self.door = self.enter_context(FrontDoor(http, url, f"--queue={self.http_queue}", *flags, env=env))
+
+    def run(self, size):
+        """Sends a job from each requester to each worker, and a request through the front door."""
+        for requester in self.requesters:
+            for worker in self.workers:
+                name = requester.start(worker.queue, "echo", f"size={size}", "timeout=3600000", verb="call")
+                assert requester.outcome(name, self.cluster.wait_s) == ["done"]
+                requester.expect(name, [body(name, "echo", size)])
+        assert fetch(self.door, f"/q/{self.http_queue}/", {}, bytes(size)).result == OK
+
+    def check_on_ports(self):
+        """Checks that the clients work, and that no client of the members uses the kernel's network."""
+        def has_workers():
+            consumers = json.loads(self.cluster.ctl("consumers", "-j"))["consumers"]
+            served = {consumer["queue"] for consumer in consumers if consumer["state"] == "ready"}
+            return served >= {self.http_queue, *(worker.queue for worker in self.workers)}
+
+        def are_on_ports():
+            statuses = [json.loads(host.ctl("--local", "status", "-j")) for host in self.cluster.members]
+            assert [s["nats_port_connections"] for s in statuses] == [s["nats_connections"] for s in statuses]
+            return sum(s["nats_port_connections"] for s in statuses) >= len(self.requesters) + len(self.workers) + 2
+
+        self.cluster.wait("all queues have their workers", has_workers)
+        self.door.wait_ready()
+        self.run(MIB)
+        self.cluster.wait("all clients are on ports", are_on_ports)
+
+    @contextlib.contextmanager
+    def busy(self):
+        """Repeats small operations during the block, and checks that none of them fails."""
+        stopping = threading.Event()
+        self.callback(stopping.set)
+        lane = Lane(stopping, self.run, SMALL_SIZES[0], pause_s=0.2)
+        yield
+        stopping.set()
+        lane.join()
+        if lane.error:
+            raise lane.error
 
 
 class Shop:
@@ -168,11 +227,18 @@ class Shop:
                 clients.run(QUEUES, SMALL_SIZES)
         clients.check_single_runs()
 
-    def survive_faults(self, victim):
-        self.check_ports_carry(victim)
-        self.cut_cable(victim)
-        self.check_ports_carry(victim)
+    def survive_faults(self, victim, on_ports=None):
+        """`on_ports` are PortClients of the victim, which must stay on ports."""
+        def check():
+            self.check_ports_carry(victim)
+            if on_ports:
+                on_ports.check_on_ports()
+
+        check()
         self.kill(victim)
-        self.check_ports_carry(victim)
-        self.restart_in_turn()
+        check()
+        with on_ports.busy() if on_ports else contextlib.nullcontext():
+            self.restart_in_turn()
+        check()
+        self.cut_cable(victim)
         self.check_ports_carry(victim)

@@ -1,14 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests Raft, TLS, logins, shards, DPDK ports and an edge node in one cluster. nic/test_all_parts.py adds a PCI NIC."""
+import shutil
 import subprocess
 
 import pytest
 
 from clients.programs import DOWNLOADS
-from clients.sdk.drivers import DRIVERS
-from harness import guides
-from harness.appliances import Appliances, create_network
-from integration.appliance.shop import Shop
+from clients.sdk.drivers import DRIVERS, Worker
+from harness import guides, http_proxy
+from harness.appliances import PASSWORD, USER, Appliances, create_network
+from integration.appliance.shop import PortClients, Shop
 
 pytestmark = DOWNLOADS
 
@@ -22,14 +23,17 @@ def driver(sandbox):
 
 
 @pytest.mark.parametrize("by_name", [False, True], ids=["by_address", "by_name"])
-def test_faults(driver, start, tmp_path, by_name):
-    cluster = start(Appliances(tmp_path, by_name))
-    Shop(cluster, driver).survive_faults(cluster.members[0])
+def test_faults(enter, start, tmp_path, by_name):
+    python, go, http = DRIVERS["python"](), DRIVERS["go"](), http_proxy.program()
+    create_network()
+    cluster = start(Appliances(tmp_path, by_name, clients_on_ports=True))
+    victim = cluster.members[0]
+    Shop(cluster, python).survive_faults(victim, enter(PortClients(cluster, [python, go], http, victim)))
 
 
 @pytest.mark.long
 def test_running_cluster_gets_its_ports(driver, start, tmp_path):
-    """This is the last step of the operator's path, and the way back."""
+    """This is step 8 of the operator's path, and the way back."""
     cluster = Appliances(tmp_path)
     ports = {host: host.options.pop("ports") for host in cluster.hosts}
     shop = Shop(start(cluster), driver)
@@ -51,8 +55,33 @@ def test_check_on_the_operators_path(start, tmp_path):
         ssh() {{ env -i PATH="$PATH" ETCDCTL_ENDPOINTS=unix:$PWD/${{1#root@}}/admin.sock "${{@:2}}"; }}""")
     cluster.wait("the edge node has left", lambda: all(host.stats()["link_bundles_up"] == 2 for host in cluster.members))
     cluster.wait("no stream uses the fallback", lambda: not any(host.stats()["stream_on_fallback"] for host in cluster.members))
-    guides.follow(shell, tmp_path, guides.section("paths/operator.md", "### Check that the ports", "## Where to go next"))
+    guides.follow(shell, tmp_path, guides.section("paths/operator.md", "### Check that the ports", "## 9. "))
     cluster.wait_copies()
     *others, dispatcher = sorted((host.stats() for host in cluster.members), key=lambda stats: stats["port_tx_bytes"])
     assert dispatcher["port_tx_bytes"] > 2000000
     assert all(stats["port_rx_bytes"] > 1000000 for stats in others)
+
+
+@pytest.mark.long
+def test_clients_move_on_the_operators_path(driver, enter, start, tmp_path):
+    """Shell functions replace ssh and scp, and the test restarts the nodes."""
+    cluster = Appliances(tmp_path, by_name=True)
+    for host in cluster.members:
+        host.files = shutil.copytree(host.files, tmp_path / host.name / "etc")
+        (tmp_path / host.name / "admin.sock").symlink_to(host.home / "admin.sock")
+    start(cluster)
+    shell = subprocess.Popen(["bash"], stdin=subprocess.PIPE, text=True, cwd=tmp_path)
+    guides.run(shell, tmp_path, f"PATH={cluster.release}/app/ringpostctl:$PATH" + r"""
+        hosts=$(ls ringpost-cluster/members)
+        . ringpost-cluster/env
+        scp() { local to=${3#root@}; cp -r $2 ${to/://}; }
+        ssh() { echo "${@:2}" | sed 's,/etc/ringpost,etc,; s,-g ringpost,,' |
+                env -i -C ${1#root@} PATH="$PATH" ETCDCTL_ENDPOINTS=unix:$PWD/${1#root@}/admin.sock sh; }""")
+    guides.follow(shell, tmp_path, guides.section("paths/operator.md", "## 9. ", "The new listeners need"))
+    for host in cluster.members:
+        host.restart()
+    assert "certificate_address" not in cluster.ctl("doctor", status=None)
+    for host in cluster.members * 2:
+        worker = Worker(driver, f"tls://{host.port_address}:4222", "shop-jobs", user=USER, password=PASSWORD, ca=cluster.ca)
+        enter(worker).wait("ready")
+    guides.follow(shell, tmp_path, guides.section("paths/operator.md", "### Check that the clients", "## Where to go next"))

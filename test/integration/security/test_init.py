@@ -197,6 +197,34 @@ def test_further_host(tmp_path):
     assert "ca.key: No such file" in init(folder, "d", status=1).stderr
 
 
+def certified_names(folder, host):
+    text = run("openssl", "x509", "-noout", "-ext", "subjectAltName", "-in", folder / "hosts" / host / "node.pem").stdout
+    return [name.split(":", 1)[1].lower() for name in text.splitlines()[1].split(",")]
+
+
+@pytest.mark.parametrize("is_running", [False, True], ids=["new", "running"])
+@pytest.mark.parametrize("port, options", [
+    ("10.91.0.1", {"listen": ["192.0.2.1:4222", "10.91.0.1:4222"]}),
+    ("fd91:0:0:0:0:0:0:1", {"listen": ["192.0.2.1:4222", "[fd91:0:0:0:0:0:0:1]:4222"]}),
+    ("fast", {"listen": "192.0.2.1:4222", "port_advertise": "fast:4222"}),
+    ("fast=10.91.0.1", {"listen": ["192.0.2.1:4222", "10.91.0.1:4222"], "port_advertise": "fast:4222"})])
+def test_renewals_keep_the_port(tmp_path, port, options, is_running):
+    need("openssl")
+    folder = tmp_path / "cluster"
+    assert ("`ports` needs" in init(folder, "a=192.0.2.1" if is_running else f"a=192.0.2.1,{port}", "b").stdout) != is_running
+    for host in [f"a,{port}", "a"] if is_running else ["a", f"a,{port}"]:
+        shutil.rmtree(folder / "hosts/a")
+        init(folder, host)
+        assert certified_names(folder, "a") == ["a", "192.0.2.1", *port.split("=")]
+        assert configuration(folder, "a")["nats"] == {"advertise": "192.0.2.1:4222", "tls": True, **options}
+
+    shutil.rmtree(folder / "hosts/a")
+    assert f"delete {folder}/ports/a" in init(folder, "a,10.91.0.2", status=1).stderr
+    (folder / "ports/a").unlink()
+    init(folder, "a")
+    assert certified_names(folder, "a") == ["a", "192.0.2.1"]
+
+
 def test_edge_files(tmp_path):
     folder = tmp_path / "cluster"
     assert "has no cluster" in init(folder, status=2).stderr
@@ -255,7 +283,8 @@ def test_growth_from_one_host(tmp_path):
 
 @pytest.mark.parametrize("hosts", ["a a", "a=192.0.2.1 b=192.0.2.1", "a=b b=192.0.2.1", "a=192.0.2.1 b=a",
                                    "../a", "a:2380", "a=", "a=0.0.0.0", "a=192.0.2.256",
-                                   "a,b", "a=b=c", "a" * 200])
+                                   "a,b,c", "a=b=c", "a" * 200, "a,", "a,a", "a,good", "a,p b,p", "a,b b", "a,p=q",
+                                   "a,192.0.2.1/24", "a,192.0.2.1=192.0.2.2"])
 def test_bad_hosts(tmp_path, hosts):
     init(tmp_path / "cluster", "good", *hosts.split(), status=2)
     assert not (tmp_path / "cluster").exists()

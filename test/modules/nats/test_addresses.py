@@ -6,11 +6,12 @@ import socket
 
 import pytest
 
+from harness import build
 from harness.cluster import Cluster
-from harness.common import WAIT_S, wait_until
+from harness.common import WAIT_S, run, wait_until
 from harness.namespaces import ip
 from harness.nats_wire import THREE_SHARDS, connect, frame
-from harness.wiring import cable, play_host
+from harness.wiring import add_switch, cable, play_host
 
 EXIT_LISTEN = 10
 DEFAULT = "{}"
@@ -134,6 +135,61 @@ def test_two_ports_and_localhost_at_once(start):
             unlisted.recv(1)
     reloaded = json.loads(node.ctl("reload", "-j"))
     assert reloaded["done"] and not reloaded["kept"] and not reloaded["changed"], reloaded
+
+
+def cluster_on_both_networks(nodes):
+    add_switch()
+    play_host("switch", "10.91.0.9/24")
+    cluster = Cluster(nodes=nodes, port="wired")
+    for i, node in enumerate(cluster.nodes, 1):
+        cable(f"nic{i}")
+        node.extra.update(ports=[{"device": f"net_af_packet0,iface=nic{i}", "ipv4": f"10.91.0.{i}/24"}],
+                          nats={"listen": [f"10.91.0.{i}:4222", f"192.0.2.{i}:4222"]})
+    return cluster
+
+
+def test_clients_are_told_the_addresses_of_their_own_network(start):
+    cluster = cluster_on_both_networks(3)
+    first, second, third = cluster.nodes
+    second.extra["nats"].update(advertise="192.0.2.22:4222", port_advertise="fast.example.com:4222")
+    third.extra["nats"] = {"listen": "192.0.2.3:4222"}
+    start(cluster)
+    on_port, on_kernel = connect("10.91.0.1:4222"), connect("192.0.2.1:4222")
+    wait_for_urls(on_port, "10.91.0.1:4222", "fast.example.com:4222")
+    wait_for_urls(on_kernel, "192.0.2.1:4222", "192.0.2.22:4222", "192.0.2.3:4222")
+    assert "2 clients, 1 of them on ports" in first.ctl("status")
+
+    # The kernel's network is better than no node at all.
+    second.stop()
+    wait_for_urls(on_port, "10.91.0.1:4222", "192.0.2.3:4222")
+
+    # nats.advertise applies to a port that is the only way in.
+    restart(second, nats={"listen": "10.91.0.2:4222", "advertise": "only.example.com:4222"})
+    wait_for_urls(on_port, "10.91.0.1:4222", "only.example.com:4222")
+    on_port.close()
+    first.wait_stat("nats_port_connections", 0)
+
+
+def test_doctor_reports_the_listeners_that_the_certificate_lacks(start, ca):
+    def lacking():
+        findings = json.loads(node.run_ctl("doctor", "-j", status=None).stdout)["findings"]
+        return [host for f in findings if f["check"] == "certificate_address" for host in re.findall(r"([\w.]+):4222", f["message"])]
+
+    cluster = cluster_on_both_networks(1)
+    node, = cluster.nodes
+    nats = {"listen": ["10.91.0.1:4222", "192.0.2.1:4222", "192.0.2.2:4222", "127.0.0.9:4222"], "tls": True}
+    node.extra.update(nats=nats, tls=ca.server_options())
+    start(cluster)
+    assert sorted(lacking()) == ["10.91.0.1", "192.0.2.1", "192.0.2.2"]
+    ca.sign("node", ca.path("node.pem"), "IP:192.0.2.1,IP:192.0.2.2,DNS:*.example.com")
+    wait_until("the node has the new certificate", lambda: lacking() == ["10.91.0.1"])
+    restart(node, nats={**nats, "port_advertise": "fast.example.com:4222"})
+    assert lacking() == []
+
+
+def test_a_port_is_advertised_only_with_a_listener():
+    refused = run(build.program("ringpostd"), "--check-config", "--nats-port-advertise=fast:4222", status=None)
+    assert refused.returncode != 0 and "nats.listen has no address of a DPDK port" in refused.stderr
 
 
 @pytest.mark.parametrize("stop", [DEFAULT, "{grace_ms: 0}"])

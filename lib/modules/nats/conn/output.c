@@ -492,17 +492,23 @@ static bool advises_move(const struct rp_nats_conn *conn)
 	return s->has_long_lacked_leader;
 }
 
-/*
- * Adds the members of INFO that depend on the client. "connect_urls" lists the addresses to which
- * the client can fail over.
- */
+/* Returns the addresses to which a client can fail over. */
+static const char *failover_urls(const struct rp_nats_conn *conn)
+{
+	const struct rp_nats_settings *s = &conn->nats->settings;
+
+	if (conn->protocol.ops->is_on_port)
+		return s->port_urls;
+	return conn->client.loopback ? s->local_urls : s->remote_urls;
+}
+
+/* Adds the members of INFO that depend on the client. */
 static void describe_connection(json_t *info, const struct rp_nats_conn *conn)
 {
 	const struct rp_nats *nats = conn->nats;
 	const struct rp_nats_settings *s = &nats->settings;
 	/* Each shard counts its own connections, but a client's id is unique on the node. */
 	uint64_t id = (conn->id - 1) * nats->config.shards + nats->config.shard + 1;
-	const char *urls = conn->client.loopback ? s->local_urls : s->remote_urls;
 	bool uses_tls = conn->client.uses_tls;
 
 	json_object_set_new(info, "ldm", json_boolean(advises_move(conn)));
@@ -510,7 +516,7 @@ static void describe_connection(json_t *info, const struct rp_nats_conn *conn)
 	json_object_set_new(info, "client_ip", client_ip_json(conn));
 	json_object_set_new(info, "tls_required", json_boolean(uses_tls));
 	json_object_set_new(info, "tls_verify", json_boolean(uses_tls && s->verifies_certificates));
-	json_object_set_new(info, "connect_urls", urls_json(urls));
+	json_object_set_new(info, "connect_urls", urls_json(failover_urls(conn)));
 }
 
 void nats_send_info(struct rp_nats_conn *conn)

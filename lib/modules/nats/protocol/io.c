@@ -144,7 +144,7 @@ static void describe_client(struct rp_nats_conn *conn, const struct rp_endpoint 
 
 	conn->client.source_id = hash;
 	conn->client.source = hash % RP_NATS_SOURCES;
-	conn->client.loopback = !conn->protocol.ops->remote && is_loopback(&peer);
+	conn->client.loopback = !conn->protocol.ops->is_on_port && is_loopback(&peer);
 	rp_endpoint_format(&peer, conn->client.address, sizeof(conn->client.address));
 }
 

@@ -114,6 +114,8 @@ void nats_conn_close(struct rp_nats_conn *conn)
 	if (conn->holdings[RP_NATS_LIMIT_CONNECTIONS].amount > 0) {
 		nats_limit_give(conn, RP_NATS_LIMIT_CONNECTIONS, 1);
 		node->by_source[conn->protocol.source_index]--;
+		if (conn->protocol.ops->is_on_port)
+			node->port_connections--;
 	}
 	close_socket(conn);
 	nats_bytebuf_free(conn, &conn->protocol.input);
@@ -375,6 +377,8 @@ static const char *admit(struct rp_nats_conn *conn)
 		return full[s->connections_bound];
 	}
 	conn->protocol.source_index = index;
+	if (conn->protocol.ops->is_on_port)
+		node->port_connections++;
 	return NULL;
 }
 
