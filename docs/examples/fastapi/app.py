@@ -20,6 +20,10 @@ FastAPIInstrumentor.instrument_app(api)
 class Document(BaseModel):
     pages: list[list[str]]    # the sentences of each page
 
+@app.on_start(queue="embeddings")    # runs in the worker, before it takes jobs
+def load():
+    model.load()
+
 @app.batch(size=16, queue="embeddings")    # serves only jobs, so its queue stays in memory
 def embed(texts: list[str]) -> list[list[float]]:
     return model.embed(texts)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Embeds sentences with all-MiniLM-L6-v2. The first call loads the model, so only a worker pays for it."""
+"""Embeds sentences with all-MiniLM-L6-v2. Only a worker calls load(), so the web server needs none of these packages."""
 import functools
 
 NAME = "Xenova/all-MiniLM-L6-v2"

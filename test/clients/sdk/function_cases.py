@@ -9,21 +9,25 @@ import decimal
 import enum
 import functools
 import json
-import logging
 import math
 import multiprocessing
 import os
 import pathlib
+import re
 import socket
 import subprocess
 import sys
 import threading
 import time
+import tracemalloc
+import unittest.mock
 import uuid
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Annotated, Any
 
+import cloudpickle
 import function_programs as programs
+import numpy
 import pydantic
 import pytest
 import ringpost
@@ -32,6 +36,9 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from ringpost import codes
+from ringpost._processes import ProcessSettings
+from ringpost._service import ServiceOptions
+from ringpost._worker import ExitRule
 from ringpost.opentelemetry import TracingHook
 
 WAIT_S = 60
@@ -75,14 +82,28 @@ def app():
     return ringpost.App()
 
 
-@pytest.fixture(params=["node", "in_process"])
-def serve(request):
-    """serve(app) runs the app's functions in a worker, or in the process."""
-    if request.param == "node":
-        yield request.getfixturevalue("ringpost_node").serve
-        return
+def serve_in_processes(node, folder, app):
+    """Runs a worker in this process. Its children cannot import a test's local functions, and so load a pickle of the app."""
+    app._locks.clear()
+    (folder / "pickled.py").write_text(f"import pickle\napp = pickle.loads({cloudpickle.dumps(app)!r})\n")
+    processes = ProcessSettings("pickled:app", folder, dict(os.environ, PYTHONPATH=os.path.dirname(__file__)), children=1)
+    node._serve(app, None, ServiceOptions(4, ExitRule(None, None, WAIT_S), processes=processes))
+
+
+@pytest.fixture(params=["threads", "processes", "in_process"])
+def serve(request, tmp_path):
+    """serve(app) runs the app's functions in a worker's threads, in its child processes, or without a worker."""
     with contextlib.ExitStack() as stack:
-        yield lambda app: stack.enter_context(ringpost.testing.in_process(app))
+        if request.param == "threads":
+            yield request.getfixturevalue("ringpost_node").serve
+        elif request.param == "processes":
+            yield functools.partial(serve_in_processes, request.getfixturevalue("ringpost_node"), tmp_path)
+        else:
+            yield lambda app: stack.enter_context(ringpost.testing.in_process(app))
+
+
+in_a_worker = pytest.mark.parametrize("serve", ["threads", "processes"], indirect=True)
+with_both_kinds_of_slot = pytest.mark.parametrize("slots", ["--slots", "--processes"])
 
 
 @pytest.fixture
@@ -246,7 +267,7 @@ def test_a_wrong_definition_is_refused(app):
         app.batch(size=2, name="batch", queue="tasks")(lambda items: items)
 
 
-def test_failures_reach_the_caller_and_the_log(app, serve, caplog):
+def test_failures_reach_the_caller_and_the_log(app, serve, caplog, capfd):
     @app.function(attempts=1)
     def fail(how: str) -> int:
         if how == "own":
@@ -264,13 +285,13 @@ def test_failures_reach_the_caller_and_the_log(app, serve, caplog):
 
     serve(app)
     for how, code, text in (("own", "BAD_INPUT", "no pizza"), ("result", codes.WORKER_ERROR, "fail(): result: "),
-                            ("raise", codes.WORKER_ERROR, "by zero")):
+                            ("raise", codes.WORKER_ERROR, "ZeroDivisionError: ")):
         with fails_with(code, text):
             fail.call(how)
         with fails_with(code, text):
             fail.options(id=how).submit(how).result(WAIT_S)
     assert fail.task("raise").status().error.task_id == "raise"
-    assert any(record.levelno == logging.ERROR and "fail()" in record.message for record in caplog.records)
+    assert re.search(r"ERROR .*fail\(\).*\nTraceback.*\n( .*\n)+ZeroDivisionError", caplog.text + capfd.readouterr().err)
     values = stream.stream()
     assert next(values) == 1
     with fails_with(codes.WORKER_ERROR, "no more"):
@@ -314,7 +335,8 @@ def test_each_function_has_its_own_ids(app, serve):
         ship.task("17").status()
 
 
-def test_any_client_can_call_a_function(app, ringpost_node, rp):
+@in_a_worker
+def test_any_client_can_call_a_function(app, serve, rp):
     def call(name, data, media="application/json"):
         return rp.call("tasks", data, headers={"Content-Type": f"{media}; function={name}"})
 
@@ -326,7 +348,7 @@ def test_any_client_can_call_a_function(app, ringpost_node, rp):
     def count(up_to: int) -> Iterator[float]:
         yield from (*range(up_to), math.inf)
 
-    ringpost_node.serve(app)
+    serve(app)
     assert json.loads(call("scan", b'{"image": {"$bytes": "/w=="}, "number": 2}')) == {"number": 2, "image": {"$bytes": "/w=="}}
     assert json.loads(call("scan", b"\xff", "application/octet-stream")) == {"number": 1, "image": {"$bytes": "/w=="}}
     assert call("count", b'{"up_to": 1}') == b'0.0\n{"$float":"Infinity"}\n'
@@ -340,16 +362,107 @@ def test_any_client_can_call_a_function(app, ringpost_node, rp):
         rp.call("tasks", b"{}")
 
 
-def test_a_lone_bytes_value_may_fill_a_message(app, ringpost_node):
+@in_a_worker
+def test_a_lone_bytes_value_may_fill_a_message(app, serve):
     @app.function
     def echo(data: bytes) -> bytes:
         return data
 
-    ringpost_node.serve(app)
+    serve(app)
     data = os.urandom(8 << 20)
     assert echo.submit(data).result(WAIT_S) == data
     with fails_with(codes.TOO_LARGE):
         echo.submit(data + data)
+
+
+def test_too_large_names_base64_if_that_is_the_cause(app, ringpost_node):
+    @app.function
+    def scan(page: Page | str, size: int = 0) -> Page:
+        return Page(1, bytes(size))
+
+    ringpost_node.serve(app)
+    for send in (scan.submit, scan.call):
+        with fails_with(codes.TOO_LARGE, "base64 has added"):
+            send(Page(1, bytes(7 << 20)))
+    with fails_with(codes.TOO_LARGE, "base64 has added"):
+        scan.submit("", 7 << 20).result(WAIT_S)
+    with pytest.raises(ringpost.JobError, match="^TOO_LARGE(?!.*base64)"):
+        scan.call("x" * (9 << 20))
+
+
+@pytest.mark.parametrize("hint, value, expected", [
+    (dict, {"score": numpy.float32(0.5), "box": numpy.ones((1, 2))}, {"score": 0.5, "box": [[1.0, 1.0]]}),
+    (Any, {numpy.int64(1): (numpy.bool_(True), numpy.str_("a"), numpy.array(2))}, {"1": [True, "a", 2]}),
+    (Any, numpy.array([math.nan, math.inf], "float16"), [math.nan, math.inf]),
+    (Sequence[int], numpy.arange(2), [0, 1]), (list[list[bool]], numpy.ones((1, 1), bool), [[True]]),
+    (Page, Page(numpy.int64(3)), Page(3)), (Any, [Page(numpy.uint8(3))], [{"number": 3, "image": b""}]),
+    (dict[str, float | list[float]], {"a": numpy.ones(1), "b": numpy.float32(2)}, {"a": [1.0], "b": 2.0}),
+    (int, numpy.int64(2**62 + 1), 2**62 + 1), (list[int | float | bool], [numpy.int64(3), numpy.bool_(True)], [3, True]),
+    (Annotated[numpy.ndarray, pydantic.PlainValidator(lambda data: numpy.frombuffer(data, "uint8")),
+               pydantic.PlainSerializer(lambda array: array.tobytes())], numpy.ones(2, "uint8"), numpy.ones(2, "uint8")),
+])
+def test_numpy_converts_inside_any_result(app, hint, value, expected):
+    @app.function
+    def infer() -> hint:
+        return value
+
+    with ringpost.testing.in_process(app):
+        assert repr(infer.call()) == repr(expected)
+
+
+def test_a_long_wrong_list_takes_little_memory_for_its_error(app):
+    @app.function
+    def total(numbers: list[int] = [], doc: Document | None = None):
+        pass
+
+    wrong = [""] * 100_000
+    tracemalloc.start()
+    try:
+        with pytest.raises(TypeError, match="numbers.0: Input should be a valid integer"):
+            total.call(wrong)
+        with pytest.raises(TypeError, match="doc: 100000 values do not fit"):
+            total.call(doc={"Title": "t", "pages": wrong})
+        assert tracemalloc.get_traced_memory()[1] < 4 << 20
+    finally:
+        tracemalloc.stop()
+
+
+@in_a_worker
+def test_the_timeout_of_a_result_has_the_last_error(app, serve):
+    @app.function
+    def fetch() -> None:
+        raise ringpost.Retry(after=10 * WAIT_S, reason="the shop is closed")
+
+    serve(app)
+    task = fetch.submit()
+    wait_until(lambda: task.status().error)
+    with unittest.mock.patch("ringpost._tasks._LAST_ERROR_S", WAIT_S):
+        with pytest.raises(TimeoutError, match="is delayed, and its last error was WORKER_ERROR: the shop is closed"):
+            task.result(0)
+
+
+def test_start_hooks_run_once_and_in_order_before_the_functions(app, serve):
+    events = []
+    app.on_start(lambda: events.append("blocking"))
+
+    @app.on_start(queue="tasks")
+    async def connect():
+        events.append("async")
+
+    @app.function
+    def seen() -> list[str]:
+        return events
+
+    assert seen() == []
+    serve(app)
+    assert seen.call() == asyncio.run(seen.acall()) == ["blocking", "async"]
+
+
+def test_a_start_hook_for_an_unknown_queue_is_refused(app):
+    app.function(name="f")(lambda: None)
+    app.on_start(queue="gpu")(print)
+    with pytest.raises(ValueError, match="a start hook has the queue 'gpu'"):
+        app.work()
 
 
 def test_a_cancelled_blocking_function_keeps_the_slot_that_all_functions_share(app, ringpost_node):
@@ -406,7 +519,8 @@ def test_leaving_a_stream_closes_the_generator(app, ringpost_node):
     assert closed.acquire(timeout=WAIT_S)
 
 
-def test_threads_loops_and_forked_children_share_an_app(ringpost_node, worker):
+@with_both_kinds_of_slot
+def test_threads_loops_and_forked_children_share_an_app(ringpost_node, worker, slots):
     async def gather(start):
         return await asyncio.gather(*(programs.double.acall(number) for number in range(start, start + 5)))
 
@@ -415,7 +529,7 @@ def test_threads_loops_and_forked_children_share_an_app(ringpost_node, worker):
         for _ in range(2):
             assert asyncio.run(gather(start)) == [2 * number for number in range(start, start + 5)]
 
-    worker("--slots", "8")
+    worker(slots, "4", "--queue", "tasks")
     with concurrent.futures.ThreadPoolExecutor() as threads:
         list(threads.map(check, range(4)))
     child = multiprocessing.get_context("fork").Process(target=check, args=(100,))
@@ -492,8 +606,9 @@ def test_a_function_that_overstays_its_time_limit_ends_its_worker(ringpost_node,
     assert process.wait(WAIT_S) == 1
 
 
-def test_a_stopping_worker_still_runs_the_batches_of_its_own_functions(ringpost_node, worker, tmp_path):
-    process = worker()
+@with_both_kinds_of_slot
+def test_a_stopping_worker_still_runs_the_batches_of_its_own_functions(ringpost_node, worker, tmp_path, slots):
+    process = worker(slots, "1")
     task = programs.gated_caller.submit(str(tmp_path / "gate"))
     has_begun(tmp_path / "gate")
     process.terminate()
@@ -502,8 +617,9 @@ def test_a_stopping_worker_still_runs_the_batches_of_its_own_functions(ringpost_
     assert process.wait(WAIT_S) == 0
 
 
-def test_sys_exit_in_one_queue_lets_the_other_queues_finish(ringpost_node, worker, tmp_path):
-    process = worker()
+@with_both_kinds_of_slot
+def test_sys_exit_in_one_queue_lets_the_other_queues_finish(ringpost_node, worker, tmp_path, slots):
+    process = worker(slots, "1")
     healthy = programs.gated.submit(str(tmp_path / "gate"))
     has_begun(tmp_path / "gate")
     with fails_with(codes.WORKER_ERROR, "sys.exit(7)"):
@@ -513,7 +629,8 @@ def test_sys_exit_in_one_queue_lets_the_other_queues_finish(ringpost_node, worke
     assert process.wait(WAIT_S) == 7
 
 
-def test_a_deployment_that_adds_a_function_fails_nothing(ringpost_node, worker):
+@with_both_kinds_of_slot
+def test_a_deployment_that_adds_a_function_fails_nothing(ringpost_node, worker, slots):
     def keep_calling(function, factor):
         count = 0
         while not (count and has_ended.is_set()):
@@ -526,7 +643,7 @@ def test_a_deployment_that_adds_a_function_fails_nothing(ringpost_node, worker):
     def triple(number: int) -> int:
         raise NotImplementedError
 
-    old_workers, has_ended = [worker("--slots", "2") for _ in range(2)], threading.Event()
+    old_workers, has_ended = [worker(slots, "2") for _ in range(2)], threading.Event()
     too_early = triple.submit(5)
     wait_until(lambda: too_early.status().error)
     assert "deploy workers before their callers" in too_early.status().error.reason
@@ -535,7 +652,7 @@ def test_a_deployment_that_adds_a_function_fails_nothing(ringpost_node, worker):
         callers = [threads.submit(keep_calling, programs.double, 2)]
         try:
             for old in old_workers:
-                worker("--slots", "2", NEWER="1")
+                worker(slots, "2", NEWER="1")
                 old.terminate()
                 assert old.wait(WAIT_S) == 0
             callers.append(threads.submit(keep_calling, triple, 3))
@@ -649,9 +766,13 @@ def test_hooks_wrap_a_run_in_its_own_thread(serve):
     def where(fails: bool) -> int:
         return {}["key"] if fails else threading.get_ident()
 
+    @app.function
+    def noted() -> list[tuple]:
+        return [event for event in events if event[1] == "where"]
+
     serve(app)
     thread = where.call(False)
-    assert events == [("before", "where", thread), ("after", "where", thread)]
+    assert noted.call() == [("before", "where", thread), ("after", "where", thread)]
     with fails_with(codes.WORKER_ERROR, "a hook has suppressed"):
         where.call(True)
 

@@ -49,11 +49,21 @@ def test_pyright(checkers, tmp_path):
         env=dict(os.environ, PYRIGHT_PYTHON_IGNORE_WARNINGS="1"), timeout=600)
 
 
-def test_cases():
+@pytest.mark.parametrize("cases", ["function_cases.py", "worker_cases.py"])
+def test_cases(cases):
+    run_cases(cases, "-k", "not busy_pool")
+
+
+@pytest.mark.long
+def test_a_loading_worker_joins_a_busy_pool():
+    run_cases("worker_cases.py", "-k", "busy_pool")
+
+
+def run_cases(cases, *options):
     """The cases need the installed SDK and its fixture, so the virtual environment's own pytest runs them."""
     env = dict(os.environ, RINGPOSTD=build.program("ringpostd"), PYTEST_ADDOPTS="")
     run(functions_python(), "-m", "pytest", "-c", os.devnull, "--noconftest", "-p", "no:cacheprovider", "--tb=short",
-        HERE / "sdk/function_cases.py", env=env, timeout=900)
+        HERE / "sdk" / cases, *options, env=env, timeout=900)
 
 
 def test_an_app_without_pydantic_names_the_remedy():

@@ -1,15 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
 """The command `ringpost worker MODULE:APP`, which is also `python -m ringpost worker MODULE:APP`."""
 import argparse
-import importlib
-import logging
+import asyncio
 import os
 import signal
 import sys
 
-from ._app import App
+from ._definition import Definition
 from ._exit import GRACE_S
-from ._protocol import JobError
+from ._loading import NoApp, load_app
+from ._processes import CANCEL_GRACE_S, ProcessSettings, resident_mib
+from ._protocol import JobError, check_integer, check_seconds
+from ._readiness import Readiness
+from ._service import ServiceOptions
+from ._slots import SLOTS_MAX
+from ._starts import StartError
 
 
 def main() -> None:
@@ -19,8 +24,38 @@ def main() -> None:
         "worker", help="run functions until SIGTERM or SIGINT",
         description="Runs an app's functions. After SIGTERM or SIGINT, the worker finishes its work and exits. "
                     "RINGPOST_SERVERS names the nodes, unless the app does.")
+    _add_arguments(worker)
+    options = parser.parse_args()
+    try:
+        readiness = Readiness(options.ready_file)
+    except OSError as error:
+        worker.error(f"--ready-file: {error}")
+    try:
+        processes = _process_settings(options)
+    except ValueError as error:
+        worker.error(str(error))
+    try:
+        app = load_app(options.app)
+    except NoApp as error:
+        worker.error(str(error))
+
+    try:
+        if processes:
+            _check_use_of_processes(options, app._definitions_by_queue(options.queue))
+        slots = 1 if options.slots is None else options.slots
+        rule = app._exit_rule(options.exit_if_stuck, options.exit_grace)
+        asyncio.run(app._work(options.queue, ServiceOptions(slots, rule, options.capability, options.name, processes, readiness)))
+    except ValueError as error:
+        worker.error(str(error))
+    except (JobError, StartError) as error:
+        sys.exit(f"ringpost worker: {error}")
+    except KeyboardInterrupt:
+        sys.exit(128 + signal.SIGINT)
+
+
+def _add_arguments(worker: argparse.ArgumentParser) -> None:
     worker.add_argument("app", metavar="MODULE:APP", help="the module, from the current directory, and its app, as in tasks:app")
-    worker.add_argument("--slots", type=int, default=1, metavar="N",
+    worker.add_argument("--slots", type=int, metavar="N",
                         help="the functions that run at a time for each queue; a batch function sets its own (default: 1)")
     worker.add_argument("--queue", action="append", help="serve only this queue; may be repeated (default: all of the app's)")
     worker.add_argument("--capability", action="append", default=[], metavar="NAME",
@@ -31,38 +66,48 @@ def main() -> None:
     worker.add_argument("--exit-grace", type=float, metavar="SECONDS",
                         help="how long such an exit waits for the other functions "
                              f"(default: the longest time limit, and at least {GRACE_S})")
-    options = parser.parse_args()
-
-    app = _load(options.app, worker)
-    # This call has no effect if the application has configured logging.
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
-    try:
-        app.work(queues=options.queue, slots=options.slots, capabilities=options.capability, name=options.name,
-                 exit_if_stuck=options.exit_if_stuck, exit_grace=options.exit_grace)
-    except ValueError as error:
-        worker.error(str(error))
-    except JobError as error:
-        sys.exit(f"ringpost worker: {error}")
-    except KeyboardInterrupt:
-        sys.exit(128 + signal.SIGINT)
+    worker.add_argument("--ready-file", metavar="PATH",
+                        help="keep this file from the end of the start until the stop, for a readiness probe")
+    children = worker.add_argument_group("child processes")
+    children.add_argument("--processes", type=int, metavar="N",
+                          help="run the blocking functions of each queue in N child processes, which are that queue's slots "
+                               "(default: use threads)")
+    children.add_argument("--cancel-grace", type=float, metavar="SECONDS",
+                          help=f"kill a child whose call still runs this long after a cancellation (default: {CANCEL_GRACE_S})")
+    children.add_argument("--max-runs", type=int, metavar="N", help="replace a child after N calls")
+    children.add_argument("--max-memory", type=int, metavar="MIB",
+                          help="replace a child that has more resident memory than this after a call")
 
 
-def _load(target: str, parser: argparse.ArgumentParser) -> App:
-    module_name, _, name = target.partition(":")
-    if not all(part.isidentifier() for part in (*module_name.split("."), name)):
-        parser.error(f"{target!r} does not name an app; write MODULE:APP, such as tasks:app for `app` in tasks.py")
-    sys.path.insert(0, os.getcwd())
-    try:
-        module = importlib.import_module(module_name)
-    except ModuleNotFoundError as error:
-        # A failed import within the module needs its traceback.
-        if not f"{module_name}.".startswith(f"{error.name}."):
-            raise
-        parser.error(f"there is no module {module_name} in {os.getcwd()} or on Python's path")
-    app = getattr(module, name, None)
-    if not isinstance(app, App):
-        parser.error(f"the module {module_name} has no ringpost.App with the name {name}")
-    return app
+def _process_settings(options: argparse.Namespace) -> ProcessSettings | None:
+    """Returns the settings of the children, or None for threads. Raises ValueError."""
+    limits = {"--max-runs": options.max_runs, "--max-memory": options.max_memory}
+    if options.processes is None:
+        for flag, value in (*limits.items(), ("--cancel-grace", options.cancel_grace)):
+            if value is not None:
+                raise ValueError(f"{flag} applies only to child processes; add --processes")
+        return None
+    if os.name != "posix":
+        raise ValueError("--processes needs a POSIX system; use --slots")
+    for flag, value in limits.items():
+        if value is not None and value < 1:
+            raise ValueError(f"{flag} must be at least 1, but is {value}; omit the option for no limit")
+    if options.max_memory and not resident_mib(os.getpid()):
+        raise ValueError("--max-memory needs the /proc of Linux; use --max-runs")
+    count = check_integer("--processes", options.processes, 1, SLOTS_MAX)
+    grace_s = CANCEL_GRACE_S if options.cancel_grace is None else check_seconds("--cancel-grace", options.cancel_grace)
+    return ProcessSettings(options.app, os.getcwd(), dict(os.environ), count, grace_s, options.max_runs, options.max_memory)
+
+
+def _check_use_of_processes(options: argparse.Namespace, queues: dict[str, list[Definition]]) -> None:
+    """Raises ValueError if --processes, or --slots beside it, would have no effect."""
+    in_parent = [definitions for definitions in queues.values() if not any(d.suits_a_child for d in definitions)]
+    if len(in_parent) == len(queues):
+        raise ValueError("--processes has no effect, because async and batch functions stay in the parent; remove the option, "
+                         "and start several workers")
+    if options.slots is not None and all(definitions[0].batch_size for definitions in in_parent):
+        raise ValueError("--slots has no effect, because a queue with blocking functions has one slot for each process; "
+                         "remove --slots")
 
 
 if __name__ == "__main__":

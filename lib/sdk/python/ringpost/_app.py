@@ -2,7 +2,7 @@
 """Collects an application's functions, connects their callers, and runs their workers."""
 import asyncio
 import atexit
-import contextlib
+import inspect
 import os
 import ssl
 import threading
@@ -11,22 +11,25 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterat
 from typing import Any, ClassVar, ParamSpec, Protocol, TypeVar, overload
 
 from . import _protocol
-from ._batches import OVERSTAY_S, Batcher
+from ._batches import OVERSTAY_S
 from ._blocking import BlockingClient
 from ._client import Client, check_exit_rule, connect
-from ._definition import Definition, called_name, function_name, refuse
+from ._definition import Definition, function_name
 from ._dialer import DEFAULT_SERVER, Path, Token
 from ._exit import GRACE_S
 from ._functions import Backend, BackendOf, BatchFunction, Function, GeneratorFunction
-from ._log import log
+from ._log import log_native_crashes
 from ._runs import Hook, current_run
+from ._service import Service, ServiceOptions
 from ._signals import stop_on_signal
-from ._slots import SLOTS_MAX, Slots, check_slots
-from ._worker import ExitRule, Job, Route, Worker
+from ._slots import SLOTS_MAX, Slots
+from ._starts import StartHook
+from ._worker import ExitRule
 
 P = ParamSpec("P")
 T = TypeVar("T")
 R = TypeVar("R")
+Start = TypeVar("Start", bound=Callable[[], object])
 
 _apps: weakref.WeakSet["App"] = weakref.WeakSet()
 # The closed clients of this process's ancestors, whose finalizers would act on file descriptors that are shared.
@@ -103,6 +106,7 @@ class App:
         self._settings: dict[str, Any] = {"servers": servers, "user": user, "password": password, "token": token,
                                           "ca": ca, "cert": cert, "key": key, "tls": tls}
         self._definitions: dict[str, Definition] = {}
+        self._start_hooks: list[StartHook] = []
         self._client: BlockingClient | None = None
         # Each process creates its lock on demand, because an inherited lock may be taken.
         self._locks: dict[int, threading.Lock] = {}
@@ -143,7 +147,8 @@ class App:
             name: What callers and workers call the function. The default is the function's own name, without its module.
             queue: The function's queue. The default is the app's. The functions of a queue share a worker's slots.
             time_limit: The seconds for which one run may last. Its task or job then fails for good with the code
-                DEADLINE_EXCEEDED. An async function is cancelled, and a function that keeps running ends its worker.
+                DEADLINE_EXCEEDED. An async function is cancelled, and a child process is killed. A thread that keeps
+                running ends its worker.
             attempts, keep: The defaults of the function's tasks. See Client.submit().
 
         Raises:
@@ -182,6 +187,36 @@ class App:
 
         return decorate
 
+    @overload
+    def on_start(self, function: Start, /) -> Start:
+        ...
+
+    @overload
+    def on_start(self, /, *, queue: str | None = None) -> Callable[[Start], Start]:
+        ...
+
+    def on_start(self, function: Callable[[], object] | None = None, /, *, queue: str | None = None) -> Any:
+        """Adds a start hook, which loads a model for example, as `@app.on_start` or `@app.on_start(queue="gpu")`.
+
+        The hook takes no arguments, and may be async. It runs once in each process that runs functions, before that process
+        takes work, and never in a caller. Hooks run in the order of their definitions. An exception ends the worker.
+
+        Args:
+            queue: Only a process that runs functions of this queue runs the hook. The default is any queue.
+        """
+        if queue is not None:
+            _protocol.check_name("queue", queue)
+
+        def decorate(function: Start) -> Start:
+            if not callable(function):
+                raise TypeError(f"the decorator needs a function, not {type(function).__name__}; give the queue by keyword")
+            if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+                raise TypeError("a start hook cannot be a generator; register any cleanup with atexit")
+            self._start_hooks.append(StartHook(function, queue))
+            return function
+
+        return decorate if function is None else decorate(function)
+
     def work(self, *, queues: str | Iterable[str] | None = None, slots: int | Slots = 1,
              capabilities: str | Iterable[str] = (), name: str | None = None, exit_if_stuck: float | None = None,
              exit_grace: float | None = None) -> None:
@@ -195,6 +230,9 @@ class App:
             capabilities, name, exit_if_stuck: As for Client.work(), which also has the exceptions.
             exit_grace: The seconds for which the exit after a stuck function waits for the other functions. The default is
                 the app's longest time limit, and at least 30.
+
+        Raises:
+            RuntimeError: A start hook has failed.
         """
         asyncio.run(self.awork(queues=queues, slots=slots, capabilities=capabilities, name=name,
                                exit_if_stuck=exit_if_stuck, exit_grace=exit_grace))
@@ -203,17 +241,7 @@ class App:
                     capabilities: str | Iterable[str] = (), name: str | None = None, exit_if_stuck: float | None = None,
                     exit_grace: float | None = None) -> None:
         """Works as work(), and runs the async functions on the caller's event loop. A cancellation cancels them."""
-        if exit_grace is None:
-            exit_grace = max([GRACE_S, *(definition.time_limit_s or 0 for definition in self._definitions.values())])
-        overstay_s = OVERSTAY_S if exit_if_stuck is None else exit_if_stuck
-        rule = check_exit_rule(exit_if_stuck, exit_grace)._replace(after_time_limit_s=overstay_s)
-        client = self._new_client()
-        await client._connect_in_background()
-        try:
-            with stop_on_signal(client.stop):
-                await self._serve(client, self._definitions_by_queue(queues), slots, capabilities, name, rule)
-        finally:
-            await client.close()
+        await self._work(queues, ServiceOptions(slots, self._exit_rule(exit_if_stuck, exit_grace), capabilities, name))
 
     def close(self) -> None:
         """Cancels this process's unfinished jobs, and disconnects. The next use connects again.
@@ -265,6 +293,9 @@ class App:
         names = list(found) if queues is None else [queues] if isinstance(queues, str) else list(queues)
         if not names:
             raise ValueError("the worker has no function to run; import the modules that define the app's functions")
+        for hook in self._start_hooks:
+            if not hook.applies_to(found):
+                raise ValueError(f"a start hook has the queue {hook.queue!r}, but the app's queues are {', '.join(found)}")
         for queue in names:
             if queue not in found:
                 raise ValueError(f"no function has the queue {queue!r}; the app's queues are {', '.join(found)}")
@@ -272,49 +303,27 @@ class App:
                 definition.check()
         return {queue: found[queue] for queue in names}
 
-    async def _serve(self, client: Client, queues: dict[str, list[Definition]], slots: int | Slots,
-                     capabilities: str | Iterable[str], name: str | None, rule: ExitRule) -> None:
-        """Runs a worker for each queue, until the client stops them. The end of one worker stops the others."""
-        failures: list[BaseException] = []
+    def _exit_rule(self, exit_if_stuck: float | None, exit_grace: float | None) -> ExitRule:
+        if exit_grace is None:
+            exit_grace = max([GRACE_S, *(definition.time_limit_s or 0 for definition in self._definitions.values())])
+        overstay_s = OVERSTAY_S if exit_if_stuck is None else exit_if_stuck
+        return check_exit_rule(exit_if_stuck, exit_grace)._replace(after_time_limit_s=overstay_s)
 
-        async def run(worker: Worker) -> None:
-            try:
-                await client._run_worker(worker)
-            except (Exception, SystemExit) as error:
-                failures.append(error)
-            client.stop()
-
-        slots = check_slots(slots)
-        capabilities = _protocol.check_capabilities("capabilities", capabilities)
-        with contextlib.ExitStack() as batchers:
-            workers = []
-            for queue, definitions in queues.items():
-                if definitions[0].batch_size:
-                    batcher = batchers.enter_context(contextlib.closing(Batcher(definitions[0])))
-                    own_slots = Slots(batcher.slots)
-                    routes = {d.name: Route(batcher.handle, False, f"the function {d.name}()") for d in definitions}
-                else:
-                    own_slots = slots
-                    routes = {d.name: Route(d.handler(), not d.is_async, f"the function {d.name}()", d.time_limit_s)
-                              for d in definitions}
-                worker = client._add_worker(queue, _router(routes), own_slots, capabilities, name, rule)
-                worker.stops_last = definitions[0].batch_size > 0
-                workers.append(worker)
-                log.info("the worker of queue %s has %d slots for %s", queue, own_slots.count, ", ".join(routes))
-            await asyncio.gather(*map(run, workers))
-        if failures:
-            raise failures[0]
+    async def _work(self, queues: str | Iterable[str] | None, options: ServiceOptions) -> None:
+        log_native_crashes()
+        client = self._new_client()
+        await client._connect_in_background()
+        try:
+            with stop_on_signal(client.stop):
+                await Service(client, self._definitions_by_queue(queues), self._start_hooks, options).run()
+        finally:
+            await client.close()
 
 
 def close_all() -> None:
     """Disconnects every app of the process."""
     for app in list(_apps):
         app.close()
-
-
-def _router(routes: dict[str, Route]) -> Callable[[Job], Route]:
-    unknown = Route(refuse, is_blocking=False, label="the worker")
-    return lambda job: routes.get(called_name(job) or "", unknown)
 
 
 def _task_defaults(attempts: int | None, keep: float | None) -> dict[str, Any]:

@@ -8,6 +8,7 @@ Python values, and this module writes the two kinds of value that JSON lacks as 
 import base64
 import collections
 import collections.abc
+import contextlib
 import inspect
 import json
 import math
@@ -55,6 +56,8 @@ class Codec:
                             "dataclass or plain types, such as the id of a database row") from error
         self._validator = pydantic_core.SchemaValidator(_failing_fast(adapter.core_schema))
         self._serializer = adapter.serializer
+        # Such a hint may have its own way to send an array.
+        self._has_own_serializer = _has_own_serializer(adapter.core_schema)
 
     def from_plain(self, value: object) -> Any:
         """Returns a value of the hinted type."""
@@ -89,17 +92,11 @@ class Codec:
 
     def _check(self, value: object) -> Any:
         """Works as from_plain() for a value of the application, which may contain numpy's types."""
-        try:
-            return self.from_plain(value)
-        except Mismatch as mismatch:
-            if "numpy" not in sys.modules:
-                raise
-            # The conversion comes second, because a hint may have its own way to send an array.
-            try:
-                converted = _without_numpy(value)
-            except (ValueError, RecursionError):
-                raise mismatch from None
-        return self.from_plain(converted)
+        # Pydantic would read each of numpy's numbers as a float, which rounds a large integer.
+        if "numpy" in sys.modules and not self._has_own_serializer:
+            with contextlib.suppress(RecursionError):  # to_json() reports a value that contains itself.
+                value = _without_numpy(value)
+        return self.from_plain(value)
 
     def _describe(self, error: pydantic.ValidationError) -> str:
         # A model has its own validator, which continues after a fault.
@@ -200,27 +197,35 @@ def _failing_fast(schema: Any) -> Any:
     return copy
 
 
+def _has_own_serializer(schema: Any) -> bool:
+    """Returns true if a function of the application serializes any part of a core schema."""
+    if type(schema) is list:
+        return any(map(_has_own_serializer, schema))
+    if type(schema) is not dict:
+        return False
+    serialization = schema.get("serialization")
+    function = serialization.get("function") if isinstance(serialization, dict) else None
+    if function and not str(getattr(function, "__module__", "")).startswith("pydantic."):
+        return True
+    return any(map(_has_own_serializer, schema.values()))
+
+
 def _is_numpy(value: object) -> bool:
+    # The module is absent, or lacks its types while another thread imports it.
     numpy = sys.modules.get("numpy")
-    return numpy is not None and isinstance(value, (numpy.generic, numpy.ndarray))
+    return isinstance(value, (getattr(numpy, "generic", ()), getattr(numpy, "ndarray", ())))
 
 
 def _without_numpy(value: Any) -> Any:
-    """Returns a value with Python's numbers and lists in place of numpy's scalars and arrays.
-
-    Raises ValueError for a value with an iterator, which an earlier check may have consumed.
-    """
-    if _is_numpy(value):
-        return value.tolist()
-    if isinstance(value, Iterator):
-        raise ValueError("an iterator can be read only once")
-    if isinstance(value, dict):
+    """Returns a value with Python's numbers and lists in place of numpy's scalars and arrays."""
+    kind = type(value)
+    if kind in _SCALARS or kind is float:
+        return value
+    if kind is dict:
         return {_without_numpy(key): _without_numpy(member) for key, member in value.items()}
-    if isinstance(value, tuple):
-        return tuple(map(_without_numpy, value))
-    if isinstance(value, _SEQUENCES):
-        return list(map(_without_numpy, value))
-    return value
+    if kind in _SEQUENCES:
+        return kind(map(_without_numpy, value))
+    return value.tolist() if _is_numpy(value) else value
 
 
 def _tagged(value: Any) -> Any:

@@ -38,6 +38,8 @@ class Definition:
         layers = (function, inspect.unwrap(function))
         self.is_async = any(inspect.iscoroutinefunction(f) or inspect.isasyncgenfunction(f) for f in layers)
         self.is_generator = any(inspect.isgeneratorfunction(f) or inspect.isasyncgenfunction(f) for f in layers)
+        # `ringpost worker --processes` runs such a function in a child process.
+        self.suits_a_child = not self.is_async and not batch_size
         if batch_size and self.is_generator:
             raise TypeError(f"{self.name}(): a batch function cannot be a generator; return a list")
         # A type hint may name a class that the module defines later.

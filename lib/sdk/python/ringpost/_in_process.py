@@ -16,6 +16,7 @@ from ._client import Client
 from ._definition import Definition, called_name
 from ._log import log
 from ._protocol import TaskFailed, client_error
+from ._starts import PendingHooks
 from ._tasks import TaskStatus
 from ._worker import Job, code_and_reason
 
@@ -33,11 +34,13 @@ class Outcome(NamedTuple):
 class InProcess:
     """A Backend with the methods of Client that functions use. Blocking and async callers each have one object."""
 
-    def __init__(self, definitions: dict[str, Definition], tasks: dict[str, Outcome | None], is_async: bool) -> None:
+    def __init__(self, definitions: dict[str, Definition], hooks: PendingHooks, tasks: dict[str, Outcome | None],
+                 is_async: bool) -> None:
         """`tasks` has the outcomes by their keys, with None for a task that still runs."""
         self.client = cast(Client, self)
         self.tasks = tasks
         self._definitions = definitions
+        self._hooks = hooks
         self._is_async = is_async
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
@@ -71,6 +74,10 @@ class InProcess:
     async def execute(self, job: Job) -> Outcome:
         """Runs a job's function to its end, in a context of its own."""
         definition, chunks = self._definitions[called_name(job) or ""], list[bytes]()
+        if self._is_async:
+            await asyncio.to_thread(self._hooks.run_for, definition.queue)
+        else:
+            self._hooks.run_for(definition.queue)
         try:
             if definition.is_async and self._is_async:
                 await asyncio.create_task(_run_async(definition, job, chunks))

@@ -56,6 +56,16 @@ class Hook:
 
 
 current_run: contextvars.ContextVar[Run | None] = contextvars.ContextVar("ringpost.run", default=None)
+# A child process sets its index before it imports the application.
+child_index = 0
+
+
+def process_index() -> int:
+    """Returns the index of this child of `ringpost worker --processes N`, from 0 to N - 1, for example to choose a GPU.
+
+    Each queue numbers its own children, and a replacement has the index of its predecessor. Any other process gets 0.
+    """
+    return child_index
 
 
 def current_job() -> Job:

@@ -36,6 +36,28 @@ def stop_on_signal(stop: Callable[[], None]) -> Iterator[None]:
             _restore_handlers()
 
 
+@contextlib.contextmanager
+def signals_blocked() -> Iterator[None]:
+    """Keeps the signals pending within the block, and in a program that the block starts."""
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
+def ignore_stop_signals() -> None:
+    """Leaves the signals to the parent of a program that has started under signals_blocked().
+
+    The program's own subprocesses would inherit SIG_IGN, and terminate() would not end them. So the signals get a handler.
+    """
+    for number in _SIGNALS:
+        signal.signal(number, _on_signal)
+        signal.siginterrupt(number, False)
+        _previous[number] = signal.SIG_DFL
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
+
+
 def _restore_handlers() -> None:
     for number, handler in _previous.items():
         if signal.getsignal(number) is _on_signal:

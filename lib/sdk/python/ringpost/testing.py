@@ -17,6 +17,8 @@ from ._app import App, close_all
 from ._exit import GRACE_S
 from ._functions import BackendOf
 from ._in_process import InProcess, Outcome
+from ._service import Service, ServiceOptions
+from ._starts import PendingHooks
 from ._worker import ExitRule
 
 __all__ = ["Node", "in_process"]
@@ -38,6 +40,7 @@ class in_process(contextlib.ContextDecorator):
     Arguments, results and exceptions are converted as by a worker, and the hooks run. submit() returns when the task has
     had its only attempt, and a generator runs to its end before its first value is returned. Delays, deadlines and limits
     do not apply. A blocking function of a blocking caller runs in the caller's thread, and thus in its transaction.
+    A start hook runs before the first function of the block that needs the hook.
     """
 
     def __init__(self, app: App) -> None:
@@ -47,8 +50,9 @@ class in_process(contextlib.ContextDecorator):
     def __enter__(self) -> None:
         app = self._app
         tasks: dict[str, Outcome | None] = {}
+        hooks = PendingHooks(app._start_hooks)
         self._previous.append(app._in_process)
-        app._in_process = lambda is_async: InProcess(app._definitions, tasks, is_async)
+        app._in_process = lambda is_async: InProcess(app._definitions, hooks, tasks, is_async)
 
     def __exit__(self, *exception: object) -> None:
         self._app._in_process = self._previous.pop()
@@ -107,9 +111,12 @@ class Node:
 
         The functions see the test's patches. A stuck function does not end the process.
         """
+        self._serve(app, queues, ServiceOptions(slots, ExitRule(None, None, GRACE_S)))
+
+    def _serve(self, app: App, queues: str | Iterable[str] | None, options: ServiceOptions) -> None:
         async def work() -> None:
             await client._connect_in_background()
-            serving = asyncio.create_task(app._serve(client, definitions, slots, (), None, ExitRule(None, None, GRACE_S)))
+            serving = asyncio.create_task(Service(client, definitions, app._start_hooks, options).run())
             while not (has_to_stop.is_set() or serving.done()):
                 await asyncio.wait([serving], timeout=0.02)
             serving.cancel()

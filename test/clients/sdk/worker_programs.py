@@ -1,0 +1,157 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The app of worker_cases.py, which hosts a model. The functions and the test exchange files in the current directory."""
+import atexit
+import ctypes
+import gc
+import logging.config
+import multiprocessing
+import os
+import resource
+import subprocess
+import time
+import weakref
+from collections.abc import Iterator
+
+import ringpost
+from opentelemetry import trace
+from ringpost.opentelemetry import TracingHook
+
+app = ringpost.App(hooks=[TracingHook()])
+gpu = weakref.WeakSet()
+leaked = []
+
+
+def note(name, value=""):
+    with open(name, "a") as file:
+        file.write(f"{value}\n")
+
+
+def wait_for(name):
+    while not os.path.exists(name):
+        time.sleep(0.01)
+
+
+@app.on_start
+def load():
+    note("loads", os.getpid())
+    atexit.register(note, "exits")
+    logging.config.dictConfig({"version": 1})
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    gc.disable()
+    exec(os.environ.get("ON_START", ""))
+
+
+@app.on_start(queue="batches")
+def load_for_batches():
+    note("batch-loads")
+
+
+@app.function
+def where(seconds: float = 0) -> tuple[int, int]:
+    time.sleep(seconds)
+    return os.getpid(), ringpost.process_index()
+
+
+@app.function
+def gated() -> int:
+    note("began", os.getpid())
+    wait_for("gate")
+    return ringpost.current_job().attempt
+
+
+def hang() -> None:
+    """Starts a subprocess, and then holds the GIL."""
+    note("hung", f"{os.getpid()} {subprocess.Popen(['sleep', '300']).pid}")
+    ctypes.PyDLL(None).sleep(300)
+
+
+unlimited = app.function(hang)
+limited = app.function(name="limited", time_limit=3)(hang)
+
+
+@app.function
+def crash_once() -> int:
+    if ringpost.current_job().attempt == 1:
+        ctypes.string_at(0)
+    return ringpost.current_job().attempt
+
+
+@app.function
+def polite() -> None:
+    for page in range(10_000):
+        ringpost.progress(page)
+    while not ringpost.current_job().cancelled:
+        time.sleep(0.01)
+    note("cancelled")
+    wait_for("gate")
+
+
+@app.function
+def endless() -> Iterator[bytes]:
+    try:
+        while True:
+            note("chunks")
+            yield bytes(256 << 10)
+    finally:
+        note("closed")
+
+
+@app.function
+def with_children() -> list[int]:
+    """Returns the statuses of children that were terminated."""
+    children = [multiprocessing.get_context(method).Process(target=time.sleep, args=(300,)) for method in ("fork", "spawn")]
+    for child in children:
+        child.start()
+        child.terminate()
+        child.join()
+    return [child.exitcode for child in children]
+
+
+@app.function
+def leak(mib: int) -> int:
+    leaked.append(b"x" * (mib << 20))
+    return os.getpid()
+
+
+@app.function
+def trace_id() -> int:
+    return trace.get_current_span().get_span_context().trace_id
+
+
+class Tensor:
+    def __init__(self):
+        if len(gpu) == 2:
+            raise MemoryError("the GPU is full")
+        gpu.add(self)
+
+
+@app.function
+def infer(size: int) -> None:
+    tensors = []
+    try:
+        for _ in range(size):
+            tensors.append(Tensor())
+    except MemoryError as error:
+        failure = RuntimeError("inference has failed")
+        raise failure from error
+
+
+@app.batch(size=8, queue="batches", attempts=1)
+def embed(items: list[int]) -> list[int]:
+    wait_for("gate")
+    infer(len(items))
+    return items
+
+
+@app.function(queue="mixed")
+def blocking_pid() -> int:
+    return os.getpid()
+
+
+@app.function(queue="mixed")
+async def async_pid() -> int:
+    return os.getpid()
+
+
+if os.path.exists("broken"):
+    raise ImportError("the new version is broken")
