@@ -8,6 +8,7 @@
 #include <string.h>
 
 #include <catalog/policy.h>
+#include <model/attributes.h>
 #include <model/inbox.h>
 #include <model/key.h>
 
@@ -95,6 +96,16 @@ __attribute__((format(printf, 2, 3))) static bool refuse_field(char *error, cons
 	return false;
 }
 
+static bool check_keep_success(const struct rp_queue_policy *p, char error[RP_FIELD_ERROR_BYTES])
+{
+	if (p->keep_success_ms < RP_TASK_KEEP_MS_MIN)
+		return refuse_field(error, "expected a time from 1000 ms to 366 days");
+	if (p->keep_max_ms && p->keep_success_ms > p->keep_max_ms)
+		return refuse_field(error,
+			"the default time would exceed the limit; lower keep_success_ms, or raise keep_max_ms");
+	return true;
+}
+
 bool rp_queue_field_check(const struct rp_queue_field *f, const struct rp_queue_policy *p,
 	char error[RP_FIELD_ERROR_BYTES])
 {
@@ -123,6 +134,8 @@ bool rp_queue_field_check(const struct rp_queue_field *f, const struct rp_queue_
 	if (field == RP_FIELD_job_ttl_max_ms && p->delay_ns >= p->job_ttl_max_ms * RP_NS_PER_MS)
 		return refuse_field(error,
 			"every job would reach its deadline during its delay; lower delay_ms, or raise job_ttl_max_ms");
+	if (field == RP_FIELD_keep_success_ms)
+		return check_keep_success(p, error);
 	if (field == RP_FIELD_reply_to && p->envelope == RP_QUEUE_ENVELOPE_NEVER)
 		return refuse_field(error,
 			"no value is a job while envelope is never; remove reply_to or envelope");

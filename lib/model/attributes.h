@@ -16,6 +16,10 @@
 /** The size limit of a group's name and of an affinity key. */
 #define RP_ATTRIBUTE_BYTES_MAX 255
 
+/** The range of the time for which a queue keeps the outcome of a task. */
+#define RP_TASK_KEEP_MS_MIN UINT64_C(1000)
+#define RP_TASK_KEEP_MS_MAX (366 * 24 * 3600 * UINT64_C(1000))
+
 /** A zeroed struct stands for a message without attributes. The spans are borrowed. */
 struct rp_attributes {
 	bool has_priority;

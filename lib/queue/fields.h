@@ -69,8 +69,6 @@ static inline bool rp_task_is_finished(enum rp_task_state state)
 }
 
 #define RP_TASK_ATTEMPTS_MAX UINT16_MAX
-#define RP_TASK_KEEP_MS_MIN UINT64_C(1000)
-#define RP_TASK_KEEP_MS_MAX (366 * 24 * 3600 * UINT64_C(1000))
 /** The dispatcher keeps this much of the code of a task's error. */
 #define RP_TASK_CODE_BYTES_MAX ((size_t)64)
 

@@ -20,7 +20,7 @@
 
 /** The backoffs between this many attempts last over five minutes; see task_backoff_ns(). */
 #define RP_TASK_ATTEMPTS_DEFAULT 12
-/** How long a success, and any other outcome, is kept if the task has no `keep_ms`. */
+/** How long a success, and any other outcome, is kept if neither task nor queue sets a time. */
 #define RP_TASK_SUCCESS_KEEP_MS (3600 * UINT64_C(1000))
 #define RP_TASK_FAILURE_KEEP_MS (24 * RP_TASK_SUCCESS_KEEP_MS)
 /** The longest wait of one RP_QUEUE_TASK_GET. A longer wait is cut. */

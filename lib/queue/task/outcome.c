@@ -14,9 +14,10 @@ struct ending {
 /* Returns how long an outcome is kept. `keep_ms` is the submitter's choice, or 0. */
 static uint64_t keep_ms_of(const struct state *s, enum rp_task_state state, uint64_t keep_ms)
 {
+	uint64_t success_ms = s->policy->keep_success_ms ?: RP_TASK_SUCCESS_KEEP_MS;
+
 	if (keep_ms == 0)
-		keep_ms = state == RP_TASK_SUCCEEDED ? RP_TASK_SUCCESS_KEEP_MS
-						     : RP_TASK_FAILURE_KEEP_MS;
+		keep_ms = state == RP_TASK_SUCCEEDED ? success_ms : RP_TASK_FAILURE_KEEP_MS;
 	if (s->policy->keep_max_ms)
 		keep_ms = RP_MIN(keep_ms, s->policy->keep_max_ms);
 	return RP_MAX(keep_ms, RP_TASK_KEEP_MS_MIN);

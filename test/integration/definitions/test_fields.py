@@ -309,6 +309,18 @@ def job_ttl_max_ms(t):
     assert HOUR_MS / 8 < job.left_ms <= HOUR_MS / 4
 
 
+@field(keep_success_ms=1000)
+def keep_success_ms(t):
+    def submit():
+        reply = t.nats.take(t.nats.start(f"$RP.TASK.SUBMIT.{t.queue}", "task", {"Ringpost-Task-Id": "a"}))
+        return b'"created":true' in reply.data
+
+    worker = t.worker()
+    for _ in range(2):
+        wait_until("the id is free", submit)
+        worker.finish(worker.take())
+
+
 @field(keep_max_ms=1000)
 def keep_max_ms(t):
     def ask(verb):

@@ -381,6 +381,28 @@ static void an_outcome_expires_and_frees_its_id(void **state)
 	assert_task("long", RP_TASK_SUCCEEDED, 1, "");
 }
 
+static void the_queue_sets_the_default_time_of_successes_only(void **state)
+{
+	fields.task.keep_ms = 0;
+	policy.keep_success_ms = 2000;
+	reload();
+	start_worker("");
+	assert_int_equal(submit("failed"), RP_Q_OK);
+	assert_int_equal(
+		respond(RP_QUEUE_FINISH, /* has_code= */ true, 0, text("BAD\ninput")), RP_Q_OK);
+	acks_at_once = true;
+	assert_int_equal(submit("default"), RP_Q_OK);
+	fields.task.keep_ms = HOUR_MS;
+	assert_int_equal(submit("own"), RP_Q_OK);
+	cluster_run(c, SEC);
+	assert_task("default", RP_TASK_SUCCEEDED, 1, "");
+
+	cluster_run(c, 2 * SEC);
+	assert_int_equal(get("default"), RP_Q_NOT_FOUND);
+	assert_task("own", RP_TASK_SUCCEEDED, 1, "");
+	assert_task("failed", RP_TASK_FAILED, 1, "BAD");
+}
+
 static void a_large_result_arrives_whole_and_a_larger_one_fails(void **state)
 {
 	payload_bytes = LARGE_BYTES;
@@ -1265,6 +1287,7 @@ int main(int argc, char **argv)
 	const struct CMUnitTest tests[] = {
 		ON_BOTH(a_task_runs_once_and_keeps_its_result),
 		ON_BOTH(an_outcome_expires_and_frees_its_id),
+		ON_BOTH(the_queue_sets_the_default_time_of_successes_only),
 		ON_BOTH(a_large_result_arrives_whole_and_a_larger_one_fails),
 		ON_BOTH(an_exhausted_task_fails_with_its_last_error),
 		ON_BOTH(every_other_end_of_a_task_gives_an_outcome),
