@@ -453,7 +453,7 @@ static int env_write(struct plan *p)
 		return fail_on("resolve", p->folder, "");
 	out = open_memstream(&text, &length);
 	RP_ASSERT(out != NULL);
-	fputs("# Source this file to use ringpostctl, etcdctl and nats as the user root.\nringpost_dir=",
+	fputs("# Source this file to use ringpostctl, etcdctl, nats and a Python App as the user root.\nringpost_dir=",
 		out);
 	shell_word_print(out, folder);
 	fputs("\nexport ETCDCTL_ENDPOINTS='", out);
@@ -463,7 +463,9 @@ static int env_write(struct plan *p)
 	      "export NATS_URL='",
 		out);
 	urls_print(out, p, "tls", 4222);
-	fputs("'\nexport NATS_CA=\"$ETCDCTL_CACERT\" NATS_USER=root NATS_PASSWORD=\"${ETCDCTL_USER#root:}\"\n",
+	fputs("'\nexport NATS_CA=\"$ETCDCTL_CACERT\" NATS_USER=root NATS_PASSWORD=\"${ETCDCTL_USER#root:}\"\n"
+	      "export RINGPOST_SERVERS=\"$NATS_URL\" RINGPOST_CACERT=\"$NATS_CA\"\n"
+	      "export RINGPOST_USER=root RINGPOST_PASSWORD=\"$NATS_PASSWORD\"\n",
 		out);
 	fclose(out);
 	rc = file_create(p, "", "env", 0600, text);

@@ -380,14 +380,19 @@ void options_erase_logins(const struct options *o)
 		"RINGPOSTCTL_CERT", "RINGPOSTCTL_KEY", "ETCDCTL_USER", "ETCDCTL_PASSWORD",
 		"ETCDCTL_CERT", "ETCDCTL_KEY", "ETCDCTL_AUTH_JWT_TOKEN", "NATS_USER",
 		"NATS_PASSWORD", "NATS_CERT", "NATS_KEY", "NATS_TOKEN", "NATS_CREDS", "NATS_NKEY",
-		"NATS_JWT", "NATS_SEED", "NATS_CONTEXT", "RINGPOST_PASSWORD"};
-	const char *url = getenv("NATS_URL");
+		"NATS_JWT", "NATS_SEED", "NATS_CONTEXT", "RINGPOST_USER", "RINGPOST_PASSWORD",
+		"RINGPOST_TOKEN", "RINGPOST_CERT", "RINGPOST_KEY"};
+	static const char *const urls[] = {"NATS_URL", "RINGPOST_SERVERS"};
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(names); i++)
 		environment_erase(o, names[i]);
 	/* A URL can have the form nats://USER:PASSWORD@HOST. */
-	if (url && strchr(url, '@'))
-		environment_erase(o, "NATS_URL");
+	for (size_t i = 0; i < RP_ARRAY_SIZE(urls); i++) {
+		const char *url = getenv(urls[i]);
+
+		if (url && strchr(url, '@'))
+			environment_erase(o, urls[i]);
+	}
 }
 
 /* ---- commands ---- */

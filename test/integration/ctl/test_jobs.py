@@ -306,8 +306,8 @@ def test_commands_inherit_no_login(sh):
     """The worker starts in a shell that has loaded the file of `init`, and has further logins."""
     run(build.program("ringpostctl"), "init", "--dir", sh.folder / "files", "n1=127.0.0.1")
     password = (sh.folder / "files/root-password").read_text().strip()
-    others = dict.fromkeys(["RINGPOSTCTL_PASSWORD", "ETCDCTL_PASSWORD", "RINGPOST_PASSWORD", "NATS_TOKEN"], password)
-    script = '. files/env; NATS_URL=nats://root:$NATS_PASSWORD@n1; exec "$@"'
+    others = dict.fromkeys(["RINGPOSTCTL_PASSWORD", "ETCDCTL_PASSWORD", "RINGPOST_TOKEN", "NATS_TOKEN"], password)
+    script = '. files/env; NATS_URL=nats://root:$NATS_PASSWORD@n1; RINGPOST_SERVERS=$NATS_URL; exec "$@"'
     subprocess.Popen(["sh", "-c", script, "sh", build.program("ringpostctl"), "--user=eve:own-secret",
                       f"--endpoints=http://{sh.cluster.nodes[0].client}", "work", "sh",
                       "--ready", "env >>of-check", "--", "sh"], cwd=sh.folder, env={**os.environ, **others, "OTHER": "kept"})
@@ -316,4 +316,4 @@ def test_commands_inherit_no_login(sh):
     # Only root can read the environment of the worker.
     seen = sh.run("sh", "env; cat of-check /proc/$PPID/cmdline /proc/$PPID/environ || true").decode()
     assert password not in seen and "own-secret" not in seen
-    assert sh.run("sh", "echo $OTHER $ETCDCTL_USER $NATS_USER $ETCDCTL_ENDPOINTS") == b"kept https://127.0.0.1:2379\n"
+    assert sh.run("sh", "echo $OTHER $ETCDCTL_USER $NATS_USER $RINGPOST_USER $ETCDCTL_ENDPOINTS") == b"kept https://127.0.0.1:2379\n"

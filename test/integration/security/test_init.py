@@ -8,9 +8,11 @@ import subprocess
 import pytest
 import yaml
 
+from clients.programs import functions_python
 from harness import build
 from harness.common import WAIT_S, need, need_library, run, wait_until
 from harness.members import SmallCluster
+from harness.namespaces import enter_new_network
 
 PUBLIC = ("ca.pem", "node.pem", "ringpost.yml")
 
@@ -81,6 +83,20 @@ def test_cluster_of_the_files(netns, tmp_path):
     assert as_root("consume orders -n 1") == "pizza\n"
     stranger = run("etcdctl", "--endpoints", "https://127.0.0.2:2379", "--cacert", folder / "ca.pem", "get", "k", status=1)
     assert "user name is empty" in stranger.stderr
+
+
+@pytest.mark.downloads
+@pytest.mark.timeout(1800)
+def test_env_file_serves_a_python_app(tmp_path):
+    python = functions_python()
+    enter_new_network()
+    folder = tmp_path / "cluster"
+    init(folder, "a=127.0.0.2")
+    member = Host(tmp_path / "a")
+    member.install(folder / "hosts/a")
+    member.start()
+    program = "import ringpost; ringpost.App().function(name='f')(lambda: 1).submit()"
+    wait_until("the app submits a task", lambda: run("sh", "-c", f'. {folder}/env; exec "$@"', "sh", python, "-c", program))
 
 
 def test_edge_node_survives_a_full_disk_and_a_reboot(netns, tmp_path):
