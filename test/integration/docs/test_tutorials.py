@@ -91,7 +91,8 @@ def test_fastapi_example(tmp_path):
     example = build.ROOT / "docs/examples/fastapi"
     assert len(re.findall(r"^ *[^#\s]", (example / "app.py").read_text(), re.M)) <= 45
     shutil.copy(example / "app.py", tmp_path)
-    (tmp_path / "model.py").write_text("def embed(texts):\n    return [[len(text), 0.5] for text in texts]\n")
+    (tmp_path / "model.py").write_text("def load():\n    global bias\n    bias = 0.5\n"
+                                       "def embed(texts):\n    return [[len(text), bias] for text in texts]\n")
     follow_page(tmp_path, (example / "README.md").read_text(), functions_python())
 
     trace = "17" * 16
