@@ -8,14 +8,15 @@ import pathlib
 import shutil
 import signal
 import tempfile
+import uuid
 
 import psutil
 import pytest
 
 pytest.register_assert_rewrite("harness", "integration", "modules", "clients", "nic", "lint")
-pytest_plugins = ["harness.reporting"]
+pytest_plugins = ["harness.reporting", "harness.skips"]
 
-from harness import build, faults, long_parts, namespaces, servers  # noqa: E402
+from harness import build, faults, long_parts, namespaces, servers, timing  # noqa: E402
 from harness.certificates import Authority  # noqa: E402
 from harness.cluster import Cluster  # noqa: E402
 from harness.members import RaftCluster  # noqa: E402
@@ -26,16 +27,23 @@ from harness.standalone import Etcd, Ringpostd  # noqa: E402
 
 
 def pytest_configure(config):
-    for part in long_parts.PATHS:
-        config.addinivalue_line("markers", f"long_{part}: the test is in `tools/check --long={part}`; its path decides that")
+    for part in long_parts.NAMES:
+        config.addinivalue_line("markers", f"long_{part}: the test is in `tools/check --long={part}`; see long_parts.py")
     # A leak aborts a node under test, although a production node only logs it.
     os.environ["RP_FATAL_SOFT_ASSERTS"] = "1"
+    # The workers of xdist inherit the id of the run.
+    os.environ.setdefault("RP_TEST_RUN", str(uuid.uuid4()))
     if not (build.folder() / "build.ninja").exists():
         raise pytest.UsageError(f"{build.folder()} is not a build folder; run tools/check, or name a folder in RP_BUILD")
 
 
 def pytest_itemcollected(item):
-    if item.get_closest_marker("long"):
+    if item.get_closest_marker("release"):
+        item.add_marker("long_prerelease")
+    elif item.get_closest_marker("timing"):
+        item.add_marker("long")
+        item.add_marker("long_timing")
+    elif item.get_closest_marker("long"):
         item.add_marker(f"long_{long_parts.part_of(item.path.relative_to(build.ROOT / 'test'))}")
 
 
@@ -80,6 +88,7 @@ def sandbox(request, tmp_path):
 
     if group := request.node.get_closest_marker("xdist_group"):
         wait_for_turn(group.args[0])
+    timing.begin(request.node)
     signal.signal(signal.SIGALRM, time_out)
     signal.alarm(time_limit_s(request.node))
     if namespaces.enter_new_mounts():
@@ -91,6 +100,11 @@ def sandbox(request, tmp_path):
         with contextlib.suppress(psutil.NoSuchProcess):
             child.kill()
     psutil.wait_procs(children, timeout=1)
+
+
+@pytest.fixture(params=["untimed", pytest.param("timed", marks=pytest.mark.timing)])
+def timed_and_untimed():
+    """Makes the two runs of a test with timing.has_bounds."""
 
 
 @pytest.fixture

@@ -181,12 +181,12 @@ libraft_install_from() {
 # The alternative for libraft_require in the tools that have this option.
 without_raft_hint='To build without Raft mode and durable queues, add the option --without-raft.'
 
-# conda_install COMMAND PACKAGE: puts a test program that Debian lacks on the PATH. If the host has micromamba, the
-# program comes from conda-forge. A failure is not fatal, because the tests that need the program are then skipped.
-conda_install() {
+# conda_program COMMAND PACKAGE INSTALL: puts a test program that Debian lacks on the PATH. Unless INSTALL is empty, a
+# host with micromamba gets a missing program from conda-forge. After a failure, the tests that need it are skipped.
+conda_program() {
 	local prefix=$state_dir/conda/${2/=/-}
 	! command -v "$1" >/dev/null || return 0
-	if [ ! -x "$prefix/bin/$1" ] && command -v micromamba >/dev/null; then
+	if [ -n "$3" ] && [ ! -x "$prefix/bin/$1" ] && command -v micromamba >/dev/null; then
 		say "installing $2 from conda-forge in $prefix"
 		timeout 300 micromamba create -y -q -p "$prefix" -c conda-forge "$2" >/dev/null </dev/null ||
 			say "$2 could not be installed; the tests that need $1 will be skipped"

@@ -143,7 +143,7 @@ container_exec() {
 	# Without label=disable, SELinux would require new labels on the user's files.
 	options=(--rm --network=host --security-opt label=disable --shm-size=1g --pids-limit=-1 "--user=$user"
 		--volume "$root:$root" --workdir "$root" --env "HOME=$home" --env "USER=${USER:-ringpost}")
-	for name in RP_SEED GOPROXY PIP_INDEX_URL {http,https,no}_proxy {HTTP,HTTPS,NO}_PROXY; do
+	for name in CI RP_SEED GOPROXY PIP_INDEX_URL {http,https,no}_proxy {HTTP,HTTPS,NO}_PROXY; do
 		[ -z "${!name:-}" ] || options+=(--env "$name")
 	done
 	[ ! -t 0 ] || [ ! -t 1 ] || options+=(--interactive --tty)

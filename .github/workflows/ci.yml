@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-# Runs .ci/run for every change, publishes the release for a tag, and checks the dependencies every week.
+# Runs .ci/run for every change, publishes the release for a tag, and runs the long tier and the check of the
+# dependencies every week.
 name: CI
 
 on:
@@ -36,11 +37,43 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - run: .ci/run
+          # The tests of upgrades build the previous release from its commit.
+          fetch-depth: 0
+      - uses: ./.github/actions/test-tools
+      - run: PATH=$PATH:/opt/languages/bin .ci/run
       - if: failure()
         uses: actions/upload-artifact@v6
         with:
           name: logs
+          path: build-*/meson-logs
+
+  long:
+    if: github.event_name == 'schedule'
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [guarantees, nics, clients, operations, performance, release, timing, sanitizers, fuzz]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    container:
+      image: debian:12
+      options: --privileged --init --volume /tmp --volume /var/tmp
+    steps:
+      - name: Install git
+        run: |
+          apt-get update -q
+          apt-get install -y -q --no-install-recommends ca-certificates git
+          git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+          fetch-depth: 0
+      - uses: ./.github/actions/test-tools
+      - run: PATH=$PATH:/opt/languages/bin tools/check --long=${{ matrix.part }}
+      - if: failure()
+        uses: actions/upload-artifact@v6
+        with:
+          name: logs-${{ matrix.part }}
           path: build-*/meson-logs
 
   release:

@@ -10,7 +10,7 @@ import unittest
 import pytest
 
 from harness import build, toolchains
-from harness.common import need, run, skip
+from harness.common import leave_out, left_out, need, run, skip
 
 HERE = build.ROOT / "test/clients"
 # The marks of a test that may have to wait for the downloads and builds of other tests, too.
@@ -45,16 +45,15 @@ class Program(subprocess.Popen):
 def available(builders, *arguments):
     """Calls the functions of a dictionary, and returns their results by the same keys.
 
-    A function that skips is left out. The test is skipped only if all functions skip.
+    A function that skips is left out. The test then runs with the others, but cannot count as passed.
     """
-    results, reasons = {}, []
+    results = {}
     for name, builder in builders.items():
         try:
             results[name] = builder(*arguments)
         except unittest.SkipTest as reason:
-            reasons.append(f"{name}: {reason}")
-            print(f"skipped: {reasons[-1]}")
-    return results or skip("; ".join(reasons))
+            leave_out(name, reason)
+    return results or skip("; ".join(left_out))
 
 
 def c_flags():
@@ -106,7 +105,7 @@ def nats_python_core():
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("PYENV_VERSION", "3.13")
         base = sys.executable if sys.version_info >= (3, 13) else "python3.13"
-        python = toolchains.virtualenv("nats-core", "-r", HERE / "nats-core/requirements.txt", python=base)
+        python = toolchains.virtualenv("nats-core", "-r", HERE / "nats-core/requirements.txt", python=base, third_party=True)
     return [python, HERE / "nats-core/main.py"]
 
 

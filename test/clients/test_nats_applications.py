@@ -60,7 +60,7 @@ def spawn(enter):
 def install(name):
     """Changes to a copy of a folder with Python programs, and returns an interpreter that has their requirements."""
     os.chdir(toolchains.copy_sources(HERE / name, os.path.join(os.environ["TMPDIR"], name)))
-    return toolchains.virtualenv(name, "-r", HERE / name / "requirements.txt")
+    return toolchains.virtualenv(name, "-r", HERE / name / "requirements.txt", third_party=True)
 
 
 def wait_for_answers(node, subject, data=b"", enough=bool):

@@ -14,11 +14,24 @@ from harness import build
 KIB, MIB = 1 << 10, 1 << 20
 # The deadline for anything that should happen soon. Only a failing test waits this long.
 WAIT_S = 60
+# What leave_out() has recorded. Each test has a process of its own.
+left_out = []
+
+
+def is_ci():
+    """Returns True in continuous integration, where the host must have all that the tests need."""
+    return os.environ.get("CI", "").lower() not in ("", "0", "false")
 
 
 def skip(reason):
     """Skips the test, because the host or the build lacks something. The benchmarks run without pytest."""
     raise unittest.SkipTest(reason)
+
+
+def leave_out(part, reason):
+    """Lets the test continue without one of its parts. The test can still fail, and otherwise counts as skipped."""
+    left_out.append(f"ran without {part}: {reason}")
+    print(left_out[-1])
 
 
 def need(*programs):

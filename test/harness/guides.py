@@ -3,6 +3,7 @@
 
 A `sh` block is run whole. In a `console` block, a line that begins with "$ " is a command, and the lines below it
 are its expected output. The comparison ignores ids, durations and column widths, and "..." matches any text.
+Every command must succeed, unless its line ends with a comment such as "# exits with status 1".
 
 A reader pauses between commands. The test does not, so it repeats each read-only command until the output matches.
 """
@@ -15,6 +16,7 @@ from harness.common import WAIT_S, wait_until
 
 READ_ONLY = re.compile(r"(cat|curl|head|tail|grep) |etcdctl .*\b(get|endpoint) |"
                        r"ringpostctl (?!.*\b(backup|drain|init|publish|consume|run|work)\b)")
+STATED_STATUS = re.compile(r"# .*exits with status (\d+)$")
 # Durations, decimal ids and epochs, and hexadecimal node ids.
 VARIABLE = re.compile(r"\b(\d+(\.\d+)?(ns|us|µs|ms|s|m|h))+\b|\b\d{5,}\b|\b[0-9a-f]{12,16}\b")
 
@@ -55,27 +57,37 @@ def matches(command, expected, actual):
     return re.fullmatch(pattern, normalise(actual, sort), re.S) is not None
 
 
-def run(shell, folder, command):
-    """Runs a command in the shell, waits for it, and returns its standard output and standard error."""
+def execute(shell, folder, command):
+    """Runs commands in the shell. Returns the status of the last one that failed or 0, the output, and the errors."""
     output, done = folder / "output", folder / "done"
     done.unlink(missing_ok=True)
-    shell.stdin.write(f"{{ {command}\n}} >{output} 2>{folder}/errors </dev/null; : >{done}\n")
+    # The trap sees the failures within a block or a loop, whose own status is only that of the last command.
+    shell.stdin.write("failed_status=; trap 'failed_status=$?' ERR\n"
+                      f"{{ {command}\n}} >{output} 2>{folder}/errors </dev/null; echo ${{failed_status:-$?}} >{done}\n")
     shell.stdin.flush()
-    wait_until(f"`{command}` has finished", lambda: done.exists() or shell.poll() is not None)
+    wait_until(f"`{command}` has finished", lambda: shell.poll() is not None or done.read_text())
     assert shell.poll() is None, f"the shell exited during: {command}"
-    return output.read_text(), (folder / "errors").read_text()
+    return int(done.read_text()), output.read_text(), (folder / "errors").read_text()
+
+
+def run(shell, folder, command):
+    """Runs commands that must succeed in the shell."""
+    status, output, errors = execute(shell, folder, command)
+    assert status == 0, f"$ {command}\n{output}{errors}"
 
 
 def follow(shell, folder, page):
     for command, expected in steps(page):
+        stated = STATED_STATUS.search(command)
+        expected_status = int(stated[1]) if stated else 0
         deadline = time.monotonic() + WAIT_S
         while True:
-            output, errors = run(shell, folder, command)
+            status, output, errors = execute(shell, folder, command)
             # etcdctl 3.4 prints the result of `endpoint health` to standard error.
             if "endpoint health" in command:
                 output += errors
-            if matches(command, expected, output):
+            if status == expected_status and matches(command, expected, output):
                 break
             assert READ_ONLY.match(command) and time.monotonic() < deadline, \
-                f"$ {command}\nThe page shows:\n{expected}\nThe command printed:\n{output}{errors}"
+                f"$ {command}\nThe page shows:\n{expected}\nThe command ended with status {status}, and printed:\n{output}{errors}"
             time.sleep(0.2)

@@ -23,6 +23,8 @@ PATHS = {
         "integration/build", "integration/package", "integration/raft/test_kubernetes.py", "integration/tools/test_go.py",
         "integration/upgrade", "integration/docs/test_operator_path.py"],
 }
+# The markers `timing` and `release` select the last two parts, whatever the path.
+NAMES = [*PATHS, "timing", "prerelease"]
 PART_OF_PATH = {pathlib.PurePath(path): part for part, paths in PATHS.items() for path in paths}
 
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Downloads and builds programs in other languages.
 
-All tests share the results, which are in build.cache(). A function skips the test if the toolchain is not installed or
-a download fails. A test that calls these functions needs the marker `downloads`.
+All tests share the results, which are in build.cache(). A function skips the test if the toolchain is not installed, and
+download() has the rules for a failed download. A test that calls these functions needs the marker `downloads`.
 """
 import contextlib
 import fcntl
@@ -11,12 +11,23 @@ import os
 import pathlib
 import re
 import shutil
+import subprocess
 import sys
+import time
 
 from harness import build
-from harness.common import need, run, skip
+from harness.common import is_ci, need, run, skip
 
 FETCH_S, BUILD_S = 600, 1800
+# The pause before each attempt of a download.
+DOWNLOAD_PAUSES_S = (0, 1, 5)
+PYPI_PROBE_S = 20
+# How pip, Go, npm and cargo report a fault of the network or of the registry, as opposed to a wrong name or version.
+UNREACHABLE = re.compile(r"connection (broken|refused|reset)|timed out|i/o timeout|handshake timeout|dial tcp|"
+                         r"spurious network error|ECONN|ETIMEDOUT|ENOTFOUND|EAI_AGAIN|ENETUNREACH|too many 5\d\d error|"
+                         r"Bad Gateway|Service Unavailable|Gateway Time-?out|Too Many Requests", re.I)
+# The Go programs that test other projects' clients. All programs for Node and Rust do that too.
+THIRD_PARTY_GO = [build.ROOT / "test/clients" / name for name in ("go", "jobs", "nats-go", "nats-go-suite", "nats-watermill")]
 GO = build.ROOT / "tools/go"
 # What a reader or a tool may have left in a folder of the source tree.
 GENERATED = ("venv", "node_modules", "bin", "target", "__pycache__", ".mypy_cache")
@@ -62,14 +73,35 @@ def _cache_name(source):
     return "-".join((build.ROOT / source).relative_to(build.ROOT).parts)
 
 
-def download(what, *command, **options):
-    """Runs a command that downloads `what`, and returns its output. Skips the test if the command fails."""
+def _last_lines(errors):
+    """Returns the end of a program's errors without the URLs, which can contain a password."""
+    return re.sub(r"https?://[^ ]+", "...", " ".join(errors.strip().splitlines()[-2:]))[:300]
+
+
+def download(what, *command, third_party=False, **options):
+    """Runs a command that downloads `what`, and returns its output. A command that fails is repeated.
+
+    A lasting failure skips the test on a user's host, and fails the test in continuous integration. The exception is an
+    unreachable registry of a `third_party` client, which is always a skip.
+    """
     need(str(command[0]))
-    result = run(*command, status=None, timeout=FETCH_S, **options)
-    if result.returncode != 0:
-        last_lines = " ".join(result.stderr.strip().splitlines()[-2:])
-        skip(f"cannot download {what}: {re.sub(r'https?://[^ ]+', '...', last_lines)[:300]}")
-    return result.stdout
+    for pause_s in DOWNLOAD_PAUSES_S:
+        time.sleep(pause_s)
+        try:
+            result = run(*command, status=None, timeout=FETCH_S, **options)
+        except subprocess.TimeoutExpired:
+            # The test's own time limit leaves no room for further attempts.
+            errors = f"timed out after {FETCH_S} s"
+            break
+        if result.returncode == 0:
+            return result.stdout
+        errors = result.stderr
+    failure = f"cannot download {what}: {_last_lines(errors)}"
+    if third_party and UNREACHABLE.search(errors):
+        skip(f"the registry of a third-party client is unreachable: {failure}")
+    if is_ci():
+        raise AssertionError(failure)
+    skip(failure)
 
 
 def _go_environment(**variables):
@@ -89,7 +121,8 @@ def go(source, command, *arguments, modfile="", **variables):
     The commands run one at a time, because concurrent commands would each compile the packages that they share.
     """
     options = {"cwd": build.ROOT / source, "env": _go_environment(**variables)}
-    download("the Go modules", GO, "mod", "download", f"-modfile={modfile}", **options)
+    download("the Go modules", GO, "mod", "download", f"-modfile={modfile}",
+             third_party=build.ROOT / source in THIRD_PARTY_GO, **options)
     with locked_cache("go"):
         return run(GO, command, f"-modfile={modfile}", *arguments, timeout=BUILD_S, **options)
 
@@ -114,7 +147,7 @@ def _complete_lock_file(folder, **options):
     lock = folder / "Cargo.lock"
     pinned = lock.read_text()
     lock.unlink()
-    download("the crates", "cargo", "generate-lockfile", **options)
+    download("the crates", "cargo", "generate-lockfile", third_party=True, **options)
     source_line = re.search(r"^source = .*\n", lock.read_text(), re.M)[0]
     lock.write_text(re.sub(r"^(?=checksum = )", source_line, pinned, flags=re.M))
 
@@ -130,7 +163,7 @@ def cargo_build(source, name):
             options = {"cwd": copy_sources(source, folder),
                        "env": dict(os.environ, CARGO_HOME=str(home), CARGO_TARGET_DIR=str(home / "target"))}
             _complete_lock_file(folder, **options)
-            download("the crates", "cargo", "fetch", "--locked", **options)
+            download("the crates", "cargo", "fetch", "--locked", third_party=True, **options)
             run("cargo", "build", "--locked", "--offline", timeout=BUILD_S, **options)
             shutil.copy(home / "target/debug" / name, folder)
     return str(cached(_cache_name(source), [build.ROOT / source], make) / name)
@@ -140,7 +173,7 @@ def npm_install(source):
     """Returns a copy of a folder, with the packages of its lock file."""
     def make(folder):
         download("the npm packages", "npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline",
-                 "--cache", build.cache("npm"), cwd=copy_sources(source, folder))
+                 "--cache", build.cache("npm"), cwd=copy_sources(source, folder), third_party=True)
     need("node")
     return cached(_cache_name(source), [build.ROOT / source], make)
 
@@ -158,19 +191,39 @@ def _pip(python):
     return cached(f"pip-{os.path.basename(python)}", [python], unpack) / "pip"
 
 
-def virtualenv(name, *requirements, project=None, python=sys.executable, system_packages=False):
+def _need_pypi(python):
+    """Skips the test soon if pip cannot reach its index. pip itself would wait for minutes behind a silent firewall.
+
+    The tests of one run share the answer, because they would otherwise wait one after the other.
+    """
+    def probe(folder):
+        folder.mkdir()
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            result = run(python, _pip(python), "index", "versions", "--disable-pip-version-check", "--retries=2", "flit_core",
+                         status=None, timeout=PYPI_PROBE_S)
+            # A host that installs from a folder has no index, and only the installation shows what the folder has.
+            if result.returncode == 0 or not UNREACHABLE.search(result.stderr):
+                (folder / "reachable").touch()
+    this_run = os.environ.get("RP_TEST_RUN") or str(time.time())
+    if not (cached("pypi-probe", [this_run], probe) / "reachable").exists():
+        skip("cannot reach PyPI; name a package index that this host reaches in PIP_INDEX_URL")
+
+
+def virtualenv(name, *requirements, project=None, python=sys.executable, system_packages=False, third_party=False):
     """Returns the interpreter of a virtual environment. Callers that use the same name share the environment.
 
     `requirements` are arguments of `pip install`, with files as Path objects. `project` is a folder of the source tree
-    to install too, whose dependencies and build backend must be among the requirements.
+    to install too, whose dependencies and build backend must be among the requirements. download() explains `third_party`.
     """
     def make(folder):
+        if not is_ci():
+            _need_pypi(python)
         install = [folder / "bin/python", _pip(python), "install", "--no-compile", "--disable-pip-version-check"]
         run(python, "-m", "venv", "--without-pip", *(["--system-site-packages"] if system_packages else []), folder)
         # Python compiles only the modules that a test imports. It must keep the results, even if the host turns that off.
         site_packages = next(folder.glob("lib/*/site-packages"))
         (site_packages / "bytecode.pth").write_text("import sys; sys.dont_write_bytecode = False\n")
-        download("the Python packages", *install, *requirements)
+        download("the Python packages", *install, *requirements, third_party=third_party)
         if project:
             run(*install, "--no-build-isolation", "--no-index", project, timeout=BUILD_S)
     need(python)

@@ -25,8 +25,10 @@ def test_tests_do_not_name_their_part():
 def test_each_part_is_run_installed_and_described():
     python_parts, = found_in("tools/check", r"^python_parts=\((.*)\)")
     other_parts, = found_in("tools/check", r"^all_parts=\(\S+ (.*)\)")
-    assert python_parts.split() == list(long_parts.PATHS)
+    assert python_parts.split() == long_parts.NAMES
     parts = [*python_parts.split(), *other_parts.split()]
     assert found_in("tools/check", r"^#   ([a-z]+)  ") == parts
     assert found_in("tools/packages.txt", r"^\[long-(\w+)\]") == parts
     assert found_in("CONTRIBUTING.md", r"\| `--long=(\w+)` \|") == parts
+    scheduled, = found_in(".github/workflows/ci.yml", r"^ +part: \[(.*)\]")
+    assert scheduled.split(", ") == [part for part in parts if part != "prerelease"]

@@ -17,7 +17,7 @@ import psutil
 import pytest
 
 from clients.programs import DOWNLOADS, HERE, Program
-from harness import build, http_proxy, toolchains
+from harness import build, http_proxy, timing, toolchains
 from harness.cluster import Cluster
 from harness.common import run, wait_until
 from harness.http_proxy import FrontDoor, Relay
@@ -123,7 +123,7 @@ def start_server(enter, port, *command, **options):
 
 
 def test_imitated_server(enter, start):
-    python, port = toolchains.virtualenv("openai", "openai"), free_port()
+    python, port = toolchains.virtualenv("openai", "openai", third_party=True), free_port()
     server = start_server(enter, port, sys.executable, HERE / "inference/server.py", str(port))
     pool = Pool(enter, start, python, port)
     first, second = pool.doors
@@ -159,6 +159,7 @@ def is_idle(program):
 
 @pytest.mark.long
 @pytest.mark.timeout(3600)
+@timing.has_bounds
 def test_transformers_serve(enter, start):
     python, port = install_server(), free_port()
     server = start_server(enter, port, os.path.join(os.path.dirname(python), "transformers"), "serve", MODEL,
@@ -181,4 +182,5 @@ def test_transformers_serve(enter, start):
     pool.check_bodies(second)
     tokens = (cpu_seconds(server) - before) / seconds_per_token
     print(f"after the interrupt, the server has used the CPU time of {tokens:.0f} tokens")
-    assert tokens < ENDLESS_TOKENS / 10
+    if timing.is_checked():
+        assert tokens < ENDLESS_TOKENS / 10

@@ -8,6 +8,7 @@ import datetime
 import decimal
 import enum
 import functools
+import inspect
 import json
 import math
 import multiprocessing
@@ -714,6 +715,49 @@ def test_a_cancelled_item_harms_no_other(app, ringpost_node, is_async):
     batches.permits.release()
     assert kept.result(WAIT_S) == "KEPT"
     assert batches.seen == [["first"], ["running", "kept"]]
+
+
+def test_the_items_of_a_failed_batch_run_again_unchanged(app, ringpost_node):
+    sizes, gate = [], threading.Event()
+
+    @app.batch(size=2, attempts=1)
+    def turn(pages: list[Page]) -> list[int]:
+        sizes.append(len(pages))
+        assert gate.wait(WAIT_S)
+        for page in pages:
+            page.number += 1
+        assert len(pages) == 1
+        return [pages[0].number]
+
+    barrier = app.function(name="barrier")(lambda: None)
+    ringpost_node.serve(app)
+    turn.submit(Page(0))
+    wait_until(lambda: sizes)
+    tasks = [turn.submit(Page(number)) for number in (10, 20)]
+    wait_until(lambda: all(task.status().state == "running" for task in tasks))
+    barrier.call()  # The worker has read the earlier deliveries.
+    gate.set()
+    assert [task.result(WAIT_S) for task in tasks] == [11, 21]
+    assert sizes == [1, 2, 1, 1]
+
+
+@pytest.mark.parametrize("time_limit, given, expected", [(None, None, 30), (5, None, 30), (100, None, 100), (100, 2, 2)])
+def test_exit_grace_defaults_to_the_longest_time_limit_and_at_least_30_s(app, monkeypatch, time_limit, given, expected):
+    """The test reads the rule, because an exit would take the whole time. test_stuck_handlers.py shows the rule's effect."""
+    def report(exit_if_stuck, exit_grace):
+        raise LookupError(exit_grace)
+
+    app.function(name="limited", time_limit=time_limit)(lambda: None)
+    app.function(name="unlimited")(lambda: None)
+    monkeypatch.setattr(ringpost._app, "check_exit_rule", report)
+    with pytest.raises(LookupError) as reported:
+        app.work(exit_grace=given)
+    assert reported.value.args == (expected,)
+
+
+@pytest.mark.parametrize("client", [ringpost.Client, ringpost.BlockingClient])
+def test_exit_grace_of_a_client_defaults_to_30_s(client):
+    assert inspect.signature(client.work).parameters["exit_grace"].default == 30
 
 
 def test_only_the_slow_item_of_an_async_batch_exceeds_the_time_limit(app, ringpost_node):

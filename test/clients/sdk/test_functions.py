@@ -49,7 +49,7 @@ def test_pyright(checkers, tmp_path):
         env=dict(os.environ, PYRIGHT_PYTHON_IGNORE_WARNINGS="1"), timeout=600)
 
 
-@pytest.mark.parametrize("cases", ["function_cases.py", "worker_cases.py"])
+@pytest.mark.parametrize("cases", [pytest.param("function_cases.py", marks=pytest.mark.core), "worker_cases.py"])
 def test_cases(cases):
     run_cases(cases, "-k", "not busy_pool")
 
@@ -71,7 +71,7 @@ def test_an_app_without_pydantic_names_the_remedy():
     assert "ringpost[functions]" in result.stderr
 
 
-@pytest.mark.long
+@pytest.mark.timing
 def test_batches_halve_the_cpu_time_of_the_examples_model(start, tmp_path):
     def cpu_s_for_each_job(size):
         folder = toolchains.copy_sources(EXAMPLE, tmp_path / str(size))

@@ -9,6 +9,7 @@ import datetime
 import re
 import time
 
+from harness import timing
 from harness.cluster import consumer_key
 from harness.common import wait_until
 from harness.namespaces import NamespaceCluster
@@ -50,17 +51,21 @@ def fail_over(c, queue):
     delete(d, other.wait("held by B"))
     a.wait_stat("queue_messages", 0)
 
-    assert seconds_until(a, "up", b, lambda: c.cut(b.index, down=False)) <= 1
+    up_s = seconds_until(a, "up", b, lambda: c.cut(b.index, down=False))
+    if timing.is_checked():
+        assert up_s <= 1
     lost.stop()
     for n in c.nodes:
         n.wait_stat("repl_peers_online", 2)
     return down_s
 
 
+@timing.has_bounds
 def test_silent_peer(start):
     c = start(NamespaceCluster(nodes=3, config={"links": {"dead_after_ms": int(DEAD_AFTER_S * 1000), "heartbeat_ms": 250}}))
     c.enter_hub()
     times = [fail_over(c, f"jobs{i}") for i in range(3)]
-    # Only the best round must meet the tight bound, because a busy machine may delay the node more than the test.
-    assert min(times) <= DEAD_AFTER_S + 0.1
-    assert max(times) <= DEAD_AFTER_S + 1.5
+    if timing.is_checked():
+        # Only the best round must meet the tight bound, because a busy machine may delay the node more than the test.
+        assert min(times) <= DEAD_AFTER_S + 0.1
+        assert max(times) <= DEAD_AFTER_S + 1.5

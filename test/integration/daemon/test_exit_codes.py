@@ -28,6 +28,9 @@ def exits(what, status, texts, *flags, config=None):
     folder, node = pathlib.Path(tempfile.mkdtemp()), uuid.uuid4()
     if config is not None:
         (folder / "config.yml").write_text(config)
+    # Without root, the test shares the host's network, where another program may have the default port.
+    if not any(str(flag).startswith("--listen-client-urls") for flag in flags):
+        flags = (f"--listen-client-urls=127.0.0.1:{free_port()}", *flags)
     result = run(build.program("ringpostd"), "--node", node, *flags, cwd=folder, status=status)
     for text in texts:
         assert text in result.stdout + result.stderr, what

@@ -5,7 +5,7 @@ import re
 import time
 import urllib.request
 
-from harness import build
+from harness import build, timing
 from harness.cluster import EXIT_MESSAGES_LOST, Watch, consumer_key
 from harness.common import WAIT_S, run, wait_until
 from harness.standalone import Ringpostd
@@ -28,12 +28,14 @@ def seconds_without_cpu(pid):
     return sum(int(path.read_text().split()[1]) for path in pathlib.Path(f"/proc/{pid}/task").glob("*/schedstat")) / 1e9
 
 
+@timing.has_bounds
 def test_start_without_a_file(enter, tmp_path):
     assert "localhost:2379" in run(build.program("ringpostd"), "--dump-config", cwd=tmp_path).stdout
     begin = time.monotonic() - seconds_without_cpu("self")
     node = enter(Unconfigured())
     wait_until("the node accepts a put", lambda: node.post("/v3/kv/put", {"key": "YQ=="})[0] == 200)
-    assert time.monotonic() - seconds_without_cpu("self") - seconds_without_cpu(node.process.pid) - begin <= READY_S
+    if timing.is_checked():
+        assert time.monotonic() - seconds_without_cpu("self") - seconds_without_cpu(node.process.pid) - begin <= READY_S
 
     w = Watch(node, consumer_key("jobs"))
     wait_until("the queue is known", lambda: node.etcdctl("get", "/q/jobs").stdout)

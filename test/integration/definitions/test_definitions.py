@@ -10,7 +10,7 @@ import threading
 import psutil
 import pytest
 
-from harness import durable, queue_client
+from harness import durable, queue_client, timing
 from harness.bulk import durable_queues
 from harness.cluster import consumer_key
 from harness.common import b64, wait_until
@@ -646,6 +646,7 @@ def test_a_quota_counts_message_groups(node):
 
 
 @pytest.mark.long
+@timing.has_bounds
 def test_scale(node):
     """100,000 definitions take at most 100 MB, and a change costs about as much processor time as with ten."""
     def anonymous_bytes():
@@ -671,5 +672,7 @@ def test_scale(node):
     with_ten_ns, before = cost_of_changes_ns(), anonymous_bytes()
     for first in range(10, 100000, 100):
         fill(range(first, first + 100))
-    assert cost_of_changes_ns() < 10 * with_ten_ns
+    with_all_ns = cost_of_changes_ns()
+    if timing.is_checked():
+        assert with_all_ns < 10 * with_ten_ns
     wait_until("the definitions take at most 100 MB", lambda: anonymous_bytes() - before <= 100e6)

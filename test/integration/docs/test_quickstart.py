@@ -16,7 +16,7 @@ import pytest
 
 from clients.programs import Program, sdk_python
 from harness import build, cluster, nats_wire
-from harness.common import WAIT_S, need, run, wait_until
+from harness.common import WAIT_S, leave_out, need, run, wait_until
 from harness.ports import free_port
 
 NOBODY = 65534
@@ -104,7 +104,7 @@ def sdk_streams_a_job_across_the_link(a, b):
     try:
         python = sdk_python()
     except unittest.SkipTest as reason:
-        print(f"the job with the Python SDK is left out: {reason}")
+        leave_out("the Python SDK", reason)
         return
     examples = build.ROOT / "docs/examples/python"
     forwarded = a.stat("queue_puts_forwarded")

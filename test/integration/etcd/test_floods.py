@@ -13,7 +13,7 @@ import time
 import psutil
 from etcd3.etcdrpc import rpc_pb2 as pb
 
-from harness import build
+from harness import build, timing
 from harness.common import MIB, WAIT_S, wait_until
 from harness.http2 import (END_HEADERS, FLOODS, HEADERS, PING, PREFACE, RANGE, READS_NOTHING, SETTINGS, block, frame,
                            text)
@@ -61,6 +61,7 @@ def flooding(server, kind):
     flooder.result()
 
 
+@timing.has_bounds
 def test_floods(ringpostd):
     put_cpu_s, growth_mib = (PUT_CPU_ASAN_S, GROWTH_ASAN_MIB) if build.is_sanitized() else (PUT_CPU_S, GROWTH_MIB)
     process = psutil.Process(ringpostd.process.pid)
@@ -75,10 +76,12 @@ def test_floods(ringpostd):
                 time.sleep(0.005)
                 cpu_s = sum(process.cpu_times()[:2])
                 put(ringpostd, b"steady", b"x")
-                assert sum(process.cpu_times()[:2]) - cpu_s <= put_cpu_s, kind.__name__
+                if timing.is_checked():
+                    assert sum(process.cpu_times()[:2]) - cpu_s <= put_cpu_s, kind.__name__
                 assert process.memory_info().rss - resident <= growth_mib * MIB, kind.__name__
 
 
+@timing.has_bounds
 def test_fields_of_a_failed_request_cost_little(ringpostd):
     """Each byte of a block stands for a field of 4 KB. The measure is a request whose headers are merely too large."""
     head, repeats = block(RANGE), b"\xbe" * 16000
@@ -97,5 +100,8 @@ def test_fields_of_a_failed_request_cost_little(ringpostd):
             return cpu_s(ringpostd.process.pid) - before_s
 
     too_large_s = cost_s(head + repeats)
-    assert cost_s(head + b"\0" + text("Capital") + text("") + repeats) < 5 * too_large_s, "after a malformed field"
-    assert cost_s(head, repeats) < 5 * too_large_s, "as trailers"
+    malformed_s = cost_s(head + b"\0" + text("Capital") + text("") + repeats)
+    trailers_s = cost_s(head, repeats)
+    if timing.is_checked():
+        assert malformed_s < 5 * too_large_s
+        assert trailers_s < 5 * too_large_s

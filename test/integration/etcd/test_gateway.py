@@ -14,6 +14,7 @@ import time
 
 import pytest
 
+from harness import timing
 from harness.cluster import consumer_key
 from harness.common import WAIT_S, b64, run, wait_until
 
@@ -339,9 +340,11 @@ def slow_reader(server):
     events, begin = events_of(response), time.monotonic()
     assert [int(base64.b64decode(next(events)["kv"]["value"][:8])) for _ in range(count)] == list(range(count))
     # Catching up takes a fraction of a second, unless the node sends the events only when a timer fires.
-    assert time.monotonic() - begin < 15
+    if timing.is_checked():
+        assert time.monotonic() - begin < 15
 
 
+@timing.has_bounds
 def test_gateway(etcd, ringpostd):
     same_responses(ringpostd, etcd)
     for step in (health_pages, metrics, http_requests, pipelining, closing_a_connection_cancels_its_watches, watches,

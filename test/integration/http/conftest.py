@@ -10,14 +10,6 @@ from harness.nats_wire import with_listeners
 from integration.http.rig import Rig
 
 
-@pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_makereport():
-    """Turns a skip into a failure, so that a missing toolchain or a failed download cannot leave the program untested."""
-    report = (yield).get_result()
-    if report.skipped:
-        report.outcome, report.longrepr = "failed", f"the tests of ringpost-http may not be skipped: {report.longrepr[-1]}"
-
-
 @pytest.fixture(autouse=True)
 def without_drivers(sandbox):
     """Lets the nodes start sooner. The sandbox leaves all of DPDK's drivers to a test with the marker `downloads`."""

@@ -8,7 +8,7 @@ import pathlib
 import queue
 import struct
 
-from harness import nats_wire
+from harness import nats_wire, timing
 from harness.protobuf import field
 from harness.users import AuthCluster, User
 from integration.limits.attacks import PUT, TXN
@@ -104,7 +104,10 @@ def watch_ids(node, user):
     return slowdown(node, cancel_unknown, lambda: create(COLLIDING_IDS[1:]))
 
 
+@timing.has_bounds
 def test_collisions(start):
     node, = start(nats_wire.with_listeners(AuthCluster(required=False))).nodes
     for check in queue_names, lease_ids, watch_ids:
-        assert check(node, User(node)) < SLOWDOWN_MAX
+        factor = check(node, User(node))
+        if timing.is_checked():
+            assert factor < SLOWDOWN_MAX, check.__name__

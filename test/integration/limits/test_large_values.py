@@ -10,6 +10,7 @@ import pytest
 
 from harness import nats_wire
 from harness import queue_client as etcd
+from harness import timing
 from harness.cluster import Cluster
 from harness.common import MIB, b64, wait_until
 from harness.queue_client import pb
@@ -41,6 +42,7 @@ def member_of(value, name):
     return members[name].encode() if name in members else base64.b64decode(members[f"{name}_base64"])
 
 
+@timing.has_bounds
 def test_task_result(start):
     node, nats, client = start_node(start)
     finish_task(nats, TEXT)
@@ -81,6 +83,7 @@ def test_many_reads_take_the_memory_of_few(start):
 
 
 @pytest.mark.parametrize("data", [TEXT, TEXT[:-1]], ids=["text", "binary at the end"])
+@timing.has_bounds
 def test_job(start, data):
     node, nats, client = start_node(start)
     worker = etcd.Consumer("jobs", ";prefetch=2").start(node)
@@ -100,6 +103,7 @@ def test_job(start, data):
     assert response.responses[0].response_delete_range.prev_kvs[0].value == value
 
 
+@timing.has_bounds
 def test_chunk(start):
     node, nats, client = start_node(start)
     replies, worker = etcd.Consumer("replies").start(node), nats.subscribe("$RP.JOB.jobs", "workers")
@@ -110,6 +114,7 @@ def test_chunk(start):
     assert json.loads(chunk.value) == {"v": 1, "final": True, "data": TEXT.decode()}
 
 
+@timing.has_bounds
 def test_dead_letter(start):
     """Only a job without a reply queue becomes a dead letter."""
     node, _, client = start_node(start, max_request_bytes=8 * MIB)

@@ -18,7 +18,7 @@ import threading
 import grpc
 import pytest
 
-from harness import build
+from harness import build, timing
 from harness.cluster import Cluster
 from harness.common import MIB, b64, wait_until
 from harness.members import RaftCluster
@@ -58,7 +58,8 @@ def sliced(node, what):
         waiting(node)
         longest = int.from_bytes(os.pread(f.fileno(), 8, 0), sys.byteorder) / 1e9
     total = cpu_s(node.process.pid) - start
-    assert longest <= total / 2, what
+    if timing.is_checked():
+        assert longest <= total / 2, what
 
 
 def key(i):
@@ -227,6 +228,7 @@ def deletes(node, user):
 
 
 @pytest.mark.parametrize("kind", [Cluster, RaftCluster], ids=["broadcast", "raft"])
+@timing.has_bounds
 def test_slices(start, ca, kind):
     cluster, tls_port = kind(nodes=1), free_port()
     node, = cluster.nodes

@@ -9,7 +9,7 @@ import statistics
 import psutil
 import pytest
 
-from harness import build
+from harness import build, timing
 from harness.common import run
 from harness.stalls import Stalls
 from harness.standalone import Etcd, Ringpostd
@@ -54,18 +54,20 @@ def is_overloaded():
     return os.getloadavg()[0] > 2 * os.cpu_count()
 
 
+@timing.has_bounds
 def test_a_client_that_never_reads_does_not_delay_the_others(node):
     without, stuck = (fan_out(node, connections=200, rate=20, seconds=3, stuck=count) for count in (0, 1))
-    assert stuck["cpu_ms"] <= 3 * without["cpu_ms"]
-    # In a short run, a single stall decides the p99.
-    assert is_overloaded() or stuck["event_p50_ms"] <= 3 * without["event_p50_ms"] + stuck["stall_ms"]
+    if timing.is_checked():
+        assert stuck["cpu_ms"] <= 3 * without["cpu_ms"]
+        # In a short run, a single stall decides the p99.
+        assert is_overloaded() or stuck["event_p50_ms"] <= 3 * without["event_p50_ms"] + stuck["stall_ms"]
 
 
-@pytest.mark.long
+@pytest.mark.timing
 @pytest.mark.timeout(2400)
 def test_a_client_that_never_reads_does_not_delay_a_thousand_others(node):
     pairs = [[fan_out(node, connections=1000, rate=10, seconds=10, stuck=count) for count in (0, 1)] for _ in range(5)]
-    # Other tests run beside this one, so only an idle machine can show the latency.
+    # Only an idle machine can show the latency.
     is_idle = max(result["stall_ms"] for pair in pairs for result in pair) < 10 and not is_overloaded()
     figure = "event_p99_ms" if is_idle else "cpu_ms"
     assert statistics.median(stuck[figure] / without[figure] for without, stuck in pairs) <= 1.2

@@ -9,7 +9,7 @@ import uuid
 
 import pytest
 
-from harness import nats_wire
+from harness import nats_wire, timing
 from harness.cluster import Cluster
 from harness.common import WAIT_S, wait_until
 from harness.queue_client import pb, stubs
@@ -35,6 +35,7 @@ def cost_ns(node, action):
 
 
 @pytest.mark.cluster(config={**SLEEPING, "queues": "{policies: [{match: '*', prefetch: 1}]}"})
+@timing.has_bounds
 def test_busy_workers(node, kv):
     """A put does not visit the workers that have no credit."""
     calls = []
@@ -51,9 +52,11 @@ def test_busy_workers(node, kv):
 
     # The cost of waking a shard changes severalfold with the machine's load, so only adjacent measurements are comparable.
     excesses_ns = [cost_of_puts("many") - 3 * cost_of_puts("few") for _ in range(25)]
-    assert statistics.median(excesses_ns) < 0, excesses_ns
+    if timing.is_checked():
+        assert statistics.median(excesses_ns) < 0, excesses_ns
 
 
+@timing.has_bounds
 def test_deep_backlog(start):
     """The connections of a filtered consumer share one pass, and no scan ends before the last message."""
     stem, depth = "deep." + "a." * 120, 16000
@@ -75,7 +78,8 @@ def test_deep_backlog(start):
 
     pullers = []
     costs = cost_ns(node, fill), cost_ns(node, fetch)
-    assert costs[1] < 5 * costs[0], costs
+    if timing.is_checked():
+        assert costs[1] < 5 * costs[0], costs
     info = client.must(nats_wire.API + "CONSUMER.INFO.deep.w")
     assert (info["num_pending"], info["num_ack_pending"]) == (0, 1), info
     assert client.must(nats_wire.API + "STREAM.PURGE.deep", {"filter": stem + "z"})["purged"] == depth - 1

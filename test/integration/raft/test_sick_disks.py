@@ -19,7 +19,7 @@ BEHIND = "behind the Raft leader"
 DISK_BYTES = 64 * MIB
 SMALL_RESERVE = {"disk_reserve_bytes": faults.RESERVE_BYTES}
 # The member's role, and whether the test measures the recovery with the default timeouts.
-MEASURED = [pytest.param(leads, True, marks=pytest.mark.long) for leads in (False, True)]
+MEASURED = [pytest.param(leads, True, marks=pytest.mark.timing) for leads in (False, True)]
 
 
 @contextlib.contextmanager
@@ -162,7 +162,7 @@ def use_host_names(c):
 
 
 @pytest.mark.downloads
-@pytest.mark.parametrize("timed", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.parametrize("timed", [False, pytest.param(True, marks=pytest.mark.timing)])
 def test_dead_name_server(enter, timed):
     """A member whose lookups hang connects again to the peers whose addresses it knew, and keeps its clients."""
     s = SickNode(enter, leads=False, timed=timed, prepare=use_host_names)

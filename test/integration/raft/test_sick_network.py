@@ -50,7 +50,7 @@ FAULTS = {
 }
 # The sick member always dispatches queues. The full tier runs each fault once, and the long tier measures all cases.
 CASES = [(fault, number % 2 == 0, False) for number, fault in enumerate(FAULTS)]
-CASES += [pytest.param(fault, leads, True, marks=pytest.mark.long) for fault in FAULTS for leads in (True, False)]
+CASES += [pytest.param(fault, leads, True, marks=pytest.mark.timing) for fault in FAULTS for leads in (True, False)]
 
 
 @pytest.mark.downloads

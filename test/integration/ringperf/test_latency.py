@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from harness import timing
 from harness.build import ROOT
 from harness.common import run
 from integration.ringperf.programs import PATIENT, SHARED, echo_server, result, ringperf
@@ -15,6 +16,7 @@ def against(port):
     return ["tcp-rr", "--peer", "127.0.0.1", "--port", port, *SHARED]
 
 
+@timing.has_bounds
 def test_a_stall_shows_only_in_the_corrected_latency(enter, tmp_path):
     hgrm, csv, json_file = (tmp_path / name for name in ("hgrm", "csv", "json"))
     value = result(*against(enter(echo_server(stall_at_s=1))), "--rate", 600, "--seconds", 3, *PATIENT,
@@ -22,7 +24,8 @@ def test_a_stall_shows_only_in_the_corrected_latency(enter, tmp_path):
     done, latency = value["rate"]["done"], value["latency_us"]
     assert latency["corrected"]["p99.9"] > 0.9e6
     assert latency["corrected"]["p90"] > 0.3e6
-    assert latency["raw"]["p99.9"] < 0.5e6
+    if timing.is_checked():
+        assert latency["raw"]["p99.9"] < 0.5e6
     assert latency["raw"]["max"] > 0.9e6
     assert latency["of"] == "round trip"
     assert latency["samples"] == done >= 0.99 * 1800

@@ -14,7 +14,7 @@ import uuid
 import grpc
 import pytest
 
-from harness import build, nats_wire
+from harness import build, nats_wire, timing
 from harness.certificates import secure_links
 from harness.cluster import consumer_key
 from harness.common import WAIT_S, as_bytes, b64, need_library, run, wait_log_written, wait_until, write_private
@@ -707,6 +707,7 @@ def test_empty_passwords(single_node):
     assert "no password user" in User(n).post("auth/authenticate", name="bob", password="").error
 
 
+@timing.has_bounds
 def test_login_time(start):
     """A failed login costs the node the same CPU time whether or not the user exists, in every protocol."""
     n, = start(nats_wire.with_listeners(AuthCluster(auth={"bcrypt_cost": 9}))).nodes
@@ -731,7 +732,8 @@ def test_login_time(start):
             for _ in range(5):
                 login(name, password)
             costs.append(hashing_ns() - before)
-        assert max(costs) < 3 * min(costs), (login.__name__, costs)
+        if timing.is_checked():
+            assert max(costs) < 3 * min(costs), (login.__name__, costs)
 
 
 def test_earlier_administrators(start):

@@ -18,7 +18,7 @@ import uuid
 
 import pytest
 
-from harness import build
+from harness import build, timing
 from harness.common import MIB, WAIT_S, b64, wait_until, write_private
 from harness.members import DEFINITIONS, SmallCluster
 from harness.protobuf import field
@@ -170,8 +170,9 @@ class Scene:
         figures = [f"{ns / MS:.1f} ms for {what}" for ns, what in longest]
         print(f"{name} at {target.name}:", "; ".join(figures + eve.missed), flush=True)
         self.faults += [f"{name}: the other tenant has failed in {refusal}" for refusal in bob.refusals[:3]]
-        delays = [text for text, (ns, _) in zip(figures, longest) if ns > self.limit_ns * SLOWDOWN]
-        self.faults += [f"{name}: {problem}" for problem in delays + eve.missed]
+        if timing.is_checked():
+            self.faults += [f"{name}: {text}" for text, (ns, _) in zip(figures, longest) if ns > self.limit_ns * SLOWDOWN]
+        self.faults += [f"{name}: {problem}" for problem in eve.missed]
 
     def attack(self, name):
         self.eve.attack(ATTACKS[name])
@@ -241,11 +242,13 @@ class Scene:
 
 
 @pytest.mark.timeout(1800)
+@timing.has_bounds
 def test_tenant(enter):
     Scene(enter, SMALL, has_role=True, seed=SEED).play([name for name in ATTACKS if name in WITH_ROLE - LONG - set(READS)])
 
 
 @pytest.mark.timeout(1800)
+@timing.has_bounds
 def test_reader_with_default_limits(enter):
     """A shard copies one result in one step, and the page faults for 8 MiB take up to 60 ms in some virtual machines.
 
@@ -256,6 +259,7 @@ def test_reader_with_default_limits(enter):
 
 
 @pytest.mark.timeout(1800)
+@timing.has_bounds
 def test_stranger(enter):
     scene = Scene(enter, SMALL, has_role=False, seed=SEED).play([name for name in ATTACKS if name not in WITH_ROLE | LONG])
     assert not scene.missing_operations()
@@ -265,6 +269,7 @@ def test_stranger(enter):
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("has_role", [True, False], ids=["tenant", "stranger"])
 @pytest.mark.parametrize("offset", [1, 2])
+@timing.has_bounds
 def test_all_attacks(enter, offset, has_role):
     assert not Scene(enter, SMALL, has_role, SEED + offset).play(list(ATTACKS)).missing_operations()
 

@@ -14,7 +14,7 @@ import socket
 import struct
 import time
 
-from harness import build, nats_wire
+from harness import build, nats_wire, timing
 from harness.cluster import consumer_key
 from harness.common import WAIT_S, skip, wait_until
 from harness.http2 import END_HEADERS, END_STREAM, HEADERS, PREFACE, SETTINGS, WATCH, block, frame, message, streams
@@ -271,8 +271,12 @@ def exceeding(operations):
     return [name for name in operations if waits[name] >= WAIT_NS_MAX]
 
 
+@timing.has_bounds
 def test_expensive_operations():
-    if build.is_sanitized() or build.option("optimization") not in ("2", "3"):
+    is_fast_build = build.option("optimization") in ("2", "3") and not build.is_sanitized()
+    if timing.is_checked() and not is_fast_build:
         skip("the limit on CPU time holds only for an optimized build without a sanitizer")
     operations = [name for name in vars(Attacker) if name[0] != "_"]
-    assert not exceeding(operations)
+    slow = exceeding(operations)
+    if timing.is_checked():
+        assert not slow
