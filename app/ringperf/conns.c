@@ -67,7 +67,7 @@ bool conns_reply(struct conns_conn *c, uint32_t bytes)
 	if (c->got < r->options->size)
 		return false;
 	c->busy = false;
-	perf_pace_done(&r->pace, c->planned_ns, c->begun_ns, 1, rp_clock_now(&r->worker->reader));
+	perf_pace_done(&r->pace, c->planned_ns, c->begun_ns, 1, rp_clock_now());
 	conns_compare_sums(c);
 	return true;
 }

@@ -237,7 +237,7 @@ static bool send_due(struct perf_run *r, struct perf_worker *w, unsigned stream)
 {
 	struct perf_lcore_run *l = &r->lcores[w->index];
 	const struct perf_forward *f = &r->streams[stream].forward;
-	uint64_t now_ns = rp_clock_now(&w->reader), first_ns = next_time(r, l, stream, now_ns);
+	uint64_t now_ns = rp_clock_now(), first_ns = next_time(r, l, stream, now_ns);
 	uint64_t dropped = f->tx_dropped, planned_ns;
 	struct rte_mbuf *burst[RP_PORT_BURST_MAX];
 	struct pattern t;

@@ -260,8 +260,6 @@ int perf_host_make(struct perf_host *h, const struct perf_options *options)
 		rc = make_pools(h);
 	if (rc == 0)
 		rc = make_transport(h);
-	if (rc == 0)
-		rp_clock_init(&h->worker.clock, 20 * RP_NS_PER_MS);
 	h->made = rc == 0;
 	return rc;
 }
@@ -294,18 +292,13 @@ bool perf_host_link_is_up(const struct perf_host *h)
 
 void perf_host_tick(struct perf_host *h)
 {
-	static uint64_t supervised_ns, published_ns;
+	static uint64_t supervised_ns;
 	uint64_t now = perf_now_ns();
 
 	if (now - supervised_ns >= SUPERVISE_NS) {
 		supervised_ns = now;
 		for (unsigned i = 0; i < h->ports.count; i++)
 			rp_port_supervise(h->ports.port[i], now);
-	}
-	if (h->made && now - published_ns >= RP_NS_PER_S) {
-		if (published_ns > 0)
-			rp_clock_publish(&h->worker.clock);
-		published_ns = now;
 	}
 }
 
@@ -443,7 +436,6 @@ static int host_loop(void *arg)
 
 	prctl(PR_SET_TIMERSLACK, 1, 0, 0, 0);
 	w->quiesce = rp_quiesce_join();
-	rp_clock_reader_init(&w->reader, &h->worker.clock);
 	while (!atomic_load_explicit(&w->stop, memory_order_relaxed) || r) {
 		uint64_t now_ns;
 		struct perf_run *active;

@@ -51,7 +51,7 @@ bool perf_host_link_is_up(const struct perf_host *h);
 bool perf_host_watch(struct perf_host *h, uint64_t deadline_ns, bool (*done)(void *ctx), void *ctx);
 
 /**
- * Supervises the ports and recalibrates the clock when due. Call this function every few
+ * Supervises the ports when due. Call this function every few
  * milliseconds.
  */
 void perf_host_tick(struct perf_host *h);

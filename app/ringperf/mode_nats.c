@@ -54,7 +54,7 @@ static void set_phase(struct perf_run *r, enum phase phase)
 {
 	const struct perf_options *o = r->options;
 	struct state *s = r->state;
-	uint64_t now_ns = rp_clock_now(&r->worker->reader);
+	uint64_t now_ns = rp_clock_now();
 
 	s->phase = phase;
 	s->deadline_ns = now_ns + o->connect_ns;
@@ -144,7 +144,7 @@ static void on_delivery(struct perf_run *r, const struct perf_nats_message *m)
 	}
 	memcpy(&h, m->payload.data, sizeof(h));
 	r->faults += h.number != s->delivered++;
-	perf_pace_done(&r->pace, h.planned_ns, h.begun_ns, 1, rp_clock_now(&r->worker->reader));
+	perf_pace_done(&r->pace, h.planned_ns, h.begun_ns, 1, rp_clock_now());
 	if (s->jetstream)
 		perf_nats_publish(
 			&s->consumer, m->reply, perf_nats_text(""), perf_nats_text("+ACK"), 4);
@@ -172,7 +172,7 @@ static bool produce(struct perf_run *r, struct state *s)
 {
 	struct rp_span subject = perf_nats_text(s->name),
 		       reply = perf_nats_text(s->jetstream ? s->producer_inbox : "");
-	uint64_t now_ns = rp_clock_now(&r->worker->reader), before = s->published;
+	uint64_t now_ns = rp_clock_now(), before = s->published;
 
 	while (in_flight(s) < s->window && perf_nats_has_space(&s->producer) &&
 		perf_pace_due(&r->pace, now_ns)) {

@@ -127,7 +127,7 @@ static void receive(struct perf_run *r, unsigned lcore, const struct perf_stamp 
 static void udp_frames(struct perf_run *r, struct perf_worker *w, unsigned stream,
 	struct rte_mbuf **burst, unsigned n, uint64_t iteration_ns)
 {
-	uint64_t now_ns = rp_clock_now(&w->reader);
+	uint64_t now_ns = rp_clock_now();
 	uint32_t frame_bytes = perf_frame_bytes(r->options);
 
 	perf_stream_count(r, stream, burst, n);

@@ -22,7 +22,7 @@
 
 uint64_t perf_iteration_begin(struct perf_worker *w)
 {
-	uint64_t now_ns = rp_clock_now(&w->reader), gap_ns = now_ns - w->iteration_ns;
+	uint64_t now_ns = rp_clock_now(), gap_ns = now_ns - w->iteration_ns;
 
 	rp_quiesce_point(w->quiesce);
 	if (w->iteration_ns > 0 && gap_ns > w->gap_ns) {

@@ -37,7 +37,6 @@ struct perf_worker {
 	struct rp_ktcp *ktcp;	    /**< Kernel sockets, if there is no port. */
 	struct rp_transport *transport;
 	struct rte_mempool *pool; /**< Mbufs for messages. */
-	struct rp_clock clock;
 
 	/* The main thread sets `stop` to end the loop. */
 	atomic_bool stop;
@@ -45,7 +44,6 @@ struct perf_worker {
 	_Atomic(struct perf_run *) next;
 
 	/* Written by the lcore. The main thread reads these fields after the loop has ended. */
-	struct rp_clock_reader reader;
 	struct rp_quiesce_lcore *quiesce;
 	uint64_t busy_ns;      /**< Time of the last iteration that had work. */
 	uint64_t gap_ns;       /**< Duration of the longest iteration. */

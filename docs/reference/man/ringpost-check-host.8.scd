@@ -37,6 +37,10 @@ after each warning and error. It changes nothing and does not need root.
 *governor*
 	The CPUs of polling shards use the frequency governor _performance_.
 
+*clock*
+	The kernel's clock source supports the vDSO, so that the shards read the
+	time without a system call.
+
 # OPTIONS
 
 *--config* _FILE_

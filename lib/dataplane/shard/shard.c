@@ -62,7 +62,7 @@ struct hooks {
 struct rp_shard {
 	struct rp_datapath *datapath;
 	struct rp_ring_endpoint *endpoint;
-	struct rp_clock_reader clock;
+	const struct rp_clock *clock;
 	/* NULL where another shard transmits. */
 	struct rp_port_queue *ports[RP_DATAPATH_PORTS_MAX];
 	struct rte_mbuf *burst[BURST]; /* The frames on their way from or to a port. */
@@ -160,7 +160,7 @@ struct rp_shard *rp_shard_create(const struct rp_shard_config *config)
 		.rings = config->rings,
 	};
 	s->tap = (struct rp_tap){.post = shard_send_capture, .ctx = s};
-	rp_clock_reader_init(&s->clock, config->clock);
+	s->clock = config->clock;
 	datapath.ports_foreign = 0;
 	for (uint32_t i = 0; i < s->port_count; i++) {
 		s->ports[i] = config->ports[i];
@@ -168,8 +168,7 @@ struct rp_shard *rp_shard_create(const struct rp_shard_config *config)
 		datapath.ports_foreign |= (uint32_t)(s->ports[i] == NULL) << i;
 	}
 	datapath.ktcp = config->ktcp ? rp_ktcp_transport(config->ktcp) : NULL;
-	s->datapath =
-		rp_datapath_create(&datapath, &shard_datapath_ops, s, rp_clock_now(&s->clock));
+	s->datapath = rp_datapath_create(&datapath, &shard_datapath_ops, s, rp_clock_now());
 	if (s->datapath)
 		return s;
 	free(s);
@@ -253,9 +252,9 @@ static void on_tap(struct rp_shard *s, const struct rp_ring_msg *m)
  */
 static uint64_t tap_now(struct rp_shard *s)
 {
-	uint64_t now_ns = rp_clock_now(&s->clock);
+	uint64_t now_ns = rp_clock_now();
 
-	return now_ns + (uint64_t)s->clock.wall_offset_ns;
+	return now_ns + (uint64_t)s->clock->wall_offset_ns;
 }
 
 /* Fills the fields of a snapshot that the datapath does not know. */
@@ -318,7 +317,7 @@ static bool poll_rings(struct rp_shard *s, uint64_t now_ns)
 
 	if (count == 0)
 		return false;
-	while (count == RING_BUDGET && rp_clock_now(&s->clock) - now_ns < RING_TIME_NS)
+	while (count == RING_BUDGET && rp_clock_now() - now_ns < RING_TIME_NS)
 		count = poll_ring_batch(s, now_ns);
 	return true;
 }
@@ -485,9 +484,9 @@ static bool iterate(struct rp_shard *s, uint64_t now_ns)
 
 static void follow_wall_clock(struct rp_shard *s)
 {
-	if (s->wall_offset_ns == s->clock.wall_offset_ns)
+	if (s->wall_offset_ns == s->clock->wall_offset_ns)
 		return;
-	s->wall_offset_ns = s->clock.wall_offset_ns;
+	s->wall_offset_ns = s->clock->wall_offset_ns;
 	rp_datapath_set_wall_offset(s->datapath, s->wall_offset_ns);
 }
 
@@ -586,7 +585,7 @@ static void doze(
 
 		if (is_woken)
 			return;
-		now_ns = rp_clock_now(&s->clock);
+		now_ns = rp_clock_now();
 		s->has_early_frames = poll_ports(s, now_ns);
 	}
 }
@@ -679,7 +678,7 @@ static uint64_t rest(struct rp_shard *s, uint64_t now_ns)
 		sched_yield();
 	else
 		idle_sleep(s, now_ns);
-	next_ns = rp_clock_now(&s->clock);
+	next_ns = rp_clock_now();
 	if (spins) {
 		s->spin_after_ns = next_ns + shard_no_spin_ns(next_ns - now_ns);
 		record_gap(s, next_ns - now_ns, next_ns);
@@ -702,7 +701,7 @@ static uint64_t messages_of(const struct rp_shard *s)
 int rp_shard_main(void *arg)
 {
 	struct rp_shard *s = arg;
-	uint64_t now_ns = rp_clock_now(&s->clock), next_ns;
+	uint64_t now_ns = rp_clock_now(), next_ns;
 
 	prctl(PR_SET_TIMERSLACK, 1);
 	s->quiesce = s->polls ? rp_quiesce_join() : NULL;
@@ -719,7 +718,7 @@ int rp_shard_main(void *arg)
 			&s->iterations, rp_shard_iterations(s) + 1, memory_order_relaxed);
 		if (s->quiesce)
 			rp_quiesce_point(s->quiesce);
-		next_ns = rp_clock_now(&s->clock);
+		next_ns = rp_clock_now();
 		record_gap(s, next_ns - now_ns, next_ns);
 		shard_load_iteration(&s->load, busy, next_ns - now_ns);
 		if (shard_load_due(&s->load, next_ns))

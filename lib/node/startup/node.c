@@ -774,7 +774,7 @@ static int create_all(struct rp_node *n, const struct failure *f)
 		return -1;
 	if (read_identity(n, f) != 0 || node_tls_create(n, f) != 0 || start_eal(n, f) != 0)
 		return -1;
-	rp_clock_init(&n->clock, 5 * RP_NS_PER_MS);
+	rp_clock_publish(&n->clock);
 	if (create_pools(n, f) != 0 || create_ports(n, f) != 0 || create_rings(n, f) != 0)
 		return -1;
 	if (settle_identity(n, f) != 0)

@@ -197,6 +197,15 @@ class TestCheckHost:
                    flags=[f"--shards-cpus={cpu}", f"--shards-control-cpu={cpu}"])
         check_host(1, "error   shards.cpus: CPU 1023", flags=["--shards-cpus=1023"])
 
+    def test_clock_source(self):
+        folder = "/sys/devices/system/clocksource/clocksource0"
+        put(f"{folder}/current_clocksource", "hpet")
+        check_host(0, "warning clock", "dmesg")
+        put(f"{folder}/available_clocksource", "hpet tsc acpi_pm")
+        check_host(0, "warning clock", "clocksource=tsc")
+        put(f"{folder}/current_clocksource", "tsc")
+        check_host(0, "ok      clock")
+
     def test_other_configurations(self):
         put("/sys/config.yml", "{}")
         check_host(0, "names no NIC")

@@ -52,18 +52,19 @@ static uint64_t elapsed_ns(void)
 }
 
 /* The shard's clock continues from its last real value. */
-uint64_t I_WRAP_SONAME_FNNAME_ZU(NONE, rp_clock_now)(void *reader)
+uint64_t I_WRAP_SONAME_FNNAME_ZU(NONE, rp_clock_now)(void)
 {
 	static uint64_t start_ns;
+	struct timespec time;
 	uint64_t now_ns;
-	OrigFn real;
 
-	VALGRIND_GET_ORIG_FN(real);
 	if (is_shard && turn > 0) {
 		shard_clock_reads++;
 		return start_ns + elapsed_ns();
 	}
-	CALL_FN_W_W(now_ns, real, reader);
+	/* The original function would read the client's clock below. */
+	NEXT(clock_gettime)(CLOCK_MONOTONIC, &time);
+	now_ns = time.tv_sec * NS_PER_S + time.tv_nsec;
 	if (is_shard)
 		start_ns = now_ns;
 	return now_ns;

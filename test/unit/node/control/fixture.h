@@ -240,7 +240,7 @@ static inline int fixture_setup(void **state)
 	fixture.argv[0] = (char *)"test";
 	fixture.argv[1] = (char *)"--config";
 	fixture.argv[2] = fixture.conf_path;
-	rp_clock_init(&fixture.clock, RP_NS_PER_MS);
+	rp_clock_publish(&fixture.clock);
 	fixture.pool = rte_pktmbuf_pool_create_by_ops(
 		"test", 1023, 0, 0, RTE_MBUF_DEFAULT_BUF_SIZE, SOCKET_ID_ANY, "ring_mp_mc");
 	return fixture.pool ? 0 : -1;

@@ -204,7 +204,7 @@ int main(void)
 
 	if (test_eal_init(64) < 0)
 		return 1;
-	rp_clock_init(&shard_clock, 10 * RP_NS_PER_MS);
+	rp_clock_publish(&shard_clock);
 	pool = rte_pktmbuf_pool_create_by_ops(
 		"pool", POOL_SIZE, 0, 0, RTE_PKTMBUF_HEADROOM + 2048, SOCKET_ID_ANY, "ring_mp_mc");
 	if (!pool)
