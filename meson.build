@@ -62,6 +62,10 @@ is_optimized = get_option('optimization') in ['2', '3']
 if is_optimized
 	add_project_arguments('-O2', language: 'c')
 endif
+# Line tables turn the stack trace of a crash into source lines, and do not change the code.
+if is_optimized and not get_option('debug')
+	add_project_arguments('-g1', language: 'c')
+endif
 # A precompiled header loses the pragmas with which DPDK hides false warnings. Those warnings are in dead code, so
 # only an optimized build precompiles DPDK's headers, or a sanitizer build, which has false warnings anyway.
 precompiles_dpdk = is_optimized or is_sanitized

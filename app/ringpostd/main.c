@@ -14,6 +14,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include <base/util/crash.h>
 #include <base/util/journald.h>
 #include <base/util/log.h>
 #include <base/util/log_queue.h>
@@ -85,7 +86,7 @@ static bool queue_output(void)
 	}
 	stderr = stream;
 	stdout = stream;
-	rp_log_queue_flush_on_crash();
+	rp_crash_report_install();
 	return true;
 }
 

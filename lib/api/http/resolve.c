@@ -6,6 +6,7 @@
  */
 
 #include <api/http/resolve.h>
+#include <base/util/crash.h>
 
 #include <errno.h>
 #include <pthread.h>
@@ -81,10 +82,8 @@ struct http_resolve *http_resolve_start(struct rp_loop *loop, const struct http_
 	r->event_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
 	error = r->event_fd < 0 ? errno : -rp_loop_fd_add(loop, &r->watch, r->event_fd, EPOLLIN);
 	if (error == 0) {
-		/* The event loop handles signals, so the thread starts with all signals blocked. */
-		sigfillset(&all);
-		/* The exception is the signal that makes a thread drop its privileges. */
-		sigdelset(&all, SIGURG);
+		/* The event loop handles signals, so the thread starts with them blocked. */
+		rp_crash_helper_mask(&all);
 		pthread_sigmask(SIG_SETMASK, &all, &before);
 		pthread_attr_init(&attr);
 		pthread_attr_setdetachstate(&attr, PTHREAD_CREATE_DETACHED);

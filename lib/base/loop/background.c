@@ -12,6 +12,7 @@
 
 #include <base/loop/background.h>
 #include <base/util/alloc.h>
+#include <base/util/crash.h>
 
 #define ABANDON_WAIT_S 2
 
@@ -69,8 +70,7 @@ static int background_spawn(struct rp_background *work)
 	sigset_t blocked, before;
 	int error;
 
-	sigfillset(&blocked);
-	sigdelset(&blocked, SIGURG);
+	rp_crash_helper_mask(&blocked);
 	pthread_sigmask(SIG_SETMASK, &blocked, &before);
 	error = pthread_create(&work->thread, NULL, background_main, work);
 	pthread_sigmask(SIG_SETMASK, &before, NULL);

@@ -20,6 +20,7 @@
 #include <sys/uio.h>
 #include <unistd.h>
 
+#include <base/util/crash.h>
 #include <base/util/log.h>
 #include <base/util/log_queue.h>
 #include <base/util/units.h>
@@ -241,38 +242,14 @@ static bool log_queue_flush_briefly(void)
 	return log_queue_wait(FLUSH_CRASH_MS);
 }
 
-static void log_queue_on_crash(int signo)
-{
-	log_queue_flush_briefly();
-	/* The default action is back, and takes place when this handler returns. */
-	raise(signo);
-}
-
-void rp_log_queue_flush_on_crash(void)
-{
-	static const int signals[] = {SIGABRT, SIGSEGV, SIGBUS, SIGFPE, SIGILL};
-	const struct sigaction action = {
-		.sa_handler = log_queue_on_crash, .sa_flags = (int)SA_RESETHAND};
-
-	for (size_t i = 0; i < RP_ARRAY_SIZE(signals); i++) {
-		struct sigaction present;
-
-		sigaction(signals[i], NULL, &present);
-		if (present.sa_handler == SIG_DFL)
-			sigaction(signals[i], &action, NULL);
-	}
-}
-
 /* ---- Opening ---- */
 
-/* Starts the thread with all signals blocked, except the signal that drops its privileges. */
 static int log_queue_start_writer(void)
 {
 	sigset_t blocked, before;
 	int error;
 
-	sigfillset(&blocked);
-	sigdelset(&blocked, SIGURG);
+	rp_crash_helper_mask(&blocked);
 	pthread_sigmask(SIG_SETMASK, &blocked, &before);
 	error = pthread_create(&log_queue.writer, NULL, log_queue_main, NULL);
 	pthread_sigmask(SIG_SETMASK, &before, NULL);

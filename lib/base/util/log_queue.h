@@ -38,12 +38,6 @@ FILE *rp_log_queue_open(rp_log_queue_reader_fn reader);
 void rp_log_queue_flush(void);
 
 /**
- * Makes a crash or abort() wait up to a second for the queued lines. The function handles only
- * signals that have no handler yet. A program calls this function once, and a library never.
- */
-void rp_log_queue_flush_on_crash(void);
-
-/**
  * Moves the writer thread to the CPUs of the calling thread, so that it never interrupts a shard.
  * Does nothing if the queue is not open.
  */
@@ -53,8 +47,8 @@ void rp_log_queue_share_cpus(void);
 uint64_t rp_log_queue_dropped_lines(void);
 
 /**
- * NULL until the queue is open. A failed assertion then calls this function, which waits briefly
- * for the queued lines, and returns false if the output has stalled. assert.c defines the variable,
- * so that programs without a node need no queue.
+ * NULL until the queue is open. A failed assertion or a crash then calls this function, which waits
+ * briefly for the queued lines, and returns false if the output has stalled. assert.c defines the
+ * variable, so that programs without a node need no queue.
  */
 extern bool (*rp_log_flush_before_abort)(void);

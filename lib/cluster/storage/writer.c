@@ -13,6 +13,8 @@
 #include <time.h>
 #include <unistd.h>
 
+#include <base/util/crash.h>
+
 #include "storage_priv.h"
 
 #define SNAPSHOT_BUFFER_BYTES (1u << 20)
@@ -149,9 +151,7 @@ static int worker_start(struct rp_storage *s, struct storage_worker *w, const ch
 	w->storage = s;
 	pthread_mutex_init(&w->lock, NULL);
 	pthread_cond_init(&w->wake, NULL);
-	sigfillset(&all);
-	/* The node reaches its threads with SIGURG when it drops its privileges. */
-	sigdelset(&all, SIGURG);
+	rp_crash_helper_mask(&all);
 	pthread_sigmask(SIG_SETMASK, &all, &old);
 	status = pthread_create(&w->thread, NULL, worker_main, w);
 	pthread_sigmask(SIG_SETMASK, &old, NULL);

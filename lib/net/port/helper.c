@@ -13,6 +13,7 @@
 
 #include <rte_timer.h>
 
+#include <base/util/crash.h>
 #include <base/util/log.h>
 
 #include "port_priv.h"
@@ -80,8 +81,7 @@ static void start_thread(struct rp_port *p)
 	int error;
 
 	h->reported_up = rp_port_link_up(p);
-	sigfillset(&blocked);
-	sigdelset(&blocked, SIGURG);
+	rp_crash_helper_mask(&blocked);
 	pthread_sigmask(SIG_SETMASK, &blocked, &before);
 	error = pthread_create(&h->thread, NULL, helper_main, p);
 	pthread_sigmask(SIG_SETMASK, &before, NULL);

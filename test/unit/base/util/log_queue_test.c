@@ -9,6 +9,7 @@
 #include <cmocka.h>
 
 #include <fcntl.h>
+#include <semaphore.h>
 #include <signal.h>
 #include <stdlib.h>
 #include <string.h>
@@ -17,6 +18,7 @@
 #include <unistd.h>
 
 #include <base/util/assert.h>
+#include <base/util/crash.h>
 #include <base/util/log.h>
 #include <base/util/log_queue.h>
 
@@ -50,7 +52,7 @@ static pid_t start_child(int output, rp_log_queue_reader_fn reader, void (*fn)(v
 		signal(SIGSEGV, SIG_DFL);
 		dup2(output, STDERR_FILENO);
 		stderr = rp_log_queue_open(reader);
-		rp_log_queue_flush_on_crash();
+		rp_crash_report_install();
 		fn();
 		exit(0);
 	}
@@ -70,7 +72,7 @@ static int status_of(pid_t child)
 }
 
 struct outcome {
-	unsigned lines, dropped_lines, assertions;
+	unsigned lines, dropped_lines, assertions, crashes;
 	int status;
 };
 
@@ -97,6 +99,7 @@ static struct outcome read_late(void (*fn)(void))
 			o.dropped_lines += number;
 		} else {
 			o.assertions += strstr(line, "assertion failed") != NULL;
+			o.crashes += strstr(line, "has crashed with") != NULL;
 		}
 	}
 	fclose(in);
@@ -152,6 +155,50 @@ static void test_crash_waits_for_the_lines(void **state)
 	assert_int_equal(WTERMSIG(o.status), SIGABRT);
 	assert_int_equal(o.lines, BURST_LINES);
 	assert_int_equal(o.assertions, 1);
+	assert_int_equal(o.crashes, 1);
+}
+
+static void overflow_stack(void)
+{
+	log_lines(1);
+	setrlimit(RLIMIT_STACK, &(struct rlimit){1 << 20, 1 << 20});
+	for (unsigned i = 0; i < 1 << 16; i++)
+		*(volatile char *)alloca(1024) = 0;
+}
+
+static void test_stack_overflow_is_reported(void **state)
+{
+	struct outcome o = read_late(overflow_stack);
+
+	assert_int_equal(WTERMSIG(o.status), SIGSEGV);
+	assert_int_equal(o.crashes, 1);
+}
+
+static sem_t writer_is_held, writer_may_continue;
+
+static void write_when_allowed(char *line)
+{
+	sem_post(&writer_is_held);
+	sem_wait(&writer_may_continue);
+	dprintf(STDERR_FILENO, "%s\n", line);
+}
+
+/* Logs a line while the pipe has space, and the writer thread still has an earlier line. */
+static void log_behind_a_held_writer(void)
+{
+	sem_init(&writer_is_held, 0, 0);
+	sem_init(&writer_may_continue, 0, 0);
+	rp_log_queue_open(write_when_allowed);
+	log_lines(1);
+	sem_wait(&writer_is_held);
+	rp_log_queue_open(/* reader= */ NULL);
+	rp_log(RP_LOG_NODE, RP_LOG_INFO, "line 1");
+	sem_post(&writer_may_continue);
+}
+
+static void test_no_line_overtakes_the_queue(void **state)
+{
+	assert_int_equal(read_late(log_behind_a_held_writer).lines, 2);
 }
 
 static void hang(char *line)
@@ -185,6 +232,8 @@ int main(void)
 		cmocka_unit_test(test_exit_waits_for_a_burst),
 		cmocka_unit_test(test_each_line_of_a_flood_is_written_or_counted),
 		cmocka_unit_test(test_crash_waits_for_the_lines),
+		cmocka_unit_test(test_stack_overflow_is_reported),
+		cmocka_unit_test(test_no_line_overtakes_the_queue),
 		cmocka_unit_test(test_function_that_hangs_stops_neither_logging_nor_the_exit),
 		cmocka_unit_test(test_failed_writes_are_counted),
 	};
