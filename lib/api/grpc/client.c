@@ -179,6 +179,7 @@ static void channel_on_settings(struct rp_grpc_channel *c)
 	if (c->state != RP_GRPC_CHANNEL_CONNECTING)
 		return;
 	c->state = RP_GRPC_CHANNEL_READY;
+	c->progress_ns = rp_loop_now_ns(c->loop);
 	channel_arm_keepalive(c);
 	if (c->config.on_state)
 		c->config.on_state(c, RP_GRPC_CHANNEL_READY, "", c->config.ctx);
@@ -332,6 +333,8 @@ static void channel_open(struct rp_grpc_channel *c, int fd)
 		channel_lost(c, strerror(-error));
 		return;
 	}
+	if (c->config.handshake_timeout_ns > 0)
+		rp_loop_timer_in(c->loop, &c->timer, c->config.handshake_timeout_ns);
 	http_io_post_flush(&c->io);
 	/* The first read starts the TLS handshake. */
 	if (tls)
@@ -604,6 +607,10 @@ int rp_grpc_channel_socket(const struct rp_grpc_channel *c)
 
 uint64_t rp_grpc_channel_progress_ns(const struct rp_grpc_channel *c)
 {
+	bool is_in_handshake = c->state == RP_GRPC_CHANNEL_CONNECTING && c->io.session;
+
+	if (is_in_handshake && c->config.handshake_timeout_ns > 0)
+		return rp_loop_now_ns(c->loop);
 	return c->resolve ? rp_loop_now_ns(c->loop) : c->progress_ns;
 }
 

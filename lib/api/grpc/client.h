@@ -60,6 +60,8 @@ struct rp_grpc_channel_config {
 	 * the host's name does not count.
 	 */
 	uint64_t connect_timeout_ns;
+	/** If not 0, TLS and the SETTINGS have this time of their own once TCP has connected. */
+	uint64_t handshake_timeout_ns;
 	/** The channel sends a PING after this much silence. 0 disables pings. */
 	uint64_t ping_interval_ns;
 	/** The channel is LOST if the server stays silent for this long after a PING. */
@@ -145,7 +147,8 @@ int rp_grpc_channel_socket(const struct rp_grpc_channel *channel);
 /**
  * Returns the loop time at which the server last sent a part of a response, or reported that it had
  * read a part of a request. The answer to a PING does not count. While the channel connects, a
- * running name lookup and the turn to another address count. The result is 0 before any progress.
+ * running name lookup, a handshake with a timeout of its own, and the turn to another address
+ * count. The result is 0 before any progress.
  */
 uint64_t rp_grpc_channel_progress_ns(const struct rp_grpc_channel *channel);
 

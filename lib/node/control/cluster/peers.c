@@ -34,6 +34,7 @@
 
 /** The timeout of calls to a peer, except for the calls of replication. */
 #define CALL_TIMEOUT_NS (10 * RP_NS_PER_S)
+#define TLS_HANDSHAKE_NS (5 * RP_NS_PER_S)
 /** The timeout of a lease query is short, because a client is waiting and can retry. */
 #define LEASE_TIMEOUT_NS RP_NS_PER_S
 #define ANNOUNCE_DELAY_NS (5 * RP_NS_PER_S)
@@ -466,6 +467,9 @@ static void dial_now(struct control_peer *p)
 	config.tls = e.tls ? control_tls_current(peers->env->tls)->peer : NULL;
 	config.address_alias = is_edge_url(peers, &e) ? RP_TLS_EDGE_NAME : NULL;
 	config.connect_timeout_ns = peers->env->conf->election_timeout * RP_NS_PER_MS;
+	/* A silent host is given up soon, but a starved one needs time for the cryptography. */
+	if (e.tls)
+		config.handshake_timeout_ns = RP_MAX(TLS_HANDSHAKE_NS, config.connect_timeout_ns);
 	config.ping_interval_ns = peers->env->conf->links.heartbeat_ms * RP_NS_PER_MS;
 	config.ping_timeout_ns = peers->env->conf->links.dead_after_ms * RP_NS_PER_MS;
 	/* A sync response carries whole keys, so the limit must allow for the largest key. */

@@ -427,11 +427,57 @@ static void test_recall_and_close_drop_the_backlog(void **state)
 	assert_string_equal(c.values, "");
 }
 
+/* ---- Broken paths ---- */
+
+/* Stores the record of a node that cannot reach `other`, or that reaches all nodes if that is 0. */
+static void report_unreached(uint64_t node, uint64_t other)
+{
+	const struct rp_node_record record = {.node = node,
+		.boot = 1,
+		.shards = 1,
+		.unreached = {other},
+		.unreached_count = other != 0};
+	struct rp_kv_system_op op = {.type = RP_KV_SYSTEM_PUT};
+	const struct rp_kv_txn txn = {.system = &op, .system_count = 1};
+	struct rp_kv_writer writer = {.wall_us = now.wall_us, .now_ns = now.ns};
+	char key[64], value[RP_NODE_RECORD_BYTES_MAX];
+	struct rp_kv_result result = {0};
+
+	snprintf(key, sizeof(key), RP_QUEUE_PROXY_NODE_PREFIX "%u", (unsigned)node);
+	assert_true(rp_node_record_format(&record, value, sizeof(value)) > 0);
+	op.key = span(key);
+	op.value = span(value);
+	assert_int_equal(
+		rp_kv_apply(rp_queue_proxy_kv(f.queue_proxy), &txn, &writer, &result), RP_KV_OK);
+	rp_kv_result_clear(&result);
+	rp_queue_proxy_run(f.queue_proxy, now);
+}
+
+static uint32_t broken_directions(void)
+{
+	uint32_t count;
+
+	rp_queue_proxy_broken_paths(f.queue_proxy, &count);
+	return count;
+}
+
+static void test_a_path_is_broken_only_while_both_ends_report_it(void **state)
+{
+	report_unreached(3, 4);
+	report_unreached(2, 3);
+	assert_int_equal(broken_directions(), 0);
+	report_unreached(3, 2);
+	assert_int_equal(broken_directions(), 2);
+	report_unreached(2, 0);
+	assert_int_equal(broken_directions(), 0);
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 	const struct CMUnitTest tests[] = {
 		TEST(test_each_result_reaches_its_own_operation),
+		TEST(test_a_path_is_broken_only_while_both_ends_report_it),
 		TEST(test_clear_reaches_the_ring),
 		TEST(test_full_ring_applies_backpressure),
 		TEST(test_pending_puts_are_limited),
