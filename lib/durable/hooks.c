@@ -144,6 +144,7 @@ static struct journal_space describe_space(const struct state *s)
 		return space;
 	/* A disk whose size is unknown has the largest free space, and the sum must not wrap. */
 	space.disk_bytes += RP_MIN(disk_space_bytes(store), UINT64_MAX / 2);
+	space.is_disk_full = disk_space_bytes(store) == 0;
 	if (disk->free_bytes < disk->reserve_bytes - overdraft_bytes)
 		space.refusal = RP_Q_DISK_FULL;
 	return space;

@@ -53,7 +53,7 @@
 		"message group is full: the policy's group_depth_max; wait until the group's messages are done, or raise the limit")                        \
 	X(DENIED, "the task belongs to another user")                                                                                                       \
 	X(OUTCOMES_FULL,                                                                                                                                    \
-		"the kept outcomes of tasks take too much of the quota or the node; retry or forget finished tasks, use a shorter keep, or raise the limit; see `ringpostctl doctor`")
+		"the kept outcomes of tasks take too much of the quota or the node, or the disk is full; retry or forget finished tasks, use a shorter keep, or raise the limit; see `ringpostctl doctor`")
 
 enum rp_qstatus {
 #define X(name, text) RP_Q_##name,

@@ -376,7 +376,10 @@ static void describe_state(struct state *s, struct rp_queue_info *info)
 	info->unmatched = info->waits_for == lacks_consumer;
 	info->saturated = is_saturated(s, info);
 	info->lacks_worker = lacks_worker(info);
-	info->refuses_tasks = rp_queue_has_tasks(info) && !outcome_space_admits_tasks(s);
+	if (rp_queue_has_tasks(info) && !outcome_space_disk_is_full(s)) {
+		info->refuses_tasks = !outcome_space_admits_tasks(s);
+		info->outcomes_nearly_full = outcome_space_is_low(s);
+	}
 	info->risks_tasks = rp_queue_has_tasks(info) && task_storage_is_unchosen(s);
 	if (info->refuses_tasks)
 		info->waits_for = lacks_space;

@@ -33,6 +33,7 @@ enum fetch {
 struct journal_space {
 	uint64_t disk_bytes;  /**< The disk space that this node's queues use or can still use. */
 	uint64_t spare_bytes; /**< The outcomes that a tenant may have even on a full disk. */
+	bool is_disk_full;    /**< This node's disk takes no new work. */
 	/** Why this node's disk or a follower cannot take even MEMORY_PROGRESS, or RP_Q_OK. */
 	enum rp_qstatus refusal;
 };

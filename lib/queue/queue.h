@@ -647,7 +647,8 @@ struct rp_queue_info {
 	 * with `refuses_tasks`.
 	 */
 	const char *waits_for;
-	bool refuses_tasks; /**< Outcomes take too much of the quota or of the node. */
+	bool refuses_tasks;	   /**< Outcomes take too much of the quota or of the node. */
+	bool outcomes_nearly_full; /**< Outcomes will soon cause `refuses_tasks`, or already do. */
 	/** The queue has tasks, and could be on disk, but is in memory by default. */
 	bool risks_tasks;
 	uint64_t silent_ns;  /**< The largest rp_queue_consumer_info.silent_ns. */

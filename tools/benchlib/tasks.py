@@ -30,8 +30,9 @@ speed.
 Celery's guide advises a large prefetch for short tasks, so its workers have no limit: `{' '.join(tasks_load.CELERY_WORKER)}`.
 
 These are the rates of a burst.
-A node [keeps each result](../reference/tasks.md) for an hour by default, so its memory limits the sustained rate to far less
-unless you shorten `keep`."""
+A node [keeps each result](../reference/tasks.md) for an hour by default, so its memory limits the sustained rate to about 435
+tasks a second.
+A shorter `keep` or more memory [raises that rate](../how-to/sizing.md#how-many-tasks-a-second-can-a-node-sustain)."""
 TABLES = [
     Table('Tasks', METHOD, {**SYSTEMS, 'ratio': 'functions / bytes'},
           [Row('tasks a second, blocking calls', 'tasks', 'blocking_rate', HIGHER),

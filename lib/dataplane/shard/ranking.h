@@ -44,6 +44,8 @@ enum rp_queue_problem {
 	RP_QUEUE_PROBLEM_TASKS_IN_MEMORY,
 	/** The queue keeps failed tasks. They stay for long, and must not hide another problem. */
 	RP_QUEUE_PROBLEM_FAILED_TASKS,
+	/** See rp_queue_info.outcomes_nearly_full. This problem hides no other either. */
+	RP_QUEUE_PROBLEM_OUTCOMES_NEARLY_FULL,
 	/** See rp_queue_info.tasks_failing. Such failures often cause the next problems. */
 	RP_QUEUE_PROBLEM_TASKS_FAILING,
 	/** See rp_queue_info.is_unanswered. The next problems would explain this one. */

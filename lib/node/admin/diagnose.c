@@ -31,7 +31,7 @@
 #define STUCK_DEFAULT_NS (30 * RP_NS_PER_S)
 /** The most queues to report, and separately the most consumers. */
 #define ROWS_MAX 20
-#define FINDINGS_MAX 228
+#define FINDINGS_MAX 248
 /** A resource is reported when this share of its limit is in use. */
 #define USED_PERCENT 80
 #define DAY_S 86400
@@ -624,6 +624,20 @@ static void report_failed_tasks(struct findings *all, struct rp_datapath_view_ro
 	x->f.queue = row->name;
 }
 
+static void report_outcomes_nearly_full(struct findings *all, struct rp_datapath_view_row *row)
+{
+	struct finding *x = report(all, false, "outcomes_nearly_full",
+		"kept outcomes take over three quarters of the space at which queue \"%s\" stops "
+		"accepting and starting tasks",
+		ESCAPED(row->name));
+
+	REMEDY(x,
+		"keep later outcomes for less time, as with `ringpostctl queue set %s "
+		"keep_max_ms=60000`, or raise the quota, limits.queue_memory_bytes or the disk's size",
+		shell_word(row->name));
+	x->f.queue = row->name;
+}
+
 static void report_tasks_in_memory(struct findings *all, struct rp_datapath_view_row *row)
 {
 	struct finding *x = report(all, false, "tasks_in_memory",
@@ -938,6 +952,8 @@ static void diagnose_reply(
 			report_tasks_failing(all, &row->row);
 		if (row->row.queue.tasks[RP_TASK_FAILED] > 0)
 			report_failed_tasks(all, &row->row);
+		if (row->row.queue.outcomes_nearly_full && !row->row.queue.refuses_tasks)
+			report_outcomes_nearly_full(all, &row->row);
 		if (row->row.queue.risks_tasks)
 			report_tasks_in_memory(all, &row->row);
 	}

@@ -208,6 +208,7 @@ static void add_details(struct rp_metrics *m, const char *queue, const struct rp
 	if (!i->is_pool)
 		return;
 	rp_metrics_add(m, RP_METRIC_by_queue_workers_ready, labels, i->workers_ready);
+	rp_metrics_add(m, RP_METRIC_by_queue_task_space_low, labels, i->outcomes_nearly_full);
 	add_named(m, RP_METRIC_by_queue_task_attempts, queue, "result", "ok", c->task_attempts_ok);
 	add_named(m, RP_METRIC_by_queue_task_attempts, queue, "result", "failed",
 		c->task_attempts_failed);

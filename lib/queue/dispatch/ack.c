@@ -960,8 +960,10 @@ static bool result_must_wait(struct state *s, size_t bytes)
 static void refuse_result(
 	struct state *s, const struct log_ref *r, const struct rp_queue_message_ref *sender)
 {
-	const struct rp_span error =
-		rp_span_of("OVERLOADED\nthe kept outcomes of tasks left no space for the result");
+	const struct rp_span error = rp_span_of(
+		outcome_space_disk_is_full(s)
+			? "OVERLOADED\nthe disk of data_dir has no space for the result"
+			: "OVERLOADED\nthe kept outcomes of tasks left no space for the result");
 	const struct run *run = message_run(r);
 	const struct consumer *c = run ? run->consumer : consumer_find(s, sender->consumer);
 	const struct rp_queue_extend extend = {.message = *sender};

@@ -841,7 +841,7 @@ static enum rp_qstatus admit_task(struct state *s, const struct rp_message *m, s
 	if (s->policy->fail_fast && rp_list_empty(&s->consumers.all))
 		return RP_Q_NO_CONSUMER;
 	if (!outcome_space_admits_tasks(s))
-		return RP_Q_OUTCOMES_FULL;
+		return outcome_space_disk_is_full(s) ? RP_Q_DISK_FULL : RP_Q_OUTCOMES_FULL;
 	if (may_refuse_group(s, &admission))
 		status = admit_groups(s, bytes, /* flags= */ 0, admission);
 	if (status == RP_Q_OK && s->asks_journal)

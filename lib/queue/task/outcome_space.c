@@ -9,9 +9,10 @@
 #define OUTCOME_INDEX_BYTES (sizeof(struct log_desc) + OUTCOME_ITEM_BYTES + sizeof(struct delay))
 /* A tenant has many outcomes if those outcomes take more than this fraction of the node. */
 #define MANY_DIVISOR 64
-/* The shares of a limit, in quarters, at which tasks and results stop. */
-#define TASK_QUARTERS 2
-#define RESULT_QUARTERS 3
+/* The shares of a limit, in eighths, at which the warning begins, and tasks and results stop. */
+#define WARNING_EIGHTHS 3
+#define TASK_EIGHTHS 4
+#define RESULT_EIGHTHS 6
 
 void outcome_space_update(struct state *s)
 {
@@ -38,7 +39,7 @@ static uint64_t tenant_outcome_bytes(const struct state *s, enum rp_medium mediu
 
 /* Applies the rules to the quota. `refusal` is journal_space.refusal. */
 static bool fits_quota(
-	const struct state *s, enum rp_medium medium, unsigned quarters, enum rp_qstatus refusal)
+	const struct state *s, enum rp_medium medium, unsigned eighths, enum rp_qstatus refusal)
 {
 	const struct rp_quota *quota = queue_quota(s->queue);
 	bool on_disk = medium == RP_MEDIUM_DISK;
@@ -52,7 +53,7 @@ static bool fits_quota(
 	/* The overdraft belongs to the outcomes, however far the messages exceed the limit. */
 	if (own_bytes <= quarter_bytes)
 		return true;
-	if (own_bytes > quarters * quarter_bytes)
+	if (own_bytes > eighths * (quarter_bytes / 2))
 		return false;
 	if (refusal == (on_disk ? RP_Q_QUOTA_DISK : RP_Q_QUOTA_MEMORY))
 		return false;
@@ -65,14 +66,14 @@ static bool fits_quota(
 
 /* Applies rules 1 and 2 to the node, which has `space_bytes` of the medium. */
 static bool fits_node(
-	const struct state *s, enum rp_medium medium, unsigned quarters, uint64_t space_bytes)
+	const struct state *s, enum rp_medium medium, unsigned eighths, uint64_t space_bytes)
 {
 	const struct rp_queue_outcome_usage *node = &s->qs->config.budget->outcomes[medium];
 	uint64_t own_bytes = tenant_outcome_bytes(s, medium);
 
 	if (own_bytes == 0)
 		return true;
-	if (__atomic_load_n(&node->bytes, __ATOMIC_RELAXED) <= space_bytes / 4 * quarters)
+	if (__atomic_load_n(&node->bytes, __ATOMIC_RELAXED) <= space_bytes / 8 * eighths)
 		return true;
 	if (own_bytes > space_bytes / MANY_DIVISOR)
 		return false;
@@ -84,47 +85,62 @@ static bool fits_node(
 	return false;
 }
 
-static bool fits_memory(const struct state *s, unsigned quarters, enum rp_qstatus refusal)
+static bool fits_memory(const struct state *s, unsigned eighths, enum rp_qstatus refusal)
 {
 	uint64_t budget_bytes = memory_budget_bytes(s->memory);
 
-	if (!fits_quota(s, RP_MEDIUM_MEMORY, quarters, refusal))
+	if (!fits_quota(s, RP_MEDIUM_MEMORY, eighths, refusal))
 		return false;
-	if (!fits_node(s, RP_MEDIUM_MEMORY, quarters, budget_bytes))
+	if (!fits_node(s, RP_MEDIUM_MEMORY, eighths, budget_bytes))
 		return false;
 	if (tenant_outcome_bytes(s, RP_MEDIUM_MEMORY) <= budget_bytes / MANY_DIVISOR)
 		return true;
 	return refusal != RP_Q_QUEUE_BUFFERS && memory_fits_node(s->memory, 0, MEMORY_PROGRESS);
 }
 
-static bool fits_disk(const struct state *s, unsigned quarters, const struct journal_space *space)
+static bool fits_disk(const struct state *s, unsigned eighths, const struct journal_space *space)
 {
-	if (!fits_quota(s, RP_MEDIUM_DISK, quarters, space->refusal))
+	if (!fits_quota(s, RP_MEDIUM_DISK, eighths, space->refusal))
 		return false;
 	if (tenant_outcome_bytes(s, RP_MEDIUM_DISK) <= space->spare_bytes)
 		return true;
 	return space->refusal != RP_Q_DISK_FULL &&
-	       fits_node(s, RP_MEDIUM_DISK, quarters, space->disk_bytes);
+	       fits_node(s, RP_MEDIUM_DISK, eighths, space->disk_bytes);
 }
 
-static bool fits(const struct state *s, unsigned quarters)
+static bool fits(const struct state *s, unsigned eighths)
 {
 	struct journal_space space;
 
 	if (!s->journal)
-		return fits_memory(s, quarters, RP_Q_OK);
+		return fits_memory(s, eighths, RP_Q_OK);
 	space = s->qs->journal->space(s);
-	if (s->backlog.log.pager && !fits_disk(s, quarters, &space))
+	if (s->backlog.log.pager && !fits_disk(s, eighths, &space))
 		return false;
-	return fits_memory(s, quarters, space.refusal);
+	return fits_memory(s, eighths, space.refusal);
 }
 
 bool outcome_space_admits_tasks(const struct state *s)
 {
-	return fits(s, TASK_QUARTERS);
+	return fits(s, TASK_EIGHTHS);
 }
 
 bool outcome_space_admits_results(const struct state *s)
 {
-	return fits(s, RESULT_QUARTERS);
+	return fits(s, RESULT_EIGHTHS);
+}
+
+bool outcome_space_is_low(const struct state *s)
+{
+	return !fits(s, WARNING_EIGHTHS);
+}
+
+bool outcome_space_disk_is_full(const struct state *s)
+{
+	struct journal_space space;
+
+	if (!s->journal)
+		return false;
+	space = s->qs->journal->space(s);
+	return space.is_disk_full || space.refusal == RP_Q_DISK_FULL;
 }

@@ -26,3 +26,12 @@ bool outcome_space_admits_tasks(const struct state *s);
 
 /** Returns true if the queue may store a further result. */
 bool outcome_space_admits_results(const struct state *s);
+
+/** Returns true if outcomes take over three quarters of the space at which tasks stop. */
+bool outcome_space_is_low(const struct state *s);
+
+/**
+ * Returns true if a disk of the queue is full. Outcomes stop before they fill a disk, so they are
+ * then not the cause of a refusal.
+ */
+bool outcome_space_disk_is_full(const struct state *s);

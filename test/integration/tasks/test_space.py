@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from harness import faults
 from harness.common import MIB, wait_until
 from harness.nats_wire import connect, make_cluster
 from integration.tasks.test_nats import ask, error_of, status, submit
@@ -76,6 +77,43 @@ def test_outcomes_stop_first_the_tasks_and_then_the_results(node):
     next_delivery(session)
     session.command(f"result.{deliveries[12]}", RESULT)
     assert ask(client, "RESULT", "12").data == RESULT
+
+
+def run_tasks(client, session, ids):
+    for id_ in ids:
+        assert not error_of(submit(client, id_))
+        session.command(f"result.{next_delivery(session)}", RESULT)
+        assert ask(client, "RESULT", id_).data == RESULT
+
+
+def test_a_warning_precedes_the_stop(node):
+    client, session = connect(node.nats), task_worker(node, 1)
+    run_tasks(client, session, "abcde")
+    assert "outcomes" not in node.run_ctl("doctor", status=None).stdout
+    run_tasks(client, session, "f")
+    findings = node.run_ctl("doctor", status=None).stdout
+    assert "warning: outcomes_nearly_full" in findings and "keep_max_ms" in findings
+    node.wait_stat("by_queue_task_space_low", 1)
+    run_tasks(client, session, "g")
+    node.ctl("queue", "purge", "q", "--outcomes")
+    node.wait_stat("by_queue_task_space_low", 0)
+
+
+def test_a_full_disk_is_not_blamed_on_outcomes(start):
+    cluster = make_raft_cluster(1)
+    node, = cluster.nodes
+    node.extra["queues"] = {"disk_reserve_bytes": faults.RESERVE_BYTES}
+    faults.limit_disk(node, 8 * LIMIT)
+    start(cluster)
+    node.define("q", durability="disk")
+    client = connect(node.nats)
+    run_tasks(client, task_worker(node, 1), "abcd")
+    # The node keeps its ballast at this level, and a checkpoint frees too little to end the shortage.
+    faults.fill_disk(node, faults.RESERVE_BYTES * 3 // 8)
+    node.wait_condition("disk_full")
+    error = headers_of(submit(client, "more"))["Nats-Service-Error"]
+    assert "the disk of data_dir is full" in error
+    assert "outcomes" not in node.run_ctl("doctor", status=None).stdout
 
 
 def test_every_task_ends_in_a_quota_that_waiting_tasks_have_filled(node):

@@ -79,7 +79,7 @@ function queueState(q) {
 	if (fillOf(q) >= 1)
 		return pill("full", "red");
 	if (q.waits_for === "space for outcome")
-		return pill("outcomes full", "red");
+		return pill("no space for results", "red");
 	if (q.lacks_worker)
 		return pill("no worker is ready", "red");
 	if (isFailing(q))
