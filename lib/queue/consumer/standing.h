@@ -39,7 +39,7 @@ struct worker_times {
 struct health {
 	uint8_t state;	    /**< An enum health_state. */
 	uint8_t role;	    /**< An enum pool_role. */
-	uint8_t holds;	    /**< The holds since the last success or ejection. */
+	uint8_t holds;	    /**< The holds since the worker last recovered. */
 	uint8_t multiplier; /**< The last ejection time, in units of the base ejection time. */
 	uint8_t blame;	    /**< An enum health_blame. */
 	bool is_failing;
@@ -50,6 +50,7 @@ struct health {
 	uint64_t ejections;   /**< The ejections at this dispatcher. */
 	uint64_t until_ns;    /**< The time at which the present hold or ejection ends. */
 	uint64_t returned_ns; /**< The time at which the last ejection has ended. */
+	uint64_t decayed_ns;  /**< The time at which the multiplier last fell. */
 	uint64_t deliveries_before_probe; /**< consumer.deliveries when PROBING began. */
 	struct rp_list link;		  /**< A place on team.held or .ejected, or on none. */
 	struct timer timer;

@@ -19,10 +19,13 @@
 #define OUTLIER_FACTOR 2
 #define OUTLIER_MARGIN 4
 
-/* The time of a hold doubles with each hold in a row. */
+/*
+ * The time of a hold doubles until the worker recovers. An ejection does not reset that time,
+ * because in a quiet pool only a long hold lasts until another worker's success.
+ */
 #define HOLD_NS (2 * RP_NS_PER_S)
 #define HOLD_DOUBLINGS_MAX 7u
-/* Each ejection adds 1 to the multiplier, and each DECAY_NS without an ejection takes 1 away. */
+/* Each ejection adds 1 to the multiplier, and a proper result takes 1 away, once in DECAY_NS. */
 #define BASE_EJECTION_NS (10 * RP_NS_PER_S)
 #define MULTIPLIER_MAX 30u
 #define DECAY_NS (30 * RP_NS_PER_S)
@@ -177,26 +180,15 @@ static void log_ejection(const struct consumer *c, uint64_t for_ns)
 		queue, (int)worker.length, (const char *)worker.data, before_uuid, uuid, seconds);
 }
 
-/* Returns what is left of a worker's multiplier after the time since its last ejection. */
-static unsigned decayed_multiplier(const struct health *h, uint64_t now_ns)
-{
-	uint64_t decay = (now_ns - h->returned_ns) / DECAY_NS;
-
-	if (decay >= h->multiplier)
-		return 0;
-	return h->multiplier - (unsigned)decay;
-}
-
 static void eject(struct consumer *c)
 {
 	struct health *h = &c->health;
 	uint64_t now_ns = c->owner->qs->now_ns;
 	uint64_t for_ns;
 
-	h->multiplier = RP_MIN(decayed_multiplier(h, now_ns) + 1, MULTIPLIER_MAX);
+	h->multiplier = RP_MIN(h->multiplier + 1u, MULTIPLIER_MAX);
 	for_ns = h->multiplier * BASE_EJECTION_NS;
 	h->until_ns = now_ns + for_ns;
-	h->holds = 0;
 	h->ejections++;
 	health_set_state(c, HEALTH_EJECTED);
 	STATE_COUNT(c->owner, ejections, 1);
@@ -269,6 +261,17 @@ static void recover(struct consumer *c)
 		pool_health_update(c);
 }
 
+/* Shortens the next ejection after a proper result. Idle time says nothing about a worker. */
+static void decay_multiplier(struct health *h, uint64_t now_ns)
+{
+	uint64_t since_ns = RP_MAX(h->returned_ns, h->decayed_ns);
+
+	if (health_is_excluded(h) || now_ns - since_ns < DECAY_NS)
+		return;
+	h->multiplier--;
+	h->decayed_ns = now_ns;
+}
+
 /* Records `count` results that are no failures. */
 static void record_proper_results(struct consumer *c, uint32_t count)
 {
@@ -277,6 +280,8 @@ static void record_proper_results(struct consumer *c, uint32_t count)
 	h->history = count < HISTORY_LENGTH ? h->history << count : 0;
 	if (h->is_failing || h->state == HEALTH_PROBING)
 		recover(c);
+	if (h->multiplier > 0)
+		decay_multiplier(h, c->owner->qs->now_ns);
 }
 
 /* Schedules the probe that decides on a held worker, and lets the next held worker be judged. */

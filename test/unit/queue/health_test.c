@@ -308,6 +308,27 @@ static void test_the_ejection_time_grows_and_decays(void **state)
 	assert_int_equal(seconds_to_next_delivery(), 10);
 }
 
+static void test_idle_time_does_not_shorten_an_ejection(void **state)
+{
+	add_pair("r", 10 * MS);
+	submit(10, 100 * MS, SEC);
+	assert_int_equal(ejections(), 1);
+	cluster_run(c, 100 * SEC);
+	assert_int_equal(seconds_to_next_delivery(), 0);
+	assert_int_equal(seconds_to_next_delivery(), 20);
+}
+
+/* Without ejections, a third of the jobs would fail. With the longest ones, one in 300 s does. */
+static void test_a_quiet_pool_avoids_a_broken_worker(void **state)
+{
+	add_pair("e", 10 * MS);
+	add_worker(2, "s", 10 * MS, ";prefetch=4");
+	submit(400, 15 * SEC, SEC);
+	failed = 0;
+	submit(100, 15 * SEC, SEC);
+	assert_in_range(failed, 1, 5);
+}
+
 static void test_the_probe_is_one_job(void **state)
 {
 	add_pair("e", SEC);
@@ -638,6 +659,8 @@ int main(void)
 		TEST(test_a_burst_waits_for_the_first_success),
 		TEST(test_rejected_jobs_go_to_the_healthy_worker),
 		TEST(test_the_ejection_time_grows_and_decays),
+		TEST(test_idle_time_does_not_shorten_an_ejection),
+		TEST(test_a_quiet_pool_avoids_a_broken_worker),
 		TEST(test_the_probe_is_one_job),
 		TEST(test_at_most_half_of_a_pool_is_ejected),
 		cmocka_unit_test(test_workers_with_different_capabilities_are_compared),
