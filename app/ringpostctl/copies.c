@@ -59,8 +59,7 @@ static void print_rows(const struct row *rows, size_t count)
 
 			if (k == 0) {
 				snprintf(cells[0], TABLE_CELL_SIZE, "%s", v->name);
-				snprintf(cells[1], TABLE_CELL_SIZE, "%s %u/%u", v->durability,
-					v->min_copies, v->copies_wanted);
+				snprintf(cells[1], TABLE_CELL_SIZE, "%s", v->durability);
 				snprintf(cells[2], TABLE_CELL_SIZE, "%s", v->state);
 				snprintf(cells[3], TABLE_CELL_SIZE, "%" PRIu64, v->messages);
 				text_bytes(cells[4], v->bytes);

@@ -237,6 +237,14 @@ static uint64_t run_silent_ns(const struct state *s, const struct run *run, bool
 	return silent_ns;
 }
 
+/* Returns the time of a run's delivery. Each progress report of a task restarts `since_ns`. */
+static uint64_t run_delivered_ns(const struct run *run)
+{
+	const struct open_task *task = run->kind == RUN_ENTRY ? entry_task(run_entry(run)) : NULL;
+
+	return task && task->delivered_ns != 0 ? task->delivered_ns : run->since_ns;
+}
+
 /*
  * Returns the age of a consumer's oldest unacked delivery, and the longest time for which such a
  * delivery has shown no progress. Only the first RUNS_SCAN_MAX runs are examined.
@@ -250,13 +258,12 @@ static struct unacked_times unacked_times(const struct consumer *c)
 		return t;
 	for (unsigned i = 0; n != &c->runs && i < RUNS_SCAN_MAX; i++, n = n->next) {
 		const struct run *run = rp_list_entry(n, struct run, link);
-		uint64_t age_ns = c->owner->qs->now_ns - run->since_ns;
 		bool is_job;
 
 		/* Chunks and revocations, which need no ack, are on a second list. */
 		if (!rp_list_empty(&run->replay))
 			continue;
-		t.oldest_ns = RP_MAX(t.oldest_ns, age_ns);
+		t.oldest_ns = RP_MAX(t.oldest_ns, c->owner->qs->now_ns - run_delivered_ns(run));
 		is_job = run->kind == RUN_ENTRY && run_entry(run)->kind == ENTRY_JOB;
 		t.silent_ns = RP_MAX(t.silent_ns, run_silent_ns(c->owner, run, is_job));
 		/*
@@ -736,6 +743,7 @@ static struct rp_queue_worker_info describe_worker(const struct consumer *c)
 		.peers_run_mean_ns = health_peers_mean_ns(c),
 		.failures = h->failures,
 		.ejections = h->ejections,
+		.is_failing = h->is_failing,
 		.is_ejected = is_ejected_lately(c),
 		.is_silent = c->settings.silent,
 		.is_slow = health_is_slow(c),

@@ -130,6 +130,7 @@ struct rp_queue_worker_info {
 	uint64_t run_mean_ns, run_longest_ns;
 	uint64_t peers_run_mean_ns; /**< Of the other workers that accept the same jobs, or 0. */
 	uint64_t failures, ejections;
+	bool is_failing; /**< Most recent results were failures; see health/health.h. */
 	bool is_ejected; /**< The worker is ejected, or was lately and has not yet recovered. */
 	bool is_silent;	 /**< The worker's node has not heard from the worker. */
 	bool is_slow;	 /**< Most recent jobs have run far longer than at the other workers. */

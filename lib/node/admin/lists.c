@@ -251,6 +251,7 @@ void admin_consumer_fill(struct rp_admin *admin, struct admin_consumer_item *x,
 	x->c.run_mean_ns = c->worker.run_mean_ns;
 	x->c.run_longest_ns = c->worker.run_longest_ns;
 	x->c.failures = c->worker.failures;
+	x->c.failing = c->worker.is_failing;
 	x->c.ejections = c->worker.ejections;
 }
 

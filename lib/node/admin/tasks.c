@@ -171,8 +171,10 @@ static void on_page(struct rp_operation *op, const struct rp_queue_result *resul
 
 static void listing_ask(struct task_call *x, const Ringpost__V1__TasksRequest *q)
 {
-	struct rp_queue_task_list listing = {
-		.next_id = q->cursor, .rows_left = x->capacity, .wants_progress = true};
+	struct rp_queue_task_list listing = {.next_id = q->cursor,
+		.rows_left = x->capacity,
+		.wants_progress = true,
+		.rows_to_skip = q->skip};
 
 	for (unsigned state = 0; state < RP_TASK_STATE_COUNT; state++) {
 		if (q->state[0] == '\0' || strcmp(q->state, rp_task_state_word(state)) == 0)

@@ -316,7 +316,11 @@ enum rp_qstatus task_execute_list(struct state *s, const struct rp_queue_task_li
 	found_append(s->qs, &next, sizeof(next));
 	more = has_tasks_in(s, in->states) && log_seek(&s->backlog.log, in->next_id, &r);
 	for (unsigned visits = 0; more && visits < LIST_VISITS_MAX; visits++) {
-		if (is_listed(s, &r, in->states)) {
+		bool is_match = is_listed(s, &r, in->states);
+
+		if (is_match && next.rows_to_skip > 0) {
+			next.rows_to_skip--;
+		} else if (is_match) {
 			bool is_appended;
 
 			if (next.rows_left == 0 || s->qs->found.length >= LIST_BYTES_MAX)

@@ -12,7 +12,7 @@ import pytest
 
 from harness import build, schemas
 from harness.cluster import consumer_key
-from harness.common import WAIT_S, run, wait_until
+from harness.common import WAIT_S, leave_out, run, wait_until
 from harness.queue_client import Client
 
 COMPLETION = "tools/docgen/ringpostctl"
@@ -294,6 +294,8 @@ def tools(a):
     assert a.ctl("undrain") == "ready: the node accepts queues and consumers again\n"
     if shutil.which("jq"):
         jq(a)
+    else:
+        leave_out("the filters", "jq is not installed")
 
 
 @pytest.mark.cluster(nodes=3, config={"shards": {"idle": "adaptive", "cpus": "0,1,0"}})

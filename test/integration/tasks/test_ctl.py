@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import subprocess
 
 import pytest
@@ -134,6 +135,20 @@ def test_status_page(node, enter):
     sh.ctl("task", "submit", "broken", "echo '<b>no frames' >&2; exit 65", "--id", "film-7")
     browser.open(f"http://{node.client}/ui#/queue?name=broken")
     browser.wait_text("Failed tasks", "film-7", "<b>no frames")
+    assert not browser.problems
+
+
+def test_status_page_of_a_worker_that_fails_every_task(node, enter):
+    sh = Shell(node.cluster)
+    sh.work("broken", "--", "sh")
+    for number in range(30):
+        sh.ctl("task", "submit", "broken", "exit 69", "--id", f"film-{number}", "--attempts", "1")
+    node.wait_stat("queue_tasks_failed", 30)
+    browser = enter(Browser())
+    browser.open(f"http://{node.client}/ui#/queue?name=broken")
+    browser.wait_text("25 newest failures")
+    assert re.findall(r"film-(\d+)", browser.text()) == [str(number) for number in range(29, 4, -1)]
+    assert browser.evaluate("document.querySelectorAll('td .pill.green').length") == 0
     assert not browser.problems
 
 

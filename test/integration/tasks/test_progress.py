@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the value of a task's progress, from a NATS worker to each kind of reader."""
 import json
+import time
 
 import pytest
 
@@ -34,6 +35,18 @@ def test_readers_at_every_node_see_the_last_value_of_a_burst(start):
     assert "frame 4999" in b.ctl("task", "list", "q")
     assert schemas.validate("task", b.ctl_json("task", "status", "q", "film"))["progress"] == "frame 4999"
     assert schemas.validate("task_list", b.ctl_json("task", "list", "q"))["tasks"][0]["progress"] == "frame 4999"
+
+
+def test_progress_does_not_reset_the_age_of_a_delivery(start):
+    node, = start(make_cluster()).nodes
+    client, session = connect(node.nats), task_worker(node)
+    submit(client, "film")
+    delivery, _ = next_task(session)
+    time.sleep(1)
+    session.command(f"progress.{delivery}", b"half")
+    wait_progress(client, "film", "half")
+    worker, = node.ctl_json("consumers", "q")["consumers"]
+    assert worker["oldest_ns"] >= 1e9
 
 
 def test_a_value_is_cut_and_ends_with_its_attempt(start):

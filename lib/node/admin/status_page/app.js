@@ -134,7 +134,7 @@ const revokedHandlers = c => c.busy > 0 &&
 const consumerColumns = (cluster, words, sort = () => null) => [
 	[words.consumer, "text", c => el("span", {title: c.uuid}, c.name || c.uuid)],
 	["Node", "text", c => cluster.label(c.node)],
-	["State", "", c => pill(c.state)],
+	["State", "", c => pill(c.failing && ["ready", "full"].includes(c.state) ? "failing" : c.state)],
 	[words.unacked, "number", c => [count(c.unacked), revokedHandlers(c)], sort("unacked")],
 	[words.prefetch, "number", c => count(c.prefetch)],
 	["Mean run", "number", c => age(c.run_mean_ns)],
@@ -240,7 +240,7 @@ const failureCard = (total, reply) => card("Failed tasks",
 		["Reason", "wrap", t => t.reason || DASH],
 		["Attempts", "number", t => count(t.attempt)],
 		["Failed", "number", t => `${duration(t.age_ns)} ago`],
-	], reply.tasks, "No failed task is left."), total > TASKS_SHOWN && note(`These are the ${reply.tasks.length} oldest failures.`)]);
+	], reply.tasks.toReversed(), "No failed task is left."), total > TASKS_SHOWN && note(`These are the ${reply.tasks.length} newest failures.`)]);
 
 function messageTable(q, reply) {
 	if (reply.hidden)
@@ -425,8 +425,9 @@ const queue = {
 			throw new CallError(`Queue "${name}" has just moved or ended.`, 0);
 		const parked = state.queues[0].parked > 0 && await firstMessages(name, node, true);
 		const [running, failures] = await Promise.all(["running", "failed"].map(taskState => {
-			const shown = Math.min(state.queues[0].tasks?.[taskState] ?? 0, TASKS_SHOWN);
-			return shown > 0 && listTasks(name, taskState, shown);
+			const total = state.queues[0].tasks?.[taskState] ?? 0, shown = Math.min(total, TASKS_SHOWN);
+			// A listing begins with the oldest task, but the newest failures matter most.
+			return shown > 0 && listTasks(name, taskState, shown, taskState === "failed" ? total - shown : 0);
 		}));
 		// Only a consumer's own node knows the client.
 		const others = cluster.members.filter(m => m.node !== node && attached.consumers.some(c => c.node === m.node));

@@ -83,7 +83,7 @@ async function unlessMonitor(fetchReply) {
 }
 
 export const firstMessages = (queue, node, parked = false) => unlessMonitor(() => fetchMessages(queue, node, parked));
-export const listTasks = (queue, state, max) => unlessMonitor(() => call("Tasks", {queue, state, max}));
+export const listTasks = (queue, state, max, skip) => unlessMonitor(() => call("Tasks", {queue, state, max, skip}));
 
 // Fetches the first page of a queue's messages. A dispatcher ends a page early at a message that is only on its
 // disk, and starts to read that message.
