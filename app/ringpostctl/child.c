@@ -11,6 +11,7 @@
 #include <sys/epoll.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -21,6 +22,8 @@
 #define GRACE_NS (2 * RP_NS_PER_S)
 /** The default capacity of a pipe. */
 #define PIPE_BYTES 65536
+
+static struct rlimit original_files;
 
 static bool is_program(const char *path)
 {
@@ -81,13 +84,49 @@ static void on_errors(void *ctx, uint32_t events)
 	p->tail[length - start] = '\0';
 }
 
+/*
+ * Makes the kernel kill the caller's process group when ringpostctl dies. PR_SET_PDEATHSIG alone
+ * would spare the processes that the command starts. Only ringpostctl keeps the pipe open, and
+ * whichever end closes first sends the signal of the other end.
+ */
+static void lifeline_arm(const int ends[2])
+{
+	for (int i = 0; i < 2; i++) {
+		fcntl(ends[i], F_SETOWN, -getpid());
+		fcntl(ends[i], F_SETSIG, SIGKILL);
+		fcntl(ends[i], F_SETFL, O_ASYNC);
+	}
+}
+
+/* Closes the pipe without a signal. */
+static void lifeline_close(const int ends[2])
+{
+	fcntl(ends[0], F_SETFL, 0);
+	fcntl(ends[1], F_SETFL, 0);
+	close(ends[0]);
+	close(ends[1]);
+}
+
+/* Allows for the four descriptors of each child. The commands get the original limit. */
+static void raise_file_limit(void)
+{
+	if (original_files.rlim_max != 0)
+		return;
+	getrlimit(RLIMIT_NOFILE, &original_files);
+	setrlimit(
+		RLIMIT_NOFILE, &(struct rlimit){original_files.rlim_max, original_files.rlim_max});
+}
+
 /* Runs in the new process, and does not return. `fds` become its standard streams. */
-static void execute(char *const *argv, const char *const *variables, const int fds[3])
+static void execute(
+	char *const *argv, const char *const *variables, const int fds[3], const int lifeline[2])
 {
 	sigset_t none;
 
 	setpgid(0, 0);
 	prctl(PR_SET_PDEATHSIG, SIGKILL);
+	lifeline_arm(lifeline);
+	setrlimit(RLIMIT_NOFILE, &original_files);
 	/* A background process group would be stopped when it touches the terminal. */
 	signal(SIGTTOU, SIG_IGN);
 	signal(SIGTTIN, SIG_IGN);
@@ -108,14 +147,17 @@ int child_start(struct child *p, struct rp_loop *loop, char *const *argv,
 {
 	/* With a file in memory, the command can read its input at any pace, or not at all. */
 	int file = memfd_create("job", MFD_CLOEXEC), output[2] = {-1, -1}, errors[2] = {-1, -1};
+	int lifeline[2] = {-1, -1};
 	pid_t pid = -1;
 	int rc;
 
+	raise_file_limit();
 	if (file >= 0 && pwrite(file, input.data, input.length, 0) == (ssize_t)input.length &&
-		(!capture || pipe2(output, O_CLOEXEC) == 0) && pipe2(errors, O_CLOEXEC) == 0)
+		(!capture || pipe2(output, O_CLOEXEC) == 0) && pipe2(errors, O_CLOEXEC) == 0 &&
+		pipe2(lifeline, O_CLOEXEC) == 0)
 		pid = fork();
 	if (pid == 0)
-		execute(argv, variables, (int[]){file, output[1], errors[1]});
+		execute(argv, variables, (int[]){file, output[1], errors[1]}, lifeline);
 	rc = pid < 0 ? -errno : 0;
 	close(file);
 	close(output[1]);
@@ -123,12 +165,16 @@ int child_start(struct child *p, struct rp_loop *loop, char *const *argv,
 	if (pid < 0) {
 		close(output[0]);
 		close(errors[0]);
+		lifeline_close(lifeline);
 		return rc;
 	}
 	/* The group must exist before a signal is sent, whichever process runs first. */
 	setpgid(pid, pid);
-	*p = (struct child){
-		.pid = pid, .loop = loop, .output_fd = output[0], .errors_fd = errors[0]};
+	*p = (struct child){.pid = pid,
+		.loop = loop,
+		.output_fd = output[0],
+		.errors_fd = errors[0],
+		.lifeline = {lifeline[0], lifeline[1]}};
 	fcntl(p->output_fd, F_SETFL, O_NONBLOCK);
 	fcntl(p->errors_fd, F_SETFL, O_NONBLOCK);
 	rp_loop_fd_setup(&p->output_watch, on_output, p);
@@ -239,6 +285,7 @@ void child_free(struct child *p)
 	if (p->pid == 0)
 		return;
 	waitpid(p->pid, NULL, 0);
+	lifeline_close(p->lifeline);
 	pipe_close(&p->output_fd, &p->output_watch);
 	pipe_close(&p->errors_fd, &p->errors_watch);
 	p->pid = 0;

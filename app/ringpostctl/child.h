@@ -25,6 +25,7 @@ struct child {
 	struct rp_loop *loop;
 	/** The pipes for standard output and standard error, or -1. */
 	int output_fd, errors_fd;
+	int lifeline[2]; /**< A pipe whose closing kills the process group. */
 	struct rp_loop_fd output_watch, errors_watch;
 	uint64_t kill_ns; /**< The time for SIGKILL, or 0 unless the child is being stopped. */
 	/** Set by child_has_ended(): the exit status, or CHILD_KILLED after a signal. */
@@ -36,7 +37,8 @@ struct child {
 bool child_is_runnable(const char *name);
 
 /**
- * Starts a command. Its standard error is copied to that of ringpostctl.
+ * Starts a command. Its standard error is copied to that of ringpostctl. If ringpostctl dies
+ * before child_free(), the command's process group gets SIGKILL.
  *
  * @param variables Names and values of further environment variables, in turn, and then NULL.
  * @param input The contents of standard input.

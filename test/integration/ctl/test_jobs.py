@@ -317,3 +317,15 @@ def test_commands_inherit_no_login(sh):
     seen = sh.run("sh", "env; cat of-check /proc/$PPID/cmdline /proc/$PPID/environ || true").decode()
     assert password not in seen and "own-secret" not in seen
     assert sh.run("sh", "echo $OTHER $ETCDCTL_USER $NATS_USER $RINGPOST_USER $ETCDCTL_ENDPOINTS") == b"kept https://127.0.0.1:2379\n"
+
+
+def test_a_killed_worker_ends_the_processes_of_its_running_commands(sh):
+    worker = sh.work("sh", "--slots", "2", "--", "sh")
+    sh.run("sh", "(for i in $(seq 6000); do [ -e asked ] && break; sleep 0.1; done; touch alive) >/dev/null 2>&1 &")
+    jobs = [sh.start("run", "sh", "-t", "5m", "trap '' TERM HUP IO; sleep 600 & echo $!; wait") for _ in range(2)]
+    grandchildren = [job.stdout.readline() for job in jobs]
+    worker.kill()
+    for pid in grandchildren:
+        wait_for_exit(pid)
+    (sh.folder / "asked").touch()
+    wait_until("the process that a finished command has left answers", (sh.folder / "alive").exists)
