@@ -5,6 +5,7 @@ matrix.py starts a client program as PROGRAM HOST:PORT CLIENT CASE... The progra
 with the members "client", "case", "ok" and "detail". `ok` is true or false, or null if the library lacks the feature.
 `detail` describes the result. It omits values that vary between runs (ids, absolute revisions and times), so that
 matrix.py can compare two servers. The additional case `version` reports the library's version.
+test_etcd_libraries.py runs the additional case `watch_restart`, during which it restarts the node.
 """
 import json
 import sys

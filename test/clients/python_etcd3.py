@@ -120,6 +120,14 @@ def watch_start(a):
                  e.mod_revision - start] for e in got]
 
 
+def watch_restart(a):
+    with connect(a) as c:
+        w = Watch(c, "watch_restart")
+        c.put("watching", "yes")
+        answer = w.answers.get(timeout=cases.WAIT_S)
+        return f"{len(answer.events)} events at {answer.header.revision}"
+
+
 def watch_cancel(a):
     with connect(a) as c:
         first, second = Watch(c, "watch_cancel"), Watch(c, "watch_cancel")

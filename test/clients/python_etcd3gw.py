@@ -119,6 +119,15 @@ def watch_start(a):
              int(e["kv"]["mod_revision"]) - start] for e in got]
 
 
+def watch_restart(a):
+    c = connect(a)
+    w = Watch(c, "watch_restart")
+    c.put("watching", "yes")
+    # The library does not report the end of a watch, but its thread ends.
+    w.watcher._executor.shutdown()
+    return f"{w.answers.qsize()} events"
+
+
 def watch_cancel(a):
     c = connect(a)
     with Watch(c, "watch_cancel") as second:

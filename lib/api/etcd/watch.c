@@ -286,6 +286,7 @@ static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision
 		return false;
 	}
 	w->sent = true;
+	w->last_revision = events[count - 1].kv->mod_revision;
 	stream_resume_one(s);
 	return true;
 }
@@ -363,6 +364,7 @@ static void create_keys(struct etcd_stream *s, const Etcdserverpb__WatchCreateRe
 	etcd_watch_count(w);
 	w->kv = kv;
 	w->progress_notify = r->progress_notify;
+	w->last_revision = r->start_revision > 0 ? r->start_revision - 1 : rp_kv_revision(kv);
 	w->fragment = r->fragment;
 	w->alias = rp_alias_range(&a, &o.key, &o.end);
 	w->watcher = rp_kv_watch(kv, &o);
@@ -754,10 +756,26 @@ void etcd_streams_recheck(struct rp_etcd_service *e)
 	}
 }
 
+/*
+ * Lets a key watch that has had all its events resume at the present revision, because that of its
+ * last event may have been compacted. A client that knows the present revision gets nothing: older
+ * Go clients resume at the revision of a notification, and would see its events twice.
+ */
+static void progress_before_end(struct rp_hmap_node *n, void *ctx)
+{
+	struct etcd_watch *w = watch_of_node(n);
+
+	if (w->kind == ETCD_WATCH_KEYS && rp_kv_watcher_progress(w->watcher) > w->last_revision)
+		watch_progress(w);
+}
+
 static void stream_end_unavailable(struct etcd_stream *s, const char *reason)
 {
 	struct rp_grpc_call *call = s->call;
 
+	/* The events in the backlog are lost with the stream. */
+	if (rp_list_empty(&s->backlog))
+		rp_hmap_each(&s->watches, progress_before_end, NULL);
 	stream_destroy(s, RP_QUEUE_CLOSE_EVICTED);
 	rp_grpc_call_set_user(call, NULL);
 	rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, reason);

@@ -91,7 +91,7 @@ struct etcd_watch {
 	bool alias;
 	/** An event has been sent since the last periodic progress notification. */
 	bool sent;
-	/** Consumers only: the client has all events up to this revision. */
+	/** The client knows that it has all events up to this revision. */
 	int64_t last_revision;
 	uint64_t queue_user; /**< The user against whose limit this watch counts, or 0. */
 	uint32_t name_length, client_key_length;

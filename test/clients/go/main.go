@@ -198,6 +198,12 @@ func watchProgress(r *run) {
 	}
 }
 
+func watchRestart(r *run) {
+	ch := r.cli.Watch(r.ctx, "watch_restart")
+	r.put("watching", "yes")
+	r.say(string(r.next(ch).Events[0].Kv.Value))
+}
+
 func watchCancel(r *run) {
 	cancelled, cancel := context.WithCancel(r.ctx)
 	first, second := r.cli.Watch(cancelled, "watch_cancel"), r.cli.Watch(r.ctx, "watch_cancel")
@@ -486,7 +492,7 @@ var all = map[string]func(*run){
 	"watch_compacted": watchCompacted, "lease": lease, "lease_expiry": leaseExpiry, "lock": lock,
 	"election": election, "stm": stm, "cluster": cluster, "members": members, "maintenance": maintenance,
 	"newer": newer, "queue_deliver": queueDeliver, "queue_resume": queueResume, "queue_hand_on": queueHandOn,
-	"auth_admin": authAdmin, "auth": auth,
+	"auth_admin": authAdmin, "auth": auth, "watch_restart": watchRestart,
 }
 
 func version() string {

@@ -132,6 +132,12 @@ const cases = {
     throw new NotInLibrary('the library cannot request progress, and a server sends it unasked only every ten minutes');
   },
 
+  async watch_restart(c) {
+    const { events } = await watched(c.watch().key('watch_restart'));
+    await c.put('watching').value('yes');
+    return (await events.take(1))[0].kv.value.toString();
+  },
+
   async watch_cancel(c) {
     const first = await watched(c.watch().key('watch_cancel')), second = await watched(c.watch().key('watch_cancel'));
     await c.put('watch_cancel').value('1');

@@ -223,6 +223,14 @@ async fn watch_progress(a: &str) -> Outcome {
     Ok(format!("{} events, {} {} {}", answer.events().len(), answer.canceled(), answer.watch_id(), revision >= now))
 }
 
+async fn watch_restart(a: &str) -> Outcome {
+    let mut c = dial(a).await?;
+    let (_, mut stream) = watched(&mut c, "watch_restart", WatchOptions::new()).await?;
+    put(&mut c, "watching", "yes").await?;
+    let answer = timeout(WAIT, stream.message()).await??.ok_or("the stream has ended")?;
+    Ok(format!("{} events at {}", answer.events().len(), answer.header().ok_or("no header")?.revision()))
+}
+
 async fn watch_cancel(a: &str) -> Outcome {
     let mut c = dial(a).await?;
     let (id, mut stream) = watched(&mut c, "watch_cancel/a", WatchOptions::new()).await?;
@@ -529,6 +537,7 @@ async fn run(a: &str, name: &str) -> Outcome {
         "compact" => compact(a).await,
         "watch_start" => watch_start(a).await,
         "watch_progress" => watch_progress(a).await,
+        "watch_restart" => watch_restart(a).await,
         "watch_cancel" => watch_cancel(a).await,
         "watch_compacted" => watch_compacted(a).await,
         "lease" => lease(a).await,
