@@ -288,3 +288,31 @@ groups:
         expr: sum by (instance) (increase(ringpost_link_downs_total[15m])) > 3
         labels: {severity: warning}
         annotations: {summary: "Links of {{ $labels.instance }} went down {{ $value }} times in 15 minutes"}
+  # These rules expect the front doors in the job ringpost-http, as in docs/how-to/http-servers.md.
+  - name: ringpost-http
+    rules:
+      - alert: RingpostFrontDoorDown
+        expr: up{job="ringpost-http"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "The front door {{ $labels.instance }} does not respond to scrapes; see its log, and start it"}
+      - alert: RingpostFrontDoorDisconnected
+        expr: ringpost_http_connected{job="ringpost-http"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "The front door {{ $labels.instance }} reaches no node, and answers 503; check its --servers and its login"}
+      - alert: RingpostReloadFailed
+        expr: ringpost_http_reload_failed > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} cannot reload {{ $labels.file }}, so the old content, such as a revoked key, stays in force; see the log, and repair the file"}
+      - alert: RingpostServersRefuseAll
+        # Any other status shows that the servers work. increase() misses the first response with a status, whose series is new.
+        expr: |
+          sum by (queue) (increase(ringpost_http_relay_jobs_total{result=~"401|404"}[10m])) >= 3
+          unless on (queue) increase(ringpost_http_relay_jobs_total{result=~"[0-9]+", result!~"401|404"}[10m]) > 0
+          unless on (queue) (ringpost_http_relay_jobs_total{result=~"[0-9]+", result!~"401|404"}
+            unless ringpost_http_relay_jobs_total offset 10m)
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The servers of {{ $labels.queue }} answer nothing but 401 or 404; check the key and the URL that their relays use, and the name of the model"}

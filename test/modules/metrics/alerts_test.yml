@@ -179,3 +179,33 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, queue: cold}
             exp_annotations: {summary: "The affinity hit rate of cold is 25%; the workers lack free slots, or few keys repeat"}
+
+  # Each broken front door and pool raises one alert, and the sound ones raise none at any time.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="ringpost-http", instance="dead"}', values: 1x5 0x25}
+      - {series: 'up{job="ringpost-http", instance="restarted"}', values: 1x5 0 1x25}
+      - {series: 'ringpost_http_connected{job="ringpost-http", instance="cut"}', values: 0x30}
+      - {series: 'ringpost_http_connected{job="ringpost-http", instance="sound"}', values: 1x30}
+      - {series: 'ringpost_http_reload_failed{instance="typo", file="keys.yml"}', values: 1x30}
+      - {series: 'ringpost_http_reload_failed{instance="sound", file="keys.yml"}', values: 0x30}
+      - {series: 'ringpost_http_relay_jobs_total{queue="key", result="200"}', values: 50x30}
+      - {series: 'ringpost_http_relay_jobs_total{queue="key", result="401"}', values: 1+5x30}
+      - {series: 'ringpost_http_relay_jobs_total{queue="key", result="CANCELLED"}', values: 1+1x30}
+      - {series: 'ringpost_http_relay_jobs_total{queue="path", result="404"}', values: 1+1x30}
+      - {series: 'ringpost_http_relay_jobs_total{queue="mixed", result="404"}', values: 1+100x30}
+      - {series: 'ringpost_http_relay_jobs_total{queue="mixed", result="200"}', values: 1+1x30}
+      - {series: 'ringpost_http_relay_jobs_total{queue="new", result="404"}', values: 1+1x5 6x25}
+      - {series: 'ringpost_http_relay_jobs_total{queue="new", result="200"}', values: 1x30}
+      - {series: 'ringpost_by_queue_task_space_low{queue="filling"}', values: 0x20 1x10}
+      - {series: 'ringpost_by_queue_task_space_low{queue="roomy"}', values: 0x30}
+    promql_expr_test:
+      - expr: max by (alertname, instance, queue) (max_over_time(ALERTS{alertstate="firing"}[30m]))
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="RingpostFrontDoorDown", instance="dead"}', value: 1}
+          - {labels: '{alertname="RingpostFrontDoorDisconnected", instance="cut"}', value: 1}
+          - {labels: '{alertname="RingpostReloadFailed", instance="typo"}', value: 1}
+          - {labels: '{alertname="RingpostServersRefuseAll", queue="key"}', value: 1}
+          - {labels: '{alertname="RingpostServersRefuseAll", queue="path"}', value: 1}
+          - {labels: '{alertname="RingpostOutcomesNearlyFull", queue="filling"}', value: 1}
