@@ -141,6 +141,7 @@ def test_monitor_in_a_cluster(start):
     assert f"the role {ROLE} may neither" in c.run("queue", "peek", "orders", status=1, **as_monitor).stderr
 
 
+@pytest.mark.long
 def test_monitor_on_the_page(enter, node):
     b = enter(Browser())
     add_monitor(node)

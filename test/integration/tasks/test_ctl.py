@@ -125,6 +125,7 @@ def test_counts(node):
     assert (tasks["running"], tasks["succeeded"], tasks["cancelled"]) == (1, 0, 2)
 
 
+@pytest.mark.long
 def test_status_page(node, enter):
     fill_every_state(Shell(node.cluster))
     browser = enter(Browser())
@@ -138,6 +139,7 @@ def test_status_page(node, enter):
     assert not browser.problems
 
 
+@pytest.mark.long
 def test_status_page_of_a_worker_that_fails_every_task(node, enter):
     sh = Shell(node.cluster)
     sh.work("broken", "--", "sh")

@@ -67,6 +67,7 @@ def test_a_value_is_cut_and_ends_with_its_attempt(start):
     assert "progress" not in json.loads(ask(client, "CANCEL", "film").data)
 
 
+@pytest.mark.long
 def test_the_status_page_shows_the_value(start, enter):
     node, = start(make_cluster()).nodes
     submit(connect(node.nats), "film")
