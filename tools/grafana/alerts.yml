@@ -252,7 +252,7 @@ groups:
       - alert: RingpostOutcomesNearlyFull
         expr: max by (queue) (ringpost_by_queue_task_space_low) > 0
         labels: {severity: warning}
-        annotations: {summary: "Kept outcomes are about to stop the tasks of {{ $labels.queue }}, or have stopped them; lower the queue's keep_max_ms, or raise its quota or limits.queue_memory_bytes"}
+        annotations: {summary: "Kept outcomes are about to stop the tasks of {{ $labels.queue }}, or have stopped them; lower the queue's keep_success_ms, or raise its quota or limits.queue_memory_bytes"}
       - alert: RingpostCertificateExpires
         expr: ringpost_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         labels: {severity: warning}

@@ -92,7 +92,7 @@ def test_a_warning_precedes_the_stop(node):
     assert "outcomes" not in node.run_ctl("doctor", status=None).stdout
     run_tasks(client, session, "f")
     findings = node.run_ctl("doctor", status=None).stdout
-    assert "warning: outcomes_nearly_full" in findings and "keep_max_ms" in findings
+    assert "warning: outcomes_nearly_full" in findings and "keep_success_ms" in findings
     node.wait_stat("by_queue_task_space_low", 1)
     run_tasks(client, session, "g")
     node.ctl("queue", "purge", "q", "--outcomes")
