@@ -97,7 +97,7 @@ def nats_node(program="main.js"):
 
 
 def nats_python(program="main.py"):
-    return [toolchains.virtualenv("nats-py", "nats-py==2.17.0"), HERE / "nats-python" / program]
+    return [toolchains.virtualenv("nats-py", "nats-py==2.17.0", third_party=True), HERE / "nats-python" / program]
 
 
 def nats_python_core():
