@@ -2,9 +2,13 @@
 """Compares the rate and the latency of tasks with those of Celery on Redis."""
 import contextlib
 import json
+import pathlib
+import shutil
 import subprocess
 import tempfile
 import time
+
+import psutil
 
 from harness import toolchains
 
@@ -33,12 +37,23 @@ These are the rates of a burst.
 A node [keeps each result](../reference/tasks.md) for an hour by default, so its memory limits the sustained rate to about 435
 tasks a second.
 A shorter `keep` or more memory [raises that rate](../how-to/sizing.md#how-many-tasks-a-second-can-a-node-sustain)."""
+POOLS = {'threads': 'Ringpost, threads', 'processes': 'Ringpost, processes', 'prefork': 'Celery, prefork'}
+POOLS_METHOD = f"""The servers are those of the previous table, and one worker has {tasks_load.POOL_SIZE} threads or child
+processes.
+Four clients submit the same empty tasks, and the CPU time is that of the worker with its children.
+In a separate part, one client submits tasks that add {tasks_load.COMPUTE_STEPS:,} squares in Python.
+Celery's worker has `{' '.join(tasks_load.CELERY_PREFORK)}`."""
 TABLES = [
     Table('Tasks', METHOD, {**SYSTEMS, 'ratio': 'functions / bytes'},
           [Row('tasks a second, blocking calls', 'tasks', 'blocking_rate', HIGHER),
            Row('tasks a second, asyncio', 'tasks', 'rate'),
            Row('median time from submission to result, ms', 'tasks', 'ms', LOWER)],
           [Contest('functions against Celery', 'functions', ('celery',))]),
+    Table('Threads and processes', POOLS_METHOD, {**POOLS, 'ratio': 'processes / threads'},
+          [Row("the worker's CPU time for an empty task, µs", 'pools', 'cpu_us', LOWER),
+           Row('empty tasks a second', 'pools', 'rate', HIGHER),
+           Row('computing tasks a second', 'pools', 'compute_rate', HIGHER)],
+          [Contest("processes against Celery's prefork pool", 'processes', ('prefork',))]),
 ]
 
 
@@ -81,24 +96,58 @@ def run_clients(words, count):
         return [json.loads(output) for output in outputs]
 
 
-def rate(words):
-    reports = run_clients(words, CLIENTS)
+def rate(reports):
     return sum(r['tasks'] for r in reports) / (max(r['ended'] for r in reports) - min(r['began'] for r in reports))
 
 
-def one_run(args, system):
+def load_command(args, system, url):
     python = args.celery_python if system == 'celery' else args.sdk_python
+    # Without -P, the module benchlib/http.py would hide the standard library's.
+    return [python, '-P', ROOT / 'tools/benchlib/tasks_load.py', system, url]
+
+
+def one_run(args, system):
     with server(system) as url, contextlib.ExitStack() as stack:
-        # Without -P, the module benchlib/http.py would hide the standard library's.
-        load = [python, '-P', ROOT / 'tools/benchlib/tasks_load.py', system, url]
+        load = load_command(args, system, url)
         for _ in range(WORKERS):
             stack.enter_context(program([*load, 'work'], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
         time.sleep(START_S)
         figures = run_clients([*load, 'latency', args.seconds / 2], 1)[0]
-        figures['blocking_rate'] = rate([*load, 'rate', args.seconds])
+        figures['blocking_rate'] = rate(run_clients([*load, 'rate', args.seconds], CLIENTS))
         if system != 'celery':
-            figures['rate'] = rate([*load, 'async-rate', args.seconds])
+            figures['rate'] = rate(run_clients([*load, 'async-rate', args.seconds], CLIENTS))
         return figures
+
+
+@contextlib.contextmanager
+def pool_worker(args, pool, url):
+    """Runs one worker with a pool of POOLS, and yields its process."""
+    with tempfile.TemporaryDirectory(prefix='rpbench-') as folder:
+        if pool == 'prefork':
+            words = [*load_command(args, 'celery', url), 'prefork']
+        else:
+            shutil.copy(tasks_load.__file__, folder)
+            pathlib.Path(folder, 'served.py').write_text(f'import tasks_load\napp = tasks_load.make_app({url!r})[0]\n')
+            option = '--slots' if pool == 'threads' else '--processes'
+            words = [args.sdk_python, '-m', 'ringpost', 'worker', 'served:app', option, tasks_load.POOL_SIZE]
+        with program(words, cwd=folder, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as worker:
+            yield psutil.Process(worker.pid)
+
+
+def one_pool_run(args, pool):
+    def cpu_s():
+        return sum(common.cpu_seconds(process.pid) for process in (worker, *worker.children(recursive=True)))
+
+    system = 'celery' if pool == 'prefork' else 'functions'
+    with server(system) as url, pool_worker(args, pool, url) as worker:
+        load = load_command(args, system, url)
+        time.sleep(START_S)
+        # This part comes first, so that the CPU time below includes no start of a child.
+        compute_rate = rate(run_clients([*load, 'compute-rate', args.seconds], 1))
+        before_s = cpu_s()
+        reports = run_clients([*load, 'rate', args.seconds], CLIENTS)
+        cpu_us = (cpu_s() - before_s) * 1e6 / sum(r['tasks'] for r in reports)
+        return {'cpu_us': cpu_us, 'rate': rate(reports), 'compute_rate': compute_rate}
 
 
 def measure(args, found):
@@ -113,3 +162,8 @@ def measure(args, found):
             runs[system] = one_run(args, system)
             found.add(f'tasks-{system}', runs[system])
         found.add('tasks-ratio', {figure: value / runs['ringpost'][figure] for figure, value in runs['functions'].items()})
+        for pool in POOLS:
+            found.wait_until_quiet()
+            runs[pool] = one_pool_run(args, pool)
+            found.add(f'pools-{pool}', runs[pool])
+        found.add('pools-ratio', {figure: value / runs['threads'][figure] for figure, value in runs['processes'].items()})

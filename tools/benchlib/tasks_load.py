@@ -4,6 +4,8 @@
     tasks_load.py ringpost|functions|celery URL work
     tasks_load.py ringpost|functions|celery URL rate|latency SECONDS
     tasks_load.py ringpost|functions URL async-rate SECONDS
+    tasks_load.py functions|celery URL compute-rate SECONDS
+    tasks_load.py celery URL prefork
 
 A worker runs until SIGTERM. A client runs one task, prints "ready", waits for a line of input, and measures.
 The client checks every result, and prints its figures as JSON.
@@ -23,8 +25,21 @@ BATCH = 32
 IDLE_S = 0.01
 SLOTS = 32
 # With late acks, the pool `prefork` and a limited prefetch were slower on two CPUs than several workers with these options.
-CELERY_WORKER = ["--pool=solo", "--prefetch-multiplier=0", "--without-gossip", "--without-mingle", "--without-heartbeat",
-                 "--loglevel=ERROR"]
+CELERY_TUNING = ["--prefetch-multiplier=0", "--without-gossip", "--without-mingle", "--without-heartbeat", "--loglevel=ERROR"]
+CELERY_WORKER = ["--pool=solo", *CELERY_TUNING]
+# The threads or processes of the single worker whose pools are compared.
+POOL_SIZE = 2
+CELERY_PREFORK = ["--pool=prefork", f"--concurrency={POOL_SIZE}", *CELERY_TUNING]
+COMPUTE_STEPS = 1_000_000
+
+
+def echo(data: str) -> str:
+    return data
+
+
+def compute(data: str) -> str:
+    sum(step * step for step in range(COMPUTE_STEPS))
+    return data
 
 
 def rate(run_batch, seconds):
@@ -49,7 +64,7 @@ def measure(role, run_batch, seconds):
     run_batch(1)
     print("ready", flush=True)
     input()
-    print(json.dumps({"rate": rate, "latency": latency}[role](run_batch, float(seconds))))
+    print(json.dumps({"rate": rate, "compute-rate": rate, "latency": latency}[role](run_batch, float(seconds))))
 
 
 def with_ringpost(url, role, *arguments):
@@ -79,24 +94,27 @@ def with_ringpost(url, role, *arguments):
             measure(role, lambda count: run_blocking(rp, count), *arguments)
 
 
-def with_functions(url, role, *arguments):
+def make_app(url):
+    """Returns an app with its functions echo() and compute()."""
     import ringpost
 
     app = ringpost.App(url, queue=QUEUE)
+    return app, app.function(echo), app.function(compute)
 
-    @app.function
-    def echo(data: str) -> str:
-        return data
+
+def with_functions(url, role, *arguments):
+    app, empty, computing = make_app(url)
+    function = computing if role == "compute-rate" else empty
 
     async def run_one():
-        task = await echo.asubmit(BODY)
+        task = await function.asubmit(BODY)
         assert await task.aresult(TIMEOUT_S) == BODY
 
     async def run_together(count):
         await asyncio.gather(*(run_one() for _ in range(count)))
 
     def run_blocking(count):
-        for task in [echo.submit(BODY) for _ in range(count)]:
+        for task in [function.submit(BODY) for _ in range(count)]:
             assert task.result(TIMEOUT_S) == BODY
 
     if role == "async-rate":
@@ -113,17 +131,17 @@ def with_celery(url, role, *arguments):
 
     app = celery.Celery(QUEUE, broker=url, backend=url)
     app.conf.task_acks_late = True
-
-    @app.task(name="echo")
-    def echo(data):
-        return data
+    empty, computing = app.task(name="echo")(echo), app.task(name="compute")(compute)
+    function = computing if role == "compute-rate" else empty
 
     def run_batch(count):
-        for result in [echo.delay(BODY) for _ in range(count)]:
+        for result in [function.delay(BODY) for _ in range(count)]:
             assert result.get(TIMEOUT_S) == BODY
 
     if role == "work":
         app.worker_main(["worker", *CELERY_WORKER])
+    elif role == "prefork":
+        app.worker_main(["worker", *CELERY_PREFORK])
     else:
         measure(role, run_batch, *arguments)
 
