@@ -45,6 +45,8 @@ type exchange struct {
 	share       share
 	upload      upload
 	hasReadBody bool
+	// isIdempotent allows a second run if a node loses the request.
+	isIdempotent bool
 
 	taskNames []string           // the values of Idempotency-Key
 	taskID    string             // in the queue, or empty unless the request concerns a task

@@ -22,6 +22,7 @@ import (
 // A frontDoor is the handler of `serve`. Only the watched settings change after the first request.
 type frontDoor struct {
 	queues           map[string]bool
+	idempotent       []string            // the queues among those whose requests may run again
 	models           modelList           // of --model
 	modelsFile       *watched[modelList] // has the models of --model too; nil without --models
 	paths            pathList            // that are routed by model
@@ -196,6 +197,7 @@ func (x *exchange) selectNamedQueue(segment string) error {
 		return refuse(http.StatusNotFound, codeNotFound,
 			"this front door does not serve the queue %.100q; use one of %q, or add the queue with --queue", segment, x.someQueues())
 	}
+	x.isIdempotent = slices.Contains(x.door.idempotent, queue)
 	return x.selectQueue(queue)
 }
 

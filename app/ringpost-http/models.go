@@ -26,10 +26,11 @@ const (
 
 // A model is a value of --model, or an entry of the file.
 type model struct {
-	Name        string         `yaml:"name"`
-	Queue       string         `yaml:"queue"`
-	HasAffinity bool           `yaml:"affinity"` // See affinity.go.
-	Fields      map[string]any `yaml:"fields"`   // further members of the model's description
+	Name         string         `yaml:"name"`
+	Queue        string         `yaml:"queue"`
+	HasAffinity  bool           `yaml:"affinity"` // See affinity.go.
+	IsIdempotent bool           `yaml:"idempotent"`
+	Fields       map[string]any `yaml:"fields"` // further members of the model's description
 }
 
 // A modelList never changes once the front door uses it. A reload replaces the whole list.

@@ -43,6 +43,7 @@ func (x *exchange) routeByModel(target string) error {
 	if err := x.selectQueue(selected.Queue); err != nil {
 		return err
 	}
+	x.isIdempotent = selected.IsIdempotent
 	if selected.HasAffinity && x.key.MayUseAffinity && !job.hasAffinity {
 		if conversation := conversationOf(x.key.Name, job.body); conversation != "" {
 			job.options = append(job.options, ringpost.WithAffinity(conversation))

@@ -13,6 +13,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -37,6 +38,7 @@ const (
 type serveCommand struct {
 	listen            string
 	queues, models    []string
+	idempotent        []string
 	paths             []string
 	modelsFile        string
 	keysFile          string
@@ -71,6 +73,8 @@ func (c *serveCommand) addFlags(flags *pflag.FlagSet) {
 	flags.StringArrayVar(&c.models, "model", nil,
 		"serve this `MODEL` from the queue of the same name, or as MODEL=QUEUE; can be repeated")
 	flags.StringVar(&c.modelsFile, "models", "", "serve the models in this `FILE` too, which is reloaded when it changes")
+	flags.StringArrayVar(&c.idempotent, "idempotent", nil,
+		"send a request again if a node loses it before its response, for the --queue or --model with this `NAME`; can be repeated")
 	flags.StringArrayVar(&c.paths, "path", nil, "route only this `PATH` or /PREFIX/* by model; can be repeated; "+
 		"'default' stands for the default list, which has the inference paths of OpenAI, vLLM, llama.cpp and Ollama")
 	flags.StringVar(&c.keysFile, "keys", "", "require an API key from this `FILE`, which is reloaded when it changes")
@@ -119,6 +123,9 @@ func (c *serveCommand) check(arguments []string) error {
 	if c.door.models, err = parseModels(c.models); err != nil {
 		return err
 	}
+	if err := c.markIdempotent(); err != nil {
+		return err
+	}
 	if c.door.paths, err = parsePaths(c.paths); err != nil {
 		return err
 	}
@@ -129,6 +136,22 @@ func (c *serveCommand) check(arguments []string) error {
 		return err
 	}
 	return c.cluster.check()
+}
+
+// markIdempotent applies --idempotent to the queues and models of the command line.
+func (c *serveCommand) markIdempotent() error {
+	for _, name := range c.idempotent {
+		i := slices.IndexFunc(c.door.models, func(m model) bool { return m.Name == name })
+		if i >= 0 {
+			c.door.models[i].IsIdempotent = true
+		}
+		if c.door.queues[name] {
+			c.door.idempotent = append(c.door.idempotent, name)
+		} else if i < 0 {
+			return fmt.Errorf("--idempotent %q names no --queue and no --model; in the file of --models, write 'idempotent: true'", name)
+		}
+	}
+	return nil
 }
 
 // checkName refuses a text that cannot name a queue.

@@ -21,8 +21,8 @@ const (
 	// A request waits this long for a connection to a node, which covers the restart of a node.
 	nodePatience     = 5 * time.Second
 	nodePollInterval = 20 * time.Millisecond
-	// A submitted request ends after this long without a node, which exceeds the default time to resume a session.
-	outageMax          = 10 * time.Second
+	// A submitted request ends after this long without a node, which is as long as the SDK tries to rejoin a job.
+	outageMax          = ringpost.RecoveryTime
 	outagePollInterval = 250 * time.Millisecond
 	// waitMargin lets the news of a request that was started or shed at the end of its wait reach the front door.
 	// It exceeds startedAfter.
@@ -92,6 +92,10 @@ func (x *exchange) readData(job *submission, prefix []byte, headerBytes int) err
 func (x *exchange) stream(ctx context.Context, job *submission, deliver func(chunk []byte) error, options ...ringpost.JobOption) error {
 	for _, option := range job.options {
 		options = append(options, option)
+	}
+	if x.isIdempotent {
+		// A relay's first chunk only announces the start, and does not reach the client.
+		options = append(options, ringpost.WithIdempotentWhile(func() bool { return x.status == 0 }))
 	}
 	if job.timeout > 0 {
 		if job.deadline.IsZero() {

@@ -80,6 +80,7 @@ void rp_durable_configure(struct rp_durable *d, const struct rp_durable_settings
 	if (memcmp(&d->settings, settings, offsetof(struct rp_durable_settings, loads)) != 0)
 		wake_all(d);
 	memcpy(&d->settings, settings, sizeof(*settings));
+	rp_queues_set_leader(d->qs, settings->has_leader);
 	d->store.disk.reserve_bytes = settings->reserve_bytes;
 	if (d->ready)
 		store_set_wall_offset(&d->store, settings->wall_offset_ns);

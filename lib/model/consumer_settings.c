@@ -102,7 +102,7 @@ bool rp_consumer_settings_equal(
 {
 	bool same_flags = a->stopped == b->stopped && a->fixed == b->fixed && a->pull == b->pull &&
 			  a->basic == b->basic && a->at_most_once == b->at_most_once &&
-			  a->names_deliveries == b->names_deliveries;
+			  a->names_deliveries == b->names_deliveries && a->recovers == b->recovers;
 	bool same_limits = a->max_bytes == b->max_bytes && a->prefetch == b->prefetch &&
 			   a->deliveries_max == b->deliveries_max &&
 			   a->pending_max == b->pending_max;

@@ -59,6 +59,8 @@ struct rp_consumer_settings {
 	 * ack timeout does not extend its time to return. See queue/redelivery/orphan.h.
 	 */
 	bool names_deliveries;
+	/** The worker issues tickets, and understands rejoins and RP_NOTICE_LOSS. */
+	bool recovers;
 	/** The consumer's node has not heard from the client, which gets no new deliveries. */
 	bool silent;
 	uint32_t ack_timeout_ms; /**< If not 0, overrides the ack timeout of the queue's policy. */

@@ -6,11 +6,12 @@
  *
  * The metadata travels in the message's fields (queue/fields.h), in this layout:
  *
- *   u32  max_bytes, little-endian
+ *   u32  max_bytes, little-endian, with a mark unless the mode is RP_JOB_PLAIN
  *   u8   length of reply_to, followed by the bytes
  *   u8   number of required capabilities
  *   u8   length of a capability, followed by the bytes (repeated)
- *   u32  wait_max_ms, little-endian; absent if 0
+ *   u32  wait_max_ms, little-endian; absent if it is 0 and nothing follows
+ *        struct rp_rejoin, for RP_JOB_REJOIN
  *
  * The functions have no state. Any thread may call them.
  */
@@ -25,9 +26,35 @@
 #define RP_PROCESS_NEED_BYTES_MAX 255
 #define RP_PROCESS_PRIORITY_MAX 9
 
+/** The cluster version from which jobs can be recovered; see docs/internals/job-recovery.md. */
+#define RP_RECOVERY_VERSION 7
+
+/** What the loss of a node means for a job. Frames contain the numbers. */
+enum rp_job_mode {
+	RP_JOB_PLAIN,	    /**< The job fails. */
+	RP_JOB_RECOVERABLE, /**< The requester wants a ticket, and can rejoin the worker. */
+	RP_JOB_REJOIN,	    /**< The job continues a running one, and is recoverable too. */
+};
+
+/** Names one run of a job's handler. */
+struct RP_PACKED rp_ticket {
+	uint8_t worker[RP_UUID_BYTES];
+	uint8_t secret[RP_UUID_BYTES];
+};
+
+/** Asks a worker to continue a response. Files contain this struct, so it must not change. */
+struct RP_PACKED rp_rejoin {
+	struct rp_ticket ticket;
+	uint64_t job_id;      /**< The id under which the worker first got the job. */
+	uint64_t age_ms;      /**< The time from that job's submission to this one. */
+	uint32_t leg;	      /**< Higher than in any earlier rejoin of the job. */
+	uint32_t chunk_count; /**< The chunks that the requester has. */
+};
+
 /** The size of the largest encoded metadata. */
-#define RP_META_BYTES_MAX \
-	(4 + 1 + RP_NAME_BYTES_MAX + 1 + RP_PROCESS_NEEDS_MAX + RP_PROCESS_NEED_BYTES_MAX + 4)
+#define RP_META_BYTES_MAX                                                                       \
+	(4 + 1 + RP_NAME_BYTES_MAX + 1 + RP_PROCESS_NEEDS_MAX + RP_PROCESS_NEED_BYTES_MAX + 4 + \
+		1 + sizeof(struct rp_rejoin))
 
 /** The longest time until a job's deadline. */
 #define RP_PROCESS_LEFT_US_MAX ((1ull << 40) * 1000)
@@ -39,6 +66,8 @@ struct rp_meta {
 	/** The age at which the job is shed unless a worker has taken it, or 0 for no limit. */
 	uint32_t wait_max_ms;
 	struct rp_span reply_to; /**< The queue for the responses. Empty if none is expected. */
+	const struct rp_rejoin *rejoin; /**< NULL unless the mode is RP_JOB_REJOIN. */
+	enum rp_job_mode mode;
 	uint32_t need_count;
 	struct rp_span need[RP_PROCESS_NEEDS_MAX]; /**< Required capabilities; none is empty. */
 };

@@ -245,6 +245,8 @@ static void subscription_field(struct rp_decoded_settings *out, const struct rec
 		s->at_most_once = true;
 	} else if (rp_span_is(f->name, "names_deliveries")) {
 		s->names_deliveries = true;
+	} else if (rp_span_is(f->name, "recovers")) {
+		s->recovers = true;
 	} else if (rp_span_is(f->name, "silent")) {
 		s->silent = true;
 	} else if (rp_span_is(f->name, "ack_timeout_ms")) {
@@ -507,6 +509,8 @@ static void write_settings(struct text_writer *w, const struct rp_consumer_setti
 		write_text(w, ";at_most_once");
 	if (s->names_deliveries)
 		write_text(w, ";names_deliveries");
+	if (s->recovers)
+		write_text(w, ";recovers");
 	if (s->exact_slots)
 		write_text(w, ";exact_slots");
 	if (s->silent)

@@ -45,6 +45,11 @@
 /** The fields end with a list of headers. */
 #define RP_MESSAGE_HEADERS 0x40
 /**
+ * The failure in this chunk is due to a node, so the job may still be running. Only a reply queue
+ * sets this flag. A chunk has no headers, so the two flags can share a bit.
+ */
+#define RP_MESSAGE_LOST 0x40
+/**
  * The worker marks this final chunk as its own fault. Only the dispatcher of the job's queue learns
  * of the mark, and the requester does not.
  */
@@ -194,12 +199,11 @@ static inline bool rp_chunk_take(struct rp_span *batch, struct rp_message *m)
 		batch->length < rp_message_bytes(batch->data))
 		return false;
 	*m = rp_batch_take(batch);
-	if (m->fields.length > 0 ||
-		(m->flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES | RP_MESSAGE_HEADERS)))
+	if (m->fields.length > 0 || (m->flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES)))
 		return false;
 	if (m->flags & RP_MESSAGE_FAILED)
 		return m->key.length > 0 && (m->flags & RP_MESSAGE_FINAL);
-	return m->key.length == 0;
+	return m->key.length == 0 && !(m->flags & RP_MESSAGE_LOST);
 }
 
 /** Returns true if a final chunk with these flags and this error code is its worker's fault. */

@@ -183,6 +183,7 @@ struct RP_PACKED rp_queue_extend {
 struct RP_PACKED rp_queue_discard {
 	struct rp_queue_message_ref message;
 	uint8_t is_response_lost; /**< The job's response is incomplete, so the job fails. */
+	uint8_t is_rejoined;	  /**< A later leg has taken the job's response over. */
 	RP_GROWN_FIELD;
 };
 
@@ -413,6 +414,8 @@ struct RP_PACKED rp_queue_job_open {
 	uint64_t ttl_us;
 	uint32_t max_bytes; /**< The largest chunk, or 0 for no limit. */
 	uint8_t is_resent;
+	uint8_t mode;	      /**< An enum rp_job_mode. */
+	uint32_t chunk_count; /**< For a rejoin: the number of the first chunk. */
 	RP_GROWN_FIELD;
 };
 
@@ -420,6 +423,7 @@ struct RP_PACKED rp_queue_job_open {
 struct RP_PACKED rp_queue_job_abort {
 	struct rp_job_name job;
 	uint8_t was_refused; /**< The job was never enqueued, so nobody is notified. */
+	uint8_t is_lost;     /**< Only this leg ends, and the requester may rejoin the worker. */
 	RP_GROWN_FIELD;
 };
 
@@ -492,6 +496,8 @@ struct RP_PACKED rp_queue_job_continue {
  * command's struct, the job's key and the name of the job's queue.
  */
 #define RP_RESPOND_SETTLES 0x02
+/** The only chunk is a struct rp_ticket for the requester, and no part of the response. */
+#define RP_RESPOND_TICKET 0x04
 
 /**
  * Adds chunks to a job's reply stream, apart from those that it has already. The job's key follows,
@@ -538,7 +544,8 @@ struct RP_PACKED rp_queue_found {
 	X(TRANSFERRED, "transferred") \
 	X(MERGED, "merged")           \
 	X(ABANDONED, "abandoned")     \
-	X(SHED, "shed")
+	X(SHED, "shed")               \
+	X(INTERRUPTED, "interrupted")
 
 enum rp_queue_outcome {
 #define X(name, word) RP_QUEUE_##name,

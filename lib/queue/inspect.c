@@ -893,7 +893,12 @@ static void describe_message(
 	if (e && e->reason.length > 0)
 		info->reason = (struct rp_span){e->reason.data, e->reason.length - 1};
 	if (e && e->kind == ENTRY_JOB) {
-		info->job_id = e->job_id;
+		const struct rp_rejoin *rejoin = entry_rejoin(e);
+
+		/* Operators know a job by the id and the age of its first leg. */
+		info->job_id = rejoin ? rejoin->job_id : e->job_id;
+		if (rejoin)
+			info->age_ns += rejoin->age_ms * RP_NS_PER_MS;
 		info->left_ns = time_until(s->qs, e->deadline_ns);
 		info->priority = e->priority;
 	}
@@ -912,6 +917,11 @@ static bool listing_may_have_rows(const struct state *s, enum rp_queue_listing l
 /* Returns true if a message is still in the queue, and is of the kind that a listing shows. */
 static bool listing_selects(enum rp_queue_listing listing, const struct log_ref *r)
 {
+	const struct entry *e = desc_entry(log_desc(r));
+
+	/* The job's next leg may be in the queue already. */
+	if (e && e->outcome == RP_QUEUE_INTERRUPTED)
+		return false;
 	if (log_desc(r)->state == DESC_SETTLED || log_desc(r)->state == DESC_KEPT)
 		return false;
 	if (listing == RP_QUEUE_LIST_JOBS)

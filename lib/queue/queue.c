@@ -688,6 +688,8 @@ static void step_all(struct rp_queues *qs, struct queue *q)
 		transfer_step(qs, q);
 	if (q->ownership == OWNERSHIP_ACQUIRING)
 		ownership_step(qs, q);
+	if (qs->defence.is_active)
+		ownership_defend(qs, q);
 	if (subscriber_needs_step(r))
 		subscriber_step(qs, q);
 	if (r->task_waits)
@@ -985,12 +987,28 @@ static void split_count_down(struct rp_queues *qs)
 	queue_timer_by(qs, &qs->sweep, qs->now_ns + SPLIT_TICK_NS);
 }
 
+/* Makes the next polls give every active queue a step. */
+static void wake_active(struct rp_queues *qs)
+{
+	rp_list_walk_start(&qs->waking, &qs->active);
+	qs->has_walks = true;
+}
+
+static void review_defence(struct rp_queues *qs)
+{
+	bool needs_steps = ownership_review_defence(qs);
+
+	if (needs_steps)
+		wake_active(qs);
+}
+
 /* Does the shard's periodic work. A part with more to do arms the timer again. */
 static void sweep(struct rp_queues *qs)
 {
 	size_t count_before = qs->by_name.count;
 
 	split_count_down(qs);
+	review_defence(qs);
 	removals_step(qs);
 	consumers_expire_replay(qs);
 	replies_expire(qs);
@@ -1320,13 +1338,6 @@ uint64_t rp_queues_next_deadline(const struct rp_queues *qs)
 }
 
 /* ---- Configuration and cluster state ---- */
-
-/* Makes the next polls give every active queue a step. */
-static void wake_active(struct rp_queues *qs)
-{
-	rp_list_walk_start(&qs->waking, &qs->active);
-	qs->has_walks = true;
-}
 
 /* Returns the place on rp_queues.active that follows the inboxes, to which no policy applies. */
 static struct rp_list *after_inboxes(struct rp_queues *qs)
@@ -1748,10 +1759,21 @@ static void peer_update(
 	/* A running node that is removed keeps its queues, as in a partition. */
 	if (state == RP_NODE_GONE && p->state != RP_NODE_GONE && !p->is_edge)
 		split_start_countdown(qs);
+	/* A member that goes missing knows the epochs of the last round. */
+	if (p->reachable && p->state == RP_NODE_ONLINE && !p->is_edge)
+		qs->defence.next_round_ns = 0;
 	p->state = state;
 	p->reachable = reachable;
+	qs->peers_changed_ns = qs->now_ns;
 	split_update(qs);
+	review_defence(qs);
 	wake_active(qs);
+}
+
+void rp_queues_set_leader(struct rp_queues *qs, bool has_leader)
+{
+	qs->defence.has_leader = has_leader;
+	review_defence(qs);
 }
 
 void rp_queues_set_edge(struct rp_queues *qs, uint64_t node, bool is_edge)
@@ -1831,6 +1853,8 @@ void rp_queues_peer_reset(struct rp_queues *qs, uint64_t node, uint32_t first_ha
 	/* No queue reaches a node for which the table has no place. */
 	if (!p)
 		return;
+	/* The peer may have restarted. */
+	qs->peers_changed_ns = now_ns;
 	/* A FRAME_REMOVED may be among the lost frames, so the removals are sent again. */
 	p->knows_removals = false;
 	reset_add(qs, p, first_hash, last_hash);
@@ -2291,7 +2315,7 @@ enum rp_qstatus rp_queue_open_job(struct rp_queues *qs, uint64_t handle,
 	if (!transfer_is_settled(qs, q) || reply_needs_step(q->roles->state))
 		return RP_Q_STALL;
 	qs->now_ns = now_ns;
-	return reply_open(q->roles->state, job, key, queue, /* age_ns= */ 0);
+	return reply_open(q->roles->state, job, key, queue, /* age_ns= */ 0, /* is_local= */ true);
 }
 
 void rp_queues_prefetch(const struct rp_queues *qs, const struct rp_span *names, unsigned count)

@@ -178,6 +178,15 @@ enum rp_notice_kind {
 	RP_NOTICE_GREETING,
 	/** The dispatcher asks whether a worker has a message; see orphan.h. */
 	RP_NOTICE_ROLL_CALL,
+	/**
+	 * The queue no longer has a job, but the requester may rejoin, so the handler should run
+	 * on. The id 0 stands for all earlier deliveries. Only for a worker with the setting
+	 * `recovers`.
+	 */
+	RP_NOTICE_LOSS,
+	/** Gives a requester the ticket of the job `id`. An empty key withdraws the ticket. */
+	RP_NOTICE_TICKET,
+	RP_NOTICE_KIND_COUNT,
 };
 
 /** An event of a consumer that carries no message. */
@@ -185,7 +194,7 @@ struct rp_queue_notice {
 	enum rp_notice_kind kind;
 	uint64_t event;
 	uint64_t id;	    /**< The message, or 0 in a greeting. */
-	struct rp_span key; /**< The key of a revoked message. */
+	struct rp_span key; /**< The key of a revoked message, or a struct rp_ticket. */
 };
 
 /**
@@ -241,7 +250,19 @@ enum rp_queue_close {
 	RP_QUEUE_CLOSE_EVICTED,
 	/** The client has died and cannot resume. Its messages are redelivered at once. */
 	RP_QUEUE_CLOSE_CRASHED,
+	/* A dispatcher of version 0.6 takes the two ways below for RP_QUEUE_CLOSE_EVICTED. */
+	/** A drain has ended the session of an SDK, which may be too busy to resume soon. */
+	RP_QUEUE_CLOSE_DRAINED,
+	/** The requester leaves its inbox for good, and may rejoin its jobs from another one. */
+	RP_QUEUE_CLOSE_REJOINING,
 };
+
+/** Returns true if a client that goes away in this way never resumes. */
+static inline bool rp_queue_close_is_final(enum rp_queue_close how)
+{
+	return how == RP_QUEUE_CLOSE_LEFT || how == RP_QUEUE_CLOSE_CRASHED ||
+	       how == RP_QUEUE_CLOSE_REJOINING;
+}
 
 /** The changes that the engine requests for a consumer's record. */
 enum rp_queue_presence {
@@ -438,6 +459,9 @@ void rp_queues_set_node(
  * rp_queues_set_node(), and at the latest when the node comes online.
  */
 void rp_queues_set_edge(struct rp_queues *qs, uint64_t node, bool is_edge);
+
+/** States whether this node knows a Raft leader. A node without Raft never calls this function. */
+void rp_queues_set_leader(struct rp_queues *qs, bool has_leader);
 
 /** Applies the text of the ownership record /q/NAME. An empty text means a deleted record. */
 void rp_queue_set_record(

@@ -272,6 +272,13 @@ void rp_subscriber_hold(struct rp_subscriber *sub, const struct rp_queue_deliver
 int rp_subscriber_respond(
 	struct rp_subscriber *sub, struct rp_operation *op, const struct rp_response *response);
 
+/** The size of the batch of a response with RP_RESPOND_TICKET. */
+#define RP_TICKET_BATCH_BYTES (sizeof(struct rp_message_header) + sizeof(struct rp_ticket))
+
+/** Returns the response that passes on the ticket of a job. `batch` receives the bytes. */
+struct rp_response rp_ticket_response(
+	uint64_t message_id, const struct rp_ticket *ticket, uint8_t batch[RP_TICKET_BATCH_BYTES]);
+
 /**
  * Forgets the held jobs among `count` messages from `first_id` on, which the worker has settled.
  */
@@ -442,6 +449,13 @@ struct rp_inbox_ops {
 	 * over, whose jobs get lost() instead, and whose next job creates a new reply queue.
 	 */
 	void (*ended)(struct rp_inbox *inbox, enum rp_queue_end reason);
+	/**
+	 * Passes on the ticket of a job that is not RP_JOB_PLAIN. The protocol confirms `event` as
+	 * it confirms chunks. Returns as rp_subscriber_ops.notify() does.
+	 *
+	 * @param ticket NULL if the job has left the worker of the last ticket.
+	 */
+	bool (*ticket)(struct rp_job *job, const struct rp_ticket *ticket, uint64_t event);
 };
 
 /**
@@ -467,7 +481,11 @@ struct rp_job {
 	struct rp_hmap_node id; /**< The key is the job's id. */
 	struct rp_list link;
 	struct rp_inbox *inbox;
-	uint32_t next_number;	       /**< The number of chunks that the protocol has taken. */
+	uint32_t next_number; /**< The number of chunks that the requester has, from all legs. */
+	/**
+	 * A chunk or a ticket proves that the job was enqueued, whatever the submission's result.
+	 */
+	bool has_arrived;
 	struct submission *submission; /**< NULL once the submission has its result. */
 };
 
@@ -496,6 +514,12 @@ void rp_job_cancel(struct rp_job *job);
 /** Cancels a job, and calls ops->released() at once. No callback may call this function. */
 void rp_job_drop(struct rp_job *job);
 
+/**
+ * Ends a job whose response can no longer reach the requester, with ops->lost(). The job is
+ * cancelled, unless the requester can rejoin it.
+ */
+void rp_job_give_up(struct rp_job *job);
+
 /** Withholds the credit of a job that has not been released, or grants the credit again. */
 void rp_job_pause(struct rp_job *job, bool paused);
 
@@ -514,7 +538,7 @@ struct rp_job *rp_inbox_find(const struct rp_inbox *inbox, uint64_t job_id);
 int rp_inbox_open(struct rp_inbox *inbox, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES]);
 
 /**
- * Submits an adopted job without chunks again, because the requester does not know whether the job
+ * Submits an adopted job or rejoin again, because the requester does not know whether the job
  * has arrived. The job runs only once. The parameters are those of rp_inbox_submit().
  *
  * @return 0, or -EAGAIN for backpressure.

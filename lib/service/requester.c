@@ -56,13 +56,15 @@ uint64_t job_id_take(struct rp_service *service)
 enum abort_mode {
 	ABORT_SILENTLY, /* The job was never enqueued, so only its reply stream is removed. */
 	ABORT_CANCEL,	/* The job may be running. The requester and the job's queue are told. */
+	ABORT_LOST,	/* Likewise, but the handler runs on if the requester can rejoin it. */
 };
 
 static void abort_reply_stream(struct rp_service *service, struct rp_span reply_to, uint64_t job_id,
 	struct rp_span key, enum abort_mode mode)
 {
-	const struct rp_queue_job_abort head = {
-		.job = {job_id, (uint8_t)key.length}, .was_refused = mode != ABORT_CANCEL};
+	const struct rp_queue_job_abort head = {.job = {job_id, (uint8_t)key.length},
+		.was_refused = mode == ABORT_SILENTLY,
+		.is_lost = mode == ABORT_LOST};
 
 	command_defer(service, RP_QUEUE_JOB_ABORT, reply_to, SPAN_OF(head), key);
 }
@@ -84,6 +86,7 @@ static void job_add(struct rp_inbox *inbox, struct rp_job *job, uint64_t id, uin
 {
 	job->inbox = inbox;
 	job->next_number = chunk_count;
+	job->has_arrived = false;
 	job->submission = NULL;
 	rp_hmap_add(&inbox->jobs_by_id, &job->id, id);
 	rp_list_push_back(&inbox->jobs, &job->link);
@@ -117,34 +120,38 @@ static struct rp_job *first_job(const struct rp_inbox *inbox)
 	return rp_list_entry(inbox->jobs.next, struct rp_job, link);
 }
 
-/* A chunk proves that a job was enqueued, and can overtake the result of the submission. */
-static bool has_chunks(const struct rp_job *job)
+/* Returns the number of the first chunk that a submission will get. */
+static uint32_t first_chunk_of(const struct rp_job_request *r)
 {
-	return job->next_number > 0;
+	return r->fields.meta.rejoin ? r->fields.meta.rejoin->chunk_count : 0;
 }
 
-void rp_job_cancel(struct rp_job *job)
+static void job_abort(struct rp_job *job, enum abort_mode mode)
 {
 	uint8_t key[RP_INBOX_KEY_BYTES];
 
 	if (job->submission)
 		job->submission->cancelled = true;
 	rp_inbox_key_write(key, job->id.key);
-	abort_reply_stream(job->inbox->service, SPAN_OF(job->inbox->name), job->id.key,
-		SPAN_OF(key), ABORT_CANCEL);
+	abort_reply_stream(
+		job->inbox->service, SPAN_OF(job->inbox->name), job->id.key, SPAN_OF(key), mode);
 }
 
-/* Gives up a job whose chunks can no longer reach the requester completely. */
-static void job_give_up(struct rp_job *job)
+void rp_job_cancel(struct rp_job *job)
 {
-	rp_job_cancel(job);
+	job_abort(job, ABORT_CANCEL);
+}
+
+void rp_job_give_up(struct rp_job *job)
+{
+	job_abort(job, ABORT_LOST);
 	job_lose(job, RP_Q_UNREACHABLE);
 }
 
 static void inbox_give_up_jobs(struct rp_inbox *inbox)
 {
 	while (!rp_list_empty(&inbox->jobs))
-		job_give_up(first_job(inbox));
+		rp_job_give_up(first_job(inbox));
 }
 
 void rp_job_drop(struct rp_job *job)
@@ -207,7 +214,7 @@ static void submission_end(struct submission *s, const struct rp_queue_result *r
 	step_finish(&s->step, result);
 	if (!job || result->status == RP_Q_OK)
 		return;
-	if (result->status == RP_Q_UNREACHABLE && has_chunks(job))
+	if (result->status == RP_Q_UNREACHABLE && job->has_arrived)
 		return;
 	job_lose(job, result->status);
 }
@@ -222,11 +229,11 @@ static void on_publish_failed(const struct submission *s, enum rp_qstatus status
 		 * The job may be running, so its reply stream stays, unless the inbox is about to
 		 * report the job as lost.
 		 */
-		if (s->job && !has_chunks(s->job))
-			submission_abort(s, ABORT_CANCEL);
+		if (s->job && !s->job->has_arrived)
+			submission_abort(s, ABORT_LOST);
 	} else if (has_left_inbox && status != RP_Q_STOPPING) {
 		/* A requester that has resumed elsewhere learns of a refusal only in this way. */
-		submission_abort(s, ABORT_CANCEL);
+		submission_abort(s, ABORT_LOST);
 	} else {
 		submission_abort(s, ABORT_SILENTLY);
 	}
@@ -255,8 +262,8 @@ static void on_reopen_failed(struct submission *s, const struct rp_queue_result 
 	} else {
 		/* Whatever has refused this submission, the earlier one may be running. */
 		own.status = RP_Q_UNREACHABLE;
-		if (s->job && !has_chunks(s->job))
-			rp_job_cancel(s->job);
+		if (s->job && !s->job->has_arrived)
+			job_abort(s->job, ABORT_LOST);
 	}
 	submission_end(s, &own);
 }
@@ -348,7 +355,9 @@ static struct rp_queue_job_open opening_of(const struct rp_job_request *r, bool 
 	return (struct rp_queue_job_open){.job = {r->fields.job_id, (uint8_t)r->key.length},
 		.ttl_us = r->fields.ttl_us,
 		.max_bytes = r->fields.meta.max_bytes,
-		.is_resent = resent};
+		.is_resent = resent,
+		.mode = (uint8_t)r->fields.meta.mode,
+		.chunk_count = first_chunk_of(r)};
 }
 
 /* Submits the first command of a submission. Returns 0, or -EAGAIN after freeing the submission. */
@@ -413,7 +422,7 @@ static uint32_t on_chunks(
 	}
 	if (d->number > job->next_number) {
 		/* Chunks are missing. */
-		job_give_up(job);
+		rp_job_give_up(job);
 		sub->skipped = true;
 		return d->count;
 	}
@@ -422,6 +431,7 @@ static uint32_t on_chunks(
 		sub->skipped = true;
 		return RP_MIN(d->count, job->next_number - d->number);
 	}
+	job->has_arrived = true;
 	taken = inbox->ops->chunks(job, d);
 	job->next_number += taken;
 	if (taken == d->count && d->ends_job)
@@ -433,10 +443,8 @@ static uint32_t on_chunks(
  * Handles the greeting with which a dispatcher begins if it does not know the inbox's consumer.
  * Any greeting after the first therefore means that the reply queue has lost its state.
  */
-static bool on_greeting(struct rp_subscriber *sub, const struct rp_queue_notice *notice)
+static bool on_greeting(struct rp_inbox *inbox)
 {
-	struct rp_inbox *inbox = inbox_of(sub);
-
 	if (!inbox->greeted) {
 		inbox->greeted = true;
 		return true;
@@ -448,6 +456,33 @@ static bool on_greeting(struct rp_subscriber *sub, const struct rp_queue_notice 
 	}
 	inbox_give_up_jobs(inbox);
 	return true;
+}
+
+static bool on_ticket(struct rp_inbox *inbox, const struct rp_queue_notice *notice)
+{
+	struct rp_job *job = rp_inbox_find(inbox, notice->id);
+	const struct rp_ticket *ticket = NULL;
+	bool is_taken;
+
+	if (inbox->is_closing)
+		return false;
+	if (!job || !inbox->ops->ticket)
+		return true;
+	if (notice->key.length == sizeof(*ticket))
+		ticket = (const void *)notice->key.data;
+	job->has_arrived = true;
+	is_taken = inbox->ops->ticket(job, ticket, notice->event);
+	/* The inbox keeps the ticket for a resume until the requester has confirmed it. */
+	if (is_taken)
+		inbox->subscriber.awaited_event = notice->event;
+	return is_taken;
+}
+
+static bool on_notice(struct rp_subscriber *sub, const struct rp_queue_notice *notice)
+{
+	if (notice->kind == RP_NOTICE_TICKET)
+		return on_ticket(inbox_of(sub), notice);
+	return on_greeting(inbox_of(sub));
 }
 
 static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
@@ -467,7 +502,7 @@ static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
 void rp_inbox_init(struct rp_inbox *inbox, struct rp_service *service,
 	const struct rp_inbox_ops *ops, const struct rp_client_info *client)
 {
-	static const struct rp_subscriber_ops subscriber_ops = {on_chunks, on_greeting, on_ended};
+	static const struct rp_subscriber_ops subscriber_ops = {on_chunks, on_notice, on_ended};
 
 	*inbox = (struct rp_inbox){
 		.subscriber = {.ops = &subscriber_ops, .name = SPAN_OF(inbox->name)},
@@ -653,7 +688,7 @@ int rp_inbox_submit(struct rp_inbox *inbox, struct rp_job *job, struct rp_job_re
 		rp_inbox_next_key(inbox->service, key);
 		job_id = job_id_take(inbox->service);
 	}
-	job_add(inbox, job, job_id, 0);
+	job_add(inbox, job, job_id, first_chunk_of(r));
 	/* The subscription has ended, or the shard has just refused the new one. */
 	if (!subscriber_is_open(&inbox->subscriber)) {
 		job_lose(job, can_fail_over(inbox) ? RP_Q_STOPPING : inbox->refusal);
@@ -670,7 +705,7 @@ int rp_inbox_resubmit(struct rp_job *job, struct rp_job_request *r)
 	uint8_t key[RP_INBOX_KEY_BYTES];
 
 	/* The job is on its way, or has arrived. */
-	if (job->submission || has_chunks(job))
+	if (job->submission || job->has_arrived || job->next_number != first_chunk_of(r))
 		return 0;
 	rp_inbox_key_write(key, job->id.key);
 	return job_submit(job, r, SPAN_OF(key), true);
@@ -699,7 +734,7 @@ int rp_inbox_open(struct rp_inbox *inbox, struct rp_span name, const uint8_t uui
 
 void rp_inbox_shrink(struct rp_inbox *inbox, enum rp_queue_close how, uint32_t count)
 {
-	bool is_final = how == RP_QUEUE_CLOSE_LEFT || how == RP_QUEUE_CLOSE_CRASHED;
+	bool is_final = rp_queue_close_is_final(how);
 
 	inbox->is_closing = true;
 	for (; count > 0 && !rp_list_empty(&inbox->jobs); count--) {

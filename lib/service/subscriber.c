@@ -301,7 +301,7 @@ static struct rp_subscriber *offer_notice(struct rp_subscriber *sub, struct rp_l
 	if (taken) {
 		sub->next_event = d->first_event + 1;
 		sub->unreported_bytes = LATE_REPORT_BYTES;
-		if (notice.kind == RP_NOTICE_REVOCATION)
+		if (notice.kind == RP_NOTICE_REVOCATION || notice.kind == RP_NOTICE_LOSS)
 			rp_subscriber_release(sub, notice.id, 1);
 		make_due(sub);
 		event_free_first(events);

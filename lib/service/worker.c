@@ -175,6 +175,16 @@ static void abandon_job(struct rp_service *service, const struct holder *holder,
 	command_defer(service, RP_QUEUE_DISCARD, holder->name, SPAN_OF(head), rp_span_of(reason));
 }
 
+struct rp_response rp_ticket_response(
+	uint64_t message_id, const struct rp_ticket *ticket, uint8_t batch[RP_TICKET_BATCH_BYTES])
+{
+	rp_message_write(batch, &(struct rp_message){.value = SPAN_OF(*ticket)});
+	return (struct rp_response){.message_id = message_id,
+		.count = 1,
+		.flags = RP_RESPOND_TICKET,
+		.batch = {batch, RP_TICKET_BATCH_BYTES}};
+}
+
 /* ---- Held jobs ---- */
 
 static struct holder holder_of(const struct rp_subscriber *sub)

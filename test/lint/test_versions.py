@@ -13,7 +13,7 @@ def test_edits_of_next_release_apply():
 
 
 @pytest.mark.parametrize("path, pattern, count", [
-    ("lib/model/record.c", r'rp_span_is\(f->name, "(\w+)"', 23),
+    ("lib/model/record.c", r'rp_span_is\(f->name, "(\w+)"', 24),
     ("lib/catalog/quota.h", r'\bX\((\w+), "', 5),
     ("lib/catalog/policy.h", r'\bX\((\w+), "', 8),
 ], ids=["settings of consumers and dispatchers", "quota resources", "choices of queue settings"])

@@ -29,9 +29,10 @@ PAGES = {
         ('http', 'pool')),
     'jobs.md': Page(
         'Jobs',
-        'How many jobs does one node carry, and how fast, compared with request/reply on nats-server? '
+        'How many jobs does one node carry, how fast, and what does the loss of a node do to them, '
+        'compared with request/reply on nats-server? '
         'No measurement on this page uses DPDK.',
-        ('jobs',)),
+        ('jobs', 'failover')),
     'tasks.md': Page(
         'Tasks, messages and durable queues',
         'How fast is work that waits in a queue, compared with Celery, NATS JetStream and Redis Streams? '

@@ -16,7 +16,7 @@ R = '[$__rate_interval]'
 INSTANCE = 'instance=~"$instance"'
 Q = INSTANCE + ',queue=~"$queue"'
 NOT_CANCELLED = ',code!="CANCELLED"'
-DISCARDED = ',outcome!~"acks|jobs_completed|transferred|merged"'
+DISCARDED = ',outcome!~"acks|jobs_completed|jobs_interrupted|transferred|merged"'
 FAILED = ',code!~"OK|CANCELLED"'
 # The variable $instance has only the nodes, and no process of ringpost-http.
 HTTP = 'queue=~"$queue"'
@@ -98,6 +98,8 @@ ROWS = [
         ('Queues that changed dispatcher', 'short',
          [(f'sum by (instance) (increase(ringpost_queue_{name}_total{{{INSTANCE}}}{R}))', '{{instance}} ' + name)
           for name in ('transfers_out', 'failovers', 'dispatchers_lost', 'ownership_lost')]),
+        ('Jobs after the loss of a node', 'short',
+         [(f'sum(increase(ringpost_nats_jobs_{name}_total{{{INSTANCE}}}{R}))', name) for name in ('rejoined', 'resubmitted', 'lost')]),
         ('Redelivered', 'ops', [(rate('ringpost_queue_redeliveries_total'), '{{instance}}')]),
     ]),
     ('Queues and worker pools', [

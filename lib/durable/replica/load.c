@@ -110,7 +110,7 @@ static void end_if_doubtful(struct entry *entry)
 	if (rp_route_idx_epoch(entry->id) < dq->record.loss_epoch)
 		orphan_set_deadline(entry);
 	if (entry->kind == ENTRY_JOB && entry->state != ENTRY_DISCARDING && entry->deliveries > 0)
-		job_fail(entry, RP_QUEUE_WORKER_LOST);
+		job_fail(entry, entry_loss_outcome(entry, RP_QUEUE_WORKER_LOST));
 }
 
 /*
@@ -123,7 +123,7 @@ static bool end_doubtful_jobs(struct durable_queue *dq)
 	struct state *s = dq->leader->state;
 
 	/* A handover that did not fit may have left some consumers. */
-	consumers_close_all(s, FAILURE_LOST);
+	consumers_close_all(s, FAILURE_NODE_LOST);
 	return backlog_visit_entries(s, &dq->leader->entry_id, end_if_doubtful);
 }
 

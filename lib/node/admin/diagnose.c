@@ -675,7 +675,7 @@ static void report_queue(struct findings *all, struct rp_ranking_row *row)
 				word, word);
 		remedy_append(x,
 			"or delete all results and the inputs of failed tasks with `ringpostctl queue "
-			"purge %s --outcomes`; keep_success_ms and keep_success_ms limit later outcomes",
+			"purge %s --outcomes`; keep_success_ms and keep_max_ms limit later outcomes",
 			word);
 	} else if (row->score == RP_QUEUE_PROBLEM_FAILING) {
 		x = report_failing(all, &row->row);

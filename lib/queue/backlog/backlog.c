@@ -28,6 +28,7 @@
 #define PLENTIFUL_FREE_QUARTERS 3
 
 _Static_assert(sizeof(struct entry) <= ENTRY_BYTES, "a larger entry would take 512 bytes");
+_Static_assert(RP_QUEUE_OUTCOME_COUNT <= 1 << 5, "entry.outcome has five bits");
 
 void backlog_init(struct state *s)
 {
@@ -688,6 +689,7 @@ static void entry_set_job(struct entry *e, struct rp_span key, const struct rp_f
 	e->priority = attributes->has_priority ? attributes->priority : s->policy->priority;
 	e->has_wait_max = fields->meta.wait_max_ms > 0;
 	e->has_reply = fields->meta.reply_to.length > 0;
+	e->mode = fields->meta.mode;
 	e->has_needs = fields->meta.need_count > 0;
 	job_link(e, key);
 	s->backlog.job_count++;
@@ -1073,6 +1075,20 @@ static uint64_t job_ready_ns(const struct entry *e, uint64_t delay_ns)
 	int64_t ready_ns = (int64_t)(e->born_ns + delay_ns);
 
 	return (uint64_t)RP_MAX(ready_ns, 0);
+}
+
+const struct rp_rejoin *entry_rejoin(const struct entry *e)
+{
+	struct rp_fields fields;
+	struct rp_message job;
+	struct log_ref r;
+
+	if (e->mode != RP_JOB_REJOIN)
+		return NULL;
+	r = entry_ref(e);
+	job = log_summary(&r);
+	rp_fields_read(&fields, &job);
+	return fields.meta.rejoin;
 }
 
 struct entry *backlog_open_job(struct state *s, const struct log_ref *r, struct rp_span key,
@@ -1508,8 +1524,8 @@ void backlog_remove_entry(struct entry *e, const struct log_ref *r, enum rp_queu
 {
 	struct state *s = e->owner;
 
-	/* A job that moves to another dispatcher has not ended, and stays out of the statistics. */
-	if (e->kind == ENTRY_JOB && !has_only_moved(outcome)) {
+	/* A job that moves or may be rejoined has not ended, and stays out of the statistics. */
+	if (e->kind == ENTRY_JOB && !has_only_moved(outcome) && outcome != RP_QUEUE_INTERRUPTED) {
 		bool has_failed = job_stats_count(s->queue->roles->jobs, s->memory, outcome, code,
 			e->is_fault, s->qs->now_ns);
 
@@ -1717,6 +1733,9 @@ void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_out
 	}
 	e = backlog_entry(s, r);
 	e->outcome = (uint8_t)outcome;
+	/* The reply queue may be gone for good. If it returns, it seeks the job by itself. */
+	if (outcome == RP_QUEUE_INTERRUPTED)
+		entry_end_deadline(e);
 	/* A job that has ended must not run after a failover. */
 	if (s->journal && e->kind == ENTRY_JOB && e->deliveries == 0)
 		s->qs->journal->mark(s, r, 1);

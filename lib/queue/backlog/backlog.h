@@ -88,7 +88,8 @@ struct entry {
 	/** The crashes of consumers that had the message, up to CRASHES_MAX. See trial.h. */
 	uint8_t crashes : 2;
 	/** In ENTRY_DISCARDING, and in ENTRY_FENCING for the case of a refusal. */
-	uint8_t outcome : 7;
+	uint8_t outcome : 5;
+	uint8_t mode : 2;      /**< An enum rp_job_mode. */
 	bool is_fault : 1;     /**< The worker has marked the result of the job as its own fault. */
 	uint8_t priority;      /**< May be RP_PRIORITY_DEFAULT for a plain message. */
 	uint8_t kind : 1;      /**< An enum entry_kind. */
@@ -293,6 +294,16 @@ bool backlog_has_better_task(struct state *s, const struct rp_message *m);
 
 /** Returns how often the reply queue of an assigned job is asked whether it still wants the job. */
 uint64_t job_check_interval_ns(const struct state *s);
+
+/** Returns RP_QUEUE_INTERRUPTED for a recoverable job, and `outcome` for any other message. */
+static inline enum rp_queue_outcome entry_loss_outcome(
+	const struct entry *e, enum rp_queue_outcome outcome)
+{
+	return e->mode == RP_JOB_PLAIN ? outcome : RP_QUEUE_INTERRUPTED;
+}
+
+/** Returns the part of a rejoin's fields that names the running job, or NULL for another entry. */
+const struct rp_rejoin *entry_rejoin(const struct entry *e);
 
 /** Returns true if a message's fields are valid for the message's flags. */
 bool message_is_valid(const struct rp_message *m);

@@ -136,6 +136,7 @@ struct roles {
 	uint64_t abstain_until_ns; /**< See ownership_abstain(). */
 	/** The time at which a dispatcher outbids a winner that it cannot reach, or 0. */
 	uint64_t outbid_ns;
+	uint32_t defence_round; /**< The last round in which ownership_defend() raised the epoch. */
 
 	/** The result of queue_policy(), if `policy_version` equals rp_queues.policy_version. */
 	const struct rp_queue_policy *policy;
@@ -332,6 +333,14 @@ struct rp_queues {
 	 * does not.
 	 */
 	uint64_t inherited_until_ns;
+	uint64_t peers_changed_ns; /**< The last time at which a peer has come or gone. */
+	/** The state of ownership_defend(). */
+	struct {
+		bool has_leader; /**< See rp_queues_set_leader(). */
+		bool is_active;	 /**< A member is missing, and this node is with Raft's majority. */
+		uint32_t round;	 /**< Each local queue raises its epoch once in a round. */
+		uint64_t next_round_ns;
+	} defence;
 	uint64_t transfer_progress_ns; /**< See rp_queues_totals.transfer_progress_ns. */
 	uint64_t swept_ns;	       /**< The time of the last sweep. */
 	bool unidentified; /**< A member has never been reached, and is missing from `peers`. */

@@ -340,6 +340,7 @@ struct RP_PACKED frame_consumer {
 	/** The revocations that still keep their slots, and the event of the last one. */
 	uint32_t revoked;
 	uint64_t revoked_event;
+	uint8_t is_evicted;
 	RP_GROWN_FIELD;
 };
 
@@ -356,6 +357,7 @@ struct RP_PACKED frame_reply_stream {
 	uint64_t job_id, left_ns, unwritten_bytes, blocked_ns;
 	uint32_t max_bytes, chunk_count, fenced_attempt;
 	uint8_t state, outcome, paused, key_bytes;
+	uint8_t recovery; /**< An enum reply_recovery. */
 	RP_GROWN_FIELD;
 };
 

@@ -15,6 +15,9 @@
 #include <queue/ready/ready.h>
 #include <queue/state.h>
 
+/* A client that a drain has evicted has at least this long to resume its work. */
+#define DRAINED_RESUME_NS (60 * RP_NS_PER_S)
+
 /* ---- Timeouts ---- */
 
 uint64_t consumer_resume_ns(const struct state *s)
@@ -324,8 +327,10 @@ bool consumer_has_greeting(const struct consumer *c)
 	if (rp_list_empty(&c->unwritten))
 		return false;
 	run = rp_list_entry(c->unwritten.next, struct run, replay);
+	if (run->kind != RUN_NOTICE)
+		return false;
 	/* A roll call, too, is among the first events of an attach. */
-	return run->kind == RUN_NOTICE && run->notice_kind != RP_NOTICE_REVOCATION;
+	return run->notice_kind == RP_NOTICE_GREETING || run->notice_kind == RP_NOTICE_ROLL_CALL;
 }
 
 bool consumer_has_arrived(const struct consumer *c)
@@ -422,6 +427,21 @@ void consumer_suspect(struct consumer *c)
 		consumer_detach(c, CONSUMER_SUSPECT, wait_ns);
 }
 
+void consumer_evict(struct consumer *c, bool is_drained)
+{
+	bool has_work = c->unacked > 0 || consumer_has_jobs(c);
+
+	if (is_drained && has_work) {
+		/* The transfer of the queue may have suspected the consumer already. */
+		consumer_detach(c, CONSUMER_SUSPECT,
+			RP_MAX(DRAINED_RESUME_NS, consumer_resume_ns(c->owner)));
+		c->is_evicted = true;
+	} else if (consumer_is_attached(c)) {
+		consumer_suspect(c);
+		c->is_evicted = true;
+	}
+}
+
 void consumer_start_events(struct consumer *c, uint64_t first_event)
 {
 	c->next_event = first_event;
@@ -435,6 +455,7 @@ void consumer_activate(struct consumer *c, uint64_t node, const struct rp_queue_
 	consumer_set_state(c, CONSUMER_SUSPECT);
 	consumer_set_node(c, node);
 	c->attach_id = attach->attach_id;
+	c->is_evicted = false;
 	c->reset_stamp = c->owner->qs->last_reset;
 	c->drain = RP_MIN(attach->drain, (uint8_t)DRAIN_WAITING);
 	consumer_set_state(c, CONSUMER_ACTIVE);

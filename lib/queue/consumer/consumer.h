@@ -50,6 +50,7 @@ enum failure {
 	FAILURE_LEFT,	     /**< The client has left on purpose. */
 	FAILURE_CRASHED,     /**< The client has disconnected and has not come back. */
 	FAILURE_LOST,	     /**< The client may still be working on the message. */
+	FAILURE_NODE_LOST,   /**< Likewise, and a node is to blame and not the client. */
 	FAILURE_REJECT,	     /**< The client wants another consumer to get the message. */
 	FAILURE_RETRY,	     /**< The client asked for a retry, or the ack timeout passed. */
 	FAILURE_DISCARD,     /**< The client asked to discard the message. */
@@ -108,6 +109,7 @@ struct consumer {
 	uint64_t timeout_ns; /**< The earliest timeout among the runs that the search has passed. */
 	uint64_t return_event; /**< The first event that is being returned. */
 	bool is_on_edge;       /**< The queue cannot follow the consumer to its node. */
+	bool is_evicted;       /**< The client is missing, although its node has not failed. */
 	bool had_one_message;  /**< A closed consumer had only one message. */
 	bool leaves_orphans;   /**< A closed consumer's client may still be at work elsewhere. */
 	uint64_t last_node;    /**< The node that a closed consumer was on. */
@@ -262,6 +264,13 @@ void consumer_detach(struct consumer *c, enum consumer_state state, uint64_t wai
 
 /** Detaches a consumer whose subscriber has lost contact, if the consumer is still attached. */
 void consumer_suspect(struct consumer *c);
+
+/**
+ * Waits for a client whose subscription its node has ended.
+ *
+ * @param is_drained See RP_QUEUE_CLOSE_DRAINED.
+ */
+void consumer_evict(struct consumer *c, bool is_drained);
 
 /** Starts a new range of event numbers for a consumer without runs. */
 void consumer_start_events(struct consumer *c, uint64_t first_event);

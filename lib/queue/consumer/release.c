@@ -34,10 +34,13 @@ void consumer_release(struct entry *e, bool revoke)
 	struct state *s = e->owner;
 	struct run *run = e->run;
 	struct consumer *c = run->consumer;
+	bool is_interrupted = e->outcome == RP_QUEUE_INTERRUPTED;
 
 	RP_ASSERT(e->state == ENTRY_ASSIGNED);
 	if (e->kind == ENTRY_JOB) {
-		times_record(&s->queue->roles->jobs->run, s->qs->now_ns - run->since_ns);
+		/* One of several legs says nothing about the run time. */
+		if (!is_interrupted && e->mode != RP_JOB_REJOIN)
+			times_record(&s->queue->roles->jobs->run, s->qs->now_ns - run->since_ns);
 		c->jobs--;
 	} else if (entry_task(e)) {
 		c->tasks--;
@@ -56,8 +59,10 @@ void consumer_release(struct entry *e, bool revoke)
 		consumer_set_trial_role(c, TRIAL_NONE);
 	if (revoke) {
 		struct log_ref r = entry_ref(e);
+		bool runs_on = is_interrupted && c->settings.recovers;
 
-		consumer_revoke(c, e->id, log_summary(&r).key);
+		consumer_revoke(c, runs_on ? RP_NOTICE_LOSS : RP_NOTICE_REVOCATION, e->id,
+			log_summary(&r).key);
 	}
 	/* A revocation is an event, so it can use up the credit of a consumer that pulls. */
 	consumer_update_credit(c);

@@ -21,6 +21,17 @@ enum reply_state {
 	REPLY_STATE_COUNT
 };
 
+/** Whether a job's requester could rejoin its worker. A transfer sends the numbers. */
+enum reply_recovery {
+	RECOVERY_NONE,	     /**< The requester never rejoins. */
+	RECOVERY_UNTICKETED, /**< No worker has sent a ticket. */
+	RECOVERY_REJOINING,  /**< The requester has the ticket of an earlier leg. */
+	RECOVERY_TICKETED,   /**< The worker has sent its ticket in this leg. */
+	/** The requester has a ticket, and waits until its cancellation has reached the queue. */
+	RECOVERY_CANCELLING,
+	RECOVERY_COUNT
+};
+
 /**
  * The reply stream of a job, which belongs to the reply queue. queue/dispatch writes the fields.
  * queue/consumer writes `unwritten_bytes`.
@@ -42,7 +53,11 @@ struct reply_stream {
 	bool was_throttled; /**< The job's queue has been told that the worker had to wait. */
 	bool is_fault;	    /**< The final chunk is the worker's fault. A transfer forgets this. */
 	bool is_sought;	    /**< The job's queue has been asked, and has not confirmed the job. */
+	bool is_seeking;    /**< The question has no answer yet. */
+	bool is_published;  /**< No question can overtake the job on its way to its queue. */
+	uint8_t recovery;   /**< An enum reply_recovery. */
 	uint8_t miss_count; /**< The answers that the job is gone, since its last sign of life. */
+	uint64_t sought_ns; /**< The time of the last question, or of the creation. */
 	uint64_t opened_ns; /**< The time of the submission, or 0 after a transfer. */
 	uint64_t first_chunk_ns; /**< The time at which the first chunk arrived, or 0. */
 	uint64_t job_id;
@@ -64,7 +79,8 @@ struct reply_stream {
  */
 struct departure {
 	struct departure *next;
-	bool abandons; /**< The requester has left for good, so the jobs need no final chunk. */
+	bool abandons;	 /**< The requester has left for good, so the jobs need no final chunk. */
+	bool interrupts; /**< The requester has lost its node, and may rejoin its jobs. */
 	uint16_t prefix_bytes; /**< The consumer's `match` is the start of `key`. */
 	uint16_t key_bytes;    /**< The reply streams before `key` have been visited. */
 	uint8_t key[RP_MESSAGE_KEY_BYTES_MAX + 1];

@@ -86,7 +86,7 @@ static bool run_fits(const struct consumer *c, const struct frame_run *in, struc
 	case RUN_ENTRY:
 		return in->count == 1 && entry_for_run(log, in);
 	case RUN_NOTICE:
-		if (in->notice_kind > RP_NOTICE_ROLL_CALL)
+		if (in->notice_kind >= RP_NOTICE_KIND_COUNT)
 			return false;
 		return in->count == 1 && data.length <= RP_MESSAGE_KEY_BYTES_MAX;
 	case RUN_CHUNKS:
@@ -151,6 +151,7 @@ void consumer_restore(struct consumer *c, const struct frame_consumer *in)
 	c->attach_id = in->attach_id;
 	c->next_event = in->next_event;
 	c->lost_event = in->lost_event;
+	c->is_evicted = in->is_evicted != 0;
 	kept_slots_add_revoked(&c->kept, &c->settings, in->revoked, in->revoked_event);
 	c->subscribed_ns = c->owner->qs->now_ns - in->subscription_age_ns;
 }

@@ -89,7 +89,7 @@ void consumer_send_messages(struct consumer *c, uint64_t event, const struct log
 	work_spend(s->qs, RP_COST_ITEM + count * RP_COST_STEP + rp_cost_copy(batch.length));
 }
 
-/* ---- Revocations ---- */
+/* ---- Notices ---- */
 
 static void send_notice(const struct run *run)
 {
@@ -101,22 +101,19 @@ static void send_notice(const struct run *run)
 	memcpy(out + 1, run->data, run->data_bytes);
 }
 
-void consumer_revoke(struct consumer *c, uint64_t id, struct rp_span key)
+void consumer_notify(struct consumer *c, enum rp_notice_kind kind, uint64_t id, struct rp_span key)
 {
-	const struct run *run = run_new_notice(c, RP_NOTICE_REVOCATION, id, key);
+	const struct run *run = run_new_notice(c, kind, id, key);
 
-	STATE_COUNT(c->owner, revocations, 1);
-	kept_slots_add_revoked(&c->kept, &c->settings, 1, run->first_event);
 	if (consumer_is_caught_up(c))
 		send_notice(run);
 }
 
-void consumer_call_roll(struct consumer *c, uint64_t id)
+void consumer_revoke(struct consumer *c, enum rp_notice_kind kind, uint64_t id, struct rp_span key)
 {
-	const struct run *run = run_new_notice(c, RP_NOTICE_ROLL_CALL, id, (struct rp_span){0});
-
-	if (consumer_is_caught_up(c))
-		send_notice(run);
+	STATE_COUNT(c->owner, revocations, 1);
+	kept_slots_add_revoked(&c->kept, &c->settings, 1, c->next_event);
+	consumer_notify(c, kind, id, key);
 }
 
 /* ---- Chunks ---- */

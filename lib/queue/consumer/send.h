@@ -22,11 +22,11 @@
 void consumer_send_messages(struct consumer *c, uint64_t event, const struct log_ref *r,
 	uint32_t count, uint32_t deliveries);
 
-/** Adds an event that tells the client that it no longer has an entry's message. */
-void consumer_revoke(struct consumer *c, uint64_t id, struct rp_span key);
+/** Tells the client by RP_NOTICE_REVOCATION or _LOSS that it no longer has an entry's message. */
+void consumer_revoke(struct consumer *c, enum rp_notice_kind kind, uint64_t id, struct rp_span key);
 
-/** Adds a roll call for the message `id`. */
-void consumer_call_roll(struct consumer *c, uint64_t id);
+/** Adds a notice that takes no delivery back. `id` and `key` are as in struct rp_queue_notice. */
+void consumer_notify(struct consumer *c, enum rp_notice_kind kind, uint64_t id, struct rp_span key);
 
 /**
  * Passes chunks that have no run yet straight to a consumer's client on this node.

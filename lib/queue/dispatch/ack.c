@@ -771,7 +771,10 @@ static void nack(struct entry *e, const struct message_command *in)
 	entry_keep_error(e, error_of(in));
 	/* A part of the job's response is lost, so the job fails instead of being rejected. */
 	if (in->type == RP_QUEUE_DISCARD && in->discard->is_response_lost) {
-		job_fail(e, RP_QUEUE_FAILED);
+		if (in->discard->is_rejoined)
+			job_fail(e, entry_loss_outcome(e, RP_QUEUE_FAILED));
+		else
+			job_lose_reply_stream(e, RP_QUEUE_FAILED);
 		return;
 	}
 	TRACE(s, e->id, 1, in->type == RP_QUEUE_REJECT ? "rejected" : "retry",

@@ -62,7 +62,7 @@ static void close_consumer(struct consumer *c, enum failure why)
 	rp_span_write(prefix, (struct rp_span){c->settings.match.data, match.length});
 	consumer_close(c, why);
 	if (rp_list_empty(&pool->members))
-		replies_on_departure(s, match, is_gone_for_good);
+		replies_on_departure(s, match, is_gone_for_good, why == FAILURE_NODE_LOST);
 }
 
 /*
@@ -144,8 +144,10 @@ static enum rp_qstatus execute_detach(
 		close_consumer(c, FAILURE_CRASHED);
 	else if (in->how == RP_QUEUE_CLOSE_LOST)
 		consumer_detach(c, CONSUMER_DETACHED, consumer_resume_ns(s));
+	else if (in->how == RP_QUEUE_CLOSE_REJOINING)
+		close_consumer(c, FAILURE_NODE_LOST);
 	else
-		consumer_suspect(c); /* An evicted client is probably alive. */
+		consumer_evict(c, in->how == RP_QUEUE_CLOSE_DRAINED);
 	return RP_Q_OK;
 }
 
@@ -237,7 +239,7 @@ void dispatcher_on_consumer_timer(struct consumer *c)
 	} else if (c->state == CONSUMER_SUSPECT) {
 		/* The consumer's node has not attached again. */
 		c->leaves_orphans = outlives_node(c);
-		close_consumer(c, FAILURE_LOST);
+		close_consumer(c, c->is_evicted ? FAILURE_LOST : FAILURE_NODE_LOST);
 	} else {
 		consumer_free_returned_slots(c);
 		consumer_check_ack_timeout(c);

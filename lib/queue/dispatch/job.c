@@ -222,6 +222,9 @@ static bool response_is_cut_off(const struct entry *e)
 static enum delivery_result delivery_result_of(
 	const struct entry *e, enum rp_queue_outcome outcome, bool is_fault)
 {
+	/* The duration of one of several legs says nothing about the worker. */
+	if (outcome == RP_QUEUE_INTERRUPTED || e->mode == RP_JOB_REJOIN)
+		return is_fault ? DELIVERY_FAULT : DELIVERY_ABANDONED;
 	if (outcome == RP_QUEUE_COMPLETED)
 		return is_fault ? DELIVERY_FAULT : DELIVERY_SUCCEEDED;
 	if (response_is_cut_off(e))
@@ -257,9 +260,29 @@ void job_fail(struct entry *e, enum rp_queue_outcome outcome)
 	 */
 	if (e->cancelled)
 		outcome = RP_QUEUE_CANCELLED;
-	if (e->run)
+	if (e->run) {
+		entry_plan_outcome(e, outcome);
 		consumer_release(e, /* revoke= */ true);
+	}
 	backlog_discard(e->owner, &r, outcome);
+}
+
+/* Returns true if the requester of a job may have got a ticket before it lost its inbox. */
+static bool may_be_rejoined(const struct entry *e)
+{
+	const struct rp_queues *qs = e->owner->qs;
+
+	if (e->mode == RP_JOB_PLAIN || !e->run->consumer->settings.recovers)
+		return false;
+	if (e->mode == RP_JOB_REJOIN)
+		return true;
+	/* If no node has failed during the run, the inbox was gone before the job began. */
+	return qs->now_ns - qs->peers_changed_ns <= qs->now_ns - e->run->since_ns;
+}
+
+void job_lose_reply_stream(struct entry *e, enum rp_queue_outcome outcome)
+{
+	job_fail(e, may_be_rejoined(e) ? RP_QUEUE_INTERRUPTED : outcome);
 }
 
 void job_settle(struct state *s, struct rp_span key, const struct rp_queue_job_settle *in,
@@ -284,6 +307,8 @@ void job_settle(struct state *s, struct rp_span key, const struct rp_queue_job_s
 		run_time_record(e, result);
 		if (by_worker)
 			consumer_count_ack(e->run->consumer);
+		else
+			entry_plan_outcome(e, in->outcome);
 		consumer_release(e, !by_worker);
 	}
 	if (in->first_chunk_us)
@@ -349,7 +374,7 @@ enum rp_qstatus job_execute(struct state *s, enum rp_queue_command type, const v
 		note_throttled(s, key, job->id);
 		return RP_Q_OK;
 	case RP_QUEUE_JOB_OPEN:
-		return reply_open(s, fixed, key, body, age_ns);
+		return reply_open(s, fixed, key, body, age_ns, /* is_local= */ false);
 	default:
 		return reply_execute(s, type, fixed, key, body, result);
 	}
@@ -372,7 +397,7 @@ void job_check(struct entry *e)
 	uint32_t wait_ms;
 
 	if (unanswered_ns >= timeout_ns) {
-		job_fail(e, RP_QUEUE_CANCELLED);
+		job_lose_reply_stream(e, RP_QUEUE_CANCELLED);
 		return;
 	}
 	if (!e->call) {
@@ -409,7 +434,7 @@ static void on_forgotten(struct entry *e)
 		STATE_COUNT(s, settlements_inferred, 1);
 		job_settle(s, log_summary(&r).key, &success, (struct rp_span){0});
 	} else {
-		job_fail(e, RP_QUEUE_CANCELLED);
+		job_lose_reply_stream(e, RP_QUEUE_CANCELLED);
 	}
 }
 

@@ -56,6 +56,12 @@ void job_note_response(struct state *s, const struct rp_queue_job_responded *in)
 void job_fail(struct entry *e, enum rp_queue_outcome outcome);
 
 /**
+ * Ends a job whose reply stream is gone or out of reach. The job is only interrupted if its
+ * requester may have a ticket, and otherwise fails with `outcome`.
+ */
+void job_lose_reply_stream(struct entry *e, enum rp_queue_outcome outcome);
+
+/**
  * Handles the timer of an assigned job that has a reply queue: asks that queue whether it still has
  * the job's reply stream, or cancels the job if no answer has come in time.
  */

@@ -267,6 +267,9 @@ static enum rp_qstatus check_new_job(struct state *s, const struct rp_message *j
 		return RP_Q_DEADLINE;
 	if (s->policy->job_ttl_max_ms && s->policy->job_ttl_max_ms * RP_NS_PER_MS <= age_ns)
 		return RP_Q_DEADLINE;
+	if (fields->meta.rejoin)
+		return consumers_find_rejoined(s, &fields->meta.rejoin->ticket) ? RP_Q_OK
+										: RP_Q_NOT_HOLDER;
 	if (fails_fast && !has_worker)
 		return RP_Q_NO_CONSUMER;
 	if (fields->meta.need_count == 0 || (flags & RP_QUEUE_PUBLISH_WAIT))
@@ -622,6 +625,25 @@ static uint64_t state_bytes_of(const struct state *s, const struct rp_batch_summ
 	return bytes;
 }
 
+/* Returns true if a checked batch is one rejoin. `job` is as for admit_each(). */
+static bool is_rejoin(const struct rp_queue_publish *head, const struct rp_batch_summary *summary,
+	const struct rp_fields *job)
+{
+	return (summary->flags & RP_MESSAGE_JOB) && head->count == 1 && job->meta.rejoin;
+}
+
+/* Admits a rejoin, which is no new work, and so needs only the space. */
+static enum rp_qstatus admit_rejoin(struct state *s, struct rp_span batch)
+{
+	const struct admission a = {.count = 1, .bytes = batch.length, .use = MEMORY_PROGRESS};
+	enum rp_qstatus status =
+		memory_admit(s->memory, batch.length + sizeof(struct entry), a.use);
+
+	if (status != RP_Q_OK || !s->asks_journal)
+		return status;
+	return journal_reserve(s, batch, &a);
+}
+
 /*
  * Decides whether the queue takes a valid batch. RP_Q_STALL means an interrupted command. `is_slow`
  * is the result of needs_slow_path(). `dropped_bytes` is the memory that the command has freed
@@ -648,6 +670,8 @@ static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publis
 	}
 	if (has_oversized_value(s, head, summary))
 		return RP_Q_TOO_LARGE;
+	if (is_rejoin(head, summary, job))
+		return admit_rejoin(s, batch);
 	/* A dead letter is progress, because the dead letter frees the original message. */
 	admission = (struct admission){.count = new_count,
 		.bytes = batch.length,
@@ -705,6 +729,15 @@ static bool start_job(struct state *s, struct rp_span key, const struct rp_field
 	return is_delivered;
 }
 
+/* Delivers the rejoin that has just been enqueued. */
+static void start_rejoin(struct state *s, const struct rp_rejoin *rejoin)
+{
+	struct log_ref r;
+
+	log_find(&s->backlog.log, s->queue->next_id - 1, &r);
+	consumer_deliver_rejoin(consumer_find(s, rejoin->ticket.worker), &r);
+}
+
 /* Returns true if a step would deliver a single plain message more cheaply. */
 static bool prefers_step(const struct state *s, uint64_t node)
 {
@@ -745,7 +778,7 @@ enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_qu
 
 	result->first_id = s->queue->next_id;
 	result->flags = head->flags & RP_QUEUE_PUBLISH_WANT_IDS ? FRAME_RESULT_IDS : 0;
-	is_job = is_slow && is_simple_job(s, head, batch);
+	is_job = is_slow && is_simple_job(s, head, batch) && !job.meta.rejoin;
 	if (is_slow && !is_job) {
 		enqueue_each(s, batch, head->flags, born_ns, result);
 		work_spend(s->qs, (uint64_t)head->count * RP_COST_ITEM);
@@ -759,6 +792,8 @@ enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_qu
 
 	if (is_job)
 		is_delivered = start_job(s, rp_message_read(batch.data).key, &job);
+	else if (is_rejoin(head, &summary, &job))
+		start_rejoin(s, job.meta.rejoin);
 	else if (head->count == 1 && !prefers_step(s, node))
 		is_delivered = consumers_deliver_new(s, /* job= */ NULL);
 	/* A step also sends the dead letters of dropped messages, and routes chunks. */

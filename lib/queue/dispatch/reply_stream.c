@@ -34,6 +34,14 @@
  * submission that is still on its way, and a short partition.
  */
 #define MISSES_MAX 5
+/* A recoverable job is sought this often in dead_after_ns, because its response is waiting. */
+#define QUICK_SEEKS 6
+
+#define TEXT_QUEUE_LOST                                             \
+	"the node with the job's queue has crashed or is cut off; " \
+	"submit the job again, or make the queue durable"
+#define TEXT_INTERRUPTED \
+	"a node has crashed or is cut off; submit the job again, or declare it idempotent"
 
 /* The states that may follow each state. A new reply stream is open. */
 static const bool reply_transitions[REPLY_STATE_COUNT][REPLY_STATE_COUNT] = {
@@ -57,6 +65,12 @@ static void reply_set_state(struct reply_stream *reply, enum reply_state state)
 static bool reply_is_live(const struct reply_stream *reply)
 {
 	return reply && (reply->state == REPLY_OPEN || reply->state == REPLY_STREAMING);
+}
+
+/* Returns true if the requester of a job has a ticket, and still wants the response. */
+static bool reply_may_be_rejoined(const struct reply_stream *reply)
+{
+	return reply->recovery == RECOVERY_REJOINING || reply->recovery == RECOVERY_TICKETED;
 }
 
 /* Returns true if the worker has to wait for the requester. `reply` may be NULL. */
@@ -114,6 +128,13 @@ static struct reply_stream *find_predecessor(
 	return reply_find(s, key, s->queue->is_inbox ? job_id : 0);
 }
 
+static uint64_t seek_interval_ns(const struct reply_stream *reply)
+{
+	uint64_t dead_after_ns = reply->owner->qs->config.dead_after_ns;
+
+	return reply->recovery == RECOVERY_NONE ? dead_after_ns : dead_after_ns / QUICK_SEEKS;
+}
+
 /* Arms a live reply stream's timer for the deadline, and in a cluster for reply_seek_job(). */
 static void reply_arm(struct reply_stream *reply, uint64_t seek_after_ns)
 {
@@ -126,7 +147,7 @@ static void reply_arm(struct reply_stream *reply, uint64_t seek_after_ns)
 }
 
 struct reply_stream *reply_new(struct state *s, uint64_t job_id, struct rp_span key,
-	struct rp_span queue, uint64_t left_ns)
+	struct rp_span queue, uint64_t left_ns, enum reply_recovery recovery)
 {
 	struct reply_stream *old = find_predecessor(s, key, job_id);
 	struct reply_stream *reply =
@@ -142,6 +163,8 @@ struct reply_stream *reply_new(struct state *s, uint64_t job_id, struct rp_span 
 	}
 	*reply = (struct reply_stream){.owner = s,
 		.state = REPLY_OPEN,
+		.recovery = (uint8_t)recovery,
+		.sought_ns = s->qs->now_ns,
 		.job_id = job_id,
 		.until_ns = s->qs->now_ns + left_ns,
 		.key_bytes = (uint8_t)key.length,
@@ -154,7 +177,7 @@ struct reply_stream *reply_new(struct state *s, uint64_t job_id, struct rp_span 
 	rp_list_push_back(&s->replies.all, &reply->link);
 	rp_hmap_add(&s->replies.by_key, &reply->by_key, reply_hash(s, key, job_id));
 	queue_timer_init(&reply->timer, TIMER_REPLY);
-	reply_arm(reply, s->qs->config.dead_after_ns);
+	reply_arm(reply, seek_interval_ns(reply));
 	return reply;
 }
 
@@ -348,6 +371,9 @@ void reply_restore(struct reply_stream *reply, const struct frame_reply_stream *
 	reply->chunk_count = in->chunk_count;
 	reply->fenced_attempt = in->fenced_attempt;
 	reply->outcome = in->outcome;
+	/* The source may have been about to ask. */
+	reply->is_sought = reply->recovery != RECOVERY_NONE && qs->split_left_ns > 0;
+	reply->is_published = reply->recovery == RECOVERY_TICKETED;
 	if (state == REPLY_STREAMING) {
 		reply_set_state(reply, REPLY_STREAMING);
 	} else if (state == REPLY_SETTLING) {
@@ -559,6 +585,10 @@ static void add_final_chunk(
 	char text[2 * RP_QUEUE_REASON_BYTES_MAX];
 
 	RP_ASSERT(reply_is_live(reply));
+	if (outcome == RP_QUEUE_INTERRUPTED) {
+		chunk.flags |= RP_MESSAGE_LOST;
+		why = rp_span_of(TEXT_INTERRUPTED);
+	}
 	/* A failure is a chunk with the error code as its key and the explanation as its value. */
 	if (outcome != RP_QUEUE_COMPLETED) {
 		const char *code = rp_process_code_name(outcome_code(outcome));
@@ -585,8 +615,72 @@ static void reply_fail(struct reply_stream *reply, enum rp_queue_outcome outcome
 	reply_settle(reply);
 }
 
+/* Ends a leg of a recoverable job. The handler runs on only if the requester can rejoin it. */
+static void reply_interrupt(struct reply_stream *reply)
+{
+	add_final_chunk(reply, RP_QUEUE_INTERRUPTED, (struct rp_span){0});
+	if (!reply_may_be_rejoined(reply))
+		reply->outcome = RP_QUEUE_CANCELLED;
+	reply_settle(reply);
+}
+
+/* Asks the job's queue to cancel a job. That queue then ends the reply stream. */
+static void reply_forward_cancellation(struct reply_stream *reply)
+{
+	const struct rp_queue_cancel cancel = {.job.id = reply->job_id};
+
+	/* No call starts shortly before a transfer. The timer tries again. */
+	if (reply->owner->phase == PHASE_SERVING)
+		call_about_job(reply->owner, RP_QUEUE_CANCEL, reply_job_queue(reply),
+			RP_COMMAND_SPAN(cancel), reply_key(reply), (struct rp_span){0});
+}
+
+/* Executes RP_QUEUE_JOB_ABORT for a live job. */
+static void reply_abort(struct reply_stream *reply, const struct rp_queue_job_abort *in)
+{
+	if (in->was_refused) {
+		reply_free(reply);
+	} else if (in->is_lost && reply->recovery != RECOVERY_NONE) {
+		reply_interrupt(reply);
+	} else if (reply_may_be_rejoined(reply)) {
+		/*
+		 * The job's queue may have died unnoticed. The requester must then learn of the
+		 * loss, because only a rejoin can take the cancellation to the handler.
+		 */
+		reply->recovery = RECOVERY_CANCELLING;
+		reply->is_sought = true;
+		reply_arm(reply, seek_interval_ns(reply));
+		reply_forward_cancellation(reply);
+	} else if (reply->recovery != RECOVERY_CANCELLING) {
+		reply_fail(reply, RP_QUEUE_CANCELLED);
+	}
+}
+
+/* Returns true if the job's queue has missed a job so often that the job counts as lost. */
+static bool reply_is_lost(const struct reply_stream *reply)
+{
+	if (reply->recovery == RECOVERY_NONE)
+		return reply->miss_count >= MISSES_MAX;
+	if (reply->is_published)
+		return reply->miss_count > 0;
+	/* A large job may be on its way until its command times out, after twice dead_after_ns. */
+	return reply->miss_count > 2 * QUICK_SEEKS;
+}
+
+/* Returns true if a job may have been lost since it was last sought. */
+static bool reply_is_in_doubt(const struct reply_stream *reply)
+{
+	const struct rp_queues *qs = reply->owner->qs;
+
+	if (reply->recovery == RECOVERY_NONE)
+		return qs->split_left_ns > 0;
+	if (reply->recovery == RECOVERY_CANCELLING || qs->peers_changed_ns >= reply->sought_ns)
+		return true;
+	return qs->split_left_ns > 0 && qs->now_ns - reply->sought_ns >= qs->config.dead_after_ns;
+}
+
 /*
- * Asks the job's queue whether it still has a live job, and fails a job that is lost. The questions
+ * Asks the job's queue whether it still has a live job, and ends a job that is lost. The questions
  * begin only while a node is missing or has just returned, so a healthy cluster sends none.
  */
 static void reply_seek_job(struct reply_stream *reply)
@@ -594,24 +688,30 @@ static void reply_seek_job(struct reply_stream *reply)
 	const struct rp_queue_job_seek seek = {.job.id = reply->job_id};
 	struct state *s = reply->owner;
 
-	if (reply->miss_count == MISSES_MAX) {
-		add_final_chunk(reply, RP_QUEUE_WORKER_LOST,
-			rp_span_of("the node with the job's queue has crashed or is cut off; "
-				   "submit the job again, or make the queue durable"));
+	if (reply_is_lost(reply) && reply->recovery != RECOVERY_NONE) {
+		reply_interrupt(reply);
+		return;
+	}
+	if (reply_is_lost(reply)) {
+		add_final_chunk(reply, RP_QUEUE_WORKER_LOST, rp_span_of(TEXT_QUEUE_LOST));
 		reply_settle(reply);
 		return;
 	}
-	if (s->qs->split_left_ns > 0)
+	if (reply_is_in_doubt(reply))
 		reply->is_sought = true;
-	reply_arm(reply, s->qs->config.dead_after_ns);
+	reply_arm(reply, seek_interval_ns(reply));
 	/* No call starts shortly before a transfer. */
-	if (!reply->is_sought || s->phase != PHASE_SERVING)
+	if (!reply->is_sought || reply->is_seeking || s->phase != PHASE_SERVING)
 		return;
-	if (calls_may_open(s))
-		call_about_job(s, RP_QUEUE_JOB_SEEK, reply_job_queue(reply), RP_COMMAND_SPAN(seek),
-			reply_key(reply), (struct rp_span){0});
-	else /* A random delay spreads the jobs that were submitted together. */
-		reply_arm(reply, 1 + rp_rand_below(&s->qs->rand, s->qs->config.dead_after_ns));
+	if (!calls_may_open(s)) {
+		/* A random delay spreads the jobs that were submitted together. */
+		reply_arm(reply, 1 + rp_rand_below(&s->qs->rand, seek_interval_ns(reply)));
+		return;
+	}
+	reply->is_seeking = true;
+	reply->sought_ns = s->qs->now_ns;
+	call_about_job(s, RP_QUEUE_JOB_SEEK, reply_job_queue(reply), RP_COMMAND_SPAN(seek),
+		reply_key(reply), (struct rp_span){0});
 }
 
 void reply_on_sought(struct state *s, const struct call *call, enum rp_qstatus status)
@@ -622,11 +722,18 @@ void reply_on_sought(struct state *s, const struct call *call, enum rp_qstatus s
 
 	if (!reply_is_live(reply))
 		return;
+	reply->is_seeking = false;
 	if (status == RP_Q_OK) {
 		reply->is_sought = false;
+		reply->is_published = true;
 		reply->miss_count = 0;
-	} else if (status == RP_Q_NOT_FOUND && reply->miss_count < MISSES_MAX) {
+		/* The earlier cancellation has not arrived. */
+		if (reply->recovery == RECOVERY_CANCELLING)
+			reply_forward_cancellation(reply);
+	} else if (status == RP_Q_NOT_FOUND) {
 		reply->miss_count++;
+		if (reply_is_lost(reply) && reply->recovery != RECOVERY_NONE)
+			reply_arm(reply, /* seek_after_ns= */ 0);
 	}
 }
 
@@ -715,7 +822,9 @@ static void departure_visit(struct departure *departure, struct reply_stream *re
 	work_spend(s->qs, RP_COST_ITEM);
 	/* A requester that has left for good needs no final chunk. Any other may return for it. */
 	if (departure->abandons) {
-		reply->outcome = RP_QUEUE_CANCELLED;
+		bool runs_on = departure->interrupts && reply_may_be_rejoined(reply);
+
+		reply->outcome = runs_on ? RP_QUEUE_INTERRUPTED : RP_QUEUE_CANCELLED;
 		reply_settle(reply);
 	} else {
 		reply_fail(reply, RP_QUEUE_CANCELLED);
@@ -740,7 +849,7 @@ static void cancel_orphans(struct state *s)
 	}
 }
 
-void replies_on_departure(struct state *s, struct rp_span match, bool abandon)
+void replies_on_departure(struct state *s, struct rp_span match, bool abandon, bool interrupt)
 {
 	struct departure *departure;
 
@@ -750,6 +859,7 @@ void replies_on_departure(struct state *s, struct rp_span match, bool abandon)
 	departure = memory_alloc(s->memory, sizeof(*departure));
 	*departure = (struct departure){.next = s->replies.departures,
 		.abandons = abandon,
+		.interrupts = interrupt,
 		.prefix_bytes = (uint16_t)match.length,
 		.key_bytes = (uint16_t)match.length};
 	/* `key` is the position of the search, which starts at the prefix itself. */
@@ -851,7 +961,12 @@ static void reply_advance(
 	reply->chunk_count += count;
 	/* reply_report_progress() tells the job's queue that the worker is alive. */
 	reply->progressed = true;
-	reply->miss_count = 0;
+	/*
+	 * Without a ticket, only the chunks that keep coming can save a job that has lost its
+	 * queue.
+	 */
+	if (reply->recovery < RECOVERY_REJOINING)
+		reply->miss_count = 0;
 	reply_set_state(reply, REPLY_STREAMING);
 	if (last_flags & RP_MESSAGE_FINAL) {
 		reply->outcome = fails_job ? RP_QUEUE_FAILED : RP_QUEUE_COMPLETED;
@@ -977,6 +1092,33 @@ static bool is_fenced(const struct reply_stream *reply, const struct rp_queue_re
 	return in->attempt != 0 && in->attempt <= reply->fenced_attempt;
 }
 
+/* Passes a worker's ticket to the requester, unless the ticket is a repetition. */
+static enum rp_qstatus pass_ticket(struct reply_stream *reply, struct rp_span batch)
+{
+	bool is_awaited =
+		reply->recovery == RECOVERY_UNTICKETED || reply->recovery == RECOVERY_REJOINING;
+	struct consumer *requester = is_awaited ? inbox_requester(reply->owner) : NULL;
+	struct rp_span ticket = {0};
+
+	if (batch.length > 0)
+		ticket = rp_message_read(batch.data).value;
+	if (ticket.length != sizeof(struct rp_ticket))
+		return RP_Q_INVALID;
+	if (!reply_is_live(reply) || !requester)
+		return RP_Q_OK;
+	reply->recovery = RECOVERY_TICKETED;
+	reply->is_published = true;
+	consumer_notify(requester, RP_NOTICE_TICKET, reply->job_id, ticket);
+	return RP_Q_OK;
+}
+
+/* Returns true if a recoverable job has been cancelled, and its queue may not know that yet. */
+static bool revocation_is_pending(const struct reply_stream *reply)
+{
+	return reply->state == REPLY_SETTLING && reply->outcome == RP_QUEUE_CANCELLED &&
+	       reply->recovery != RECOVERY_NONE;
+}
+
 /*
  * Validates the chunks of RP_QUEUE_RESPOND and adds them, unless the job is unknown (`reply` is
  * NULL) or has gone to another worker.
@@ -988,10 +1130,17 @@ static enum rp_qstatus respond(struct state *s, struct reply_stream *reply,
 
 	if (in->count > RP_CHUNKS_MAX || !rp_chunks_check(batch, in->count, &summary))
 		return RP_Q_INVALID;
+	if (summary.flags & RP_MESSAGE_LOST)
+		return RP_Q_INVALID;
 	if (!reply || is_fenced(reply, in)) {
 		STATE_COUNT(s, outputs_refused, 1);
 		return RP_Q_NOT_LIVE;
 	}
+	/* The worker would take RP_Q_NOT_LIVE for a loss, and would let the handler run on. */
+	if (revocation_is_pending(reply))
+		return RP_Q_NO_DISPATCHER;
+	if (in->flags & RP_RESPOND_TICKET)
+		return pass_ticket(reply, batch);
 	return add_numbered(reply, in, batch, &summary, result);
 }
 
@@ -1068,8 +1217,11 @@ static bool knows_earlier_jobs(const struct state *s)
  * destination. Refuses a duplicate, an overdue job, and a job for which the node lacks memory.
  */
 enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_open *in, struct rp_span key,
-	struct rp_span queue, uint64_t age_ns)
+	struct rp_span queue, uint64_t age_ns, bool is_local)
 {
+	static const enum reply_recovery recoveries[] = {[RP_JOB_PLAIN] = RECOVERY_NONE,
+		[RP_JOB_RECOVERABLE] = RECOVERY_UNTICKETED,
+		[RP_JOB_REJOIN] = RECOVERY_REJOINING};
 	uint64_t ttl_ns = in->ttl_us * RP_NS_PER_US;
 	const struct reply_stream *old;
 	struct reply_stream *reply;
@@ -1079,6 +1231,8 @@ enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_open *in, 
 	if (queue.length == 0 || queue.length > RP_NAME_BYTES_MAX)
 		return RP_Q_INVALID;
 	if (in->job.id == 0 || in->ttl_us > RP_PROCESS_LEFT_US_MAX)
+		return RP_Q_INVALID;
+	if (in->mode > RP_JOB_REJOIN || (in->mode != RP_JOB_PLAIN && !s->queue->is_inbox))
 		return RP_Q_INVALID;
 	/* The first submission may have run, and this inbox could not tell. */
 	if (in->is_resent && !knows_earlier_jobs(s))
@@ -1098,7 +1252,13 @@ enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_open *in, 
 	status = memory_admit(s->memory, sizeof(*reply), use);
 	if (status != RP_Q_OK)
 		return status;
-	reply = reply_new(s, in->job.id, key, queue, ttl_ns - age_ns);
+	reply = reply_new(s, in->job.id, key, queue, ttl_ns - age_ns, recoveries[in->mode]);
+	reply->is_published = is_local;
+	/* The response has begun, so reply_fence() keeps the job from any other worker. */
+	if (in->mode == RP_JOB_REJOIN) {
+		reply->chunk_count = in->chunk_count;
+		reply_set_state(reply, REPLY_STREAMING);
+	}
 	reply->max_bytes = in->max_bytes;
 	/* reply_settle_with() measures the time to the first chunk from the submission. */
 	reply->opened_ns = s->qs->now_ns - age_ns;
@@ -1153,7 +1313,7 @@ static void reply_shorten(struct reply_stream *reply, uint64_t left_us)
 	uint64_t left_ns = RP_MIN(left_us, (uint64_t)RP_PROCESS_LEFT_US_MAX) * RP_NS_PER_US;
 
 	reply->until_ns = RP_MIN(reply->until_ns, qs->now_ns + left_ns);
-	reply_arm(reply, qs->config.dead_after_ns);
+	reply_arm(reply, seek_interval_ns(reply));
 }
 
 /*
@@ -1164,8 +1324,17 @@ static void reply_shorten(struct reply_stream *reply, uint64_t left_us)
 static enum rp_qstatus reply_fence(struct reply_stream *reply, uint32_t attempt)
 {
 	/* A second worker could not continue a response that has begun. */
-	if (!reply || reply->state != REPLY_OPEN)
+	if (!reply || reply->state != REPLY_OPEN || reply->recovery == RECOVERY_CANCELLING)
 		return RP_Q_NOT_LIVE;
+	/* The earlier worker must never continue the response of the next one. */
+	if (reply->recovery == RECOVERY_TICKETED) {
+		struct consumer *requester = inbox_requester(reply->owner);
+
+		reply->recovery = RECOVERY_UNTICKETED;
+		if (requester)
+			consumer_notify(
+				requester, RP_NOTICE_TICKET, reply->job_id, (struct rp_span){0});
+	}
 	/* A chunk of the earlier worker may still be in flight. */
 	reply->fenced_attempt = RP_MAX(reply->fenced_attempt, attempt);
 	return RP_Q_OK;
@@ -1208,12 +1377,7 @@ enum rp_qstatus reply_execute(struct state *s, enum rp_queue_command type, const
 		add_final_chunk(reply, in->outcome, reason);
 		reply_finish(reply);
 	} else if (type == RP_QUEUE_JOB_ABORT) {
-		const struct rp_queue_job_abort *in = fixed;
-
-		if (in->was_refused)
-			reply_free(reply);
-		else
-			reply_fail(reply, RP_QUEUE_CANCELLED);
+		reply_abort(reply, fixed);
 	}
 	return RP_Q_OK;
 }

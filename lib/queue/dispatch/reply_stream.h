@@ -44,8 +44,9 @@ bool replies_are_routing(const struct state *s);
  *
  * @param match The key prefix of the pool's consumers.
  * @param abandon No requester will come back for the final chunks.
+ * @param interrupt The requester may rejoin the jobs for which it has tickets.
  */
-void replies_on_departure(struct state *s, struct rp_span match, bool abandon);
+void replies_on_departure(struct state *s, struct rp_span match, bool abandon, bool interrupt);
 
 /** Continues to cancel reply streams and to route waiting chunks, within the work budget. */
 void replies_step(struct state *s);
@@ -71,7 +72,7 @@ void replies_expire(struct rp_queues *qs);
  * @param left_ns The time until the job's deadline.
  */
 struct reply_stream *reply_new(struct state *s, uint64_t job_id, struct rp_span key,
-	struct rp_span queue, uint64_t left_ns);
+	struct rp_span queue, uint64_t left_ns, enum reply_recovery recovery);
 
 /** Moves a new reply stream to any state that the source of a transfer has reported. */
 void reply_restore(struct reply_stream *reply, const struct frame_reply_stream *in);
@@ -110,9 +111,13 @@ void reply_on_sought(struct state *s, const struct call *call, enum rp_qstatus s
 
 /* ---- Commands ---- */
 
-/** Executes RP_QUEUE_JOB_OPEN, sent `age_ns` ago, for a job of the queue with the name `queue`. */
+/**
+ * Executes RP_QUEUE_JOB_OPEN, sent `age_ns` ago, for a job of the queue with the name `queue`.
+ *
+ * @param is_local The requester is on this shard, and publishes the job in this loop iteration.
+ */
 enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_open *in, struct rp_span key,
-	struct rp_span queue, uint64_t age_ns);
+	struct rp_span queue, uint64_t age_ns, bool is_local);
 
 /**
  * Executes any other RP_QUEUE_JOB_ command to a reply queue, and returns its status.

@@ -409,6 +409,19 @@ void scan_remove(struct state *s, uint64_t age_ns)
 		progress_save(s, &progress);
 }
 
+/* Works as backlog_find_job(), and also finds a rejoin by the id that listings show. */
+static struct entry *find_listed_job(struct state *s, struct rp_span key, uint64_t job_id)
+{
+	struct entry *e = backlog_find_job(s, key, job_id);
+
+	if (e || job_id == 0)
+		return e;
+	e = backlog_find_job(s, key, /* job_id= */ 0);
+	if (!e || e->mode != RP_JOB_REJOIN)
+		return NULL;
+	return entry_rejoin(e)->job_id == job_id ? e : NULL;
+}
+
 /* Cancels the job with the key and the id in the body, or all jobs with the key if the id is 0. */
 enum rp_qstatus scan_cancel(struct state *s, const struct rp_queue_cancel *in, struct rp_span body,
 	struct frame_result *result)
@@ -420,7 +433,7 @@ enum rp_qstatus scan_cancel(struct state *s, const struct rp_queue_cancel *in, s
 		return RP_Q_INVALID;
 	/* Without a job id, each round finds the next job with the key that has not ended. */
 	for (;;) {
-		struct entry *e = backlog_find_job(s, key, in->job.id);
+		struct entry *e = find_listed_job(s, key, in->job.id);
 
 		if (!e || e->state == ENTRY_DISCARDING || e->cancelled)
 			break;

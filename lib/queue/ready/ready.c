@@ -96,6 +96,7 @@ static uint32_t key_append_needs(struct state *s, const struct rp_meta *meta)
 	/* Jobs that differ only in their other metadata share a list. */
 	only_needs.max_bytes = 0;
 	only_needs.wait_max_ms = 0;
+	only_needs.mode = RP_JOB_PLAIN;
 	only_needs.reply_to.length = 0;
 	length = rp_meta_write(&only_needs, bytes);
 	key_append(s, bytes, length);

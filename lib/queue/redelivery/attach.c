@@ -72,7 +72,7 @@ static struct consumer *attach_afresh(struct consumer *c, uint64_t from)
 	/* 0 means a new client, and 1 a subscription that has had no event yet. */
 	bool has_foreign_events = from > 1;
 
-	c = consumer_restart(c, has_crashed ? FAILURE_CRASHED : FAILURE_LOST);
+	c = consumer_restart(c, has_crashed ? FAILURE_CRASHED : FAILURE_NODE_LOST);
 	consumer_start_events(c, event_after_gap(s->qs, RP_MAX(from, c->next_event)));
 	/* A consumer that pulls is greeted at every attach. */
 	if (c->settings.pull)
@@ -83,6 +83,10 @@ static struct consumer *attach_afresh(struct consumer *c, uint64_t from)
 	 */
 	if (has_foreign_events || s->queue->is_inbox)
 		consumer_greet(c);
+	/* A silent handler would never learn otherwise that no queue has its job. */
+	if (has_foreign_events && c->settings.recovers &&
+		rp_catalog_has_version(s->qs->catalog, RP_RECOVERY_VERSION))
+		run_new_notice(c, RP_NOTICE_LOSS, /* id= */ 0, (struct rp_span){0});
 	return c;
 }
 

@@ -60,7 +60,7 @@ static bool orphan_is_unseen(const struct entry *e, uint64_t from)
 
 static void revoke_orphan_at(struct consumer *c, uint64_t id, struct rp_span key)
 {
-	consumer_revoke(c, id, key);
+	consumer_revoke(c, RP_NOTICE_REVOCATION, id, key);
 	consumer_update_credit(c);
 }
 
@@ -146,7 +146,7 @@ static void orphan_call_roll(struct consumer *c, struct entry *e)
 	wait.detail = 0;
 	entry_orphan(e, wait, until_ns);
 	entry_record(e);
-	consumer_call_roll(c, e->id);
+	consumer_notify(c, RP_NOTICE_ROLL_CALL, e->id, (struct rp_span){0});
 	consumer_update_credit(c);
 	work_spend(c->owner->qs, RP_COST_ITEM);
 }
@@ -163,7 +163,7 @@ static void orphan_claim(struct consumer *c, struct entry *e, uint64_t from)
 	}
 	/* The listener of a basic worker returns a task that the worker has never got. */
 	if (c->settings.basic && entry_task(e)) {
-		consumer_call_roll(c, e->id);
+		consumer_notify(c, RP_NOTICE_ROLL_CALL, e->id, (struct rp_span){0});
 		consumer_update_credit(c);
 	}
 	if (c->settings.names_deliveries) {

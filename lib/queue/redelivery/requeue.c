@@ -68,6 +68,11 @@ void consumers_requeue(struct entry *e)
 	struct state *s = e->owner;
 	bool is_job = e->kind == ENTRY_JOB;
 
+	/* No other worker can continue the response. The requester tries again. */
+	if (e->mode == RP_JOB_REJOIN) {
+		entry_discard(e, RP_QUEUE_INTERRUPTED);
+		return;
+	}
 	/* A task has its own backoff and limit, so all workers may simply try again. */
 	if (entry_task(e) && is_rejected_by_all(e)) {
 		STATE_COUNT(s, rejected_by_all, 1);
@@ -140,10 +145,16 @@ void consumers_review_list(struct state *s, struct ready_list *list)
 
 /* ---- Failed deliveries ---- */
 
+/* Returns true if the client is out of reach, and may still be working. */
+static bool failure_is_loss(enum failure why)
+{
+	return why == FAILURE_LOST || why == FAILURE_NODE_LOST;
+}
+
 /* Returns true if the consumer has vanished, possibly because of one of its messages. */
 static bool failure_is_crash(enum failure why)
 {
-	return why == FAILURE_CRASHED || why == FAILURE_LOST;
+	return why == FAILURE_CRASHED || failure_is_loss(why);
 }
 
 /* Returns true if a consumer that is alive has not accepted this very message. */
@@ -207,7 +218,7 @@ static bool has_reached_limit(const struct consumer *c, const struct entry *e, e
 /* Returns true if a job may have had effects at its worker, and must therefore not run again. */
 static bool job_may_have_run(const struct consumer *c, enum failure why)
 {
-	if (why == FAILURE_LOST)
+	if (failure_is_loss(why))
 		return true;
 	if (why != FAILURE_CRASHED)
 		return false;
@@ -270,7 +281,9 @@ static void decide_after_failure(
 	bool is_exhausted = counts && has_reached_limit(c, e, why);
 	bool is_job = e->kind == ENTRY_JOB;
 
-	if (is_job && job_may_have_run(c, why)) {
+	if (is_job && why == FAILURE_NODE_LOST) {
+		entry_discard(e, entry_loss_outcome(e, RP_QUEUE_WORKER_LOST));
+	} else if (is_job && job_may_have_run(c, why)) {
 		entry_discard(e, RP_QUEUE_WORKER_LOST);
 	} else if (why == FAILURE_DISCARD) {
 		entry_discard(e, RP_QUEUE_REJECTED);
@@ -445,7 +458,7 @@ static uint64_t kept_until_ns(const struct entry *e, enum failure why)
 	const struct run *run = e->run;
 	uint64_t timeout_ns;
 
-	if (why != FAILURE_LOST || !run->consumer->leaves_orphans || e->kind == ENTRY_JOB)
+	if (!failure_is_loss(why) || !run->consumer->leaves_orphans || e->kind == ENTRY_JOB)
 		return 0;
 	timeout_ns = absence_timeout_ns(run->consumer, e->deliveries);
 	/*
@@ -495,6 +508,7 @@ static bool run_fail(struct run *run, uint64_t id, enum failure why, bool was_on
 		[FAILURE_LEFT] = "the consumer left",
 		[FAILURE_CRASHED] = "the consumer disconnected",
 		[FAILURE_LOST] = "the consumer was lost",
+		[FAILURE_NODE_LOST] = "the consumer was lost",
 		[FAILURE_RETRY] = "ack timeout",
 	};
 	const struct consumer *c = run->consumer;

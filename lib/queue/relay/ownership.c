@@ -12,6 +12,11 @@
 #define SPONSOR_RETRY_NS (20 * RP_NS_PER_MS)
 /* A dispatcher that inherits nothing starts its message ids at a random number below this limit. */
 #define FIRST_SEQUENCE_MAX (1ull << 39)
+/* A claim's epoch rises by one each minute, so a lead of 8 epochs outlasts a round twice. */
+#define DEFENCE_LEAD 8
+#define DEFENCE_ROUND_NS (240 * RP_NS_PER_S)
+/* A node that is cut off loses its peers within this part of dead_after_ns of each other. */
+#define DEFENCE_SETTLE_DIVISOR 8
 
 /*
  * The states that may follow each state. A state may follow itself with a new view. A node can
@@ -586,4 +591,66 @@ void ownership_step(struct rp_queues *qs, struct queue *q)
 		follow_view(qs, q);
 	else
 		queue_wake_by(qs, q, r->election_ns);
+}
+
+/* Returns true if this node is in contact with most of the permanent members, but not with all. */
+static bool misses_minority(const struct rp_queues *qs)
+{
+	uint32_t present = 1, missing = qs->unidentified;
+
+	for (const struct peer *p = qs->peers; p < qs->peers + qs->peer_count; p++) {
+		if (p->state == RP_NODE_GONE || p->is_edge)
+			continue;
+		if (p->reachable && p->state == RP_NODE_ONLINE)
+			present++;
+		else
+			missing++;
+	}
+	return missing > 0 && present > missing;
+}
+
+bool ownership_review_defence(struct rp_queues *qs)
+{
+	uint64_t settled_ns =
+		qs->peers_changed_ns + qs->config.dead_after_ns / DEFENCE_SETTLE_DIVISOR;
+	bool needs_steps = !qs->defence.is_active;
+
+	qs->defence.is_active = false;
+	if (!qs->defence.has_leader || qs->is_edge || !misses_minority(qs))
+		return false;
+	if (qs->now_ns < settled_ns) {
+		queue_timer_by(qs, &qs->sweep, settled_ns);
+		return false;
+	}
+	qs->defence.is_active = true;
+	if (qs->now_ns >= qs->defence.next_round_ns) {
+		qs->defence.round++;
+		qs->defence.next_round_ns = qs->now_ns + DEFENCE_ROUND_NS;
+		needs_steps = true;
+	}
+	queue_timer_by(qs, &qs->sweep, qs->defence.next_round_ns);
+	return needs_steps;
+}
+
+void ownership_defend(struct rp_queues *qs, struct queue *q)
+{
+	struct roles *r = q->roles;
+	uint32_t epoch;
+
+	if (r->defence_round == qs->defence.round || !r->state || q->owner != qs->config.node)
+		return;
+	/* Raft decides about a durable queue, and only its requester's node claims an inbox. */
+	if (q->durable || q->is_inbox)
+		return;
+	/* The target of a transfer defends the queue. */
+	if (!rp_list_empty(&r->transfers))
+		return;
+	if (qs->ops->records_congested(qs->ctx)) {
+		queue_wake_by(qs, q, qs->now_ns + ELECTION_RETRY_NS);
+		return;
+	}
+	r->defence_round = qs->defence.round;
+	epoch = epoch_after(qs, q->epoch);
+	if (epoch && epoch + DEFENCE_LEAD < RP_EPOCH_MAX)
+		ownership_take(qs, q, epoch + DEFENCE_LEAD, q->pinned);
 }

@@ -11,6 +11,11 @@
  * nodes. Nodes that agree on which nodes are reachable therefore agree on one dispatcher. Nodes
  * that disagree may produce a split brain, which transfer.c resolves.
  *
+ * A node that is cut off claims the queues of its clients, and would outrank their healthy
+ * dispatchers when it returns. While a member is missing, the dispatchers on the side of Raft's
+ * majority therefore *defend* their queues: they raise their epochs beyond any such claim. That
+ * happens in advance, so that no other node follows the returning one even for a moment.
+ *
  * An edge node is no arbiter and does not claim. It asks a permanent member, its *sponsor*, which
  * finds or claims the queue in the usual way.
  *
@@ -99,3 +104,13 @@ void ownership_on_frame(struct rp_queues *qs, struct queue *q, const struct fram
 
 /** Abandons an election whose arbiter is unreachable or slow, so that the caller starts another. */
 void ownership_step(struct rp_queues *qs, struct queue *q);
+
+/**
+ * Decides whether this shard defends its queues, and plans the sweep for the next decision.
+ *
+ * @return True if a round begins or continues, so that every queue in use needs a step.
+ */
+bool ownership_review_defence(struct rp_queues *qs);
+
+/** Raises the epoch of a local memory queue, once in each round of an active defence. */
+void ownership_defend(struct rp_queues *qs, struct queue *q);

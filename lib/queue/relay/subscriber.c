@@ -245,7 +245,7 @@ static void subscription_close(
 	uint64_t resume_ns = policy->resume_ns ? policy->resume_ns : qs->config.limits.resume_ns;
 
 	send_detach(qs, sub, how);
-	if (how == RP_QUEUE_CLOSE_LEFT || how == RP_QUEUE_CLOSE_CRASHED) {
+	if (rp_queue_close_is_final(how)) {
 		set_presence(qs, sub, RP_QUEUE_CONSUMER_LEFT);
 		subscription_free(qs, sub);
 		return;
@@ -258,12 +258,22 @@ static void subscription_close(
 	queue_timer_set(qs, &sub->timer, qs->now_ns + resume_ns);
 }
 
+/* Returns true if a subscription belongs to the requester or the worker of an SDK. */
+static bool is_sdk_session(const struct subscription *sub)
+{
+	return sub->queue->is_inbox ? sub->drain == DRAIN_EVICTS : sub->settings.names_deliveries;
+}
+
 /* Closes a subscription on this node's initiative, and notifies the owner. */
 static void subscription_end(struct rp_queues *qs, struct subscription *sub, enum rp_queue_end why)
 {
 	qs->ops->ended(qs->ctx, sub->by_handle.key, why);
-	subscription_close(qs, sub,
-		why == RP_QUEUE_END_REMOVED ? RP_QUEUE_CLOSE_LEFT : RP_QUEUE_CLOSE_EVICTED);
+	if (why == RP_QUEUE_END_REMOVED)
+		subscription_close(qs, sub, RP_QUEUE_CLOSE_LEFT);
+	else if (why == RP_QUEUE_END_DRAINING && is_sdk_session(sub))
+		subscription_close(qs, sub, RP_QUEUE_CLOSE_DRAINED);
+	else
+		subscription_close(qs, sub, RP_QUEUE_CLOSE_EVICTED);
 }
 
 /* ---- Credit ---- */
@@ -1074,7 +1084,7 @@ static bool event_is_valid(const struct frame *f)
 	struct rp_batch_summary summary;
 
 	if (f->type == FRAME_NOTICE)
-		return notice->kind <= RP_NOTICE_ROLL_CALL &&
+		return notice->kind < RP_NOTICE_KIND_COUNT &&
 		       f->rest.length <= RP_MESSAGE_KEY_BYTES_MAX;
 	if (f->type == FRAME_CHUNKS)
 		return has_separate_batch(f) || chunks_are_valid(f->rest, d->count);

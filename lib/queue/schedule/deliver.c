@@ -39,6 +39,11 @@ static bool desc_fits_plain_run(const struct log_desc *desc)
 	return desc->word == DESC_READY;
 }
 
+static bool desc_is_rejoin(const struct log_desc *desc)
+{
+	return desc_entry(desc) && desc_entry(desc)->mode == RP_JOB_REJOIN;
+}
+
 static bool desc_is_expired(const struct state *s, const struct log_desc *desc)
 {
 	return s->policy->ttl_ns && s->qs->now_ns - desc->born_ns >= s->policy->ttl_ns;
@@ -87,7 +92,7 @@ static void deliver_run(struct consumer *c, uint64_t first_event, const struct l
 
 	consumer_send_messages(c, first_event, r, count, deliveries);
 	consumer_count_deliveries(c, count);
-	if (deliveries == 1)
+	if (deliveries == 1 && !desc_is_rejoin(log_desc(r)))
 		record_waits(s, log_desc(r), count);
 	TRACE(s, log_id(r), count, .step = "delivered", .consumer = c, .deliveries = deliveries);
 	if (c->node == s->qs->config.node)
@@ -496,6 +501,11 @@ static bool serve_consumer(struct consumer *c, struct ready_list *list, const st
 	uint32_t limit = 1;
 	bool may_send;
 
+	/* A rejoin is ready only after a load or a restore, and must not start a handler. */
+	if (desc_is_rejoin(desc)) {
+		backlog_discard(s, r, RP_QUEUE_INTERRUPTED);
+		return true;
+	}
 	if (s->qs->paths.count > 0 && desc_entry(desc) && desc_entry(desc)->has_reply) {
 		const struct rp_message job = log_summary(r);
 
@@ -723,6 +733,34 @@ bool consumers_deliver_new(struct state *s, struct entry *job)
 		return false;
 	/* A busy consumer gets its plain messages from a step, in longer runs. */
 	return take_shortcut(s, job, /* needs_idle= */ !job);
+}
+
+/* ---- Rejoins ---- */
+
+struct consumer *consumers_find_rejoined(struct state *s, const struct rp_ticket *ticket)
+{
+	struct consumer *c = consumer_find(s, ticket->worker);
+
+	/* Any other consumer would take the rejoin for a new job. */
+	if (!c || !c->settings.recovers)
+		return NULL;
+	if (c->state != CONSUMER_ACTIVE || c->resend || consumer_window_is_full(c))
+		return NULL;
+	return has_space(c, /* is_large= */ false) ? c : NULL;
+}
+
+void consumer_deliver_rejoin(struct consumer *c, const struct log_ref *r)
+{
+	struct state *s = c->owner;
+	struct entry *e = backlog_entry(s, r);
+	bool is_in_memory = state_fetch(s, r, FETCH_DELIVERY);
+
+	if (!is_in_memory) {
+		backlog_discard(s, r, RP_QUEUE_INTERRUPTED);
+		return;
+	}
+	deliver_entry(c, e, r);
+	consumer_update_credit(c);
 }
 
 /* ---- The loop ---- */

@@ -33,6 +33,15 @@ bool consumers_dispatch(struct state *s);
  */
 bool consumers_deliver_new(struct state *s, struct entry *job);
 
+/** Returns the worker that a ticket names, or NULL unless that worker can get a rejoin now. */
+struct consumer *consumers_find_rejoined(struct state *s, const struct rp_ticket *ticket);
+
+/**
+ * Delivers the new rejoin `r` to the worker from consumers_find_rejoined(). The job runs already,
+ * so neither the worker's slots nor the queue's policy apply.
+ */
+void consumer_deliver_rejoin(struct consumer *c, const struct log_ref *r);
+
 /**
  * Executes RP_QUEUE_PULL for an active consumer. Returns false if the consumer has credit left and
  * may still be sent a message that is ready now.

@@ -374,6 +374,7 @@ static void send_consumer(struct state *s, const struct replica *to, const struc
 		.gone = c->state == CONSUMER_DETACHED,
 		.revoked = c->kept.revoked,
 		.revoked_event = c->kept.last_event,
+		.is_evicted = c->is_evicted,
 	};
 	memcpy(out->uuid, c->uuid, RP_UUID_BYTES);
 	rp_consumer_settings_encode(&c->settings, out + 1, settings_bytes);
@@ -393,6 +394,7 @@ static void send_reply_stream(
 		.unwritten_bytes = reply->unwritten_bytes,
 		.blocked_ns = reply->blockage.total_ns,
 		.paused = reply->paused,
+		.recovery = reply->recovery,
 		.max_bytes = reply->max_bytes,
 		.chunk_count = reply->chunk_count,
 		.fenced_attempt = reply->fenced_attempt,
@@ -780,7 +782,10 @@ static bool apply_reply_stream(
 		return false;
 	if (in->job_id == 0 || in->left_ns > DURATION_NS_MAX)
 		return false;
-	reply = reply_new(s, in->job_id, key, rest, in->left_ns);
+	if (in->recovery >= RECOVERY_COUNT ||
+		(in->recovery != RECOVERY_NONE && !s->queue->is_inbox))
+		return false;
+	reply = reply_new(s, in->job_id, key, rest, in->left_ns, in->recovery);
 	reply_count_unwritten(reply, in->unwritten_bytes);
 	blockage_restore(&reply->blockage, RP_MIN(in->blocked_ns, DURATION_NS_MAX));
 	reply_restore(reply, in);

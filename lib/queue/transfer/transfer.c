@@ -599,7 +599,7 @@ static void merge_end_jobs(struct state *s)
 			if (!e->call)
 				entry_set_state(e, ENTRY_DISCARDING);
 		} else if (e->kind == ENTRY_JOB) {
-			job_fail(e, RP_QUEUE_WORKER_LOST);
+			job_fail(e, entry_loss_outcome(e, RP_QUEUE_WORKER_LOST));
 		}
 	}
 }

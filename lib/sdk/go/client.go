@@ -7,6 +7,7 @@
 // a job, [Client.Submit] submits a task, [Client.Publish] enqueues a plain message, and [Client.Work] serves a queue.
 //
 // A [Client] reconnects to any node of the cluster for as long as the client is open, and its jobs continue at that node.
+// A running job even outlives the crash of a node, as long as its requester and its worker live.
 // If a job succeeds, the requester has received every chunk, once and in order. Otherwise the requester gets a [*JobError].
 package ringpost
 

@@ -47,6 +47,8 @@ type JobError struct {
 
 	// isFromClient marks the errors that a Client has returned. Such an error is not about the job whose handler passes it on.
 	isFromClient bool
+	// isLoss marks the error of a job that was lost with a node.
+	isLoss bool
 }
 
 // A retryChoice tells what follows a handler's error for a task or a plain message.

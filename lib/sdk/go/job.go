@@ -70,11 +70,9 @@ type Job struct {
 	slot    slotUse
 	stall   uint64 // the stall during which the job may have ended, or 0 after a confirmation
 
-	// buffer has the chunks from `confirmed` up to `count`, each preceded by its length. The first sentBytes of the buffer,
-	// which are the chunks before `sent`, have gone to the outbox.
-	buffer                 *chunkBuffer
-	confirmed, sent, count uint64
-	sentBytes              int
+	ticket ticket
+
+	chunks
 	// These fields tell what was sent since the last request for a confirmation.
 	unsyncedBytes, unsyncedChunks int
 
@@ -95,6 +93,16 @@ type Job struct {
 	hasCredit   chan struct{} // exists while Send waits, and is closed by a confirmation
 }
 
+// chunks is the part of a job's response that may have to be sent again.
+type chunks struct {
+	// buffer has the chunks from `first` up to `count`, each preceded by its length. The first keptBytes of the buffer,
+	// which are the chunks before `confirmed`, stay for a rejoin. The first sentBytes, which are the chunks before `sent`,
+	// have gone to the outbox.
+	buffer                        *chunkBuffer
+	first, confirmed, sent, count uint64
+	keptBytes, sentBytes          int
+}
+
 // A recording has the chunks of a test's job.
 type recording struct {
 	mu     sync.Mutex
@@ -105,10 +113,11 @@ type jobState int
 
 const (
 	running   jobState = iota
-	succeeded          // The outcome awaits its confirmation, as in the next three states.
+	succeeded          // The outcome awaits its confirmation, as in the next four states.
 	failed
 	rejected
 	returned // No handler has begun the delivery.
+	dropped  // A rejoin has replaced the delivery.
 	released
 )
 
@@ -216,6 +225,7 @@ func (job *Job) giveBack() {
 func (job *Job) verify() {
 	switch w := job.worker; {
 	case w.state != open: // The resume verifies every delivery.
+	case job.isLost():
 	case job.isJob():
 		w.command("sync").number(job.id).number(job.count).number(0).send()
 	default:
@@ -240,7 +250,7 @@ func (job *Job) check() error {
 
 // add keeps a chunk for the writer. The lock is released while the job has no credit.
 func (job *Job) add(chunk []byte) error {
-	for job.buffer != nil && (job.buffer.Len() > creditBytes || job.count-job.confirmed > creditChunks) && job.check() == nil {
+	for job.lacksCredit() && job.check() == nil {
 		if job.hasCredit == nil {
 			job.hasCredit = make(chan struct{})
 		}
@@ -273,6 +283,10 @@ func (job *Job) add(chunk []byte) error {
 	job.count++
 	job.schedule()
 	return nil
+}
+
+func (job *Job) lacksCredit() bool {
+	return job.buffer != nil && (job.buffer.Len()-job.keptBytes > creditBytes || job.count-job.confirmed > creditChunks)
 }
 
 // checkChunk returns the error with which a chunk fails its job or task, or nil.
@@ -313,6 +327,9 @@ func (job *Job) run() {
 	var failure error
 	hasReturned := false
 	job.hasBegun = true
+	if job.ticket.isOwed {
+		w.issueTicketsSoon()
+	}
 	w.client.mu.Unlock()
 	defer func() {
 		cause := recover()
@@ -460,15 +477,18 @@ func (job *Job) schedule() {
 func (job *Job) flush() {
 	w := job.worker
 	job.isListed = false
-	if job.state == released || w.state != open || job.resendTimer != nil {
+	if job.state == released || w.state != open || job.resendTimer != nil || job.isLost() {
 		return
 	}
+	job.sendTicket()
 	for job.sent < job.count {
 		job.sendBatch()
 	}
 	switch {
 	case job.state == returned:
 		w.command("return").number(job.id).number(job.event).send()
+	case job.state == dropped && w.hasRecovery:
+		w.command("drop").number(job.id).send()
 	case job.state == rejected:
 		w.command("reject").number(job.id).send(job.reason(""))
 	case job.state == failed:
@@ -561,7 +581,11 @@ func (job *Job) sendBatch() {
 // confirm handles the node's confirmation of a number of chunks, or of the outcome.
 func (job *Job) confirm(what string) {
 	if what == "end" && job.state != running {
-		job.worker.forget(job)
+		if job.ticket.secret != "" && job.state != rejected {
+			job.worker.retain(job)
+		} else {
+			job.worker.forget(job)
+		}
 		return
 	}
 	if what != "end" && job.isUnverified() {
@@ -574,11 +598,33 @@ func (job *Job) confirm(what string) {
 	if job.state == succeeded && job.count > 0 {
 		count = min(count, job.count-1) // A resend needs the final chunk.
 	}
-	for ; job.confirmed < count; job.confirmed++ {
+	job.confirmChunks(count)
+}
+
+// trimKept frees the oldest confirmed chunks, as long as bytesMin of them remain.
+func (job *Job) trimKept(bytesMin int) {
+	for job.keptBytes > bytesMin {
 		chunk, _, _ := cutChunk(job.buffer.Bytes())
-		job.sentBytes = max(job.sentBytes-len(job.buffer.Next(lengthBytes+len(chunk))), 0)
+		size := lengthBytes + len(chunk)
+		if job.keptBytes-size < bytesMin {
+			return
+		}
+		job.buffer.Next(size)
+		job.first, job.keptBytes, job.sentBytes = job.first+1, job.keptBytes-size, job.sentBytes-size
 	}
-	job.sent = max(job.sent, job.confirmed)
+}
+
+// confirmChunks notes that the chunks before a number need not be sent again in this delivery.
+func (job *Job) confirmChunks(count uint64) {
+	for ; job.confirmed < count; job.confirmed++ {
+		job.trimKept(keptBytesMin)
+		chunk, _, _ := cutChunk(job.buffer.Bytes()[job.keptBytes:])
+		job.keptBytes += lengthBytes + len(chunk)
+	}
+	if job.ticket.secret == "" {
+		job.trimKept(0)
+	}
+	job.sent, job.sentBytes = max(job.sent, job.confirmed), max(job.sentBytes, job.keptBytes)
 	if job.hasCredit != nil {
 		close(job.hasCredit)
 		job.hasCredit = nil
@@ -591,7 +637,8 @@ func (job *Job) resend() {
 		job.resendTimer.Stop()
 		job.resendTimer = nil
 	}
-	job.sent, job.sentBytes, job.unsyncedBytes, job.unsyncedChunks = job.confirmed, 0, 0, 0
+	job.sent, job.sentBytes, job.unsyncedBytes, job.unsyncedChunks = job.confirmed, job.keptBytes, 0, 0
+	job.ticket.isSent = false
 	job.flush()
 	// Even a handler that has sent nothing must learn that its delivery was lost with a node.
 	if job.state == running {

@@ -42,6 +42,8 @@ func (f *fifo[T]) len() int { return len(f.items) - f.head }
 
 func (f *fifo[T]) push(item T) { f.items = append(f.items, item) }
 
+func (f *fifo[T]) first() T { return f.items[f.head] }
+
 func (f *fifo[T]) pop() T {
 	item := f.items[f.head]
 	if f.head++; f.head >= f.len() {

@@ -30,7 +30,11 @@ const (
 // Cancelling ctx cancels the job. Any error is a [*JobError].
 func (c *Client) Call(ctx context.Context, queue string, data []byte, options ...JobOption) ([]byte, error) {
 	var response []byte
-	err := c.run(ctx, queue, data, options, func(chunk []byte) bool {
+	discard := func() bool {
+		response = nil
+		return true
+	}
+	err := c.run(ctx, queue, data, options, discard, func(chunk []byte) bool {
 		if response == nil {
 			response = chunk
 		} else {
@@ -51,14 +55,21 @@ func (c *Client) Call(ctx context.Context, queue string, data []byte, options ..
 // worker wait, and does not affect other jobs. The data must not change before the first chunk has arrived.
 func (c *Client) Stream(ctx context.Context, queue string, data []byte, options ...JobOption) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
-		if err := c.run(ctx, queue, data, options, func(chunk []byte) bool { return yield(chunk, nil) }); err != nil {
+		hasYielded := false
+		err := c.run(ctx, queue, data, options, func() bool { return !hasYielded }, func(chunk []byte) bool {
+			hasYielded = true
+			return yield(chunk, nil)
+		})
+		if err != nil {
 			yield(nil, err)
 		}
 	}
 }
 
-// run submits a job, and passes its chunks to yield until the job ends or yield returns false.
-func (c *Client) run(ctx context.Context, queue string, data []byte, options []JobOption, yield func([]byte) bool) error {
+// run submits a job, and passes its chunks to yield until the job ends or yield returns false. Before an idempotent job
+// starts again, discard forgets the chunks so far, or returns false if they have reached the application.
+func (c *Client) run(ctx context.Context, queue string, data []byte, options []JobOption, discard func() bool,
+	yield func([]byte) bool) error {
 	if ctx == nil {
 		return errNilContext()
 	}
@@ -69,12 +80,43 @@ func (c *Client) run(ctx context.Context, queue string, data []byte, options []J
 	if ctx.Err() != nil {
 		return contextError(ctx)
 	}
-	job := &request{queue: queue, data: data, header: header, wake: make(chan struct{}, 1)}
-	job.unread = job.firstChunk[:0]
-	job.deadline, _ = ctx.Deadline()
-	if err := checkDelay(header, job.deadline); err != nil {
+	deadline, _ := ctx.Deadline()
+	if err := checkDelay(header, deadline); err != nil {
 		return err
 	}
+	canRestart := restartRule(options, discard)
+	start := legs{isIdempotent: canRestart != nil}
+	for resubmissions := 0; ; resubmissions++ {
+		job := &request{legs: start, queue: queue, data: data, header: header, deadline: deadline, wake: make(chan struct{}, 1)}
+		job.unread = job.firstChunk[:0]
+		err := c.runOnce(ctx, job, yield)
+		if resubmissions > 0 {
+			err = withoutPromise(err)
+		}
+		if own, ok := err.(*JobError); !ok || !own.isLoss {
+			return err
+		}
+		if canRestart == nil || resubmissions == resubmissionsMax || !canRestart() {
+			c.lockAndCount("lost")
+			return err
+		}
+		discard()
+		if !sleep(ctx, withJitter(retryDelay<<resubmissions)) {
+			return contextError(ctx)
+		}
+		c.lockAndCount("resubmitted")
+		start.kind, start.submittedAt = legAgain, job.submittedAt
+	}
+}
+
+func (c *Client) lockAndCount(what string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.count(what)
+}
+
+// runOnce works as run for one submission of a job, together with its rejoins.
+func (c *Client) runOnce(ctx context.Context, job *request, yield func([]byte) bool) error {
 	r, err := c.add(job)
 	if err != nil {
 		return err
@@ -113,6 +155,7 @@ func (c *Client) run(ctx context.Context, queue string, data []byte, options []J
 
 // A request is a job, as its requester sees it.
 type request struct {
+	legs
 	number   uint64
 	queue    string
 	data     []byte
@@ -122,6 +165,7 @@ type request struct {
 	state       requestState
 	err         error         // why the job has failed
 	sentIn      uint64        // the number of the session that first carried the job, or 0
+	isScheduled bool          // in outbox.requests
 	waited      time.Duration // since the session was last open
 	received    uint64        // chunks
 	unread      [][]byte
@@ -138,6 +182,11 @@ const (
 	abandoned              // The application has left, and the node has not reported the job's end yet.
 	finished
 )
+
+// isWanted reports whether the job needs a leg, either for its response or to take a cancellation to its handler.
+func (job *request) isWanted() bool {
+	return job.state == awaited || job.state == abandoned && job.ticket != ""
+}
 
 // A requester has all jobs of a client.
 type requester struct {
@@ -173,12 +222,18 @@ func (c *Client) add(job *request) (*requester, error) {
 
 // schedule makes the writer call submit.
 func (r *requester) schedule(job *request) {
+	job.isScheduled = true
 	r.client.outbox.requests.push(job)
 	signal(r.client.outbox.wake)
 }
 
 func (r *requester) submit(job *request) {
-	if r.state != open || job.state != awaited || job.received > 0 {
+	job.isScheduled = false
+	if r.state != open || !job.isWanted() || job.hasArrived || job.isParked {
+		return
+	}
+	if job.kind == legRejoin && !r.hasRecovery {
+		r.finish(job, errNotRejoined())
 		return
 	}
 	// The limit may have changed with the node.
@@ -186,11 +241,7 @@ func (r *requester) submit(job *request) {
 		r.finish(job, err)
 		return
 	}
-	var timeoutMs int64
-	if !job.deadline.IsZero() {
-		timeoutMs = min(max(time.Until(job.deadline).Milliseconds(), 0)+1, timeoutMsMax)
-	}
-	r.command("submit").number(job.number).number(uint64(timeoutMs)).name(job.queue).send(job.data).header = job.header
+	r.sendLeg(job)
 	if job.sentIn == 0 {
 		job.sentIn = r.number
 	}
@@ -223,10 +274,10 @@ func (r *requester) abandon(job *request, cancel bool) {
 		return
 	}
 	job.state, job.data, job.unread = abandoned, nil, nil
-	if job.sentIn == 0 {
+	if job.sentIn == 0 && !job.isWanted() {
 		r.finish(job, nil)
 	} else if cancel && r.state == open {
-		r.command("cancel").number(job.number).send()
+		r.sendCancel(job)
 	}
 }
 
@@ -248,29 +299,27 @@ func (r *requester) hello() map[string]any {
 		}
 	}
 	r.hasResumed = sent != nil
+	hello := map[string]any{"role": "requester", "abilities": []string{recoveryAbility}}
 	if sent == nil {
 		r.token = newToken()
-		return map[string]any{"role": "requester"}
+	} else {
+		hello["inbox"], hello["jobs"] = r.inbox, sent
 	}
-	return map[string]any{"role": "requester", "inbox": r.inbox, "jobs": sent}
+	return hello
 }
 
 func (r *requester) opened(inbox string) {
 	r.inbox, r.client.outbox.requests = inbox, fifo[*request]{}
 	for _, number := range slices.Sorted(maps.Keys(r.jobs)) {
 		job := r.jobs[number]
-		job.waited = 0
+		job.waited, job.isScheduled = 0, false
 		switch {
-		case job.state == abandoned:
-			r.command("cancel").number(number).send()
-			// No event ends a job that has never reached a node.
-			time.AfterFunc(patience, func() {
-				r.client.mu.Lock()
-				defer r.client.mu.Unlock()
-				r.finish(job, nil)
-			})
-		case job.received == 0:
+		case job.isWanted() && !job.hasArrived:
 			r.schedule(job)
+		case job.state == abandoned:
+			r.sendCancel(job)
+			// No event ends a job that has never reached a node.
+			r.client.after(patience, func() { r.finish(job, nil) })
 		case job.flow != "":
 			r.setFlow(job, job.flow)
 		}
@@ -290,8 +339,11 @@ func (r *requester) event(verb string, args tokens, m *nats.Msg) {
 	switch verb {
 	case "error":
 		code, reason, _ := bytes.Cut(m.Data, []byte("\n"))
-		r.finish(job, clientError(string(code), string(reason)))
+		r.onError(job, args.word(), clientError(string(code), string(reason)))
+	case "ticket":
+		r.onTicket(job, string(m.Data))
 	case "chunks", "final":
+		r.noteArrival(job)
 		if first, count := args.number(), args.number(); first != job.received || !job.receive(m.Data, count, verb == "final") {
 			r.command("cancel").number(number).send()
 			r.finish(job, errorf(CodeInternal, "the node has sent chunks that are malformed or out of order"))
@@ -329,13 +381,15 @@ func (job *request) receive(payload []byte, count uint64, isFinal bool) bool {
 }
 
 func (r *requester) interrupted(isLost bool, reason string, lastJob uint64) {
-	for _, job := range r.jobs {
+	for _, job := range slices.Collect(maps.Values(r.jobs)) {
 		// A node knows only whether it has taken the jobs that were first sent in its own session.
 		if job.sentIn == r.number && job.number > lastJob {
 			job.sentIn = 0
 		}
-		if job.sentIn == 0 && job.state == abandoned || job.sentIn != 0 && isLost {
-			r.finish(job, clientError(CodeOutcomeUnknown, reason))
+		if job.sentIn == 0 && !job.isWanted() {
+			r.finish(job, nil)
+		} else if job.sentIn != 0 && isLost {
+			r.onLoss(job, clientError(CodeOutcomeUnknown, reason))
 		}
 	}
 }
@@ -346,7 +400,7 @@ func (r *requester) waiting() {
 		job.waited += watchInterval
 		switch {
 		case job.waited < patience || job.state == awaited && !job.deadline.IsZero():
-		case job.sentIn == 0:
+		case !job.mayHaveRun():
 			r.finish(job, errNoNode())
 		default:
 			r.finish(job, errorf(CodeOutcomeUnknown, "the client has found no node for %v", patience))
@@ -356,6 +410,12 @@ func (r *requester) waiting() {
 
 func (r *requester) fail(err error) {
 	for _, job := range r.jobs {
-		r.finish(job, err)
+		if job.mayHaveRun() {
+			r.finish(job, withoutPromise(err))
+		} else {
+			r.finish(job, err)
+		}
 	}
 }
+
+func (job *request) mayHaveRun() bool { return job.sentIn != 0 || job.kind != legFirst }

@@ -64,6 +64,8 @@ type session struct {
 	messageBytes int // the size limit of a job or a chunk, or 0 until a node has answered
 	// hasBackoff tells that the node of the latest open session has the ability backoffAbility.
 	hasBackoff bool
+	// hasRecovery tells the same for recoveryAbility.
+	hasRecovery bool
 	// mustVanish forbids `close`, which would pass on jobs that have begun and must not run again.
 	mustVanish bool
 	openedAt   time.Time
@@ -190,6 +192,7 @@ func (c *Client) onEvent(m *nats.Msg) {
 		}
 		s.messageBytes = min(reply.MessageBytes, c.maxPayload)
 		s.hasBackoff = slices.Contains(reply.Abilities, backoffAbility)
+		s.hasRecovery = slices.Contains(reply.Abilities, recoveryAbility)
 		s.setState(open)
 		s.role.opened(reply.Inbox)
 	case s.state == open:

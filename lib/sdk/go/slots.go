@@ -69,6 +69,7 @@ const (
 	slotNone     slotUse = iota
 	slotTaken            // The node counts the slot as taken too.
 	slotOrphaned         // The handler still runs, but the node learns that only from a report.
+	slotLost             // Likewise, but the handler has not been cancelled, and waits for a rejoin.
 )
 
 // A slotReport is what the command `open` or `slots` says about a worker.
@@ -98,24 +99,36 @@ func (w *worker) admit(job *Job) {
 	}
 }
 
+// setSlot changes how a delivery that has a slot counts, and reports a new number of orphans.
+func (w *worker) setSlot(job *Job, use slotUse) {
+	before := w.orphans
+	if job.slot.isOrphan() {
+		w.orphans--
+	}
+	if job.slot = use; use.isOrphan() {
+		w.orphans++
+	}
+	if w.orphans != before {
+		w.reportSoon()
+	}
+}
+
+func (use slotUse) isOrphan() bool { return use == slotOrphaned || use == slotLost }
+
 // orphan notes that a delivery has ended for the node, which may be before the handler's return.
 func (w *worker) orphan(job *Job) {
-	if job.slot == slotTaken {
-		job.slot = slotOrphaned
-		w.orphans++
+	if job.slot == slotTaken || job.slot == slotLost {
+		w.setSlot(job, slotOrphaned)
 		w.watchOrphan(job)
-		w.reportSoon()
 	}
 }
 
 // freeSlot ends a delivery's use of its slot.
 func (w *worker) freeSlot(job *Job) {
 	if job.slot == slotOrphaned {
-		w.orphans--
 		w.unwatchOrphan(job)
-		w.reportSoon()
 	}
-	job.slot = slotNone
+	w.setSlot(job, slotNone)
 	w.taken--
 }
 

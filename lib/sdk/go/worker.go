@@ -51,6 +51,7 @@ type Handler func(ctx context.Context, job *Job) ([]byte, error)
 func (c *Client) Work(ctx context.Context, queue string, handler Handler, options ...WorkOption) error {
 	w := &worker{session: session{client: c}, queue: queue, name: defaultWorkerName(), handler: handler,
 		wantedSlots: &Slots{count: 1}, jobs: map[uint64]*Job{}, done: make(chan struct{}), exitGrace: exitGrace}
+	w.tickets.bySecret = map[string]*Job{}
 	if ctx == nil {
 		return errNilContext()
 	}
@@ -121,7 +122,8 @@ type worker struct {
 
 	isAtMostOnce bool
 
-	stalls stalls
+	stalls  stalls
+	tickets tickets
 
 	stuckAfter time.Duration // of WithExitIfStuck, or 0
 	exitGrace  time.Duration // of WithExitGrace
@@ -177,6 +179,9 @@ func (w *worker) forget(job *Job) {
 		return
 	}
 	delete(w.jobs, job.id)
+	if job.ticket.secret != "" {
+		delete(w.tickets.bySecret, job.ticket.secret)
+	}
 	job.release()
 	if job.isUnverified() {
 		w.freeSlot(job) // No runner has the job.
@@ -186,6 +191,9 @@ func (w *worker) forget(job *Job) {
 }
 
 func (w *worker) forgetAll() {
+	for w.tickets.finished.len() > 0 {
+		w.forgetOldestFinished()
+	}
 	for _, job := range w.jobs {
 		w.forget(job)
 	}
@@ -193,7 +201,7 @@ func (w *worker) forgetAll() {
 
 func (w *worker) hello() map[string]any {
 	w.reported, w.hasUnreportedRevocation = slotReport{w.slots, w.orphans}, false
-	abilities := []string{exactSlots, tasksAbility}
+	abilities := []string{exactSlots, tasksAbility, recoveryAbility}
 	if w.isAtMostOnce {
 		abilities = append(abilities, atMostOnce)
 	}
@@ -224,9 +232,12 @@ func (w *worker) event(verb string, args tokens, m *nats.Msg) {
 	switch verb {
 	case "job", "task", "message":
 		w.deliver(verb, args, m)
+	case "rejoin":
+		w.onRejoin(args, string(m.Data))
 	case "revoked":
-		w.forget(w.jobs[args.number()])
-		w.revision = max(w.revision, args.number()+1)
+		id, event := args.number(), args.number()
+		w.onRevoked(id, args.word() == "lost")
+		w.revision = max(w.revision, event+1)
 		w.hasUnreportedRevocation = true
 		w.reportSoon()
 	case "confirmed":
@@ -270,6 +281,7 @@ func (w *worker) deliver(verb string, args tokens, m *nats.Msg) {
 		job.ctx.deadline = now.Add(time.Duration(args.number()) * time.Millisecond)
 		job.Waited = time.Duration(args.number()) * time.Millisecond
 		job.ID = args.number()
+		job.ticket.isOwed = args.word() == "1"
 		w.stalls.noteJob(now)
 		job.stall = w.stalls.pending()
 	}

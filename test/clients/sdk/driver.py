@@ -80,7 +80,8 @@ async def operate(rp, line):
     headers = dict(value.split(":", 1) for key, value in pairs if key == "header")
     options = {"headers": headers, "timeout": int(keys["timeout"]) / 1000 if "timeout" in keys else None,
                "priority": int(keys["priority"]) if "priority" in keys else None, "wait": "wait" in keys,
-               "need": keys["need"].split(",") if "need" in keys else (), "fail_fast": "fail_fast" in keys}
+               "need": keys["need"].split(",") if "need" in keys else (), "fail_fast": "fail_fast" in keys,
+               "idempotent": "idempotent" in keys}
     try:
         if verb == "publish":
             await rp.publish(queue, data, headers=headers)

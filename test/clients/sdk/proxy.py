@@ -75,7 +75,12 @@ class Proxy:
     def _accept(self):
         with contextlib.suppress(OSError):
             while True:
-                client, node = self.listener.accept()[0], socket.create_connection(self.target)
+                client = self.listener.accept()[0]
+                try:
+                    node = socket.create_connection(self.target)
+                except ConnectionError:
+                    client.close()
+                    continue
                 with self.lock:
                     self.sockets += [client, node]
                 for source, sink, direction in ((client, node, UP), (node, client, DOWN)):

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Streams at least 1,000 jobs through an SDK while three nodes restart in turn and all workers are replaced.
 
-After a drain or SIGTERM, no job fails, runs twice or misses a chunk. After `kill -9` a job may fail, but no job hangs
-or succeeds with a gap. Each node starts with one requester and one worker, which learn of the other nodes from it.
+After a drain or SIGTERM, no job fails, runs twice or misses a chunk. After `kill -9` the same holds, except that a
+job without a chunk may fail. Each node starts with one requester and one worker, which learn of the other nodes from it.
 """
 import contextlib
 import signal
@@ -89,9 +89,9 @@ def judge(load, workers, how):
     for name, requester in load.jobs.items():
         outcome, received = requester.ended(name), requester.events["chunk", name]
         assert received == (expected if outcome == ["done"] else expected[:len(received)]), name
-        if how != "kill":
+        if how != "kill" or received:
             assert outcome == ["done"], name
-            assert sum(worker.runs(name) for worker in workers) == 1, name
+        assert sum(worker.runs(name) for worker in workers) <= 1, name
 
 
 @pytest.mark.parametrize("sdk, how", [
@@ -112,8 +112,7 @@ def test_jobs_outlast_a_rolling_restart(enter, start, sdk, how):
     for node in cluster.nodes:
         deploy(node)
     requesters = [enter(Requester(command, f"nats://{node.nats}")) for node in cluster.nodes]
-    # A job that was lost in a crash ends only at its deadline.
-    load = enter(contextlib.closing(Load(requesters, 10 if how == "kill" else 2 * WAIT_S)))
+    load = enter(contextlib.closing(Load(requesters, 2 * WAIT_S)))
     for node in cluster.nodes:
         progress(load.succeeded() + JOBS // 5)
         # These jobs outlast the restart. One queue's jobs do so on a worker that is stopping.

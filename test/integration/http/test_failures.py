@@ -131,6 +131,21 @@ def test_requests_end_while_a_lone_node_stays_down(rig):
     assert [call.reply().error for call in calls] == [(502, "OUTCOME_UNKNOWN")] * 2
 
 
+def test_requests_outlive_the_crash_of_their_node(rig):
+    server, door, repeating_door = rig.server("--slots=1"), rig.door(), rig.door("--idempotent=q")
+    script = streaming(GATE)
+    begun = Call(door, "/q/q/begun", script.fields).getresponse()
+    plain, idempotent = Call(door, "/q/q/plain"), Call(repeating_door, "/q/q/idempotent")
+    rig.wait_jobs(3)
+    rig.node.kill()
+    rig.node.start()
+    assert plain.reply().error == (502, "OUTCOME_UNKNOWN")
+    script.open()
+    assert (begun.status, begun.read()) == STREAMED
+    assert idempotent.reply().result == OK
+    assert server.targets() == ["/begun", "/idempotent"]
+
+
 def test_killing_a_server_fails_only_its_running_requests(rig):
     # A dying server closes its sockets one by one, and can meanwhile pass a check that only connects.
     victim, door = rig.server("--slots=2", "--health=/health"), rig.door()

@@ -628,9 +628,11 @@ def requester_sessions(eve):
 @attack
 def every_session_command(eve):
     arguments = {"submit": ".1.1.eve-0", "chunks": ".1.0.1", "sync": ".1.0.1", "final": ".1.0.1", "error": ".1.0",
-                 "retry": ".1.1", "slots": ".1000000.0.0", "return": ".1.2", "stop": "", "close": "", "open": ""}
+                 "retry": ".1.1", "slots": ".1000000.0.0", "return": ".1.2", "stop": "", "close": "", "open": "",
+                 "resubmit": ".1.0.1.eve-0"}
+    of_requesters = ("submit", "resubmit", "rejoin", "cancel", "pause", "continue", "mark")
     for verb in operations.SESSION_COMMANDS:
-        opening = session(eve, 1, "requester") if verb in ("submit", "cancel", "pause", "continue", "mark") else worker(eve)
+        opening = session(eve, 1, "requester", abilities=["recovery"]) if verb in of_requesters else worker(eve)
         eve.nats().send(opening, endless(command(1, verb + arguments.get(verb, ".1"), "code\nreason")))
     eve.fill("$RP.E.1.open")
 
@@ -655,6 +657,27 @@ def waiting_jobs(eve):
         c.send(session(eve, 1, "requester"),
                jobs(lambda i: {"Ringpost-Need": f"n{i % 5000}", "Ringpost-Wait": "true", "Ringpost-Group": f"{i:x}"}))
     eve.fill(*FULL)
+
+
+@attack_with_role
+def rejoins(eve):
+    """Rejoins workers that do not exist, and her own worker, which has no free slot and never answers."""
+    def flood(ticket):
+        return (command(1, f"rejoin.{i}.1.{i}.0.0.{HOUR_MS}.eve-0", f"{'0' * 32} {ticket}") for i in count(1))
+
+    def keep(ticket):
+        tickets.append(ticket)
+        return b""
+
+    tickets = ["0" * 64]
+    c = eve.nats(eve.rng.choice(eve.nodes)).send(worker(eve, slots=1, abilities=["exact_slots", "recovery"]))
+    c.react(r"\$RP\.E\.1\.job\.(\d+)\.", lambda job: command(1, f"ticket.{job}", "1" * 32))
+    eve.nats().react(r"(\w{32}1{32})", keep).send(session(eve, 1, "requester", abilities=["recovery"]), next(jobs()))
+    eve.fill("1" * 32)
+    for c, ticket in zip(crowd(eve, eve.nats), itertools.cycle(tickets)):
+        c.send(session(eve, 1, "requester", abilities=["recovery"]), flood(ticket))
+    eve.fill("$RP.E.1.rejoin.")
+    eve.flood()
 
 
 @attack_with_role

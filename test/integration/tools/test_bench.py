@@ -28,6 +28,7 @@ def contents(folder):
     ("http", ["haproxy"], "pool.md", "most requests at one server | 1"),
     ("pool", ["haproxy", "nats-server"], "pool.md", "workers killed"),
     ("jobs", ["nats-server"], "jobs.md", "a busy pool, p99, µs"),
+    ("failover", ["nats-server"], "jobs.md", "silent loss: longest pause of a stream, s"),
     ("tasks", ["redis-server"], "tasks.md", "tasks a second, asyncio"),
     ("messages", ["nats-server", "redis-server"], "tasks.md", "messages a second"),
     ("latency", [], "appliance.md", "sleeping, median latency, µs"),

@@ -10,7 +10,7 @@ import pytest
 from harness import build, toolchains
 from harness.common import run, skip
 
-VERSION, COMMIT = "0.5.0", "743d088ef7dcbfdc79a6039e11494b7f68aef9d5"
+VERSION, COMMIT = "0.6.0", "fd11b45410214ebdeaa23bdea7f3b81c257f3e0f"
 TARGETS = ["ringpostd:executable", "ringpostctl:executable", "ringpost:shared_library"]
 SDK_TESTS = "test/clients/sdk"
 CROWD = pathlib.Path(__file__).with_name("crowd") / "main.go"

@@ -7,7 +7,6 @@ import pytest
 from harness import build
 from harness.common import WAIT_S, need_library, run, wait_until
 from harness.members import SmallCluster
-from harness.queue_client import Consumer
 from integration.security.test_init import Host, init
 from integration.upgrade import content, interfaces, previous_release
 from integration.upgrade.content import AS_ROOT
@@ -97,39 +96,6 @@ def pair(start):
 @pytest.mark.parametrize("order", [list, reversed], ids=["old dispatcher", "new dispatcher"])
 def test_mixed_cluster(pair, order):
     check_mixed_cluster(*order(pair))
-
-
-def test_progress_needs_new_nodes(pair):
-    old, new = pair
-    for queue, dispatcher in ("at-old", old), ("at-new", new):
-        dispatcher.ctl("task", "submit", queue, "x", "--id=a")
-        dispatcher.put(f"/q/{queue}", ";pinned")
-        for node in pair:
-            node.wait_dispatcher(queue)
-        consumer = Consumer(queue).start(new)
-        new.put(consumer.take().key.decode(), "extend:half")
-        statuses = [node.ctl_json("task", "status", queue, "a") for node in pair]
-        assert [status["state"] for status in statuses] == ["running", "running"]
-        assert [status.get("progress", "") for status in statuses] == ["", "half" if dispatcher is new else ""]
-        for node in pair:
-            assert [task["state"] for task in node.ctl_json("task", "list", queue)["tasks"]] == ["running"]
-
-
-def test_forgetting_failures_needs_a_new_dispatcher(pair):
-    def tasks():
-        return {task["id"] for task in old.ctl_json("task", "list", "q")["tasks"]}
-
-    old, new = pair
-    content.fill_tasks(old, "q")
-    assert "runs version 0.5" in new.run_ctl("task", "forget", "q", "--all", status=1).stderr
-    assert tasks() == set(content.TASKS)
-
-    # The old node's copy follows the new dispatcher.
-    old.ctl("drain")
-    old.ctl("undrain")
-    new.run_ctl("task", "forget", "q", "--all")
-    new.ctl("drain")
-    assert tasks() == set(content.TASKS) - {"bad"}
 
 
 def test_options(tmp_path):

@@ -304,6 +304,16 @@ bool job_uuid_of(const struct rp_nats_conn *conn, struct rp_span token, uint8_t 
 	return true;
 }
 
+void job_token_write(uint8_t token[JOB_TOKEN_BYTES], const uint8_t bytes[RP_UUID_BYTES])
+{
+	static const uint8_t digits[] = "0123456789abcdef";
+
+	for (size_t i = 0; i < RP_UUID_BYTES; i++) {
+		token[2 * i] = digits[bytes[i] >> 4];
+		token[2 * i + 1] = digits[bytes[i] & 15];
+	}
+}
+
 void job_token_new(struct rp_nats *nats, uint8_t token[JOB_TOKEN_BYTES])
 {
 	/*

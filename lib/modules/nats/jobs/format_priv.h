@@ -72,6 +72,9 @@ bool job_queue_read(struct rp_nats_conn *conn, struct rp_span tokens,
 bool job_uuid_of(
 	const struct rp_nats_conn *conn, struct rp_span token, uint8_t uuid[RP_UUID_BYTES]);
 
+/** Writes 16 bytes as a token, which rp_uuid_parse() can read. */
+void job_token_write(uint8_t token[JOB_TOKEN_BYTES], const uint8_t bytes[RP_UUID_BYTES]);
+
 /** Writes a random token. */
 void job_token_new(struct rp_nats *nats, uint8_t token[JOB_TOKEN_BYTES]);
 

@@ -12,7 +12,7 @@
 /* A longer `open` has many jobs to resume, and waits for its turn in a lane. */
 #define OPEN_QUICK_BYTES 4096
 #define ROLE_BYTES_MAX 32
-/* The session number of the command and the event `leader`, which concern the connection. */
+/* The session number of the commands `leader` and `count`, which concern the connection. */
 #define NO_SESSION 0
 #define TEXT_MOVE "the node is draining or cannot serve the session; resume at another node"
 
@@ -180,6 +180,19 @@ void nats_jobs_report_leader(struct rp_nats_conn *conn)
 	nats_message_commit(conn, job_event_begin(conn, NO_SESSION, &event, 0, 0));
 }
 
+/* Executes "count.WHAT". Only a requester knows how the recovery of a job has ended. */
+static void count_recovery(struct rp_nats_conn *conn, struct rp_span what)
+{
+	if (rp_rights_is_read_only(conn->client.rights))
+		return;
+	if (rp_span_is(what, "rejoined"))
+		conn->nats->counters.jobs_rejoined++;
+	else if (rp_span_is(what, "resubmitted"))
+		conn->nats->counters.jobs_resubmitted++;
+	else if (rp_span_is(what, "lost"))
+		conn->nats->counters.jobs_lost++;
+}
+
 /* Executes "SESSION.VERB.ARGUMENTS". Returns false if the command has to wait. */
 static bool execute(struct rp_nats_conn *conn, struct rp_span rest, const struct nats_message *m)
 {
@@ -202,6 +215,10 @@ static bool execute(struct rp_nats_conn *conn, struct rp_span rest, const struct
 	if (number == NO_SESSION && rp_span_equal(verb, SPAN("leader"))) {
 		conn->jobs.wants_leader = true;
 		nats_jobs_report_leader(conn);
+		return true;
+	}
+	if (number == NO_SESSION && rp_span_equal(verb, SPAN("count"))) {
+		count_recovery(conn, rest);
 		return true;
 	}
 	/* The client may have sent the command before it got the event `closed`. */
@@ -336,7 +353,8 @@ void nats_jobs_leave(struct rp_nats_conn *conn)
 	/* Without another node, the workers have to finish the jobs that are waiting. */
 	if (conn->nats->settings.alone && !conn->jobs.must_move)
 		return;
-	end_sessions(conn, /* basic_too= */ false, RP_QUEUE_CLOSE_EVICTED);
+	end_sessions(conn, /* basic_too= */ false,
+		conn->nats->settings.lame_duck ? RP_QUEUE_CLOSE_DRAINED : RP_QUEUE_CLOSE_EVICTED);
 	/*
 	 * The remaining workers are basic ones. They cannot resume, so they finish their jobs here.
 	 */

@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include <model/key.h>
 #include <modules/nats/conn/request_priv.h>
 #include <modules/nats/core/inbox_priv.h>
 #include <modules/nats/jobs/requester_priv.h>
@@ -12,6 +13,9 @@
 #define TTL_MS_DEFAULT 30000
 /* The limit on a requester's jobs. */
 #define JOBS_MAX 32768
+/* The limit on a connection's unanswered rejoins, to which no limit of their queues applies. */
+#define REJOINS_MAX 1024
+#define TICKET_TEXT_BYTES (2 * JOB_TOKEN_BYTES)
 /* The most jobs that an ending requester releases in a loop iteration. */
 #define RELEASES_MAX 1024
 /*
@@ -28,12 +32,36 @@
 #define TEXT_BAD_RESUME \
 	"open: a resume needs the earlier inbox, and a list of up to 65536 distinct [job, chunks] pairs"
 
+/* Why a job has failed. Only the node sets the cause, whereas a handler can choose any code. */
+enum cause {
+	CAUSE_ENDED,   /* The job is over. */
+	CAUSE_REFUSED, /* This submission was not enqueued. */
+	CAUSE_LOST,    /* A node has lost the job, which may still be running. */
+};
+
+/* The commands that submit a leg of a job. */
+enum leg_kind {
+	LEG_FIRST,  /* submit */
+	LEG_AGAIN,  /* resubmit */
+	LEG_REJOIN, /* rejoin */
+};
+
+/* The arguments of those commands. */
+struct leg {
+	enum leg_kind kind;
+	uint64_t age_ms;     /* The time since the job's first submission. */
+	uint64_t timeout_ms; /* Counts from the first submission. 0 selects the default. */
+	struct rp_span queue;
+	struct rp_rejoin rejoin;
+};
+
 struct requester {
 	struct job_session session;
 	struct rp_inbox inbox;
 	struct rp_hash_key id_key; /* Turns the number of a job into the job's id, at any node. */
 	uint32_t job_count;
 	uint32_t unchecked_count; /* The first jobs of the inbox, which new rights may forbid. */
+	bool recovers;		  /* The client has the ability JOB_RECOVERY. */
 	bool has_resumed_jobs;
 	bool has_lost_permission; /* The user has lost a write permission since the resume. */
 	/* The event `mark` asks the client to confirm the chunks so far, which frees them. */
@@ -49,6 +77,7 @@ struct submitted {
 	struct rp_job job;
 	uint64_t number;	    /* 0 in a basic session. */
 	bool answered;		    /* An error has been sent, so later chunks are dropped. */
+	bool is_open_rejoin;	    /* The job counts in nats_conn_jobs.rejoin_count. */
 	struct nats_parts response; /* The chunks for a basic requester. */
 	uint8_t queue_bytes;	    /* 0 for a job that the requester has resumed. */
 	uint16_t reply_bytes;
@@ -87,8 +116,15 @@ static struct submitted *submitted_new(
 	return j;
 }
 
+static void set_open_rejoin(struct requester *r, struct submitted *j, bool is_open)
+{
+	r->session.conn->jobs.rejoin_count += is_open - j->is_open_rejoin;
+	j->is_open_rejoin = is_open;
+}
+
 static void submitted_free(struct requester *r, struct submitted *j)
 {
+	set_open_rejoin(r, j, false);
 	if (j->response.bytes > 0)
 		nats_parts_free(r->session.conn, &j->response);
 	nats_charge(r->session.conn, -(int64_t)(sizeof(*j) + j->reply_bytes + j->queue_bytes));
@@ -97,9 +133,9 @@ static void submitted_free(struct requester *r, struct submitted *j)
 }
 
 /* Returns the id of a job, which has 63 bits and is never 0. */
-static uint64_t id_of(const struct requester *r, uint64_t number)
+static uint64_t id_of(const struct rp_hash_key *id_key, uint64_t number)
 {
-	return (rp_hash_u64(&r->id_key, number) >> 1) | 1;
+	return (rp_hash_u64(id_key, number) >> 1) | 1;
 }
 
 static struct rp_span reply_address(const struct submitted *j)
@@ -115,9 +151,15 @@ static struct rp_span queue_of(const struct submitted *j)
 /* ---- Responses ---- */
 
 /* Sends the event `error`, which ends the job `number` for a client of the full protocol. */
-static void send_error_event(struct requester *r, uint64_t number, const struct job_error *error)
+static void send_error_event(
+	struct requester *r, uint64_t number, const struct job_error *error, enum cause cause)
 {
-	const struct job_event e = {.verb = SPAN("error"), .count = 1, .numbers = {number}};
+	static const char *const words[] = {
+		[CAUSE_ENDED] = "", [CAUSE_REFUSED] = "refused", [CAUSE_LOST] = "lost"};
+	const struct job_event e = {.verb = SPAN("error"),
+		.count = 1,
+		.numbers = {number},
+		.key = nats_span(r->recovers ? words[cause] : "")};
 	struct rp_nats_conn *conn = r->session.conn;
 	size_t bytes = error->code.length + 1 + error->reason.length;
 	uint8_t *p = job_event_begin(conn, r->session.by_key.key, &e, bytes, bytes);
@@ -131,14 +173,16 @@ static void send_error_event(struct requester *r, uint64_t number, const struct 
 }
 
 /* Reports the failure of a job to its requester. A basic requester gets at most one reply. */
-static void send_error(struct submitted *j, const struct job_error *error)
+static void send_error(struct submitted *j, const struct job_error *error, enum cause cause)
 {
 	struct requester *r = requester_of(&j->job);
+	/* The client reports such a job as lost when it gives up. */
+	bool may_recover = j->is_open_rejoin || (r->recovers && cause == CAUSE_LOST);
 
-	if (!j->answered)
+	if (!j->answered && !may_recover)
 		r->session.conn->nats->counters.jobs_failed++;
 	if (j->number)
-		send_error_event(r, j->number, error);
+		send_error_event(r, j->number, error, cause);
 	else if (!j->answered)
 		job_send_error(r->session.conn, reply_address(j), error);
 	j->answered = true;
@@ -151,7 +195,7 @@ static void send_failure(struct submitted *j, const struct rp_message *chunk)
 
 	error.code = chunk->key;
 	error.reason = rp_message_body(chunk);
-	send_error(j, &error);
+	send_error(j, &error, chunk->flags & RP_MESSAGE_LOST ? CAUSE_LOST : CAUSE_ENDED);
 }
 
 /*
@@ -236,6 +280,26 @@ static uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
 	return d->count;
 }
 
+static bool on_ticket(struct rp_job *job, const struct rp_ticket *ticket, uint64_t event)
+{
+	const struct job_event e = {
+		.verb = SPAN("ticket"), .count = 1, .numbers = {submitted_of(job)->number}};
+	struct requester *r = requester_of(job);
+	uint8_t text[TICKET_TEXT_BYTES];
+
+	if (!job_session_admit(&r->session))
+		return false;
+	if (ticket) {
+		job_token_write(text, ticket->worker);
+		job_token_write(text + JOB_TOKEN_BYTES, ticket->secret);
+	}
+	job_event_send(&r->session, &e, ticket ? SPAN_OF(text) : SPAN(""));
+	set_open_rejoin(r, submitted_of(job), false);
+	r->taken_event = event;
+	job_session_tick_in(&r->session, MARK_LINGER_NS);
+	return true;
+}
+
 /* Adds a chunk to the joined response of a basic requester, and sends a complete response. */
 static void join_chunk(struct submitted *j, const struct rp_message *m, struct rp_buffer *buffer)
 {
@@ -255,7 +319,7 @@ static void join_chunk(struct submitted *j, const struct rp_message *m, struct r
 		job_fail_with(&error, "TOO_LARGE",
 			"the joined response exceeds limits.message_bytes (%u); stream the job with an SDK",
 			bytes_max);
-		send_error(j, &error);
+		send_error(j, &error, CAUSE_ENDED);
 		rp_job_cancel(&j->job);
 		return;
 	}
@@ -299,7 +363,7 @@ static void on_lost(struct rp_job *job, enum rp_qstatus status)
 	struct job_error error;
 
 	job_fail_by_status(&error, queue_of(j), status);
-	send_error(j, &error);
+	send_error(j, &error, status == RP_Q_UNREACHABLE ? CAUSE_LOST : CAUSE_REFUSED);
 }
 
 static void on_released(struct rp_job *job)
@@ -338,7 +402,7 @@ static void check_first_job(struct requester *r)
 		rp_list_push_back(&r->inbox.jobs, &job->link);
 		return;
 	}
-	send_error(submitted_of(job), &error);
+	send_error(submitted_of(job), &error, CAUSE_ENDED);
 	rp_job_drop(job);
 }
 
@@ -413,7 +477,8 @@ static struct requester *requester_new(
 	static const struct job_role role = {
 		on_tick, has_jobs, on_close, false, on_shrink, on_recheck};
 	static const struct rp_inbox_ops basic = {on_basic_chunks, on_lost, on_released, NULL};
-	static const struct rp_inbox_ops full = {on_chunks, on_lost, on_released, on_ended};
+	static const struct rp_inbox_ops full = {
+		on_chunks, on_lost, on_released, on_ended, on_ticket};
 	const struct rp_client_info client =
 		rp_client_info_of(conn->client.address, rp_rights_user(conn->client.rights));
 	struct requester *r = job_session_new(conn, &role, key, sizeof(*r), error);
@@ -450,7 +515,7 @@ static bool adopt_job(struct requester *r, struct rp_span pair)
 
 	if (!pair_read(pair, &number, &chunks))
 		return false;
-	id = id_of(r, number);
+	id = id_of(&r->id_key, number);
 	/* The list names a job twice. */
 	if (rp_inbox_find(&r->inbox, id))
 		return false;
@@ -558,6 +623,7 @@ int job_requester_open(
 	r = requester_new(conn, open->session, error);
 	if (!r)
 		return -EINVAL;
+	r->recovers = job_open_has_ability(open, JOB_RECOVERY);
 	/* The UUID survives a resume, so a job's number yields the same id at every node. */
 	memcpy(&r->id_key, open->uuid, RP_UUID_BYTES);
 	if (name.length > 0)
@@ -619,14 +685,26 @@ static int submit(
 	struct requester *r, uint64_t number, struct rp_span reply, struct rp_job_request *request)
 {
 	struct submitted *j = submitted_new(r, number, request->queue, reply);
-	int rc = rp_inbox_submit(&r->inbox, &j->job, request);
+	bool is_rejoin = request->fields.meta.mode == RP_JOB_REJOIN;
+	int rc;
 
+	set_open_rejoin(r, j, is_rejoin);
+	rc = rp_inbox_submit(&r->inbox, &j->job, request);
 	if (rc != 0) {
 		submitted_free(r, j);
 		return rc;
 	}
-	r->session.conn->nats->counters.jobs++;
+	if (!is_rejoin)
+		r->session.conn->nats->counters.jobs++;
 	return 0;
+}
+
+/* Works as submit() for a job that the client repeats after a resume. */
+static int submit_again(struct requester *r, struct rp_job *job, struct rp_job_request *request)
+{
+	if (request->fields.meta.mode == RP_JOB_REJOIN && !job->has_arrived)
+		set_open_rejoin(r, submitted_of(job), true);
+	return rp_inbox_resubmit(job, request);
 }
 
 /* Fails a job of the full protocol. `job` is NULL if the job was never submitted. */
@@ -634,31 +712,142 @@ static void refuse(
 	struct requester *r, uint64_t number, struct rp_job *job, const struct job_error *error)
 {
 	if (job) {
-		send_error(submitted_of(job), error);
+		send_error(submitted_of(job), error, CAUSE_ENDED);
 		rp_job_drop(job);
 		return;
 	}
 	r->session.conn->nats->counters.jobs_failed++;
-	send_error_event(r, number, error);
+	send_error_event(r, number, error, CAUSE_REFUSED);
+}
+
+/* Reads the text that on_ticket() has written. Returns false if the text is malformed. */
+static bool ticket_read(struct rp_ticket *ticket, struct rp_span text)
+{
+	if (text.length != TICKET_TEXT_BYTES)
+		return false;
+	if (rp_uuid_parse(text.data, JOB_TOKEN_BYTES, ticket->worker) != 0)
+		return false;
+	return rp_uuid_parse(text.data + JOB_TOKEN_BYTES, JOB_TOKEN_BYTES, ticket->secret) == 0;
+}
+
+/* Takes "FIRST_JOB.LEG.CHUNKS", and reads the token and the ticket. Returns false if malformed. */
+static bool rejoin_read(const struct rp_nats_conn *conn, struct rp_rejoin *rejoin,
+	struct rp_span *arguments, struct rp_span payload)
+{
+	const struct rp_span token = rp_subject_cut(&payload, ' ');
+	uint64_t first_job, leg, chunk_count;
+	bool has_job = job_take_number(arguments, &first_job);
+	bool has_leg = job_take_number(arguments, &leg);
+	bool has_count = job_take_number(arguments, &chunk_count);
+	struct rp_hash_key id_key;
+
+	if (!has_job || !has_leg || !has_count)
+		return false;
+	if (leg > UINT32_MAX || chunk_count >= UINT32_MAX - RP_CHUNKS_MAX)
+		return false;
+	if (!job_uuid_of(conn, token, (uint8_t *)&id_key))
+		return false;
+	/*
+	 * The id depends on the user, so the worker refuses a ticket that another user has stolen.
+	 */
+	rejoin->job_id = id_of(&id_key, first_job);
+	rejoin->leg = (uint32_t)leg;
+	rejoin->chunk_count = (uint32_t)chunk_count;
+	return ticket_read(&rejoin->ticket, payload);
+}
+
+/* Reads the arguments after JOB into a leg whose kind is set. Returns false if malformed. */
+static bool leg_read(const struct requester *r, struct leg *leg, struct rp_span arguments,
+	struct rp_span payload)
+{
+	if (leg->kind == LEG_REJOIN) {
+		if (!rejoin_read(r->session.conn, &leg->rejoin, &arguments, payload))
+			return false;
+	}
+	if (leg->kind != LEG_FIRST) {
+		if (!r->recovers || !job_take_number(&arguments, &leg->age_ms))
+			return false;
+	}
+	if (!job_take_number(&arguments, &leg->timeout_ms))
+		return false;
+	leg->rejoin.age_ms = leg->age_ms;
+	leg->queue = arguments;
+	return true;
+}
+
+/* Gives a later leg the deadline and the start of the first. Returns false if the job is late. */
+static bool keep_times(const struct rp_nats *nats, struct rp_job_request *request, uint64_t age_ms,
+	struct job_error *error)
+{
+	uint64_t max_ms = nats->config.policy(nats->config.ctx, request->queue).job_ttl_max_ms;
+	struct rp_attributes *attributes = &request->fields.attributes;
+	uint64_t ttl_ms = request->fields.ttl_us / 1000;
+
+	if (max_ms)
+		ttl_ms = RP_MIN(ttl_ms, max_ms);
+	if (ttl_ms <= age_ms)
+		return job_fail_by_status(error, request->queue, RP_Q_DEADLINE);
+	request->fields.ttl_us = 1000 * (ttl_ms - age_ms);
+	attributes->delay_ms -= (uint32_t)RP_MIN(age_ms, (uint64_t)attributes->delay_ms);
+	return true;
+}
+
+/* Turns a request into a rejoin, which has no data. Returns false with an error. */
+static bool make_rejoin(const struct rp_nats_conn *conn, struct rp_job_request *request,
+	const struct rp_rejoin *rejoin, struct job_error *error)
+{
+	struct rp_fields *f = &request->fields;
+
+	if (!job_recovery_is_enabled(conn->nats))
+		return job_fail_with(error, "UNAVAILABLE",
+			"the cluster's version does not allow rejoins; run `ringpostctl upgrade finish`");
+	if (conn->jobs.rejoin_count >= REJOINS_MAX)
+		return job_fail_with(error, "UNAVAILABLE",
+			"the connection has %d unanswered rejoins; try again later", REJOINS_MAX);
+	request->value = (struct rp_span){0};
+	request->buffer = NULL;
+	f->headers = (struct rp_span){0};
+	f->attributes.delay_ms = 0;
+	f->attributes.affinity = (struct rp_span){0};
+	f->meta = (struct rp_meta){
+		.max_bytes = f->meta.max_bytes, .mode = RP_JOB_REJOIN, .rejoin = rejoin};
+	return true;
+}
+
+/* Completes the request for a leg, which must outlive the request. Returns false with an error. */
+static bool leg_apply(const struct requester *r, const struct leg *leg,
+	struct rp_job_request *request, struct job_error *error)
+{
+	const struct rp_nats_conn *conn = r->session.conn;
+
+	if (r->recovers && job_recovery_is_enabled(conn->nats))
+		request->fields.meta.mode = RP_JOB_RECOVERABLE;
+	if (leg->kind == LEG_FIRST)
+		return true;
+	if (!keep_times(conn->nats, request, leg->age_ms, error))
+		return false;
+	if (leg->kind == LEG_REJOIN)
+		return make_rejoin(conn, request, &leg->rejoin, error);
+	return true;
 }
 
 /*
- * Executes "submit.JOB.TIMEOUT.QUEUE", of which `number` is JOB and `arguments` is the rest. After
+ * Executes submit, resubmit or rejoin for the job `number`. After
  * a resume, the client repeats its unanswered jobs. Returns 0, also after a refusal that was sent
  * as an event, -EAGAIN if the command has to wait, or -EINVAL if it is malformed.
  */
-static int execute_submit(struct requester *r, uint64_t number, struct rp_span arguments,
-	const struct nats_message *m)
+static int execute_submit(struct requester *r, enum leg_kind kind, uint64_t number,
+	struct rp_span arguments, const struct nats_message *m)
 {
-	struct rp_job_request request = {.fields.job_id = id_of(r, number)};
+	struct rp_job_request request = {.fields.job_id = id_of(&r->id_key, number)};
 	uint8_t name[RP_NAME_BYTES_MAX];
 	struct rp_job *resent = NULL;
 	struct job_error error;
-	uint64_t ttl_ms;
+	struct leg leg = {.kind = kind};
 	bool is_valid;
 	int rc = 0;
 
-	if (!job_take_number(&arguments, &ttl_ms))
+	if (!leg_read(r, &leg, arguments, m->payload))
 		return -EINVAL;
 	/* Job numbers only grow, so such a number belongs to a job that the client repeats. */
 	if (number <= r->session.last_job) {
@@ -667,18 +856,21 @@ static int execute_submit(struct requester *r, uint64_t number, struct rp_span a
 		if (!resent)
 			return 0;
 	}
-	request.fields.ttl_us = 1000 * RP_MIN(ttl_ms, (uint64_t)RP_PROCESS_LEFT_US_MAX / 1000);
+	request.fields.ttl_us =
+		1000 * RP_MIN(leg.timeout_ms, (uint64_t)RP_PROCESS_LEFT_US_MAX / 1000);
 	is_valid = job_submission_read(
-		r->session.conn, arguments, m, JOB_KIND_JOB, name, &request, &error);
+		r->session.conn, leg.queue, m, JOB_KIND_JOB, name, &request, &error);
+	if (is_valid)
+		is_valid = leg_apply(r, &leg, &request, &error);
 	if (is_valid && !resent)
 		is_valid = check_room(r, &error);
 	/* UNAVAILABLE would tell the requester that the earlier submission has not run either. */
 	if (!is_valid && resent && rp_span_equal(error.code, SPAN("UNAVAILABLE")))
-		error.code = SPAN("OUTCOME_UNKNOWN");
-	if (!is_valid)
+		rp_job_give_up(resent);
+	else if (!is_valid)
 		refuse(r, number, resent, &error);
 	else if (resent)
-		rc = rp_inbox_resubmit(resent, &request);
+		rc = submit_again(r, resent, &request);
 	else
 		rc = submit(r, number, SPAN(""), &request);
 	/*
@@ -690,9 +882,10 @@ static int execute_submit(struct requester *r, uint64_t number, struct rp_span a
 }
 
 /* Executes pause, continue or cancel. The job may have ended. Returns 0 or -EINVAL. */
-static int execute_control(struct requester *r, struct rp_span verb, uint64_t number)
+static int execute_control(
+	struct requester *r, struct rp_span verb, uint64_t number, struct rp_span arguments)
 {
-	struct rp_job *job = rp_inbox_find(&r->inbox, id_of(r, number));
+	struct rp_job *job = rp_inbox_find(&r->inbox, id_of(&r->id_key, number));
 	bool is_pause = rp_span_equal(verb, SPAN("pause"));
 	struct job_error error;
 
@@ -703,7 +896,10 @@ static int execute_control(struct requester *r, struct rp_span verb, uint64_t nu
 	}
 	if (!rp_span_equal(verb, SPAN("cancel")))
 		return -EINVAL;
-	if (job) {
+	if (job && rp_span_equal(arguments, SPAN("wait"))) {
+		/* The inbox ends the job when it knows whether the worker will be told. */
+		rp_job_cancel(job);
+	} else if (job) {
 		job_fail_with(&error, "CANCELLED", "the requester has cancelled the job");
 		refuse(r, number, job, &error);
 	}
@@ -722,7 +918,11 @@ int job_requester_execute(struct job_session *s, struct rp_span verb, struct rp_
 	if (number == 0)
 		return -EINVAL;
 	if (rp_span_equal(verb, SPAN("submit")))
-		return execute_submit(r, number, arguments, m);
+		return execute_submit(r, LEG_FIRST, number, arguments, m);
+	if (rp_span_equal(verb, SPAN("resubmit")))
+		return execute_submit(r, LEG_AGAIN, number, arguments, m);
+	if (rp_span_equal(verb, SPAN("rejoin")))
+		return execute_submit(r, LEG_REJOIN, number, arguments, m);
 	/* The number of `mark` is an event, and that of the other verbs is a job. */
 	if (rp_span_equal(verb, SPAN("mark"))) {
 		/*
@@ -732,7 +932,7 @@ int job_requester_execute(struct job_session *s, struct rp_span verb, struct rp_
 		rp_subscriber_written(s->subscriber, RP_MIN(number, r->marked_event));
 		return 0;
 	}
-	return execute_control(r, verb, number);
+	return execute_control(r, verb, number, arguments);
 }
 
 /* Reports the refusal of a job that has no reply subject, as a -ERR line. */

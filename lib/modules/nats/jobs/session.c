@@ -17,10 +17,27 @@
 #define EVENT_ADDRESS_BYTES 256
 
 /* The space for the JSON of the event `open`, without the inbox's name. */
-#define OPEN_JSON_BYTES 96
+#define OPEN_JSON_BYTES 128
 #define ABILITIES_MEMBER                                                               \
 	"\"abilities\":[\"" JOB_EXACT_SLOTS "\",\"" JOB_AT_MOST_ONCE "\",\"" JOB_TASKS \
-	"\",\"" JOB_BACKOFF "\"]"
+	"\",\"" JOB_BACKOFF "\",\"" JOB_RECOVERY "\"]"
+/* No ability that the node knows has a longer name. */
+#define ABILITY_BYTES_MAX 32
+
+bool job_open_has_ability(const struct job_open *open, const char *ability)
+{
+	struct rp_span list = open->abilities;
+	uint8_t text[ABILITY_BYTES_MAX];
+
+	if (!rp_json_is(list, '['))
+		return false;
+	for (struct rp_span item = rp_json_next(&list); item.length > 0;
+		item = rp_json_next(&list)) {
+		if (rp_span_is(job_string_read(text, sizeof(text), item), ability))
+			return true;
+	}
+	return false;
+}
 
 /* ---- Events ---- */
 
@@ -66,8 +83,10 @@ void job_send_open(const struct job_session *s, struct rp_span inbox)
 	char text[OPEN_JSON_BYTES + RP_INBOX_NAME_BYTES];
 
 	if (inbox.length > 0)
-		snprintf(text, sizeof(text), "{\"message_bytes\":%u,\"inbox\":\"%.*s\"}", bytes_max,
-			SPAN_ARGS(inbox));
+		snprintf(text, sizeof(text),
+			"{\"message_bytes\":%u,\"inbox\":\"%.*s\",\"abilities\":[\"" JOB_RECOVERY
+			"\"]}",
+			bytes_max, SPAN_ARGS(inbox));
 	else
 		snprintf(text, sizeof(text), "{\"message_bytes\":%u," ABILITIES_MEMBER "}",
 			bytes_max);
@@ -242,7 +261,7 @@ void job_session_on_ended(struct job_session *s, enum rp_queue_end reason)
 	if (reason == RP_QUEUE_END_OUTPUTS_LOST) {
 		job_session_end(s, codes[reason],
 			"the requester's inbox was lost with its node, or has expired",
-			RP_QUEUE_CLOSE_LEFT);
+			s->role->is_worker ? RP_QUEUE_CLOSE_LEFT : RP_QUEUE_CLOSE_REJOINING);
 		return;
 	}
 	/* This node cannot serve the session, so the connection starts to leave. */

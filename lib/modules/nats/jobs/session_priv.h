@@ -29,6 +29,8 @@
 #define JOB_TASKS "tasks"
 /** With this ability, the node takes the same word in place of the delay of a `retry`. */
 #define JOB_BACKOFF "backoff"
+/** The ability of a requester, a worker or a node that takes part in the recovery of jobs. */
+#define JOB_RECOVERY "recovery"
 
 /** The command `open`. The members are JSON values (model/json.h), and empty if absent. */
 struct job_open {
@@ -51,6 +53,15 @@ static inline struct rp_span job_string_read(uint8_t *storage, size_t size, stru
 	length = rp_json_string_read(storage, size, value);
 	return (struct rp_span){storage, length < size ? length : 0};
 }
+
+/** Returns true once every node of the cluster knows tickets and rejoins. */
+static inline bool job_recovery_is_enabled(const struct rp_nats *nats)
+{
+	return rp_catalog_has_version(nats->definitions.catalog, RP_RECOVERY_VERSION);
+}
+
+/** Returns true if the command `open` lists an ability. */
+bool job_open_has_ability(const struct job_open *open, const char *ability);
 
 struct job_session;
 
@@ -152,7 +163,7 @@ void job_sessions_unblock(struct rp_nats_conn *conn);
 struct job_event {
 	struct rp_span verb;
 	unsigned count; /**< The number of `numbers`, which follow the verb. */
-	uint64_t numbers[6];
+	uint64_t numbers[7];
 	struct rp_span key; /**< Follows the numbers with escapes, unless empty. */
 	struct rp_span headers;
 	struct rp_buffer *buffer; /**< Contains the payload of job_event_send(), or is NULL. */

@@ -17,6 +17,7 @@
  *   and receives events on $RP.E.>.
  * - kept reply: a basic worker's reply to a task, which the listener repeats until the queue has
  *   decided. It is an open question that no delivery overtakes.
+ * - leg, rejoin, ticket: see docs/internals/job-recovery.md.
  * - mark: an event that the client echoes, to confirm that it has all chunks before the mark.
  * - open question: a retry or a progress report without a result. A redelivery of the message can
  *   overtake that result, which must then not seem to concern the new delivery.
@@ -57,11 +58,12 @@ struct nats_conn_jobs {
 	struct rp_list all, blocked;
 	uint64_t command_bytes; /**< The chunks of the workers' commands that have no result. */
 	uint32_t worker_count;
-	bool is_silent;	   /**< The workers get no new jobs; see nats_jobs_set_silent(). */
-	bool is_resuming;  /**< The first command in the input is a partly executed `open`. */
-	bool must_move;	   /**< A session has to resume at another node. */
-	bool wants_leader; /**< The client has sent the command `leader`. */
-	bool subscribed;   /**< The client has the subscription for events. */
+	uint32_t rejoin_count; /**< The rejoins that no worker has answered yet. */
+	bool is_silent;	       /**< The workers get no new jobs; see nats_jobs_set_silent(). */
+	bool is_resuming;      /**< The first command in the input is a partly executed `open`. */
+	bool must_move;	       /**< A session has to resume at another node. */
+	bool wants_leader;     /**< The client has sent the command `leader`. */
+	bool subscribed;       /**< The client has the subscription for events. */
 	uint8_t sid_bytes; /**< The sid of that subscription, which the last events still need. */
 	uint8_t sid[SID_BYTES_MAX];
 };

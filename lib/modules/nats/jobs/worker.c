@@ -10,6 +10,7 @@
 #include <modules/nats/jobs/running_priv.h>
 #include <modules/nats/jobs/worker_priv.h>
 #include <model/job_output.h>
+#include <model/key.h>
 #include <model/record.h>
 
 #define SLOTS_MAX 1000000
@@ -23,8 +24,6 @@
 /* A result without space is sent again after one progress report for each of these many bytes. */
 #define HELD_BYTES_PER_REPORT (64u << 10)
 #define HELD_REPORTS_MAX 16u
-/* No ability that the node knows has a longer name. */
-#define ABILITY_BYTES_MAX 32
 /* The `count` of a command that ends a job or settles a message. */
 #define COUNT_END UINT64_MAX
 /* The `slots` of a worker that leaves its prefetch to the queue. */
@@ -56,7 +55,7 @@ struct worker {
 	char name[RP_CONSUMER_NAME_BYTES_MAX + 1];
 
 	/* See the fields of the same names in struct rp_consumer_settings. */
-	bool exact_slots, at_most_once;
+	bool exact_slots, at_most_once, recovers;
 	uint32_t busy;
 	uint64_t busy_event;
 
@@ -176,12 +175,16 @@ static void confirm(const struct command *c, uint64_t count)
 		job_session_tick_in(&w->session, delay_ns);
 }
 
-static void send_revoked(struct worker *w, uint64_t id, uint64_t event, const char *reason)
+/* Takes a delivery from the worker. With `is_lost`, a job's requester may still rejoin. */
+static void send_revoked(
+	struct worker *w, uint64_t id, uint64_t event, bool is_lost, const char *reason)
 {
+	struct job_event e = {.verb = SPAN("revoked"), .count = 2, .numbers = {id, event}};
+
+	if (is_lost && w->recovers)
+		e.key = SPAN("lost");
 	confirmations_flush(w);
-	job_event_send(&w->session,
-		&(struct job_event){.verb = SPAN("revoked"), .count = 2, .numbers = {id, event}},
-		nats_span(reason));
+	job_event_send(&w->session, &e, nats_span(reason));
 }
 
 static void send_resend(struct worker *w, uint64_t id, const char *reason)
@@ -198,7 +201,8 @@ static void send_notice(struct worker *w, const struct rp_queue_notice *notice)
 		send_resend(
 			w, notice->id, "the dispatcher asks whether the worker has the delivery");
 	else
-		send_revoked(w, notice->id, notice->event, /* reason= */ NULL);
+		send_revoked(w, notice->id, notice->event, notice->kind == RP_NOTICE_LOSS,
+			/* reason= */ NULL);
 }
 
 /* ---- Commands ---- */
@@ -267,11 +271,14 @@ static void report_result(const struct command *c, const struct rp_queue_result 
 			/* The result counts the chunks that the reply stream has. */
 			confirm(c, has_answer ? result->next_chunk : c->count);
 	} else if (is_permanent(status)) {
+		/* If the job was cancelled instead, the queue's own revocation follows. */
+		bool is_lost = status == RP_Q_NOT_LIVE || status == RP_Q_NOT_FOUND;
+
 		/*
 		 * The worker must give the job up. No event of the queue stands behind this, hence
 		 * the 0.
 		 */
-		send_revoked(w, c->id, 0, rp_qstatus_text(status));
+		send_revoked(w, c->id, 0, is_lost, rp_qstatus_text(status));
 	} else {
 		/* The failure may pass, so the worker is asked to send the command again. */
 		send_resend(w, c->id, rp_qstatus_text(status));
@@ -708,6 +715,18 @@ static void send_basic(struct worker *w, const struct basic_delivery *d, const s
 		unsubscribe(w);
 }
 
+static void send_rejoin(
+	struct worker *w, uint64_t id, uint64_t event, const struct rp_rejoin *rejoin)
+{
+	const struct job_event e = {.verb = SPAN("rejoin"),
+		.count = 5,
+		.numbers = {id, event, rejoin->job_id, rejoin->leg, rejoin->chunk_count}};
+	uint8_t secret[JOB_TOKEN_BYTES];
+
+	job_token_write(secret, rejoin->ticket.secret);
+	job_event_send(&w->session, &e, SPAN_OF(secret));
+}
+
 /*
  * Sends `m`, the message at position `index` of a delivery, to the worker: as the event `job`,
  * `task` or `message`, or as a request to a basic worker.
@@ -750,6 +769,12 @@ static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_
 		/* has_jobs() stops waiting for replies after this time. */
 		w->last_deadline_ns =
 			RP_MAX(w->last_deadline_ns, nats->now_ns + left_us * RP_NS_PER_US);
+		if (fields.meta.rejoin) {
+			send_rejoin(w, id, event, fields.meta.rejoin);
+			return;
+		}
+		if (w->recovers && fields.meta.mode == RP_JOB_RECOVERABLE)
+			e.numbers[e.count++] = 1;
 	} else if (has_fields && rp_fields_have_task(&fields) && w->takes_tasks) {
 		kind = JOB_KIND_TASK;
 		e.verb = SPAN("task");
@@ -862,6 +887,7 @@ static int subscribe(struct worker *w)
 		.fixed = true,
 		.exact_slots = w->exact_slots,
 		.at_most_once = w->at_most_once,
+		.recovers = w->recovers,
 		.names_deliveries = w->takes_tasks && !job_session_is_basic(&w->session),
 		.busy = w->busy,
 		.busy_event = w->busy_event,
@@ -1115,25 +1141,16 @@ static bool name_read(struct worker *w, struct rp_span value)
 }
 
 /* Reads the worker's abilities, and ignores unknown ones. Returns false for a malformed list. */
-static bool abilities_read(struct worker *w, struct rp_span list)
+static bool abilities_read(struct worker *w, const struct job_open *open)
 {
-	uint8_t text[ABILITY_BYTES_MAX];
+	const struct rp_span list = open->abilities;
 
+	w->exact_slots = job_open_has_ability(open, JOB_EXACT_SLOTS);
+	w->at_most_once = job_open_has_ability(open, JOB_AT_MOST_ONCE);
+	w->takes_tasks = job_open_has_ability(open, JOB_TASKS);
+	w->recovers = job_open_has_ability(open, JOB_RECOVERY);
 	/* The list may be absent or null. */
-	if (!rp_json_is(list, '['))
-		return list.length == 0 || rp_json_is(list, 'n');
-	for (struct rp_span item = rp_json_next(&list); item.length > 0;
-		item = rp_json_next(&list)) {
-		const struct rp_span ability = job_string_read(text, sizeof(text), item);
-
-		if (rp_span_equal(ability, SPAN(JOB_EXACT_SLOTS)))
-			w->exact_slots = true;
-		else if (rp_span_equal(ability, SPAN(JOB_AT_MOST_ONCE)))
-			w->at_most_once = true;
-		else if (rp_span_equal(ability, SPAN(JOB_TASKS)))
-			w->takes_tasks = true;
-	}
-	return true;
+	return list.length == 0 || rp_json_is(list, 'n') || rp_json_is(list, '[');
 }
 
 /* Stores the number of abandoned handlers that the worker has counted at the event `event`. */
@@ -1168,7 +1185,7 @@ static bool options_read(struct worker *w, const struct job_open *open)
 	}
 	if (!name_read(w, open->name))
 		return false;
-	if (!abilities_read(w, open->abilities))
+	if (!abilities_read(w, open))
 		return false;
 	/* The revision is the event after the last that the worker has received, or 0. */
 	if (w->exact_slots)
@@ -1623,6 +1640,45 @@ static int execute_slots(struct worker *w, struct rp_span arguments)
 	return 0;
 }
 
+/* Executes "ticket.ID". Returns 0, or -EINVAL for a malformed command. */
+static int execute_ticket(struct worker *w, uint64_t id, struct rp_span secret)
+{
+	struct rp_nats *nats = w->session.conn->nats;
+	uint8_t batch[RP_TICKET_BATCH_BYTES];
+	struct rp_response response;
+	struct rp_ticket ticket;
+
+	if (!w->recovers || rp_uuid_parse(secret.data, secret.length, ticket.secret) != 0)
+		return -EINVAL;
+	/* An older node would take the ticket for a chunk. */
+	if (!job_recovery_is_enabled(nats))
+		return 0;
+	job_chunks_flush(nats);
+	memcpy(ticket.worker, w->subscriber.uuid, RP_UUID_BYTES);
+	response = rp_ticket_response(id, &ticket, batch);
+	submit_batch(w, &response, /* count= */ 0);
+	return 0;
+}
+
+/* Executes "drop.ID", which frees the slot of a leg that a rejoin has replaced. */
+static void execute_drop(struct worker *w, uint64_t id)
+{
+	struct rp_queue_request request = queue_request(RP_QUEUE_DISCARD, w->subscriber.name);
+	struct rp_queue_discard head = {
+		.message.id = id, .is_response_lost = true, .is_rejoined = true};
+	struct rp_nats *nats = w->session.conn->nats;
+	struct command *c;
+	int rc;
+
+	job_chunks_flush(nats);
+	memcpy(head.message.consumer, w->subscriber.uuid, RP_UUID_BYTES);
+	rp_subscriber_release(&w->subscriber, id, 1);
+	c = command_new(w, id, COUNT_END, 0);
+	rc = rp_service_submit(nats->config.service, &c->op, &request, SPAN_OF(head), SPAN(""));
+	if (rc != 0)
+		refuse_for_now(c);
+}
+
 int job_worker_execute(struct job_session *s, struct rp_span verb, struct rp_span arguments,
 	const struct nats_message *m)
 {
@@ -1663,6 +1719,12 @@ int job_worker_execute(struct job_session *s, struct rp_span verb, struct rp_spa
 		return execute_return(w, id, arguments);
 	if (rp_span_equal(verb, SPAN("fault"))) {
 		w->fault_id = id;
+		return 0;
+	}
+	if (rp_span_equal(verb, SPAN("ticket")))
+		return execute_ticket(w, id, m->payload);
+	if (rp_span_equal(verb, SPAN("drop"))) {
+		execute_drop(w, id);
 		return 0;
 	}
 	return execute_chunks(w, id, verb, arguments, m);

@@ -134,11 +134,12 @@ class App:
 
     @overload
     def function(self, /, *, name: str | None = None, queue: str | None = None, time_limit: float | None = None,
-                 attempts: int | None = None, keep: float | None = None) -> _FunctionDecorator:
+                 attempts: int | None = None, keep: float | None = None, idempotent: bool = False) -> _FunctionDecorator:
         ...
 
     def function(self, function: Callable[..., Any] | None = None, /, *, name: str | None = None, queue: str | None = None,
-                 time_limit: float | None = None, attempts: int | None = None, keep: float | None = None) -> Any:
+                 time_limit: float | None = None, attempts: int | None = None, keep: float | None = None,
+                 idempotent: bool = False) -> Any:
         """Adds a function to the app, as `@app.function` or `@app.function(...)`.
 
         The function may be blocking or async, and may be a generator. Its type hints convert its arguments and results.
@@ -150,15 +151,16 @@ class App:
                 DEADLINE_EXCEEDED. An async function is cancelled, and a child process is killed. A thread that keeps
                 running ends its worker.
             attempts, keep: The defaults of the function's tasks. See Client.submit().
+            idempotent: The default of the function's jobs, which may then run twice. See Client.stream().
 
         Raises:
             TypeError, ValueError: An option or a type hint is wrong, or the name or the queue is taken.
         """
-        defaults = _task_defaults(attempts, keep)
+        defaults = _call_defaults(attempts, keep, idempotent)
 
         def decorate(function: Callable[..., Any]) -> Any:
             definition = Definition(function, name, self.queue if queue is None else queue, self._hooks, time_limit)
-            if definition.is_generator and defaults:
+            if definition.is_generator and (attempts, keep) != (None, None):
                 raise TypeError(f"{definition.name}(): a generator runs only as a job; remove attempts and keep")
             kind = GeneratorFunction if definition.is_generator else Function
             return kind(self._add(definition), self._backend, defaults)
@@ -166,7 +168,7 @@ class App:
         return decorate if function is None else decorate(function)
 
     def batch(self, *, size: int, name: str | None = None, queue: str | None = None, time_limit: float | None = None,
-              attempts: int | None = None, keep: float | None = None) -> _BatchDecorator:
+              attempts: int | None = None, keep: float | None = None, idempotent: bool = False) -> _BatchDecorator:
         """Adds a function that takes a list of items and returns a list of their results, as `@app.batch(size=16)`.
 
         Callers pass single items. A worker runs one batch at a time, of the items that wait, and never waits for more.
@@ -175,10 +177,10 @@ class App:
         Args:
             size: The largest number of items in a batch.
             queue: A queue that no other function has. The default is the app's queue, a hyphen and the function's name.
-            name, time_limit, attempts, keep: As for function(). The time limit applies to each run.
+            name, time_limit, attempts, keep, idempotent: As for function(). The time limit applies to each run.
         """
         _protocol.check_integer("size", size, 1, SLOTS_MAX // 2)
-        defaults = _task_defaults(attempts, keep)
+        defaults = _call_defaults(attempts, keep, idempotent)
 
         def decorate(function: Callable[..., Any]) -> Any:
             own_queue = f"{self.queue}-{function_name(function, name)}" if queue is None else queue
@@ -326,9 +328,11 @@ def close_all() -> None:
         app.close()
 
 
-def _task_defaults(attempts: int | None, keep: float | None) -> dict[str, Any]:
+def _call_defaults(attempts: int | None, keep: float | None, idempotent: bool) -> dict[str, Any]:
     _protocol.task_headers({}, "id", attempts, keep, None)
-    return {name: value for name, value in (("attempts", attempts), ("keep", keep)) if value is not None}
+    _protocol.check_flag("idempotent", idempotent)
+    given = {"attempts": attempts, "keep": keep, "idempotent": idempotent}
+    return {name: value for name, value in given.items() if value is not None}
 
 
 def _with_environment(settings: dict[str, Any]) -> dict[str, Any]:

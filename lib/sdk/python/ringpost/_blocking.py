@@ -266,11 +266,12 @@ class BlockingClient:
     def stream(self, queue: str, data: Bytes = b"", *, timeout: float | None = None,
                headers: Mapping[str, str] | None = None, priority: int | None = None, delay: float = 0,
                group: str | None = None, affinity: str | None = None, need: str | Iterable[str] = (),
-               wait: bool = False, fail_fast: bool = False) -> "BlockingStream":
+               wait: bool = False, fail_fast: bool = False, idempotent: bool = False) -> "BlockingStream":
         """Submits a job, and returns its chunks for `for`. See Client.stream()."""
         async def submit() -> Stream:
             return runner.client.stream(queue, data, timeout=timeout, headers=headers, priority=priority, delay=delay,
-                                        group=group, affinity=affinity, need=need, wait=wait, fail_fast=fail_fast)
+                                        group=group, affinity=affinity, need=need, wait=wait, fail_fast=fail_fast,
+                                        idempotent=idempotent)
 
         runner = self._own_runner()
         return BlockingStream(runner, runner.run(submit()))
@@ -278,11 +279,12 @@ class BlockingClient:
     def call(self, queue: str, data: Bytes = b"", *, timeout: float | None = None,
              headers: Mapping[str, str] | None = None, priority: int | None = None, delay: float = 0,
              group: str | None = None, affinity: str | None = None, need: str | Iterable[str] = (),
-             wait: bool = False, fail_fast: bool = False) -> bytes:
+             wait: bool = False, fail_fast: bool = False, idempotent: bool = False) -> bytes:
         """Submits a job, and returns its chunks joined. See Client.call()."""
         runner = self._own_runner()
         return runner.run(runner.client.call(queue, data, timeout=timeout, headers=headers, priority=priority, delay=delay,
-                                             group=group, affinity=affinity, need=need, wait=wait, fail_fast=fail_fast))
+                                             group=group, affinity=affinity, need=need, wait=wait, fail_fast=fail_fast,
+                                             idempotent=idempotent))
 
     def publish(self, queue: str, data: Bytes = b"", *, key: str | None = None,
                 headers: Mapping[str, str] | None = None, priority: int | None = None, delay: float = 0,

@@ -88,7 +88,7 @@ class Client:
     def stream(self, queue: str, data: Bytes = b"", *, timeout: float | None = None,
                headers: Mapping[str, str] | None = None, priority: int | None = None, delay: float = 0,
                group: str | None = None, affinity: str | None = None, need: str | Iterable[str] = (),
-               wait: bool = False, fail_fast: bool = False) -> Stream:
+               wait: bool = False, fail_fast: bool = False, idempotent: bool = False) -> Stream:
         """Submits a job, and returns its chunks for `async for`. Leaving the loop cancels the job.
 
         Args:
@@ -104,18 +104,21 @@ class Client:
             need: The capabilities that the worker must have.
             wait: Accept the job even if no worker has those capabilities yet.
             fail_fast: Refuse the job if the queue has no worker.
+            idempotent: Running the job more than once does no harm. If the loss of a node takes the job before any of its
+                response has reached the caller, and the job cannot be rejoined, it is submitted again, at most three
+                times and within its deadline. The runs may overlap.
 
         Raises:
             JobError: The loop raises this exception if the job was refused or has failed.
         """
         attributes = _protocol.message_headers(headers, priority, delay, group, affinity)
         timeout = _protocol.check_job_timeout(timeout, delay)
-        return Stream(self._submit(queue, data, timeout, _protocol.job_headers(attributes, need, wait, fail_fast)))
+        return Stream(self._submit(queue, data, timeout, _protocol.job_headers(attributes, need, wait, fail_fast), idempotent))
 
     async def call(self, queue: str, data: Bytes = b"", *, timeout: float | None = None,
                    headers: Mapping[str, str] | None = None, priority: int | None = None, delay: float = 0,
                    group: str | None = None, affinity: str | None = None, need: str | Iterable[str] = (),
-                   wait: bool = False, fail_fast: bool = False) -> bytes:
+                   wait: bool = False, fail_fast: bool = False, idempotent: bool = False) -> bytes:
         """Submits a job, and returns its chunks joined. Cancelling the task cancels the job.
 
         The arguments are those of stream().
@@ -125,7 +128,8 @@ class Client:
         """
         attributes = _protocol.message_headers(headers, priority, delay, group, affinity)
         timeout = _protocol.check_job_timeout(timeout, delay)
-        return await self._submit(queue, data, timeout, _protocol.job_headers(attributes, need, wait, fail_fast)).join()
+        attributes = _protocol.job_headers(attributes, need, wait, fail_fast)
+        return await self._submit(queue, data, timeout, attributes, idempotent).join()
 
     async def publish(self, queue: str, data: Bytes = b"", *, key: str | None = None,
                       headers: Mapping[str, str] | None = None, priority: int | None = None, delay: float = 0,
@@ -269,9 +273,10 @@ class Client:
         raise RuntimeError("the client belongs to another event loop; connect once in each asyncio.run(), or use "
                            "ringpost.connect_blocking() in threads")
 
-    def _submit(self, queue: str, data: Bytes, timeout: float | None, headers: dict[str, str]) -> Call:
-        return self._connected().submit(
-            _protocol.escape(_protocol.check_name("queue", queue)), _protocol.check_bytes("data", data), headers, timeout)
+    def _submit(self, queue: str, data: Bytes, timeout: float | None, headers: dict[str, str], idempotent: bool) -> Call:
+        return self._connected().submit(_protocol.escape(_protocol.check_name("queue", queue)),
+                                        _protocol.check_bytes("data", data), headers, timeout,
+                                        _protocol.check_flag("idempotent", idempotent))
 
 
 def check_exit_rule(exit_if_stuck: float | None, exit_grace: float) -> ExitRule:

@@ -27,7 +27,7 @@ R = TypeVar("R")
 Plain = TypeVar("Plain")
 
 _TASK_OPTIONS = frozenset(("id", "attempts", "keep", "max_bytes"))
-_JOB_OPTIONS = frozenset(("need", "wait", "fail_fast"))
+_JOB_OPTIONS = frozenset(("need", "wait", "fail_fast", "idempotent"))
 _ID_BYTES = 255
 
 
@@ -162,11 +162,12 @@ class _Remote:
         queue: The function's queue.
     """
 
-    def __init__(self, definition: Definition, backend_of: BackendOf, task_defaults: dict[str, Any]) -> None:
+    def __init__(self, definition: Definition, backend_of: BackendOf, defaults: dict[str, Any]) -> None:
         functools.update_wrapper(self, definition.function, updated=())  # type: ignore[arg-type]
         self._definition = definition
         self._backend_of = backend_of
-        self._task_defaults = task_defaults
+        self._task_defaults = {name: value for name, value in defaults.items() if name in _TASK_OPTIONS}
+        self._job_defaults = {name: value for name, value in defaults.items() if name in _JOB_OPTIONS}
         self._options: dict[str, Any] = {}
         self.name = definition.name
         self.queue = definition.queue
@@ -178,7 +179,7 @@ class _Remote:
                 max_bytes: int | None = None, timeout: float | None = None, priority: int | None = None,
                 delay: float | None = None, group: str | None = None, affinity: str | None = None,
                 headers: Mapping[str, str] | None = None, need: str | Iterable[str] | None = None,
-                wait: bool | None = None, fail_fast: bool | None = None) -> "Self":
+                wait: bool | None = None, fail_fast: bool | None = None, idempotent: bool | None = None) -> "Self":
         """Returns a copy of the function whose calls have these attributes. None leaves an attribute as it is.
 
         Args:
@@ -186,7 +187,7 @@ class _Remote:
             attempts, keep, max_bytes: As for Client.submit(). Only a task has these attributes.
             timeout: The seconds until a job's deadline, or for which submit() waits for a node. The default is 30.
             priority, delay, group, affinity, headers: As for Client.stream().
-            need, wait, fail_fast: As for Client.stream(). Only a job has these attributes.
+            need, wait, fail_fast, idempotent: As for Client.stream(). Only a job has these attributes.
 
         Raises:
             TypeError, ValueError: An attribute is wrong.
@@ -195,13 +196,14 @@ class _Remote:
         _protocol.message_headers(headers, priority, delay or 0, group, affinity)
         _protocol.task_headers({}, self.name if id is None else _key_of(self._definition, id), attempts, keep, max_bytes)
         _protocol.job_headers({}, needs or (), wait or False, fail_fast or False)
+        _protocol.check_flag("idempotent", idempotent or False)
         if timeout is not None:
             _protocol.check_timeout(timeout)
         if any(name.lower() == "content-type" for name in headers or ()):
             raise ValueError("the header Content-Type names the function; pass the content type as an argument")
         given = {"id": id, "attempts": attempts, "keep": keep, "max_bytes": max_bytes, "timeout": timeout,
                  "priority": priority, "delay": delay, "group": group, "affinity": affinity, "need": needs, "wait": wait,
-                 "fail_fast": fail_fast, "headers": None if headers is None else dict(headers)}
+                 "fail_fast": fail_fast, "idempotent": idempotent, "headers": None if headers is None else dict(headers)}
         other = copy.copy(self)
         other._options = self._options | {name: value for name, value in given.items() if value is not None}
         return other
@@ -212,7 +214,7 @@ class _Remote:
             kind, method = ("job", "call() or stream()") if is_task else ("task", "submit()")
             raise TypeError(f"{self.name}(): only a {kind} has the option {misplaced[0]}; remove it, or use {method}")
         data, headers = self._definition.request(args, kwargs, self._options.get("headers", {}))
-        return data, {**(self._task_defaults if is_task else {}), **self._options, "headers": headers}
+        return data, {**(self._task_defaults if is_task else self._job_defaults), **self._options, "headers": headers}
 
 
 class _Returning(_Remote, Generic[P, R]):

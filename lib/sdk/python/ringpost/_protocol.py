@@ -14,6 +14,8 @@ Bytes = bytes | bytearray | memoryview
 # The data of a job that may be on its way, or unread, before the job's sender has to wait.
 WINDOW_BYTES = 256 << 10
 WINDOW_CHUNKS = 1024
+# The ability that stands for tickets and rejoins.
+RECOVERY = "recovery"
 
 _NAME_BYTES = 255
 _WORKER_NAME_BYTES = 63
@@ -302,6 +304,13 @@ def task_headers(result: dict[str, str], id: str, attempts: int | None, keep: fl
     if max_bytes is not None:
         result["Ringpost-Max-Bytes"] = str(check_integer("max_bytes", max_bytes, 1, _UINT32_MAX))
     return result
+
+
+def check_flag(name: str, value: bool) -> bool:
+    """Returns an argument that must be True or False. A text such as "no" would count as true."""
+    if not isinstance(value, bool):
+        raise TypeError(f"{name} must be True or False")
+    return value
 
 
 def job_headers(result: dict[str, str], need: str | Iterable[str], wait: bool, fail_fast: bool) -> dict[str, str]:

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Submits jobs and receives their chunks, as docs/reference/nats-jobs.md describes."""
+"""Submits jobs and receives their chunks, as docs/reference/nats-jobs.md describes.
+
+Each submission of a job is a leg, and has a number of its own. When a node loses a leg, the requester rejoins the worker
+whose ticket it has. If that is impossible, the job fails, or starts again if the job is idempotent.
+"""
 import asyncio
 import collections
 import contextlib
@@ -9,12 +13,19 @@ import time
 from collections.abc import AsyncIterator
 
 from . import codes
+from ._backoff import Backoff
 from ._connection import Connection, Session
-from ._protocol import WINDOW_BYTES, WINDOW_CHUNKS, JobError, client_error, split_chunks
+from ._protocol import RECOVERY, WINDOW_BYTES, WINDOW_CHUNKS, JobError, client_error, split_chunks
 from ._wire import Message
 
 # How long a job without a timeout waits for a node. The value is the default of the policy job_ttl_ms.
 _UNREACHABLE_S = 30
+# How long the requester tries to get a job's next leg to a worker.
+_RECOVERY_S = 25
+# How often an idempotent job starts again.
+_RESUBMISSIONS_MAX = 3
+# These codes tell the caller that no handler has run the job.
+_PROMISES = (codes.UNAVAILABLE, codes.OVERLOADED, codes.NO_WORKER, codes.REJECTED)
 
 
 class Call:
@@ -33,6 +44,21 @@ class Call:
     error: JobError | None = None
     waiter: asyncio.Future[None] | None = None
 
+    # The job may start again: it is idempotent, and the application has none of its chunks.
+    may_restart = False
+    resubmissions = 0
+    # The present leg has had a ticket or a chunk.
+    has_arrived = False
+    # The payload of a rejoin, and the number of the leg that has got the ticket.
+    ticket = b""
+    ticket_number = 0
+    is_rejoin = False
+    rejoins = 0
+    # Since when no leg has arrived, and the pauses between those legs.
+    retries: tuple[float, Backoff] | None = None
+    # A timer starts the next leg.
+    is_parked = False
+
     def __init__(self, requester: "Requester", number: int, queue: str, data: bytes, headers: dict[str, str],
                  timeout: float | None) -> None:
         self.requester = requester
@@ -43,6 +69,26 @@ class Call:
         self.submitted_at = time.monotonic()
         self.deadline = self.submitted_at + timeout if timeout else math.inf
         self.unread: collections.deque[bytes] = collections.deque()
+
+    @property
+    def is_wanted(self) -> bool:
+        """True if the job needs a leg, either for its response or to take a cancellation to its handler."""
+        return not self.ended or bool(self.ticket)
+
+    def timeout_ms(self, start: float) -> int:
+        """Returns the time from `start` until the deadline, or 0 if the queue's policy applies."""
+        return 0 if self.deadline == math.inf else max(1, math.ceil((self.deadline - start) * 1000))
+
+    def outlasts_refusal(self, code: str) -> bool:
+        """Returns true if a leg that was not enqueued is worth another try, because a failover may be under way."""
+        if self.is_rejoin:
+            return code in _PROMISES
+        if self.ended:
+            return False
+        # The workers may not have reached a new dispatcher yet.
+        if code == codes.NO_WORKER:
+            return self.resubmissions > 0
+        return code == codes.UNAVAILABLE and self.may_restart
 
     async def join(self) -> bytes:
         """Waits for the end of the job, and returns the whole response."""
@@ -60,6 +106,7 @@ class Call:
                 return None
             await self._wait()
         chunk = self.unread.popleft()
+        self.may_restart = False
         self.unread_bytes -= len(chunk)
         if self.paused and self.unread_bytes < WINDOW_BYTES // 2 and len(self.unread) < WINDOW_CHUNKS // 2:
             self.paused = False
@@ -148,15 +195,18 @@ class Requester(Session):
         # The inbox is from an earlier session, and may have moved between nodes.
         self._has_resumed = False
         self._last_job = 0
+        # The node of the latest session has the ability RECOVERY.
+        self._has_recovery = False
         # The number of the latest session, which remains after that session has closed.
         self._session = ""
         # The jobs in the order of their numbers. A withdrawn job stays until the node has ended it.
         self._calls: dict[int, Call] = {}
 
-    def submit(self, queue: str, data: bytes, headers: dict[str, str], timeout: float | None) -> Call:
+    def submit(self, queue: str, data: bytes, headers: dict[str, str], timeout: float | None, idempotent: bool) -> Call:
         """Submits a job as soon as the session is open. `queue` is escaped."""
         self._last_job += 1
         call = self._calls[self._last_job] = Call(self, self._last_job, queue, data, headers, timeout)
+        call.may_restart = idempotent
         if self.is_open:
             self._send(call)
         elif not self._attached:
@@ -168,8 +218,8 @@ class Requester(Session):
         """Ends a job for the application, and cancels the job at the node."""
         call.end(error)
         if call.first_session:
-            self.command(f"cancel.{call.number}")
-        else:
+            self._send_cancel(call)
+        elif not call.is_wanted:
             del self._calls[call.number]
 
     def describe(self) -> dict[str, object]:
@@ -177,17 +227,21 @@ class Requester(Session):
         jobs = [[call.number, call.received] for call in self._calls.values() if call.first_session]
         self._has_resumed = bool(jobs)
         if jobs:
-            return {"role": "requester", "token": self.token, "inbox": self._inbox, "jobs": jobs}
+            return {"role": "requester", "token": self.token, "abilities": [RECOVERY], "inbox": self._inbox, "jobs": jobs}
         self.token = secrets.token_hex(16)
-        return {"role": "requester", "token": self.token}
+        return {"role": "requester", "token": self.token, "abilities": [RECOVERY]}
 
     def on_open(self, details: dict[str, object]) -> None:
         self._inbox = details["inbox"]
+        abilities = details.get("abilities")
+        self._has_recovery = isinstance(abilities, list) and RECOVERY in abilities
         for call in list(self._calls.values()):
-            if call.ended:
-                self.command(f"cancel.{call.number}")
-            elif not call.received:
+            if call.is_parked:
+                pass
+            elif call.is_wanted and not call.has_arrived:
                 self._send(call)
+            elif call.ended:
+                self._send_cancel(call)
             elif call.paused is not None:
                 self.command(f"{'pause' if call.paused else 'continue'}.{call.number}")
 
@@ -200,7 +254,13 @@ class Requester(Session):
                 self._receive(call, int(words[5]), int(words[6]), message.data, verb == "final")
         elif verb == "error" and (call := self._calls.get(int(words[4]))):
             code, _, reason = message.data.decode(errors="replace").partition("\n")
-            self._finish(call, client_error(code, reason))
+            self._on_error(call, "".join(words[5:6]), client_error(code, reason))
+        elif verb == "ticket" and (call := self._calls.get(int(words[4]))):
+            if not call.is_rejoin:
+                # An empty ticket means that the job waits for another worker.
+                call.ticket = b"%s %s" % (self.token.encode(), message.data) if message.data else b""
+                call.ticket_number = call.number
+            self._note_arrival(call)
 
     def on_closed(self, why: str, last: int, reason: str) -> None:
         resumable = why in ("retry", "lost")
@@ -209,10 +269,11 @@ class Requester(Session):
             if resumable and call.number > last and call.first_session == self._session:
                 call.first_session = ""
             if not resumable:
-                self._finish(call, client_error(why, reason))
+                error = client_error(why, reason)
+                self._finish(call, _without_promise(error) if call.first_session or call.ticket else error)
             elif call.first_session and why == "lost":
-                self._finish(call, client_error(codes.OUTCOME_UNKNOWN, reason))
-            elif call.ended and not call.first_session:
+                self._on_loss(call, client_error(codes.OUTCOME_UNKNOWN, reason))
+            elif not call.is_wanted and not call.first_session:
                 del self._calls[call.number]
         if why == "lost":
             self.connection.attach(self)
@@ -241,18 +302,119 @@ class Requester(Session):
         self.connection.detach(self)
 
     def _send(self, call: Call) -> None:
+        if call.is_rejoin:
+            self._send_rejoin(call)
+            return
         if error := self.connection.size_error(call.data, call.headers):
             self._finish(call, error)
             return
-        left_ms = 0 if call.deadline == math.inf else max(1, math.ceil((call.deadline - time.monotonic()) * 1000))
         call.first_session = call.first_session or self.number
-        self.command(f"submit.{call.number}.{left_ms}.{call.queue}", call.data, call.headers or None)
+        if call.resubmissions and self._has_recovery:
+            verb = f"resubmit.{call.number}.{_times_of(call)}"
+        else:
+            verb = f"submit.{call.number}.{call.timeout_ms(time.monotonic())}"
+        self.command(f"{verb}.{call.queue}", call.data, call.headers or None)
+
+    def _send_rejoin(self, call: Call) -> None:
+        if not self._has_recovery:
+            self._restart_or_fail(call, _not_rejoined())
+            return
+        call.first_session = call.first_session or self.number
+        call.rejoins += 1
+        self.command(f"rejoin.{call.number}.{call.ticket_number}.{call.rejoins}.{call.received}.{_times_of(call)}.{call.queue}",
+                     call.ticket, call.headers or None)
+
+    def _send_cancel(self, call: Call) -> None:
+        """Cancels a job. With a ticket, the job stays until the node knows whether the worker will be told."""
+        if not call.ticket:
+            self.command(f"cancel.{call.number}")
+        elif call.has_arrived:  # Otherwise _note_arrival() follows.
+            self.command(f"cancel.{call.number}.wait")
+
+    def _note_arrival(self, call: Call) -> None:
+        """Records that a worker has the present leg."""
+        if call.has_arrived:
+            return
+        call.has_arrived = True
+        call.retries = None
+        if call.is_rejoin:
+            self._count("rejoined")
+            if call.ended:
+                self._send_cancel(call)
+
+    def _on_error(self, call: Call, cause: str, error: JobError) -> None:
+        """Handles the failure of a leg. Only the node sets the cause, whereas a handler can choose any code."""
+        if cause == "lost":
+            self._on_loss(call, error)
+        elif cause == "refused" and call.outlasts_refusal(error.code):
+            self._retry(call, error)
+        elif call.is_rejoin and not call.has_arrived and error.code == codes.WORKER_LOST:
+            # The worker does not know the ticket.
+            self._restart_or_fail(call, error)
+        else:
+            self._finish(call, error)
+
+    def _on_loss(self, call: Call, error: JobError) -> None:
+        """Handles a leg that a node has lost, and whose job may be running."""
+        if call.ticket:
+            call.is_rejoin = True
+            self._retry(call, error)
+        else:
+            self._restart_or_fail(call, error)
+
+    def _restart_or_fail(self, call: Call, error: JobError) -> None:
+        """Handles a lost job that cannot be rejoined."""
+        if call.ended:
+            self._finish(call, error)
+        elif not call.may_restart or call.resubmissions == _RESUBMISSIONS_MAX:
+            self._count("lost")
+            self._finish(call, error)
+        else:
+            self._count("resubmitted")
+            call.resubmissions += 1
+            call.ticket, call.is_rejoin, call.retries = b"", False, None
+            call.received = call.unread_bytes = 0
+            call.unread.clear()
+            self._retry(call, error)
+
+    def _retry(self, call: Call, error: JobError) -> None:
+        """Gives up a leg, and starts the next one after a pause, unless the legs have failed for too long."""
+        now = time.monotonic()
+        since, pauses = call.retries = call.retries or (now, Backoff())
+        if now - since <= _RECOVERY_S:
+            self._renumber(call)  # No later event of the old leg finds the job.
+            call.first_session, call.paused, call.has_arrived, call.is_parked = "", None, False, True
+            self.connection.loop.call_later(pauses.next(0), self._start_leg, call)
+        elif call.is_rejoin:
+            self._restart_or_fail(call, _not_rejoined())
+        else:
+            self._finish(call, error)
+
+    def _start_leg(self, call: Call) -> None:
+        if call.number in self._calls:
+            call.is_parked = False
+            self._renumber(call)  # The numbers must rise in the order of the submissions.
+            if self.is_open:
+                self._send(call)
+
+    def _renumber(self, call: Call) -> None:
+        del self._calls[call.number]
+        self._last_job += 1
+        call.number = self._last_job
+        self._calls[call.number] = call
+
+    def _count(self, what: str) -> None:
+        """Adds a job to one of the node's metrics of recoveries."""
+        self.connection.send(f"$RP.C.0.count.{what}", b"")
 
     def _receive(self, call: Call, number: int, count: int, payload: bytes, final: bool) -> None:
         if number != call.received and not call.ended:
             self.withdraw(call, client_error(codes.INTERNAL, f"the node sent chunk {number} in place of {call.received}"))
         call.received = number + count
-        call.data = b""
+        if not call.may_restart:
+            call.data = b""
+        if not call.has_arrived and (call.is_rejoin or not final):
+            self._note_arrival(call)
         if not call.ended:
             call.unread += (payload,) if count == 1 else split_chunks(payload, count)
             call.unread_bytes += len(payload) - 4 * (count - 1)
@@ -268,4 +430,21 @@ class Requester(Session):
 
     def _finish(self, call: Call, error: JobError | None) -> None:
         del self._calls[call.number]
-        call.end(error)
+        call.end(_without_promise(error) if error and call.resubmissions else error)
+
+
+def _times_of(call: Call) -> str:
+    """Returns AGE_MS.TIMEOUT_MS, with which a later leg keeps the job's deadline."""
+    age_ms = int((time.monotonic() - call.submitted_at) * 1000)
+    return f"{age_ms}.{call.timeout_ms(call.submitted_at)}"
+
+
+def _not_rejoined() -> JobError:
+    return client_error(codes.WORKER_LOST, "a node was lost, and the job's worker has not come back; submit the job again")
+
+
+def _without_promise(error: JobError) -> JobError:
+    """Returns the error for a job that may have run before it met `error`."""
+    if error.code not in _PROMISES:
+        return error
+    return client_error(codes.OUTCOME_UNKNOWN, f"the job may have run, and has then failed with {error.code}: {error.reason}")

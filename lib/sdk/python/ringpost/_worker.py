@@ -24,10 +24,11 @@ from . import _exit, codes
 from ._backoff import retry_delay
 from ._connection import TICK_S, Connection, Session
 from ._log import log
-from ._protocol import (WINDOW_BYTES, WINDOW_CHUNKS, Bytes, Fail, JobError, Reject, Retry, base64_note, check_bytes,
-                        client_error, escape, join_chunks)
+from ._protocol import (RECOVERY, WINDOW_BYTES, WINDOW_CHUNKS, Bytes, Fail, JobError, Reject, Retry, base64_note,
+                        check_bytes, client_error, escape, join_chunks)
 from ._slots import Slots
 from ._stalls import Stalls
+from ._tickets import REJOIN_S, Ticket, Tickets
 from ._wire import Message
 
 # The ability that stands for the commands `slots`, `return`, `reject` and `fault`.
@@ -56,6 +57,8 @@ _LATE_S = 1
 _LEAVE_S = 5
 # The same with the outcome of a task, which has to outlast a failover.
 _LEAVE_WITH_TASK_S = 30
+# The same with the end of a job that a node has lost. The requester often has that end, and then never rejoins.
+_LEAVE_WITH_LOSS_S = 10
 _CANCELLATIONS = (asyncio.CancelledError, concurrent.futures.CancelledError)
 
 
@@ -139,6 +142,10 @@ class Route(NamedTuple):
     time_limit_s: float | None = None
 
 
+# The route of a response that only ends its delivery.
+_NO_ROUTE = Route(lambda job: None, is_blocking=False)
+
+
 class ExitRule(NamedTuple):
     """When a handler that keeps running counts as stuck, and ends the process. None stands for never."""
 
@@ -207,6 +214,9 @@ class Response:
     is_returned = False
     # The worker no longer has the delivery, and sends nothing more for it.
     is_dropped = False
+    # The requester wants a ticket, and the job has none yet.
+    owes_ticket = False
+    ticket: Ticket | None = None
     flush_due = False
     resend_due = False
     next_report_at = 0.0
@@ -240,6 +250,11 @@ class Response:
     def has_ended(self) -> bool:
         """True if the response only waits for its confirmation."""
         return self.final or self.outcome is not None
+
+    @property
+    def lost_at(self) -> float | None:
+        """When a node has lost the delivery of a job that waits for a rejoin, or None."""
+        return self.ticket.lost_at if self.ticket else None
 
     def __str__(self) -> str:
         """Names the delivery for the log, with the id that ringpostctl shows."""
@@ -356,7 +371,11 @@ class Response:
         # The final chunk stays until the job's end is confirmed, because only a repetition asks for that again.
         newly = min(count - self.confirmed, len(self.chunks) - self.final)
         if newly > 0:
-            self.unconfirmed_bytes -= sum(map(len, self.chunks[:newly]))
+            chunks = self.chunks[:newly]
+            size = sum(map(len, chunks))
+            self.unconfirmed_bytes -= size
+            if self.ticket:
+                self.ticket.keep(chunks, size)
             del self.chunks[:newly]
             self.confirmed += newly
             self.sent = max(self.sent, self.confirmed)
@@ -366,6 +385,10 @@ class Response:
     def resend(self) -> None:
         """Sends everything unconfirmed again, and asks for a confirmation."""
         self.resend_due = False
+        if self.lost_at is not None:
+            return
+        if self.ticket:
+            self.ticket.is_sent = False
         self.sent = self.confirmed
         self._flush()
         if self.job.key is not None:
@@ -373,6 +396,42 @@ class Response:
             self._send_progress()
         elif not (self.has_ended or self.job.cancelled):
             self.session.command(f"sync.{self.id}.{self.sent}.0")
+
+    def send_ticket(self) -> None:
+        """Sends the job's ticket if the node may lack it. A job that has ended without a ticket needs none."""
+        has_begun = self.job._expire is not None
+        if self.owes_ticket and has_begun and not self.has_ended:
+            self.owes_ticket = False
+            self.ticket = Ticket()
+            self.session.tickets.add(self.ticket.secret, self)
+        if self.ticket and not self.ticket.is_sent and self.session.has_recovery:
+            self.ticket.is_sent = True
+            self.session.command(f"ticket.{self.id}", self.ticket.secret)
+
+    def rewind(self, job_id: int, leg: int, position: int) -> bool:
+        """Makes `position` the first unconfirmed chunk for a rejoin. Returns false, without a change, to refuse it."""
+        if not self.ticket or job_id != self.job.id or leg <= self.ticket.leg:
+            return False
+        kept = self.ticket.kept_chunks()
+        chunks = kept + self.chunks
+        skipped = position - (self.confirmed - len(kept))
+        if not 0 <= skipped <= len(chunks) - self.final:
+            return False
+        self.ticket.begin_leg(leg)
+        self.chunks = chunks[skipped:]
+        self.confirmed = position
+        self.unconfirmed_bytes = sum(map(len, self.chunks))
+        return True
+
+    def move(self, delivery: str, event: int) -> None:
+        """Continues the response in another delivery."""
+        self.id, self.event, self.is_dropped = delivery, event, False
+        if self.is_returned:
+            self.give_back()
+        elif self.outcome:
+            verb, _, *arguments = self.outcome.verb.split(".")
+            self.outcome = Command(".".join((verb, delivery, *arguments)), self.outcome.payload)
+        self.resend()
 
     def _join(self, value: object) -> None:
         """Appends a chunk to a task's result. The chunks of a plain message are dropped."""
@@ -428,6 +487,10 @@ class Response:
         self.flush_due = False
         if self.is_dropped or self.resend_due or not self.session.is_open:
             return
+        if self.ticket or (self.owes_ticket and not self.final):
+            if self.lost_at is not None:
+                return
+            self.send_ticket()
         chunks, start = self.chunks, self.sent - self.confirmed
         limit = min(_BATCH_BYTES, self.session.message_bytes)
         while start < len(chunks):
@@ -474,8 +537,10 @@ class Worker(Session):
     def __init__(self, connection: Connection, queue: str, route_of: Callable[[Job], Route], slots: Slots,
                  capabilities: list[str], name: str, exit_rule: ExitRule) -> None:
         super().__init__(connection)
-        # The node of the latest session has the ability _BACKOFF.
+        # The node of the latest session has the ability _BACKOFF, and the ability RECOVERY.
         self.has_backoff = False
+        self.has_recovery = False
+        self.tickets: Tickets[Response] = Tickets()
         # A batch worker keeps serving the other functions of its process until those have finished.
         self.stops_last = False
         self._queue = queue
@@ -558,7 +623,7 @@ class Worker(Session):
         self._reported_busy = len(self._orphans)
         self._has_unreported_revocation = False
         return {"role": "worker", "token": self.token, "queue": self._queue, "capabilities": self._capabilities,
-                "name": self._name, "abilities": [_EXACT_SLOTS, _TASKS], "slots": self._reported_slots,
+                "name": self._name, "abilities": [_EXACT_SLOTS, _TASKS, RECOVERY], "slots": self._reported_slots,
                 "busy": self._reported_busy, "revision": revision}
 
     def on_open(self, details: dict[str, object]) -> None:
@@ -568,6 +633,7 @@ class Worker(Session):
             self.abort()
             return
         self.has_backoff = _BACKOFF in abilities
+        self.has_recovery = RECOVERY in abilities
         if self._state is not State.WORKING:
             self.command("close" if self._state is State.LEAVING else "stop")
         self._report_soon()
@@ -581,7 +647,9 @@ class Worker(Session):
             self._revision = max(self._revision, event + 1)
             max_bytes = int(words[7]) if verb == "task" else None
             job = _job_of(words, message)
-            self._accept(Response(self, words[4], event, job, self._route_of(job), max_bytes))
+            delivered = Response(self, words[4], event, job, self._route_of(job), max_bytes)
+            delivered.owes_ticket = verb == "job" and words[10:11] == ["1"]
+            self._accept(delivered)
         elif verb == "confirmed":
             pairs = message.data.decode().split()
             for delivery, count in zip(pairs[::2], pairs[1::2]):
@@ -590,13 +658,19 @@ class Worker(Session):
                         response.confirm(int(count))
                     elif response.has_ended:
                         del self._responses[delivery]
+                        if response.ticket:
+                            self._retain(response, response.ticket)
             self._leave_if_idle()
         elif verb == "revoked":
             self._revision = max(self._revision, int(words[5]) + 1)
-            self._drop(words[4])
+            self._on_revoked(words[4], is_lost=words[6:7] == ["lost"])
             self._has_unreported_revocation = True
             self._report_soon()
             self._leave_if_idle()
+        elif verb == "rejoin":
+            event, job_id, leg, position = map(int, words[5:9])
+            self._revision = max(self._revision, event + 1)
+            self._on_rejoin(words[4], event, self.tickets.find(message.data), job_id, leg, position)
         elif verb == "resend" and (response := self._responses.get(words[4])) and not response.resend_due:
             response.resend_due = True
             self.connection.loop.call_later(_RESEND_S, response.resend)
@@ -615,10 +689,13 @@ class Worker(Session):
     def tick(self, now: float) -> None:
         self._stalls.note_awake()
         for response in list(self._responses.values()):
-            if now > response.job._deadline + _LATE_S:
+            if now > response.job._deadline + _LATE_S or (response.ticket and self._is_abandoned(response, now)):
                 self._drop(response.id)
+            elif response.owes_ticket:
+                response.send_ticket()
+        self.tickets.expire(now)
         self._leave_if_idle()
-        if self._state is State.WORKING or any(not r.has_ended for r in self._responses.values()):
+        if self._state is State.WORKING or any(not r.has_ended or r.lost_at for r in self._responses.values()):
             self._busy_at = now
         # A slow requester can delay a job's confirmation until the job's deadline.
         elif not (self.is_open and any(r.chunks for r in self._responses.values())):
@@ -627,9 +704,80 @@ class Worker(Session):
     def abort(self) -> None:
         for delivery in list(self._responses):
             self._drop(delivery)
+        self.tickets = Tickets()
         self.connection.detach(self)
         if not self._done.done():
             self._done.set_result(None)
+
+    def _on_revoked(self, delivery: str, is_lost: bool) -> None:
+        """Handles the end of a delivery. A lost job with a ticket waits for its requester."""
+        response = self._responses.get(delivery)
+        if is_lost and delivery == "0":
+            self._on_new_dispatcher()
+        elif is_lost and response and response.ticket:
+            self._lose(response, response.ticket)
+        else:
+            self._drop(delivery)
+
+    def _on_new_dispatcher(self) -> None:
+        """Handles the news that the queue has none of the earlier jobs."""
+        for response in list(self._responses.values()):
+            # The ticket can still reach an inbox at another node.
+            response.send_ticket()
+            if response.ticket:
+                self._lose(response, response.ticket)
+            elif response.route is _NO_ROUTE:
+                self._drop(response.id)
+
+    def _lose(self, response: Response, ticket: Ticket) -> None:
+        """Stops sending for a job. The handler runs on, and the job keeps its id, because a cancellation may follow."""
+        if ticket.lost_at is None:
+            ticket.lost_at = time.monotonic()
+        if response in self._running:
+            self._orphans.add(response)
+
+    def _is_abandoned(self, response: Response, now: float) -> bool:
+        """Returns true if a lost job has waited long enough for its requester."""
+        if response.lost_at is None:
+            return False
+        patience_s = _LEAVE_WITH_LOSS_S if self.is_stopping() and response.has_ended else REJOIN_S
+        return now - response.lost_at > patience_s
+
+    def _retain(self, response: Response, ticket: Ticket) -> None:
+        """Keeps the confirmed end of a response, which the requester may lack, and frees the request."""
+        if response.is_rejected or response.is_returned:
+            self.tickets.remove(ticket.secret)
+            return
+        response.is_dropped = True
+        if response not in self._running:
+            response.job = Job(b"", time_left=response.job.time_left, id=response.job.id)
+            response.task, response.timers = None, ()
+        size = response.unconfirmed_bytes + len(response.job.data) + len(response.outcome.payload if response.outcome else b"")
+        self.tickets.retain(ticket.secret, ticket.memory_bytes(len(response.chunks), size), time.monotonic())
+
+    def _on_rejoin(self, delivery: str, event: int, response: Response | None, job_id: int, leg: int, position: int) -> None:
+        """Continues a response from the first chunk that its requester lacks. A rejoin never starts a handler."""
+        if delivery in self._responses or self._state is State.LEAVING:
+            return
+        was_lost = response is not None and response.lost_at is not None
+        if not response or not response.ticket or not response.rewind(job_id, leg, position):
+            reason = "a node was lost, and the worker no longer has the job's response; submit the job again"
+            self._end_delivery(delivery, Command(f"error.{delivery}.0", f"{codes.WORKER_LOST}\n{reason}".encode()))
+            return
+        if self._responses.pop(response.id, None) and not was_lost:
+            self._end_delivery(response.id, Command(f"drop.{response.id}"))
+        self._responses[delivery] = response
+        self.tickets.add(response.ticket.secret, response)
+        if not response.job.cancelled:
+            self._orphans.discard(response)
+            self._report_soon()
+        response.move(delivery, event)
+
+    def _end_delivery(self, delivery: str, outcome: Command) -> None:
+        """Repeats the outcome of a delivery without a handler until the node confirms it."""
+        response = self._responses[delivery] = Response(self, delivery, 0, Job(b"", time_left=REJOIN_S), _NO_ROUTE, None)
+        response.outcome = outcome
+        response.resend()
 
     def _start_timer(self, response: Response, seconds: float | None, callback: Callable[..., None],
                      *arguments: object) -> None:
@@ -773,6 +921,8 @@ class Worker(Session):
         if response:
             response.is_dropped = True
             self._cancel(response)
+            if response.ticket:
+                self.tickets.remove(response.ticket.secret)
 
     def _cancel(self, response: Response) -> None:
         """Tells a handler that its result is no longer wanted. The handler keeps its slot until it ends."""

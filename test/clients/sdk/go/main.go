@@ -192,6 +192,8 @@ func parse(words []string) operation {
 			o.options = append(o.options, ringpost.WithNeed(list(value)...))
 		case "wait":
 			o.options = append(o.options, ringpost.WithWait())
+		case "idempotent":
+			o.options = append(o.options, ringpost.WithIdempotent())
 		case "fail_fast":
 			o.options = append(o.options, ringpost.WithFailFast())
 		case "header":
