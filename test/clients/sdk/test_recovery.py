@@ -199,7 +199,7 @@ def test_the_largest_chunk_outlives_its_node(enter, lone):
     requester.wait("chunk", name)
     with proxy.holding(DOWN):
         gate.open()
-        lone.wait_jobs(0)
+        wait_until("the node has sent the chunk", lambda: len(proxy.seen[DOWN]) > size)
         node.kill()
         proxy.cut()
     node.start()
@@ -301,8 +301,10 @@ def test_a_rejoin_outlasts_broken_connections(enter, lone):
 
 
 @pytest.mark.parametrize("sdk", ["go"])
-def test_a_returning_node_disturbs_nobody(enter, sdk):
+def test_a_returning_node_disturbs_nobody(enter, monkeypatch, sdk):
     DRIVERS[sdk]()  # The namespaces allow no download.
+    for name in "no_proxy", "NO_PROXY":
+        monkeypatch.setenv(name, "*")
     cluster = PartitionedCluster()
     cluster.resume_ms = None
     for node in cluster.nodes:
