@@ -1764,6 +1764,7 @@ static void peer_update(
 		qs->defence.next_round_ns = 0;
 	p->state = state;
 	p->reachable = reachable;
+	p->changed_ns = qs->now_ns;
 	qs->peers_changed_ns = qs->now_ns;
 	split_update(qs);
 	review_defence(qs);
@@ -1772,6 +1773,7 @@ static void peer_update(
 
 void rp_queues_set_leader(struct rp_queues *qs, bool has_leader)
 {
+	qs->defence.uses_raft = true;
 	qs->defence.has_leader = has_leader;
 	review_defence(qs);
 }

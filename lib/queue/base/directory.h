@@ -172,6 +172,7 @@ struct peer {
 	bool reachable;
 	bool is_edge;
 	bool knows_removals;	   /**< No FRAME_REMOVED to the peer can have been lost. */
+	uint64_t changed_ns;	   /**< The last change of `state` or `reachable`. */
 	uint64_t refuses_until_ns; /**< The peer has refused a transfer, and is not asked again. */
 	/** The time since which the peer has refused every transfer, or 0. */
 	uint64_t refusing_ns;
@@ -336,6 +337,7 @@ struct rp_queues {
 	uint64_t peers_changed_ns; /**< The last time at which a peer has come or gone. */
 	/** The state of ownership_defend(). */
 	struct {
+		bool uses_raft;
 		bool has_leader; /**< See rp_queues_set_leader(). */
 		bool is_active;	 /**< A member is missing, and this node is with Raft's majority. */
 		uint32_t round;	 /**< Each local queue raises its epoch once in a round. */

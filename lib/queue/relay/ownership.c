@@ -17,6 +17,8 @@
 #define DEFENCE_ROUND_NS (240 * RP_NS_PER_S)
 /* A node that is cut off loses its peers within this part of dead_after_ns of each other. */
 #define DEFENCE_SETTLE_DIVISOR 8
+/* The majority has defended its queues this part of dead_after_ns after such a node misses it. */
+#define DEFENCE_START_DIVISOR 3
 
 /*
  * The states that may follow each state. A state may follow itself with a new view. A node can
@@ -397,6 +399,21 @@ static bool is_found_vacant(const struct rp_queues *qs, const struct queue *q)
 	return q->roles->found_vacant;
 }
 
+/*
+ * Returns the time from which this node may claim a queue. A node without a Raft leader may be the
+ * one that is cut off, and could return before the majority has begun its defence.
+ */
+static uint64_t earliest_claim_ns(const struct rp_queues *qs, const struct queue *q)
+{
+	const struct peer *owner = peer_find(qs, q->owner);
+	bool may_be_cut_off = qs->defence.uses_raft && !qs->defence.has_leader;
+
+	if (!may_be_cut_off || !owner || q->durable || q->is_inbox)
+		return q->roles->abstain_until_ns;
+	return RP_MAX(q->roles->abstain_until_ns,
+		owner->changed_ns + qs->config.dead_after_ns / DEFENCE_START_DIVISOR);
+}
+
 enum route ownership_route(struct rp_queues *qs, struct queue *q, enum claim need, uint64_t *node)
 {
 	bool claims;
@@ -426,8 +443,8 @@ enum route ownership_route(struct rp_queues *qs, struct queue *q, enum claim nee
 	 * arbiter, unless the dispatcher is merely unreachable or the arbiter has just answered.
 	 */
 	claims = may_claim(qs, q, need);
-	if (claims && qs->now_ns < q->roles->abstain_until_ns) {
-		queue_wake_by(qs, q, q->roles->abstain_until_ns);
+	if (claims && qs->now_ns < earliest_claim_ns(qs, q)) {
+		queue_wake_by(qs, q, earliest_claim_ns(qs, q));
 		return ROUTE_WAIT;
 	}
 	if (!claims && q->ownership == OWNERSHIP_REMOTE)

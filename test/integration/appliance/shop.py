@@ -5,11 +5,11 @@ import json
 import signal
 import threading
 
-from clients.sdk.drivers import Gate, Requester, Worker, body, digest, unique
+from clients.sdk.drivers import Gate, Requester, Worker, body, chunks, digest, unique
 from harness.appliances import PASSWORD, USER
 from harness.common import KIB, MIB
 from harness.http_proxy import FrontDoor, Relay
-from integration.http.rig import OK, Backend, fetch
+from integration.http.rig import GATE, LAST_CHUNK, OK, STREAM, Backend, Call, Script, chunk, fetch
 from integration.upgrade.traffic import Lane
 
 SMALL_SIZES = [100, 4 * KIB, 64 * KIB]
@@ -120,6 +120,29 @@ class PortClients(contextlib.ExitStack):
         self.cluster.wait("all clients are on ports", are_on_ports)
 
     @contextlib.contextmanager
+    def streaming(self):
+        """Holds a stream of each pair of clients during a crash in the block, and checks that a rejoin completes each."""
+        def count_rejoins():
+            return sum(host.stats()["nats_jobs_rejoined"] for host in self.cluster.members)
+
+        gate, script = Gate(), Script(STREAM, chunk(b"two "), GATE, chunk(b"pizzas"), LAST_CHUNK)
+        steps = f"chunks:2:16:0 {gate.step} chunks:2:{MIB}:0"
+        jobs = [(requester, worker, requester.start(worker.queue, steps, "timeout=3600000"))
+                for requester in self.requesters for worker in self.workers]
+        for requester, _, name in jobs:
+            requester.wait("chunk", name)
+        response = Call(self.door, f"/q/{self.http_queue}/held", script.fields).getresponse()
+        yield
+        self.cluster.wait("all streams are rejoined", lambda: count_rejoins() > len(jobs))
+        gate.open()
+        script.open()
+        for requester, worker, name in jobs:
+            requester.expect(name, chunks(16, 16, MIB, MIB))
+            assert worker.runs(name) == 1
+        assert response.read() == b"two pizzas"
+        assert self.backend.targets().count("/held") == 1
+
+    @contextlib.contextmanager
     def busy(self):
         """Repeats small operations during the block, and checks that none of them fails."""
         stopping = threading.Event()
@@ -207,12 +230,17 @@ class Shop:
             self.cluster.wait_healthy()
 
     def kill(self, member):
-        """A crash may fail jobs and unconfirmed puts, but loses no task and no confirmed message on disk."""
+        """A crash may fail new jobs and unconfirmed puts, but loses no running job, no task and no confirmed message on disk."""
         queue, message = unique("shop-disk-backlog"), "kept" * 100000
         self.cluster.ctl("--endpoints", f"https://{member.url_host}:2379", "publish", queue, input=message)
         with self.busy(member, repeated=["task"], held=["task", "publish"]) as clients:
+            gate = Gate()
+            _, stream, _ = clients.submit("stream", KIB, f"chunks:1:16:0 {gate.step} chunks:1:16:0", clients.queues["call"])
+            clients.requester.wait_until("a chunk", lambda: clients.requester.events["chunk", stream], self.cluster.wait_s)
             member.stop(signal.SIGKILL)
             clients.run(["task"], SMALL_SIZES)
+            gate.open()
+            clients.requester.expect(stream, chunks(16, 16))
             is_kept = self.cluster.ctl("consume", queue, "-n", 1) == message + "\n"
             assert is_kept
             member.start()
@@ -235,7 +263,8 @@ class Shop:
                 on_ports.check_on_ports()
 
         check()
-        self.kill(victim)
+        with on_ports.streaming() if on_ports else contextlib.nullcontext():
+            self.kill(victim)
         check()
         with on_ports.busy() if on_ports else contextlib.nullcontext():
             self.restart_in_turn()
