@@ -135,13 +135,13 @@ static uint64_t seek_interval_ns(const struct reply_stream *reply)
 	return reply->recovery == RECOVERY_NONE ? dead_after_ns : dead_after_ns / QUICK_SEEKS;
 }
 
-/* Arms a live reply stream's timer for the deadline, and in a cluster for reply_seek_job(). */
+/* Arms a live reply stream's timer for the deadline, and if needed for reply_seek_job(). */
 static void reply_arm(struct reply_stream *reply, uint64_t seek_after_ns)
 {
 	struct rp_queues *qs = reply->owner->qs;
 	uint64_t at_ns = reply->until_ns + DEADLINE_GRACE_NS;
 
-	if (qs->peer_count > 0 || reply->is_sought)
+	if (qs->peer_count > 0 || reply->is_sought || reply_may_be_rejoined(reply))
 		at_ns = RP_MIN(at_ns, qs->now_ns + seek_after_ns);
 	queue_timer_set(qs, &reply->timer, at_ns);
 }
@@ -676,12 +676,18 @@ static bool reply_is_in_doubt(const struct reply_stream *reply)
 		return qs->split_left_ns > 0;
 	if (reply->recovery == RECOVERY_CANCELLING || qs->peers_changed_ns >= reply->sought_ns)
 		return true;
-	return qs->split_left_ns > 0 && qs->now_ns - reply->sought_ns >= qs->config.dead_after_ns;
+	if (qs->now_ns - reply->sought_ns < qs->config.dead_after_ns)
+		return false;
+	/*
+	 * A queue can also lose its jobs while all nodes stay, as in a removal. A worker with a
+	 * ticket then sends nothing more until the requester rejoins.
+	 */
+	return qs->split_left_ns > 0 || reply_may_be_rejoined(reply);
 }
 
 /*
- * Asks the job's queue whether it still has a live job, and ends a job that is lost. The questions
- * begin only while a node is missing or has just returned, so a healthy cluster sends none.
+ * Asks the job's queue whether it still has a live job, and ends a job that is lost. A job without
+ * a ticket is sought only while a node is missing or has just returned.
  */
 static void reply_seek_job(struct reply_stream *reply)
 {
@@ -1108,6 +1114,7 @@ static enum rp_qstatus pass_ticket(struct reply_stream *reply, struct rp_span ba
 		return RP_Q_OK;
 	reply->recovery = RECOVERY_TICKETED;
 	reply->is_published = true;
+	reply_arm(reply, seek_interval_ns(reply));
 	consumer_notify(requester, RP_NOTICE_TICKET, reply->job_id, ticket);
 	return RP_Q_OK;
 }
