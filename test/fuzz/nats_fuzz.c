@@ -214,7 +214,7 @@ static void remember(struct rig_client *socket, struct rp_span first_line, struc
 	if (count == 2 + (line[0] == 'H'))
 		strcpy(c->reply, word[0]);
 	if (sscanf(line, "%*s $RP.E.%*[0-9].%15[a-z].%23[0-9]", word[0], word[1]) == 2 &&
-		strstr("job task message mark", word[0]))
+		strstr("job task message mark rejoin", word[0]))
 		memcpy(c->event_id, word[1], sizeof(c->event_id));
 }
 

@@ -482,6 +482,8 @@ void rig_start(const struct rig_options *new_options)
 	config.service = service;
 	rig.nats = rp_nats_create(&config, rig.now_ns);
 	rp_nats_configure(rig.nats, &options.settings);
+	rp_catalog_set_cluster_version(&catalog, RP_CLUSTER_VERSION_MAX, /* has_raft= */ false);
+	publish_catalog();
 	/* The listener announces the first settings now, and not to the first client. */
 	iterate();
 }

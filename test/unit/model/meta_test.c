@@ -48,6 +48,61 @@ static void test_round_trip(void **state)
 	assert_false(rp_meta_read(&back, (struct rp_span){bytes, n + 1}));
 }
 
+static void test_a_limit_never_changes_the_mode(void **state)
+{
+	static const uint32_t limits[] = {
+		0, 1, 0x3fffffff, 0x40000000, 0x80000000, 0xbfffffff, UINT32_MAX};
+	/* No message is this large, so all higher limits mean the same. */
+	const uint32_t unlimited = 0x3fffffff;
+
+	for (unsigned i = 0; i < 2 * RP_ARRAY_SIZE(limits); i++) {
+		const struct rp_meta m = {.max_bytes = limits[i / 2],
+			.reply_to = span("r"),
+			.mode = i % 2 ? RP_JOB_RECOVERABLE : RP_JOB_PLAIN};
+		uint8_t bytes[RP_META_BYTES_MAX];
+		uint32_t n = rp_meta_write(&m, bytes);
+		struct rp_meta back;
+
+		assert_true(rp_meta_read(&back, (struct rp_span){bytes, n}));
+		assert_int_equal(back.mode, m.mode);
+		assert_null(back.rejoin);
+		assert_int_equal(RP_MIN(back.max_bytes, unlimited), RP_MIN(m.max_bytes, unlimited));
+	}
+}
+
+static void test_a_recoverable_job_has_the_layout_of_a_plain_one(void **state)
+{
+	const struct rp_meta m = {
+		.max_bytes = 5, .reply_to = span("r"), .mode = RP_JOB_RECOVERABLE};
+	static const uint8_t expected[] = {5, 0, 0, 0x80, 1, 'r', 0};
+	uint8_t bytes[RP_META_BYTES_MAX];
+
+	assert_int_equal(rp_meta_write(&m, bytes), sizeof(expected));
+	assert_memory_equal(bytes, expected, sizeof(expected));
+}
+
+static void test_rejoin(void **state)
+{
+	const struct rp_rejoin rejoin = {
+		{{1}, {2}}, .job_id = 3, .age_ms = 4, .leg = 5, .chunk_count = 6};
+	const struct rp_meta m = {.reply_to = span("r"), .mode = RP_JOB_REJOIN, .rejoin = &rejoin};
+	uint8_t bytes[RP_META_BYTES_MAX] = {0};
+	uint32_t n = rp_meta_write(&m, bytes);
+	struct rp_meta back;
+
+	assert_int_equal(n, rp_meta_size(&m));
+	assert_true(rp_meta_read(&back, (struct rp_span){bytes, n}));
+	assert_int_equal(back.mode, RP_JOB_REJOIN);
+	assert_memory_equal(back.rejoin, &rejoin, sizeof(rejoin));
+
+	for (size_t cut = 1; cut <= sizeof(rejoin); cut++)
+		assert_false(rp_meta_read(&back, (struct rp_span){bytes, n - cut}));
+	assert_false(rp_meta_read(&back, (struct rp_span){bytes, n + 1}));
+	/* A job without the mark cannot be a rejoin. */
+	bytes[3] = 0;
+	assert_false(rp_meta_read(&back, (struct rp_span){bytes, n}));
+}
+
 static void test_capabilities(void **state)
 {
 	static const struct {
@@ -77,6 +132,9 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(test_round_trip),
+		cmocka_unit_test(test_a_limit_never_changes_the_mode),
+		cmocka_unit_test(test_a_recoverable_job_has_the_layout_of_a_plain_one),
+		cmocka_unit_test(test_rejoin),
 		cmocka_unit_test(test_capabilities),
 	};
 
