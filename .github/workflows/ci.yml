@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-# Runs .ci/run for every change, publishes the release for a tag, and runs the long tier and the check of the
-# dependencies every week.
+# Runs .ci/run for every change, publishes the documentation of main and the release for a tag, and runs the long tier
+# and the check of the dependencies every week.
 name: CI
 
 on:
@@ -46,6 +46,32 @@ jobs:
         with:
           name: logs
           path: build-*/meson-logs
+
+  site:
+    if: github.event_name == 'push' && github.ref_type == 'branch'
+    needs: check
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: tools/build-docs
+      - uses: actions/upload-pages-artifact@v3
+        with:
+          path: build-docs/site
+
+  publish-site:
+    needs: site
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    concurrency: pages
+    environment: github-pages
+    permissions:
+      pages: write
+      id-token: write
+    steps:
+      - uses: actions/deploy-pages@v4
 
   long:
     if: github.event_name == 'schedule'
@@ -115,7 +141,7 @@ jobs:
           path: build-packages
           if-no-files-found: error
 
-  # Only this job may write, and it runs nothing that the build has downloaded.
+  # Only this job may write releases, and it runs nothing that the build has downloaded.
   publish:
     needs: release
     runs-on: ubuntu-24.04
