@@ -35,11 +35,11 @@ def fix_c(sources, commented):
 
 def fix_python(paths):
     # autopep8 is slow, so it gets only the files about which flake8 complains.
-    faulty = run_module("flake8", "--quiet", *paths, status=None).stdout.splitlines()
+    faulty = run_module("flake8", "--quiet", f"--config={layout.PYTHON_SETTINGS}", *paths, status=None).stdout.splitlines()
     if faulty:
         run("autoflake", "--in-place", "--remove-all-unused-imports", *faulty, timeout=None)
-        run_module("autopep8", "--in-place", "--aggressive", "--aggressive", "--global-config=setup.cfg", *faulty)
-    run_module("isort", "--quiet", "--settings-path=setup.cfg", *paths)
+        run_module("autopep8", "--in-place", "--aggressive", "--aggressive", f"--global-config={layout.PYTHON_SETTINGS}", *faulty)
+    run_module("isort", "--quiet", f"--settings-file={layout.PYTHON_SETTINGS}", *paths)
 
 
 if __name__ == "__main__":

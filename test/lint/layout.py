@@ -10,6 +10,7 @@ import shutil
 from harness.common import run
 from lint import tree
 
+PYTHON_SETTINGS = tree.ROOT / "test/lint/python.cfg"
 COLUMNS = 100
 LICENCE = "SPDX-License-Identifier: Apache-2.0"
 STRING = r'''"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*\''''
