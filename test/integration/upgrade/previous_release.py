@@ -57,15 +57,12 @@ def python():
 
 
 def c_driver(library_build):
-    """Compiles the driver with the release's header, and links it with the library of a build folder.
-
-    The source is that of this tree, because the driver of 0.5 cannot log in.
-    """
+    """Compiles the driver with the release's header, and links it with the library of a build folder."""
     if build.is_sanitized():
         skip("the library has a sanitizer")
     folder, library = pathlib.Path(tempfile.mkdtemp()), library_build / "lib/client"
     (folder / "ringpost").symlink_to(sources() / "lib/client")
-    run(build.compiler(), "-D_GNU_SOURCE", f"-I{folder}", "-o", folder / "driver", build.ROOT / SDK_TESTS / "driver.c",
+    run(build.compiler(), "-D_GNU_SOURCE", f"-I{folder}", "-o", folder / "driver", sources() / SDK_TESTS / "driver.c",
         f"-L{library}", f"-Wl,-rpath,{library}", "-lringpost", "-lz")
     return [folder / "driver"]
 
