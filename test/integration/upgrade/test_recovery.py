@@ -13,8 +13,18 @@ from harness.nats_wire import with_listeners
 from integration.upgrade.previous_release import CLIENTS
 from integration.upgrade.test_previous_nodes import use_previous
 from integration.upgrade.test_version import wait_finish
+from modules.nats import job_clients
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("previous-release"), *DOWNLOADS]
+
+
+def allows_rejoins(node):
+    """A node's shards learn the cluster version with a delay."""
+    session = job_clients.requester(node.nats, abilities=["recovery"])
+    session.command("rejoin.1.1.1.0.0.60000.q", f"{session.token} {'0' * 64}")
+    _, refusal = session.event()
+    session.close()
+    return b"upgrade finish" not in refusal
 
 
 @pytest.mark.parametrize("sdk", ["python", "go"])
@@ -50,6 +60,7 @@ def test_recovery_begins_when_the_upgrade_is_finished(enter, start, sdk):
     use_previous(old, is_previous=False)
     restart(cluster, old, "drain")
     wait_finish(old, "the cluster version is now", status=0)
+    wait_until("all nodes allow rejoins", lambda: all(map(allows_rejoins, cluster.nodes)))
     assert ("new", "new") in crash_dispatcher()
     pool.wait_counted("rejoined", 1)
 
