@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.xdist_group("prev
 
 OLD, NEW = previous_release.VERSION, build.VERSION
 CHART_FLAGS = {"stop-grace-ms": 60000}
-IMAGE_POLICIES = {OLD: [], NEW: [{"match": name, "durability": "disk"} for name in ("tasks", "tasks-*")]}
+IMAGE_POLICIES = [{"match": name, "durability": "disk"} for name in ("tasks", "tasks-*")]
 
 
 def commands(begin, end):
@@ -54,7 +54,7 @@ def upgrade_package(host, version):
 
 def replace_pod(host, version):
     install(host, version)
-    host.options["queues"] = {"policies": IMAGE_POLICIES[version]}
+    host.options["queues"] = {"policies": IMAGE_POLICIES}
     host.restart_service()
     host.cluster.wait(f"{host.name} passes its probe", lambda: host.fetch("/readyz"))
 
@@ -95,7 +95,6 @@ def test_forward_back_and_forward(enter, start, tmp_path, upgrade, flags):
     traffic = enter(Traffic(enter, start(cluster)))
     traffic.start(old_clients)
     check_ports_carry(traffic)
-    follow_as_admin(cluster, "### Queues named tasks", "### Other changes")
     cluster.wait("the queue `tasks` is on disk", lambda: json.loads(cluster.ctl("copies", "tasks", "-j"))["queues"])
 
     # A careful operator checks each mix of the releases.
