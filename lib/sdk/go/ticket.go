@@ -192,12 +192,7 @@ func (w *worker) expire() {
 
 // isOverdue reports whether a job that is lost or dropped has waited long enough.
 func (job *Job) isOverdue() bool {
-	patience := rejoinPatience
-	// The requester of a finished job often has the whole response, and then never rejoins.
-	if job.worker.phase == stopping && job.state != running {
-		patience = stopPatience
-	}
-	return job.ctx.expiresWithin(0) || job.isLost() && time.Since(job.ticket.lostAt) > patience
+	return job.ctx.expiresWithin(0) || job.isLost() && time.Since(job.ticket.lostAt) > rejoinPatience
 }
 
 // onRejoin continues a response in a new delivery, from the first chunk that the requester lacks.

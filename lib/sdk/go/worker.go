@@ -20,8 +20,8 @@ import (
 const (
 	// stopPatience is how long a stopping worker looks for a node that takes the outcomes of its last jobs.
 	stopPatience = 10 * time.Second
-	// stopPatienceWithTask applies instead to the outcome of a task, which has to outlast a failover.
-	stopPatienceWithTask = 30 * time.Second
+	// failoverPatience applies instead to the outcome of a task, or of a job with a ticket, which has to outlast a failover.
+	failoverPatience = 30 * time.Second
 )
 
 // A Handler runs one job or task, or consumes one plain message.
@@ -345,8 +345,8 @@ func (w *worker) interrupted(isLost bool, _ string, _ uint64) {
 // patience returns how long a stopping worker keeps its last outcomes without a session.
 func (w *worker) patience() time.Duration {
 	for _, job := range w.jobs {
-		if job.IsTask && job.state != returned {
-			return stopPatienceWithTask
+		if (job.IsTask || job.ticket.secret != "") && job.state != returned {
+			return failoverPatience
 		}
 	}
 	return stopPatience

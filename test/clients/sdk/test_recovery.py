@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Running jobs outlive their nodes (G12), and other jobs fail soon or are submitted again. All timers have their defaults."""
+import contextlib
 import json
 import time
 
@@ -15,6 +16,7 @@ from harness.common import WAIT_S, wait_until
 from harness.members import SmallCluster
 from harness.namespaces import PartitionedCluster
 from harness.nats_wire import with_listeners
+from modules.nats import job_clients
 
 pytestmark = DOWNLOADS
 
@@ -28,6 +30,17 @@ both_sdks = pytest.mark.parametrize("sdk", ["python", "go"])
 
 def long(*values):
     return pytest.param(*values, marks=pytest.mark.long)
+
+
+def wait_recovery(cluster):
+    """Waits until all shards have learned of a cluster version that allows rejoins, and returns the cluster."""
+    def allows_rejoins(node):
+        with contextlib.closing(job_clients.requester(node.nats, abilities=["recovery"])) as session:
+            session.command("rejoin.1.1.1.0.0.60000.probe", f"{session.token} {'0' * 64}")
+            return b"upgrade finish" not in session.event()[1]
+
+    wait_until("all nodes allow rejoins", lambda: all(map(allows_rejoins, cluster.nodes)))
+    return cluster
 
 
 class Pool:
@@ -81,7 +94,7 @@ class Pool:
 def trio(enter, start, sdk):
     cluster = SmallCluster()
     cluster.resume_ms = None
-    return Pool(enter, sdk, start(cluster))
+    return Pool(enter, sdk, wait_recovery(start(cluster)))
 
 
 @pytest.fixture
@@ -187,6 +200,20 @@ def test_jobs_in_every_state_outlive_a_lone_node(enter, lone):
     requester.expect(silent, chunks(16))
     requester.expect(unread, chunks(*[65536] * 64))
     assert {lone.runs(name) for name in (silent, unread, failing, confirmed, ending, cancelled)} == {1}
+
+
+@both_sdks
+def test_a_stopping_worker_keeps_its_response_through_an_outage(lone):
+    node, gate = lone.cluster.nodes[0], Gate()
+    worker, requester = lone.worker(node, slots=1), lone.requester(node)
+    name = lone.hold(requester, gate)
+    worker.terminate()
+    node.kill()
+    gate.open()
+    time.sleep(12)  # A worker gives up other outcomes sooner.
+    node.start()
+    requester.expect(name, HELD)
+    assert worker.finish() == 0
 
 
 @both_sdks
@@ -312,7 +339,7 @@ def test_a_returning_node_disturbs_nobody(enter, monkeypatch, sdk):
         node.extra["nats"] = {"listen": node.nats}
     enter(cluster).enter_hub()
     cluster.join()
-    pool, gate = Pool(enter, sdk, cluster), Gate()
+    pool, gate = Pool(enter, sdk, wait_recovery(cluster)), Gate()
     home = cluster.leader()
     near, away = cluster.others(home)
     pool.worker(home, slots=1)

@@ -4,7 +4,7 @@ import pytest
 
 from clients.programs import DOWNLOADS
 from clients.sdk.drivers import DRIVERS, Gate
-from clients.sdk.test_recovery import HELD, Pool
+from clients.sdk.test_recovery import HELD, Pool, wait_recovery
 from clients.sdk.test_restart import restart, wait_announced
 from harness.cluster import Cluster
 from harness.common import wait_until
@@ -13,18 +13,8 @@ from harness.nats_wire import with_listeners
 from integration.upgrade.previous_release import CLIENTS
 from integration.upgrade.test_previous_nodes import use_previous
 from integration.upgrade.test_version import wait_finish
-from modules.nats import job_clients
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("previous-release"), *DOWNLOADS]
-
-
-def allows_rejoins(node):
-    """A node's shards learn the cluster version with a delay."""
-    session = job_clients.requester(node.nats, abilities=["recovery"])
-    session.command("rejoin.1.1.1.0.0.60000.q", f"{session.token} {'0' * 64}")
-    _, refusal = session.event()
-    session.close()
-    return b"upgrade finish" not in refusal
 
 
 @pytest.mark.parametrize("sdk", ["python", "go"])
@@ -60,7 +50,7 @@ def test_recovery_begins_when_the_upgrade_is_finished(enter, start, sdk):
     use_previous(old, is_previous=False)
     restart(cluster, old, "drain")
     wait_finish(old, "the cluster version is now", status=0)
-    wait_until("all nodes allow rejoins", lambda: all(map(allows_rejoins, cluster.nodes)))
+    wait_recovery(cluster)
     assert ("new", "new") in crash_dispatcher()
     pool.wait_counted("rejoined", 1)
 
@@ -68,7 +58,7 @@ def test_recovery_begins_when_the_upgrade_is_finished(enter, start, sdk):
 def test_the_way_back_in_broadcast_mode(enter, start):
     """Without Raft the cluster version can fall, so nodes of the previous release meet jobs that have tickets."""
     cluster = start(with_listeners(Cluster(nodes=3, resume_ms=None)))
-    pool, gate = Pool(enter, "go", cluster), Gate()
+    pool, gate = Pool(enter, "go", wait_recovery(cluster)), Gate()
     worker, requester = pool.worker(cluster.nodes[0], slots=1), pool.requester(cluster.nodes[0])
     running = pool.hold(requester, gate)
     waiting = requester.start("q", "chunks:6:16:0", "timeout=600000")

@@ -55,10 +55,8 @@ _SLICE_S = 0.0005
 _LATE_S = 1
 # How long a worker that has nothing more to run tries to hand in its results and to leave.
 _LEAVE_S = 5
-# The same with the outcome of a task, which has to outlast a failover.
-_LEAVE_WITH_TASK_S = 30
-# The same with the end of a job that a node has lost. The requester often has that end, and then never rejoins.
-_LEAVE_WITH_LOSS_S = 10
+# The same with the outcome of a task, or of a job with a ticket, which has to outlast a failover.
+_LEAVE_IN_FAILOVER_S = 30
 _CANCELLATIONS = (asyncio.CancelledError, concurrent.futures.CancelledError)
 
 
@@ -689,7 +687,7 @@ class Worker(Session):
     def tick(self, now: float) -> None:
         self._stalls.note_awake()
         for response in list(self._responses.values()):
-            if now > response.job._deadline + _LATE_S or (response.ticket and self._is_abandoned(response, now)):
+            if now > response.job._deadline + _LATE_S or now - (response.lost_at or now) > REJOIN_S:
                 self._drop(response.id)
             elif response.owes_ticket:
                 response.send_ticket()
@@ -735,13 +733,6 @@ class Worker(Session):
             ticket.lost_at = time.monotonic()
         if response in self._running:
             self._orphans.add(response)
-
-    def _is_abandoned(self, response: Response, now: float) -> bool:
-        """Returns true if a lost job has waited long enough for its requester."""
-        if response.lost_at is None:
-            return False
-        patience_s = _LEAVE_WITH_LOSS_S if self.is_stopping() and response.has_ended else REJOIN_S
-        return now - response.lost_at > patience_s
 
     def _retain(self, response: Response, ticket: Ticket) -> None:
         """Keeps the confirmed end of a response, which the requester may lack, and frees the request."""
@@ -804,8 +795,8 @@ class Worker(Session):
         _exit.begin(self._exit_rule.grace_s)
 
     def _leave_if_unconfirmed(self, now: float) -> None:
-        has_task = any(response.is_task and not response.is_returned for response in self._responses.values())
-        patience_s = _LEAVE_WITH_TASK_S if has_task else _LEAVE_S
+        must_outlast = any((r.is_task or r.ticket) and not r.is_returned for r in self._responses.values())
+        patience_s = _LEAVE_IN_FAILOVER_S if must_outlast else _LEAVE_S
         waits_since = self._busy_at if self.is_open else max(self._busy_at, self.closed_at)
         if now - waits_since > patience_s:
             log.warning("the worker of queue %s stops without a node's confirmation", self._queue)
