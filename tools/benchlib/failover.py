@@ -55,7 +55,7 @@ def ringpost():
         node.extra['nats'] = {'listen': f'{node.host}:4222'}
     with cluster:
         for node in cluster.nodes:
-            wait_until('the cluster is healthy', lambda: ': 0 errors, 0 warnings' in node.ctl('doctor'))
+            wait_until('the node is ready', lambda: 'ready: caught up' in node.log_text())
         yield cluster, cluster.nodes[0].process.kill
         if not any(node.stat('queue_dispatchers_lost') for node in cluster.nodes[1:]):
             raise common.Failed('the lost node was not the dispatcher')
