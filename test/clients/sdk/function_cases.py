@@ -395,6 +395,7 @@ def test_too_large_names_base64_if_that_is_the_cause(app, ringpost_node):
     (dict, {"score": numpy.float32(0.5), "box": numpy.ones((1, 2))}, {"score": 0.5, "box": [[1.0, 1.0]]}),
     (Any, {numpy.int64(1): (numpy.bool_(True), numpy.str_("a"), numpy.array(2))}, {"1": [True, "a", 2]}),
     (Any, numpy.array([math.nan, math.inf], "float16"), [math.nan, math.inf]),
+    (Any, [numpy.longdouble(1), numpy.datetime64("2020-01-01", "ns")], [1.0, "2020-01-01T00:00:00"]),
     (Sequence[int], numpy.arange(2), [0, 1]), (list[list[bool]], numpy.ones((1, 1), bool), [[True]]),
     (Page, Page(numpy.int64(3)), Page(3)), (Any, [Page(numpy.uint8(3))], [{"number": 3, "image": b""}]),
     (dict[str, float | list[float]], {"a": numpy.ones(1), "b": numpy.float32(2)}, {"a": [1.0], "b": 2.0}),

@@ -216,6 +216,14 @@ def _is_numpy(value: object) -> bool:
     return isinstance(value, (getattr(numpy, "generic", ()), getattr(numpy, "ndarray", ())))
 
 
+def _from_numpy(value: Any) -> Any:
+    """Converts a scalar or an array. tolist() alone keeps a long double, and turns nanoseconds into an integer."""
+    nearest = {"f": "float64", "c": "complex128"}.get(value.dtype.kind)
+    if value.dtype.name.endswith("[ns]"):
+        nearest = value.dtype.name.replace("[ns]", "[us]")
+    return (value.astype(nearest, copy=False) if nearest else value).tolist()
+
+
 def _without_numpy(value: Any) -> Any:
     """Returns a value with Python's numbers and lists in place of numpy's scalars and arrays."""
     kind = type(value)
@@ -225,7 +233,7 @@ def _without_numpy(value: Any) -> Any:
         return {_without_numpy(key): _without_numpy(member) for key, member in value.items()}
     if kind in _SEQUENCES:
         return kind(map(_without_numpy, value))
-    return value.tolist() if _is_numpy(value) else value
+    return _from_numpy(value) if _is_numpy(value) else value
 
 
 def _tagged(value: Any) -> Any:
@@ -246,7 +254,7 @@ def _tagged(value: Any) -> Any:
     if isinstance(value, _SECRETS):
         return _tagged(value.get_secret_value())  # The function would otherwise get asterisks.
     if _is_numpy(value):
-        return _tagged(value.tolist())
+        return _tagged(_from_numpy(value))
     return value
 
 
