@@ -12,6 +12,7 @@
 #include <string.h>
 #include <sys/prctl.h>
 #include <sys/random.h>
+#include <sys/resource.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -27,6 +28,8 @@
 #include "threads.h"
 
 #define MESSAGE_MBUFS 8192u
+/** A connection holds its last messages until the peer acknowledges them. */
+#define CONNECTION_MBUFS 2u
 #define HEADER_MBUFS 16384u
 #define CONTROL_MBUFS 4096u
 #define KTCP_MBUFS 8192u
@@ -59,11 +62,18 @@ static struct perf_worker *worker_at(struct perf_host *h, unsigned index)
 	return index == 0 ? &h->worker : &h->further[index - 1];
 }
 
+/* Returns the most connections of any mode, because the shell can change the mode later. */
+static uint32_t connections_max(const struct perf_options *o)
+{
+	return RP_MAX(o->connections, o->requesters + perf_fleet_workers(o));
+}
+
 static uint32_t message_mbufs(const struct perf_options *o)
 {
 	uint32_t each = RP_MAX(o->tx_descriptors, TX_RING_DEFAULT_MAX) + STREAM_MBUFS;
+	uint32_t needed = perf_stream_total(o) * each + CONNECTION_MBUFS * connections_max(o);
 
-	return RP_MAX(MESSAGE_MBUFS, perf_stream_total(o) * each);
+	return RP_MAX(MESSAGE_MBUFS, needed);
 }
 
 static uint64_t pool_bytes(const struct perf_host *h)
@@ -142,9 +152,14 @@ static int make_ktcp(struct perf_host *h)
 	struct rp_ktcp_config c = {
 		.listen = {.family = 4},
 		.pool = h->ktcp_pool,
-		.connections_max = RP_MAX(h->options->connections + 16, 1024u),
+		.connections_max = RP_MAX(connections_max(h->options) + 16, 1024u),
 	};
+	struct rlimit files;
 
+	/* The usual soft limit is too low for a thousand connections. */
+	getrlimit(RLIMIT_NOFILE, &files);
+	files.rlim_cur = files.rlim_max;
+	setrlimit(RLIMIT_NOFILE, &files);
 	memcpy(c.listen.addr, h->options->addr, sizeof(h->options->addr));
 	h->worker.ktcp = rp_ktcp_create(&c);
 	if (!h->worker.ktcp) {
@@ -181,7 +196,7 @@ static int fill_stack(struct perf_host *h, struct rp_tcp_config *c)
 				.control_pool = h->control_pool,
 				.payload_pool = h->control_pool,
 			},
-		.connections_max = o->connections + 1024,
+		.connections_max = connections_max(o) + 1024,
 	};
 	memcpy(c->net.iface.mac, i->mac, sizeof(i->mac));
 	if (o->gateway[0])

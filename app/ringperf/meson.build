@@ -2,7 +2,7 @@
 ringperf_git = vcs_tag(command: ['git', 'describe', '--always', '--dirty', '--tags'], input: 'git.h.in',
 	output: 'git.h', fallback: meson.project_version())
 ringperf_dependencies = [dep_util, dep_stats, dep_tcp, dep_port, dep_ktcp, dep_ring, dep_grpc, dep_proto, dep_client,
-	dep_embed, dep_jansson, cc.find_library('m')]
+	dep_embed, dep_tls, dep_jansson, cc.find_library('m')]
 
 # The code that runs during a measurement and handles mbufs.
 ringperf_packets = static_library('ringperf_packets',
@@ -12,9 +12,9 @@ ringperf_packets = static_library('ringperf_packets',
 )
 # The other code that runs during a measurement.
 ringperf_modes = static_library('ringperf_modes',
-	'calls.c', 'embedded.c', 'mode.c', 'mode_cache_line.c', 'mode_etcd.c', 'mode_grpc.c', 'mode_job.c', 'mode_nats.c',
-	'mode_queue.c', 'mode_redeliver.c', 'mode_tcp_crr.c', 'mode_tcp_rr.c', 'mode_tcp_stream.c', 'pace.c', 'queues.c', 'threads.c',
-	'worker.c', 'workload.c',
+	'calls.c', 'embedded.c', 'mode.c', 'mode_cache_line.c', 'mode_etcd.c', 'mode_fleet.c', 'mode_grpc.c', 'mode_job.c',
+	'mode_nats.c', 'mode_queue.c', 'mode_redeliver.c', 'mode_tcp_crr.c', 'mode_tcp_rr.c', 'mode_tcp_stream.c', 'pace.c',
+	'queues.c', 'threads.c', 'worker.c', 'workload.c',
 	dependencies: ringperf_dependencies,
 )
 # The options, the shell and the reports.

@@ -14,6 +14,9 @@
 
 /** The pause of a part that waits for the other parts of its run. */
 #define PARTS_PAUSE_US 50
+/** The generator counts as a limit above these shares of busy time and of postponed jobs. */
+#define BUSY_RATIO_MAX 0.9
+#define POSTPONED_SHARE_MAX 0.01
 
 static const struct perf_mode *const modes[] = {
 #define X(name) &perf_mode_##name,
@@ -100,6 +103,22 @@ double perf_run_byte_cycles(const struct perf_run *run)
 	uint32_t bodies = run->mode == &perf_mode_job ? 1 + o->chunks : 1;
 
 	return perf_run_message_cycles(run) / bodies / o->size;
+}
+
+double perf_run_busy_ratio(const struct perf_run *run)
+{
+	double window_ns = (double)RP_MAX(run->pace.config.run_ns, 1u);
+
+	return RP_MIN((double)run->fleet.busy_ns / window_ns, 1.0);
+}
+
+const char *perf_run_generator_limit(const struct perf_run *run)
+{
+	if (perf_run_busy_ratio(run) > BUSY_RATIO_MAX)
+		return "its lcore was hardly ever idle; divide the clients among several ringperf processes";
+	if ((double)run->fleet.postponed > POSTPONED_SHARE_MAX * (double)run->pace.planned)
+		return "jobs waited for an idle requester; raise --requesters, unless the server is saturated";
+	return NULL;
 }
 
 struct perf_sums perf_run_sums(const struct perf_run *run)

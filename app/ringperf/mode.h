@@ -68,6 +68,13 @@ struct perf_lcore_run {
 	struct perf_pace pace;
 };
 
+/** What the mode fleet has found out about itself in the measured window. */
+struct perf_fleet {
+	uint64_t window_begin_ns; /**< On CLOCK_MONOTONIC; 0 until all clients have connected. */
+	uint64_t busy_ns;	  /**< The time of the loop iterations that had work. */
+	uint64_t postponed;	  /**< Jobs that were due while no requester was idle. */
+};
+
 /** One execution of a mode, with its results. */
 struct perf_run {
 	const struct perf_mode *mode;
@@ -87,7 +94,8 @@ struct perf_run {
 	/* The remaining fields are written by the lcore. `state` is private to the mode. */
 	void *state;
 	struct perf_pace pace;
-	struct perf_workload workload; /**< Only in a sweep. */
+	struct perf_workload workload; /**< Only with --service-us. */
+	struct perf_fleet fleet;
 	struct perf_frames frames;
 	struct perf_sums sums;	   /**< Of connections. The sums of frames are in `streams`. */
 	struct perf_shards shards; /**< With --endpoint, the node's work in all phases. */
@@ -158,7 +166,7 @@ struct perf_mode {
 /* clang-format off */
 #define PERF_MODES(X)                                                     \
 	X(deliver) X(publish) X(consume) X(rr) X(redeliver) X(job)        \
-	X(jetstream) X(nats)                                              \
+	X(jetstream) X(nats) X(fleet)                                     \
 	X(etcd_put) X(etcd_range) X(etcd_watch) X(grpc)                   \
 	X(udp) X(io) X(macswap) X(txonly) X(rxonly)                       \
 	X(tcp_stream) X(tcp_rr) X(tcp_crr) X(cache_line)
@@ -191,6 +199,15 @@ double perf_run_message_cycles(const struct perf_run *run);
 
 /** Returns the same cycles for each byte of the messages, or of the jobs and their responses. */
 double perf_run_byte_cycles(const struct perf_run *run);
+
+/** Returns the share of the measured window in which the lcore of the mode fleet had work. */
+double perf_run_busy_ratio(const struct perf_run *run);
+
+/**
+ * Returns a constant text that says why ringperf itself may have limited a run of the mode fleet,
+ * and what helps. Returns NULL if there is no sign of that.
+ */
+const char *perf_run_generator_limit(const struct perf_run *run);
 
 /** Returns the checksums of everything that a run has sent and received. */
 struct perf_sums perf_run_sums(const struct perf_run *run);

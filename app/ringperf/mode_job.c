@@ -19,7 +19,7 @@
 
 #define WORKER_WINDOW_DEFAULT 1024u
 /** The requester's window in a sweep, which keeps the most simulated workers busy. */
-#define SWEEP_WINDOW_DEFAULT (4u * PERF_WORKERS_MAX)
+#define SWEEP_WINDOW_DEFAULT (4u * PERF_JOB_WORKERS_MAX)
 /** A power of two above the largest --window, because jobs may overtake each other. */
 #define JOBS_MAX 32768u
 /** The most jobs in one loop iteration, so that the node can work on the previous ones. */

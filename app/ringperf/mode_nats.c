@@ -42,7 +42,9 @@ struct state {
 	bool jetstream;
 	enum phase phase;
 	uint64_t deadline_ns; /**< The run fails if the phase lasts beyond this time. */
+	struct perf_nats nats;
 	struct perf_nats_conn producer, consumer;
+	unsigned subscribed; /**< The connections that have their subscription. */
 	/** The stream and its subject, and the subjects on which each connection gets responses. */
 	char name[NAME_BYTES], producer_inbox[NAME_BYTES], consumer_inbox[NAME_BYTES];
 	uint32_t window;
@@ -68,7 +70,7 @@ static void set_phase(struct perf_run *r, enum phase phase)
 static void request(
 	struct perf_nats_conn *c, const char *inbox, const char *operation, const char *body)
 {
-	const struct state *s = c->run->state;
+	const struct state *s = c->nats->run->state;
 	char subject[REQUEST_BYTES];
 
 	snprintf(subject, sizeof(subject), "$JS.API.%s.%s%s", operation, s->name,
@@ -77,25 +79,21 @@ static void request(
 		(uint32_t)strlen(body));
 }
 
-static bool contains(struct rp_span bytes, const char *text)
-{
-	return memmem(bytes.data, bytes.length, text, strlen(text)) != NULL;
-}
-
 /* Ends the run if a message is a status or an error of the JetStream API. */
 static bool is_error(struct perf_run *r, const struct perf_nats_message *m)
 {
 	struct rp_span text = m->payload.length > 0 ? m->payload : m->headers;
 
-	if (m->payload.length > 0 && !contains(m->payload, "\"error\""))
+	if (m->payload.length > 0 && !perf_nats_contains(m->payload, "\"error\""))
 		return false;
 	perf_run_fail(r, "a JetStream request failed: %.*s", (int)text.length, text.data);
 	return true;
 }
 
 /* Handles a confirmation, or the response that ends the current phase. */
-static void on_response(struct perf_run *r, const struct perf_nats_message *m)
+static void on_response(struct perf_nats_conn *c, const struct perf_nats_message *m)
 {
+	struct perf_run *r = c->nats->run;
 	struct state *s = r->state;
 	char body[REQUEST_BYTES];
 
@@ -119,7 +117,7 @@ static void on_response(struct perf_run *r, const struct perf_nats_message *m)
 		s->confirmed++;
 		break;
 	case PHASE_EMPTYING:
-		if (contains(m->payload, "\"messages\":0,"))
+		if (perf_nats_contains(m->payload, "\"messages\":0,"))
 			set_phase(r, PHASE_DELETING);
 		request(&s->producer, s->producer_inbox,
 			s->phase == PHASE_DELETING ? "STREAM.DELETE" : "STREAM.INFO", "");
@@ -130,8 +128,9 @@ static void on_response(struct perf_run *r, const struct perf_nats_message *m)
 	}
 }
 
-static void on_delivery(struct perf_run *r, const struct perf_nats_message *m)
+static void on_delivery(struct perf_nats_conn *c, const struct perf_nats_message *m)
 {
+	struct perf_run *r = c->nats->run;
 	struct state *s = r->state;
 	struct head h;
 
@@ -192,6 +191,13 @@ static bool produce(struct perf_run *r, struct state *s)
 	return true;
 }
 
+static void on_subscribed(struct perf_nats_conn *c)
+{
+	struct state *s = c->nats->run->state;
+
+	s->subscribed++;
+}
+
 static void on_connected(struct perf_run *r, struct state *s)
 {
 	char body[REQUEST_BYTES];
@@ -210,14 +216,13 @@ static bool nats_poll(struct perf_run *r, uint64_t now_ns)
 	struct state *s = r->state;
 	bool worked = false;
 
-	if (s->phase == PHASE_CONNECTING && s->producer.ready && s->consumer.ready)
+	if (s->phase == PHASE_CONNECTING && s->subscribed == 2)
 		on_connected(r, s);
 	if (s->phase == PHASE_RUNNING && s->jetstream)
 		pull(s);
 	if (s->phase == PHASE_RUNNING)
 		worked = produce(r, s);
-	perf_nats_flush(&s->producer, now_ns);
-	perf_nats_flush(&s->consumer, now_ns);
+	perf_nats_flush(&s->nats, now_ns);
 	if (now_ns > s->deadline_ns)
 		perf_run_fail(
 			r, s->phase == PHASE_EMPTYING
@@ -239,12 +244,16 @@ static int nats_begin(struct perf_run *r, uint64_t now_ns)
 	}
 	s->jetstream = r->mode == &perf_mode_jetstream;
 	s->window = r->options->window > 0 ? r->options->window : WINDOW_DEFAULT;
-	s->producer = (struct perf_nats_conn){.run = r, .on_message = on_response};
-	s->consumer = (struct perf_nats_conn){.run = r, .on_message = on_delivery};
+	s->producer = (struct perf_nats_conn){
+		.nats = &s->nats, .on_confirmed = on_subscribed, .on_message = on_response};
+	s->consumer = (struct perf_nats_conn){
+		.nats = &s->nats, .on_confirmed = on_subscribed, .on_message = on_delivery};
 	snprintf(s->name, sizeof(s->name), "ringperf-%" PRIx64, now_ns);
 	snprintf(s->producer_inbox, sizeof(s->producer_inbox), "_INBOX.%" PRIx64 ".p", now_ns);
 	snprintf(s->consumer_inbox, sizeof(s->consumer_inbox), "_INBOX.%" PRIx64 ".c", now_ns);
 	set_phase(r, PHASE_CONNECTING);
+	if (!perf_nats_begin(&s->nats, r))
+		return -EINVAL;
 	if (!perf_nats_connect(&s->producer, s->producer_inbox, now_ns) ||
 		!perf_nats_connect(
 			&s->consumer, s->jetstream ? s->consumer_inbox : s->name, now_ns))
@@ -260,6 +269,7 @@ static void nats_end(struct perf_run *r, uint64_t now_ns)
 		return;
 	perf_nats_close(&s->producer, now_ns);
 	perf_nats_close(&s->consumer, now_ns);
+	perf_nats_end(&s->nats);
 	free(s);
 	r->state = NULL;
 }

@@ -20,10 +20,12 @@
 	}
 #define IPV4(a, b, c, d) RTE_BE32(a##u << 24 | b << 16 | c << 8 | d)
 #define UDP_DISCARD 9
+#define FLEET_QUEUE_BYTES_MAX 200
 
 const struct perf_options perf_defaults = {
 	.size = 64,
 	.connections = 1,
+	.requesters = 256,
 	.warmup_ns = 200 * RP_NS_PER_MS,
 	.run_ns = RP_NS_PER_S,
 	.cool_ns = 100 * RP_NS_PER_MS,
@@ -285,7 +287,7 @@ static bool parse_impair(const struct perf_option *option, const char *text, str
 #define FRAMES FORWARDS " udp "
 #define GENERATED FRAMES " " PERF_GENERATED " "
 #define TCP " tcp-stream tcp-rr tcp-crr "
-#define NATS " jetstream nats "
+#define NATS " jetstream nats fleet "
 #define CALLS " etcd-put etcd-range etcd-watch grpc "
 #define SHELL " " PERF_SHELL " "
 #define STACK TCP NATS
@@ -312,15 +314,18 @@ static const struct perf_option table[] = {
 	{"socket", "PATH", LIBRARY, "The node's shm.socket (default $RINGPOST_SOCKET)", TEXT(socket)},
 	{"consumer-socket", "PATH", " deliver ", "Consume through the node with this shm.socket", TEXT(consumer_socket)},
 	{"endpoint", "unix:PATH|HOST:PORT", " deliver publish job ", "Report the shards and cycles of the node with this admin_socket or address", TEXT(endpoint)},
-	{"user", "NAME", LIBRARY, "Log in, with the password in $RINGPOST_PASSWORD", TEXT(user)},
+	{"user", "NAME", LIBRARY NATS, "Log in, with the password in $RINGPOST_PASSWORD", TEXT(user)},
+	{"cacert", "FILE", NATS, "Use TLS, and verify the server's certificate with this CA", TEXT(cacert)},
+	{"server-name", "NAME", NATS, "Name that the certificate must have (default: the address of --peer)", TEXT(server_name)},
+	{"protocol", "session|request|core", " fleet ", "How the clients run jobs (default session)", CHOICE(protocol)},
 	{"node-config", "FILE", QUEUES, "Embed a node with this configuration, and run on its shard", TEXT(node_config)},
-	{"queue", "NAME", LIBRARY, "Name of the queue (default ringperf-messages)", TEXT(queue)},
-	{"queues", "NUMBER", " deliver publish consume job ", "Number of queues, with names that cover the shards (default 1)", NUMBER(queues, 1, PERF_QUEUES_MAX)},
-	{"count", "NUMBER", " deliver publish rr redeliver job udp ", "Stop after this many operations, and measure all of them", NUMBER(count, 1, 1e12)},
+	{"queue", "NAME", LIBRARY " fleet ", "Name of the queue (default ringperf-messages)", TEXT(queue)},
+	{"queues", "NUMBER", " deliver publish consume job fleet ", "Number of queues, with names that cover the shards (default 1)", NUMBER(queues, 1, PERF_QUEUES_MAX)},
+	{"count", "NUMBER", " deliver publish rr redeliver job fleet udp ", "Stop after this many operations, and measure all of them", NUMBER(count, 1, 1e12)},
 	{"connect-s", "NUMBER", ALL, "Timeout for connecting and for the last responses (default 10)", TIME(connect_ns, 1, 3600, RP_NS_PER_S)},
 	{"size", "BYTES", PACED, "Message size (default 64)", NUMBER(size, PERF_MESSAGE_MIN, PERF_MESSAGE_MAX)},
 	{"rate", "NUMBER", PACED " udp txonly ", "Operations or frames per second (default 0: as fast as possible)", parse_rate, FIELD(rate), 0, 1e9},
-	{"window", "NUMBER", SENDS NATS CALLS, "Operations in flight on each connection", NUMBER(window, 1, 16384)},
+	{"window", "NUMBER", SENDS " jetstream nats " CALLS, "Operations in flight on each connection", NUMBER(window, 1, 16384)},
 	{"connections", "NUMBER", TCP CALLS, "Number of connections (default 1)", NUMBER(connections, 1, PERF_CONNECTIONS_MAX)},
 	{"fill", NULL, " tcp-stream ", "Write every byte before it is sent, as the queue modes do", FLAG(fill)},
 	{"sum", NULL, TCP FRAMES, "Read every byte that is sent or received, and report the checksums", FLAG(sum)},
@@ -328,10 +333,11 @@ static const struct perf_option table[] = {
 	{"watchers", "NUMBER", " etcd-watch ", "Number of watchers (default 100)", NUMBER(watchers, 1, 100000)},
 	{"chunks", "NUMBER", " job ", "Response chunks for each job, including the last (default 1)", NUMBER(chunks, 1, UINT16_MAX)},
 	{"interleave", NULL, " job ", "Make the worker turn to its next job after each chunk", FLAG(interleave)},
-	{"workers", "NUMBER", " job ", "Simulated workers, each of which runs one job at a time", NUMBER(workload.workers, 1, PERF_WORKERS_MAX)},
-	{"service-us", "NUMBER", " job ", "Mean time for which a simulated worker runs a job", TIME(workload.service_ns, 1, PERF_SERVICE_US_MAX, RP_NS_PER_US)},
-	{"distribution", "exponential|fixed|bimodal", " job ", "Distribution of the service times (default exponential)", CHOICE(workload.distribution)},
-	{"load", "PERCENT[,HIGHER]", " job ", "Sweep over these loads of the simulated workers", parse_loads, 0, 0, 0.1, 99},
+	{"requesters", "NUMBER", " fleet ", "Requesters, each with one job in flight (default 256)", NUMBER(requesters, 1, PERF_WORKERS_MAX)},
+	{"workers", "NUMBER", " job fleet ", "Simulated workers, each of which runs one job at a time", NUMBER(workload.workers, 1, PERF_WORKERS_MAX)},
+	{"service-us", "NUMBER", " job fleet ", "Mean time for which a simulated worker runs a job", TIME(workload.service_ns, 1, PERF_SERVICE_US_MAX, RP_NS_PER_US)},
+	{"distribution", "exponential|fixed|bimodal", " job fleet ", "Distribution of the service times (default exponential)", CHOICE(workload.distribution)},
+	{"load", "PERCENT[,HIGHER]", " job fleet ", "Sweep over these loads of the simulated workers", parse_loads, 0, 0, 0.1, 99},
 	{"near", "CPU", " cache-line ", "Measure the distance to this CPU", NUMBER(near_cpu, 0, CPU_SETSIZE - 1)},
 	{"txpkts", "BYTES[,BYTES]", GENERATED, "Segment lengths of a generated frame, without the FCS (default 64)", parse_segments, 0, 0, 1, PERF_FRAME_BYTES_MAX},
 	{"eth-peer", "PORT,MAC", GENERATED, "Destination of a port's generated frames (default 02:00:00:00:00:PORT)", parse_eth_peer},
@@ -410,6 +416,22 @@ const char *perf_option_set(struct perf_options *o, const char *name, const char
 	return expected;
 }
 
+const char *perf_protocol_name(enum perf_protocol protocol)
+{
+	static const char *const names[] = {
+		[PERF_PROTOCOL_SESSION] = "session",
+		[PERF_PROTOCOL_REQUEST] = "request",
+		[PERF_PROTOCOL_CORE] = "core",
+	};
+
+	return names[protocol];
+}
+
+uint32_t perf_connection_total(const struct perf_options *o)
+{
+	return o->mode == &perf_mode_fleet ? o->requesters + perf_fleet_workers(o) : o->connections;
+}
+
 unsigned perf_stream_total(const struct perf_options *o)
 {
 	return (o->port_mask ? (unsigned)__builtin_popcount(o->port_mask) : o->device_count) *
@@ -479,6 +501,23 @@ static const char *check_workload(const struct perf_options *o)
 	return NULL;
 }
 
+static const char *check_fleet(const struct perf_options *o)
+{
+	/* These characters need no escape in a subject or in JSON. */
+	size_t plain_bytes = strspn(
+		o->queue, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.");
+
+	if (o->queue[plain_bytes] != '\0' || plain_bytes > FLEET_QUEUE_BYTES_MAX)
+		return "--queue takes at most 200 letters, digits, hyphens, underscores and dots";
+	if (o->queues > perf_fleet_workers(o) || o->queues > o->requesters)
+		return "each of the --queues needs a requester and a worker; raise --requesters and --workers";
+	if (o->queues > 1 && perf_is_sweep(o))
+		return "--load compares the run with one ideal queue; omit --queues";
+	if (o->workload.service_ns == 0 && o->workload.distribution != PERF_EXPONENTIAL)
+		return "--distribution requires --service-us";
+	return perf_is_sweep(o) ? check_workload(o) : NULL;
+}
+
 const char *perf_options_check(const struct perf_options *o)
 {
 	if (o->mode->main)
@@ -501,5 +540,9 @@ const char *perf_options_check(const struct perf_options *o)
 		return "--ipv4 is required";
 	if (o->mode->needs == PERF_NEEDS_TRANSPORT && !o->server && !o->has_peer)
 		return "--peer is required";
-	return check_workload(o);
+	if (o->server_name && !o->cacert)
+		return "--server-name requires --cacert";
+	if (o->mode == &perf_mode_job && o->workload.workers > PERF_JOB_WORKERS_MAX)
+		return "the mode job takes at most 256 --workers; use the mode fleet for more";
+	return o->mode == &perf_mode_fleet ? check_fleet(o) : check_workload(o);
 }

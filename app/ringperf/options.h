@@ -46,6 +46,9 @@ enum perf_exit {
 /** The data room of an mbuf for messages and generated frames. */
 #define PERF_MBUF_BYTES 2048
 
+/** How the clients of the mode fleet run jobs, in the order of the choices of --protocol. */
+enum perf_protocol { PERF_PROTOCOL_SESSION, PERF_PROTOCOL_REQUEST, PERF_PROTOCOL_CORE };
+
 struct perf_options {
 	const struct perf_mode *mode;
 	bool interactive, server, json, verbose;
@@ -72,7 +75,12 @@ struct perf_options {
 	bool interleave; /**< The worker alternates between its jobs. */
 	uint64_t count;	 /**< The number of operations, or 0 for a run that --seconds limits. */
 
-	/* The simulated workers of the mode job, and the loads of a sweep. */
+	/* The modes that speak NATS. */
+	const char *cacert, *server_name;
+	uint32_t requesters;
+	enum perf_protocol protocol;
+
+	/* The simulated workers of the modes job and fleet, and the loads of a sweep. */
 	struct perf_workload_config workload;
 	double load_percents[PERF_LOADS_MAX];
 	unsigned load_count;
@@ -176,6 +184,18 @@ static inline bool perf_is_sweep(const struct perf_options *o)
 {
 	return o->load_count > 0;
 }
+
+/** Returns the number of workers of the mode fleet. */
+static inline uint32_t perf_fleet_workers(const struct perf_options *o)
+{
+	return o->workload.workers > 0 ? o->workload.workers : o->requesters;
+}
+
+/** Returns the static name of a protocol, as the option --protocol takes the name. */
+const char *perf_protocol_name(enum perf_protocol protocol);
+
+/** Returns the number of clients in the mode fleet, and otherwise --connections. */
+uint32_t perf_connection_total(const struct perf_options *o);
 
 /** Returns the number of streams (ports.h) that the options describe. */
 unsigned perf_stream_total(const struct perf_options *o);

@@ -91,6 +91,18 @@ static void shards_text(const struct perf_run *r)
 		perf_run_byte_cycles(r));
 }
 
+static void fleet_text(const struct perf_run *r)
+{
+	const char *limit = perf_run_generator_limit(r);
+
+	printf("  %u requesters, %u workers, protocol %s%s; the generator was %.0f %% busy\n",
+		r->options->requesters, perf_fleet_workers(r->options),
+		perf_protocol_name(r->options->protocol), r->options->cacert ? " with TLS" : "",
+		100 * perf_run_busy_ratio(r));
+	if (limit)
+		printf("  THE GENERATOR MAY BE THE LIMIT: %s\n", limit);
+}
+
 static void frames_text(const struct perf_run *r)
 {
 	const struct perf_frames *f = &r->frames;
@@ -166,6 +178,8 @@ void perf_result_text(const struct perf_run *r)
 		printf("  %" PRIu64 " received\n", r->pace.ended_in_window);
 	else if (r->pace.begin_ns > 0)
 		rate_text(r);
+	if (r->fleet.window_begin_ns > 0)
+		fleet_text(r);
 	if (r->shards.count > 0)
 		shards_text(r);
 	else if (r->mode->is_divisible && r->options->queues > 1 && !r->options->endpoint &&

@@ -200,6 +200,18 @@ static json_t *node_json(const struct perf_run *r)
 		perf_run_message_cycles(r), "byte_cycles", perf_run_byte_cycles(r));
 }
 
+static json_t *fleet_json(const struct perf_run *r)
+{
+	const struct perf_options *o = r->options;
+
+	return json_pack("{s:i, s:i, s:s, s:b, s:f, s:f, s:I, s:s*}", "requesters",
+		(int)o->requesters, "workers", (int)perf_fleet_workers(o), "protocol",
+		perf_protocol_name(o->protocol), "tls", o->cacert != NULL, "window_begin_s",
+		(double)r->fleet.window_begin_ns / 1e9, "busy_ratio", perf_run_busy_ratio(r),
+		"postponed", (json_int_t)r->fleet.postponed, "generator_limit",
+		perf_run_generator_limit(r));
+}
+
 static json_t *trials_json(const struct perf_result_set *s)
 {
 	json_t *a = json_array();
@@ -230,7 +242,7 @@ static json_t *setting_json(const struct perf_result_set *s)
 	return json_pack("{s:s, s:i, s:i, s:i, s:f, s:f, s:f, s:i, s:i, s:i, s:i}", "transport",
 		transport, "size",
 		(int)(r->mode->needs == PERF_NEEDS_FRAMES ? perf_frame_bytes(o) : o->size),
-		"connections", (int)o->connections, "window", (int)o->window, "seconds",
+		"connections", (int)perf_connection_total(o), "window", (int)o->window, "seconds",
 		(double)times.run_ns / 1e9, "warmup_s", (double)times.warmup_ns / 1e9, "cool_s",
 		(double)times.cool_ns / 1e9, "keys", (int)o->keys, "watchers", (int)o->watchers,
 		"flows", (int)o->flows, "lcores", (int)o->lcores);
@@ -273,6 +285,8 @@ bool perf_json_write(FILE *f, const struct perf_result_set *s)
 				hist_json(&p->corrected), "raw", hist_json(&p->raw)));
 		json_object_set_new(root, "series", series_json(p));
 	}
+	if (r->fleet.window_begin_ns > 0)
+		json_object_set_new(root, "fleet", fleet_json(r));
 	if (r->shards.count > 0)
 		json_object_set_new(root, "node", node_json(r));
 	if (r->options->sum)

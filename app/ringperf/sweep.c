@@ -37,6 +37,7 @@ const struct perf_point *perf_sweep_add(
 		.offered = v.wanted,
 		.achieved = v.achieved,
 		.is_saturated = v.achieved < SUSTAINED_SHARE * v.wanted,
+		.generator_limit = perf_run_generator_limit(run),
 		.samples = run->pace.corrected.count,
 		.latency_us = tail_of(&run->pace.corrected, RP_NS_PER_US),
 		.ideal_latency_us = tail_of(&w->ideal_latency, RP_NS_PER_US),
@@ -78,6 +79,8 @@ void perf_sweep_text(const struct perf_sweep *sweep, const struct perf_options *
 		pair_text(p->slowdown.p50, p->ideal_slowdown.p50, 2);
 		pair_text(p->slowdown.p99, p->ideal_slowdown.p99, 2);
 		printf("%s\n", p->is_saturated ? "  saturated" : "");
+		if (p->generator_limit)
+			printf("%9sthe generator may be the limit: %s\n", "", p->generator_limit);
 	}
 }
 
@@ -100,6 +103,8 @@ static json_t *point_json(const struct perf_point *p)
 		"offered", p->offered, "achieved", p->achieved, "saturated", p->is_saturated,
 		"samples", (json_int_t)p->samples);
 
+	if (p->generator_limit)
+		json_object_set_new(o, "generator_limit", json_string(p->generator_limit));
 	json_object_set_new(o, "latency_us", tail_json(&p->latency_us));
 	json_object_set_new(o, "ideal_latency_us", tail_json(&p->ideal_latency_us));
 	json_object_set_new(o, "slowdown", tail_json(&p->slowdown));

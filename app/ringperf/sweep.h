@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * The results of a sweep, which runs the mode job once for each load of --load. Each run gives one
+ * The results of a sweep, which runs the mode job or fleet once for each load of --load. Each run gives one
  * point of a curve, beside the ideal queue of workload.h. A sweep ends at the first load that
  * saturates the system, because the latency of a higher load depends only on the run's length.
  */
@@ -19,8 +19,9 @@ struct perf_tail {
 /** The result of one load. */
 struct perf_point {
 	double load_percent;
-	double offered, achieved; /**< Jobs per second in the measured window. */
-	bool is_saturated;	  /**< The completions have fallen far behind the arrivals. */
+	double offered, achieved;    /**< Jobs per second in the measured window. */
+	bool is_saturated;	     /**< The completions have fallen far behind the arrivals. */
+	const char *generator_limit; /**< See perf_run_generator_limit(). */
 	uint64_t samples;
 	struct perf_tail latency_us, ideal_latency_us, slowdown, ideal_slowdown;
 };

@@ -69,23 +69,28 @@ static void record_slowdown(struct rp_hist *h, uint64_t latency_ns, uint32_t ser
 	rp_hist_record(h, latency_ns * PERF_SLOWDOWN_UNIT / service_ns);
 }
 
-static uint32_t first_free_worker(const struct perf_workload *w)
+/* Keeps the worker that is free first, which is the root of the heap, busy until `end_ns`. */
+static void occupy_first_worker(struct perf_workload *w, uint64_t end_ns)
 {
-	uint32_t first = 0;
+	uint32_t at = 0;
 
-	for (uint32_t i = 1; i < w->config.workers; i++)
-		if (w->free_ns[i] < w->free_ns[first])
-			first = i;
-	return first;
+	for (uint32_t child = 1; child < w->config.workers; child = 2 * at + 1) {
+		if (child + 1 < w->config.workers && w->free_ns[child + 1] < w->free_ns[child])
+			child++;
+		if (end_ns <= w->free_ns[child])
+			break;
+		w->free_ns[at] = w->free_ns[child];
+		at = child;
+	}
+	w->free_ns[at] = end_ns;
 }
 
 void perf_workload_arrive(struct perf_workload *w, uint64_t planned_ns, bool is_measured)
 {
-	uint32_t worker = first_free_worker(w);
-	uint64_t start_ns = RP_MAX(planned_ns, w->free_ns[worker]);
+	uint64_t start_ns = RP_MAX(planned_ns, w->free_ns[0]);
 	uint64_t end_ns = start_ns + w->next_service_ns;
 
-	w->free_ns[worker] = end_ns;
+	occupy_first_worker(w, end_ns);
 	if (is_measured) {
 		rp_hist_record(&w->ideal_latency, end_ns - planned_ns);
 		record_slowdown(&w->ideal_slowdown, end_ns - planned_ns, w->next_service_ns);

@@ -19,8 +19,10 @@
 #include <base/stats/hist.h>
 #include <base/util/rand.h>
 
-/** The most simulated workers, which is libringpost's limit for the consumers of one client. */
-#define PERF_WORKERS_MAX 256
+/** The most simulated workers. */
+#define PERF_WORKERS_MAX 8192
+/** The same in the mode job, which is libringpost's limit for the consumers of one client. */
+#define PERF_JOB_WORKERS_MAX 256
 /** The longest mean service time. Every service time then fits into 32 bits of nanoseconds. */
 #define PERF_SERVICE_US_MAX 100000
 /** A histogram of slowdowns records this value for a slowdown of 1. */
@@ -43,7 +45,7 @@ struct perf_workload {
 	struct perf_workload_config config;
 	struct rp_rand rand;
 	uint32_t next_service_ns; /**< The service time of the next job, which is at least 1. */
-	/** The time at which each worker of the ideal queue ends its last job. */
+	/** The time at which each worker of the ideal queue ends its last job, as a min-heap. */
 	uint64_t free_ns[PERF_WORKERS_MAX];
 	/* The histograms cover the jobs of the measured window. */
 	struct rp_hist slowdown, ideal_slowdown, ideal_latency;

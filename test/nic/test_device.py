@@ -8,7 +8,8 @@ import socket
 
 import pytest
 
-from harness import nats_wire
+from harness import build, nats_wire
+from harness.common import run
 from harness.namespaces import sh
 from nic import rig
 from nic.rig import DEADLINE_S, SMALL, VIRTIO, Nic, exchange, wait_for, wait_linked, wait_ping
@@ -61,6 +62,17 @@ def check_nats(inside):
         inside.wait_metric(name, lambda n, name=name: n >= before[name] + sum(SIZES))
 
 
+def check_fleet(inside, shards):
+    """RSS spreads 32 clients over the shards, so jobs also cross from one shard to another."""
+    before = inside.metrics()
+    host, port = NATS.split(":")
+    run(build.program("ringperf"), "fleet", "--peer", host, "--port", port, "--requesters", 16, "--queues", 4, "--count", 200,
+        "--connect-s", DEADLINE_S, "--idle", "adaptive", "--hugepages", "off", timeout=2 * DEADLINE_S)
+    growth = {name: value - before.get(name, 0) for name, value in inside.metrics().items()}
+    assert len([name for name, count in growth.items() if name.startswith("nats_accepts{") and count]) == shards
+    assert growth["nats_jobs"] == 200
+
+
 def check_link_cycle(guest, inside, outside):
     guest.monitor("set_link nic0 off")
     inside.wait_metric("port_link_up", lambda up: up == 0)
@@ -87,6 +99,7 @@ def test_device(guest, model):
         inside.wait_metric("port_nic_rx_bytes", lambda n: n >= sum(SIZES))
         inside.wait_metric("port_nic_tx_bytes", lambda n: n >= sum(SIZES))
         check_nats(inside)
+        check_fleet(inside, shards=queues)
         assert inside.metrics()["port_resets"] == 0
 
         # The other steps mostly wait, so their nodes do not poll.
