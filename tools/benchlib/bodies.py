@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Measures jobs of 1 MB whose clients reach the node through a DPDK port, and counts the copies of their bodies."""
+"""Counts the copies that a node makes of jobs of 1 MB, whose clients reach the node through a DPDK port."""
 import contextlib
 from pathlib import Path
 
@@ -7,7 +7,7 @@ from harness.namespaces import Namespace
 
 from . import common, copies, results, systems
 from .common import CLIENT_ADDRESS, SERVER_ADDRESS
-from .tables import HIGHER, Contest, Row, Table
+from .tables import Row, Table
 
 SECONDS = 2
 JOB_BYTES, WINDOW = 1_000_000, 16
@@ -17,46 +17,31 @@ INLINE_SHARE_MIN = 0.05
 # The node must copy each body once, so a lower count is a fault of the measurement.
 SEEN_COPIES_MIN = 0.95
 
-METHOD = """A requester and a worker with the Go SDK reach one node across a veth pair without offloads, and keep 16 jobs of
-1 MB in flight.
-The port is `net_af_packet`, which passes every frame through the kernel, and runs the clients' TCP on the node's thread.
-Its rate therefore does not predict that of a NIC.
+METHOD = """A requester and a worker with the Go SDK reach one node through a DPDK port, and keep 16 jobs of 1 MB in flight.
 callgrind counts the copies, without those of the port's driver."""
-TABLES = [
-    Table('Clients on a port', METHOD, {'port': 'DPDK port', 'kernel': 'kernel sockets'},
-          [Row('jobs of 1 MB a second', 'bodies', 'rate', HIGHER), Row('copies of a body in the node', 'bodies', 'copies')],
-          [Contest('`net_af_packet` against kernel sockets', 'port', ('kernel',))]),
-]
+TABLES = [Table('Copies of large jobs', METHOD, {'port': 'count'}, [Row('copies of a body in the node', 'bodies', 'copies')])]
 
 
 @contextlib.contextmanager
-def network(has_port):
+def network():
     """Yields the namespaces of the server and the clients."""
     with Namespace('server') as server, Namespace('clients') as clients:
         server.connect('cable', clients, 'cable')
         clients.ip('address', 'add', f'{CLIENT_ADDRESS}/24', 'dev', 'cable')
-        if not has_port:
-            server.ip('address', 'add', f'{SERVER_ADDRESS}/24', 'dev', 'cable')
         for space in (server, clients):
             space.run('ethtool', '-K', 'cable', 'tx', 'off', 'tso', 'off', 'gso', 'off')
         yield server, clients
 
 
 @contextlib.contextmanager
-def ringpost(space, has_port, launcher=None):
+def ringpost(space, launcher):
     """Yields a node in a namespace."""
-    config = {'nats': {'listen': f'{SERVER_ADDRESS}:{NATS_PORT}'}}
-    if has_port:
-        config['ports'] = [{'device': 'net_af_packet0,iface=cable,framecnt=8192', 'ipv4': f'{SERVER_ADDRESS}/24'}]
-        # A polling shard would take one of two CPUs from the clients.
-        config['shards'] = {'idle': 'adaptive'}
-    if launcher:
-        config.update(dpdk='{hugepages: off}', shards={'idle': 'adaptive', 'idle_spin_us': 0})
+    config = {'nats': {'listen': f'{SERVER_ADDRESS}:{NATS_PORT}'},
+              'ports': [{'device': 'net_af_packet0,iface=cable,framecnt=8192', 'ipv4': f'{SERVER_ADDRESS}/24'}],
+              'dpdk': '{hugepages: off}', 'shards': {'idle': 'adaptive', 'idle_spin_us': 0}}
 
     def prepare(node):
-        node.prefix = space.prefix
-        if launcher:
-            node.launcher = launcher
+        node.prefix, node.launcher = space.prefix, launcher
 
     with systems.ringpost(config=config, prepare=prepare) as cluster:
         yield cluster.nodes[0]
@@ -72,12 +57,6 @@ def run_jobs(args, space):
         return results.json_of(words, args.seconds + 120)
 
 
-def rate(args, has_port):
-    with network(has_port) as (server, clients), ringpost(server, has_port):
-        report = run_jobs(args, clients)
-    return report['jobs'] / report['seconds']
-
-
 def is_copy(function, share):
     """Returns true if the stores of a function, which amount to this share of the bodies, count as copies."""
     return function.startswith(copies.MEMCPY_IN) or share >= INLINE_SHARE_MIN
@@ -89,7 +68,7 @@ def count_copies(args):
     def tell_callgrind(*command):
         common.sh('vgdb', f'--pid={node.process.pid}', *command)
 
-    with network(True) as (server, clients), ringpost(server, True, launcher) as node:
+    with network() as (server, clients), ringpost(server, launcher) as node:
         tell_callgrind('instrumentation', 'on')
         tell_callgrind('zero')
         report = run_jobs(args, clients)
@@ -110,7 +89,4 @@ def measure(args, found):
     common.require_root()
     common.require_programs({'valgrind': 'valgrind', 'objdump': 'binutils', 'ethtool': 'ethtool'})
     args.jobload = common.build_go('jobload', args.build)
-    for way in ('port', 'kernel') * args.runs:
-        found.wait_until_quiet()
-        found.add(f'bodies-{way}', {'rate': rate(args, way == 'port')})
     found.add('bodies-port', {'copies': count_copies(args)})

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Draws the README's chart from the records of the benchmarks `http` and `latency`."""
+"""Draws the README's chart from the records of the benchmarks `http` and `fleet`."""
 import statistics
 import typing
 from xml.sax.saxutils import escape
@@ -13,7 +13,7 @@ PAPER, INK, FAINT, OURS, PEER, REFERENCE = '#ffffff', '#1f2328', '#59636e', '#54
 DARK = {PAPER: '#0d1117', INK: '#e6edf3', FAINT: '#9198a1', OURS: '#1f6feb', PEER: '#b35a16', REFERENCE: '#525a65'}
 BOLD = ' font-weight="bold"'
 NOTES = ('Shorter is better. A bar is the median of the runs, and a line is their range. Each group has its own scale.',
-         'All programs share one machine. The DPDK link is vhost/virtio-user, not a physical NIC. The left panel uses no DPDK.')
+         'All programs share one machine. The DPDK port is virtio-user, not a physical NIC. The left panel uses no DPDK.')
 
 
 class Panel(typing.NamedTuple):
@@ -32,11 +32,11 @@ PANELS = (
           (Row('Median latency, ms', 'pool', 'p50'), Row('99th percentile, ms', 'pool', 'p99')),
           {'ringpost': ('Ringpost, four front doors', OURS), 'leastconn': ('four HAProxies, shared servers', PEER),
            'divided': ('four HAProxies, divided servers', PEER), 'haproxy': ('one HAProxy, for reference', REFERENCE)}),
-    Panel(505, 104, 'A job between two nodes',
-          ('The median time from a request of 64 bytes', 'to its response.'), 'latency',
-          (Row('Polling nodes with embedded clients, µs', 'polling', 'p50'),
-           Row('Sleeping nodes with Go SDK clients, µs', 'sleeping', 'p50')),
-          {'dpdk': ('DPDK link', OURS), 'kernel': ('kernel sockets', PEER)}),
+    Panel(505, 160, 'One core dispatches for 512 clients',
+          ('256 requesters and 256 workers have a connection each.', 'Each requester has one job of 64 bytes in flight.'), 'fleet',
+          (Row('CPU time for a job, µs', '512', 'cpu'), Row('The same with TLS, µs', '512-tls', 'cpu')),
+          {'port': ('Ringpost, DPDK port', OURS), 'kernel': ('Ringpost, kernel sockets', REFERENCE),
+           'nats': ('nats-server', PEER)}),
 )
 
 

@@ -40,10 +40,10 @@ PAGES = {
         ('tasks', 'durable', 'messages')),
     'appliance.md': Page(
         'The appliance',
-        'What does a DPDK port gain over kernel sockets, and how many cores does a given bandwidth need? '
+        'What does a DPDK port gain over kernel sockets, and how many cores does a given load need? '
         '**No physical NIC was measured.** '
         'The DPDK link is a virtual cable, vhost/virtio-user, so a real network adds its own latency to each figure.',
-        ('latency', 'queueing', 'throughput', 'bodies', 'tcp', 'counts')),
+        ('fleet', 'latency', 'queueing', 'throughput', 'bodies', 'tcp', 'counts')),
     'cluster.md': Page(
         'The cluster',
         "What do nodes, workers and queues cost while they are idle, and how fast are the cluster's keys, compared with etcd?",

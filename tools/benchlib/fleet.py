@@ -1,0 +1,238 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Measures one core that dispatches small jobs for many clients: on a DPDK port, on kernel sockets, and with nats-server."""
+import concurrent.futures
+import contextlib
+import json
+import os
+import socket
+import subprocess
+import tempfile
+import time
+import typing
+from pathlib import Path
+
+from harness.certificates import Authority, secure_links
+from harness.common import wait_until
+from harness.namespaces import Namespace
+
+from . import common, systems
+from .common import CLIENT_ADDRESS, SERVER_ADDRESS, Failed
+from .tables import HIGHER, LOWER, Contest, Row, Table
+
+SECONDS = 1
+RUNS = 5
+NATS_PORT, QUEUE = 4222, 'fleet'
+WARMUP_MS, PATIENCE_S, SAMPLE_S = 300, 60, 0.05
+SIZES, USUAL_SIZE, LIGHT_RATE = (32, 512, 4096), 512, 5000
+
+
+class Load(typing.NamedTuple):
+    name: str
+    clients: int = USUAL_SIZE
+    rate: int = 0
+
+
+class Part(typing.NamedTuple):
+    servers: tuple
+    loads: list
+
+
+PARTS = {
+    'sizes': Part(('port', 'kernel', 'nats'), [*(Load(str(size), size) for size in SIZES), Load('light', rate=LIGHT_RATE)]),
+    'remote': Part(('port', 'kernel'), [Load('remote')]),
+    'copying': Part(('port',), [Load('copying')]),
+    'steered': Part(('kernel', 'nats'), [Load('steered')]),
+}
+BASELINE = Part(('port',), [Load('baseline')])
+
+SERVERS = {'port': 'DPDK port', 'kernel': 'kernel sockets', 'nats': 'nats-server'}
+COLUMNS = {**SERVERS, **{f'tls-{server}': f'{heading}, TLS' for server, heading in SERVERS.items()}}
+CONTESTS = [Contest('a port against the better of kernel sockets and nats-server', 'port', ('kernel', 'nats')),
+            Contest('the same with TLS', 'tls-port', ('tls-kernel', 'tls-nats'))]
+FIGURES = (('CPU time for a job, µs', 'cpu', LOWER), ('jobs a second', 'rate', HIGHER),
+           ('median latency, µs', 'p50', LOWER), ('p99 latency, µs', 'p99', LOWER))
+METHOD = """Half of the clients are requesters with one job of 64 bytes in flight, and the others are workers that answer at once.
+Each client has its own connection, without a login.
+The server has one CPU, and `ringperf fleet` polls on another.
+Ringpost's clients use the SDKs' sessions, and those of nats-server use request/reply with a queue group.
+nats-server could spread that group over more cores, whereas one queue of Ringpost cannot.
+
+The CPU time is that of the whole server, whose shard sleeps as soon as it is idle.
+At the full rate, the latency is mostly the wait behind the other clients, so two rows have a light load in an open loop.
+In the last row, the clients' node passes each job over a link of the column's kind, and both nodes share the CPU."""
+BIAS = """Neither virtual cable divides the work as a NIC does, so these rows show how much that matters with 512 clients.
+
+The port above is virtio-user, for which the generator copies the frames, as a NIC's DMA would.
+With the ends exchanged, the server makes those copies.
+The sockets above use a veth pair, where the sender also runs the receiver's TCP, so the server pays for the clients'
+receiving instead of its own.
+Steering each packet to its receiver's CPU (RPS) corrects that, but adds interrupts, which are expensive in a virtual machine.
+The table above therefore does without RPS.
+
+No column pays for a NIC's driver or for checksums.
+Where the generator is nearly always busy, the server could reach a higher rate."""
+TABLES = [
+    Table('A fleet of clients', METHOD, COLUMNS,
+          [*(Row(f'{size:,} clients, {text}', str(size), figure, better) for text, figure, better in FIGURES for size in SIZES),
+           *(Row(f'512 clients at {LIGHT_RATE:,} jobs a second, {text}', 'light', figure, better)
+             for text, figure, better in FIGURES[2:]),
+           Row('512 clients, the queue on another node, CPU time of both nodes, µs', 'remote', 'cpu', LOWER)], CONTESTS),
+    Table("The bias of the fleet's cables", BIAS, COLUMNS,
+          [Row('CPU time for a job as above, µs', '512', 'cpu'), Row('if the server copies the frames, µs', 'copying', 'cpu'),
+           Row('if each CPU receives its own packets, µs', 'steered', 'cpu'),
+           Row('with the build of `--baseline`, µs', 'baseline', 'cpu'),
+           *(Row(f'{size:,} clients, busy time of the generator, %', str(size), 'busy') for size in SIZES)]),
+]
+
+
+class Server(typing.NamedTuple):
+    pids: list
+    generator: list    # the command of a ringperf that reaches the server
+    nodes: list = []
+
+
+def cpu_mask(cpu):
+    """Returns one CPU in the format of sysfs."""
+    return f'{1 << cpu % 32:x}' + ',00000000' * (cpu // 32)
+
+
+@contextlib.contextmanager
+def veth(args, is_steered):
+    """Yields the namespaces of the server and the clients."""
+    with Namespace('server') as server, Namespace('clients') as clients:
+        server.connect('cable', clients, 'cable')
+        for space, address, cpu in (server, SERVER_ADDRESS, args.server_cpu), (clients, CLIENT_ADDRESS, args.client_cpu):
+            space.ip('address', 'add', f'{address}/24', 'dev', 'cable')
+            if is_steered:
+                space.sh(f'echo {cpu_mask(cpu)} >/sys/class/net/cable/queues/rx-0/rps_cpus')
+        yield server, clients
+
+
+def virtual_cable(folder, number):
+    """Returns the two devices of a cable. The second device copies the frames in both directions."""
+    return f'net_virtio_user{number},path={folder}/cable{number}', f'net_vhost{number},iface={folder}/cable{number}'
+
+
+def configure(args, part, tls):
+    """Returns a cluster whose first node serves the clients, and whose last node will have the queue."""
+    cluster = systems.configure(2 if part == 'remote' else 1, None, {'shards': {'idle': 'adaptive', 'idle_spin_us': 0}})
+    cluster.nodes[0].extra['nats'] = {'listen': f'{SERVER_ADDRESS}:{NATS_PORT}', 'tls': tls}
+    if tls and part == 'remote':
+        secure_links(cluster, args.ca)
+    elif tls:
+        cluster.nodes[0].extra['tls'] = args.ca.server_options()
+    for node in cluster.nodes:
+        node.launcher = ['taskset', '-c', str(args.server_cpu)]
+        if part == 'baseline':
+            node.program = str(args.baseline.resolve() / 'app/ringpostd/ringpostd')
+    return cluster
+
+
+@contextlib.contextmanager
+def running(cluster, generator):
+    with cluster:
+        cluster.join(systems.START_S)
+        # The node that first uses a queue becomes its dispatcher. Without the pin, the queue would follow its workers.
+        cluster.nodes[-1].run_ctl('publish', '--create', QUEUE, 'first')
+        cluster.nodes[-1].run_ctl('consume', QUEUE, '-n', 1)
+        cluster.nodes[-1].etcdctl('put', f'/q/{QUEUE}', ';pinned')
+        cluster.nodes[0].wait_dispatcher(QUEUE)
+        yield Server([node.process.pid for node in cluster.nodes], generator, cluster.nodes)
+        for node in cluster.nodes:
+            node.kill()
+
+
+def on_port(args, part, tls):
+    cluster = configure(args, part, tls)
+    server_end, client_end = virtual_cable(cluster.dir, 0)
+    if part == 'copying':
+        server_end, client_end = client_end, server_end
+    if part == 'remote':
+        for node, device in zip(cluster.nodes, virtual_cable(cluster.dir, 1)):
+            node.extra['ports'] = [{'device': device, 'ipv4': f'10.78.0.{node.index + 1}/24'}]
+    cluster.nodes[0].extra.setdefault('ports', []).append({'device': server_end, 'ipv4': f'{SERVER_ADDRESS}/24'})
+    return running(cluster, [args.ringperf, 'fleet', '--device', client_end, '--ipv4', CLIENT_ADDRESS])
+
+
+@contextlib.contextmanager
+def on_kernel(args, part, tls):
+    with veth(args, part == 'steered') as (space, clients):
+        cluster = configure(args, part, tls)
+        for node in cluster.nodes:
+            node.prefix = space.prefix
+        with running(cluster, [*clients.prefix, args.ringperf, 'fleet']) as server:
+            yield server
+
+
+@contextlib.contextmanager
+def nats_server(args, part, tls):
+    words = ['taskset', '-c', str(args.server_cpu), args.nats_server, '--addr', SERVER_ADDRESS]
+    if tls:
+        words += ['--tls', '--tlscert', args.ca.path('node.pem'), '--tlskey', args.ca.path('node.key')]
+    with veth(args, part == 'steered') as (space, clients), systems.process([*space.prefix, *words]) as process:
+        with clients.inside():
+            wait_until('nats-server listens', lambda: socket.create_connection((SERVER_ADDRESS, NATS_PORT), 1)).close()
+        yield Server([process.pid], [*clients.prefix, args.ringperf, 'fleet', '--protocol', 'core'])
+
+
+STARTS = {'port': on_port, 'kernel': on_kernel, 'nats': nats_server}
+
+
+def run_sampling(words, pids):
+    """Runs ringperf. Returns its report, and pairs of a time and the CPU seconds that the processes had used by then."""
+    samples = []
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        run = pool.submit(subprocess.run, [str(word) for word in words], capture_output=True, text=True, check=False)
+        while not run.done():
+            time.sleep(SAMPLE_S)
+            samples.append((time.monotonic(), sum(map(common.cpu_seconds, pids))))
+    # A stall at the end of an open loop makes ringperf miss its rate, which only shows in the latency.
+    report = json.loads(run.result().stdout or '{}')
+    if 'fleet' not in report or any(report['rate'][fault] for fault in ('open', 'lost', 'wrong')):
+        raise Failed(f'ringperf fleet has failed: {report.get("rate")} {run.result().stderr}')
+    return report, samples
+
+
+def interpolate(samples, when):
+    (t0, v0), (t1, v1) = next(pair for pair in zip(samples, samples[1:]) if pair[1][0] >= when)
+    return v0 + (v1 - v0) * (when - t0) / (t1 - t0)
+
+
+def one_run(args, server, load, tls):
+    words = [*server.generator, '--peer', SERVER_ADDRESS, '--port', NATS_PORT, '--queue', QUEUE, '--cpu', args.client_cpu,
+             '--requesters', load.clients // 2, '--rate', load.rate, '--seconds', args.seconds, '--warmup-ms', WARMUP_MS,
+             '--connect-s', PATIENCE_S, '--json', *(['--cacert', args.ca.cert] if tls else [])]
+    report, samples = run_sampling(words, server.pids)
+    if len(server.nodes) > 1 and server.nodes[0].stat('queue_puts_forwarded') < report['rate']['done']:
+        raise Failed('the jobs have not crossed the link')
+    began, rate, latency = report['fleet']['window_begin_s'], report['rate']['achieved'], report['latency_us']['corrected']
+    used_s = interpolate(samples, began + args.seconds) - interpolate(samples, began)
+    return {'cpu': 1e6 * used_s / (rate * args.seconds), 'rate': rate, 'p50': latency['p50'],
+            'p99': latency.get('p99', latency['max']), 'busy': 100 * report['fleet']['busy_ratio']}
+
+
+def add_arguments(parser):
+    parser.set_defaults(runs=RUNS)
+    parser.add_argument('--baseline', type=Path, metavar='DIR', help="also measure the port of this build folder's node")
+
+
+def measure(args, found):
+    common.require_root()
+    common.require_programs({'openssl': 'openssl', 'ip': 'iproute2'})
+    cpus = sorted(os.sched_getaffinity(0))
+    if len(cpus) < 2:
+        raise Failed('this benchmark needs two CPUs')
+    args.server_cpu, args.client_cpu = cpus[:2]
+    found.add_peer('nats-server', args.nats_server, '--version')
+    parts = {name: PARTS[name] for name in args.parts}
+    if args.baseline:
+        found.add_peer('the baseline', str(args.baseline / 'app/ringpostd/ringpostd'), '--version')
+        parts = {'baseline': BASELINE, **parts}
+    setups = [(name, kind, tls) for tls in (False, True) for name, part in parts.items() for kind in part.servers]
+    with tempfile.TemporaryDirectory(prefix='rpbench-') as folder:
+        args.ca = Authority(folder)
+        for name, kind, tls in setups * args.runs:
+            found.wait_until_quiet()
+            with STARTS[kind](args, name, tls) as server:
+                for load in parts[name].loads:
+                    found.add(f'{load.name}-{"tls-" if tls else ""}{kind}', one_run(args, server, load, tls))
