@@ -76,7 +76,9 @@ struct fleet {
 	/** The workers, followed by the requesters. */
 	struct client *clients;
 	uint32_t count;
-	/** The clients that have begun to join or to leave in this phase, and that have finished. */
+	/**
+	 * The clients that have begun to join or to leave in this phase, and that have finished.
+	 */
 	uint32_t asked, answered;
 	uint32_t open_jobs;
 	struct rp_list idle; /**< The requesters without a job. */

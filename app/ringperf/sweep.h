@@ -2,9 +2,9 @@
 #pragma once
 
 /*
- * The results of a sweep, which runs the mode job or fleet once for each load of --load. Each run gives one
- * point of a curve, beside the ideal queue of workload.h. A sweep ends at the first load that
- * saturates the system, because the latency of a higher load depends only on the run's length.
+ * The results of a sweep, which runs the mode job or fleet once for each load of --load. Each run
+ * gives one point of a curve, beside the ideal queue of workload.h. A sweep ends at the first load
+ * that saturates the system, because the latency of a higher load depends only on the run's length.
  */
 
 #include <jansson.h>
