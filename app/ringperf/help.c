@@ -38,9 +38,8 @@ static const struct group {
 	{"queue", "Load"},
 	{"txpkts", "Frames"},
 	{"seconds", "Duration"},
-	{"device", "Network"},
-	{"vlan", "Tuning of the DPDK port", true},
-	{"hugepages", "CPUs and memory"},
+	{"device", "Network, CPUs and memory"},
+	{"vlan", "Tuning", true},
 	{"json", "Output"},
 	{"interactive", "Options of the shell, which also accepts those of the modes"},
 };

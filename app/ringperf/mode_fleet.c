@@ -4,8 +4,8 @@
  * The mode fleet: many requesters and workers, each with its own NATS connection to one server.
  *
  * A requester has at most one job in flight. A worker returns the job's data as the response, and
- * simulates a service time by withholding that response. The job names its own service time, so
- * several ringperf processes can share a queue. docs/reference/nats-jobs.md has the protocol.
+ * simulates the service time that the job names by withholding that response.
+ * docs/reference/nats-jobs.md has the protocol.
  */
 
 #include <errno.h>
@@ -541,11 +541,8 @@ const struct perf_mode perf_mode_fleet = {
 	.name = "fleet",
 	.text = "Run jobs between many requesters and workers, with a connection each",
 	.details =
-		"The server is at --peer and --port, which is usually 4222. Each requester has one job in "
-		"flight, and there are as many workers unless --workers is given. The protocol session is "
-		"that of the SDKs, request is that of stock NATS clients, and core is request/reply with a "
-		"queue group, which a nats-server serves too. The report says when ringperf itself may be "
-		"the limit.",
+		"The server is at --peer and --port, which is usually 4222. A nats-server needs --protocol "
+		"core. By default, there are as many workers as requesters.",
 	.needs = PERF_NEEDS_TRANSPORT,
 	.measures = "round trip of a job",
 	.begin = fleet_begin,
