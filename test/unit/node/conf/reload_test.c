@@ -240,6 +240,8 @@ static const struct {
 		"tls: {peer_cert_file: a, peer_key_file: b, peer_ca_file: c}\n"},
 	{"auth", "root_password_file", "a", "b", "required: true", ""},
 	{"tls", "client_cert_auth", "", "true", "cert_file: a, key_file: b, ca_file: c", ""},
+	{"nats", "port_advertise", "", "a:1", "listen: \"10.0.0.1:1\"",
+		"ports: [{device: net_null0, ipv4: 10.0.0.1/24}]\n"},
 	{"nats", "advertise", "", "a:1", "listen: \"b:1\"", ""},
 	{"nats", "tls", "", "true", "listen: \"b:1\"", "tls: {cert_file: a, key_file: b}\n"},
 	{"tls", "cert_file", "a", "c", "key_file: b", ""},
