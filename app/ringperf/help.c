@@ -38,7 +38,7 @@ static const struct group {
 	{"queue", "Load"},
 	{"txpkts", "Frames"},
 	{"seconds", "Duration"},
-	{"device", "Network, CPUs and memory"},
+	{"device", "Network and CPUs"},
 	{"vlan", "Tuning", true},
 	{"json", "Output"},
 	{"interactive", "Options of the shell, which also accepts those of the modes"},

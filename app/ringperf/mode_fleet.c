@@ -30,6 +30,11 @@
 /** Each connection has one session, with the number 1. */
 #define COMMAND "$RP.C.1."
 #define EVENT "$RP.E.1."
+/**
+ * The SDKs' abilities, so that the node does the same work for a job. A client needs their commands
+ * only after a failure, which ends the run.
+ */
+#define ABILITIES "\"abilities\":[\"exact_slots\",\"tasks\",\"recovery\"]"
 #define NO_BYTES perf_nats_text("")
 
 enum phase { PHASE_JOINING, PHASE_RUNNING, PHASE_LEAVING };
@@ -128,6 +133,7 @@ static void work(struct client *c, struct rp_span subject, struct rp_span data)
 	struct fleet *f = r->state;
 	struct response *response;
 	struct head head = {0};
+	uint64_t now_ns;
 
 	memcpy(&head, data.data, RP_MIN(sizeof(head), data.length));
 	if (head.service_ns == 0) {
@@ -142,8 +148,9 @@ static void work(struct client *c, struct rp_span subject, struct rp_span data)
 	};
 	memcpy(response->bytes, subject.data, subject.length);
 	memcpy(response->bytes + subject.length, data.data, data.length);
+	now_ns = rp_clock_now();
 	/* A queue group also gives jobs to a busy worker, and those jobs wait for their turn. */
-	c->free_ns = RP_MAX(c->free_ns, rp_clock_now(&r->worker->reader)) + head.service_ns;
+	c->free_ns = RP_MAX(c->free_ns, now_ns) + head.service_ns;
 	rp_list_push_back(&f->responses, &response->link);
 	rp_wheel_node_init(&response->timer);
 	rp_wheel_add(&f->wheel, &response->timer, c->free_ns);
@@ -234,7 +241,7 @@ static bool end_job(struct client *c)
 static void on_response(struct client *c, struct rp_span data)
 {
 	struct perf_run *r = run_of(c);
-	uint64_t now_ns = rp_clock_now(&r->worker->reader);
+	uint64_t now_ns = rp_clock_now();
 	bool had_job = end_job(c);
 
 	if (!had_job)
@@ -312,9 +319,9 @@ static void on_event(struct perf_nats_conn *conn, const struct perf_nats_message
 		on_failure(c, m->payload);
 	else if (is_word(verb, "open") || (is_word(verb, "closed") && is_word(argument, "left")))
 		on_answer(c);
-	else if (is_word(verb, "message"))
-		perf_run_fail(run_of(c), "the queue %s has plain messages; choose another --queue",
-			c->queue);
+	else if (is_word(verb, "message") || is_word(verb, "task"))
+		perf_run_fail(run_of(c),
+			"the queue %s has other work than jobs; choose another --queue", c->queue);
 	else if (is_word(verb, "closed") || is_word(verb, "resend"))
 		perf_run_fail(run_of(c), "the node has interrupted a session with %.*s: %.*s",
 			(int)m->subject.length, m->subject.data, (int)m->payload.length,
@@ -332,8 +339,8 @@ static void open_session(struct client *c)
 	RP_ASSERT(length == sizeof(token));
 	if (c->is_worker)
 		snprintf(role, sizeof(role), "\"worker\",\"queue\":\"%s\",\"slots\":1", c->queue);
-	json = rp_format("{\"token\":\"%016" PRIx64 "%016" PRIx64 "\",\"role\":%s}", token[0],
-		token[1], role);
+	json = rp_format("{\"token\":\"%016" PRIx64 "%016" PRIx64 "\",\"role\":%s," ABILITIES "}",
+		token[0], token[1], role);
 	publish(c, perf_nats_text(COMMAND "open"), perf_nats_text(json));
 	free(json);
 }

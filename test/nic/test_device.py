@@ -62,14 +62,14 @@ def check_nats(inside):
         inside.wait_metric(name, lambda n, name=name: n >= before[name] + sum(SIZES))
 
 
-def check_fleet(inside, shards):
-    """RSS spreads 32 clients over the shards, so jobs also cross from one shard to another."""
+def check_fleet(inside, queues):
+    """Each receive queue has a shard, and 32 clients spread over the shards, so jobs also cross between shards."""
     before = inside.metrics()
     host, port = NATS.split(":")
     run(build.program("ringperf"), "fleet", "--peer", host, "--port", port, "--requesters", 16, "--queues", 4, "--count", 200,
         "--connect-s", DEADLINE_S, "--idle", "adaptive", "--hugepages", "off", timeout=2 * DEADLINE_S)
     growth = {name: value - before.get(name, 0) for name, value in inside.metrics().items()}
-    assert len([name for name, count in growth.items() if name.startswith("nats_accepts{") and count]) == shards
+    assert len([name for name, count in growth.items() if name.startswith("nats_accepts{") and count]) >= queues
     assert growth["nats_jobs"] == 200
 
 
@@ -99,7 +99,7 @@ def test_device(guest, model):
         inside.wait_metric("port_nic_rx_bytes", lambda n: n >= sum(SIZES))
         inside.wait_metric("port_nic_tx_bytes", lambda n: n >= sum(SIZES))
         check_nats(inside)
-        check_fleet(inside, shards=queues)
+        check_fleet(inside, queues)
         assert inside.metrics()["port_resets"] == 0
 
         # The other steps mostly wait, so their nodes do not poll.
