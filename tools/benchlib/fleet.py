@@ -2,6 +2,7 @@
 """Measures one core that dispatches small jobs for many clients: on a DPDK port, on kernel sockets, and with nats-server."""
 import concurrent.futures
 import contextlib
+import itertools
 import json
 import os
 import socket
@@ -11,7 +12,7 @@ import time
 import typing
 from pathlib import Path
 
-from harness.certificates import Authority, secure_links
+from harness.certificates import NODE_NAMES, Authority, secure_links
 from harness.common import wait_until
 from harness.namespaces import Namespace
 
@@ -22,6 +23,7 @@ from .tables import HIGHER, LOWER, Contest, Row, Table
 SECONDS = 1
 RUNS = 5
 NATS_PORT, QUEUE = 4222, 'fleet'
+LINK_ADDRESSES = ('10.78.0.1', '10.78.0.2')
 WARMUP_MS, PATIENCE_S, SAMPLE_S = 300, 60, 0.05
 SIZES, USUAL_SIZE, LIGHT_RATE = (32, 512, 4096), 512, 5000
 
@@ -44,6 +46,7 @@ PARTS = {
     'steered': Part(('kernel', 'nats'), [Load('steered')]),
 }
 BASELINE = Part(('port',), [Load('baseline')])
+MAIN_LOADS = (str(USUAL_SIZE), 'baseline')
 
 SERVERS = {'port': 'DPDK port', 'kernel': 'kernel sockets', 'nats': 'nats-server'}
 COLUMNS = {**SERVERS, **{f'tls-{server}': f'{heading}, TLS' for server, heading in SERVERS.items()}}
@@ -58,7 +61,8 @@ Ringpost's clients use the SDKs' sessions, and those of nats-server use request/
 nats-server could spread that group over more cores, whereas one queue of Ringpost cannot.
 
 The CPU time is that of the whole server, whose shard sleeps as soon as it is idle.
-At the full rate, the latency is mostly the wait behind the other clients, so two rows have a light load in an open loop.
+At the full rate, the latency is mostly the wait behind the other clients, so three rows have a light load in an open loop.
+Each of those jobs wakes the server, which then costs more than the job itself.
 In the last row, the clients' node passes each job over a link of the column's kind, and both nodes share the CPU."""
 BIAS = """Neither virtual cable divides the work as a NIC does, so these rows show how much that matters with 512 clients.
 
@@ -69,13 +73,13 @@ receiving instead of its own.
 Steering each packet to its receiver's CPU (RPS) corrects that, but adds interrupts, which are expensive in a virtual machine.
 The table above therefore does without RPS.
 
-No column pays for a NIC's driver or for checksums.
+No column of the table above pays for a NIC's driver or for checksums.
 Where the generator is nearly always busy, the server could reach a higher rate."""
 TABLES = [
     Table('A fleet of clients', METHOD, COLUMNS,
           [*(Row(f'{size:,} clients, {text}', str(size), figure, better) for text, figure, better in FIGURES for size in SIZES),
            *(Row(f'512 clients at {LIGHT_RATE:,} jobs a second, {text}', 'light', figure, better)
-             for text, figure, better in FIGURES[2:]),
+             for text, figure, better in FIGURES if figure != 'rate'),
            Row('512 clients, the queue on another node, CPU time of both nodes, µs', 'remote', 'cpu', LOWER)], CONTESTS),
     Table("The bias of the fleet's cables", BIAS, COLUMNS,
           [Row('CPU time for a job as above, µs', '512', 'cpu'), Row('if the server copies the frames, µs', 'copying', 'cpu'),
@@ -149,7 +153,7 @@ def on_port(args, part, tls):
         server_end, client_end = client_end, server_end
     if part == 'remote':
         for node, device in zip(cluster.nodes, virtual_cable(cluster.dir, 1)):
-            node.extra['ports'] = [{'device': device, 'ipv4': f'10.78.0.{node.index + 1}/24'}]
+            node.extra['ports'] = [{'device': device, 'ipv4': f'{LINK_ADDRESSES[node.index]}/24'}]
     cluster.nodes[0].extra.setdefault('ports', []).append({'device': server_end, 'ipv4': f'{SERVER_ADDRESS}/24'})
     return running(cluster, [args.ringperf, 'fleet', '--device', client_end, '--ipv4', CLIENT_ADDRESS])
 
@@ -213,6 +217,8 @@ def one_run(args, server, load, tls):
 
 def add_arguments(parser):
     parser.set_defaults(runs=RUNS)
+    parser.add_argument('--side-runs', type=common.bounded(int, 1, 10000), metavar='RUNS',
+                        help='fewer runs for all but the closed loop of 512 clients at one node')
     parser.add_argument('--baseline', type=Path, metavar='DIR', help="also measure the port of this build folder's node")
 
 
@@ -231,8 +237,12 @@ def measure(args, found):
     setups = [(name, kind, tls) for tls in (False, True) for name, part in parts.items() for kind in part.servers]
     with tempfile.TemporaryDirectory(prefix='rpbench-') as folder:
         args.ca = Authority(folder)
-        for name, kind, tls in setups * args.runs:
+        args.ca.issue('node', names=f'{NODE_NAMES},IP:{LINK_ADDRESSES[0]},IP:{LINK_ADDRESSES[1]}')
+        for run, (name, kind, tls) in itertools.product(range(args.runs), setups):
+            loads = [load for load in parts[name].loads if load.name in MAIN_LOADS or run < (args.side_runs or args.runs)]
+            if not loads:
+                continue
             found.wait_until_quiet()
             with STARTS[kind](args, name, tls) as server:
-                for load in parts[name].loads:
+                for load in loads:
                     found.add(f'{load.name}-{"tls-" if tls else ""}{kind}', one_run(args, server, load, tls))

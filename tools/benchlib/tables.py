@@ -94,6 +94,9 @@ def conditions(facts):
     text += ' Machine: {processor}; {memory}; {system}; DPDK {DPDK}.'.format_map(facts)
     if facts['busy_runs']:
         text += f' The CPUs were not idle before {facts["busy_runs"]} of the runs.'
+    # Whoever publishes a record can add a remark on its conditions.
+    if 'remark' in facts:
+        text += f' {facts["remark"]}'
     return f'<sub>{text}</sub>'
 
 
