@@ -51,7 +51,8 @@ MAIN_LOADS = (str(USUAL_SIZE), 'baseline')
 SERVERS = {'port': 'DPDK port', 'kernel': 'kernel sockets', 'nats': 'nats-server'}
 COLUMNS = {**SERVERS, **{f'tls-{server}': f'{heading}, TLS' for server, heading in SERVERS.items()}}
 CONTESTS = [Contest('a port against the better of kernel sockets and nats-server', 'port', ('kernel', 'nats')),
-            Contest('the same with TLS', 'tls-port', ('tls-kernel', 'tls-nats'))]
+            Contest('a port against the better of kernel sockets and nats-server, with TLS',
+                    'tls-port', ('tls-kernel', 'tls-nats'))]
 FIGURES = (('CPU time for a job, µs', 'cpu', LOWER), ('jobs a second', 'rate', HIGHER),
            ('median latency, µs', 'p50', LOWER), ('p99 latency, µs', 'p99', LOWER))
 METHOD = """Half of the clients are requesters with one job of 64 bytes in flight, and the others are workers that answer at once.
