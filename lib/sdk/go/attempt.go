@@ -60,6 +60,7 @@ type socket struct {
 	greeting  []byte      // the input until the end of its first line
 	failure   error       // why the login has failed, as far as the plain bytes show
 	hasInput  atomic.Bool // A read has ended since the last check of the silence.
+	isReading atomic.Bool // nats.go waits for input, and not for its own blocked write.
 	spool     spool
 }
 
@@ -150,7 +151,9 @@ func (a *attempt) SkipTLSHandshake() bool {
 }
 
 func (s *socket) Read(buffer []byte) (int, error) {
+	s.isReading.Store(true)
 	n, err := s.Conn.Read(buffer)
+	s.isReading.Store(false)
 	s.hasInput.Store(true)
 	if s.attempt.isOver.Load() {
 		return n, err

@@ -29,11 +29,12 @@ type spool struct {
 var spoolBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // watchSilence ends the connection after more than pingsMax intervals without input. A stall of the process counts as one
-// interval. So does a blocked write of nats.go, for which IsConnected waits, and which has its own timeout.
+// interval. So does a blocked write that keeps nats.go from reading. IsConnected waits for that write, which has its own
+// timeout.
 func (c *connection) watchSilence(interval time.Duration, pingsMax, quiet int) {
 	time.AfterFunc(interval, func() {
 		switch {
-		case !c.IsConnected():
+		case !c.socket.isReading.Load() && !c.IsConnected():
 		case c.socket.hasInput.Swap(false):
 			c.watchSilence(interval, pingsMax, 0)
 		case quiet < pingsMax:
