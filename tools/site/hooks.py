@@ -17,11 +17,11 @@ CODE = re.compile(r"(^ *```.*?^ *```|`[^`\n]*`)", re.M | re.S)
 IMAGES = (".png", ".svg")
 C_HEADERS = {"libringpost": ROOT / "lib/client/client.h", "an embedded node": ROOT / "lib/node/embed/ringpost.h",
              "gRPC services": ROOT / "lib/api/grpc/server.h", "HTTP services": ROOT / "lib/api/http/request.h"}
-PYTHON_PAGE = "docs/reference/python-api.md"
+PYTHON_PAGE = "python-api.md"
 PYTHON_TEXT = """# Python API
 
 This page is generated from the docstrings.
-[The Python SDK](python-sdk.md) explains how the parts work together.
+[The Python SDK](docs/reference/python-sdk.md) explains how the parts work together.
 
 ::: ringpost
 ::: ringpost.codes
