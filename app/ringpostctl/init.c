@@ -356,6 +356,24 @@ static int growth_check(const struct plan *p)
 	return 1;
 }
 
+/* A client that has dialed a port's name expects that name in the certificate at a bare address. */
+static int ports_check(const struct plan *p)
+{
+	const struct host *named = NULL, *bare = NULL;
+
+	for (const struct host *h = p->hosts; h < p->hosts + p->host_count; h++) {
+		if (is_ip_address(h->port.name))
+			bare = h;
+		else if (has_port(h))
+			named = h;
+	}
+	if (!named || !bare)
+		return 0;
+	return bad_usage(
+		"the port of %s has a name, but that of %s has none, so clients could not fail over between them; name all ports or none",
+		named->name, bare->name);
+}
+
 static int port_load(const struct plan *p, struct host *h)
 {
 	char *text;
@@ -779,6 +797,8 @@ int init(struct client *c, const struct options *o)
 		rc = host_request(&p, o->argv[i]);
 	if (rc == 0)
 		rc = growth_check(&p);
+	if (rc == 0)
+		rc = ports_check(&p);
 	if (rc == 0 && p.is_new)
 		rc = cluster_create(&p);
 	if (rc == 0)

@@ -241,6 +241,10 @@ def test_renewals_keep_the_port(tmp_path, port, options, is_running):
     assert certified_names(folder, "a") == ["a", "192.0.2.1"]
 
 
+def test_ports_have_names_or_none(tmp_path):
+    assert "name all ports or none" in init(tmp_path / "cluster", "a,10.91.0.1", "b,fast=10.91.0.2", status=2).stderr
+
+
 def test_edge_files(tmp_path):
     folder = tmp_path / "cluster"
     assert "has no cluster" in init(folder, status=2).stderr

@@ -77,6 +77,12 @@ def sign(ca, path, start="20200101000000Z", end="20900101000000Z", extensions="s
                "-startdate", start, "-enddate", end, "-extfile", "special", "-out", path)
 
 
+def test_mistyped_address_of_a_listener(members):
+    with changed(members[0], "config.yml") as (config,):
+        config.write_text(json.dumps(json.loads(config.read_text()) | {"nats": {"listen": "198.51.100.22:4222"}}))
+        expect_fault(members[0], "the address 198.51.100.22")
+
+
 def test_certificates(members, ca, tmp_path):
     node, stranger = members[0], Authority(tmp_path / "stranger", "stranger")
     expect_no_fault(node)

@@ -8,6 +8,7 @@
 #include <stdatomic.h>
 #include <stdio.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 #include <api/grpc/client.h>
 #include <base/loop/background.h>
@@ -251,13 +252,48 @@ static void try_peers(struct rehearsal *r, const struct rp_conf *conf)
 	explicit_bzero(&stored, sizeof(stored));
 }
 
+/* Returns true for an IP address that none of the kernel's interfaces has. */
+static bool is_foreign_address(const char *host)
+{
+	const struct addrinfo hints = {.ai_flags = AI_NUMERICHOST, .ai_socktype = SOCK_STREAM};
+	struct addrinfo *address;
+	bool is_foreign;
+	int fd, rc;
+
+	if (getaddrinfo(host, NULL, &hints, &address) != 0)
+		return false;
+	fd = socket(address->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
+	rc = bind(fd, address->ai_addr, address->ai_addrlen);
+	is_foreign = rc != 0 && errno == EADDRNOTAVAIL;
+	close(fd);
+	freeaddrinfo(address);
+	return is_foreign;
+}
+
+static void probe_nats_addresses(struct rehearsal *r, const struct rp_conf *conf)
+{
+	struct rp_conf_endpoints all;
+
+	if (rp_conf_endpoints_parse(conf->nats.listen, &all) != 0)
+		return;
+	for (const struct rp_conf_endpoint *e = all.items; e < all.items + all.count; e++) {
+		if (rp_conf_endpoint_port(conf, e) == RP_CONF_KERNEL && is_foreign_address(e->host))
+			add_fault(&r->report, /* is_error= */ true,
+				"correct nats.listen or ports before the node stops",
+				"the node could not start again, because neither this host nor a port has the address %s",
+				e->host);
+	}
+}
+
 /*
  * Takes the steps in the order of a start. After a fault, the later steps would only repeat
  * the fault.
  */
 static void rehearse_with(struct rehearsal *r, const struct rp_conf *conf)
 {
-	probe_credentials(r, conf);
+	probe_nats_addresses(r, conf);
+	if (r->report.count == 0)
+		probe_credentials(r, conf);
 	if (r->report.count == 0)
 		load_credentials(r, conf);
 	if (r->report.count == 0)
