@@ -23,13 +23,20 @@
 /* The header that carries a job's key, because an inbox chooses the message key. */
 #define KEY_HEADER "key"
 
-enum request_kind { REQUEST_COMMAND, REQUEST_JOB, REQUEST_RESPONSE, REQUEST_TASK, REQUEST_VERDICT };
+enum request_kind {
+	REQUEST_COMMAND,
+	REQUEST_JOB,
+	REQUEST_RESPONSE,
+	REQUEST_TASK,
+	REQUEST_VERDICT,
+	REQUEST_SESSION
+};
 
 struct request {
 	struct rp_list link;
 	struct rp_operation operation;
 	struct sim_node *node;
-	uint64_t token; /* The scenario's token. */
+	uint64_t token; /* The scenario's token, or the consumer's handle for REQUEST_SESSION. */
 	enum request_kind kind;
 	struct rp_queue_request command; /* Has the queue of every kind of request. */
 	struct sim_job job;
@@ -38,6 +45,7 @@ struct request {
 	uint8_t uuid[RP_UUID_BYTES];
 	struct sim_task_request task;
 	struct rp_verdict verdict;
+	struct sim_command session_command;
 	struct sim_result result;
 	uint8_t *report_bytes; /* The memory of result.report, or NULL. */
 	char queue[NAME_BYTES];
@@ -57,6 +65,10 @@ struct unwritten {
 	struct sim_delivery delivery;
 	struct sim_job *job;  /* For an event of an inbox. */
 	enum rp_qstatus lost; /* Not RP_Q_OK if the event reports the loss of `job`. */
+	bool is_ticket;	      /* The delivery's value is the ticket of `job`, or is empty. */
+	bool is_answer;	      /* The event has only the next two fields. */
+	struct sim_command command;
+	struct sim_result result;
 	uint8_t bytes[];
 };
 
@@ -94,7 +106,8 @@ struct sim_connection {
 	struct rp_inbox inbox;
 	struct sim_inbox *requester; /* NULL in SOCKET_CLOSING. */
 	struct rp_list jobs;
-	bool is_lost; /* The inbox has lost its state. */
+	bool is_lost;  /* The inbox has lost its state. */
+	bool recovers; /* See struct sim_inbox. */
 };
 
 /* A job as the service of one connection knows the job. */
@@ -459,6 +472,13 @@ static struct rp_job_request *job_request(const struct sim_job *job, const char 
 			.attributes = job->attributes,
 			.headers = {headers, rp_header_size(&key)},
 			.meta.reply_to = text(reply_to)}};
+	request.fields.meta.mode = job->mode;
+	if (job->mode == RP_JOB_REJOIN) {
+		request.value = request.fields.headers = (struct rp_span){0};
+		request.fields.attributes.delay_ms = 0;
+		request.fields.attributes.affinity = (struct rp_span){0};
+		request.fields.meta.rejoin = &job->rejoin;
+	}
 	return &request;
 }
 
@@ -476,6 +496,8 @@ static int ask_task(struct rp_service *service, struct request *r)
 	return rp_service_get_task(service, &r->operation, &ref, task->wait_ms, task->wants);
 }
 
+static int submit_in_session(struct rp_service *service, struct request *r);
+
 static int submit(struct rp_service *service, struct request *r)
 {
 	switch (r->kind) {
@@ -489,6 +511,8 @@ static int submit(struct rp_service *service, struct request *r)
 		return ask_task(service, r);
 	case REQUEST_VERDICT:
 		return rp_service_report(service, &r->operation, &r->verdict);
+	case REQUEST_SESSION:
+		return submit_in_session(service, r);
 	case REQUEST_COMMAND:
 		break;
 	}
@@ -533,7 +557,7 @@ static void answer_requests(
 			r->result = (struct sim_result){.status = status};
 		if (notify && r->kind == REQUEST_TASK)
 			hooks->task_answered(hooks->ctx, r->token, &r->result);
-		else if (notify && hooks->answered)
+		else if (notify && hooks->answered && r->kind != REQUEST_SESSION)
 			hooks->answered(hooks->ctx, n->index, r->token, &r->result);
 		free(r->report_bytes);
 		free(r);
@@ -607,6 +631,15 @@ static struct unwritten *socket_add(struct socket *s, struct sim_delivery d)
 	return e;
 }
 
+static void describe_job(struct sim_delivery *out, const struct rp_fields *job, uint64_t age_ns)
+{
+	out->job_id = job->job_id;
+	out->deadline_ns = out->arrived_ns + rp_job_left_us(job, age_ns) * RP_NS_PER_US;
+	out->mode = job->meta.mode;
+	if (job->meta.rejoin)
+		out->rejoin = *job->meta.rejoin;
+}
+
 /* Adds the messages or the chunks of a delivery. `job` is the job of an inbox, or NULL. */
 static void socket_add_all(struct socket *s, const struct rp_queue_delivery *d, struct sim_job *job)
 {
@@ -631,9 +664,12 @@ static void socket_add_all(struct socket *s, const struct rp_queue_delivery *d, 
 			out.number = d->number + i;
 			out.code = m.key;
 			out.key = job ? text(job->key) : d->job_key;
-		} else if (rp_fields_read(&fields, &m) &&
-			   rp_headers_next(&fields.headers, &header)) {
-			out.key = header.value;
+			out.is_lost = m.flags & RP_MESSAGE_LOST;
+		} else if (rp_fields_read(&fields, &m)) {
+			if (rp_headers_next(&fields.headers, &header))
+				out.key = header.value;
+			if (m.flags & RP_MESSAGE_JOB)
+				describe_job(&out, &fields, d->age_ns);
 		}
 		socket_add(s, out)->job = job;
 	}
@@ -675,6 +711,21 @@ static struct consumer *consumer_of(struct rp_subscriber *sub)
 	return RP_CONTAINER_OF(sub, struct consumer, subscriber);
 }
 
+static bool has_session(const struct consumer *k)
+{
+	return k->subscriber.resends;
+}
+
+/* Lets the service send a job's chunks without a question to the job's queue. */
+static void hold_job(struct rp_subscriber *sub, const struct rp_queue_delivery *d)
+{
+	const struct rp_message m = rp_message_read(d->batch.data);
+	struct rp_fields fields;
+
+	if ((m.flags & RP_MESSAGE_JOB) && rp_fields_read(&fields, &m))
+		rp_subscriber_hold(sub, d, m.key, &fields);
+}
+
 static uint32_t on_deliver(
 	struct rp_subscriber *sub, const struct rp_queue_delivery *deliveries, uint32_t count)
 {
@@ -682,6 +733,8 @@ static uint32_t on_deliver(
 	uint32_t taken = 0;
 
 	for (uint32_t i = 0; i < count && socket_has_space(s); i++) {
+		if (has_session(consumer_of(sub)))
+			hold_job(sub, &deliveries[i]);
 		socket_add_all(s, &deliveries[i], NULL);
 		taken += deliveries[i].count;
 	}
@@ -699,6 +752,7 @@ static bool on_notice(struct rp_subscriber *sub, const struct rp_queue_notice *n
 		d.called_id = notice->id;
 	else
 		d.message_id = notice->id;
+	d.is_lost = notice->kind == RP_NOTICE_LOSS;
 	socket_add(s, d);
 	return true;
 }
@@ -784,7 +838,11 @@ static void consumer_write(struct sim_node *n, struct consumer *k)
 			enter(n, k->socket.shard);
 			rp_subscriber_written(&k->subscriber, (uint64_t)d->revision);
 		}
-		if (d->attempt > 0 && hooks->delivered)
+		if (e->is_answer)
+			hooks->command_answered(hooks->ctx, k->handle, &e->command, &e->result);
+		else if (d->is_lost && !d->is_chunk)
+			hooks->delivery_lost(hooks->ctx, k->handle, d->message_id, d->revision);
+		else if (d->attempt > 0 && hooks->delivered)
 			hooks->delivered(hooks->ctx, n->index, k->handle, d);
 		else if (d->called_id != 0 && hooks->roll_called)
 			hooks->roll_called(hooks->ctx, k->handle, d->called_id);
@@ -802,7 +860,12 @@ static void consumer_free(struct consumer *k, enum sim_end reason, bool notify)
 	bool closing = k->socket.state == SOCKET_CLOSING;
 	uint64_t handle = k->handle;
 
-	rp_subscriber_close(&k->subscriber, closing ? RP_QUEUE_CLOSE_LOST : RP_QUEUE_CLOSE_EVICTED);
+	if (closing)
+		rp_subscriber_close(&k->subscriber, RP_QUEUE_CLOSE_LOST);
+	else if (has_session(k) && reason == SIM_END_DRAINING)
+		rp_subscriber_close(&k->subscriber, RP_QUEUE_CLOSE_DRAINED);
+	else
+		rp_subscriber_close(&k->subscriber, RP_QUEUE_CLOSE_EVICTED);
 	socket_fini(&k->socket);
 	free(k);
 	if (notify && !closing && hooks->ended)
@@ -819,6 +882,7 @@ static void consumer_run(struct sim_node *n, struct consumer *k)
 
 		rp_consumer_settings_decode(&decoded, text(k->settings));
 		request.settings = decoded.settings;
+		k->subscriber.resends = decoded.settings.recovers;
 		s->state = SOCKET_OPEN;
 		if (rp_subscriber_open(enter(n, s->shard), &k->subscriber, &request) != 0) {
 			s->state = SOCKET_OPENING;
@@ -842,6 +906,102 @@ static void consumer_run(struct sim_node *n, struct consumer *k)
 	}
 }
 
+/* ---- The commands of a worker's session ---- */
+
+static void on_session_result(struct rp_operation *op, const struct rp_queue_result *result)
+{
+	struct request *r = RP_CONTAINER_OF(op, struct request, operation);
+	struct consumer *k = consumer_find(r->node, r->token);
+	struct unwritten *e;
+
+	on_result(op, result);
+	if (!k || k->socket.state != SOCKET_OPEN)
+		return;
+	e = socket_add(&k->socket, (struct sim_delivery){0});
+	e->is_answer = true;
+	e->command = r->session_command;
+	e->result = (struct sim_result){.status = result->status, .count = result->next_chunk};
+}
+
+void sim_consumer_send(
+	struct sim *s, unsigned node, uint64_t consumer, const struct sim_command *command)
+{
+	const struct consumer *k = consumer_find(&s->nodes[node], consumer);
+	uint8_t ticket[RP_TICKET_BATCH_BYTES];
+	struct rp_response response = {0};
+	struct request *r;
+
+	if (!k)
+		return;
+	if (command->verb == SIM_TICKET) {
+		response = rp_ticket_response(command->message_id, &command->ticket, ticket);
+	} else if (command->chunks) {
+		response = command->chunks->response;
+		response.flags = RP_RESPOND_WINDOWED;
+	}
+	r = request_new(
+		&s->nodes[node], RP_QUEUE_RESPOND, k->queue, response.batch.length, consumer);
+	if (!r)
+		return;
+	r->kind = REQUEST_SESSION;
+	r->operation.done = on_session_result;
+	r->session_command = *command;
+	r->response = response;
+	r->response.batch = r->body;
+	r->response.is_unawaited = !command->is_end && command->verb != SIM_SYNC;
+	rp_span_write(r->bytes, response.batch);
+}
+
+/* Submits a reject, a return or a drop. */
+static int give_up_delivery(struct rp_subscriber *sub, struct request *r)
+{
+	const struct sim_command *c = &r->session_command;
+	struct rp_queue_message_ref ref = {.id = c->message_id};
+	struct rp_queue_undeliver undeliver;
+	struct rp_queue_discard discard;
+	struct rp_span head;
+
+	memcpy(ref.consumer, sub->uuid, RP_UUID_BYTES);
+	if (c->verb == SIM_RETURN) {
+		undeliver =
+			(struct rp_queue_undeliver){ref, (uint64_t)c->revision, .has_event = true};
+		r->command.type = RP_QUEUE_UNDELIVER;
+		head = RP_COMMAND_SPAN(undeliver);
+	} else if (c->verb == SIM_DROP) {
+		discard = (struct rp_queue_discard){
+			ref, .is_response_lost = true, .is_rejoined = true};
+		r->command.type = RP_QUEUE_DISCARD;
+		head = RP_COMMAND_SPAN(discard);
+	} else {
+		r->command.type = RP_QUEUE_REJECT;
+		head = message_command(RP_QUEUE_REJECT, ref, 0);
+	}
+	rp_subscriber_release(sub, c->message_id, 1);
+	return rp_service_submit(
+		sub->service, &r->operation, &r->command, head, (struct rp_span){0});
+}
+
+static int submit_in_session(struct rp_service *service, struct request *r)
+{
+	struct consumer *k = consumer_find(r->node, r->token);
+	int rc;
+
+	if (!k || k->socket.state > SOCKET_OPEN) {
+		on_result(&r->operation, &(struct rp_queue_result){.status = RP_Q_STOPPING});
+		return 0;
+	}
+	/* A command must not overtake the session's start, or a report of the slots. */
+	if (k->socket.state == SOCKET_OPENING || k->reconfigured)
+		return -EAGAIN;
+	if (r->session_command.verb >= SIM_REJECT)
+		return give_up_delivery(&k->subscriber, r);
+	rc = rp_subscriber_respond(&k->subscriber, &r->operation, &r->response);
+	if (rc != -ENOENT)
+		return rc;
+	return rp_service_respond(
+		service, &r->operation, r->command.name, k->subscriber.uuid, &r->response);
+}
+
 /* ---- Requesters with an inbox ---- */
 
 static struct open_job *open_job_of(struct rp_job *job)
@@ -857,6 +1017,21 @@ static uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *ch
 		return 0;
 	socket_add_all(&j->connection->socket, chunks, j->owner);
 	return chunks->count;
+}
+
+static bool on_ticket(struct rp_job *job, const struct rp_ticket *ticket, uint64_t event)
+{
+	const struct sim_delivery d = {.revision = (int64_t)event,
+		.value = {(const uint8_t *)ticket, ticket ? sizeof(*ticket) : 0}};
+	struct open_job *j = open_job_of(job);
+	struct unwritten *e;
+
+	if (!socket_has_space(&j->connection->socket))
+		return false;
+	e = socket_add(&j->connection->socket, d);
+	e->job = j->owner;
+	e->is_ticket = true;
+	return true;
 }
 
 static void on_lost(struct rp_job *job, enum rp_qstatus status)
@@ -900,13 +1075,15 @@ static struct open_job *open_job_new(struct sim_connection *c, struct sim_job *o
 
 	j->connection = c;
 	j->owner = owner;
+	j->submitted = owner->has_arrived;
 	rp_list_push_back(&c->jobs, &j->link);
 	return j;
 }
 
 void sim_inbox_connect(struct sim *s, unsigned node, struct sim_inbox *inbox)
 {
-	static const struct rp_inbox_ops ops = {on_chunks, on_lost, on_released, on_inbox_ended};
+	static const struct rp_inbox_ops ops = {
+		on_chunks, on_lost, on_released, on_inbox_ended, on_ticket};
 	struct sim_connection *c = allocate(sizeof(*c));
 	struct sim_node *n = &s->nodes[node];
 	struct rp_client_info client;
@@ -921,6 +1098,7 @@ void sim_inbox_connect(struct sim *s, unsigned node, struct sim_inbox *inbox)
 	client = rp_client_info_of(NULL, inbox->user);
 	rp_inbox_init(&c->inbox, n->clients.services[c->socket.shard], &ops, &client);
 	c->requester = inbox;
+	c->recovers = inbox->recovers;
 	inbox->connection = c;
 	rp_list_foreach (l, &inbox->jobs) {
 		struct sim_job *job = rp_list_entry(l, struct sim_job, link);
@@ -933,8 +1111,11 @@ void sim_inbox_connect(struct sim *s, unsigned node, struct sim_inbox *inbox)
 
 void sim_inbox_submit(struct sim_inbox *inbox, struct sim_job *job)
 {
+	job->id = 0;
+	job->has_arrived = false;
 	rp_list_push_back(&inbox->jobs, &job->link);
-	wake(inbox->connection->socket.node, 0);
+	if (inbox->connection)
+		wake(inbox->connection->socket.node, 0);
 }
 
 void sim_inbox_cancel(struct sim_inbox *inbox, struct sim_job *job)
@@ -998,6 +1179,9 @@ static void connection_send(struct sim_node *n, struct sim_connection *c)
 
 		if (!j->owner->cancelled || j->cancel_sent)
 			continue;
+		/* A cancellation needs a rejoin that has reached the handler. */
+		if (j->owner->mode == RP_JOB_REJOIN && !j->owner->has_arrived)
+			continue;
 		j->cancel_sent = true;
 		enter(n, c->socket.shard);
 		rp_job_cancel(&j->job);
@@ -1021,13 +1205,35 @@ static void connection_write(struct sim_node *n, struct sim_connection *c)
 			hooks->job_lost(hooks->ctx, e->job, e->lost);
 			continue;
 		}
-		e->job->chunk_count++;
+		e->job->has_arrived = true;
+		if (e->job->cancelled)
+			wake(n, 0);
 		if (c->socket.state == SOCKET_OPEN) {
 			enter(n, c->socket.shard);
 			rp_subscriber_written(&c->inbox.subscriber, (uint64_t)e->delivery.revision);
 		}
+		if (e->is_ticket) {
+			const struct rp_span ticket = e->delivery.value;
+
+			hooks->ticket(hooks->ctx, e->job,
+				ticket.length > 0 ? (const void *)ticket.data : NULL);
+			continue;
+		}
+		if (!e->delivery.is_final)
+			e->job->chunk_count++;
 		hooks->chunk(hooks->ctx, e->job, &e->delivery);
 	}
+}
+
+static enum rp_queue_close way_of_closing(const struct sim_connection *c)
+{
+	if (c->is_lost)
+		return c->recovers ? RP_QUEUE_CLOSE_REJOINING : RP_QUEUE_CLOSE_LEFT;
+	if (!c->requester)
+		return RP_QUEUE_CLOSE_LOST;
+	if (c->recovers && c->socket.node->stop_phase != RP_RING_STOP_NONE)
+		return RP_QUEUE_CLOSE_DRAINED;
+	return RP_QUEUE_CLOSE_EVICTED;
 }
 
 static void connection_free(struct sim_connection *c, bool notify)
@@ -1035,9 +1241,7 @@ static void connection_free(struct sim_connection *c, bool notify)
 	const struct sim_hooks *hooks = &c->socket.node->sim->hooks;
 	struct sim_inbox *requester = c->requester;
 
-	rp_inbox_close(&c->inbox, c->is_lost  ? RP_QUEUE_CLOSE_LEFT
-				  : requester ? RP_QUEUE_CLOSE_EVICTED
-					      : RP_QUEUE_CLOSE_LOST);
+	rp_inbox_close(&c->inbox, way_of_closing(c));
 	socket_fini(&c->socket);
 	free(c);
 	if (!requester)

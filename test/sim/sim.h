@@ -102,6 +102,11 @@ struct sim_delivery {
 	uint64_t arrived_ns; /**< When the message reached the consumer's node. */
 	struct rp_span key, value;
 	uint64_t called_id; /**< The message of a roll call, and otherwise 0. */
+	bool is_lost;	    /**< A node has lost the job of this final chunk or revocation. */
+
+	uint64_t job_id, deadline_ns;
+	enum rp_job_mode mode;
+	struct rp_rejoin rejoin; /**< For RP_JOB_REJOIN. */
 
 	bool is_chunk, is_final;
 	uint32_t number;     /**< The chunk's number within its job. */
@@ -115,24 +120,38 @@ struct sim_job {
 	struct rp_span value;
 	uint64_t ttl_ns;
 	struct rp_attributes attributes; /**< The spans must outlive the job. */
+	enum rp_job_mode mode;
+	struct rp_rejoin rejoin; /**< For RP_JOB_REJOIN. */
 
 	/* The simulator maintains the fields below. */
 	struct rp_list link;
 	uint64_t id; /**< 0 until a node has taken the job. */
 	uint32_t chunk_count;
 	bool cancelled;
+	bool has_arrived; /**< The present leg has had a ticket or a chunk. */
 };
 
 /** What a requester remembers, so that the requester can resume its jobs at any node. */
 struct sim_inbox {
 	/** The jobs that have not ended. The scenario initializes the list. */
 	struct rp_list jobs;
-	bool deaf; /**< The connection is breaking, so the requester misses its events. */
+	bool deaf;     /**< The connection is breaking, so the requester misses its events. */
+	bool recovers; /**< The requester may rejoin its jobs from a new inbox. */
 
 	/* The simulator maintains the fields below. */
 	struct sim_connection *connection; /**< NULL while the requester is disconnected. */
 	const char *user;
 	uint8_t name[RP_INBOX_NAME_BYTES], uuid[RP_UUID_BYTES];
+};
+
+/** A command in the session of a worker with the setting `recovers`, as in the job protocol. */
+struct sim_command {
+	enum { SIM_CHUNKS, SIM_SYNC, SIM_TICKET, SIM_REJECT, SIM_RETURN, SIM_DROP } verb;
+	uint64_t message_id;
+	bool is_end;			   /**< The command ends the delivery. */
+	const struct sim_response *chunks; /**< For SIM_CHUNKS and SIM_SYNC. Copied. */
+	struct rp_ticket ticket;	   /**< For SIM_TICKET. */
+	int64_t revision;		   /**< For SIM_RETURN. */
 };
 
 /** The reasons for which a consumer loses its connection. */
@@ -156,11 +175,18 @@ struct sim_hooks {
 	/** A delivery was revoked. A `message_id` of 0 only advances the revision. */
 	void (*withdrawn)(
 		void *ctx, unsigned node, uint64_t consumer, uint64_t message_id, int64_t revision);
+	/** Takes the place of withdrawn() for RP_NOTICE_LOSS. */
+	void (*delivery_lost)(void *ctx, uint64_t consumer, uint64_t message_id, int64_t revision);
+	/** A command of sim_consumer_send() has its result, in order with the consumer's events. */
+	void (*command_answered)(void *ctx, uint64_t consumer, const struct sim_command *command,
+		const struct sim_result *result);
 	/** The dispatcher asks `consumer` to name a delivery; see rp_queue_ops.notify(). */
 	void (*roll_called)(void *ctx, uint64_t consumer, uint64_t message_id);
 	void (*ended)(void *ctx, unsigned node, uint64_t consumer, enum sim_end reason);
 	/** A chunk has reached the requester of an inbox. A final chunk ends the job. */
 	void (*chunk)(void *ctx, struct sim_job *job, const struct sim_delivery *d);
+	/** A ticket has reached the requester of an inbox. NULL withdraws the ticket. */
+	void (*ticket)(void *ctx, struct sim_job *job, const struct rp_ticket *ticket);
 	/** A job of an inbox has been refused, or its response is lost. */
 	void (*job_lost)(void *ctx, struct sim_job *job, enum rp_qstatus status);
 	/** The requester of an inbox has lost its connection, and may resume its jobs. */
@@ -366,10 +392,14 @@ void sim_consumer_stall(struct sim *s, unsigned node, uint64_t consumer, uint64_
 /** Replaces the fixed settings of a consumer. The string must outlive the consumer. */
 void sim_consumer_configure(struct sim *s, unsigned node, uint64_t consumer, const char *settings);
 
+/** Sends a command on a consumer's connection. The end of that connection loses the command. */
+void sim_consumer_send(
+	struct sim *s, unsigned node, uint64_t consumer, const struct sim_command *command);
+
 /** Connects a requester to a node that serves, and resumes the requester's jobs. */
 void sim_inbox_connect(struct sim *s, unsigned node, struct sim_inbox *inbox);
 
-/** Submits a job through a connected requester. The job's value must outlive the job. */
+/** Submits a job or its next leg once the requester is connected. The value is borrowed. */
 void sim_inbox_submit(struct sim_inbox *inbox, struct sim_job *job);
 
 /** Cancels a job as soon as the requester is connected, unless the job has ended. */

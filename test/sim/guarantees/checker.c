@@ -911,6 +911,7 @@ void checker_on_requeue(struct message *m, unsigned consumer)
 {
 	NOTE("message %u: consumer %u gives the message up", m->number, consumer);
 	m->released |= m->consumer == consumer;
+	m->job.must_survive = false;
 	m->job.may_fail = true;
 }
 
@@ -1086,12 +1087,21 @@ static bool may_fail(const struct message *m)
 	       !is_strict(m) || checker_meets_reload(m);
 }
 
+/* Checks a job that the cluster has failed, or that its requester has given up. */
+static void check_survival(const struct message *m)
+{
+	EXPECT(!m->job.must_survive || m->job.is_cancelled,
+		"G12: job %u has not survived the loss of one node", m->number);
+}
+
 static void on_job_failed(struct message *m, const struct sim_delivery *d)
 {
 	bool by_worker = is_same(d->code, span_of(WORKER_CODE));
 	bool is_shed = is_same(d->code, span_of("OVERLOADED"));
 
 	m->job.state = JOB_FAILED;
+	if (!by_worker)
+		check_survival(m);
 	counts.jobs_failed += by_worker;
 	counts.jobs_ended += !by_worker;
 	counts.jobs_shed += is_shed;
@@ -1133,6 +1143,8 @@ void checker_on_chunk(const struct sim_delivery *d)
 	}
 	if (job->received == 0 && d->value.length > 0)
 		job->author = d->value.data[0];
+	EXPECT(job->ticket_author == 0 || job->ticket_author == job->author,
+		"G9: the requester of job %u has the ticket of another run", m->number);
 	counts.chunks++;
 	EXPECT((!job->has_inbox && !is_strict(m)) ||
 			(d->number == job->received &&
@@ -1153,6 +1165,7 @@ void checker_on_job_lost(struct message *m, enum rp_qstatus status)
 {
 	NOTE("message %u: the inbox reports %s", m->number, sim_status_name(status));
 	counts.jobs_lost++;
+	check_survival(m);
 	EXPECT(m->job.state == JOB_OPEN, "G7: job %u has an event after its end", m->number);
 	m->job.state = JOB_FAILED;
 	/* Every other status is a refusal. */
@@ -1171,9 +1184,43 @@ void checker_on_job_resumed(struct message *m, unsigned node, bool was_sent)
 	m->job.resumed = true;
 }
 
+void checker_on_ticket(struct message *m, uint8_t attempt)
+{
+	NOTE("message %u: the requester has the ticket of delivery %u", m->number, attempt);
+	counts.tickets_withdrawn += attempt == 0;
+	m->job.ticket_author = attempt;
+}
+
+void checker_on_handler(struct message *m, bool runs)
+{
+	m->job.handlers += runs ? 1 : -1u;
+}
+
+void checker_on_node_loss(void)
+{
+	FOR_MESSAGES (m) {
+		if (m->job.state != JOB_OPEN || m->job.ticket_author == 0 || may_fail(m))
+			continue;
+		NOTE("message %u must survive", m->number);
+		m->job.must_survive = true;
+		counts.jobs_survived++;
+	}
+	checker_on_failure();
+}
+
+const struct message *checker_open_survivor(void)
+{
+	FOR_MESSAGES (m) {
+		if (m->job.must_survive && (m->job.state == JOB_OPEN || m->job.handlers > 0))
+			return m;
+	}
+	return NULL;
+}
+
 void checker_on_cancel(struct message *m)
 {
 	NOTE("message %u: the requester cancels", m->number);
+	m->job.is_cancelled = true;
 	m->job.may_fail = true;
 }
 
@@ -1191,6 +1238,9 @@ void checker_on_worker_stopped(unsigned consumer, bool stopped)
 /* Returns true if a requester is still entitled to a final event. */
 static bool awaits_final(const struct message *m)
 {
+	/* Only a removal before its ticket can leave such a job waiting for its deadline. */
+	if (m->job.is_recoverable && (m->job.ticket_author || !m->meets_removal))
+		return m->job.state == JOB_OPEN;
 	return is_job(m) && m->job.state == JOB_OPEN && is_strict(m) &&
 	       (m->confirmed || (m->job.has_inbox && (!m->job.resumed || m->attempt > 0)));
 }

@@ -33,13 +33,19 @@ struct job_history {
 	uint32_t chunk_count, chunk_bytes; /**< The response that every worker would send. */
 	/** A client has given the job a reason to fail, such as a cancel or a short deadline. */
 	bool may_fail;
-	bool is_poison;	    /**< The job crashes every worker that begins it. */
-	unsigned crashes;   /**< The workers that have crashed while they ran the job. */
-	bool resumed;	    /**< The requester has reconnected, and may have missed a refusal. */
-	bool started;	    /**< A worker has been told that a chunk has arrived. */
-	bool worker_failed; /**< A worker has sent a chunk that fails the job. */
-	uint32_t received;  /**< The number of chunks that the requester has. */
-	uint8_t author;	    /**< The delivery count of the worker that has sent those chunks. */
+	bool is_poison;	     /**< The job crashes every worker that begins it. */
+	unsigned crashes;    /**< The workers that have crashed while they ran the job. */
+	bool resumed;	     /**< The requester has reconnected, and may have missed a refusal. */
+	bool started;	     /**< A worker has been told that a chunk has arrived. */
+	bool worker_failed;  /**< A worker has sent a chunk that fails the job. */
+	uint32_t received;   /**< The number of chunks that the requester has. */
+	uint8_t author;	     /**< The delivery count of the worker that has sent those chunks. */
+	bool is_recoverable; /**< The requester asks for a ticket. */
+	bool is_endless; /**< Under load, the handler of an SDK is silent until it is cancelled. */
+	uint8_t ticket_author; /**< The delivery count in the requester's ticket, or 0. */
+	bool is_cancelled;
+	bool must_survive; /**< G12 applies. */
+	unsigned handlers; /**< The handlers of SDKs that run, and have not been cancelled. */
 	enum { JOB_OPEN, JOB_SUCCEEDED, JOB_FAILED, JOB_ABANDONED } state;
 };
 
@@ -285,6 +291,18 @@ void checker_on_job_lost(struct message *m, enum rp_qstatus status);
 
 /** Reports that a requester resumes a job on a new connection to `node`. */
 void checker_on_job_resumed(struct message *m, unsigned node, bool was_sent);
+
+/** Reports that a requester has the ticket of the delivery `attempt`, or none if that is 0. */
+void checker_on_ticket(struct message *m, uint8_t attempt);
+
+/** Reports that the handler of an SDK starts, or that it returns or is cancelled. */
+void checker_on_handler(struct message *m, bool runs);
+
+/** Reports a failure that is the loss of one node. No fault follows until the survivors end. */
+void checker_on_node_loss(void);
+
+/** Returns a job that must survive that loss, and whose response or handler goes on, or NULL. */
+const struct message *checker_open_survivor(void);
 
 /** Reports that a requester cancels a job. */
 void checker_on_cancel(struct message *m);

@@ -9,6 +9,7 @@
 #include "definitions.h"
 #include "holdings.h"
 #include "outcomes.h"
+#include "sdk_workers.h"
 #include "tasks.h"
 #include "workers.h"
 #include "world.h"
@@ -23,6 +24,9 @@
 #define STUCK_POLL_NS (100 * MS)
 /* The further jobs that a scenario with sick workers submits. */
 #define POOL_JOBS_MAX 300
+#define LONG_JOBS 8
+/* A busy worker stays away for this long after a drain, which no other eviction allows. */
+#define BUSY_NS (12 * SEC)
 
 /* A client that consumes from one queue. The client resumes whenever the connection ends. */
 struct consumer {
@@ -88,6 +92,7 @@ static struct clients {
 	uint64_t last_handle;
 	bool loaded, divided, stopped;
 	bool is_probing;
+	bool has_endless_jobs;
 	/* The removal that is in progress, if `queue` is not NULL. */
 	struct removal {
 		struct action action;
@@ -169,6 +174,7 @@ static void submit_job(struct action *a, unsigned node)
 	}
 	snprintf(job.key, sizeof(job.key), "%u", m->number);
 	if (history.has_inbox) {
+		history.is_endless = clients.has_endless_jobs && one_in(3);
 		requesters_submit(m, &job, &history, clients.loaded && one_in(20));
 		return;
 	}
@@ -268,10 +274,21 @@ bool clients_fill_slots(void)
 	return true;
 }
 
+void clients_submit_long_jobs(void)
+{
+	int node = world_serving_node(world_random_node());
+
+	clients.has_endless_jobs = true;
+	for (unsigned i = 0; i < LONG_JOBS && node >= 0; i++)
+		put_new(scenario.jobs, (unsigned)node, QUEUES_MAX * NODES_MAX);
+	clients.has_endless_jobs = false;
+}
+
 void clients_set_load(bool on)
 {
 	clients.loaded = on;
 	tasks_set_load(on);
+	sdk_workers_set_load(on);
 	produce(NULL);
 	if (!scenario.has_sick_workers)
 		return;
@@ -302,8 +319,15 @@ void clients_probe(void)
 static const char *const group_settings[] = {
 	";group=g;pending_max=16", ";group=g;pending_max=6", ";group=g"};
 
+static bool is_sdk(const struct consumer *k)
+{
+	return sdk_workers_settings(k->number) != NULL;
+}
+
 static const char *settings_of(const struct consumer *k)
 {
+	if (is_sdk(k))
+		return sdk_workers_settings(k->number);
 	if (workers_settings(k->number))
 		return workers_settings(k->number);
 	return k->stopped ? ";prefetch=0" : k->settings;
@@ -331,6 +355,7 @@ static void connect_consumer(void *ctx)
 		checker_on_consumer_lost(k->number);
 	k->closed_ns = 0;
 	workers_on_delay(k->number, now_ns());
+	sdk_workers_on_connected(k->number, k->node, k->handle);
 	/* A consumer resumes even before the first event has arrived. */
 	k->revision = RP_MAX(k->revision, 1);
 }
@@ -374,6 +399,14 @@ void clients_connect(void)
 			}
 			continue;
 		}
+		if (q == scenario.jobs && scenario.has_recovery) {
+			for (unsigned i = 0; i < q->consumers; i++) {
+				if (i == 0 || !one_in(3))
+					sdk_workers_add(clients.consumer_count);
+				consumer_add(q, "");
+			}
+			continue;
+		}
 		if (q->is_ordered) {
 			for (unsigned i = 0; i < q->consumers; i++)
 				consumer_add(q, ";group=g;pending_max=1");
@@ -388,6 +421,15 @@ void clients_connect(void)
 						: ";match=none");
 	}
 	requesters_connect();
+}
+
+bool clients_are_present(void)
+{
+	for (unsigned i = 0; i < clients.consumer_count; i++) {
+		if (clients.consumers[i].handle == 0)
+			return false;
+	}
+	return true;
 }
 
 /* A client needs longer to reconnect than a frame needs from one node to another. */
@@ -446,6 +488,7 @@ static void crash_consumer(struct consumer *k)
 	NOTE("consumer %u crashes", k->number);
 	checker_on_consumer_lost(k->number);
 	workers_on_crash(k->number);
+	sdk_workers_on_crash(k->number);
 	k->generation++;
 	k->revision = 0;
 	break_connection(k);
@@ -549,6 +592,10 @@ static void on_ended(void *ctx, unsigned node, uint64_t handle, enum sim_end rea
 	if (k->handle != handle)
 		return;
 	checker_on_consumer_ended(k->number, reason);
+	if (is_sdk(k) && reason == SIM_END_DRAINING && one_in(3)) {
+		counts.late_resumes++;
+		k->away_until_ns = now_ns() + BUSY_NS;
+	}
 	reconnect_soon(k);
 }
 
@@ -1029,10 +1076,18 @@ static void on_delivered(void *ctx, unsigned node, uint64_t handle, const struct
 	struct message *m;
 	struct action *a;
 
+	if (k && d->mode == RP_JOB_REJOIN) {
+		sdk_workers_on_rejoin(k->number, d);
+		return;
+	}
 	if (k && d->is_chunk)
 		checker_on_chunk(d);
 	if (!k || d->is_chunk || !(m = checker_on_delivery(k->queue, k->number, node, d)))
 		return;
+	if (is_sdk(k)) {
+		sdk_workers_on_job(k->number, m, d);
+		return;
+	}
 	a = action_new((struct action){
 		.step = clients.loaded && one_in(has_backlog(k->queue) ? 2 : 30) ? ACTION_REQUEUE
 			: k->queue == scenario.jobs				 ? ACTION_RESPOND
@@ -1075,6 +1130,8 @@ static void on_withdrawn(void *ctx, unsigned node, uint64_t handle, uint64_t id,
 
 	if (!k)
 		return;
+	if (is_sdk(k))
+		sdk_workers_on_revoked(k->number, id, revision, /* is_lost= */ false);
 	for (struct action *a = actions; id != 0 && a < actions + clients.action_count; a++) {
 		if (a->consumer != k || a->id != id)
 			continue;
@@ -1082,6 +1139,25 @@ static void on_withdrawn(void *ctx, unsigned node, uint64_t handle, uint64_t id,
 		handler_revoke(&a->handler);
 	}
 	workers_on_event(k->number, revision, /* is_revocation= */ true);
+}
+
+static void on_delivery_lost(void *ctx, uint64_t handle, uint64_t id, int64_t revision)
+{
+	const struct consumer *k = on_event(handle, revision);
+
+	if (k && is_sdk(k))
+		sdk_workers_on_revoked(k->number, id, revision, /* is_lost= */ true);
+	else if (k)
+		checker_fail("consumer %u gets a notice that only an SDK understands", k->number);
+}
+
+static void on_command_answered(void *ctx, uint64_t handle, const struct sim_command *command,
+	const struct sim_result *result)
+{
+	const struct consumer *k = &clients.consumers[handle % CONSUMERS_MAX];
+
+	if (k->handle == handle && !k->deaf)
+		sdk_workers_on_answer(k->number, command, result);
 }
 
 /* Returns the action for the last delivery of a message to a consumer, or NULL. */
@@ -1139,6 +1215,8 @@ struct sim_hooks clients_init(void)
 	struct sim_hooks hooks = {.answered = on_answered,
 		.delivered = on_delivered,
 		.withdrawn = on_withdrawn,
+		.delivery_lost = on_delivery_lost,
+		.command_answered = on_command_answered,
 		.roll_called = on_roll_called,
 		.ended = on_ended,
 		.ready = on_ready};
@@ -1146,6 +1224,7 @@ struct sim_hooks clients_init(void)
 	clients = (struct clients){0};
 	requesters_init(&hooks);
 	tasks_init(&hooks);
+	sdk_workers_init();
 	workers_init(&(struct worker_ops){configure_consumer, stall_consumer});
 	return hooks;
 }

@@ -21,6 +21,12 @@ void clients_set_load(bool on);
 /** Puts a few messages in quick succession, so that the next fault finds work in progress. */
 void clients_burst(void);
 
+/** Submits a few jobs, of which some are endless. */
+void clients_submit_long_jobs(void);
+
+/** Returns true if every consumer has a connection. */
+bool clients_are_present(void);
+
 /** Puts one message on each queue through each node. */
 void clients_probe(void);
 

@@ -6,17 +6,33 @@
 
 #include "holdings.h"
 
-void holdings_list(const struct rp_queues *qs, struct rp_span name,
-	const uint8_t uuid[RP_UUID_BYTES], holding_fn *fn, void *ctx)
+static const struct consumer *find_active(
+	const struct rp_queues *qs, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES])
 {
 	const struct queue *q = directory_find(qs, name, rp_queue_hash(name.data, name.length));
 	const struct consumer *c;
-	struct rp_list *n;
 
 	if (!q || !q->roles || !q->roles->state || !state_is_served(q->roles->state))
-		return;
+		return NULL;
 	c = consumer_find(q->roles->state, uuid);
-	if (!c || c->state != CONSUMER_ACTIVE)
+	return c && c->state == CONSUMER_ACTIVE ? c : NULL;
+}
+
+bool holdings_are_empty(
+	const struct rp_queues *qs, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES])
+{
+	const struct consumer *c = find_active(qs, name, uuid);
+
+	return c && c->unacked == 0 && c->kept.count == 0;
+}
+
+void holdings_list(const struct rp_queues *qs, struct rp_span name,
+	const uint8_t uuid[RP_UUID_BYTES], holding_fn *fn, void *ctx)
+{
+	const struct consumer *c = find_active(qs, name, uuid);
+	struct rp_list *n;
+
+	if (!c)
 		return;
 	rp_list_foreach (n, &c->runs) {
 		const struct run *run = run_of(n);

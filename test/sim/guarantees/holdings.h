@@ -11,3 +11,7 @@ typedef void holding_fn(void *ctx, uint64_t id, uint64_t event);
 /** Calls `fn` for each task that the consumer `uuid` has, if that consumer is active at `qs`. */
 void holdings_list(const struct rp_queues *qs, struct rp_span name,
 	const uint8_t uuid[RP_UUID_BYTES], holding_fn *fn, void *ctx);
+
+/** Returns true if a consumer is attached to this dispatcher, and has all its slots free. */
+bool holdings_are_empty(
+	const struct rp_queues *qs, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES]);

@@ -3,11 +3,12 @@
 /*
  * Checks the guarantees of docs/reference/guarantees.md on simulated clusters with random faults.
  *
- *	sim_guarantees FIRST_SEED COUNT [--corrupt | --digests | --mixed]
+ *	sim_guarantees FIRST_SEED COUNT [--corrupt | --digests | --mixed | --recovery]
  *
  * With a COUNT of 1, the program prints the history of the seed. With --corrupt, random bits of the
  * frames between nodes are flipped, and the nodes only have to survive. With --mixed, the clients
- * are those of mixed.h. Each file uses only the files above it:
+ * are those of mixed.h. With --recovery, only the seeds whose clients rejoin their jobs are run.
+ * Each file uses only the files above it:
  *
  *   scenario.c    draws the cluster and the queues of a seed
  *   stops.c       runs the stop guards
@@ -16,14 +17,16 @@
  *   outcomes.c    does the same for the outcomes of tasks
  *   tasks.c       plays the submitters and the readers of tasks
  *   definitions.c changes the definitions, and passes them to the nodes
+ *   holdings.c    reads what a dispatcher has assigned to a worker
+ *   sdk_workers.c plays the workers that issue tickets
  *   requesters.c  plays the requesters that have an inbox
  *   workers.c     keeps the slots and the sicknesses of workers
- *   holdings.c    reads which tasks a dispatcher has assigned to a worker
  *   clients.c     plays the producers, the consumers, the workers and the other requesters
  *   mixed.c       plays clients that mix all features on the same queues
  *   newcomers.c   runs the nodes with an empty data directory, and allows only one cluster
  *   faults.c      injects the faults
  *   cold_starts.c shuts the cluster down, and starts it without one node
+ *   node_loss.c   loses exactly one node under running jobs
  *   main.c        runs the phases of each seed
  */
 
@@ -41,7 +44,9 @@
 #include "definitions.h"
 #include "faults.h"
 #include "mixed.h"
+#include "node_loss.h"
 #include "outcomes.h"
+#include "sdk_workers.h"
 #include "tasks.h"
 #include "workers.h"
 #include "world.h"
@@ -67,7 +72,7 @@
 /* Without any other fault, a sick pool runs for up to this time before each round. */
 #define SICK_NS (20 * SEC)
 
-static bool is_mixed;
+static bool is_mixed, is_recovery_only;
 static bool invariant_is_violated;
 static unsigned missing_events;
 
@@ -215,6 +220,11 @@ static void run_phases(void)
 		if (!await_health())
 			return;
 	}
+	if (scenario.has_recovery && scenario.level > LEVEL_NO_FAILURES && !scenario.corrupt) {
+		node_loss_run();
+		if (!await_health())
+			return;
+	}
 	if (one_in(2)) {
 		cold_starts_run();
 		if (!await_health())
@@ -232,6 +242,7 @@ static void run_phases(void)
 		clients_probe();
 		if (await_quiet() && scenario.has_sick_workers)
 			check_slots_return();
+		sdk_workers_check_slots();
 	}
 	checker_check_end();
 	if (checker_has_failed() || scenario.corrupt)
@@ -307,6 +318,9 @@ static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest
 	const char *leak;
 
 	scenario_draw(seed, verbose, corrupt, is_mixed);
+	*digest = 0;
+	if (is_recovery_only && !scenario.has_recovery)
+		return true;
 	if (is_mixed)
 		mixed_init(&hooks);
 	checker_init();
@@ -382,6 +396,9 @@ static bool lacks_events(uint64_t count)
 	if (is_mixed)
 		return count >= MIXED_COVERING_SEEDS &&
 		       !(counts.jobs_succeeded && counts.tasks_succeeded && counts.removals);
+	if (is_recovery_only)
+		return count >= COVERING_SEEDS &&
+		       !(counts.rejoins_memory && counts.rejoins_durable);
 	missing_events = 0;
 	report_events(note_missing_event);
 	return count >= COVERING_SEEDS && missing_events > 0;
@@ -400,9 +417,10 @@ int main(int argc, char **argv)
 	bool prints_digests = strcmp(option, "--digests") == 0;
 
 	is_mixed = strcmp(option, "--mixed") == 0;
-	if (argc != 3 + (corrupt || is_mixed || prints_digests)) {
+	is_recovery_only = strcmp(option, "--recovery") == 0;
+	if (argc != 3 + (corrupt || is_mixed || is_recovery_only || prints_digests)) {
 		fprintf(stderr,
-			"usage: sim_guarantees FIRST_SEED COUNT [--corrupt | --digests | --mixed]\n");
+			"usage: sim_guarantees FIRST_SEED COUNT [--corrupt | --digests | --mixed | --recovery]\n");
 		return 2;
 	}
 	first = strtoull(argv[1], NULL, 0);

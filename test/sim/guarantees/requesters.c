@@ -2,16 +2,25 @@
 
 /* The requesters that have an inbox. See requesters.h. */
 
+#include <stdio.h>
+
 #include "faults.h"
 #include "requesters.h"
+#include "sdk_workers.h"
 #include "world.h"
 
 #define REQUESTERS 2
+/* The SDKs' limits for the legs of a job. */
+#define RECOVERY_NS (25 * SEC)
+#define FIRST_PAUSE_NS (20 * MS)
+#define PAUSE_NS_MAX (500 * MS)
+#define RESUBMISSIONS_MAX 3
 
 static struct requester {
 	struct sim_inbox inbox;
 	unsigned node;
 	bool crashing;
+	unsigned crashes;
 } requesters[REQUESTERS];
 
 /* The jobs, by the number of their message. */
@@ -19,6 +28,12 @@ static struct job {
 	struct sim_job job;
 	struct message *message;
 	struct requester *requester;
+	unsigned crashes; /* The requester's crashes before the submission. */
+	uint64_t deadline_ns;
+	unsigned resubmissions_left; /* 0 unless the job is idempotent. */
+	bool has_ticket;
+	/* Since when no leg has arrived, or 0; and the longest pause before the next leg. */
+	uint64_t retried_since_ns, pause_ns;
 } jobs[MESSAGES_MAX];
 
 static bool stopped;
@@ -49,8 +64,9 @@ static void connect_requester(void *ctx)
 	r->node = (unsigned)node;
 	rp_list_foreach (l, &r->inbox.jobs) {
 		struct sim_job *job = rp_list_entry(l, struct sim_job, link);
+		bool was_sent = job->id != 0 || job->mode == RP_JOB_REJOIN;
 
-		checker_on_job_resumed(job_of(job)->message, r->node, job->id != 0);
+		checker_on_job_resumed(job_of(job)->message, r->node, was_sent);
 	}
 	sim_inbox_connect(scenario.sim, r->node, &r->inbox);
 }
@@ -61,6 +77,7 @@ static void reconnect_soon(struct requester *r)
 
 	while (r->crashing && (l = rp_list_pop_front(&r->inbox.jobs)))
 		checker_on_job_abandoned(job_of(rp_list_entry(l, struct sim_job, link))->message);
+	r->crashes += r->crashing;
 	r->crashing = r->inbox.deaf = false;
 	after(50 * MS + random_below(200 * MS), connect_requester, r);
 }
@@ -84,16 +101,128 @@ static void on_inbox_ended(void *ctx, struct sim_inbox *inbox)
 	reconnect_soon(r);
 }
 
+static struct job *submit(struct requester *r, struct message *m, const struct sim_job *job,
+	struct job_history history)
+{
+	struct job *j = &jobs[m->number];
+
+	*j = (struct job){*job, m, r, r->crashes, .deadline_ns = now_ns() + job->ttl_ns};
+	j->job.mode = r->inbox.recovers ? RP_JOB_RECOVERABLE : RP_JOB_PLAIN;
+	history.is_recoverable = r->inbox.recovers;
+	checker_on_job(m, r->node, &history);
+	sim_inbox_submit(&r->inbox, &j->job);
+	return j;
+}
+
+/* Submits a lost job again if it is idempotent. G6 applies to each submission as to a new job. */
+static void resubmit(const struct job *j)
+{
+	const struct message *old = j->message;
+	const struct job_history history = {.has_inbox = true,
+		.chunk_count = old->job.chunk_count,
+		.chunk_bytes = old->job.chunk_bytes,
+		.may_fail = old->job.may_fail};
+	struct sim_job job = {.queue = j->job.queue, .ttl_ns = j->deadline_ns - now_ns()};
+	struct message *m;
+
+	if (j->resubmissions_left == 0 || j->job.cancelled || j->job.chunk_count > 0)
+		return;
+	if (now_ns() + MS > j->deadline_ns)
+		return;
+	m = checker_new_message(old->queue, old->length, QUEUES_MAX * NODES_MAX);
+	if (!m)
+		return;
+	NOTE("message %u is submitted again as message %u", old->number, m->number);
+	counts.jobs_resubmitted++;
+	snprintf(job.key, sizeof(job.key), "%u", m->number);
+	job.value = (struct rp_span){checker_value(m), m->length};
+	job.attributes = m->attributes;
+	submit(j->requester, m, &job, history)->resubmissions_left = j->resubmissions_left - 1;
+}
+
+static void give_up(const struct job *j)
+{
+	checker_on_job_lost(j->message, RP_Q_UNREACHABLE);
+	resubmit(j);
+}
+
+static void rejoin(void *ctx)
+{
+	struct job *j = ctx;
+
+	if (j->crashes != j->requester->crashes) {
+		checker_on_job_abandoned(j->message);
+		return;
+	}
+	if (now_ns() + MS > j->deadline_ns) {
+		give_up(j);
+		return;
+	}
+	j->job.mode = RP_JOB_REJOIN;
+	j->job.ttl_ns = j->deadline_ns - now_ns();
+	j->job.rejoin.leg++;
+	j->job.rejoin.chunk_count = j->job.chunk_count;
+	sim_inbox_submit(&j->requester->inbox, &j->job);
+}
+
+/* Rejoins a job after a pause, unless its legs have failed for too long. */
+static void retry(struct job *j, const char *why)
+{
+	NOTE("message %u: leg %u ends with %s", j->message->number, j->job.rejoin.leg, why);
+	if (j->retried_since_ns == 0) {
+		j->retried_since_ns = now_ns();
+		j->pause_ns = FIRST_PAUSE_NS;
+	}
+	if (now_ns() - j->retried_since_ns > RECOVERY_NS) {
+		give_up(j);
+		return;
+	}
+	after(j->pause_ns - random_below(j->pause_ns / 2), rejoin, j);
+	j->pause_ns = RP_MIN(2 * j->pause_ns, PAUSE_NS_MAX);
+}
+
+static void on_ticket(void *ctx, struct sim_job *job, const struct rp_ticket *ticket)
+{
+	struct job *j = job_of(job);
+
+	j->retried_since_ns = 0;
+	if (job->mode == RP_JOB_REJOIN) {
+		counts.rejoins_cancelled += job->cancelled;
+		return;
+	}
+	j->has_ticket = ticket != NULL;
+	if (ticket)
+		job->rejoin = (struct rp_rejoin){*ticket, job->id};
+	checker_on_ticket(j->message, ticket ? sdk_workers_attempt_of(ticket) : 0);
+}
+
 static void on_chunk(void *ctx, struct sim_job *job, const struct sim_delivery *d)
 {
+	struct job *j = job_of(job);
+	bool is_unknown_ticket = j->retried_since_ns && rp_span_is(d->code, "WORKER_LOST");
+
+	if (d->is_lost && j->has_ticket) {
+		retry(j, "a loss");
+		return;
+	}
+	j->retried_since_ns = 0;
 	checker_on_chunk(d);
+	if (d->is_lost || is_unknown_ticket)
+		resubmit(j);
 	if (d->is_final)
 		faults_on_final_chunk();
 }
 
 static void on_job_lost(void *ctx, struct sim_job *job, enum rp_qstatus status)
 {
-	checker_on_job_lost(job_of(job)->message, status);
+	struct job *j = job_of(job);
+
+	if (job->mode != RP_JOB_REJOIN && status != RP_Q_UNREACHABLE)
+		checker_on_job_lost(j->message, status);
+	else if (j->has_ticket)
+		retry(j, sim_status_name(status));
+	else
+		give_up(j);
 }
 
 void requesters_init(struct sim_hooks *hooks)
@@ -103,12 +232,15 @@ void requesters_init(struct sim_hooks *hooks)
 		rp_list_init(&requesters[i].inbox.jobs);
 	stopped = false;
 	hooks->chunk = on_chunk;
+	hooks->ticket = on_ticket;
 	hooks->job_lost = on_job_lost;
 	hooks->inbox_ended = on_inbox_ended;
 }
 
 void requesters_connect(void)
 {
+	requesters[0].inbox.recovers = scenario.has_recovery;
+	requesters[1].inbox.recovers = scenario.has_recovery && one_in(2);
 	for (unsigned i = 0; scenario.jobs && i < REQUESTERS; i++)
 		connect_requester(&requesters[i]);
 }
@@ -131,13 +263,26 @@ void requesters_submit(struct message *m, const struct sim_job *job,
 {
 	unsigned i = (unsigned)random_below(REQUESTERS);
 	struct requester *r = &requesters[is_connected(&requesters[i]) ? i : 1 - i];
-	struct job *j = &jobs[m->number];
+	struct job *j = submit(r, m, job, *history);
 
-	*j = (struct job){*job, m, r};
-	checker_on_job(m, r->node, history);
-	sim_inbox_submit(&r->inbox, &j->job);
+	if (r->inbox.recovers && one_in(3))
+		j->resubmissions_left = RESUBMISSIONS_MAX;
 	if (cancels)
 		after(random_below(200 * MS), cancel, j);
+}
+
+void requesters_cancel_endless(uint64_t within_ns)
+{
+	struct rp_list *l;
+
+	for (struct requester *r = requesters; r < requesters + REQUESTERS; r++) {
+		rp_list_foreach (l, &r->inbox.jobs) {
+			struct job *j = job_of(rp_list_entry(l, struct sim_job, link));
+
+			if (j->message->job.is_endless)
+				after(random_below(within_ns), cancel, j);
+		}
+	}
 }
 
 void requesters_disturb(enum client_fault fault)

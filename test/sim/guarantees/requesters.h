@@ -3,7 +3,8 @@
 
 /*
  * The requesters that have an inbox, to which G9 applies. A requester keeps the state of its jobs,
- * and resumes the jobs at any node.
+ * and resumes the jobs at any node. In a scenario with `has_recovery`, most requesters also rejoin
+ * and resubmit their jobs, as lib/sdk/python/ringpost/_requester.py does.
  */
 
 #include "checker.h"
@@ -27,6 +28,9 @@ bool requesters_are_connected(void);
 /** Submits a job through a connected requester, and soon cancels the job if `cancels`. */
 void requesters_submit(struct message *m, const struct sim_job *job,
 	const struct job_history *history, bool cancels);
+
+/** Cancels the endless jobs, each at a random time within `within_ns`. */
+void requesters_cancel_endless(uint64_t within_ns);
 
 /** Disturbs a random requester. */
 void requesters_disturb(enum client_fault fault);

@@ -172,6 +172,7 @@ static void draw_queues(struct scenario *s)
 		s->jobs = add_queue(s, CONTENT_JOBS);
 	if (has_jobs && s->seed % 4 == 2)
 		draw_sick_pool(s);
+	s->has_recovery = has_jobs && s->seed % 2 == 1;
 	if (has_jobs && one_in(3))
 		s->replies = add_queue(s, CONTENT_REPLIES);
 }

@@ -78,6 +78,8 @@ extern struct scenario {
 	bool has_sick_workers;
 	/** With sick workers, the policy's fields for overload and affinity. Each may be 0. */
 	struct rp_queue_policy job_policy;
+	/** Most requesters and workers of the jobs follow the SDKs' rules for recovery. */
+	bool has_recovery;
 	enum level level;
 	unsigned rounds;
 	/**
@@ -136,6 +138,14 @@ extern struct scenario {
 	X(jobs_lost, "jobs whose inbox reported their loss")                    \
 	X(jobs_redelivered, "jobs that went to a second worker")                \
 	X(jobs_resumed, "jobs that their requester resumed")                    \
+	X(rejoins_memory, "rejoins in memory queues")                           \
+	X(rejoins_durable, "rejoins in durable queues")                         \
+	X(rejoins_cancelled, "rejoins that carried a cancellation")             \
+	X(legs_dropped, "legs that a rejoin replaced")                          \
+	X(tickets_withdrawn, "tickets that were withdrawn")                     \
+	X(jobs_resubmitted, "idempotent jobs that were submitted again")        \
+	X(jobs_survived, "jobs that had to survive the loss of a node")         \
+	X(late_resumes, "workers that resumed long after a drain")              \
 	X(jobs_shed, "jobs that failed with OVERLOADED")                        \
 	X(jobs_returned, "jobs that a worker without a free slot returned")     \
 	X(jobs_poison, "poison jobs that were given up")                        \

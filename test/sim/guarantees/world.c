@@ -19,11 +19,14 @@
 #define STOP_GRACE_NS (5 * SEC)
 #define VERDICT_POLL_NS (5 * MS)
 
+#define RECOVER_AGAIN_NS (3 * SEC)
+
 enum drain { DRAIN_OFF, DRAIN_ASKING, DRAIN_ASKING_FORCED, DRAIN_ON };
 
 /* The state that ends with the process of a node. */
 struct process {
 	enum drain drain;
+	bool is_avoided;
 	uint64_t stop_by_ns;  /* After SIGTERM, the end of the wait for a safe stop; otherwise 0. */
 	bool is_handing_over; /* The node is a Raft leader that looks for a successor. */
 	/* The operator's `ringpostctl recover` for each queue. `done` is NULL unless it is open. */
@@ -45,6 +48,7 @@ static struct world {
 	uint64_t replace_ns[NODES_MAX]; /* When the operator replaces a node with ROLE_EMPTIED. */
 	bool has_published[NODES_MAX];	/* The cluster has recorded the member's data directory. */
 	struct process processes[NODES_MAX];
+	uint64_t recovered_ns[QUEUES_MAX]; /* When the operator last recovered a queue, or 0. */
 } world;
 
 /* ---- Raft on the simulator's clock ---- */
@@ -195,10 +199,15 @@ static bool has_store(unsigned node)
 static bool is_serving(unsigned node)
 {
 	const struct process *p = &world.processes[node];
-	bool is_leaving = p->stop_by_ns != 0 || p->drain != DRAIN_OFF;
+	bool is_leaving = p->stop_by_ns != 0 || p->drain != DRAIN_OFF || p->is_avoided;
 
 	return sim_is_serving(scenario.sim, node) && !is_leaving && has_store(node) &&
 	       !awaits_links(node);
+}
+
+void world_set_avoided(unsigned node, bool is_avoided)
+{
+	world.processes[node].is_avoided = is_avoided;
 }
 
 int world_serving_node(unsigned preferred)
@@ -658,6 +667,7 @@ static void on_recovery_answered(struct rp_raft_adapter_query *query)
 	if (query->loss_status != 0)
 		return;
 	NOTE("the operator recovers %s", query->name);
+	world.recovered_ns[recovery->queue - scenario.queues] = now_ns();
 	world.hooks.recovery(recovery->queue);
 }
 
@@ -687,6 +697,9 @@ void world_recover_queues(void)
 
 		for (unsigned i = 0; i < r->count; i++)
 			waits |= !member_find(r->copy_set[i].node);
+		/* The copy that a recovery has chosen may only then turn out to be damaged. */
+		waits |= world.recovered_ns[q] &&
+			 now_ns() - world.recovered_ns[q] < RECOVER_AGAIN_NS;
 		if (waits && sim_is_serving(scenario.sim, node))
 			start_recovery(node, &scenario.queues[q]);
 	}

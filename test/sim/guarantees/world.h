@@ -40,6 +40,9 @@ unsigned world_random_node(void);
 /** Returns `preferred` if that node serves clients, otherwise another such node, or -1. */
 int world_serving_node(unsigned preferred);
 
+/** Makes the clients choose other nodes, as they do if a node has no Raft leader; or ends that. */
+void world_set_avoided(unsigned node, bool is_avoided);
+
 /** Returns the node that dispatches a queue, or a random node if none does. */
 unsigned world_dispatcher(const struct queue *q);
 

@@ -1,0 +1,551 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The workers that issue tickets. See sdk_workers.h. */
+
+#include <stdio.h>
+
+#include <base/util/assert.h>
+
+#include "holdings.h"
+#include "sdk_workers.h"
+#include "world.h"
+
+/* The times of the SDKs. */
+#define TICK_NS (500 * MS)
+#define RESEND_NS (100 * MS)
+#define LATE_NS SEC
+
+#define RESPONSES_MAX (8 * MESSAGES_MAX)
+#define SLOTS_MAX 12
+#define BATCH_CHUNKS 3
+#define SETTINGS_BYTES 128
+
+/* How a response ends, after its chunks. */
+enum ending {
+	ENDING_NONE, /* The handler has not returned. */
+	ENDING_FINAL,
+	ENDING_ERROR,
+	ENDING_REJECT,
+	ENDING_RETURN,
+	ENDING_DROP,
+	ENDING_UNKNOWN_TICKET,
+};
+
+enum response_state {
+	RESPONSE_OPEN,
+	RESPONSE_LOST,	   /* The job waits for a rejoin, and the worker sends nothing. */
+	RESPONSE_RETAINED, /* The end is confirmed, but the requester may lack it. */
+	RESPONSE_GONE,
+};
+
+enum ticket_state { TICKET_NONE, TICKET_OWED, TICKET_UNSENT, TICKET_SENT };
+
+/* What a worker sends for one run of a handler, or for a delivery without a handler. */
+struct response {
+	struct worker *worker;
+	struct message *message; /* NULL for ENDING_DROP and ENDING_UNKNOWN_TICKET. */
+	uint64_t job_id, deadline_ns;
+	uint32_t attempt;
+
+	enum response_state state;
+	uint64_t since_ns; /* When `state` began. */
+	enum ticket_state ticket;
+	uint32_t leg;
+	uint64_t id; /* The delivery of the present leg. */
+	int64_t revision;
+
+	bool is_running;  /* The handler takes a slot. */
+	uint64_t step_ns; /* The longest time for a chunk. */
+	uint32_t produced, sent, confirmed;
+	enum ending ending;
+	bool is_resend_due;
+};
+
+struct worker {
+	unsigned slots; /* 0 for another kind of consumer. */
+	unsigned number, node;
+	uint64_t handle;
+	uint8_t uuid[RP_UUID_BYTES];
+	int64_t last_event;
+	char settings[SETTINGS_BYTES];
+};
+
+static struct sdk_workers {
+	struct worker all[CONSUMERS_MAX];
+	uint32_t response_count;
+	bool is_loaded;
+} workers;
+
+/* The secret of a ticket is an index into this array. */
+static struct response responses[RESPONSES_MAX];
+
+#define FOR_RESPONSES(r, w)                                                               \
+	for (struct response *r = responses; r < responses + workers.response_count; r++) \
+		if (r->worker == (w))
+
+/* ---- Slots ---- */
+
+static unsigned count_handlers(const struct worker *w)
+{
+	unsigned count = 0;
+
+	FOR_RESPONSES(r, w)
+	count += r->is_running;
+	return count;
+}
+
+static void write_settings(struct worker *w)
+{
+	unsigned busy = 0;
+
+	FOR_RESPONSES(r, w)
+	busy += r->is_running && r->state != RESPONSE_OPEN;
+	snprintf(w->settings, sizeof(w->settings),
+		";prefetch=%u;recovers;names_deliveries;exact_slots;busy=%u;busy_event=%" PRId64,
+		w->slots, busy, w->last_event);
+}
+
+static void report(struct worker *w)
+{
+	write_settings(w);
+	sim_consumer_configure(scenario.sim, w->node, w->handle, w->settings);
+}
+
+/* ---- Responses ---- */
+
+static struct response *response_new(struct response response)
+{
+	RP_ASSERT(workers.response_count < RESPONSES_MAX);
+	responses[workers.response_count] = response;
+	return &responses[workers.response_count++];
+}
+
+static bool has_delivery(const struct response *r)
+{
+	return r->state == RESPONSE_OPEN || r->state == RESPONSE_LOST;
+}
+
+static bool has_ticket(const struct response *r)
+{
+	return r->ticket == TICKET_UNSENT || r->ticket == TICKET_SENT;
+}
+
+static struct response *find_delivery(const struct worker *w, uint64_t id)
+{
+	FOR_RESPONSES(r, w)
+	{
+		if (r->id == id && has_delivery(r))
+			return r;
+	}
+	return NULL;
+}
+
+/* Returns NULL only for a ticket from a corrupt frame. */
+static struct response *find_ticket(const struct rp_ticket *ticket)
+{
+	uint32_t index;
+
+	memcpy(&index, ticket->secret, sizeof(index));
+	return index < workers.response_count ? &responses[index] : NULL;
+}
+
+static void set_state(struct response *r, enum response_state state)
+{
+	static const char *const names[] = {"open", "lost", "retained", "gone"};
+
+	if (r->state == state)
+		return;
+	if (r->message)
+		NOTE("message %u: the response of consumer %u is %s", r->message->number,
+			r->worker->number, names[state]);
+	r->state = state;
+	r->since_ns = now_ns();
+	if (!r->is_running)
+		return;
+	if (state == RESPONSE_GONE)
+		checker_on_handler(r->message, /* runs= */ false);
+	report(r->worker);
+}
+
+static void send_command(const struct response *r, struct sim_command command)
+{
+	command.message_id = r->id;
+	command.revision = r->revision;
+	sim_consumer_send(scenario.sim, r->worker->node, r->worker->handle, &command);
+}
+
+/* Sends the ticket if the node may lack it. A job that has ended without a ticket needs none. */
+static void send_ticket(struct response *r)
+{
+	struct sim_command command = {SIM_TICKET};
+	uint32_t index = (uint32_t)(r - responses);
+
+	if (r->ticket == TICKET_OWED && r->ending == ENDING_NONE)
+		r->ticket = TICKET_UNSENT;
+	if (r->ticket != TICKET_UNSENT)
+		return;
+	r->ticket = TICKET_SENT;
+	memcpy(command.ticket.worker, r->worker->uuid, RP_UUID_BYTES);
+	memcpy(command.ticket.secret, &index, sizeof(index));
+	send_command(r, command);
+}
+
+static void send_sync(const struct response *r)
+{
+	send_command(
+		r, (struct sim_command){SIM_SYNC, .chunks = sim_response_begin(r->id, r->sent)});
+}
+
+/* A large chunk goes alone and is confirmed, so that a resend needs less of the node's memory. */
+static void send_batch(struct response *r)
+{
+	bool is_large = r->message->job.chunk_bytes == VALUE_BYTES_MAX;
+	struct sim_response *batch = sim_response_begin(r->id, r->sent);
+	uint32_t end = RP_MIN(r->produced, r->sent + (is_large ? 1 : BATCH_CHUNKS));
+	bool is_end = r->ending == ENDING_FINAL && end == r->produced;
+
+	for (uint32_t i = r->sent; i < end; i++)
+		sim_response_add(batch, checker_chunk(r->message, r->attempt, i),
+			is_end && i + 1 == end, NULL);
+	r->sent = end;
+	send_command(r, (struct sim_command){SIM_CHUNKS, .is_end = is_end, .chunks = batch});
+	if (is_large && !is_end)
+		send_sync(r);
+}
+
+static void send_error(const struct response *r, const char *code)
+{
+	struct sim_response *batch = sim_response_begin(r->id, r->produced);
+
+	sim_response_add(batch, span_of(scenario.jobs->name), true, code);
+	send_command(r, (struct sim_command){SIM_CHUNKS, .is_end = true, .chunks = batch});
+}
+
+static void flush(struct response *r)
+{
+	if (r->state != RESPONSE_OPEN || r->is_resend_due)
+		return;
+	send_ticket(r);
+	while (r->sent < r->produced)
+		send_batch(r);
+	if (r->ending == ENDING_ERROR)
+		send_error(r, WORKER_CODE);
+	else if (r->ending == ENDING_UNKNOWN_TICKET)
+		send_error(r, "WORKER_LOST");
+	else if (r->ending == ENDING_REJECT)
+		send_command(r, (struct sim_command){SIM_REJECT, .is_end = true});
+	else if (r->ending == ENDING_RETURN)
+		send_command(r, (struct sim_command){SIM_RETURN, .is_end = true});
+	else if (r->ending == ENDING_DROP)
+		send_command(r, (struct sim_command){SIM_DROP, .is_end = true});
+}
+
+/* Sends everything unconfirmed again, and asks for a confirmation. */
+static void resend(void *response)
+{
+	struct response *r = response;
+
+	r->is_resend_due = false;
+	if (r->state != RESPONSE_OPEN)
+		return;
+	if (has_ticket(r))
+		r->ticket = TICKET_UNSENT;
+	r->sent = r->confirmed;
+	flush(r);
+	if (r->ending == ENDING_NONE)
+		send_sync(r);
+}
+
+/* Returns the last chunk number from which a response can continue. */
+static uint32_t last_position(const struct response *r)
+{
+	return r->ending == ENDING_FINAL ? r->produced - 1 : r->produced;
+}
+
+/* Ends a delivery that has no handler. */
+static void end_delivery(struct worker *w, uint64_t id, enum ending ending)
+{
+	flush(response_new((struct response){
+		w, .deadline_ns = now_ns() + REJOIN_NS, .id = id, .ending = ending}));
+}
+
+/* ---- Handlers ---- */
+
+static void produce(struct response *r)
+{
+	struct message *m = r->message;
+
+	if (workers.is_loaded && r->produced == 0 && one_in(10)) {
+		checker_on_requeue(m, r->worker->number);
+		r->ending = ENDING_REJECT;
+	} else if (workers.is_loaded && one_in(40)) {
+		checker_on_worker_error(m);
+		r->ending = ENDING_ERROR;
+	} else {
+		r->produced++;
+		if (r->produced == m->job.chunk_count)
+			r->ending = ENDING_FINAL;
+	}
+	if (r->ending != ENDING_NONE)
+		checker_on_handler(m, /* runs= */ false);
+	flush(r);
+}
+
+/* A cancelled handler keeps its slot until its next step. */
+static void step_handler(void *response)
+{
+	struct response *r = response;
+
+	if (!r->is_running)
+		return;
+	if (r->state != RESPONSE_GONE) {
+		if (r->message->job.is_endless && workers.is_loaded) {
+			after(TICK_NS, step_handler, r);
+			return;
+		}
+		produce(r);
+		if (r->ending == ENDING_NONE) {
+			after(random_below(workers.is_loaded ? r->step_ns : MS), step_handler, r);
+			return;
+		}
+	}
+	r->is_running = false;
+	if (r->state != RESPONSE_OPEN)
+		report(r->worker);
+}
+
+static void tick(void *worker)
+{
+	FOR_RESPONSES(r, worker)
+	{
+		bool is_abandoned = r->state != RESPONSE_OPEN && now_ns() - r->since_ns > REJOIN_NS;
+
+		if (is_abandoned || now_ns() > r->deadline_ns + LATE_NS)
+			set_state(r, RESPONSE_GONE);
+		else if (r->state == RESPONSE_OPEN && r->ticket == TICKET_OWED)
+			send_ticket(r);
+	}
+	after(TICK_NS, tick, worker);
+}
+
+/* ---- Events ---- */
+
+void sdk_workers_on_job(unsigned number, struct message *m, const struct sim_delivery *d)
+{
+	struct worker *w = &workers.all[number];
+	struct response *earlier = find_delivery(w, d->message_id);
+	struct response *r;
+
+	w->last_event = d->revision;
+	if (earlier)
+		set_state(earlier, RESPONSE_GONE);
+	r = response_new((struct response){w, m, d->job_id, d->deadline_ns, d->attempt,
+		.id = d->message_id, .revision = d->revision});
+	if (count_handlers(w) >= w->slots) {
+		checker_on_return(m);
+		r->ending = ENDING_RETURN;
+		flush(r);
+		return;
+	}
+	r->ticket = d->mode == RP_JOB_RECOVERABLE ? TICKET_OWED : TICKET_NONE;
+	r->step_ns = workers.is_loaded && !one_in(3) ? 4 * SEC / m->job.chunk_count : 5 * MS;
+	r->is_running = true;
+	checker_on_handler(m, /* runs= */ true);
+	after(random_below(r->step_ns), step_handler, r);
+}
+
+static bool accepts_rejoin(const struct response *r, const struct rp_rejoin *rejoin)
+{
+	if (r->state == RESPONSE_GONE || !has_ticket(r) || r->job_id != rejoin->job_id)
+		return false;
+	return rejoin->leg > r->leg && rejoin->chunk_count <= last_position(r);
+}
+
+void sdk_workers_on_rejoin(unsigned number, const struct sim_delivery *d)
+{
+	struct worker *w = &workers.all[number];
+	struct response *r = find_ticket(&d->rejoin.ticket);
+
+	if (!r || r->worker != w) {
+		checker_fail("G6: a rejoin went to consumer %u, which has not issued the ticket",
+			number);
+		return;
+	}
+	w->last_event = d->revision;
+	if (find_delivery(w, d->message_id))
+		return;
+	if (!accepts_rejoin(r, &d->rejoin)) {
+		NOTE("consumer %u refuses leg %u", number, d->rejoin.leg);
+		end_delivery(w, d->message_id, ENDING_UNKNOWN_TICKET);
+		return;
+	}
+	NOTE("message %u: leg %u reaches consumer %u, id %" PRIx64, r->message->number,
+		d->rejoin.leg, number, d->message_id);
+	if (world_epoch(scenario.jobs) > 0)
+		counts.rejoins_durable++;
+	else
+		counts.rejoins_memory++;
+	if (r->state == RESPONSE_OPEN) {
+		counts.legs_dropped++;
+		end_delivery(w, r->id, ENDING_DROP);
+	}
+	r->leg = d->rejoin.leg;
+	r->confirmed = d->rejoin.chunk_count;
+	r->id = d->message_id;
+	r->revision = d->revision;
+	set_state(r, RESPONSE_OPEN);
+	resend(r);
+}
+
+/* Handles the news that the queue has none of the earlier jobs. */
+static void on_new_dispatcher(struct worker *w)
+{
+	FOR_RESPONSES(r, w)
+	{
+		if (!has_delivery(r))
+			continue;
+		send_ticket(r);
+		if (has_ticket(r))
+			set_state(r, RESPONSE_LOST);
+		else if (!r->message)
+			set_state(r, RESPONSE_GONE);
+	}
+}
+
+void sdk_workers_on_revoked(unsigned number, uint64_t id, int64_t revision, bool is_lost)
+{
+	struct worker *w = &workers.all[number];
+	struct response *r = find_delivery(w, id);
+
+	NOTE("consumer %u: id %" PRIx64 " is %s, revision %" PRId64, number, id,
+		is_lost ? "lost" : "revoked", revision);
+	w->last_event = RP_MAX(w->last_event, revision);
+	if (is_lost && id == 0)
+		on_new_dispatcher(w);
+	else if (r)
+		set_state(r, is_lost && has_ticket(r) ? RESPONSE_LOST : RESPONSE_GONE);
+	report(w);
+}
+
+static void on_confirmed(struct response *r, const struct sim_command *command, uint32_t count)
+{
+	bool is_retained = has_ticket(r) && r->ending != ENDING_REJECT;
+
+	if (command->verb == SIM_SYNC) {
+		count = RP_MIN(count, last_position(r));
+		r->confirmed = RP_MAX(r->confirmed, count);
+		r->sent = RP_MAX(r->sent, r->confirmed);
+	} else if (command->is_end && r->ending != ENDING_NONE) {
+		set_state(r, is_retained ? RESPONSE_RETAINED : RESPONSE_GONE);
+	}
+}
+
+void sdk_workers_on_answer(
+	unsigned number, const struct sim_command *command, const struct sim_result *result)
+{
+	struct response *r = find_delivery(&workers.all[number], command->message_id);
+	enum rp_qstatus status = result->status;
+	bool is_lost = status == RP_Q_NOT_LIVE || status == RP_Q_NOT_FOUND;
+	bool is_permanent = is_lost || status == RP_Q_NOT_HOLDER || status == RP_Q_TOO_LARGE ||
+			    status == RP_Q_INVALID;
+	bool is_return = command->verb == SIM_RETURN;
+
+	/* With RP_Q_EXISTS, a return has found a later delivery. */
+	if (!r || (is_return && status == RP_Q_EXISTS))
+		return;
+	if (r->message)
+		NOTE("message %u: command %d of consumer %u returns %s", r->message->number,
+			command->verb, number, sim_status_name(status));
+	if (status == RP_Q_OK || (is_return && is_permanent)) {
+		on_confirmed(r, command, result->count);
+	} else if (is_permanent) {
+		sdk_workers_on_revoked(number, r->id, /* revision= */ 0, is_lost);
+	} else if (!r->is_resend_due) {
+		r->is_resend_due = true;
+		after(RESEND_NS, resend, r);
+	}
+}
+
+/* ---- Workers ---- */
+
+void sdk_workers_init(void)
+{
+	workers = (struct sdk_workers){0};
+}
+
+void sdk_workers_add(unsigned number)
+{
+	struct worker *w = &workers.all[number];
+
+	*w = (struct worker){.number = number, .uuid = {(uint8_t)(number + 1)}};
+	w->slots = 2 + (unsigned)random_below(SLOTS_MAX - 1);
+	after(random_below(TICK_NS), tick, w);
+}
+
+const char *sdk_workers_settings(unsigned number)
+{
+	struct worker *w = &workers.all[number];
+
+	if (w->slots == 0)
+		return NULL;
+	write_settings(w);
+	return w->settings;
+}
+
+void sdk_workers_set_load(bool on)
+{
+	workers.is_loaded = on;
+}
+
+uint8_t sdk_workers_attempt_of(const struct rp_ticket *ticket)
+{
+	const struct response *r = find_ticket(ticket);
+
+	return r ? (uint8_t)r->attempt : 0;
+}
+
+void sdk_workers_on_connected(unsigned number, unsigned node, uint64_t handle)
+{
+	struct worker *w = &workers.all[number];
+
+	w->node = node;
+	w->handle = handle;
+	FOR_RESPONSES(r, w)
+	resend(r);
+}
+
+void sdk_workers_on_crash(unsigned number)
+{
+	struct worker *w = &workers.all[number];
+
+	w->handle = 0;
+	w->last_event = 0;
+	FOR_RESPONSES(r, w)
+	{
+		set_state(r, RESPONSE_GONE);
+		r->is_running = false;
+	}
+}
+
+static bool has_free_slots(const struct worker *w)
+{
+	unsigned node = world_dispatcher(scenario.jobs);
+
+	if (count_handlers(w) > 0 || !world_is_up(node))
+		return false;
+	return holdings_are_empty(
+		world_engine(node, scenario.jobs), span_of(scenario.jobs->name), w->uuid);
+}
+
+void sdk_workers_check_slots(void)
+{
+	uint64_t end_ns = now_ns() + REJOIN_NS;
+
+	for (const struct worker *w = workers.all; w < workers.all + CONSUMERS_MAX; w++) {
+		if (w->slots == 0)
+			continue;
+		while (!has_free_slots(w) && now_ns() < end_ns)
+			run_for(TICK_NS);
+		EXPECT(has_free_slots(w), "slots: consumer %u has lost a slot", w->number);
+	}
+}
