@@ -89,6 +89,8 @@ def sandbox(request, tmp_path):
     if group := request.node.get_closest_marker("xdist_group"):
         wait_for_turn(group.args[0])
     timing.begin(request.node)
+    # A run in the background of a script ignores SIGINT, and the test's programs would inherit that.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGALRM, time_out)
     signal.alarm(time_limit_s(request.node))
     if namespaces.enter_new_mounts():

@@ -74,8 +74,8 @@ def commands(worker):
 
 
 def verbs(worker):
-    # A slow machine can stall a worker, which then sends `sync`.
-    return [verb for verb, *_ in commands(worker) if verb not in ("open", "sync")]
+    # A slow machine can stall a worker, which then sends `sync`. A job that is running at a tick gets its ticket.
+    return [verb for verb, *_ in commands(worker) if verb not in ("open", "sync", "ticket")]
 
 
 def name_of(worker):
@@ -91,6 +91,7 @@ def healthy_jobs_send_only_their_results(p):
     for job in [p.start("") for _ in range(50)]:
         p.requester.expect(job, [])
     assert verbs(worker) == ["final"] * 50
+    assert sum(verb == "ticket" for verb, *_ in commands(worker)) < 50
 
 
 def a_hung_handler_keeps_its_slot(p):
