@@ -348,7 +348,9 @@ def test_a_returning_node_disturbs_nobody(enter, monkeypatch, sdk):
     waiting = requester.start("q", "chunks:1:16:0", TIMEOUT)
     pool.wait_jobs(2)
 
+    record = near.value("/q/q")
     cluster.isolate(away.index)
+    wait_until("the dispatcher has raised its epoch", lambda: near.value("/q/q") != record)
     wait_until("the lone node has taken a message", lambda: away.etcdctl("put", "/q/q/p/x", "letter echo"))
     cluster.isolate(away.index, on=False)
     wait_until("the lone node has given up the queue", lambda: away.stat("queue_ownership_lost"))

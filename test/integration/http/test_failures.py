@@ -99,7 +99,7 @@ def test_no_request_fails_while_all_nodes_and_relays_restart(enter, program, sta
     assert max(request.running for server in servers for request in server.requests()) <= 3
 
 
-def test_a_crashed_dispatcher_fails_only_its_own_requests(enter, program, start):
+def test_a_crashed_dispatcher_fails_only_its_waiting_requests(enter, program, start):
     rig = Rig(enter, program, start(with_listeners(Cluster(nodes=3, resume_ms=None))))
     own, victim, survivor = rig.cluster.nodes
     wait_announced(rig.cluster)
@@ -111,13 +111,17 @@ def test_a_crashed_dispatcher_fails_only_its_own_requests(enter, program, start)
         rig.wait_jobs(0, queue)
     door = rig.door("--queue=unserved", "--queue=kept")
     kept = Call(door, "/q/kept/")
-    lost = [Call(door, f"/q/{queue}/", Script(GATE, whole()).fields) for queue in ("q", "q", "unserved")]
-    server.wait_request("/")
+    script = streaming(GATE)
+    running = Call(door, "/q/q/", script.fields).getresponse()
+    lost = [Call(door, f"/q/{queue}/") for queue in ("q", "unserved")]
     rig.wait_jobs(2)
     rig.wait_jobs(1, "unserved")
 
     victim.kill()
-    assert [call.reply().error for call in lost] == [(502, "WORKER_LOST")] * 3
+    assert [call.reply().error for call in lost] == [(502, "WORKER_LOST")] * 2
+    script.open()
+    assert (running.status, running.read()) == STREAMED
+    assert server.targets() == ["/"]
     rig.server(queue="kept")
     assert kept.reply().result == OK
 

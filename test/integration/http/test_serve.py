@@ -253,17 +253,19 @@ def test_a_front_door_without_a_node(rig):
     refused = Call(orphan, "/q/q/")
     assert (fetch(orphan, "/healthz").status, fetch(orphan, "/readyz").status) == (200, 503)
 
-    lost = Call(door, "/q/q/lost", Script(GATE, whole()).fields)
-    server.wait_request("/lost")
+    running = Call(door, "/q/q/running", Script(STREAM, chunk(b"first"), GATE).fields)
+    response = running.getresponse()
     rig.node.kill()
     for command in (door, server.relay):
         command.wait_metric("connected", 0)
         assert not command.is_ready()
     rig.node.start()
-    assert lost.reply().error == (502, "OUTCOME_UNKNOWN")
-    server.wait_left("/lost")
+    rig.wait_jobs(1)
+    response.close()
+    running.close()
+    server.wait_left("/running")
     assert fetch(door, "/q/q/later").result == OK
-    assert server.targets() == ["/lost", "/later"]
+    assert server.targets() == ["/running", "/later"]
 
     expect_retry(refused.reply(), 503, "UNAVAILABLE")
     assert orphan.stop() == 0
