@@ -120,7 +120,7 @@ ELSEWHERE = {
         "edge", "force_new_cluster", "restore_accept_loss", "heartbeat_interval", "snapshot_count")},
     "links.tls": "unit/node/conf/reload: it wants certificates", "auth.token": "unit/node/conf/reload: it wants keys",
     "auth.required": "unit/node/conf/reload", "auth.root_password_file": "integration/security",
-    "nats.tls": "modules/nats", "nats.advertise": "it needs nats.listen",
+    "nats.tls": "modules/nats", "nats.advertise": "it needs nats.listen", "nats.port_advertise": "it needs a DPDK port",
     **{n: "unit/node/conf/reload: each needs the other" for n in ("store.url", "store.twin")},
     **{n: "integration/security, and unit/node/conf/reload" for n in (
         "clickhouse_url_file", "postgres.url_file", "store.url_file")},

@@ -123,6 +123,21 @@ static void the_defence_outlasts_a_long_partition(void **state)
 	expect_defence(15 * MINUTE);
 }
 
+static void the_defence_precedes_the_first_claim(void **state)
+{
+	start("");
+	set_leader(0, true);
+	set_leader(2, false);
+	cluster_subscribe(c, 2, "q", WORKER + 1, WORKER + 1, 0, "");
+	cluster_run(c, SEC);
+	for (unsigned other = 0; other < 2; other++)
+		c->cut[2][other] = c->cut[other][2] = true;
+	for (unsigned step = 0; step < 1000 && !info_at(2).local; step++)
+		cluster_run(c, SEC / 100);
+	assert_true(info_at(2).local);
+	assert_true(info_at(0).epoch > info_at(2).epoch);
+}
+
 static void a_node_outbids_only_while_it_has_a_leader(void **state)
 {
 	uint32_t epoch;
@@ -190,6 +205,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test_teardown(a_returning_node_merges_into_the_majority, stop),
 		cmocka_unit_test_teardown(the_defence_outlasts_a_long_partition, stop),
+		cmocka_unit_test_teardown(the_defence_precedes_the_first_claim, stop),
 		cmocka_unit_test_teardown(a_node_outbids_only_while_it_has_a_leader, stop),
 		cmocka_unit_test_teardown(
 			a_minority_that_still_knows_a_leader_does_not_outbid, stop),
