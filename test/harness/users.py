@@ -37,7 +37,9 @@ class Watch:
 
     def event(self):
         """Waits for the next event, and returns its key and its value."""
-        kv = fields(fields(fields(next(self.call))[11])[2])
+        # A progress notification has no events.
+        response = next(response for response in map(fields, self.call) if 11 in response)
+        kv = fields(fields(response[11])[2])
         return kv[1], kv.get(5, b"")
 
     def value(self):
