@@ -17,19 +17,7 @@ CODE = re.compile(r"(^ *```.*?^ *```|`[^`\n]*`)", re.M | re.S)
 IMAGES = (".png", ".svg")
 C_HEADERS = {"libringpost": ROOT / "lib/client/client.h", "an embedded node": ROOT / "lib/node/embed/ringpost.h",
              "gRPC services": ROOT / "lib/api/grpc/server.h", "HTTP services": ROOT / "lib/api/http/request.h"}
-PYTHON_PAGE = "python-api.md"
-PYTHON_TEXT = """# Python API
-
-This page is generated from the docstrings.
-[The Python SDK](docs/reference/python-sdk.md) explains how the parts work together.
-
-::: ringpost
-::: ringpost.codes
-    options: {show_if_no_docstring: true}
-::: ringpost.testing
-::: ringpost.django
-::: ringpost.opentelemetry
-"""
+PYTHON_PAGE = ROOT / "tools/site/python-api.md"
 UNSEARCHED = "---\nsearch: {exclude: true}\n---\n"
 
 
@@ -87,14 +75,13 @@ def on_config(config):
     introduction, *sections = INDEX.read_text().split("\n## ")
     config.nav = [{"Start": ["README.md", uri_of(INDEX), *new_pages(introduction), "CHANGELOG.md"]},
                   *({section.partition("\n")[0]: new_pages(section)} for section in sections),
-                  {"API": [PYTHON_PAGE, *({f"C: {title}": uri_of(path)} for title, path in C_HEADERS.items())]}]
+                  {"API": [uri_of(PYTHON_PAGE), *({f"C: {title}": uri_of(path)} for title, path in C_HEADERS.items())]}]
 
 
 def on_files(files, config):
     """Replaces the files of docs_dir, and keeps those of the theme."""
     site = Files([file for file in files if file.src_dir != config.docs_dir])
-    site.append(File.generated(config, PYTHON_PAGE, content=PYTHON_TEXT))
-    pending = [ROOT / "README.md", *C_HEADERS.values()]
+    pending = [ROOT / "README.md", PYTHON_PAGE, *C_HEADERS.values()]
     while pending:
         path = pending.pop()
         if uri_of(path) not in site.src_uris:

@@ -26,7 +26,7 @@ def test_the_site_has_every_page_and_the_api(site):
     for page in (build.ROOT / "docs").rglob("*.md"):
         name = "index" if page.stem == "README" else page.stem
         assert (site / page.parent.relative_to(build.ROOT) / f"{name}.html").exists()
-    assert 'id="ringpost.Client.stream"' in (site / "python-api.html").read_text()
+    assert 'id="ringpost.Client.stream"' in (site / "tools/site/python-api.html").read_text()
 
 
 @pytest.mark.long
