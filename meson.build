@@ -137,14 +137,14 @@ subdir('proto')
 # Each folder is one static library and may use only the folders before it. See docs/internals/layers.md.
 lib_folders = [
 	'base/util', 'base/loop', 'base/stats', 'base/tls',
-	'model', 'catalog', 'client',
+	'model', 'catalog', 'sdk/c',
 	'net/ip', 'net/tcp', 'net/port', 'net/ktcp',
 	'kv/mvcc', 'kv/snapshot',
 	'cluster/link', 'cluster/deliver', 'cluster/membership', 'cluster/broadcast', 'cluster/raft', 'cluster/storage',
 	'queue', 'service', 'durable',
 	'api/http', 'api/grpc', 'api/gateway', 'api/rpc', 'api/auth', 'api/etcd', 'api/peer', 'api/services',
 	'dataplane/ring', 'dataplane/shard',
-	'node/conf', 'node/queue_proxy', 'node/raft/adapter', 'node/metrics', 'node/admin', 'node/raft', 'node/control',
+	'node/conf', 'node/queue_proxy', 'node/raft_adapter', 'node/metrics', 'node/admin', 'node/control',
 	'modules/nats', 'modules/shm', 'modules/rmb', 'modules/sinks', 'modules/metrics', 'modules',
 	'node/startup', 'node/embed',
 ]

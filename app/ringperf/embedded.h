@@ -6,7 +6,7 @@
  * modes then run on the lcore of one of the node's shards. A process has at most one such node.
  */
 
-#include <client/client.h>
+#include <sdk/c/client.h>
 
 #include "mode.h"
 

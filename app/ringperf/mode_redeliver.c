@@ -13,7 +13,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include <client/client.h>
+#include <sdk/c/client.h>
 
 #include "embedded.h"
 

@@ -7,7 +7,7 @@
  * error ends the run.
  */
 
-#include <client/client.h>
+#include <sdk/c/client.h>
 
 #include "mode.h"
 

@@ -11,7 +11,7 @@
 
 #include <base/util/assert.h>
 #include <cluster/raft/join.h>
-#include <node/raft/join_wire.h>
+#include <node/control/raft/join_wire.h>
 
 #include "harness.h"
 

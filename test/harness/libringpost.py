@@ -36,7 +36,7 @@ Job = struct(("queue data", c.c_char_p), ("data_bytes", c.c_size_t), ("ttl_ms", 
 
 P, TEXT, SIZE, U64, I64 = c.c_void_p, c.c_char_p, c.c_size_t, c.c_uint64, c.c_int64
 # Python cannot load a library that has a sanitizer, so an instrumented build has a plain copy.
-TARGET = "test/modules/shm/libringpost-plain.so" if build.is_sanitized() else "lib/client/libringpost.so"
+TARGET = "test/modules/shm/libringpost-plain.so" if build.is_sanitized() else "lib/sdk/c/libringpost.so"
 library = c.CDLL(build.built(TARGET), use_errno=True)
 api = type("Api", (), {})
 for function, (result, *arguments) in {

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A client that uses the socket and the memory of lib/client/layout.h directly, and need not follow the rules."""
+"""A client that uses the socket and the memory of lib/sdk/c/layout.h directly, and need not follow the rules."""
 import contextlib
 import mmap
 import os

@@ -5,7 +5,6 @@ import re
 from lint import tree
 
 CONTROL = tree.LIB / "node/control"
-RAFT = tree.LIB / "node/raft"
 # The components that have several source files share their struct through a private header.
 PRIVATE = {
     "peers_priv.h": {"peers.c", "unreached.c", "zone.c"},
@@ -18,16 +17,14 @@ ARGUMENTS_MAX = 6
 ASSEMBLY = (CONTROL / "assembly.c").read_text()
 # The field in struct control_env and the create function of each component, in the order of creation.
 CREATED = dict(re.findall(r"^\tenv->(\w+) =\s+(\w+)\(", ASSEMBLY, re.M))
-# raft_absent.c stands in for several components, and uses none.
-FILES = [path for folder in ("node/control", "node/raft") for path in tree.folder_files(folder, "*.c", "*.h")
-         if path.parent != CONTROL and path.name != "raft_absent.c"]
+FILES = [path for path in tree.folder_files("node/control", "*.c", "*.h") if path.parent != CONTROL]
 
 
 def included(path):
     """Returns the headers of the control thread that a file includes."""
     headers = [(tree.LIB / target if quote == "<" else path.parent / target).resolve()
                for quote, target in re.findall(r'^#include ([<"])([^>"]+)', path.read_text(), re.M)]
-    return [header for header in headers if CONTROL in header.parents or header.parent == RAFT]
+    return [header for header in headers if CONTROL in header.parents]
 
 
 def own_positions():

@@ -20,8 +20,6 @@ table = tree.layers()
 divided = [folder for folder in table if tree.parts(folder)]
 by_name = {name: folder for folder in table
            for name in re.findall(r"\bdep_(\w+) = ", (tree.LIB / folder / "meson.build").read_text())}
-# A folder whose files belong to the library of another folder. test_components.py checks the order within the two.
-LIBRARY_OF = {"node/raft": "node/control"}
 
 
 def is_sans_io(path, folder):
@@ -74,7 +72,6 @@ def dependencies(folder, seen=None):
 
 def folder_faults(folder):
     used = set()
-    library = LIBRARY_OF.get(folder, folder)
     for path in tree.folder_files(folder, "*.c", "*.h", "*.def"):
         for number, quote, target in includes(path):
             where = f"{tree.name(path)}:{number}"
@@ -84,13 +81,13 @@ def folder_faults(folder):
                 yield f"{where}: <{target}> in a sans-I/O folder"
             other = next((name for name in table if target.startswith(name + "/")), None)
             if other and target != MODULE_LIST:
-                used.add(LIBRARY_OF.get(other, other))
-                if table[other].position > table[library].position:
+                used.add(other)
+                if table[other].position > table[folder].position:
                     yield f"{where}: {folder} may not include {other}, which is a higher layer"
                 if quote == '"':
                     yield f"{where}: another folder is included as <{target}>"
-    for other in sorted(used - {library} - dependencies(library)):
-        yield f"lib/{library}/meson.build: includes {other} and does not name its dependency"
+    for other in sorted(used - {folder} - dependencies(folder)):
+        yield f"lib/{folder}/meson.build: includes {other} and does not name its dependency"
 
 
 def test_library():

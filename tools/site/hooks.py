@@ -15,7 +15,7 @@ INDEX = ROOT / "docs/README.md"
 LINK = re.compile(r"(?<=\]\()(?![a-z]+:)[^)#\s]+")
 CODE = re.compile(r"(^ *```.*?^ *```|`[^`\n]*`)", re.M | re.S)
 IMAGES = (".png", ".svg")
-C_HEADERS = {"libringpost": ROOT / "lib/client/client.h", "an embedded node": ROOT / "lib/node/embed/ringpost.h",
+C_HEADERS = {"libringpost": ROOT / "lib/sdk/c/client.h", "an embedded node": ROOT / "lib/node/embed/ringpost.h",
              "gRPC services": ROOT / "lib/api/grpc/server.h", "HTTP services": ROOT / "lib/api/http/request.h"}
 PYTHON_PAGE = ROOT / "tools/site/python-api.md"
 UNSEARCHED = "---\nsearch: {exclude: true}\n---\n"

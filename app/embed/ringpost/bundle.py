@@ -36,7 +36,7 @@ def expand(lib, path, seen, includes):
     seen.add(path)
     for line in path.read_text().splitlines():
         included = re.match(r"#include <(.*)>", line)
-        if included and included[1] == "client/client.h":
+        if included and included[1] == "sdk/c/client.h":
             includes.add("#include <ringpost/client.h>")  # libringpost installs this header.
         elif included and (lib / included[1]).is_file():
             yield from expand(lib, (lib / included[1]).resolve(), seen, includes)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # This folder is named ringpost so that <ringpost/node.h> also resolves in the build tree.
 bundle = find_program('bundle.py')
-client_header = fs.copyfile('../../../lib/client/client.h')
+client_header = fs.copyfile('../../../lib/sdk/c/client.h')
 embed_headers = [client_header]
 foreach name, headers : {
 	'node.h': ['node/embed/ringpost.h'],

@@ -367,7 +367,7 @@ struct rp_ring_catalog {
 
 /*
  * DURABLE_RECORD passes a shard the record of a durable queue. bytes: name, record (empty if
- * deleted). node/raft/adapter/raft_adapter.h explains the messages of durable queues.
+ * deleted). node/raft_adapter/raft_adapter.h explains the messages of durable queues.
  */
 
 /** DURABLE_SWAP proposes a change of a record. bytes: name, record (empty to delete the record). */
@@ -535,7 +535,7 @@ enum rp_ring_send_flags {
 	X(DURABLE_VOUCH)     /* bytes: stop positions; one for each shard */                       \
 	X(DURABLE_STOP)      /* no payload; one for each shard */                                  \
 	X(DURABLE_STOPPED)   /* bytes: stop positions; one for each DURABLE_STOP */                \
-	/* Between a shard and its I/O threads; see node/raft/io_threads.h. */             \
+	/* Between a shard and its I/O threads; see node/control/durable/io_threads.h. */             \
 	X(DISK_BATCH)        /* disk_batch; one for each I/O thread */                             \
 	X(DISK_DONE)         /* disk_done; one for each DISK_BATCH */                              \
 	X(DISK_FULL)         /* one for each shard */                                              \

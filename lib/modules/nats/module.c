@@ -38,7 +38,7 @@
 #include <node/control/core/module.h>
 #include <node/control/core/server_limits.h>
 #include <node/control/lifecycle/admin_backend.h>
-#include <node/raft/durable.h>
+#include <node/control/durable/durable.h>
 #include <node/metrics/metrics.h>
 #include <service/channel.h>
 

@@ -21,8 +21,8 @@
 #include <base/util/latest.h>
 #include <base/util/list.h>
 #include <base/util/slab.h>
-#include <client/client.h>
-#include <client/layout.h>
+#include <sdk/c/client.h>
+#include <sdk/c/layout.h>
 
 /**
  * A session's window for response chunks, whose results wait for their requesters. The library

@@ -16,7 +16,7 @@
 #include <sys/types.h>
 
 #include <base/util/share.h>
-#include <client/layout.h>
+#include <sdk/c/layout.h>
 
 /** Counts the connections of one user, or of all users. The last reference frees the quota. */
 struct shm_quota {

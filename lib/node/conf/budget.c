@@ -9,7 +9,7 @@
 #include <inttypes.h>
 
 #include <base/util/assert.h>
-#include <client/layout.h>
+#include <sdk/c/layout.h>
 #include <node/conf/budget.h>
 
 #define MIB (UINT64_C(1) << 20)

@@ -13,7 +13,7 @@
 #include <base/util/bytes.h>
 #include <base/util/log.h>
 #include <node/control/control_priv.h>
-#include <node/control/security/credentials.h>
+#include <node/control/server/credentials.h>
 
 static void on_ring(void *ctx, uint32_t events)
 {

@@ -19,8 +19,8 @@
 #include <node/control/lifecycle/admin_backend.h>
 #include <node/control/lifecycle/housekeeping.h>
 #include <node/control/lifecycle/stop.h>
-#include <node/raft/raft_backend.h>
-#include <node/raft/raft_transport.h>
+#include <node/control/clients/raft_backend.h>
+#include <node/control/cluster/raft_transport.h>
 
 struct rp_control {
 	struct control_env env;

@@ -40,7 +40,7 @@
 #include <string.h>
 #include <sys/types.h>
 
-#include <client/client.h>
+#include <sdk/c/client.h>
 
 struct rp_ringpost;
 struct rp_grpc_server;

@@ -11,7 +11,7 @@ from harness.common import need, run
 
 @pytest.mark.core
 @pytest.mark.parametrize("target", ["app/ringpostd/ringpostd", "app/ringpostctl/ringpostctl", "app/ringperf/ringperf",
-                                    "app/embed/libringpost-node.so", "lib/client/libringpost.so"], ids=os.path.basename)
+                                    "app/embed/libringpost-node.so", "lib/sdk/c/libringpost.so"], ids=os.path.basename)
 def test_hardening(target):
     elf = run("readelf", "-W", "-h", "-l", "-d", "--dyn-syms", build.built(target), env=os.environ | {"LC_ALL": "C"}).stdout
     lines = [line.split() for line in elf.splitlines()]

@@ -115,7 +115,7 @@ def test_client_library_works_from_c_and_cpp_without_dpdk(installed, tmp_path):
 
 
 def test_libraries_export_exactly_the_functions_of_their_headers(installed):
-    declared = re.findall(r"^(?!static)\w[^(\n]*\b(rp_client_\w+)\(", (ROOT / "lib/client/client.h").read_text(), re.M)
+    declared = re.findall(r"^(?!static)\w[^(\n]*\b(rp_client_\w+)\(", (ROOT / "lib/sdk/c/client.h").read_text(), re.M)
     assert sorted(re.findall(r"^(\w+)@", installed.exports("libringpost.so"), re.M)) == sorted(declared)
 
     exported = installed.exports("libringpost-node.so").split()

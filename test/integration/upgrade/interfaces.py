@@ -54,7 +54,7 @@ def protobuf():
 
 
 def library():
-    path = build.built("lib/client/libringpost.so")
+    path = build.built("lib/sdk/c/libringpost.so")
     yield "soname", re.search(r"SONAME.*\[(.*)\]", run("readelf", "-d", path).stdout)[1]
     for name, version in re.findall(r" T (\w+)@@(\w+)", run("nm", "-D", path).stdout):
         yield f"symbol {name}", version

@@ -18,7 +18,7 @@ from harness.common import run
 LOCAL_STRUCTS = {"nats_record", "record_sync", "held_shared", "shared_batch", "shm_map", "rp_queue_space", "mark"}
 STRUCT = re.compile(r"^(?:struct|union) (RP_PACKED |__attribute__\(\(packed\)\) )?(\w+) {(.*?)^}", re.S | re.M)
 # The structs of these files count although they are not packed.
-PLAIN_FILES = ("client/client.h", "client/layout.h", "link/frame.h", "log/mark.h", "ringpostctl/backup.h")
+PLAIN_FILES = ("sdk/c/client.h", "sdk/c/layout.h", "link/frame.h", "log/mark.h", "ringpostctl/backup.h")
 # The callers of libringpost pass the sizes of these structs.
 SIZED_STRUCTS = {f"rp_client_{name}" for name in ("options", "event", "message", "subscription", "job")}
 # The enums that the comments of those structs name count too.
@@ -139,7 +139,7 @@ def declarations():
         types = {name: f"union {name}" if f"union {name} " in text else f"struct {name}" for name in structs[path]}
         types |= {name: f"enum {name}" for name in re.findall(r"^enum (\w+) {", text, re.M) if name in enums}
         types |= {name: f"enum {{ value_{name} = {name} }}" for name in macros}
-        if path == build.ROOT / "lib/client/client.h":
+        if path == build.ROOT / "lib/sdk/c/client.h":
             types |= {name: f"__typeof__({name})" for name in FUNCTION.findall(text)}
         for name, die in probe(command, path, types) if types else ():
             if name in macros:

@@ -127,7 +127,7 @@ def build_daemon(folder):
 
     root = folder / "sources"
     for name in ("lib", "app/ringpostd"):
-        shutil.copytree(build.ROOT / name, root / name, ignore=shutil.ignore_patterns("sdk"))
+        shutil.copytree(build.ROOT / name, root / name, ignore=shutil.ignore_patterns("go", "python"))
     shutil.copy(FILLER, root / "lib")
     for name, text in edited_sources().items():
         (root / name).write_text(text)

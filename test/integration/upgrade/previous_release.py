@@ -60,7 +60,7 @@ def c_driver(library_build):
     """Compiles the driver with the release's header, and links it with the library of a build folder."""
     if build.is_sanitized():
         skip("the library has a sanitizer")
-    folder, library = pathlib.Path(tempfile.mkdtemp()), library_build / "lib/client"
+    folder, library = pathlib.Path(tempfile.mkdtemp()), next(library_build.glob("lib/**/libringpost.so")).parent
     (folder / "ringpost").symlink_to(sources() / "lib/client")
     run(build.compiler(), "-D_GNU_SOURCE", f"-I{folder}", "-o", folder / "driver", sources() / SDK_TESTS / "driver.c",
         f"-L{library}", f"-Wl,-rpath,{library}", "-lringpost", "-lz")

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests libringpost against real nodes, together with the etcd API and the NATS listener.
 
-test/unit/client and test/modules/shm have the cases that need no daemon.
+test/unit/sdk/c and test/modules/shm have the cases that need no daemon.
 """
 import errno
 import json
@@ -203,7 +203,7 @@ def respond_until_blocked(worker, job):
 
 
 def test_jobs(nodes):
-    """A job ends when it expires, fails, is cancelled or loses one of its clients. unit/client/jobs has the other ends."""
+    """A job ends when it expires, fails, is cancelled or loses one of its clients. unit/sdk/c/jobs has the other ends."""
     node, = nodes()
     requester, worker = Client(node.socket), Client(node.socket)
     requester.take("JOB_DONE", "DEADLINE_EXCEEDED", id=requester.submit("jobs", "", ttl_ms=50))

@@ -3,7 +3,7 @@
 
 /*
  * The nodes that run with an empty data directory. Such a node asks its peers through
- * cluster/raft/join.h, as lib/node/raft/raft_wait.c does, over the faulty network of Raft.
+ * cluster/raft/join.h, as lib/node/control/raft/raft_wait.c does, over the faulty network of Raft.
  * The module checks that no decision creates a second cluster or takes the place of a member.
  */
 

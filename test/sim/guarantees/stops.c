@@ -2,7 +2,7 @@
 
 /* Connects the stop guards to the simulated network and clock. See stops.h. */
 
-#include <node/raft/adapter/stop_guard.h>
+#include <node/raft_adapter/stop_guard.h>
 
 #include "stops.h"
 

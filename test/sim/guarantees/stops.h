@@ -2,11 +2,11 @@
 #pragma once
 
 /*
- * Runs the daemon's stop guard (node/raft/adapter/stop_guard.h) beside each Raft member. The guard
+ * Runs the daemon's stop guard (node/raft_adapter/stop_guard.h) beside each Raft member. The guard
  * decides whether a node may drain, and how long a node waits after SIGTERM.
  */
 
-#include <node/raft/adapter/stop_report.h>
+#include <node/raft_adapter/stop_report.h>
 
 #include "scenario.h"
 

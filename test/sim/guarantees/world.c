@@ -136,7 +136,7 @@ void world_use_keys(void)
 
 /*
  * Makes a node's peers follow the list of Raft members, as
- * lib/node/raft/raft_transport.c does.
+ * lib/node/control/cluster/raft_transport.c does.
  */
 static void follow_members(unsigned node)
 {

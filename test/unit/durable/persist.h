@@ -4,15 +4,15 @@
 /*
  * Adds durable queues to the queue engines of a simulated cluster. Each node gets a Raft member
  * (harness.h), and each shard gets lib/durable and a disk (sim_disk.h). The daemon's Raft adapter
- * (node/raft/adapter/raft_adapter.h) connects the two.
+ * (node/raft_adapter/raft_adapter.h) connects the two.
  *
  * Node i is Raft member i. Raft has its own network, which `harness.cut` partitions. The owner
  * supplies the engines, the rings and the clock. The owners are world.c and
  * test/sim/guarantees/world.c.
  */
 
-#include <node/raft/adapter/raft_adapter.h>
-#include <node/raft/adapter/shard_end.h>
+#include <node/raft_adapter/raft_adapter.h>
+#include <node/raft_adapter/shard_end.h>
 
 #include "harness.h"
 #include "sim_disk.h"

@@ -8,7 +8,7 @@
  */
 
 #include <node/control/catalog/catalog.h>
-#include <node/control/core/grpc_services.h>
+#include <node/control/server/grpc_services.h>
 #include <node/control/core/phase.h>
 
 struct control_writer;

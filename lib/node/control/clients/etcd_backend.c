@@ -13,7 +13,7 @@
 #include <node/control/clients/etcd_backend.h>
 #include <node/control/clients/peer_service.h>
 #include <node/control/monitor/health.h>
-#include <node/raft/raft_backend.h>
+#include <node/control/clients/raft_backend.h>
 
 struct control_etcd_backend {
 	struct control_env *env;

@@ -9,7 +9,7 @@
 
 #include <api/rpc/backend.h>
 #include <node/control/catalog/catalog_write.h>
-#include <node/raft/safety.h>
+#include <node/control/durable/safety.h>
 
 struct control_etcd_backend;
 

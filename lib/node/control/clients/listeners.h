@@ -7,7 +7,7 @@
  */
 
 #include <node/admin/admin.h>
-#include <node/control/core/grpc_services.h>
+#include <node/control/server/grpc_services.h>
 #include <node/control/security/tls.h>
 
 struct control_listeners;

@@ -11,7 +11,7 @@
 
 #include <api/rpc/backend.h>
 #include <dataplane/shard/datapath.h>
-#include <node/control/security/auth.h>
+#include <node/control/server/auth.h>
 
 struct control_members;
 

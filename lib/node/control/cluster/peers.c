@@ -30,7 +30,7 @@
 #include <base/util/node_name.h>
 #include <node/control/cluster/peers.h>
 #include <node/control/cluster/peers_priv.h>
-#include <node/raft/raft.h>
+#include <node/control/raft/raft.h>
 
 /** The timeout of calls to a peer, except for the calls of replication. */
 #define CALL_TIMEOUT_NS (10 * RP_NS_PER_S)

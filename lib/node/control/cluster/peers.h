@@ -13,7 +13,7 @@
 #include <api/grpc/client.h>
 #include <node/queue_proxy/queue_proxy.h>
 #include <node/control/cluster/members.h>
-#include <node/control/security/proof.h>
+#include <node/control/cluster/prove_service.h>
 #include <node/control/security/tls.h>
 
 /** The result of the last dial of a peer. */

@@ -6,6 +6,8 @@
 #include <string.h>
 
 #include <api/grpc/client.h>
+#include <api/peer/peer.h>
+#include <base/util/assert.h>
 #include <node/control/cluster/trial_dial.h>
 #include <node/control/security/proof.h>
 

@@ -8,7 +8,7 @@
 #include <cluster/raft/raft.h>
 #include <dataplane/shard/snapshot.h>
 #include <node/control/cluster/peers_priv.h>
-#include <node/raft/raft.h>
+#include <node/control/raft/raft.h>
 
 /** One review of the nodes that should be within reach. */
 struct reach_review {

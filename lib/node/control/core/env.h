@@ -31,7 +31,7 @@
 	((type *)memcpy(rp_zalloc(sizeof(type)), &(type){__VA_ARGS__}, sizeof(type)))
 
 /**
- * The status that the Raft member (node/raft/raft.h) publishes. All fields are 0 in broadcast mode
+ * The status that the Raft member (node/control/raft/raft.h) publishes. All fields are 0 in broadcast mode
  * and in a build without libraft, so the components work alike in every case.
  */
 struct control_raft_view {

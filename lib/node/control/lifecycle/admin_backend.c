@@ -3,8 +3,8 @@
 /* Implements struct rp_admin_ops by calling the components. */
 
 #include <node/control/lifecycle/admin_backend.h>
-#include <node/raft/force_admin.h>
-#include <node/raft/upgrade_admin.h>
+#include <node/control/cluster/force_admin.h>
+#include <node/control/cluster/upgrade_admin.h>
 #include <node/control/cluster/link_mismatch.h>
 #include <node/control/lifecycle/restart_check.h>
 

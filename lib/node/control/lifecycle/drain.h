@@ -14,8 +14,8 @@
 #include <durable/placement/safety.h>
 #include <node/admin/admin.h>
 #include <node/admin/snapshots.h>
-#include <node/control/core/resource_limits.h>
-#include <node/raft/safety.h>
+#include <node/control/server/resource_limits.h>
+#include <node/control/durable/safety.h>
 
 struct control_drain;
 

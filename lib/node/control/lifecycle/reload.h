@@ -10,7 +10,7 @@
  */
 
 #include <node/admin/admin.h>
-#include <node/control/security/auth.h>
+#include <node/control/server/auth.h>
 #include <node/control/security/tls.h>
 
 struct control_reload;

@@ -14,7 +14,7 @@
 #include <base/loop/background.h>
 #include <node/control/cluster/trial_dial.h>
 #include <node/control/lifecycle/restart_check.h>
-#include <node/control/security/credentials.h>
+#include <node/control/server/credentials.h>
 #include <node/control/security/file_probe.h>
 
 /*

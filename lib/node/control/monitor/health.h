@@ -11,7 +11,7 @@
  * to tools/grafana/alerts.yml. All functions run on the control thread.
  */
 
-#include <node/raft/safety.h>
+#include <node/control/durable/safety.h>
 
 struct rp_admin_condition;
 struct rp_api_status;

@@ -6,13 +6,11 @@
  *
  * The nodes exchange random nonces. Each node then sends an HMAC-SHA256, keyed with the cluster
  * secret, over the cluster UUID, both node ids and both nonces. The secret itself is never sent.
- * This file has the HMAC and the server side, and peers.c has the client side. All functions run on
- * the control thread.
+ * This file has the HMAC, cluster/prove_service.c the server side, and cluster/peers.c the client
+ * side. All functions run on the control thread.
  */
 
-#include <api/peer/peer.h>
 #include <dataplane/shard/datapath.h>
-#include <node/control/security/auth.h>
 
 #define CONTROL_NONCE_BYTES 32
 #define CONTROL_MAC_BYTES 32
@@ -29,11 +27,6 @@ struct control_proof_input {
 	uint64_t client_node, server_node;
 	const uint8_t *client_nonce, *server_nonce; /**< CONTROL_NONCE_BYTES bytes each */
 };
-
-struct control_proofs;
-
-/** Creates the component, as component.h describes. */
-struct control_proofs *control_proofs_create(struct control_env *env);
 
 /**
  * Fills `nonce` with random bytes from the kernel. The function retries until getrandom() has
@@ -55,22 +48,3 @@ void control_proof_mac(const void *secret, size_t secret_length,
 
 /** Compares two MACs in constant time, and returns true if they are equal. */
 bool control_proof_equal(const uint8_t a[CONTROL_MAC_BYTES], const uint8_t b[CONTROL_MAC_BYTES]);
-
-/** Returns true if `node` has dialed this node and authenticated itself. */
-bool control_proof_has_node(const struct control_proofs *proofs, uint64_t node);
-
-/** Handles either step of a Prove call; see rp_peer_backend.prove. */
-void control_proof_on_prove(struct control_proofs *proofs, uint64_t token, uint64_t connection,
-	const struct rp_peer_prove *prove);
-
-/** Discards the unfinished exchange of a closed connection. */
-void control_proof_on_closed(struct control_proofs *proofs, uint64_t connection);
-
-/** Allocates and frees the table of unfinished exchanges. */
-extern const struct control_component control_proof_component;
-
-/** Returns true if any node has dialed this node and authenticated itself. */
-bool control_proof_has_any_node(const struct control_proofs *proofs);
-
-/** Returns the number of exchanges that await their second step. */
-uint64_t control_proof_pending(const struct control_proofs *proofs);

@@ -2,7 +2,7 @@
 
 /* Tests the server side of Prove. The test plays a peer that authenticates itself. */
 
-#include <node/control/security/proof.h>
+#include <node/control/cluster/prove_service.h>
 
 #include "fixture.h"
 

@@ -1,0 +1,36 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* The state that the files of durable.h share. */
+
+#include <node/control/durable/durable.h>
+#include <node/control/durable/io_threads.h>
+#include <node/raft_adapter/shard_end.h>
+
+/** The shard's thread owns `end` and `flush_ns` while the shard runs. */
+struct durable_shard {
+	struct control_durable *component;
+	uint32_t index;
+	struct rp_datapath *datapath;
+	struct rp_raft_adapter_shard end;
+	struct io_threads *threads;
+	uint64_t flush_ns; /**< The time by which the durable queues must be flushed again. */
+};
+
+struct control_durable {
+	struct control_env *env;
+
+	bool is_running;
+	struct control_durable_report report;
+	struct rp_raft_adapter raft_adapter;
+	struct durable_shard shards[RP_SHARDS_MAX];
+	uint32_t shard_count;
+	struct rp_durable_files *files;
+	uint64_t refill_clock_ns; /**< The shards share this variable. */
+	struct rp_loop_task task;
+	struct rp_loop_timer timer;
+	uint64_t slow_until_ns;
+};
+
+/** Registers Admin.Space and Admin.Place. Returns 0 or an error of admin_add_methods(). */
+int control_durable_restore_register(struct control_durable *d, struct rp_admin *admin);
