@@ -109,10 +109,7 @@ jemalloc_link_args = is_sanitized ? [] : ['-Wl,--push-state,--no-as-needed,-ljem
 dep_jemalloc = declare_dependency(link_args: jemalloc_link_args)
 # Earlier versions of libraft lack raft_step(), and version 0.15 lets replicas diverge. The guards in
 # lib/cluster/raft depend on the internals of this one version, so the programs contain the library.
-dep_libraft = dependency('raft', version: '== 0.22.1', static: true, required: get_option('raft'))
-if not dep_libraft.found()
-	warning('building without libraft 0.22.1, so the option data_dir will be refused; Debian 12 has the library in bookworm-backports')
-endif
+dep_libraft = dependency('raft', version: '== 0.22.1', static: true)
 # libxcrypt provides bcrypt for passwords.
 dep_crypt = cc.find_library('crypt')
 # Debian's mbedtls 2.28 has no pkg-config file.

@@ -141,10 +141,9 @@ libraft_remedy() {
 		"On Debian 12, first add bookworm-backports to apt's sources."
 }
 
-# libraft_require [ALTERNATIVE]: exits with the remedy unless that revision of libraft is installed. ALTERNATIVE is a
-# further sentence for the error.
+# libraft_require: exits with the remedy unless that revision of libraft is installed.
 libraft_require() {
-	libraft_is_installed || die "$(libraft_remedy) ${1:-}"
+	libraft_is_installed || die "$(libraft_remedy)"
 }
 
 # libraft_install: tries to install that revision of libraft. The caller checks the result with libraft_require.
@@ -177,9 +176,6 @@ libraft_install_from() {
 	fi
 	rm -rf "$folder"
 }
-
-# The alternative for libraft_require in the tools that have this option.
-without_raft_hint='To build without Raft mode and durable queues, add the option --without-raft.'
 
 # conda_program COMMAND PACKAGE INSTALL: puts a test program that Debian lacks on the PATH. Unless INSTALL is empty, a
 # host with micromamba gets a missing program from conda-forge. After a failure, the tests that need it are skipped.

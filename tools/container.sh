@@ -17,23 +17,22 @@ sudo_works() {
 	sudo true
 }
 
-# debian_provides RAFT SECTION...: succeeds if the packages of those sections are installed, or can be installed.
+# debian_provides SECTION...: succeeds if the packages of those sections are installed, or can be installed.
 debian_provides() {
 	[ "$(id -u)" != 0 ] || return 0
-	if [ -z "$(packages_missing "${@:2}")" ]; then
-		[ "$1" = enabled ] || return 0
+	if [ -z "$(packages_missing "$@")" ]; then
 		! libraft_is_installed || return 0
 	fi
 	sudo_works
 }
 
-# host_problem RAFT SECTION...: prints the first reason why the host cannot do what those sections are for, or nothing.
+# host_problem SECTION...: prints the first reason why the host cannot do what those sections are for, or nothing.
 host_problem() {
 	local name folder
 	for name in meson ninja "${PKG_CONFIG:-pkg-config}" etcdctl; do
 		command -v "$name" >/dev/null || { echo "$name is missing" && return; }
 	done
-	if [ "$1" = enabled ] && ! libraft_is_installed; then
+	if ! libraft_is_installed; then
 		echo "libraft $libraft_version is missing"
 		return
 	fi
@@ -44,14 +43,14 @@ host_problem() {
 		done
 	fi
 	folder=$(mktemp -d)
-	if ! meson setup "$folder/build" "$root" "-Draft=$1" >"$folder/log" 2>&1; then
+	if ! meson setup "$folder/build" "$root" >"$folder/log" 2>&1; then
 		grep -m 1 -o 'ERROR: .*' "$folder/log" || echo "meson setup fails"
 	fi
 	rm -rf "$folder"
 }
 
-# choose_environment RAFT SECTION...: decides where a tool that needs those sections of packages.txt runs. RAFT is the
-# value of meson's option. The function sets $engine to podman or docker, or to nothing for the host. It clears $install
+# choose_environment SECTION...: decides where a tool that needs those sections of packages.txt runs.
+# The function sets $engine to podman or docker, or to nothing for the host. It clears $install
 # if the tool must not install packages. If neither place will do, it exits with both remedies.
 choose_environment() {
 	local problem reason="the tools install packages only on Debian 12 and 13"
@@ -71,16 +70,16 @@ choose_environment() {
 	say "using a Debian container of $engine instead"
 }
 
-# install_remedy RAFT SECTION...
+# install_remedy SECTION...
 install_remedy() {
 	local missing
 	if host_is_debian; then
-		missing=$(packages_missing "${@:2}")
+		missing=$(packages_missing "$@")
 		[ -z "$missing" ] || printf 'Run as root: apt-get install -y --no-install-recommends %s. ' "${missing//$'\n'/ }"
 	else
-		printf "Install this system's equivalents of the packages in tools/packages.txt, sections: %s. " "${*:2}"
+		printf "Install this system's equivalents of the packages in tools/packages.txt, sections: %s. " "$*"
 	fi
-	[ "$1" = disabled ] || libraft_is_installed || echo "$(libraft_remedy) $without_raft_hint"
+	libraft_is_installed || libraft_remedy
 }
 
 # --- The container

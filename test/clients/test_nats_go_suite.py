@@ -20,7 +20,7 @@ import pytest
 
 from clients.programs import HERE, Program
 from harness import build, toolchains
-from harness.common import need, need_library, need_root, run
+from harness.common import need, need_root, run
 
 pytestmark = [pytest.mark.long, pytest.mark.downloads, pytest.mark.timeout(3600)]
 
@@ -69,7 +69,6 @@ def run_once(program, function, sources):
 def test_package(package):
     need_root()
     need("unshare", "ip", "etcdctl")
-    need_library("raft")
     program = build.cache("go") / f"nats-go-{package}.test"
     toolchains.go(SUITE, "test", "-vet=off", toolchains.unoptimized("github.com/..."), "-c", "-o", program,
                   f"{MODULE}/{PACKAGES[package]}")

@@ -13,6 +13,7 @@ fuzz_targets = {
 	'grpc_frame': [dep_grpc],
 	'http1': [dep_grpc],
 	'http2': [dep_grpc],
+	'join': [dep_control, dep_modules, raft_harness],
 	'jwt': [dep_auth, dep_grpc],
 	'link': [dep_link],
 	'nats': [dep_nats_rig],
@@ -30,12 +31,9 @@ fuzz_targets = {
 }
 
 faulty_peer = declare_dependency(sources: 'faulty_peer.c', dependencies: queue_cluster)
-fuzz_targets += {'transfer': [faulty_peer]}
+fuzz_targets += {'refill': [faulty_peer, durable_world], 'transfer': [faulty_peer]}
 if dep_hiredis.found() and dep_pq.found()
 	fuzz_targets += {'bus': [dep_rmb, dep_postgres]}
-endif
-if dep_libraft.found()
-	fuzz_targets += {'join': [dep_control, dep_modules, raft_harness], 'refill': [faulty_peer, durable_world]}
 endif
 
 # With the option libfuzzer, a test keeps what it finds in the build folder, and tools/fuzz limits its time.

@@ -24,7 +24,7 @@ import subprocess
 import urllib.request
 
 from harness import build
-from harness.common import WAIT_S, need, need_library, run, wait_until
+from harness.common import WAIT_S, need, run, wait_until
 from harness.namespaces import Namespace, enter_new_network, only_drivers, sh
 
 # The application's login, which may use the queues whose names start with "shop-".
@@ -163,7 +163,6 @@ class Appliances:
 
     def __init__(self, work, by_name=False, release=None, wait_s=2 * WAIT_S, first_joins=False, clients_on_ports=False):
         need("etcdctl", "ethtool", "unshare", "hostname")
-        need_library("raft")
         self.work, self.by_name, self.release, self.wait_s = work, by_name, release or build.folder(), wait_s
         self.folder = work / "ringpost-cluster"
         self.ca = str(self.folder / "ca.pem")

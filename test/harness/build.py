@@ -51,7 +51,7 @@ def compiler():
 
 
 def has_library(name):
-    """Returns whether the build has found an optional library: "raft", "libcurl", "libpq" or "hiredis"."""
+    """Returns whether the build has found an optional library: "libcurl", "libpq" or "hiredis"."""
     return any(entry["name"] == name for entry in _introspect("dependencies"))
 
 

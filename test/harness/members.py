@@ -10,7 +10,7 @@ import urllib.request
 
 from harness import build
 from harness.cluster import Cluster, Node
-from harness.common import WAIT_S, b64, need_library, run, wait_until
+from harness.common import WAIT_S, b64, run, wait_until
 from harness.ports import free_port
 
 DEFINITIONS = "/ringpost/queues/"
@@ -115,7 +115,6 @@ class Member(Node):
 
 class RaftCluster(Cluster):
     def __init__(self, nodes=3, config=None, peer_scheme="http"):
-        need_library("raft")
         super().__init__(nodes=0)
         self.config, self.peer_scheme, self.created = config or {}, peer_scheme, 0
         for _ in range(nodes):

@@ -9,8 +9,8 @@ from lint import tree
 
 
 def test_every_unit_test_is_compiled():
-    # Without libraft or a connector, the build omits some tests on purpose.
-    for library in ("raft", "libcurl", "libpq", "hiredis"):
+    # Without a connector, the build omits some tests on purpose.
+    for library in ("libcurl", "libpq", "hiredis"):
         need_library(library)
     commands = json.loads((build.folder() / "compile_commands.json").read_text())
     compiled = {pathlib.Path(c["directory"], c["file"]).resolve() for c in commands}

@@ -3,7 +3,7 @@
 
 /*
  * Keeps the records of durable queues in hidden keys of the Raft store, which clients can neither
- * read nor delete. The functions exist only in a build with libraft.
+ * read nor delete.
  *
  * The registry runs on the thread of the Raft member, and the durable queues run on the shards. The
  * owner passes each changed record to its shard, in order. The registry is sans-I/O.

@@ -1,25 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
 control_deps = [dep_admin, dep_conf, dep_queue_proxy, dep_raft_adapter, dep_shard, dep_services, dep_gateway, dep_grpc, dep_tls, dep_metrics, dep_port, dep_ring,
 		dep_proto, dep_mbedtls, dep_storage, dep_snapshot]
-raft_sources = dep_libraft.found() ? files(
-	'raft/clock_guard.c', 'raft/join_wire.c', 'raft/lobby.c', 'raft/raft.c', 'raft/raft_data.c', 'raft/raft_restore.c', 'raft/raft_wait.c',
-	'cluster/force_admin.c', 'cluster/raft_transport.c', 'cluster/upgrade_admin.c',
-	'durable/durable.c', 'durable/durable_admin.c', 'durable/durable_restore.c', 'durable/io_threads.c', 'durable/safety.c',
-	'clients/raft_backend.c',
-) : files('raft_absent.c')
 lib_control = static_library('rp_control',
 	'assembly.c', 'control.c', 'operations.c',
 	'core/component.c', 'core/key_space.c', 'core/module.c', 'core/phase.c', 'core/queue_proxy_host.c', 'core/server_limits.c', 'core/snapshots.c',
 	'security/file_probe.c', 'security/proof.c', 'security/secrets.c', 'security/tls.c',
 	'server/auth.c', 'server/credentials.c', 'server/grpc_services.c', 'server/resource_limits.c', 'server/stores.c',
-	'cluster/link_mismatch.c', 'cluster/members.c', 'cluster/peers.c', 'cluster/policy.c', 'cluster/prove_service.c', 'cluster/trial_dial.c',
-	'cluster/unreached.c', 'cluster/zone.c',
+	'raft/clock_guard.c', 'raft/join_wire.c', 'raft/lobby.c', 'raft/raft.c', 'raft/raft_data.c', 'raft/raft_restore.c', 'raft/raft_wait.c',
+	'cluster/force_admin.c', 'cluster/link_mismatch.c', 'cluster/members.c', 'cluster/peers.c', 'cluster/policy.c', 'cluster/prove_service.c',
+	'cluster/raft_transport.c', 'cluster/trial_dial.c', 'cluster/unreached.c', 'cluster/upgrade_admin.c', 'cluster/zone.c',
 	'catalog/catalog.c', 'catalog/catalog_check.c', 'catalog/catalog_write.c', 'catalog/change_log.c', 'catalog/store_share.c',
+	'durable/durable.c', 'durable/durable_admin.c', 'durable/durable_restore.c', 'durable/io_threads.c', 'durable/safety.c',
 	'clients/etcd_backend.c', 'clients/listeners.c', 'clients/local_client.c', 'clients/logins.c',
-	'clients/peer_service.c',
+	'clients/peer_service.c', 'clients/raft_backend.c',
 	'monitor/health.c', 'monitor/metrics.c',
 	'lifecycle/admin_backend.c', 'lifecycle/drain.c', 'lifecycle/housekeeping.c', 'lifecycle/reload.c', 'lifecycle/restart_check.c', 'lifecycle/stop.c',
-	raft_sources,
 	c_args: control_plane_args,
 	# Otherwise catalog/catalog.h of this folder would hide that of lib/catalog.
 	implicit_include_directories: false,
@@ -28,9 +23,3 @@ lib_control = static_library('rp_control',
 	c_pch: precompiles_dpdk ? 'core/pch.h' : [],
 )
 dep_control = declare_dependency(link_with: lib_control, dependencies: control_deps)
-
-# Nothing links this library. Compiling the stand-ins for Raft keeps them in step with their headers.
-if build_tests and dep_libraft.found()
-	static_library('rp_raft_absent', 'raft_absent.c',
-		implicit_include_directories: false, include_directories: inc_lib, dependencies: control_deps)
-endif

@@ -18,8 +18,8 @@
  * has applied before. A shard that becomes ready, or that judges a stop, therefore has those
  * records.
  *
- * The module is sans-I/O, and exists only in a build with libraft. The control thread calls all
- * functions, and never from a callback of the Raft member.
+ * The module is sans-I/O. The control thread calls all functions, and never from a callback of
+ * the Raft member.
  */
 
 #include <dataplane/ring/message.h>

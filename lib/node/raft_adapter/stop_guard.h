@@ -14,8 +14,8 @@
  * list approves a stop. Of two nodes that ask at once, the later one thus counts the earlier one as
  * stopped.
  *
- * The module is sans-I/O, and exists only in a build with libraft. The control thread calls all
- * functions, and never from a callback of the Raft member.
+ * The module is sans-I/O. The control thread calls all functions, and never from a callback of
+ * the Raft member.
  */
 
 #include <node/raft_adapter/raft_adapter.h>

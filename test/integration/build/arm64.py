@@ -110,7 +110,7 @@ endian = 'little'
 """)
         # An optimized build takes three times as long.
         run("meson", "setup", self.folder, build.ROOT, "--cross-file", self.cache / "cross.ini", "-Doptimization=0",
-            "-Ddebug=false", "-Dwerror=true", "-Draft=enabled", timeout=None)
+            "-Ddebug=false", "-Dwerror=true", timeout=None)
 
     def make(self, *targets):
         """Builds ninja targets, after the sysroot and the build folder if those are missing."""

@@ -58,7 +58,7 @@ def test_a_reused_build_folder_sees_new_programs_and_options(tmp_path):
 @pytest.mark.timeout(1800)
 def test_a_build_without_features_serves_a_queue_and_refuses_their_options(tmp_path, start):
     need("meson", "ninja")
-    libraries = {"clickhouse": "libcurl", "postgres": "libpq", "rmb": "libhiredis", "raft": "libraft"}
+    libraries = {"clickhouse": "libcurl", "postgres": "libpq", "rmb": "libhiredis"}
     os.environ["RP_BUILD"] = str(tmp_path / "build")
     run("meson", "setup", build.folder(), build.ROOT, "-Ddebug=false", "-Doptimization=0", "-Dwerror=true",
         *(f"-D{feature}=disabled" for feature in libraries), timeout=None)
@@ -70,7 +70,6 @@ def test_a_build_without_features_serves_a_queue_and_refuses_their_options(tmp_p
         "-Dclickhouse=enabled": ["--clickhouse-url", "http://127.0.0.1:8123"],
         "-Dpostgres=enabled": ["--postgres-url", "host=/run", "--postgres-upsert", "orders=public.orders:id"],
         "-Drmb=enabled": ["--store-url", "redis://127.0.0.1", "--store-twin", "1"],
-        "install libraft-dev": ["--data-dir", "data"],
     }.items():
         for request in [], ["--check-config"]:
             refusal = run(build.program("ringpostd"), *flags, *request, cwd=tmp_path, status=None)

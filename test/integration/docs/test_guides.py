@@ -79,7 +79,6 @@ def boot(namespace, tmp_path):
         return Host(space, address, tmp_path)
 
     need("curl", "etcdctl", "nsenter", "openssl")
-    need_library("raft")
     # The user ringpost may have no access to the build folder.
     run("install", "-D", "-t", tmp_path / "bin", *map(build.program, ("ringpostd", "ringpostctl", "ringperf")))
     hub = namespace("hub")

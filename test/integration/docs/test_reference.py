@@ -8,7 +8,7 @@ import pytest
 
 from harness import build, guides
 from harness.bulk import wait_served
-from harness.common import need, need_library, run
+from harness.common import need, run
 from harness.members import SmallCluster
 
 
@@ -28,7 +28,6 @@ def follow(tmp_path):
             guides.follow(shell, tmp_path, text)
 
     need("etcdctl")
-    need_library("raft")
     return follow_at
 
 
@@ -67,7 +66,6 @@ def test_durable_queues(start, follow):
 
 
 def test_configuration(tmp_path):
-    need_library("raft")
     example = re.search(r"```yaml\n(.*?)```", page("reference/configuration.md"), re.S)[1]
     (tmp_path / "config.yml").write_text(example.replace("/var/lib/ringpost", str(tmp_path / "data")))
     assert "tasks*" in run(build.program("ringpostd"), "--dump-config", cwd=tmp_path).stdout

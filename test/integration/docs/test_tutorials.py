@@ -16,7 +16,7 @@ import pytest
 
 from clients.programs import DOWNLOADS, functions_python, sdk_python
 from harness import build, faults, http_proxy
-from harness.common import need, need_library, run, skip, wait_until
+from harness.common import need, run, skip, wait_until
 from harness.guides import follow, section
 from harness.namespaces import enter_new_network
 
@@ -55,12 +55,10 @@ def test_programmer_path(tmp_path):
 @pytest.mark.downloads
 @pytest.mark.timeout(1800)
 def test_python_functions(tmp_path):
-    need_library("raft")
     follow_page(tmp_path, section(FUNCTIONS_GUIDE, "\n## 1.", DJANGO_HEADING), functions_python())
 
 
 def test_tasks(tmp_path):
-    need_library("raft")
     follow_page(tmp_path, (build.ROOT / "docs/reference/tasks.md").read_text())
 
 
@@ -87,7 +85,6 @@ def test_fastapi_example(tmp_path):
         return sorted(span["name"] for span in spans if span["context"]["trace_id"] == f"0x{trace}")
 
     need("curl")
-    need_library("raft")
     example = build.ROOT / "docs/examples/fastapi"
     assert len(re.findall(r"^ *[^#\s]", (example / "app.py").read_text(), re.M)) <= 45
     shutil.copy(example / "app.py", tmp_path)
@@ -104,7 +101,6 @@ def test_fastapi_example(tmp_path):
 def django_page(postgres, monkeypatch):
     """The guide's first step and its part on Django, with the database that the guide expects."""
     need("curl")
-    need_library("raft")
     monkeypatch.setenv("PGHOST", postgres.dir)
     monkeypatch.setenv("PGUSER", "postgres")
     page = (build.ROOT / "docs" / FUNCTIONS_GUIDE).read_text()

@@ -3,7 +3,7 @@
 import pytest
 
 from harness.cluster import Cluster
-from harness.common import need_library, wait_until
+from harness.common import wait_until
 from harness.members import SmallCluster
 from harness.nats_wire import with_listeners
 from integration.http.rig import DEAF, OK, Call, Rig, Script, fetch, whole
@@ -40,7 +40,6 @@ def test_from_zero_and_after_an_idle_time(enter, program, start):
 
 def test_each_slot_counts_once(enter, program, start):
     """The front door and the relay use different nodes, and each node has a copy of the queue's tasks."""
-    need_library("raft")
     rig = Rig(enter, program, start(SmallCluster()))
     rig.node.run_ctl("queue", "set", "chat", "durability=disk")
     door, server = rig.door("--queue=chat"), rig.server("--slots=3", queue="chat", node=rig.cluster.nodes[1])

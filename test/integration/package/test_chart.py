@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from harness import build
-from harness.common import need_library, run, write_private
+from harness.common import run, write_private
 from integration.package import pool
 from integration.package.chart import (CHART, DEVICE, NAME, OPEN_DOORS, SCHEDULING, SECURE, SECURE_DOORS, find, helm,
                                        render)
@@ -86,7 +86,6 @@ def test_configuration_belongs_to_the_revision(change):
 @pytest.mark.parametrize("values, error", [(LARGE, None), ({"replicas": 1}, None), (SCHEDULING, None), (DEVICE, None),
                                            ({"config": {"log_levle": "debug"}}, "log_levle")])
 def test_check_before_an_upgrade(values, error, tmp_path):
-    need_library("raft")
     pod = find(render(values), "Pod")
     container, = pod["spec"]["containers"]
     for key, text in pod["metadata"]["annotations"].items():

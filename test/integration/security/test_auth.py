@@ -17,7 +17,7 @@ import pytest
 from harness import build, nats_wire, timing
 from harness.certificates import secure_links
 from harness.cluster import consumer_key
-from harness.common import WAIT_S, as_bytes, b64, need_library, run, wait_log_written, wait_until, write_private
+from harness.common import WAIT_S, as_bytes, b64, run, wait_log_written, wait_until, write_private
 from harness.ports import free_port
 from harness.protobuf import field
 from harness.users import BAD_TOKEN, DENIED, NO_USER, PASSWORD, AuthCluster, User, Watch, depth, nats_login, wait_synced
@@ -738,7 +738,6 @@ def test_login_time(start):
 
 def test_earlier_administrators(start):
     """The first start with auth.required warns about each user who has the role root, and later starts do not."""
-    need_library("raft")
     c = AuthCluster(required=False)
     n = c.nodes[0]
     n.extra.update(data_dir=os.path.join(n.dir, "data"), listen_peer_urls=f"http://127.0.0.1:{free_port()}")

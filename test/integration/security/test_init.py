@@ -10,7 +10,7 @@ import yaml
 
 from clients.programs import functions_python
 from harness import build
-from harness.common import WAIT_S, need, need_library, run, wait_until
+from harness.common import WAIT_S, need, run, wait_until
 from harness.members import SmallCluster
 from harness.namespaces import enter_new_network
 
@@ -33,7 +33,6 @@ class Host:
     """Runs a node with the files for /etc/ringpost. The node's data and sockets are in `home`."""
 
     def __init__(self, home):
-        need_library("raft")
         home.mkdir()
         self.home, self.data = home, home / "data"
         self.command = [build.program("ringpostd"), "--config", home / "ringpost.yml", "--admin-socket", home / "admin"]

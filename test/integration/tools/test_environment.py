@@ -53,7 +53,7 @@ def host(tmp_path):
 @both_tools
 def test_host_with_the_libraries_needs_neither_dpkg_nor_a_container(host, tool):
     output = host({**WITH_LIBRARIES, "podman": engine(), "python3": "exit 1"}, tool)
-    assert "meson got" in output and "-Dwerror=false -Draft=enabled" in output
+    assert "meson got" in output and "-Dwerror=false" in output
 
 
 def test_missing_library_is_named(host):
@@ -73,8 +73,8 @@ def test_both_remedies_are_named_if_the_engine_does_not_run(host, tool):
 @pytest.mark.parametrize("name, info, user", [("podman", "true", "--user=0:0"), ("docker", "", "--user=1000:1000"),
                                               ("docker", "[name=rootless]", "--user=0:0")])
 def test_container_gets_the_user_and_the_options_and_returns_its_status(host, tool, name, info, user):
-    output = host({"podman": "exit 125", name: engine(info)}, tool, "--without-raft", status=7)
-    assert f"{name} run " in output and user in output and f"tools/{tool} --no-install --without-raft" in output
+    output = host({"podman": "exit 125", name: engine(info)}, tool, "--no-install", status=7)
+    assert f"{name} run " in output and user in output and f"tools/{tool} --no-install --no-install" in output
 
 
 @both_tools
@@ -90,9 +90,8 @@ def test_debian_refuses_another_revision_of_libraft(host, tool):
     programs = {**WITH_LIBRARIES, **debian("libraft-dev", "installed 0.22.1-9"), "sudo": "exit 1", "python3": "exit 1"}
     for options in [], ["--no-install"]:
         output = host(programs, tool, *options)
-        assert "apt-get install 'libraft-dev=" in output and "--without-raft" in output
+        assert "apt-get install 'libraft-dev=" in output
         assert "meson got" not in output
-    assert "-Dwerror=true -Draft=disabled" in host(programs, tool, "--without-raft")
 
 
 def test_unknown_part_of_the_long_tier(host):

@@ -1,6 +1,4 @@
 # SPDX-License-Identifier: Apache-2.0
-if dep_libraft.found()
-	test_programs += executable('encodings', 'encodings.c', '../../unit/cluster/broadcast/encodings.c',
-		'../../unit/cluster/link/encodings.c', '../../unit/cluster/raft/encodings.c',
-		dependencies: [dep_control, dep_modules, dep_raft])
-endif
+test_programs += executable('encodings', 'encodings.c', '../../unit/cluster/broadcast/encodings.c',
+	'../../unit/cluster/link/encodings.c', '../../unit/cluster/raft/encodings.c',
+	dependencies: [dep_control, dep_modules, dep_raft])

@@ -36,7 +36,7 @@ def sources():
 def programs():
     """Returns a build folder with the release's ringpostd, ringpostctl and libringpost, which are not optimized."""
     def make(folder):
-        run("meson", "setup", folder, sources(), "--buildtype=plain", "-Dtests=false", "-Draft=enabled",
+        run("meson", "setup", folder, sources(), "--buildtype=plain", "-Dtests=false", "-Dauto_features=enabled",
             *(f"-D{connector}={build.option(connector)}" for connector in ("clickhouse", "postgres", "rmb")), timeout=None)
         run("meson", "compile", "-C", folder, "-j", len(os.sched_getaffinity(0)), *TARGETS, timeout=None)
     return toolchains.cached(f"build-{VERSION}", [COMMIT], make)

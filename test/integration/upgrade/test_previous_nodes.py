@@ -5,7 +5,7 @@ import json
 import pytest
 
 from harness import build
-from harness.common import WAIT_S, need_library, run, wait_until
+from harness.common import WAIT_S, run, wait_until
 from harness.members import SmallCluster
 from integration.security.test_init import Host, init
 from integration.upgrade import content, interfaces, previous_release
@@ -15,11 +15,6 @@ from integration.upgrade.test_gates import check_mixed_cluster
 from integration.upgrade.test_version import EXIT_VERSION, wait_finish
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.xdist_group("previous-release")]
-
-
-@pytest.fixture(autouse=True)
-def raft():
-    need_library("raft")
 
 
 def use_previous(node, is_previous=True):

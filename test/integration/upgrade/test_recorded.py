@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from harness.common import need_library, run
+from harness.common import run
 from harness.faults import faketime_preload
 from harness.members import SmallCluster
 from integration.upgrade import content, interfaces
@@ -17,7 +17,6 @@ VERSIONS = sorted(path.name.removeprefix("data-").removesuffix(".tar.xz") for pa
 
 
 def test_interfaces():
-    need_library("raft")
     recorded = interfaces.parse(interfaces.RECORDING.read_text())
     if faults := list(interfaces.incompatibilities(recorded, interfaces.current())):
         pytest.fail("\n".join([

@@ -7,7 +7,7 @@ import json
 import os
 import socket
 
-from harness.common import KIB, WAIT_S, need_library, skip, wait_until
+from harness.common import KIB, WAIT_S, skip, wait_until
 from harness.faults import frozen
 from harness.members import RaftCluster
 from harness.nats_wire import API, MS, Client, connect, exchange, frame, header_block, make_cluster
@@ -53,7 +53,6 @@ def check_job_in_stream(node, c):
 
 
 def test_definitions_and_messages_survive_a_crash(start):
-    need_library("raft")
     cluster = make_cluster()
     node, = cluster.nodes
     node.extra["data_dir"] = os.path.join(node.dir, "data")

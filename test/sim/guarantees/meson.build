@@ -1,9 +1,4 @@
 # SPDX-License-Identifier: Apache-2.0
-if not dep_libraft.found()
-	test('sim/guarantees', find_program('sh'), args: skip_without_libraft, suite: 'sim')
-	subdir_done()
-endif
-
 sim_guarantees = executable('sim_guarantees', 'checker.c', 'clients.c', 'cold_starts.c', 'definitions.c', 'faults.c', 'holdings.c',
 	'main.c', 'mixed.c', 'newcomers.c', 'node_loss.c', 'outcomes.c', 'requesters.c', 'scenario.c', 'sdk_workers.c',
 	'stops.c', 'tasks.c', 'workers.c', 'world.c',

@@ -11,7 +11,7 @@ import subprocess
 import pytest
 
 from harness import build
-from harness.common import need_library, run
+from harness.common import run
 from sim.guarantees.mutant import build_mutant
 
 SIMULATOR = "test/sim/guarantees/sim_guarantees"
@@ -348,7 +348,6 @@ def first_violation(mutant, guarantee, first, count):
 @pytest.mark.parametrize("guarantee, fault, name, original, replacement", MUTATIONS,
                          ids=[re.sub(r"\W+", "_", mutation[1]) for mutation in MUTATIONS])
 def test_mutation(tmp_path, guarantee, fault, name, original, replacement):
-    need_library("raft")
     case = UNIT_CASES.get(fault) or OUTCOME_CASES.get(fault)
     program = UNIT_TEST if fault in UNIT_CASES else OUTCOME_TEST if fault in OUTCOME_CASES else SIMULATOR
     mutant = build_mutant(program, tmp_path, build.ROOT / "lib" / name, original, replacement)
@@ -365,7 +364,6 @@ def test_mutation(tmp_path, guarantee, fault, name, original, replacement):
 @pytest.mark.long
 @pytest.mark.timeout(3600)
 def test_mixed_clients_find_a_leak_that_needs_jobs_beside_a_backlog(tmp_path):
-    need_library("raft")
     _, _, name, original, replacement = MIXED_LEAK
     mutant = build_mutant(SIMULATOR, tmp_path, build.ROOT / "lib" / name, original, replacement)
     result = subprocess.run([mutant, "0", "30", "--mixed"], capture_output=True, text=True)

@@ -8,14 +8,6 @@ durable_sim_disk = declare_dependency(
 	link_with: static_library('durable_sim_disk', 'sim_disk.c', dependencies: dep_durable),
 	include_directories: include_directories('.'), dependencies: dep_durable_check)
 
-skip_without_libraft = ['-c', 'echo "skipped: the test needs libraft 0.22.1, and this build lacks it"; exit 77']
-if not dep_libraft.found()
-	foreach name : ['behaviour', 'deliveries', 'outcome', 'placement', 'tenant']
-		test('unit/durable/' + name, find_program('sh'), args: skip_without_libraft, kwargs: unit_test)
-	endforeach
-	subdir_done()
-endif
-
 durable_persist = declare_dependency(
 	link_with: static_library('durable_persist', 'persist.c', dependencies: [raft_harness, dep_raft_adapter]),
 	include_directories: include_directories('.'), dependencies: [raft_harness, durable_sim_disk, dep_raft_adapter])

@@ -9,7 +9,6 @@
  *   raft_restore.c    converts a snapshot that etcdctl has restored
  *   raft.c            runs the member (cluster/raft) on the event loop
  *   clock_guard.c     compares the members' wall clocks
- *   raft_absent.c     replaces this folder in a build without libraft
  *
  * raft_transport.h and raft_backend.h connect the member to the peers and to the etcd services.
  * All functions run on the control thread.

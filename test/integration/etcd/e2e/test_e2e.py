@@ -17,7 +17,7 @@ import shutil
 import pytest
 
 from harness import build
-from harness.common import need, need_library, run, skip
+from harness.common import need, run, skip
 from harness.toolchains import BUILD_S, locked_cache
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -112,8 +112,6 @@ def passing(*files):
 def test_suite(netns, tmp_path, mode, name):
     """The suite uses fixed ports, so each test needs a network of its own."""
     need("go", "etcdctl", "openssl", "curl")
-    if mode == "raft":
-        need_library("raft")
     if not SUITE.is_dir():
         skip("golang-etcd-server-dev is not installed")
     program = build_suite(mode)
