@@ -112,12 +112,21 @@ dep_jemalloc = declare_dependency(link_args: jemalloc_link_args)
 dep_libraft = dependency('raft', version: '== 0.22.1', static: true)
 # libxcrypt provides bcrypt for passwords.
 dep_crypt = cc.find_library('crypt')
-# Debian's mbedtls 2.28 has no pkg-config file.
-dep_mbedtls = declare_dependency(dependencies: [
-	cc.find_library('mbedtls'),
-	cc.find_library('mbedx509'),
-	cc.find_library('mbedcrypto'),
-])
+# Only the targets whose own files include mbedtls name this dependency, and they do not pass it on.
+dep_mbedtls = []
+foreach name : ['mbedtls', 'mbedx509', 'mbedcrypto']
+	# Debian's mbedtls 2.28 has no pkg-config files.
+	described = dependency(name, method: 'pkg-config', required: false)
+	dep_mbedtls += described.found() ? described : cc.find_library(name)
+endforeach
+mbedtls_major = cc.get_define('MBEDTLS_VERSION_MAJOR', prefix: '#include <mbedtls/version.h>', dependencies: dep_mbedtls).to_int()
+control_tls = get_option('control_tls')
+if control_tls == 'auto'
+	control_tls = mbedtls_major < 4 ? 'mbedtls' : 'openssl'
+elif control_tls == 'mbedtls' and mbedtls_major >= 4
+	error('control_tls=mbedtls needs mbedtls 2.28 or 3.x, but found @0@.x; use -Dcontrol_tls=openssl'.format(mbedtls_major))
+endif
+summary('TLS of the control thread', control_tls)
 dep_openssl = dependency('openssl', version: '>= 3.0')
 
 # gold links a test program ten times as fast as the default linker.

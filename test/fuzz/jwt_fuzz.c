@@ -14,9 +14,9 @@
 #include <unistd.h>
 
 #include <mbedtls/base64.h>
-#include <mbedtls/md.h>
 
 #include <api/auth/auth_priv.h>
+#include <base/tls/hmac.h>
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/bytebuf.h>
@@ -107,9 +107,8 @@ static void send_as_issuer(struct rp_span text)
 	append_encoded(&token, text.data, header_bytes);
 	rp_bytebuf_append(&token, ".", 1);
 	append_encoded(&token, newline + 1, text.length - header_bytes - 1);
-	RP_ASSERT(mbedtls_md_hmac(mbedtls_md_info_from_type(MBEDTLS_MD_SHA256),
-			  (const uint8_t *)shared_key, strlen(shared_key), token.data, token.length,
-			  signature) == 0);
+	RP_ASSERT(rp_hmac((const uint8_t *)shared_key, strlen(shared_key), token.data, token.length,
+		signature));
 	rp_bytebuf_append(&token, ".", 1);
 	append_encoded(&token, signature, sizeof(signature));
 	is_accepted(hs256, rp_bytebuf_span(&token));

@@ -14,7 +14,7 @@ fuzz_targets = {
 	'http1': [dep_grpc],
 	'http2': [dep_grpc],
 	'join': [dep_control, dep_modules, raft_harness],
-	'jwt': [dep_auth, dep_grpc],
+	'jwt': [dep_auth, dep_grpc, dep_mbedtls],
 	'link': [dep_link],
 	'nats': [dep_nats_rig],
 	'net': [dep_ip],

@@ -2,25 +2,26 @@
 /*
  * JSON Web Tokens (RFC 7519) signed with HS256 or RS256 (RFC 7518). The tokens have the same claims
  * as etcd's: `username`, `revision` and `exp`.
+ *
+ * RSA comes from OpenSSL in every build, so all nodes accept the same keys. mbedtls 4 is limited to
+ * 4096 bits, and its process-wide key store has no locks by default.
  */
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/random.h>
 #include <sys/stat.h>
 
 #include <jansson.h>
 #include <mbedtls/base64.h>
-#include <mbedtls/md.h>
-#include <mbedtls/pk.h>
-#include <mbedtls/x509_crt.h>
+#include <openssl/err.h>
+#include <openssl/pem.h>
 
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/secret_file.h>
-#include <base/tls/compat.h>
+#include <base/tls/hmac.h>
 
 #include "auth_priv.h"
 
@@ -39,13 +40,8 @@ struct auth_jwt {
 	uint8_t *secret; /* The shared key, for HS256. */
 	size_t secret_length;
 	/* The private and the public key, for RS256. */
-	mbedtls_pk_context sign_key, verify_key;
+	EVP_PKEY *sign_key, *verify_key;
 };
-
-static int random_bytes(void *ctx, unsigned char *out, size_t length)
-{
-	return getrandom(out, length, 0) == (ssize_t)length ? 0 : -1;
-}
 
 /* ---- keys ---- */
 
@@ -77,47 +73,60 @@ static uint8_t *file_read(const char *path, size_t *length, char error[RP_AUTH_K
 	return NULL;
 }
 
-/*
- * Extracts the public key from an X.509 certificate, because etcd accepts a certificate as the key
- * file.
- */
-static int certificate_key(mbedtls_pk_context *key, const uint8_t *pem, size_t length)
+/* Refuses an encrypted key. OpenSSL's default would ask for the password on the terminal. */
+static int no_password(char *out, int size, int writing, void *ctx)
 {
-	unsigned char text[4096];
-	mbedtls_x509_crt crt;
-	int rc;
-
-	mbedtls_x509_crt_init(&crt);
-	rc = mbedtls_x509_crt_parse(&crt, pem, length);
-	if (rc == 0)
-		rc = mbedtls_pk_write_pubkey_pem(&crt.pk, text, sizeof(text));
-	if (rc == 0)
-		rc = mbedtls_pk_parse_public_key(key, text, strlen((char *)text) + 1);
-	mbedtls_x509_crt_free(&crt);
-	return rc;
+	return -1;
 }
 
-/* Loads an RSA key from a PEM file. Returns false on failure, with a message in `error`. */
-static bool key_load(mbedtls_pk_context *key, const char *path, bool private, char *error)
+static EVP_PKEY *private_key_parse(BIO *in, bool is_pem)
+{
+	return is_pem ? PEM_read_bio_PrivateKey(in, NULL, no_password, NULL)
+		      : d2i_PrivateKey_bio(in, NULL);
+}
+
+static EVP_PKEY *public_key_parse(BIO *in, bool is_pem)
+{
+	EVP_PKEY *key;
+	X509 *cert;
+
+	key = is_pem ? PEM_read_bio_PUBKEY(in, NULL, no_password, NULL) : d2i_PUBKEY_bio(in, NULL);
+	if (key)
+		return key;
+	/* etcd also accepts a certificate as the key file. */
+	(void)BIO_reset(in);
+	cert = is_pem ? PEM_read_bio_X509(in, NULL, no_password, NULL) : d2i_X509_bio(in, NULL);
+	key = cert ? X509_get_pubkey(cert) : NULL;
+	X509_free(cert);
+	return key;
+}
+
+/*
+ * Loads an RSA key from a file in PEM or DER. Returns false on failure, with a message in `error`.
+ * The caller frees `*key` in either case.
+ */
+static bool key_load(EVP_PKEY **key, const char *path, bool private, char *error)
 {
 	size_t length;
-	uint8_t *pem = file_read(path, &length, error);
-	int rc;
+	uint8_t *data = file_read(path, &length, error);
+	bool is_pem;
+	BIO *in;
 
-	if (!pem)
+	if (!data)
 		return false;
-	/* mbedtls requires the length of PEM data to include the terminating zero. */
-	rc = private ? rp_mbedtls_parse_key(key, pem, length + 1, random_bytes, NULL)
-		     : mbedtls_pk_parse_public_key(key, pem, length + 1);
-	if (rc != 0 && !private)
-		rc = certificate_key(key, pem, length + 1);
-	explicit_bzero(pem, length);
-	free(pem);
-	if (rc == 0 && mbedtls_pk_can_do(key, MBEDTLS_PK_RSA))
+	is_pem = strstr((const char *)data, "-----BEGIN") != NULL;
+	in = BIO_new_mem_buf(data, (int)length);
+	RP_ASSERT(in != NULL);
+	*key = private ? private_key_parse(in, is_pem) : public_key_parse(in, is_pem);
+	BIO_free(in);
+	ERR_clear_error();
+	explicit_bzero(data, length);
+	free(data);
+	if (*key && EVP_PKEY_is_a(*key, "RSA") && EVP_PKEY_get_size(*key) <= SIGNATURE_BYTES_MAX)
 		return true;
 	snprintf(error, RP_AUTH_KEY_ERROR_BYTES,
-		"auth: the JWT key file %s does not contain an RSA key in PEM format (mbedtls error -0x%x)",
-		path, (unsigned)-rc);
+		"auth: the JWT key file %s does not contain an RSA key in PEM format; use an unencrypted %s key of at most %d bits",
+		path, private ? "private" : "public", 8 * SIGNATURE_BYTES_MAX);
 	return false;
 }
 
@@ -151,8 +160,6 @@ struct auth_jwt *auth_jwt_new(
 	bool good;
 
 	RP_ASSERT(j != NULL);
-	mbedtls_pk_init(&j->sign_key);
-	mbedtls_pk_init(&j->verify_key);
 	j->rsa = config->token == RP_API_TOKEN_JWT_RS256;
 	j->alg = j->rsa ? "RS256" : "HS256";
 	j->can_sign = private[0] != '\0';
@@ -188,8 +195,8 @@ void auth_jwt_free(struct auth_jwt *j)
 {
 	if (!j)
 		return;
-	mbedtls_pk_free(&j->sign_key);
-	mbedtls_pk_free(&j->verify_key);
+	EVP_PKEY_free(j->sign_key);
+	EVP_PKEY_free(j->verify_key);
 	if (j->secret)
 		explicit_bzero(j->secret, j->secret_length);
 	free(j->secret);
@@ -231,46 +238,57 @@ static size_t url_decode(uint8_t *to, size_t size, const char *from, size_t leng
 
 /* ---- signatures ---- */
 
-static const mbedtls_md_info_t *sha256(void)
+/* Signs with RS256. Returns the length of the signature, or 0 on failure. */
+static size_t rsa_sign(EVP_PKEY *key, const void *text, size_t length, uint8_t *out)
 {
-	return mbedtls_md_info_from_type(MBEDTLS_MD_SHA256);
+	EVP_MD_CTX *ctx = EVP_MD_CTX_new();
+	size_t n = SIGNATURE_BYTES_MAX;
+	int rc;
+
+	RP_ASSERT(ctx != NULL);
+	rc = EVP_DigestSignInit(ctx, NULL, EVP_sha256(), NULL, key);
+	if (rc == 1)
+		rc = EVP_DigestSign(ctx, out, &n, text, length);
+	EVP_MD_CTX_free(ctx);
+	ERR_clear_error();
+	return rc == 1 ? n : 0;
+}
+
+static bool rsa_verify(EVP_PKEY *key, const void *text, size_t length, const uint8_t *signature,
+	size_t signature_length)
+{
+	EVP_MD_CTX *ctx = EVP_MD_CTX_new();
+	int rc;
+
+	RP_ASSERT(ctx != NULL);
+	rc = EVP_DigestVerifyInit(ctx, NULL, EVP_sha256(), NULL, key);
+	if (rc == 1)
+		rc = EVP_DigestVerify(ctx, signature, signature_length, text, length);
+	EVP_MD_CTX_free(ctx);
+	/* A TLS session of this thread would take a remaining error for its own. */
+	ERR_clear_error();
+	return rc == 1;
 }
 
 /* Signs `text` into `out`. Returns the length of the signature, or 0 on failure. */
 static size_t signature_make(struct auth_jwt *j, const char *text, size_t length, uint8_t *out)
 {
-	uint8_t hash[32];
-	size_t n = 0;
-
-	if (!j->rsa)
-		return mbedtls_md_hmac(sha256(), j->secret, j->secret_length,
-			       (const unsigned char *)text, length, out) == 0
-			       ? 32
-			       : 0;
-	if (mbedtls_md(sha256(), (const unsigned char *)text, length, hash) != 0 ||
-		rp_mbedtls_sign_sha256(
-			&j->sign_key, hash, out, SIGNATURE_BYTES_MAX, &n, random_bytes, NULL) != 0)
-		return 0;
-	return n;
+	if (j->rsa)
+		return rsa_sign(j->sign_key, text, length, out);
+	return rp_hmac(j->secret, j->secret_length, text, length, out) ? RP_HMAC_BYTES : 0;
 }
 
 /* Verifies a signature. The HMAC comparison takes constant time. */
 static bool signature_is_valid(struct auth_jwt *j, const char *text, size_t length,
 	const uint8_t *signature, size_t signature_length)
 {
-	uint8_t hash[32], differ = 0;
+	uint8_t mac[RP_HMAC_BYTES];
 
 	if (j->rsa)
-		return mbedtls_md(sha256(), (const unsigned char *)text, length, hash) == 0 &&
-		       mbedtls_pk_verify(&j->verify_key, MBEDTLS_MD_SHA256, hash, sizeof(hash),
-			       signature, signature_length) == 0;
-	if (signature_length != sizeof(hash) ||
-		mbedtls_md_hmac(sha256(), j->secret, j->secret_length, (const unsigned char *)text,
-			length, hash) != 0)
+		return rsa_verify(j->verify_key, text, length, signature, signature_length);
+	if (!rp_hmac(j->secret, j->secret_length, text, length, mac))
 		return false;
-	for (size_t i = 0; i < sizeof(hash); i++)
-		differ |= hash[i] ^ signature[i];
-	return differ == 0;
+	return signature_length == sizeof(mac) && CRYPTO_memcmp(mac, signature, sizeof(mac)) == 0;
 }
 
 /* ---- tokens ---- */

@@ -4,12 +4,12 @@
 
 #include <stdlib.h>
 
-#include <mbedtls/md.h>
-
 #include <authpb/auth.pb-c.h>
 #include <base/loop/loop.h>
+#include <base/tls/hmac.h>
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
+#include <base/util/bytes.h>
 #include <base/util/fnv.h>
 #include <base/util/turns.h>
 
@@ -98,21 +98,19 @@ static const char *fault_of(const struct auth_user *u, const char *hash, bool ma
 static struct auth_digest digest_of(
 	const struct auth_passwords *p, const struct auth_credentials *c, struct rp_span hash)
 {
-	struct auth_digest digest;
-	mbedtls_md_context_t md;
-	int rc;
-
-	mbedtls_md_init(&md);
-	rc = mbedtls_md_setup(&md, mbedtls_md_info_from_type(MBEDTLS_MD_SHA256), /* hmac= */ 1);
-	RP_ASSERT(rc == 0);
-	rc |= mbedtls_md_hmac_starts(&md, (const uint8_t *)p->secret, sizeof(p->secret));
 	/* The terminators separate the fields. */
-	rc |= mbedtls_md_hmac_update(&md, (const uint8_t *)c->name, strlen(c->name) + 1);
-	rc |= mbedtls_md_hmac_update(&md, (const uint8_t *)c->password, strlen(c->password) + 1);
-	rc |= mbedtls_md_hmac_update(&md, hash.data, hash.length);
-	rc |= mbedtls_md_hmac_finish(&md, digest.bytes);
-	RP_ASSERT(rc == 0);
-	mbedtls_md_free(&md);
+	size_t name_bytes = strlen(c->name) + 1, password_bytes = strlen(c->password) + 1;
+	size_t length = name_bytes + password_bytes + hash.length;
+	uint8_t *text = rp_malloc(length);
+	struct rp_writer w = rp_writer_of(text, length);
+	struct auth_digest digest;
+
+	rp_write_bytes(&w, c->name, name_bytes);
+	rp_write_bytes(&w, c->password, password_bytes);
+	rp_write_bytes(&w, hash.data, hash.length);
+	RP_ASSERT(rp_hmac(p->secret, sizeof(p->secret), text, length, digest.bytes));
+	explicit_bzero(text, length);
+	free(text);
 	return digest;
 }
 

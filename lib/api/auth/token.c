@@ -18,9 +18,8 @@
 #include <sys/random.h>
 #include <time.h>
 
-#include <mbedtls/md.h>
-
 #include <authpb/auth.pb-c.h>
+#include <base/tls/hmac.h>
 #include <base/util/assert.h>
 #include <base/util/hash.h>
 
@@ -158,8 +157,7 @@ static size_t mac_append(
 		auth->rpc->config.cluster_id, enforced ? auth->root_digest : u->password_id,
 		(int)length, text);
 
-	RP_ASSERT(mbedtls_md_hmac(mbedtls_md_info_from_type(MBEDTLS_MD_SHA256), secret.data,
-			  secret.length, (uint8_t *)input, (size_t)n, mac) == 0);
+	RP_ASSERT(rp_hmac(secret.data, secret.length, input, (size_t)n, mac));
 	return hex_append(text, length, mac, sizeof(mac));
 }
 

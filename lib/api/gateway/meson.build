@@ -6,4 +6,4 @@ lib_gateway = static_library('rp_gateway',
 	c_args: control_plane_args,
 )
 dep_gateway = declare_dependency(link_with: lib_gateway,
-	dependencies: [dep_util, dep_grpc, dep_proto, dep_jansson, dep_mbedtls])
+	dependencies: [dep_util, dep_grpc, dep_proto, dep_jansson])

@@ -8,6 +8,8 @@
 #include <base/util/assert.h>
 #include "tls_priv.h"
 
+const struct rp_tls_library *const rp_tls_control = &TLS_CONTROL_LIBRARY;
+
 /* TLS 1.3 comes first. For TLS 1.2, RFC 9113 allows only ephemeral key exchange with an AEAD. */
 static const struct tls_suite config_suites[TLS_SUITES_MAX] = {
 	{0x1301, "TLS_AES_128_GCM_SHA256"},
@@ -93,7 +95,7 @@ static bool config_setup(
 struct rp_tls_config *rp_tls_config_new(
 	const struct rp_tls_params *p, char *error, size_t error_size)
 {
-	const struct rp_tls_library *library = p->library ? p->library : &rp_tls_mbedtls;
+	const struct rp_tls_library *library = p->library ? p->library : rp_tls_control;
 	struct tls_config_error e = {"memory", "the allocation failed"};
 	struct rp_tls_config *c = calloc(1, library->config_bytes);
 

@@ -11,13 +11,13 @@
 #include <mbedtls/error.h>
 #include <mbedtls/oid.h>
 #include <mbedtls/ssl.h>
+#include <mbedtls/version.h>
 
-#include <base/tls/compat.h>
 #include <base/util/span.h>
 #include "tls_priv.h"
 
 #ifndef MBEDTLS_THREADING_C
-#error "Handshakes run on several threads, so mbedtls must be built with MBEDTLS_THREADING_C"
+#error "Handshakes on several threads need MBEDTLS_THREADING_C; use -Dcontrol_tls=openssl"
 #endif
 
 /*
@@ -213,11 +213,25 @@ static int config_parse_key(struct mbed_config *c, struct rp_span pem)
 
 	if (!text)
 		return MBEDTLS_ERR_PK_ALLOC_FAILED;
-	ret = rp_mbedtls_parse_key(
-		&c->key, text, pem.length + 1, mbedtls_ctr_drbg_random, &c->drbg);
+#if MBEDTLS_VERSION_MAJOR >= 3
+	ret = mbedtls_pk_parse_key(&c->key, (const unsigned char *)text, pem.length + 1, NULL, 0,
+		mbedtls_ctr_drbg_random, &c->drbg);
+#else
+	ret = mbedtls_pk_parse_key(&c->key, (const unsigned char *)text, pem.length + 1, NULL, 0);
+#endif
 	explicit_bzero(text, pem.length);
 	free(text);
 	return ret;
+}
+
+/* Checks that the certificate and the private key belong together. */
+static int config_check_pair(struct mbed_config *c)
+{
+#if MBEDTLS_VERSION_MAJOR >= 3
+	return mbedtls_pk_check_pair(&c->cert.pk, &c->key, mbedtls_ctr_drbg_random, &c->drbg);
+#else
+	return mbedtls_pk_check_pair(&c->cert.pk, &c->key);
+#endif
 }
 
 static void config_add_expiry(struct mbed_config *c, const mbedtls_x509_crt *chain)
@@ -323,8 +337,7 @@ static int config_setup(struct mbed_config *c, const struct rp_tls_params *p, co
 	*what = "key";
 	ret = config_parse_key(c, p->key);
 	if (ret == 0)
-		ret = rp_mbedtls_check_pair(
-			&c->cert.pk, &c->key, mbedtls_ctr_drbg_random, &c->drbg);
+		ret = config_check_pair(c);
 	return ret != 0 ? ret : mbedtls_ssl_conf_own_cert(&c->ssl, &c->cert, &c->key);
 }
 

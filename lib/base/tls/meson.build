@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
+tls_sources = files('backlog.c', 'config.c', 'expiry.c', 'hmac.c', 'openssl.c', 'session.c')
 lib_tls = static_library('rp_tls',
-	'backlog.c', 'config.c', 'expiry.c', 'mbedtls.c', 'openssl.c', 'session.c',
+	tls_sources, control_tls == 'mbedtls' ? ['mbedtls.c'] : [],
+	c_args: '-DTLS_CONTROL_LIBRARY=rp_tls_' + control_tls,
 	include_directories: inc_lib,
-	dependencies: [dep_util, dep_mbedtls, dep_openssl],
+	dependencies: [dep_util, dep_openssl, control_tls == 'mbedtls' ? dep_mbedtls : []],
 )
-dep_tls = declare_dependency(link_with: lib_tls, dependencies: [dep_util, dep_mbedtls, dep_openssl])
+dep_tls = declare_dependency(link_with: lib_tls, dependencies: [dep_util, dep_openssl])

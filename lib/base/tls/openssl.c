@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The TLS of the data plane, with OpenSSL 3. See struct rp_tls_library.
+ * The TLS of the data plane, and in some builds of the control plane, with OpenSSL 3. See struct
+ * rp_tls_library.
  *
- * The same files serve the control plane, so a certificate must get the same verdict here as in
+ * The same files serve both libraries, so a certificate must get the same verdict here as in
  * mbedtls.c. verify_peer() corrects the cases in which the defaults of the libraries differ.
  */
 
@@ -209,11 +210,35 @@ static int verify_chain(struct ossl_config *c, STACK_OF(X509) * chain)
 	return X509_V_OK;
 }
 
-/* Overrules one finding of OpenSSL: the extended key usage of an authority restricts nothing. */
+/* Returns true if the server's certificate has the name that may replace its address. */
+static bool verify_has_alias(X509_STORE_CTX *store)
+{
+	const unsigned flags = X509_CHECK_FLAG_NO_WILDCARDS | X509_CHECK_FLAG_NEVER_CHECK_SUBJECT;
+	const SSL *ssl = X509_STORE_CTX_get_ex_data(store, SSL_get_ex_data_X509_STORE_CTX_idx());
+	const struct rp_tls_session *s = BIO_get_data(SSL_get_rbio(ssl));
+	X509 *cert = X509_STORE_CTX_get0_cert(store);
+
+	return s->address_alias && X509_check_host(cert, s->address_alias, 0, flags, NULL) == 1;
+}
+
+/* Returns true if the current finding of OpenSSL is no reason to reject the chain. */
+static bool verify_is_harmless(X509_STORE_CTX *store)
+{
+	switch (X509_STORE_CTX_get_error(store)) {
+	case X509_V_ERR_INVALID_PURPOSE:
+		/* The extended key usage of an authority restricts nothing. */
+		return X509_STORE_CTX_get_error_depth(store) > 0;
+	case X509_V_ERR_IP_ADDRESS_MISMATCH:
+		return verify_has_alias(store);
+	default:
+		return false;
+	}
+}
+
+/* Overrules the harmless findings. OpenSSL then continues with its other checks. */
 static int verify_finding(int ok, X509_STORE_CTX *store)
 {
-	if (ok || X509_STORE_CTX_get_error(store) != X509_V_ERR_INVALID_PURPOSE ||
-		X509_STORE_CTX_get_error_depth(store) == 0)
+	if (ok || !verify_is_harmless(store))
 		return ok;
 	X509_STORE_CTX_set_error(store, X509_V_OK);
 	return 1;
@@ -644,7 +669,10 @@ static void session_count_memory(struct ossl_session *s)
 
 	if (SSL_in_init(s->ssl))
 		bytes += HANDSHAKE_BYTES;
-	if (session_has_record(s))
+	/* A session between nodes keeps the buffers of both directions. */
+	if (s->base.config->between_nodes)
+		bytes += 2 * RECORD_BUFFER_BYTES;
+	else if (session_has_record(s))
 		bytes += RECORD_BUFFER_BYTES;
 	s->base.library_bytes = bytes;
 }

@@ -4,7 +4,7 @@
 /*
  * TLS sessions over memory buffers. A session has no socket, so the same code protects client
  * connections and the links between nodes. The shards use OpenSSL for its speed, and the control
- * plane uses mbedtls. Both libraries take the same parameters and make the same checks.
+ * plane uses rp_tls_control. Both libraries take the same parameters and make the same checks.
  *
  * 1. Create a configuration with rp_tls_config_new(). One configuration serves many sessions.
  * 2. Create a session for each connection with rp_tls_session_new().
@@ -33,8 +33,10 @@ struct rp_tls_config;
 struct rp_tls_library;
 struct rp_tls_session;
 
-/** The values of rp_tls_params.library. */
-extern const struct rp_tls_library rp_tls_mbedtls, rp_tls_openssl;
+/** The library of the shards. */
+extern const struct rp_tls_library rp_tls_openssl;
+/** The library of the control plane: mbedtls or OpenSSL, by meson's option control_tls. */
+extern const struct rp_tls_library *const rp_tls_control;
 
 /** The capacity of a session's input buffer, which exceeds the largest TLS record. */
 #define RP_TLS_IN_BYTES (32u << 10)
@@ -43,7 +45,7 @@ extern const struct rp_tls_library rp_tls_mbedtls, rp_tls_openssl;
 
 /** The input of rp_tls_config_new(), which copies everything. */
 struct rp_tls_params {
-	const struct rp_tls_library *library; /**< NULL selects rp_tls_mbedtls. */
+	const struct rp_tls_library *library; /**< NULL selects rp_tls_control. */
 	bool server;
 	/** The certificate chain and private key in PEM. Both are optional for a client. */
 	struct rp_span cert, key;
@@ -109,7 +111,7 @@ struct rp_tls_session *rp_tls_session_new(
 	struct rp_tls_config *config, const char *server_name, struct rp_span server_address);
 
 /**
- * Makes a new client session of rp_tls_mbedtls accept a certificate that has exactly this DNS name
+ * Makes a new client session accept a certificate that has exactly this DNS name
  * in place of `server_address`.
  * @param name A static text, or NULL.
  */
@@ -218,7 +220,7 @@ const char *rp_tls_peer_cn(const struct rp_tls_session *session);
 bool rp_tls_peer_has_address(const struct rp_tls_session *session, struct rp_span address);
 /**
  * Returns true if the peer's certificate is valid for a DNS name, by the rules for a server's name.
- * Only rp_tls_openssl can make this check after the handshake; rp_tls_mbedtls returns false.
+ * Only rp_tls_openssl can make this check after the handshake; mbedtls returns false.
  */
 bool rp_tls_peer_has_name(const struct rp_tls_session *session, const char *name);
 #define RP_TLS_BINDING_BYTES 32

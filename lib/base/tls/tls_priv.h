@@ -112,6 +112,9 @@ struct rp_tls_library {
 	uint16_t (*suite)(const struct rp_tls_session *s);
 };
 
+/** Exists only in a build whose control plane uses mbedtls. */
+extern const struct rp_tls_library rp_tls_mbedtls;
+
 /** Returns true for a suite of TLS 1.3, whose numbers begin with 0x13 (RFC 8446, B.4). */
 static inline bool tls_suite_is_1_3(const struct tls_suite *suite)
 {

@@ -5,6 +5,7 @@
 #include <mbedtls/constant_time.h>
 #include <mbedtls/md.h>
 
+#include <base/tls/hmac.h>
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
 #include <base/util/cluster_version.h>
@@ -210,8 +211,7 @@ bool link_mac(const struct link_hello *h, enum link_direction direction, const v
 	rp_write_bytes(&w, h->binding, sizeof(h->binding));
 	rp_write_u8(&w, (uint8_t)direction);
 	RP_ASSERT(!w.bad);
-	return mbedtls_md_hmac(mbedtls_md_info_from_type(MBEDTLS_MD_SHA256), key, key_length, text,
-		       (size_t)(w.pos - text), mac) == 0;
+	return rp_hmac(key, key_length, text, (size_t)(w.pos - text), mac);
 }
 
 bool link_mac_equal(const uint8_t a[LINK_MAC_BYTES], const uint8_t b[LINK_MAC_BYTES])

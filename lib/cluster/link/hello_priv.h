@@ -164,7 +164,7 @@ bool link_verdict_read(uint8_t *refusal, const uint8_t *in);
  * Computes the HMAC-SHA-256 of a protocol tag, the transcript `h` and the direction.
  *
  * @param key The cluster secret, of `key_length` bytes.
- * @return False if mbedtls ran out of memory.
+ * @return False if memory ran out.
  */
 bool link_mac(const struct link_hello *h, enum link_direction direction, const void *key,
 	size_t key_length, uint8_t mac[LINK_MAC_BYTES]);

@@ -11,6 +11,7 @@
 
 #include <mbedtls/platform_util.h>
 
+#include <base/tls/hmac.h>
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <base/util/mbuf.h>
@@ -89,6 +90,8 @@ void rp_links_set_secrets(struct rp_links *l, const void *secret, size_t length,
 	l->config.secret_length = length;
 	l->config.secret_previous = secret_take(l->secret_previous, previous, previous_length);
 	l->config.secret_previous_length = previous_length;
+	if (length > 0)
+		rp_hmac_warm_up();
 	if (length == 0 && link_is_lead(l))
 		RP_LOG(RP_LOG_LINK, RP_LOG_ERROR,
 			"links.secret_file is not set: links to other nodes are not authenticated; set the option on every node");

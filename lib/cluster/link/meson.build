@@ -20,4 +20,4 @@ lib_link = static_library('rp_link',
 	gnu_symbol_visibility: 'hidden',
 	override_options: unity_options,
 )
-dep_link = declare_dependency(link_with: lib_link, dependencies: [dep_util, dep_model, dep_tls, dep_dpdk, dep_mbedtls])
+dep_link = declare_dependency(link_with: lib_link, dependencies: [dep_util, dep_model, dep_tls, dep_dpdk])

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 control_deps = [dep_admin, dep_conf, dep_queue_proxy, dep_raft_adapter, dep_shard, dep_services, dep_gateway, dep_grpc, dep_tls, dep_metrics, dep_port, dep_ring,
-		dep_proto, dep_mbedtls, dep_storage, dep_snapshot]
+		dep_proto, dep_storage, dep_snapshot]
 lib_control = static_library('rp_control',
 	'assembly.c', 'control.c', 'operations.c',
 	'core/component.c', 'core/key_space.c', 'core/module.c', 'core/phase.c', 'core/queue_proxy_host.c', 'core/server_limits.c', 'core/snapshots.c',
@@ -19,7 +19,7 @@ lib_control = static_library('rp_control',
 	# Otherwise catalog/catalog.h of this folder would hide that of lib/catalog.
 	implicit_include_directories: false,
 	include_directories: inc_lib,
-	dependencies: control_deps,
+	dependencies: [control_deps, dep_mbedtls],
 	c_pch: precompiles_dpdk ? 'core/pch.h' : [],
 )
 dep_control = declare_dependency(link_with: lib_control, dependencies: control_deps)

@@ -61,8 +61,9 @@ def install(ca, name):
 
 
 def has_tls_1_3():
-    """A node offers TLS 1.3 if it links mbedtls 3.6 or later."""
-    return int(re.search(r"libmbedtls\.so\.(\d+)", run("ldd", build.program("ringpostd")).stdout)[1]) >= 21
+    """A node offers TLS 1.3 unless its TLS comes from an mbedtls before 3.6."""
+    mbedtls = re.search(r"libmbedtls\.so\.(\d+)", run("ldd", build.program("ringpostd")).stdout)
+    return not mbedtls or int(mbedtls[1]) >= 21
 
 
 def assert_versions(server, ca, offered):

@@ -15,5 +15,5 @@ if get_option('b_sanitize') != 'none'
 		files('../../../lib/base/util/assert.c', '../../../lib/base/util/hash.c', '../../../lib/base/util/hmap.c',
 			'../../../lib/base/util/process_name.c', '../../../lib/model/consumer_settings.c', '../../../lib/model/key.c',
 			'../../../lib/model/record.c', '../../../lib/model/uuid.c'),
-		include_directories: inc_lib, dependencies: [dep_mbedtls], override_options: ['b_sanitize=none'])
+		include_directories: inc_lib, override_options: ['b_sanitize=none'])
 endif

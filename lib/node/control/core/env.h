@@ -31,8 +31,8 @@
 	((type *)memcpy(rp_zalloc(sizeof(type)), &(type){__VA_ARGS__}, sizeof(type)))
 
 /**
- * The status that the Raft member (node/control/raft/raft.h) publishes. All fields are 0 in broadcast mode,
- * so the components work alike in both modes.
+ * The status that the Raft member (node/control/raft/raft.h) publishes. All fields are 0 in
+ * broadcast mode, so the components work alike in both modes.
  */
 struct control_raft_view {
 	struct rp_kv *kv; /**< the replicated store */

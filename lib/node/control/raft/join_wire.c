@@ -2,9 +2,8 @@
 
 /* Frames and signs the messages of Raft.Join; see join_wire.h. */
 
-#include <mbedtls/md.h>
-
 #include <api/peer/peer.h>
+#include <base/tls/hmac.h>
 #include <base/util/assert.h>
 #include <base/util/fnv.h>
 #include <node/control/raft/join_wire.h>
@@ -22,8 +21,7 @@ static void join_sign(struct rp_span request, struct rp_span secret, uint8_t mac
 
 	rp_raft_put_text(&text, "ringpost join 1");
 	rp_bytebuf_append(&text, request.data, request.length);
-	RP_ASSERT(mbedtls_md_hmac(mbedtls_md_info_from_type(MBEDTLS_MD_SHA256), secret.data,
-			  secret.length, text.data, text.length, mac) == 0);
+	RP_ASSERT(rp_hmac(secret.data, secret.length, text.data, text.length, mac));
 	rp_bytebuf_free(&text);
 }
 

@@ -4,8 +4,7 @@
 
 #include <sys/random.h>
 
-#include <mbedtls/md.h>
-
+#include <base/tls/hmac.h>
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
 #include <node/control/security/proof.h>
@@ -41,8 +40,7 @@ void control_proof_mac(const void *secret, size_t secret_length,
 	rp_write_bytes(&w, in->client_nonce, CONTROL_NONCE_BYTES);
 	rp_write_bytes(&w, in->server_nonce, CONTROL_NONCE_BYTES);
 	RP_ASSERT(!w.bad && w.pos == w.end);
-	RP_ASSERT(mbedtls_md_hmac(mbedtls_md_info_from_type(MBEDTLS_MD_SHA256), secret,
-			  secret_length, text, sizeof(text), mac) == 0);
+	RP_ASSERT(rp_hmac(secret, secret_length, text, sizeof(text), mac));
 }
 
 bool control_proof_equal(const uint8_t a[CONTROL_MAC_BYTES], const uint8_t b[CONTROL_MAC_BYTES])

@@ -115,7 +115,7 @@ int control_tls_load(const struct rp_conf *c, uint32_t link_shards, struct contr
 		}
 	}
 	if (rp_conf_has_https_client_url(c) || c->nats.tls) {
-		set->server = control_tls_server(c, &rp_tls_mbedtls, error, error_size);
+		set->server = control_tls_server(c, rp_tls_control, error, error_size);
 		if (!set->server)
 			return -EINVAL;
 	}

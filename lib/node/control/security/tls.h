@@ -36,7 +36,7 @@ struct control_tls *control_tls_create(struct control_env *env,
 /**
  * Loads the certificates that the node presents to clients.
  *
- * @param library rp_tls_openssl for a shard, or rp_tls_mbedtls for the control thread.
+ * @param library rp_tls_openssl for a shard, or rp_tls_control for the control thread.
  * @return A configuration that the caller releases, or NULL with a message in `error`.
  */
 struct rp_tls_config *control_tls_server(const struct rp_conf *conf,

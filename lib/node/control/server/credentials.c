@@ -49,7 +49,7 @@ static void check_certificates(const struct rp_conf *conf, struct rp_conf_report
 	control_tls_free(&set);
 	if (!conf->nats.tls)
 		return;
-	/* The NATS listener uses another library, which accepts fewer certificates. */
+	/* The NATS listener may use another library, which accepts fewer certificates. */
 	for_nats = control_tls_server(conf, &rp_tls_openssl, error, sizeof(error));
 	if (!for_nats)
 		rp_conf_report_failure(report, RP_EXIT_START, error);
@@ -172,7 +172,7 @@ static bool trial_run(struct trial *t)
 static int try_peer_url(
 	const struct rp_conf *conf, const char *host, char *error, size_t error_size)
 {
-	struct trial real = {conf, &rp_tls_mbedtls, conf->data_dir[0] == '\0', host};
+	struct trial real = {conf, rp_tls_control, conf->data_dir[0] == '\0', host};
 	struct trial precise = {conf, &rp_tls_openssl, real.uses_client_url, host};
 	bool has_passed = trial_run(&real);
 	const struct trial *failed;

@@ -2,10 +2,8 @@
 /* Tests the ways to authenticate: simple tokens, JWTs and client certificates. */
 #include <sys/stat.h>
 
-#include <sys/random.h>
-
-#include <mbedtls/pk.h>
-#include <mbedtls/rsa.h>
+#include <openssl/pem.h>
+#include <openssl/rsa.h>
 
 #include "auth_rig.h"
 
@@ -140,25 +138,13 @@ static void test_jwt(void **state)
 	unlink("etcd_auth_token_test.key");
 }
 
-static int test_random(void *ctx, unsigned char *out, size_t length)
-{
-	return getrandom(out, length, 0) == (ssize_t)length ? 0 : -1;
-}
-
 static int setup_rs256(void **state)
 {
-	static unsigned char pem[8192];
-	mbedtls_pk_context key;
-	FILE *f;
+	EVP_PKEY *key = EVP_RSA_gen(1024);
+	FILE *f = fopen("etcd_auth_token_test.pem", "w");
 
-	mbedtls_pk_init(&key);
-	assert_int_equal(mbedtls_pk_setup(&key, mbedtls_pk_info_from_type(MBEDTLS_PK_RSA)), 0);
-	assert_int_equal(
-		mbedtls_rsa_gen_key(mbedtls_pk_rsa(key), test_random, NULL, 1024, 65537), 0);
-	assert_int_equal(mbedtls_pk_write_key_pem(&key, pem, sizeof(pem)), 0);
-	mbedtls_pk_free(&key);
-	f = fopen("etcd_auth_token_test.pem", "w");
-	fputs((const char *)pem, f);
+	assert_true(PEM_write_PrivateKey(f, key, NULL, NULL, 0, NULL, NULL));
+	EVP_PKEY_free(key);
 	fclose(f);
 	return setup_with(state, RP_API_TOKEN_JWT_RS256, "etcd_auth_token_test.pem");
 }

@@ -64,7 +64,7 @@ static struct rp_tls_config *peer_config(struct check c)
 	if (c.by_client)
 		p.library = &rp_tls_openssl;
 	config = rp_tls_config_new(&p, NULL, 0);
-	p.library = &rp_tls_mbedtls;
+	p.library = rp_tls_control;
 	return config ? config : config_must(&p);
 }
 
@@ -168,6 +168,18 @@ static void usages(void **state)
 	ACCEPTS(&leaf, &narrow_ca);
 }
 
+static bool openssl_loads(const struct test_cert *cert)
+{
+	struct rp_tls_params p = {.library = &rp_tls_openssl,
+		.cert = test_span(cert->cert),
+		.key = test_span(cert->key),
+		.skip_verify = true};
+	struct rp_tls_config *config = rp_tls_config_new(&p, NULL, 0);
+
+	rp_tls_config_unref(config);
+	return config != NULL;
+}
+
 static void strength(void **state)
 {
 	static struct test_cert strong, weak, sha1;
@@ -179,8 +191,13 @@ static void strength(void **state)
 	}
 	ACCEPTS(&strong);
 	ACCEPTS(&strong, .by_client = true);
-	REFUSES("", &weak);
-	REFUSES("", &sha1);
+	assert_false(openssl_loads(&weak));
+	assert_false(openssl_loads(&sha1));
+	/* Only a peer with mbedtls can therefore present these certificates. */
+	if (rp_tls_control != &rp_tls_openssl) {
+		REFUSES("", &weak);
+		REFUSES("", &sha1);
+	}
 }
 
 static void names(void **state)
@@ -210,6 +227,45 @@ static void names(void **state)
 			rp_tls_peer_has_address(p.server, (struct rp_span){v6, 16}), last == 1);
 	}
 	pair_close(&p);
+}
+
+/* Returns true if a client that dials 10.0.0.1 accepts the server. */
+static bool accepts_with_alias(const struct test_cert *server, const char *alias)
+{
+	const uint8_t address[4] = {10, 0, 0, 1};
+	struct check c = {server, .by_client = true, .between_nodes = true};
+	struct pair p = {.client_config = checker_config(c), .server_config = peer_config(c)};
+	bool is_open;
+
+	p.client = rp_tls_session_new(p.client_config, NULL, (struct rp_span){address, 4});
+	p.server = rp_tls_session_new(p.server_config, NULL, (struct rp_span){0});
+	rp_tls_session_set_address_alias(p.client, alias);
+	handshake(p.client, p.server, 4096, &p.client_result, &p.server_result);
+	is_open = rp_tls_open(p.client);
+	pair_close(&p);
+	return is_open;
+}
+
+/* An alias replaces the check of the address, and no other check. */
+static void address_alias(void **state)
+{
+	const char *alias = "edge.a.test";
+	struct test_cert cert, namesake;
+
+	ISSUE(&cert, &ca, .names = "DNS:edge.a.test");
+	assert_true(accepts_with_alias(&cert, alias));
+	assert_false(accepts_with_alias(&cert, NULL));
+	ISSUE(&cert, &ca, .names = "IP:10.0.0.1");
+	assert_true(accepts_with_alias(&cert, alias));
+	ISSUE(&cert, &ca, .names = "DNS:*.a.test,IP:10.0.0.2");
+	assert_false(accepts_with_alias(&cert, alias));
+	test_cert_make(&cert, &ca, alias, NULL, NULL);
+	assert_false(accepts_with_alias(&cert, alias));
+	ISSUE(&cert, &ca, .names = "DNS:edge.a.test", .end = "20210101000000Z");
+	assert_false(accepts_with_alias(&cert, alias));
+	test_cert_make(&namesake, NULL, "authority", NULL, NULL);
+	ISSUE(&cert, &namesake, .names = "DNS:edge.a.test");
+	assert_false(accepts_with_alias(&cert, alias));
 }
 
 static void revocation(void **state)
@@ -314,16 +370,18 @@ int main(void)
 		cmocka_unit_test(usages),
 		cmocka_unit_test(strength),
 		cmocka_unit_test(names),
+		cmocka_unit_test(address_alias),
 		cmocka_unit_test(revocation),
 		cmocka_unit_test(revocation_after_reload),
 		cmocka_unit_test(expiry_times),
 	};
+	int combinations = rp_tls_control == &rp_tls_openssl ? 2 : 4;
 	int failures = 0;
 
 	test_cert_make(&ca, NULL, "authority", NULL, NULL);
 	ISSUE(&own, &ca);
-	for (int i = 0; i < 4; i++) {
-		library = i < 2 ? &rp_tls_openssl : &rp_tls_mbedtls;
+	for (int i = 0; i < combinations; i++) {
+		library = i < 2 ? &rp_tls_openssl : rp_tls_control;
 		suites = i % 2 ? NULL : suites_1_2;
 		if (!suites && !library->has_1_3)
 			continue;

@@ -419,11 +419,12 @@ int main(void)
 		cmocka_unit_test(test_garbage),
 		cmocka_unit_test(test_reload),
 	};
+	int combinations = rp_tls_control == &rp_tls_openssl ? 1 : 4;
 	int failures = 0;
 
-	for (int i = 0; i < 4; i++) {
-		libraries[0] = i & 1 ? &rp_tls_mbedtls : &rp_tls_openssl;
-		libraries[1] = i & 2 ? &rp_tls_mbedtls : &rp_tls_openssl;
+	for (int i = 0; i < combinations; i++) {
+		libraries[0] = i & 1 ? rp_tls_control : &rp_tls_openssl;
+		libraries[1] = i & 2 ? rp_tls_control : &rp_tls_openssl;
 		print_message("%s client, %s server\n", i & 1 ? "mbedtls" : "OpenSSL",
 			i & 2 ? "mbedtls" : "OpenSSL");
 		failures += cmocka_run_group_tests(tests, setup, NULL);

@@ -279,13 +279,16 @@ static void a_changed_record_counts_as_damage(void **state)
 	secure_end();
 }
 
-/* Version 0.2 uses mbedtls for its links. Either node can be the dialer. */
+/*
+ * Version 0.2 uses mbedtls for its links, like the default control plane. Either node can be the
+ * dialer.
+ */
 static void mbedtls_peer_connects(void **state)
 {
 	for (int i = 0; i < 2; i++) {
 		struct rp_links_config c[2];
 
-		library = &rp_tls_mbedtls;
+		library = rp_tls_control;
 		c[i] = secure_config(i, &cert_a);
 		library = &rp_tls_openssl;
 		c[1 - i] = secure_config(1 - i, &cert_b);
