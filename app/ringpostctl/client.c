@@ -19,6 +19,9 @@
 #include "client.h"
 
 #define TIMEOUT_NS (5 * RP_NS_PER_S)
+/** A call that the node has aborted is repeated for about ten seconds. */
+#define ABORTED_RETRIES 100
+#define ABORTED_PAUSE_NS (100 * RP_NS_PER_MS)
 /* This exceeds the 10 s for which a busy node keeps a connection that waits for its handshake. */
 #define PATIENT_TIMEOUT_NS (12 * RP_NS_PER_S)
 #define PING_INTERVAL_NS (2 * RP_NS_PER_S)
@@ -386,6 +389,11 @@ int call(struct client *c, const char *path, const ProtobufCMessage *request, st
 	if (client_connect(c) != 0)
 		return 1;
 	call_silently(c, path, request, a);
+	/* An aborted call has met another operation, such as a transfer, and has changed nothing. */
+	for (unsigned i = 0; i < ABORTED_RETRIES && a->code == RP_GRPC_ABORTED; i++) {
+		pause_for(c, ABORTED_PAUSE_NS, NULL);
+		call_silently(c, path, request, a);
+	}
 	/* The etcd API reports a missing or outdated login as INVALID_ARGUMENT. */
 	c->last_code = a->failed && lacks_login(a->text) ? RP_GRPC_UNAUTHENTICATED : a->code;
 	if (a->failed)

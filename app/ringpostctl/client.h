@@ -161,7 +161,7 @@ struct rp_grpc_client_call *call_start(struct client *c, const char *path,
 
 /**
  * Makes a unary call and waits for the response. If the token has expired, the function logs in
- * again and retries once.
+ * again and retries once. A call that ends with ABORTED is repeated for about ten seconds.
  *
  * @param path The gRPC method, such as "/ringpost.v1.Admin/Status".
  * @param a Receives the result.

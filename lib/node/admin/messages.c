@@ -218,13 +218,14 @@ static void on_result(struct rp_operation *op, const struct rp_queue_result *ans
 	} else if (answer->status == RP_Q_INVALID && strcmp(x->act->name, "forget") == 0) {
 		rp_grpc_call_finish(x->call, RP_GRPC_FAILED_PRECONDITION,
 			"the queue's dispatcher runs version 0.5, which cannot forget all failed tasks; upgrade that node, or forget the tasks one by one");
-	} else if (!succeeded && x->act->command) {
+	} else if (answer->status == RP_Q_STALL && !x->act->command) {
+		/* ABORTED promises that no message has been removed, so ringpostctl asks again. */
+		rp_grpc_call_finish(x->call, RP_GRPC_ABORTED,
+			"the queue is being purged, replayed or transferred; try again");
+	} else if (!succeeded) {
 		rp_grpc_call_finish(x->call,
 			(enum rp_grpc_code)rp_rpc_queue_status_code(answer->status),
 			rp_qstatus_text(answer->status));
-	} else if (!succeeded) {
-		rp_grpc_call_finish(x->call, RP_GRPC_ABORTED,
-			"the queue is being purged, replayed or transferred; try again");
 	} else if (answer->data.length == sizeof(struct rp_queue_purge)) {
 		x->count += answer->changed;
 		clear_submit(x, RP_QUEUE_PURGE, answer->data.data, answer->data.length);

@@ -2,6 +2,8 @@
 """Tests that a drain and `safe-to-stop` go by the space that each queue needs and that each node has."""
 import json
 import re
+import subprocess
+import time
 
 from harness import bulk, durable, faults
 from harness.common import KIB, MIB, WAIT_S, wait_until
@@ -70,6 +72,21 @@ def test_drain_fails_if_a_memory_queue_fits_nowhere(start):
     source = start(make_unequal_cluster(1)).nodes[0]
     fill(source, "large", 10)
     check_drain_fails_until_a_purge(source, "raise limits.queue_memory_bytes")
+
+
+def test_a_purge_waits_for_an_attempt_to_move_the_queue(start, freeze):
+    source, *others = start(make_unequal_cluster(1)).nodes
+    fill(source, "large", 10)
+    source.run_ctl("drain", status=1)
+
+    # The drain offers the queue four times per second, and a frozen node leaves the offer open.
+    with freeze(*others):
+        time.sleep(0.5)
+        purge = subprocess.Popen(source.ctl_command("--local", "queue", "purge", "large"))
+        time.sleep(0.2)
+
+    assert purge.wait(WAIT_S) == 0
+    source.wait_stat("queue_messages", 0)
 
 
 def test_drain_fails_if_a_further_copy_fits_nowhere(start):
