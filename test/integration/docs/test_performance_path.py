@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from harness import build, guides
+from harness import build, guides, timing
 from harness.common import run
 from integration.docs.test_tutorials import follow_page
 
@@ -14,14 +14,17 @@ from integration.docs.test_tutorials import follow_page
 pytestmark = pytest.mark.xdist_group("hugepages")
 
 
+@timing.has_bounds
 def test_path(tmp_path, monkeypatch):
     pytest.importorskip("matplotlib")
     monkeypatch.setenv("PATH", str(build.ROOT / "tools"), prepend=os.pathsep)
     page = (build.ROOT / "docs/paths/performance.md").read_text()
     (tmp_path / "typed").write_text("".join(re.findall(r"^ringperf> (.*\n)", page, re.M)))
     page = page.replace(" -- -i\n", " -- -i <typed\n")
-    # A machine that stalls saturates the first load, and leaves nothing to plot.
-    page = page.replace("\nslowdown.svg\n", "\n...\n")
+    if not timing.is_checked():
+        # A busy machine misses the rate of the frames, and saturates the first load, which leaves nothing to plot.
+        page = re.sub(r"^\$ (ringperf udp|plot) .*", r"\g<0> || [ $? = 1 ]", page, flags=re.M)
+        page = page.replace("\nslowdown.svg\n", "\n...\n")
 
     follow_page(tmp_path, page)
 
