@@ -78,9 +78,14 @@ def sign(ca, path, start="20200101000000Z", end="20900101000000Z", extensions="s
 
 
 def test_mistyped_address_of_a_listener(members):
-    with changed(members[0], "config.yml") as (config,):
-        config.write_text(json.dumps(json.loads(config.read_text()) | {"nats": {"listen": "198.51.100.22:4222"}}))
-        expect_fault(members[0], "the address 198.51.100.22")
+    address = "198.51.100.22"
+    for option, change in {"nats.listen": {"nats": {"listen": f"{address}:4222"}},
+                           "metrics.listen": {"metrics": {"listen": f"{address}:9100"}},
+                           "listen_client_urls": {"listen_client_urls": [f"http://{address}:2379"]},
+                           "listen_peer_urls": {"listen_peer_urls": [f"https://{address}:2380"]}}.items():
+        with changed(members[0], "config.yml") as (config,):
+            config.write_text(json.dumps(json.loads(config.read_text()) | change))
+            expect_fault(members[0], f"the address {address} of {option}")
 
 
 def test_certificates(members, ca, tmp_path):

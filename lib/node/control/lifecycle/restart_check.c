@@ -270,18 +270,38 @@ static bool is_foreign_address(const char *host)
 	return is_foreign;
 }
 
-static void probe_nats_addresses(struct rehearsal *r, const struct rp_conf *conf)
+static void probe_listener(
+	struct rehearsal *r, const char *option, const struct rp_conf_endpoint *e)
 {
-	struct rp_conf_endpoints all;
+	if (!e->is_unix && is_foreign_address(e->host))
+		add_fault(&r->report, /* is_error= */ true,
+			"correct the configuration before the node stops",
+			"the node could not start again, because this host lacks the address %s of %s",
+			e->host, option);
+}
 
-	if (rp_conf_endpoints_parse(conf->nats.listen, &all) != 0)
+/*
+ * Probes the IP addresses of the listeners. The other checks of `ringpostd --check-config` need the
+ * privileges that a running node has dropped.
+ */
+static void probe_listeners(struct rehearsal *r, const struct rp_conf *conf)
+{
+	struct rp_conf_endpoints nats;
+	struct rp_conf_endpoint e;
+
+	for (unsigned i = 0; i < conf->listen_client_urls.count; i++) {
+		if (rp_conf_endpoint_parse(conf->listen_client_urls.items[i], 2379, &e) == 0)
+			probe_listener(r, "listen_client_urls", &e);
+	}
+	for (unsigned i = 0; rp_conf_peer_listener(conf, i, &e); i++)
+		probe_listener(r, "listen_peer_urls", &e);
+	if (rp_conf_endpoint_parse(conf->metrics.listen, 0, &e) == 0)
+		probe_listener(r, "metrics.listen", &e);
+	if (rp_conf_endpoints_parse(conf->nats.listen, &nats) != 0)
 		return;
-	for (const struct rp_conf_endpoint *e = all.items; e < all.items + all.count; e++) {
-		if (rp_conf_endpoint_port(conf, e) == RP_CONF_KERNEL && is_foreign_address(e->host))
-			add_fault(&r->report, /* is_error= */ true,
-				"correct nats.listen or ports before the node stops",
-				"the node could not start again, because neither this host nor a port has the address %s",
-				e->host);
+	for (unsigned i = 0; i < nats.count; i++) {
+		if (rp_conf_endpoint_port(conf, &nats.items[i]) == RP_CONF_KERNEL)
+			probe_listener(r, "nats.listen", &nats.items[i]);
 	}
 }
 
@@ -291,7 +311,7 @@ static void probe_nats_addresses(struct rehearsal *r, const struct rp_conf *conf
  */
 static void rehearse_with(struct rehearsal *r, const struct rp_conf *conf)
 {
-	probe_nats_addresses(r, conf);
+	probe_listeners(r, conf);
 	if (r->report.count == 0)
 		probe_credentials(r, conf);
 	if (r->report.count == 0)
