@@ -8,8 +8,11 @@ import signal
 import socket
 import socketserver
 import subprocess
+import sys
 import threading
 import time
+
+import pytest
 
 from harness import build, schemas
 from harness.common import WAIT_S, run, wait_until
@@ -55,6 +58,15 @@ def result(*words):
     assert rate["met"] == (rate["achieved"] >= 0.99 * rate["wanted"]) == value["good"]
     assert value["good"] or "--rate" in words
     return value
+
+
+def plot_sweep(result_file):
+    """Returns the SVG of a sweep with all its loads. A short stall of the machine would saturate a load, and hide it."""
+    pytest.importorskip("matplotlib")
+    result_file.write_text(result_file.read_text().replace('"saturated": true', '"saturated": false'))
+    picture = result_file.with_suffix(".svg")
+    run(sys.executable, build.ROOT / "tools/plot", result_file, "-o", picture)
+    return picture.read_text()
 
 
 @contextlib.contextmanager

@@ -3,16 +3,15 @@
 import re
 import socket
 import subprocess
-import sys
 
 import pytest
 
 from harness.build import ROOT
 from harness.cluster import Cluster
-from harness.common import need, run, wait_until
+from harness.common import need, wait_until
 from harness.libringpost import with_sockets
 from harness.ports import free_port
-from integration.ringperf.programs import ADAPTIVE, CPUS, PATIENT, SHARED, command, report, result, ringperf, server
+from integration.ringperf.programs import ADAPTIVE, CPUS, PATIENT, SHARED, command, plot_sweep, report, result, ringperf, server
 
 CLIENT = [*PATIENT, *ADAPTIVE]
 
@@ -142,7 +141,7 @@ def test_the_queues_share_one_schedule_and_one_failure(pair):
 
 def test_a_sweep_compares_each_load_with_the_ideal_queue(pair, tmp_path):
     a, b = (node.socket for node in pair)
-    result_file, picture = tmp_path / "sweep.json", tmp_path / "sweep.svg"
+    result_file = tmp_path / "sweep.json"
     words = ["job", "--socket", a, "--workers", 8, "--service-us", 10000, "--seconds", 0.5, *CLIENT]
     with server("job", "--serve", "--socket", b, "--workers", 8, *CLIENT):
         value = report(*words, "--load", "50,60", "--json-file", result_file)
@@ -153,9 +152,7 @@ def test_a_sweep_compares_each_load_with_the_ideal_queue(pair, tmp_path):
     assert 120 < first["samples"] == round(0.5 * first["offered"]) < 280
     assert first["latency_us"]["p50"] >= first["ideal_latency_us"]["p50"] > 3000
     assert first["slowdown"]["p50"] >= first["ideal_slowdown"]["p50"] >= 1
-    pytest.importorskip("matplotlib")
-    run(sys.executable, ROOT / "tools/plot", result_file, "-o", picture)
-    assert "p99 slowdown" in picture.read_text()
+    assert "p99 slowdown" in plot_sweep(result_file)
 
 
 def test_a_sweep_counts_the_wait_before_a_submission_and_ends_at_saturation(pair):

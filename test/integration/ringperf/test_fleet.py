@@ -3,16 +3,14 @@
 import os
 import socket
 import subprocess
-import sys
 
 import pytest
 
-from harness.build import ROOT
 from harness.cluster import Cluster
-from harness.common import MIB, need, run, wait_until, write_private
+from harness.common import MIB, need, wait_until, write_private
 from harness.nats_wire import with_listeners
 from harness.ports import free_port
-from integration.ringperf.programs import PATIENT, SHARED, report, result, ringperf
+from integration.ringperf.programs import PATIENT, SHARED, plot_sweep, report, result, ringperf
 
 SHORT = ["--seconds", 0.5, "--warmup-ms", 0, "--cool-ms", 0]
 
@@ -70,12 +68,10 @@ def test_too_few_requesters_are_named_as_the_limit(node):
 
 
 def test_a_sweep(node, tmp_path):
-    result_file, picture = tmp_path / "sweep.json", tmp_path / "sweep.svg"
+    result_file = tmp_path / "sweep.json"
     value = report(*fleet_at(node.nats), "--requesters", 64, "--workers", 8, "--service-us", 10000, "--load", "50,60", *SHORT,
                    "--json-file", result_file)
     first = value["sweep"]["points"][0]
     assert value["good"] and 120 < first["samples"] == round(0.5 * first["offered"]) < 280
     assert first["latency_us"]["p50"] >= first["ideal_latency_us"]["p50"] > 3000
-    pytest.importorskip("matplotlib")
-    run(sys.executable, ROOT / "tools/plot", result_file, "-o", picture)
-    assert "p99 slowdown" in picture.read_text()
+    assert "p99 slowdown" in plot_sweep(result_file)
