@@ -653,3 +653,54 @@ func TestCloseEndsEverything(t *testing.T) {
 		time.Sleep(10 * time.Millisecond)
 	}
 }
+
+// A deafConn dials one connection. Once goesDeaf is set, its reads and then its writes block until it is closed.
+type deafConn struct {
+	net.Conn
+	goesDeaf, isDeaf atomic.Bool
+	closed           context.Context
+	noteClosed       context.CancelFunc
+}
+
+func (c *deafConn) Dial(network, address string) (_ net.Conn, err error) {
+	if c.Conn != nil {
+		return nil, net.ErrClosed
+	}
+	c.Conn, err = net.Dial(network, address)
+	return c, err
+}
+
+func (c *deafConn) Read(buffer []byte) (int, error) {
+	if c.goesDeaf.Load() {
+		c.isDeaf.Store(true)
+		<-c.closed.Done()
+	}
+	return c.Conn.Read(buffer)
+}
+
+func (c *deafConn) Write(data []byte) (int, error) {
+	if c.isDeaf.Load() {
+		<-c.closed.Done()
+	}
+	return c.Conn.Write(data)
+}
+
+func (c *deafConn) Close() error {
+	defer c.noteClosed()
+	return c.Conn.Close()
+}
+
+func TestABlockedWriteDoesNotHideASilentNode(t *testing.T) {
+	conn := &deafConn{}
+	conn.closed, conn.noteClosed = context.WithCancel(t.Context())
+	client, err := ringpost.Connect(os.Getenv("RP_NATS"), nats.SetCustomDialer(conn))
+	must(t, err)
+	t.Cleanup(func() { client.Close() })
+
+	conn.goesDeaf.Store(true)
+	select {
+	case <-conn.closed.Done():
+	case <-time.After(time.Minute):
+		t.Error("the client has kept its connection")
+	}
+}
