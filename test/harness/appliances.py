@@ -194,10 +194,13 @@ class Appliances:
     def wait(self, what, condition):
         return wait_until(what, condition, self.wait_s, pause_max_s=0.5)
 
+    def admin_command(self, *words):
+        """Returns the command that runs etcdctl or ringpostctl with the file `env`."""
+        return ["sh", "-c", '. "$0"; exec "$@"', self.folder / "env", *words, f"--command-timeout={self.wait_s}s"]
+
     def admin(self, *words, **options):
-        """Runs etcdctl or ringpostctl with the file `env`, and returns the output."""
-        return run("sh", "-c", '. "$0"; exec "$@"', self.folder / "env", *words, f"--command-timeout={self.wait_s}s",
-                   timeout=2 * self.wait_s, **options).stdout
+        """Runs admin_command(), and returns the output."""
+        return run(*self.admin_command(*words), timeout=2 * self.wait_s, **options).stdout
 
     def ctl(self, *words, **options):
         return self.admin(f"{self.release}/app/ringpostctl/ringpostctl", *words, **options)

@@ -53,7 +53,7 @@ def in_use():
 def python():
     """Returns an interpreter that has the release's SDK."""
     return toolchains.virtualenv("previous-sdk", "-r", sources() / SDK_TESTS / "requirements.txt", "pytest==9.2.0",
-                                 "pytest-asyncio==1.5.0", project=sources() / "lib/sdk/python")
+                                 "pytest-asyncio==1.5.0", "pydantic==2.14.4", project=sources() / "lib/sdk/python")
 
 
 def c_driver(library_build):
@@ -67,9 +67,10 @@ def c_driver(library_build):
     return [folder / "driver"]
 
 
-# Each function prepares a program, and returns the command of a driver or the path of ringpost-http.
+# Each function prepares a program, and returns the command of a driver, an interpreter or the path of ringpost-http.
 CLIENTS = {
     "python": lambda: [python(), sources() / SDK_TESTS / "driver.py"],
+    "functions": python,
     "go": lambda: [toolchains.go_build(sources() / SDK_TESTS / "go", name="previous-driver")],
     "c": lambda: c_driver(programs()),
     "crowd": lambda: [toolchains.go_build(sources(), CROWD, name="previous-crowd")],

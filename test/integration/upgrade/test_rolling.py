@@ -10,7 +10,7 @@ import shlex
 
 import pytest
 
-from clients.programs import DOWNLOADS
+from clients.programs import DOWNLOADS, functions_python
 from clients.sdk.drivers import DRIVERS
 from harness import build, guides, http_proxy, toolchains
 from harness.appliances import Appliances, create_network
@@ -87,7 +87,8 @@ def wait_versions(cluster, release, cluster_release):
 @pytest.mark.parametrize("upgrade, flags", [(upgrade_package, {}), (replace_pod, CHART_FLAGS)], ids=["packages", "kubernetes"])
 def test_forward_back_and_forward(enter, start, tmp_path, upgrade, flags):
     old_clients = {name: prepare() for name, prepare in previous_release.CLIENTS.items()}
-    new_clients = {name: prepare() for name, prepare in DRIVERS.items()} | {"http": toolchains.go_build(http_proxy.SOURCE)}
+    new_clients = {name: prepare() for name, prepare in DRIVERS.items()}
+    new_clients |= {"http": toolchains.go_build(http_proxy.SOURCE), "functions": functions_python()}
     cluster = Appliances(tmp_path, by_name=True, release=previous_release.programs())
     for host in cluster.hosts:
         host.flags = flags

@@ -2,9 +2,10 @@
 """The clients of harness.appliances during a rolling upgrade. Each operation is tried once, and its result is checked."""
 import collections
 import json
+import pathlib
 import threading
 
-from clients.sdk.drivers import Gate, Requester, Worker, body, chunks, digest, unique
+from clients.sdk.drivers import Driver, Gate, Requester, Worker, body, chunks, digest, unique
 from harness.appliances import PASSWORD, USER
 from harness.common import KIB, MIB
 from harness.http_proxy import FrontDoor, Relay
@@ -18,6 +19,7 @@ SHARED_QUEUES = ["shop-memory-shared", "shop-disk-shared"]
 # Only the edge node has workers for these queues, so their work waits while that node restarts.
 EDGE_QUEUES = ["shop-memory-edge", "shop-disk-edge"]
 HTTP_QUEUES = ["shop-memory-http", "shop-disk-http"]
+APPLICATION, FUNCTION_QUEUE = pathlib.Path(__file__).with_name("shop.py"), "shop-disk-functions"
 # A backlog has each of the values so many times, which makes 32 MiB on disk.
 BACKLOGS, BACKLOG_VALUES = {"shop-memory-backlog": 64, "shop-disk-backlog": 512}, [letter * 16 * KIB for letter in "abcd"]
 BODY_BYTES, LARGE_BYTES = 5000, 8 * MIB
@@ -44,10 +46,10 @@ class Lane(threading.Thread):
 
 
 class Traffic:
-    """Jobs, tasks, messages and HTTP requests.
+    """Jobs, tasks, messages, Python functions, HTTP requests and etcd watches.
 
-    `clients` has the programs of one release: the drivers "python", "go" and "c", and ringpost-http as "http".
-    start() also needs "crowd".
+    `clients` has the programs of one release: the drivers "python", "go" and "c", ringpost-http as "http", and an
+    interpreter with the SDK as "functions". start() also needs "crowd".
     """
 
     def __init__(self, enter, cluster):
@@ -75,6 +77,7 @@ class Traffic:
             self.add_worker(clients["crowd"], self.servers, queue, CROWD_WORKERS, consumers=CROWD_WORKERS)
         self.add_clients("old", clients)
         self.start_lasting_work()
+        self.start_watches()
         for verb in CROWD_QUEUES:
             self.repeat(self.occupy_crowd, "old go", verb)
 
@@ -88,12 +91,14 @@ class Traffic:
         for queue in EDGE_QUEUES:
             self.add_worker(clients["c"], edge.home / "disk/client.sock", queue)
         door = self.add_http(clients["http"])
+        caller = self.add_functions(clients["functions"], "--slots=2" if release == "old" else "--processes=2")
         self.wait_consumers()
 
         for sdk in SDKS:
             self.add_requester(f"{release} {sdk}", clients[sdk])
         for queue in HTTP_QUEUES:
             self.repeat(self.request, door, queue)
+        self.repeat(self.call_functions, caller)
         self.repeat(self.send_large_bodies, release, door, pause_s=LARGE_PAUSE_S)
 
     def add_worker(self, command, servers, queue, slots=SLOTS, consumers=1):
@@ -114,6 +119,24 @@ class Traffic:
             self.enter(Relay(program, self.servers, queue, self.backend.url, f"--slots={SLOTS}", *login, env=env))
             self.consumer_counts[queue] += 1
         return self.enter(FrontDoor(program, self.servers, *(f"--queue={queue}" for queue in HTTP_QUEUES), *login, env=env))
+
+    def add_functions(self, python, worker_option):
+        """Starts a worker of the application, and returns a caller."""
+        env = ["env", "-C", APPLICATION.parent, "PYTHONDONTWRITEBYTECODE=1", f"RINGPOST_SERVERS={self.servers}",
+               f"RINGPOST_USER={USER}", f"RINGPOST_PASSWORD={PASSWORD}", f"RINGPOST_CACERT={self.cluster.ca}"]
+        command = pathlib.Path(python).with_name("ringpost")
+        self.workers.append(self.enter(Driver([*env, command, "worker", "shop:app", worker_option])))
+        self.consumer_counts[FUNCTION_QUEUE] += 1
+        return self.enter(Driver([*env, python, APPLICATION]))
+
+    def start_watches(self):
+        """Starts two watches of etcdctl. One key changes all the time, and the other only at the end."""
+        self.values, self.watches = collections.defaultdict(list), {}
+        for key in "/busy", "/idle":
+            command = self.cluster.admin_command("etcdctl", "watch", key, f"--rev={self.put(key)}")
+            self.watches[key] = self.enter(Driver(command))
+            self.expect_events(key)
+        self.repeat(self.change_key, "/busy")
 
     def start_lasting_work(self):
         """Starts jobs that run through all restarts, and leaves messages and outcomes that wait through them."""
@@ -155,6 +178,26 @@ class Traffic:
 
     def publish(self, sender, queue):
         self.expect(sender, self.submit(sender, "publish", queue, "echo"), [])
+
+    def call_functions(self, caller):
+        name = unique("order")
+        print(name, file=caller.process.stdin, flush=True)
+        self.submitted += [f"{name}-{verb}" for verb in ("call", "stream", "task")]
+        caller.wait("done", name)
+
+    def put(self, key):
+        """Writes a new value, and returns its revision."""
+        self.values[key].append(unique("value"))
+        return json.loads(self.cluster.admin("etcdctl", "put", key, self.values[key][-1], "-w", "json"))["header"]["revision"]
+
+    def expect_events(self, key):
+        """Checks that the watch gets each value once and in order. An event has three lines."""
+        self.watches[key].wait(self.values[key][-1])
+        assert [value for value, in self.watches[key].lines[2::3]] == self.values[key]
+
+    def change_key(self, key):
+        self.put(key)
+        self.expect_events(key)
 
     def occupy_crowd(self, sender, verb):
         names = [self.submit(sender, verb, CROWD_QUEUES[verb], "echo", size=KIB) for _ in range(CROWD_WORKERS)]
@@ -218,6 +261,7 @@ class Traffic:
 
     def check_lasting_work(self):
         self.gate.open()
+        self.change_key("/idle")
         for sender, name in self.long_jobs:
             self.expect(sender, name, chunks(10, 10))
         for queue, count in BACKLOGS.items():
