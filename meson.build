@@ -3,6 +3,7 @@ project('ringpost', 'c',
 	version: '0.7.0',
 	license: 'Apache-2.0',
 	meson_version: '>= 1.0.0',
+	subproject_dir: 'tools/subprojects',
 	default_options: [
 		'c_std=gnu11',
 		'warning_level=2',
@@ -109,6 +110,13 @@ jemalloc_link_args = is_sanitized ? [] : ['-Wl,--push-state,--no-as-needed,-ljem
 dep_jemalloc = declare_dependency(link_args: jemalloc_link_args)
 # Earlier versions of libraft lack raft_step(), and version 0.15 lets replicas diverge. The guards in
 # lib/cluster/raft depend on the internals of this one version, so the programs contain the library.
+# If the host lacks that version, meson builds it from tools/subprojects/raft.wrap.
+if meson.is_subproject() and not fs.exists(fs.parent(meson.current_source_dir()) / 'raft.wrap')
+	# meson would write a redirection to our wrap, and refuse its path at the next configuration.
+	dep_libraft = dependency('raft', version: '== 0.22.1', static: true, allow_fallback: false, required: false)
+	assert(dep_libraft.found(), 'libraft 0.22.1 is missing; copy the contents of ' +
+		meson.current_source_dir() / 'tools/subprojects' + ' into the folder of your subprojects')
+endif
 dep_libraft = dependency('raft', version: '== 0.22.1', static: true)
 # libxcrypt provides bcrypt for passwords.
 dep_crypt = cc.find_library('crypt')

@@ -12,19 +12,20 @@ die() {
 	exit 1
 }
 
-# host_is_debian: succeeds on the releases whose packages the tools know.
-host_is_debian() {
-	grep -qsxE 'VERSION_CODENAME="?(bookworm|trixie)"?' /etc/os-release && command -v apt-get >/dev/null &&
-		dpkg-query -W dpkg >/dev/null 2>&1
-}
+host_has_apt() { command -v apt-get >/dev/null && dpkg-query -W dpkg >/dev/null 2>&1; }
 
-# packages_of SECTION...: prints the packages that those sections of packages.txt list for this Debian release.
+host_codename() { (. /etc/os-release 2>/dev/null && echo "${VERSION_CODENAME:-}") || true; }
+
+# host_is_debian: succeeds on the releases that are known to have all packages, including libraft.
+host_is_debian() { [[ $(host_codename) =~ ^(bookworm|trixie)$ ]] && host_has_apt; }
+
+# packages_of SECTION...: prints the packages that those sections of packages.txt list for the host's release.
 packages_of() {
 	local section release
-	release=$(. /etc/os-release && echo "${VERSION_CODENAME:-}")
+	release=$(host_codename)
 	for section; do
 		sed -n "/^\[$section\]/,/^\[/{/^[a-z0-9]/p}" "$root/tools/packages.txt"
-	done | awk -v release="$release" 'NF == 1 || $2 == release { print $1 }'
+	done | awk -v release="$release" 'NF == 1 || $2 == ">=" || $2 == release { print $1 }'
 }
 
 # as_root FUNCTION ARGUMENT...: calls a function of this file as root, through sudo if the caller is another user.
@@ -35,7 +36,8 @@ as_root() {
 		return
 	fi
 	command -v sudo >/dev/null || return 1
-	say "installing packages needs root, so this step runs with sudo"
+	[ -n "${has_announced_sudo:-}" ] || say "installing packages needs root, so those steps run with sudo"
+	has_announced_sudo=yes
 	sudo bash -c '. "$1" && "${@:2}"' "$0" "$root/tools/common.sh" "$@"
 }
 
@@ -44,6 +46,37 @@ packages_missing() {
 	local name
 	for name in $(packages_of "$@"); do
 		[ "$(dpkg-query -W -f='${db:Status-Status}' "$name" 2>/dev/null)" = installed ] || echo "$name"
+	done
+}
+
+# apt_versions PACKAGE...: prints a line with the name and the version of each package that the host has, or else that
+# apt would install.
+apt_versions() {
+	LC_ALL=C apt-cache policy "$@" | awk '
+		/^[^ ]/ { name = $1; sub(/:$/, "", name) }
+		/^  (Installed|Candidate): [0-9]/ && !printed[name]++ { print name, $2 }'
+}
+
+# packages_unusable SECTION...: prints a line for each package of those sections that apt lacks, or that is too old.
+packages_unusable() {
+	local names name version minimum
+	local -A versions=() minimums=()
+	mapfile -t names < <(packages_of "$@")
+	while read -r name version; do
+		versions[$name]=$version
+	done < <(apt_versions "${names[@]}")
+	while read -r name _ minimum; do
+		minimums[$name]=$minimum
+	done < <(grep '^[^# ]* >= ' "$root/tools/packages.txt")
+
+	for name in "${names[@]}"; do
+		version=${versions[$name]:-} minimum=${minimums[$name]:-}
+		if [ -z "$version" ]; then
+			echo "$name is in none of apt's sources"
+		# An epoch, such as "1:", is not a part of the upstream version.
+		elif [ -n "$minimum" ] && dpkg --compare-versions "${version#*:}" lt "$minimum"; then
+			echo "$name $version is older than $minimum"
+		fi
 	done
 }
 
@@ -58,6 +91,9 @@ packages_install() {
 	as_root apt_install "${missing[@]}" ||
 		die "packages are missing. Install them as root: apt-get install -y --no-install-recommends ${missing[*]}"
 }
+
+# apt_update: renews apt's lists of packages, and needs root.
+apt_update() { apt-get update -qq </dev/null; }
 
 # apt_install PACKAGE...: installs packages, and needs root.
 apt_install() {
@@ -107,8 +143,10 @@ apt_without_services() (
 		chmod +x $policy
 	fi
 	log=$(mktemp)
-	export DEBIAN_FRONTEND=noninteractive
-	(apt-get update -q && apt-get -y -q --no-install-recommends "$@") >"$log" 2>&1 </dev/null || status=$?
+	# Ubuntu's needrestart would restart the host's services, and its unattended upgrades may hold dpkg's lock.
+	export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=yes
+	(apt-get update -q && apt-get -y -q --no-install-recommends -o DPkg::Lock::Timeout=600 "$@") \
+		>"$log" 2>&1 </dev/null || status=$?
 	if [ $status -ne 0 ]; then
 		tail -n 20 "$log" >&2
 		printf 'apt-get failed with status %s; the full output is in %s\n' $status "$log" >&2
@@ -119,37 +157,34 @@ apt_without_services() (
 
 # The Debian revision of libraft that Raft mode is tested with. libraft's development head has the same version number
 # and soname, but other rules for the ownership of memory. A suffix marks a backport (~bpo12+1), a rebuild (+b1) or a
-# stable update of this revision. tools/packaging/debian/control has the same pin.
+# stable update of this revision. tools/packaging/debian/control has the same pin, and
+# tools/subprojects/raft.wrap names the source of that revision.
 libraft_version=0.22.1-1
 
 # Only dpkg knows the revision. A libraft from elsewhere must have the right version, and a unit test checks its rules.
 libraft_is_installed() {
 	case $(dpkg-query -W -f='${db:Status-Status} ${Version}' libraft-dev 2>/dev/null) in
 	"installed $libraft_version" | "installed $libraft_version"[~+]*) return 0 ;;
-	"installed "*) ! host_is_debian || return 1 ;;
+	"installed "*) return 1 ;;
 	esac
 	"${PKG_CONFIG:-pkg-config}" --exact-version="${libraft_version%-*}" raft 2>/dev/null
 }
 
 libraft_remedy() {
-	if ! host_is_debian; then
-		echo "Raft mode and durable queues need the release ${libraft_version%-*} of libraft. Install it where pkg-config finds it."
-		return
-	fi
 	echo "libraft-dev $libraft_version is not installed. Raft mode and durable queues need exactly that version." \
 		"Install it as root: apt-get install 'libraft-dev=$libraft_version*' 'libraft0=$libraft_version*'." \
 		"On Debian 12, first add bookworm-backports to apt's sources."
 }
 
-# libraft_require: exits with the remedy unless that revision of libraft is installed.
+# libraft_require: exits with the remedy if Debian lacks that revision of libraft. Elsewhere, meson builds it.
 libraft_require() {
-	libraft_is_installed || die "$(libraft_remedy)"
+	! host_is_debian || libraft_is_installed || die "$(libraft_remedy)"
 }
 
 # libraft_install: tries to install that revision of libraft. The caller checks the result with libraft_require.
 libraft_install() {
 	libraft_is_installed && return 0
-	case $(. /etc/os-release && echo "${VERSION_CODENAME:-}") in
+	case $(host_codename) in
 	bookworm) as_root libraft_install_from bookworm bookworm-backports || true ;;
 	trixie) as_root libraft_install_from trixie || true ;;
 	esac

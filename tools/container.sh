@@ -10,7 +10,8 @@ in_container() { [ -n "${RP_TOOLS_CONTAINER:-}" ]; }
 
 # --- The host
 
-sudo_works() {
+may_install() {
+	[ "$(id -u)" != 0 ] || return 0
 	command -v sudo >/dev/null || return 1
 	! sudo -n true 2>/dev/null || return 0
 	say "packages are missing; asking sudo for the permission to install them"
@@ -19,12 +20,45 @@ sudo_works() {
 
 # debian_provides SECTION...: succeeds if the packages of those sections are installed, or can be installed.
 debian_provides() {
-	[ "$(id -u)" != 0 ] || return 0
 	if [ -z "$(packages_missing "$@")" ]; then
 		! libraft_is_installed || return 0
 	fi
-	sudo_works
+	may_install
 }
+
+# apt_provide SECTION...: installs the packages of those sections on a host other than Debian, but only if apt has usable
+# versions of them all. After a failure, $reason has the cause and $remedy has the way out.
+apt_provide() {
+	local missing unusable
+	mapfile -t missing < <(packages_missing "$@")
+	if [ ${#missing[@]} -gt 0 ]; then
+		if [ -z "$install" ]; then
+			reason="the option --no-install forbids installing packages"
+		elif ! may_install; then
+			reason="installing packages needs root or sudo"
+		elif ! as_root apt_update; then
+			reason="apt-get update fails"
+			remedy="Repair or remove the sources of apt that the errors above name."
+		fi
+		[ -z "$reason" ] || return 1
+	fi
+	unusable=$(packages_unusable "$@")
+	if [ -n "$unusable" ]; then
+		reason="nothing was installed, because ${unusable//$'\n'/, }"
+		remedy="Use a release with those packages, such as Debian 12 or Ubuntu 24.04. Ubuntu needs its component"
+		remedy+=" universe, which \`sudo add-apt-repository universe\` enables."
+		return 1
+	fi
+	if [ ${#missing[@]} -gt 0 ] && ! as_root apt_install "${missing[@]}"; then
+		reason="apt-get install fails"
+		return 1
+	fi
+}
+
+# libraft_wrap KEY: prints a value of libraft's wrap.
+libraft_wrap() { sed -n "s/^$1 = //p" "$root/tools/subprojects/raft.wrap"; }
+
+no_libraft_source="meson cannot get an intact archive of libraft"
 
 # host_problem SECTION...: prints the first reason why the host cannot do what those sections are for, or nothing.
 host_problem() {
@@ -32,7 +66,7 @@ host_problem() {
 	for name in meson ninja "${PKG_CONFIG:-pkg-config}" etcdctl; do
 		command -v "$name" >/dev/null || { echo "$name is missing" && return; }
 	done
-	if ! libraft_is_installed; then
+	if host_is_debian && ! libraft_is_installed; then
 		echo "libraft $libraft_version is missing"
 		return
 	fi
@@ -43,43 +77,62 @@ host_problem() {
 		done
 	fi
 	folder=$(mktemp -d)
-	if ! meson setup "$folder/build" "$root" >"$folder/log" 2>&1; then
-		grep -m 1 -o 'ERROR: .*' "$folder/log" || echo "meson setup fails"
+	say "checking the host's libraries; meson downloads libraft if that is missing" >&2
+	# Behind a firewall that drops packets, meson would repeat the download for half an hour.
+	if ! PYTHONUNBUFFERED=yes timeout --foreground 600 meson setup "$folder/build" "$root" >"$folder/log" 2>&1; then
+		if grep -q 'fallback subproject for the dependency raft' "$folder/log" &&
+			[ ! -d "$root/tools/subprojects/$(libraft_wrap directory)" ]; then
+			echo "$no_libraft_source"
+		else
+			grep -m 1 -o 'ERROR: .*' "$folder/log" || echo "meson setup fails"
+		fi
 	fi
 	rm -rf "$folder"
 }
 
-# choose_environment SECTION...: decides where a tool that needs those sections of packages.txt runs.
-# The function sets $engine to podman or docker, or to nothing for the host. It clears $install
-# if the tool must not install packages. If neither place will do, it exits with both remedies.
+# choose_environment SECTION...: decides where a tool that needs those sections of packages.txt runs. The function sets
+# $engine to podman or docker, or to nothing for the host. It clears $install if the tool must not install packages.
+# If neither place will do, it exits with both remedies.
 choose_environment() {
-	local problem reason="the tools install packages only on Debian 12 and 13"
+	local problem reason= remedy=
 	engine=
 	if host_is_debian; then
 		[ -n "$install" ] || return 0
 		! debian_provides "$@" || return 0
-		reason="installing packages needs root or sudo"
+		install= reason="installing packages needs root or sudo"
+	elif host_has_apt; then
+		# Only meson can tell whether this host will do, so the packages come before the decision.
+		apt_provide "$@" || install=
+	else
+		install= reason="the tools install packages only with apt"
 	fi
-	install=
 	problem=$(host_problem "$@")
 	[ -n "$problem" ] || return 0
-	say "this host is not ready ($problem), and $reason"
-	find_engine || die "neither the host nor a container can build Ringpost. There are two remedies:
+	if [ "$problem" = "$no_libraft_source" ]; then
+		reason=
+		remedy="Download $(libraft_wrap source_url) on another host, and put it into $root/tools/subprojects/packagecache."
+	fi
+	say "this host is not ready ($problem)${reason:+, and $reason}"
+	find_engine || die "neither the host nor a container can build Ringpost (see docs/how-to/build.md). There are two remedies:
   1. Install Podman or Docker, and make sure that \`podman info\` or \`docker info\` works for this user.
-  2. $(install_remedy "$@")"
+  2. ${remedy:-$(install_remedy "$@")}"
 	say "using a Debian container of $engine instead"
 }
 
 # install_remedy SECTION...
 install_remedy() {
 	local missing
-	if host_is_debian; then
-		missing=$(packages_missing "$@")
-		[ -z "$missing" ] || printf 'Run as root: apt-get install -y --no-install-recommends %s. ' "${missing//$'\n'/ }"
-	else
-		printf "Install this system's equivalents of the packages in tools/packages.txt, sections: %s. " "$*"
+	if ! host_has_apt; then
+		echo "Install this system's equivalents of the packages in tools/packages.txt, sections: $*."
+		return
 	fi
-	libraft_is_installed || libraft_remedy
+	missing=$(packages_missing "$@")
+	[ -z "$missing" ] || printf 'Run as root: apt-get install -y --no-install-recommends %s. ' "${missing//$'\n'/ }"
+	if host_is_debian; then
+		libraft_is_installed || libraft_remedy
+	elif [ -z "$missing" ]; then
+		echo "Correct the fault above. \`meson setup build\` shows the details."
+	fi
 }
 
 # --- The container

@@ -47,6 +47,26 @@ jobs:
           name: logs
           path: build-*/meson-logs
 
+  # The README's two commands, as an ordinary user with sudo runs them.
+  ubuntu:
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: tools/quickstart && tools/quickstart --stop
+      # This user must be allowed to skip the tests that need root.
+      - run: CI=false tools/check
+      - name: Verify that the runner's container engines have not hidden a fault
+        run: test ! -e build-container
+      - if: failure()
+        uses: actions/upload-artifact@v6
+        with:
+          name: logs-ubuntu
+          path: build-*/meson-logs
+
   site:
     if: github.event_name == 'push' && github.ref_type == 'branch'
     needs: check
@@ -176,3 +196,19 @@ jobs:
         with:
           persist-credentials: false
       - run: tools/check-dependencies
+
+  libraft:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - name: Verify both sources of libraft
+        run: |
+          . tools/common.sh
+          . tools/container.sh
+          for source in source_url source_fallback_url; do
+            curl --fail --location --retry 5 "$(libraft_wrap "$source")" | sha256sum | grep "$(libraft_wrap source_hash)"
+          done

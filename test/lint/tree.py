@@ -6,6 +6,8 @@ import re
 from harness.build import ROOT
 
 LIB = ROOT / "lib"
+# meson unpacks the source of libraft into the tree.
+FOREIGN = str(ROOT / "tools/subprojects/raft-")
 
 
 def files(*patterns, under=("lib", "app", "test", "tools", "proto", "docs")):
@@ -14,7 +16,7 @@ def files(*patterns, under=("lib", "app", "test", "tools", "proto", "docs")):
     for folder in under:
         for pattern in patterns:
             found |= {p for p in (ROOT / folder).rglob(pattern) if p.is_file()}
-    return sorted(p for p in found if "__pycache__" not in p.parts)
+    return sorted(p for p in found if "__pycache__" not in p.parts and not str(p).startswith(FOREIGN))
 
 
 def pages():

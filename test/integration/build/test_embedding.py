@@ -202,6 +202,8 @@ def test_subproject(tmp_path):
     project, folder = tmp_path / "outer", tmp_path / "build"
     (project / "subprojects").mkdir(parents=True)
     (project / "subprojects/ringpost").symlink_to(ROOT)
+    if run("pkg-config", "--exact-version=0.22.1", "raft", status=None).returncode != 0:
+        run("cp", "-r", "subprojects/ringpost/tools/subprojects", ".", cwd=project)
     shutil.copy(C_EXAMPLE, project)
     snippet = re.search(r"```meson\n(.*?)```", (ROOT / "docs/how-to/embedding.md").read_text(), re.S)[1]
     (project / "meson.build").write_text("project('outer', 'c')\n" + snippet)

@@ -91,6 +91,13 @@ class Root:
         """Prepares for a Go module proxy or a package index with a local certificate. Call this before any installation."""
         self.copy_in(pathlib.Path(LOCAL_AUTHORITIES).glob("*.crt"), LOCAL_AUTHORITIES)
 
+    def copy_sources(self, directory):
+        """Copies the source tree, without what builds have left in it."""
+        def generated(folder, names):
+            pattern = r"bin|build[^/]*|venv|\.git|tools/subprojects/(packagecache|raft-.*)"
+            return [name for name in names if re.fullmatch(pattern, os.path.relpath(f"{folder}/{name}", build.ROOT))]
+        shutil.copytree(build.ROOT, self.path / directory.lstrip("/"), symlinks=True, ignore=generated)
+
     def copy_in(self, files, directory):
         target = self.path / directory.lstrip("/")
         shutil.rmtree(target, ignore_errors=True)

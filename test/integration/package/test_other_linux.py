@@ -8,7 +8,6 @@ import subprocess
 import psutil
 import pytest
 
-from harness import build
 from harness.common import WAIT_S, wait_until
 from harness.podman import CONTAINERS_CONF, Podman
 from integration.package import roots
@@ -32,9 +31,7 @@ def make_host(root, base):
     root.install("podman crun netavark uidmap")
     root.write("/etc/containers/containers.conf", CONTAINERS_CONF.format(dir="/home/user"))
     root.write("/usr/lib/os-release", "ID=other\n")
-    shutil.copytree(build.ROOT, root.path / SOURCE[1:], symlinks=True,
-                    ignore=lambda folder, names: [n for n in names if folder == str(build.ROOT)
-                                                  and re.fullmatch(r"build.*|venv|\.git", n)])
+    root.copy_sources(SOURCE)
     shutil.copy(base, root.path / "home/user/base.tar")
     root.run(f"useradd --uid {USER} user; chown -R user: /home/user; rm /usr/bin/{{apt,dpkg}}*; ! command -v cc python3 sudo")
 

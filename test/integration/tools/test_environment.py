@@ -1,16 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests how tools/quickstart and tools/check choose between the host and a container.
 
-Scripts play the host's programs here. package/test_other_linux.py has a real host and a real Podman.
+Scripts play the host's programs here. package/test_other_linux.py has a real host and a real Podman, and
+package/test_ubuntu.py has a real apt.
 """
 import shutil
 
 import pytest
 
 from harness import build
-from harness.common import run, skip
+from harness.common import need, run
 
-BASIC = "bash sh awk basename cat cp dirname flock grep head mkdir mktemp nproc rm sed sha256sum tail".split()
+BASIC = "bash sh awk basename cat cp dirname flock grep head mkdir mktemp nproc rm sed sha256sum tail timeout".split()
 WITH_LIBRARIES = {"ninja": "", "etcdctl": "", "pkg-config": "",
                   "meson": 'case $* in *build-release*) echo "error: meson got $*"; exit 1 ;; esac'}
 both_tools = pytest.mark.parametrize("tool", ["quickstart", "check"])
@@ -22,10 +23,18 @@ def engine(info=""):
 
 def debian(missing, state):
     """Returns the programs of a Debian on which one package is in an unusable state."""
-    if run("bash", "-c", '. "$0"; host_is_debian', build.ROOT / "tools/common.sh", status=None).returncode != 0:
-        skip("the test needs Debian's /etc/os-release")
     return {"apt-get": "exit 1", "dpkg-query": f'case $* in *{missing}) echo "{state}" ;; '
                                                '*libraft-dev) echo installed 0.22.1-1 ;; *) echo installed ;; esac'}
+
+
+def ubuntu(**candidates):
+    """Returns the programs of an Ubuntu without any of the packages. apt offers those versions, and otherwise version 99."""
+    need("dpkg")
+    cases = "".join(f'{name}) version="{version}" ;; ' for name, version in candidates.items())
+    return {"codename": "echo noble", "apt-get": "exit 1", "sudo": 'echo "sudo $*"', "python3": "exit 1",
+            "dpkg": f'{shutil.which("dpkg")} "$@"', "dpkg-query": '[ "$*" = "-W dpkg" ]',
+            "apt-cache": f'for name; do case $name in {cases} *) version=99 ;; esac; '
+                         r'printf "%s:\n  Installed: (none)\n  Candidate: %s\n" "$name" "$version"; done'}
 
 
 @pytest.fixture
@@ -36,13 +45,14 @@ def host(tmp_path):
     path.mkdir()
     for name in "quickstart", "check", "common.sh", "container.sh", "packages.txt":
         shutil.copy(build.ROOT / "tools" / name, tools)
+    run("install", "-D", "-t", tools / "subprojects", build.ROOT / "tools/subprojects/raft.wrap")
     with open(tools / "common.sh", "a") as common:
-        common.write("hugepages_take() { :; }\n")
+        common.write("hugepages_take() { :; }\nhost_codename() { codename; }\n")
     for name in BASIC:
         (path / name).symlink_to(shutil.which(name))
 
     def run_tool(programs, tool, *options, status=1):
-        for name, script in {"id": "echo 1000", "uname": "echo x86_64", **programs}.items():
+        for name, script in {"id": "echo 1000", "uname": "echo x86_64", "codename": "echo trixie", **programs}.items():
             (path / name).write_text(f"#!/bin/sh\n{script}\n")
             (path / name).chmod(0o755)
         result = run(tools / tool, *options, status=status, env={"PATH": path, "HOME": tmp_path, "TMPDIR": tmp_path})
@@ -92,6 +102,38 @@ def test_debian_refuses_another_revision_of_libraft(host, tool):
         output = host(programs, tool, *options)
         assert "apt-get install 'libraft-dev=" in output
         assert "meson got" not in output
+
+
+@both_tools
+def test_ubuntu_installs_packages_and_leaves_libraft_to_meson(host, tool):
+    output = host({**WITH_LIBRARIES, **ubuntu(meson="1.3.2-1ubuntu1"), "pkg-config": "exit 1", "podman": engine()}, tool)
+    assert output.index("apt_update") < output.index("apt_install build-essential") < output.index("meson got")
+    assert "libraft_install" not in output and "podman" not in output
+
+
+@pytest.mark.parametrize("version, cause", [("0.61.2-1", "meson 0.61.2-1 is older than 1.0.0"), ("2:0.9", "is older than"),
+                                            ("(none)", "meson is in none of apt's sources")], ids=["old", "epoch", "absent"])
+def test_ubuntu_installs_nothing_if_one_package_is_unusable(host, version, cause):
+    output = host(ubuntu(meson=version), "quickstart")
+    assert cause in output and "universe" in output and "apt_install" not in output
+    assert "apt_install" not in host({**ubuntu(meson=version), "podman": engine()}, "quickstart", status=7)
+
+
+@pytest.mark.parametrize("step", ["update", "install"])
+def test_ubuntu_uses_a_container_if_apt_fails(host, step):
+    programs = {**ubuntu(), "sudo": f"case $* in *apt_{step}*) exit 1 ;; esac", "podman": engine()}
+    assert f"apt-get {step} fails" in host(programs, "quickstart", status=7)
+
+
+def test_ubuntu_honours_no_install(host):
+    output = host(ubuntu(), "quickstart", "--no-install")
+    assert "sudo" not in output and "Run as root: apt-get install" in output
+
+
+def test_failed_download_of_libraft(host):
+    programs = {**WITH_LIBRARIES, **ubuntu(), "meson": "echo Looking for a fallback subproject for the dependency raft; exit 1"}
+    assert ".orig.tar.gz on another host" in host(programs, "quickstart")
+    host({**programs, "podman": engine()}, "quickstart", status=7)
 
 
 def test_unknown_part_of_the_long_tier(host):
