@@ -212,10 +212,13 @@ def test_capacity(start, count):
     (node,) = start(Cluster(nodes=1, config={"limits": {"queue_depth": count}})).nodes
     client, process = Client(node), psutil.Process(node.process.pid)
     pairs = [(f"/q/backlog/p/{i:02}", bytes(100)) for i in range(100)]
-    client.put_batch(pairs)
+    # The first messages also touch buffers whose size does not depend on the backlog.
+    first = 20000
+    client.put_batch(pairs, times=first // len(pairs))
     before = process.memory_info().rss
-    client.put_batch(pairs, times=count // len(pairs) - 1)
-    overhead = (process.memory_info().rss - before) / count - 102
+    client.put_batch(pairs, times=(count - first) // len(pairs))
+    overhead = (process.memory_info().rss - before) / (count - first) - 102
+    print(f"{overhead:.1f} bytes of overhead")
     assert node.stat("queue_messages") == count
     assert status_of(client.put, *pairs[0]) == "RESOURCE_EXHAUSTED"
     assert overhead <= 48 or build.is_sanitized()
