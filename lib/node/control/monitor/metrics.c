@@ -15,6 +15,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include <jemalloc/jemalloc.h>
 #include <rte_mempool.h>
 
 #include <base/tls/expiry.h>
@@ -25,6 +26,9 @@
 #include <node/conf/budget.h>
 #include <node/control/core/module.h>
 #include <node/control/monitor/metrics.h>
+
+/* A sanitizer build, or a program that embeds a node, may have another allocator. */
+#pragma weak mallctl
 
 struct control_metrics {
 	struct control_env *env;
@@ -76,6 +80,27 @@ static uint64_t start_time(void)
 	return (uint64_t)(wall.tv_sec - boot.tv_sec) + ticks / (uint64_t)sysconf(_SC_CLK_TCK);
 }
 
+/* Adds the bytes that the process has allocated and not freed, if jemalloc counts them. */
+static void metrics_heap(struct rp_metrics *m)
+{
+	const char *caches = "stats.arenas." RTE_STR(MALLCTL_ARENAS_ALL) ".tcache_bytes";
+	size_t allocated, cached, size = sizeof(size_t);
+	uint64_t epoch = 1;
+
+	if (!mallctl)
+		return;
+	/* A write to the epoch refreshes the statistics. */
+	if (mallctl("epoch", NULL, NULL, &epoch, sizeof(epoch)) != 0)
+		return;
+	if (mallctl("stats.allocated", &allocated, &size, NULL, 0) != 0)
+		return;
+	/* A freed block counts as allocated for as long as a thread's cache keeps the block. */
+	if (mallctl(caches, &cached, &size, NULL, 0) != 0)
+		return;
+	/* The other threads run on while jemalloc adds up the two figures. */
+	rp_metrics_add(m, RP_METRIC_heap_live, "", allocated - RP_MIN(cached, allocated));
+}
+
 static void metrics_process(struct rp_metrics *m)
 {
 	struct rusage usage = {0};
@@ -84,6 +109,7 @@ static void metrics_process(struct rp_metrics *m)
 	getrusage(RUSAGE_SELF, &usage);
 	getrlimit(RLIMIT_NOFILE, &fds);
 	rp_metrics_add(m, RP_METRIC_process_memory, "", rp_pages_resident_bytes());
+	metrics_heap(m);
 	rp_metrics_add(m, RP_METRIC_process_cpu, "",
 		(uint64_t)(usage.ru_utime.tv_sec + usage.ru_stime.tv_sec) * 1000000 +
 			(uint64_t)(usage.ru_utime.tv_usec + usage.ru_stime.tv_usec));
