@@ -114,6 +114,8 @@ class Member(Node):
 
 
 class RaftCluster(Cluster):
+    member_class = Member
+
     def __init__(self, nodes=3, config=None, peer_scheme="http"):
         super().__init__(nodes=0)
         self.config, self.peer_scheme, self.created = config or {}, peer_scheme, 0
@@ -122,7 +124,7 @@ class RaftCluster(Cluster):
 
     def create(self, **config):
         """Adds a member to the list, without starting it."""
-        self.nodes.append(Member(self, self.created, {**self.config, **config}))
+        self.nodes.append(self.member_class(self, self.created, {**self.config, **config}))
         self.created += 1
         return self.nodes[-1]
 

@@ -14,10 +14,13 @@ PUT, DELETE = 0, 1
 
 
 def connect(node):
-    """Returns a channel that has a connection of its own, and that reconnects quickly."""
-    return grpc.insecure_channel(node.client, [
+    """Returns a channel that has a connection of its own, and that reconnects quickly. `node.grpc_credentials` selects TLS."""
+    options = [
         ("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0), ("grpc.max_receive_message_length", -1),
-        ("grpc.initial_reconnect_backoff_ms", 100), ("grpc.max_reconnect_backoff_ms", 200)])
+        ("grpc.initial_reconnect_backoff_ms", 100), ("grpc.max_reconnect_backoff_ms", 200)]
+    if credentials := getattr(node, "grpc_credentials", None):
+        return grpc.secure_channel(node.client, credentials, options)
+    return grpc.insecure_channel(node.client, options)
 
 
 def status_of(function, *args):

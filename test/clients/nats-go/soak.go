@@ -36,6 +36,7 @@ func insist(what string, call func() error) {
 func soakConnect(urls string) (js jetstream.JetStream) {
 	insist("connect", func() error {
 		nc, err := nats.Connect(urls, nats.MaxReconnects(-1), nats.ReconnectWait(200*time.Millisecond),
+			nats.RootCAs(os.Getenv("ETCDCTL_CACERT")), nats.ClientCert(os.Getenv("ETCDCTL_CERT"), os.Getenv("ETCDCTL_KEY")),
 			nats.PingInterval(time.Second), nats.MaxPingsOutstanding(3), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
 		if err == nil {
 			js = must(jetstream.New(nc, jetstream.WithPublishAsyncTimeout(2*time.Second)))

@@ -43,8 +43,13 @@ func must[T any](value T, err error) T {
 	return value
 }
 
+// connect uses TLS if etcdctl's environment variables name a client certificate.
 func connect(to ...string) *clientv3.Client {
-	return must(clientv3.New(clientv3.Config{Endpoints: to, Logger: zap.NewNop()}))
+	secure := &clientv3.SecureConfig{Cacert: os.Getenv("ETCDCTL_CACERT"), Cert: os.Getenv("ETCDCTL_CERT"),
+		Key: os.Getenv("ETCDCTL_KEY"), InsecureTransport: true}
+	config := must(clientv3.NewClientConfig(&clientv3.ConfigSpec{Endpoints: to, Secure: secure}, zap.NewNop()))
+	config.Logger = zap.NewNop()
+	return must(clientv3.New(*config))
 }
 
 // repeat runs step in a goroutine until the test stops. Each step gets a context with a timeout.
