@@ -713,6 +713,9 @@ static void forget_queue(struct rp_queues *qs, struct queue *q)
 {
 	if (q->roles)
 		directory_deactivate(qs, q);
+	/* A stopping node skips the idle time, so its successor's record may be on its way. */
+	if (directory_has_stale_record(qs, q) && !qs->drain.is_final)
+		qs->ops->released(qs->ctx, queue_name(q), /* epoch= */ 0);
 	if (directory_must_release(qs, q))
 		ownership_release(qs, q);
 	if (!q->recorded)
@@ -1875,6 +1878,9 @@ void rp_queues_unblock(struct rp_queues *qs)
 /* Returns true if an ownership record repeats this node's recorded view of a queue. */
 static bool record_is_known(const struct queue *q, const struct rp_dispatcher_record *record)
 {
+	/* The node in the record decides whether a queue without roles is dormant. */
+	if (!q->roles && q->ownership != OWNERSHIP_LOCAL && record->node != q->recorded_node)
+		return false;
 	return q->recorded && record->epoch == q->epoch && record->node == q->owner;
 }
 

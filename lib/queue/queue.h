@@ -357,7 +357,7 @@ struct rp_queue_ops {
 
 	/** Writes the ownership record that names this node as the dispatcher. */
 	void (*claimed)(void *ctx, struct rp_span name, uint32_t epoch, bool pinned);
-	/** Deletes the ownership record if the record still names this node and this epoch. */
+	/** Deletes the ownership record if it still names this node, with at least this epoch. */
 	void (*released)(void *ctx, struct rp_span name, uint32_t epoch);
 	/**
 	 * Updates a consumer's record. `settings` are those of the subscription, which the record

@@ -284,7 +284,7 @@ struct rp_ring_claimed {
 
 /** RELEASED asks the control thread to delete the record of a queue that has ended. bytes: name. */
 struct rp_ring_released {
-	uint32_t epoch; /**< The record is deleted only if it still has this epoch. */
+	uint32_t epoch; /**< The record is deleted only if it has at least this epoch. */
 };
 
 /**

@@ -467,6 +467,12 @@ bool directory_must_release(const struct rp_queues *qs, const struct queue *q)
 	return q->recorded && q->owner == qs->config.node;
 }
 
+bool directory_has_stale_record(const struct rp_queues *qs, const struct queue *q)
+{
+	return q->recorded && q->recorded_node == qs->config.node &&
+	       q->ownership != OWNERSHIP_LOCAL;
+}
+
 void directory_deactivate(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
@@ -485,7 +491,7 @@ void directory_deactivate(struct rp_queues *qs, struct queue *q)
 	 * record does.
 	 */
 	leave_list(qs, q);
-	if (directory_must_release(qs, q))
+	if (directory_must_release(qs, q) || directory_has_stale_record(qs, q))
 		rp_list_push_back(&qs->dormant, &q->link);
 	else if (!q->recorded)
 		rp_list_push_back(&qs->unrecorded, &q->link);

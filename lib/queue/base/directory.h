@@ -553,6 +553,12 @@ void directory_deactivate(struct rp_queues *qs, struct queue *q);
 /** Returns true if this node has to give up the queue and its record once the queue is unused. */
 bool directory_must_release(const struct rp_queues *qs, const struct queue *q);
 
+/**
+ * Returns true if the queue's record names this node, which does not dispatch the queue. A
+ * successor usually replaces that record, but one that has abandoned its claim never does.
+ */
+bool directory_has_stale_record(const struct rp_queues *qs, const struct queue *q);
+
 /** Frees a queue that has no roles. */
 void directory_remove(struct rp_queues *qs, struct queue *q);
 

@@ -56,9 +56,12 @@ static void check_queue_lists(struct check *c, const struct queue_counts *counts
 	}
 	foreach_checked (q, c, &qs->idle, struct queue, link)
 		CHECK(c, q->roles && q->roles->idle, "%s: the idle queues", invariant);
-	foreach_checked (q, c, &qs->dormant, struct queue, link)
-		CHECK(c, !q->roles && directory_must_release(qs, q), "%s: the dormant queues",
-			invariant);
+	foreach_checked (q, c, &qs->dormant, struct queue, link) {
+		bool must_expire =
+			directory_must_release(qs, q) || directory_has_stale_record(qs, q);
+
+		CHECK(c, !q->roles && must_expire, "%s: the dormant queues", invariant);
+	}
 	foreach_checked (q, c, &qs->unrecorded, struct queue, link)
 		CHECK(c, !q->roles && q->ownership != OWNERSHIP_LOCAL, "%s: the unrecorded queues",
 			invariant);

@@ -1543,6 +1543,25 @@ static void test_an_abandoned_claim_does_not_hide_the_dispatcher(void **state)
 	assert_int_equal(cluster_totals(c, 2).counters.claims, 0);
 }
 
+static void test_an_abandoned_claim_does_not_keep_an_unused_queue(void **state)
+{
+	struct rp_queues *qs;
+
+	start(3, (struct rp_queue_policy){0}, 0);
+	subscribe(2, "q", 1, "");
+	cluster_unsubscribe(c, 2, "q", 1, RP_QUEUE_CLOSE_LEFT);
+	cluster_run(c, 100 * MS);
+	assert_int_equal(cluster_totals(c, 2).local_queues, 1);
+	qs = cluster_engine(c, 2, "q");
+	grant_abandoned_claim();
+	cluster_run(c, SEC);
+	assert_int_equal(cluster_totals(c, 2).local_queues, 0);
+
+	cluster_run(c, qs->config.limits.idle_ns + 60 * SEC);
+	for (unsigned i = 0; i < 3; i++)
+		assert_int_equal(cluster_totals(c, i).queues, 0);
+}
+
 static void test_an_unknown_ack_is_doubtful_until_a_partition_has_settled(void **state)
 {
 	start(2, (struct rp_queue_policy){0}, 0);
@@ -1761,6 +1780,8 @@ int main(void)
 			test_an_unknown_ack_is_doubtful_until_a_partition_has_settled, stop),
 		cmocka_unit_test_teardown(
 			test_an_abandoned_claim_does_not_hide_the_dispatcher, stop),
+		cmocka_unit_test_teardown(
+			test_an_abandoned_claim_does_not_keep_an_unused_queue, stop),
 	};
 
 	rp_log_set_level(RP_LOG_ERROR);
