@@ -389,7 +389,7 @@ int call(struct client *c, const char *path, const ProtobufCMessage *request, st
 	if (client_connect(c) != 0)
 		return 1;
 	call_silently(c, path, request, a);
-	/* An aborted call has met another operation, such as a transfer, and has changed nothing. */
+	/* An aborted call has met another operation, and has changed nothing. */
 	for (unsigned i = 0; i < ABORTED_RETRIES && a->code == RP_GRPC_ABORTED; i++) {
 		pause_for(c, ABORTED_PAUSE_NS, NULL);
 		call_silently(c, path, request, a);
