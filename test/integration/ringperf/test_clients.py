@@ -11,7 +11,8 @@ from harness.cluster import Cluster
 from harness.common import need, wait_until
 from harness.libringpost import with_sockets
 from harness.ports import free_port
-from integration.ringperf.programs import ADAPTIVE, CPUS, PATIENT, SHARED, command, plot_sweep, report, result, ringperf, server
+from integration.ringperf.programs import (ADAPTIVE, CPUS, PATIENT, SHARED, command, plot_sweep, report, result,
+                                           ringperf, server)
 
 CLIENT = [*PATIENT, *ADAPTIVE]
 
