@@ -42,7 +42,7 @@ OUTCOME_CASES = {
 LIKELY_SEEDS = {
     "a job is redelivered although its worker may be alive": 194,
     "a worker adopts the deliveries that it has not named": 88,
-    "a subscription does not attach again after a reset, so messages never arrive": 137,
+    "a subscription does not attach again after a reset, so messages never arrive": 430,
     "a follower reports changes before their sync": 1141,
     "a commit ignores the old set while a swap is open": 65,
     "a commit ignores the new set while a swap is open": 727,
@@ -50,7 +50,7 @@ LIKELY_SEEDS = {
     "a copy outside the set takes over": 1108,
     "a damaged copy keeps its incarnation": 523,
     "the members do not compare their positions before a takeover": 109,
-    "a copy from disk takes over without a second member": 113,
+    "a copy from disk takes over without a second member": 152,
     "a checkpoint deletes files before its commit is synced": 480,
     "a dispatcher drops a damaged message without asking the other copies": 97,
     "a comparison of two copies ends after its first part": 63,
@@ -69,6 +69,10 @@ LIKELY_SEEDS = {
     "a job with a ticket is sought only while a node is missing": 483,
     "a drain leaves a busy worker only the usual time": 121,
     "a dispatcher does not outbid a missing member": 623,
+    "a transfer releases the parked messages": 33,
+    "a new dispatcher delivers the parked messages": 34,
+    "a resent command is executed again": 73,
+    "a durable job is not recorded as started": 34,
 }
 
 # (the guarantee or a word of the report, or None for any violation; the fault; the file below lib/;
