@@ -342,8 +342,11 @@ class Attacker(Tenant):
         if len(self.connections) % 100 == 0:
             self.run(lambda: not self.senders and self.stopwatch.all_sleep(), QUIET_S)
 
-    def reach(self, *texts):
-        """Sends until the node responds with one of these texts, which prove that the attack has had its effect."""
+    def reach(self, *texts, renew=None):
+        """Sends until the node responds with one of these texts, which prove that the attack has had its effect.
+
+        renew() opens further connections whenever none is left that sends.
+        """
         wanted = [as_bytes(text) for text in texts]
         denials = [] if self.has_role else [as_bytes(text) for text in DENIALS]
         found, last = [], collections.deque(maxlen=3)
@@ -357,6 +360,8 @@ class Attacker(Tenant):
                 if any(word in text for word in denials):
                     raise Denied
                 last.append(text[-200:])
+            if renew and not self.senders:
+                renew()
             return False
 
         # Publishes to a stream that could not be created go on for ever without a response.
@@ -366,9 +371,9 @@ class Attacker(Tenant):
             self.missed.append(f"no response had {texts}; the last ones were {list(last)}")
         self.heard.clear()
 
-    def fill(self, *texts):
+    def fill(self, *texts, renew=None):
         """Is reach() for a limit. The other tenant arrives while the attacker pushes against the limit, and she then stops."""
-        self.reach(*texts)
+        self.reach(*texts, renew=renew)
         self.flood()
 
     def flood(self, drops=True):

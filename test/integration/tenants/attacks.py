@@ -182,9 +182,13 @@ def logins(eve):
 @attack_with_role
 def leases(eve):
     """Takes leases up to the limit, lists them and renews them. The leases then expire together."""
-    for c in crowd(eve, eve.grpc):
-        c.send(map(c.call, repeat(LEASE + "LeaseGrant"), (field(1, eve.sizes.lease_s) for _ in count())))
-    eve.fill("too many leases")
+    def grant():
+        for c in crowd(eve, eve.grpc):
+            c.send(map(c.call, repeat(LEASE + "LeaseGrant"), (field(1, eve.sizes.lease_s) for _ in count())))
+
+    # If Raft is slow for a moment, the node closes all flooding connections before they have reached the limit.
+    grant()
+    eve.fill("too many leases", renew=grant)
     for c in crowd(eve, eve.grpc):
         c.send(c.call(LEASE + "LeaseKeepAlive", field(1, 1), end=False), c.more(field(1, 1), 1000),
                map(c.call, repeat(LEASE + "LeaseLeases")))
