@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The clients of harness.appliances during a rolling upgrade. Each operation is tried once, and its result is checked."""
+"""The clients of harness.appliances during a rolling upgrade. Each operation on a queue is tried once, and checked."""
 import collections
 import json
 import pathlib
@@ -186,9 +186,16 @@ class Traffic:
         caller.wait("done", name)
 
     def put(self, key):
-        """Writes a new value, and returns its revision."""
-        self.values[key].append(unique("value"))
-        return json.loads(self.cluster.admin("etcdctl", "put", key, self.values[key][-1], "-w", "json"))["header"]["revision"]
+        """Writes a new value once, and returns the store's revision.
+
+        A member that starts or stops answers with UNAVAILABLE, and etcdctl repeats no write by itself.
+        """
+        value = unique("value")
+        self.values[key].append(value)
+        put_unless_done = f'value("{key}") = "{value}"\n\n\nput {key} {value}\n\n'
+        response = self.cluster.wait("a member takes the write",
+                                     lambda: self.cluster.admin("etcdctl", "txn", "-w", "json", input=put_unless_done))
+        return json.loads(response)["header"]["revision"]
 
     def expect_events(self, key):
         """Checks that the watch gets each value once and in order. An event has three lines."""
