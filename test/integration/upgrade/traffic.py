@@ -200,7 +200,8 @@ class Traffic:
     def expect_events(self, key):
         """Checks that the watch gets each value once and in order. An event has three lines."""
         self.watches[key].wait(self.values[key][-1])
-        assert [value for value, in self.watches[key].lines[2::3]] == self.values[key]
+        events = [words for words in self.watches[key].lines if words[:2] != ["progress", "notify:"]]
+        assert [value for value, in events[2::3]] == self.values[key]
 
     def change_key(self, key):
         self.put(key)
