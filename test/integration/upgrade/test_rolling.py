@@ -21,7 +21,6 @@ pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.xdist_group("prev
 
 OLD, NEW = previous_release.VERSION, build.VERSION
 CHART_FLAGS = {"stop-grace-ms": 60000}
-IMAGE_POLICIES = [{"match": name, "durability": "disk"} for name in ("tasks", "tasks-*")]
 
 
 def commands(begin, end):
@@ -54,7 +53,6 @@ def upgrade_package(host, version):
 
 def replace_pod(host, version):
     install(host, version)
-    host.options["queues"] = {"policies": IMAGE_POLICIES}
     host.restart_service()
     host.cluster.wait(f"{host.name} passes its probe", lambda: host.fetch("/readyz"))
 
