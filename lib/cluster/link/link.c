@@ -23,11 +23,14 @@ static bool config_ok(const struct rp_links_config *c)
 	uint32_t shards = c->shards ? c->shards : 1;
 	uint32_t queue_frames = c->peer_queue_frames ? c->peer_queue_frames : LINK_QUEUE_FRAMES;
 
-	if (c->node == 0 || c->boot == 0 || c->per_peer == 0 || c->per_peer > RP_SHARDS_MAX ||
-		!c->pool)
+	if (c->node == 0 || c->boot == 0 || !c->pool)
 		return false;
-	if (shards > RP_SHARDS_MAX || c->shard >= shards || c->lead >= shards ||
-		(shards < 32 && c->owner_shards >> shards != 0))
+	if (c->per_peer == 0 || c->per_peer > RP_SHARDS_MAX)
+		return false;
+	if (shards > RP_SHARDS_MAX || c->shard >= shards || c->lead >= shards)
+		return false;
+	/* The mask of the owners may name only shards that exist. */
+	if (shards < 32 && c->owner_shards >> shards != 0)
 		return false;
 	if (c->secret && (c->secret_length < RP_LINK_SECRET_BYTES_MIN ||
 				 c->secret_length > RP_LINK_SECRET_BYTES_MAX))
@@ -38,11 +41,17 @@ static bool config_ok(const struct rp_links_config *c)
 		return false;
 	if (!c->tls_client != !c->tls_server)
 		return false;
-	return c->heartbeat_ns > 0 && c->dead_after_ns > c->heartbeat_ns &&
-	       c->handshake_grace_ns > 0 && c->peer_queue_frames <= 1u << 24 &&
-	       c->posted_frames <= 1u << 26 &&
-	       (c->posted_frames == 0 || c->posted_frames >= queue_frames) && c->peers_max > 0 &&
-	       c->peers_max <= RP_PEERS_MAX && c->handshakes_max > 0 && c->handshakes_max <= 65536;
+	if (c->heartbeat_ns == 0 || c->handshake_grace_ns == 0)
+		return false;
+	if (c->dead_after_ns <= c->heartbeat_ns)
+		return false;
+	if (c->peer_queue_frames > 1u << 24 || c->posted_frames > 1u << 26)
+		return false;
+	if (c->posted_frames != 0 && c->posted_frames < queue_frames)
+		return false;
+	if (c->peers_max == 0 || c->peers_max > RP_PEERS_MAX)
+		return false;
+	return c->handshakes_max > 0 && c->handshakes_max <= 65536;
 }
 
 static bool tables_create(struct rp_links *l)
@@ -206,9 +215,11 @@ void rp_links_destroy(struct rp_links *l)
 
 static bool same_path(const struct rp_link_path *a, const struct rp_link_path *b)
 {
-	return a->transport == b->transport && a->peer_port == b->peer_port &&
-	       a->endpoint.family == b->endpoint.family && a->endpoint.port == b->endpoint.port &&
-	       memcmp(a->endpoint.addr, b->endpoint.addr, sizeof(a->endpoint.addr)) == 0;
+	if (a->transport != b->transport || a->peer_port != b->peer_port)
+		return false;
+	if (a->endpoint.family != b->endpoint.family || a->endpoint.port != b->endpoint.port)
+		return false;
+	return memcmp(a->endpoint.addr, b->endpoint.addr, sizeof(a->endpoint.addr)) == 0;
 }
 
 /* Replaces a peer's paths. An unchanged list keeps its monitors and states. */
@@ -275,8 +286,10 @@ void rp_links_size_bundle(struct rp_links *l, uint64_t node, uint32_t per_peer, 
 	if (!p)
 		return;
 	p->dial_links = l->config.per_peer;
-	if (l->config.per_peer_auto && per_peer > 0 && per_peer <= RP_SHARDS_MAX &&
-		(!is_auto || per_peer < p->dial_links))
+	if (!l->config.per_peer_auto || per_peer == 0 || per_peer > RP_SHARDS_MAX)
+		return;
+	/* The peer's explicit number wins. Of two automatic numbers, the smaller one wins. */
+	if (!is_auto || per_peer < p->dial_links)
 		p->dial_links = (uint8_t)per_peer;
 }
 
