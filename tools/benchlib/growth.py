@@ -6,9 +6,8 @@ from harness.common import MIB
 
 # A run with fewer rounds is too short to show a trend.
 ROUNDS_MIN = 9
-# For each figure: the heading, the unit, and the growth that still counts as flat. The resident memory also rises while
-# the node first touches its fixed pools, so that bound only catches a large leak outside the heap.
-FIGURES = {'live': ('live bytes, MiB', MIB, 2 * MIB), 'resident': ('resident memory, MiB', MIB, 16 * MIB),
+# For each figure: the heading, the unit, and the growth that still counts as flat.
+FIGURES = {'live': ('live bytes, MiB', MIB, 2 * MIB), 'resident': ('resident memory, MiB', MIB, 2 * MIB),
            'descriptors': ('descriptors without live connections', 1, 4), 'mbufs': ('mbufs in use', 1, 32),
            'disk': ('data directory, MiB', MIB, 48 * MIB)}
 
