@@ -7,6 +7,7 @@ job without a chunk may fail. Each node starts with one requester and one worker
 import contextlib
 import signal
 import threading
+import time
 
 import pytest
 
@@ -24,6 +25,8 @@ QUEUES = ["a", "b", "c"]
 WINDOW = 12
 CHUNKS = 20
 CHUNK_BYTES = 16
+# Longer than the time for which lame-duck mode waits for a client that has no open publish.
+SLOW_PUBLISH_S = 5
 
 
 class Load:
@@ -136,3 +139,26 @@ def test_jobs_outlast_a_rolling_restart(enter, start, sdk, how):
         worker.terminate()
         assert worker.finish() == 0
     judge(load, workers, how)
+
+
+@pytest.mark.parametrize("sdk", ["python", "go"])
+def test_a_stopping_node_confirms_a_slow_publish(enter, start, freeze, sdk):
+    config = {"links": {"dead_after_ms": 30000}, "stop": {"grace_ms": 60000}}
+    cluster = start(with_listeners(Cluster(nodes=2, resume_ms=None, config=config)))
+    dispatcher, stopping = cluster.nodes
+    command = DRIVERS[sdk]()
+    wait_announced(cluster)
+    for node, queue in (dispatcher, "far"), (stopping, "near"):
+        enter(Worker(command, f"nats://{node.nats}", queue, slots=1)).wait("ready")
+    producer = enter(Requester(command, f"nats://{stopping.nats}"))
+    # The job opens a session, which the node tells to move as soon as the stop begins.
+    producer.expect(producer.start("far", "chunks:1:16:0"), chunks(16))
+
+    with freeze(dispatcher):
+        slow = producer.start("far", "echo", verb="publish")
+        # The node has read the slow publish when it confirms the next one.
+        producer.expect(producer.start("near", "echo", verb="publish"), [])
+        stopping.process.terminate()
+        time.sleep(SLOW_PUBLISH_S)
+    producer.expect(slow, [])
+    assert stopping.process.wait(WAIT_S) == 0

@@ -26,6 +26,8 @@
 /* A client that never pauses gets refusals for this long, so that no publish stays unanswered. */
 #define REFUSING_NS (100 * RP_NS_PER_MS)
 #define CLOSING_NS (1 * RP_NS_PER_S)
+/* With the default links.dead_after_ms, each open command has a result within this time. */
+#define CONFIRMING_NS (7 * RP_NS_PER_S)
 
 static void set_state(struct rp_nats_conn *conn, enum conn_state state)
 {
@@ -192,10 +194,13 @@ void nats_conn_pong(struct rp_nats_conn *conn)
 /* The client will reconnect to another node, and may ack its remaining messages there. */
 static void evict(struct rp_nats_conn *conn)
 {
+	/* A planned stop must not leave a producer in doubt about a publish that is merely slow. */
+	bool owes_results = conn->nats->settings.lame_duck && conn->commands.count > 0;
+
 	nats_pullers_close(
 		conn, conn->jetstream.unacked > 0 ? RP_QUEUE_CLOSE_EVICTED : RP_QUEUE_CLOSE_LEFT);
 	nats_jobs_end(conn, RP_QUEUE_CLOSE_EVICTED);
-	enter(conn, CONN_PARTING, CLOSING_NS);
+	enter(conn, CONN_PARTING, owes_results ? CONFIRMING_NS : CLOSING_NS);
 }
 
 /* Stops the deliveries to a client, which then has some time to finish its work. */

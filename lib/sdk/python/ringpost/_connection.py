@@ -367,10 +367,16 @@ class Connection:
             self._give_up(session)
             if words[4] == "retry" and self._socket:
                 self._socket.draining = True
-                self.loop.call_later(_MOVE_S, self._socket.abandon)
+                self.loop.call_later(_MOVE_S, self._leave, self._socket)
             session.on_closed(words[4], int(words[5]), message.data.decode(errors="replace"))
         else:
             session.on_event(words, message)
+
+    def _leave(self, socket: Socket) -> None:
+        """Ends a connection whose node has sent a session elsewhere, unless that node is about to confirm the open requests."""
+        awaits_replies = socket.is_lame_duck and self._requests
+        if not awaits_replies:
+            socket.abandon()
 
     def _resolve(self, inbox: str, reply: Message | None) -> None:
         future = self._requests.pop(inbox, None)

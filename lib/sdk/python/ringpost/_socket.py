@@ -46,6 +46,7 @@ class Socket:
         lost: A future that tells that the connection has ended.
         failure: Why the connection has ended.
         draining: The client should send no new work to this node.
+        is_lame_duck: The node has announced that it will answer the open requests, and then close the connection.
         leaderless: An event that is set while the node reports that it has no Raft leader.
         peers: The other nodes that this node has announced.
         max_payload: The size limit of a message with its headers.
@@ -59,6 +60,7 @@ class Socket:
         self.lost: asyncio.Future[None] = self._loop.create_future()
         self.failure: Exception = ConnectionError("the client has left the node")
         self.draining = False
+        self.is_lame_duck = False
         self.leaderless = asyncio.Event()
         self.peers: set[Address] = set()
         self.max_payload = 0
@@ -167,6 +169,7 @@ class Socket:
         self.max_payload = info.get("max_payload", self.max_payload)
         if info.get("ldm"):
             self.draining = True
+            self.is_lame_duck = True
         if info.get("ringpost_leader", True):
             self.leaderless.clear()
         else:
