@@ -204,6 +204,7 @@ func main() {
 	makeVisits()
 	io.Copy(io.Discard, os.Stdin)
 	stopLongJobs()
+	deleteMissingStreams()
 	countsLock.Lock()
 	fmt.Printf("%s\n", must(json.Marshal(counts)))
 }

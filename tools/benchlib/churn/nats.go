@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"sync"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -37,14 +38,13 @@ func (v *visit) connectJetStream() (jetstream.JetStream, error) {
 	return jetstream.New(nc)
 }
 
-// stream creates a stream with a consumer, and deletes the stream while a message is unacked.
-func (v *visit) stream() error {
-	js, err := v.connectJetStream()
-	if err != nil {
-		return err
-	}
-	name := "churn-" + v.name
-	defer insist("delete the stream "+name, func(cleanup *visit) error {
+// missingStreams has the names of the streams that a deletion has not found. Such a stream may still exist, because a
+// node that is cut off knows no new stream, and because a creation that has timed out may take effect later.
+var missingStreams sync.Map
+
+// deleteStream deletes a stream at any node, and returns false if that node does not know the stream.
+func deleteStream(name string) (found bool) {
+	insist("delete the stream "+name, func(cleanup *visit) error {
 		js, err := cleanup.connectJetStream()
 		if err == nil {
 			err = js.DeleteStream(cleanup.ctx, name)
@@ -52,8 +52,31 @@ func (v *visit) stream() error {
 		if errors.Is(err, jetstream.ErrStreamNotFound) {
 			return nil
 		}
+		found = err == nil
 		return err
 	})
+	return found
+}
+
+// deleteMissingStreams repeats the deletions that have found no stream. The cluster must be whole.
+func deleteMissingStreams() {
+	for name := range missingStreams.Range {
+		deleteStream(name.(string))
+	}
+}
+
+// stream creates a stream with a consumer, and deletes the stream while a message is unacked.
+func (v *visit) stream() error {
+	js, err := v.connectJetStream()
+	if err != nil {
+		return err
+	}
+	name := "churn-" + v.name
+	defer func() {
+		if !deleteStream(name) {
+			missingStreams.Store(name, true)
+		}
+	}()
 	stream, err := js.CreateStream(v.ctx, jetstream.StreamConfig{Name: name, Retention: jetstream.WorkQueuePolicy, Replicas: 3})
 	if err != nil {
 		return err
