@@ -45,8 +45,10 @@ apt_provide() {
 	unusable=$(packages_unusable "$@")
 	if [ -n "$unusable" ]; then
 		reason="nothing was installed, because ${unusable//$'\n'/, }"
-		remedy="Use a release with those packages, such as Debian 12 or Ubuntu 24.04. Ubuntu needs its component"
-		remedy+=" universe, which \`sudo add-apt-repository universe\` enables."
+		# apt-get update also succeeds if it reaches no mirror.
+		remedy="If apt has reported failed downloads above, repair its network or proxy first. Otherwise use a release"
+		remedy+=" with those packages, such as Debian 12 or Ubuntu 24.04. Ubuntu needs its component universe, which"
+		remedy+=" \`sudo add-apt-repository universe\` enables."
 		return 1
 	fi
 	if [ ${#missing[@]} -gt 0 ] && ! as_root apt_install "${missing[@]}"; then
@@ -83,6 +85,8 @@ host_problem() {
 		if grep -q 'fallback subproject for the dependency raft' "$folder/log" &&
 			[ ! -d "$root/tools/subprojects/$(libraft_wrap directory)" ]; then
 			echo "$no_libraft_source"
+		elif grep -q 'Subproject exists but has no meson.build' "$folder/log"; then
+			echo "tools/subprojects/$(libraft_wrap directory) is incomplete, and has to be deleted"
 		else
 			grep -m 1 -o 'ERROR: .*' "$folder/log" || echo "meson setup fails"
 		fi

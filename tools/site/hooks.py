@@ -18,6 +18,7 @@ IMAGES = (".png", ".svg")
 C_HEADERS = {"libringpost": ROOT / "lib/sdk/c/client.h", "an embedded node": ROOT / "lib/node/embed/ringpost.h",
              "gRPC services": ROOT / "lib/api/grpc/server.h", "HTTP services": ROOT / "lib/api/http/request.h"}
 PYTHON_PAGE = ROOT / "tools/site/python-api.md"
+STYLE = ROOT / "tools/site/style.css"
 UNSEARCHED = "---\nsearch: {exclude: true}\n---\n"
 
 
@@ -81,6 +82,7 @@ def on_config(config):
 def on_files(files, config):
     """Replaces the files of docs_dir, and keeps those of the theme."""
     site = Files([file for file in files if file.src_dir != config.docs_dir])
+    site.append(File.generated(config, STYLE.name, content=STYLE.read_text()))
     pending = [ROOT / "README.md", PYTHON_PAGE, *C_HEADERS.values()]
     while pending:
         path = pending.pop()

@@ -15,9 +15,11 @@ theme:
   # A reader's browser contacts no other host.
   font: false
   features: [content.code.copy, navigation.footer, navigation.tabs, search.highlight]
+extra_css: [style.css]
 
 plugins:
-  - search
+  # A search for per_peer has to find links.per_peer too.
+  - search: {separator: '[\s\-.,:()=/\[\]]+'}
   - mkdocstrings:
       handlers:
         python:

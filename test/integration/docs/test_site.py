@@ -10,7 +10,7 @@ import pytest
 from clients.programs import DOWNLOADS
 from harness import build, toolchains
 from harness.browser import Browser
-from harness.common import run
+from harness.common import run, wait_until
 
 pytestmark = DOWNLOADS
 
@@ -29,16 +29,37 @@ def test_the_site_has_every_page_and_the_api(site):
     assert 'id="ringpost.Client.stream"' in (site / "tools/site/python-api.html").read_text()
 
 
-@pytest.mark.long
-def test_search(site, enter):
+@pytest.fixture
+def url(site):
     handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=site)
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
     threading.Thread(target=server.serve_forever, daemon=True).start()
-    browser, url = enter(Browser()), f"http://127.0.0.1:{server.server_port}/"
+    return f"http://127.0.0.1:{server.server_port}/"
+
+
+@pytest.mark.long
+def test_search(url, enter):
+    browser = enter(Browser())
     browser.open(f"{url}?q=idempotent+jobs")
     browser.wait_text("matching documents", "Idempotent jobs")
     browser.screenshot("search")
     browser.evaluate("""document.querySelector('.md-search-result a[href$="#idempotent-jobs"]').click()""")
     browser.wait_text("Workers die, nodes crash")
+    browser.open(f"{url}?q=per_peer")
+    browser.wait_text("matching documents", "Configuration")
     assert not browser.problems
     assert not [other for other in browser.urls if not other.startswith((url, "data:"))]
+
+
+@pytest.mark.long
+def test_the_copy_button_takes_only_the_commands(url, enter):
+    browser = enter(Browser())
+    browser.open(url)
+    browser.wait_text("ringpostctl nodes")
+    block = "[...document.querySelectorAll('pre')].find(pre => pre.innerText.includes('ringpostctl nodes'))"
+    browser.evaluate(f"{block}.scrollIntoView()")
+    wait_until("the block has its button", lambda: browser.evaluate(f"{block}.querySelector('button') !== null"))
+    # The theme puts the text into a temporary field, and then gives the command "copy".
+    browser.evaluate("document.execCommand = () => window.copied = document.querySelector('body > textarea').value")
+    browser.evaluate(f"{block}.querySelector('button').click()")
+    assert [line.split()[0] for line in browser.evaluate("copied").splitlines() if line] == ["ringpostd", "ringpostctl"]

@@ -136,6 +136,11 @@ def test_failed_download_of_libraft(host):
     host({**programs, "podman": engine()}, "quickstart", status=7)
 
 
+def test_incomplete_sources_of_libraft(host):
+    programs = {**WITH_LIBRARIES, **ubuntu(), "meson": "echo ERROR: Subproject exists but has no meson.build file; exit 1"}
+    assert "tools/subprojects/raft-0.22.1 is incomplete" in host(programs, "quickstart")
+
+
 def test_unknown_part_of_the_long_tier(host):
     assert 'no part "nic"; name some of: guarantees nics' in host({}, "check", "--long=fuzz,nic")
 
