@@ -285,9 +285,10 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} retransmits more than 1 % of its TCP segments"}
       - alert: RingpostLinksFlap
-        expr: sum by (instance) (increase(ringpost_link_downs_total[15m])) > 3
+        # A rolling restart closes each link in an orderly way.
+        expr: sum by (instance) (increase(ringpost_link_downs_total{reason!~"closed_by_peer|node_stopping"}[15m])) > 3
         labels: {severity: warning}
-        annotations: {summary: "Links of {{ $labels.instance }} went down {{ $value }} times in 15 minutes"}
+        annotations: {summary: "Links of {{ $labels.instance }} failed {{ $value | printf \"%.0f\" }} times in 15 minutes"}
   # These rules expect the front doors in the job ringpost-http, as in docs/how-to/http-servers.md.
   - name: ringpost-http
     rules:

@@ -190,6 +190,24 @@ bool rp_port_bound_socket(const struct rp_port_config *c, char *path, size_t pat
 	return socket != NULL;
 }
 
+/* Checks that the host has a device's NIC or interface, and that DPDK can drive the NIC. */
+static int check_present(const struct port_device *d, char *error, size_t error_size)
+{
+	if (d->bus == PORT_BUS_PCI)
+		return port_pci_check_bound(d->name, error, error_size);
+	if (d->bus == PORT_BUS_VDEV)
+		return port_kernel_interface_check_exists(d, error, error_size);
+	return 0;
+}
+
+int rp_port_check_device(const char *device, char *error, size_t error_size)
+{
+	struct port_device d;
+	int rc = port_device_parse(device, &d, error, error_size);
+
+	return rc == 0 ? check_present(&d, error, error_size) : rc;
+}
+
 int rp_port_check_host(
 	const struct rp_port_config *c, uint64_t memory_bytes, char *error, size_t error_size)
 {
@@ -199,12 +217,10 @@ int rp_port_check_host(
 		struct port_device d;
 
 		rc = port_device_parse(device_string(c, i), &d, error, error_size);
-		if (rc == 0 && d.bus == PORT_BUS_PCI)
-			rc = port_pci_check_bound(d.name, error, error_size);
+		if (rc == 0)
+			rc = check_present(&d, error, error_size);
 		if (rc == 0 && d.bus == PORT_BUS_PCI)
 			rc = port_pci_check_access(d.name, memory_bytes, error, error_size);
-		if (rc == 0 && d.bus == PORT_BUS_VDEV)
-			rc = port_kernel_interface_check_exists(&d, error, error_size);
 	}
 	return rc;
 }

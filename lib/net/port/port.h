@@ -216,6 +216,16 @@ struct rp_port_counters {
 int rp_port_check(const struct rp_port_config *config, char *error, size_t error_size);
 
 /**
+ * Checks that the host has the NIC or the kernel interface of one device, and that a NIC is bound
+ * to a driver for DPDK. The check needs no privilege, and does not disturb a device that is in use.
+ * Any thread.
+ *
+ * @param device a device string, such as "0000:03:00.0" or "net_af_packet0,iface=eth1"
+ * @return 0, or -ENODEV or -EINVAL with the cause and the remedy in `error`
+ */
+int rp_port_check_device(const char *device, char *error, size_t error_size);
+
+/**
  * Checks that this process can use the port's PCI devices and kernel interfaces, before EAL starts.
  * Any thread.
  *

@@ -57,6 +57,7 @@ def test_usage():
 
 def test_configuration():
     exits("--check-config of a good file", 0, ["ok"], "--check-config", config="log_level: debug\n")
+    exits("--check-config without a file", 0, ["no file was read"], "--check-config")
     bad = "links:\n  listn: 5\nlimits: {queue_depth: zero}\n"
     wanted = ["config.yml:2:3: error: links.listn: unknown key", "did you mean listen?",
               "config.yml:3:23: error: limits.queue_depth"]

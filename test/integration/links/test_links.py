@@ -142,6 +142,14 @@ def start_with_other_k(enter, port):
     return c
 
 
+def test_a_port_on_only_one_node_is_named_as_the_cause(enter):
+    c = make_cluster("vhost")
+    devices = [c.device(0), None]
+    c.device = devices.__getitem__
+    for n in enter(c).nodes:
+        wait_until("the cause is logged", lambda: "only one of the two nodes has a DPDK port" in n.log_text())
+
+
 @pytest.mark.parametrize("port", ["vhost", long(None)])
 def test_other_k_is_refused(enter, port):
     c = start_with_other_k(enter, port)

@@ -88,6 +88,15 @@ def test_mistyped_address_of_a_listener(members):
             expect_fault(members[0], f"the address {address} of {option}")
 
 
+def test_mistyped_device_of_a_port(members):
+    for port, text in (({"device": "00ff:00:10.0"}, "no PCI device 00ff:00:10.0"),
+                       ({"device": "net_bonding0", "members": ["00ff:00:11.0", "00ff:00:12.0"]}, "no PCI device 00ff:00:11.0"),
+                       ({"device": "net_af_packet0,iface=missing0"}, "interface missing0")):
+        with changed(members[0], "config.yml") as (config,):
+            config.write_text(json.dumps(json.loads(config.read_text()) | {"ports": [port | {"ipv4": "10.91.0.11/24"}]}))
+            expect_fault(members[0], text)
+
+
 def test_certificates(members, ca, tmp_path):
     node, stranger = members[0], Authority(tmp_path / "stranger", "stranger")
     expect_no_fault(node)

@@ -27,7 +27,7 @@ def commands(begin, end):
     """Returns the words of each command in a section of the guide."""
     blocks = [block for block, _ in guides.steps(guides.section("how-to/upgrade.md", begin, end))]
     assert blocks
-    return [shlex.split(command, comments=True) for block in blocks for command in re.split("&&|\n", block.strip())]
+    return [shlex.split(command, comments=True) for block in blocks for command in re.split(r"&&\s*|\n", block.strip())]
 
 
 def follow_as_admin(cluster, begin, end):

@@ -209,3 +209,15 @@ tests:
           - {labels: '{alertname="RingpostServersRefuseAll", queue="key"}', value: 1}
           - {labels: '{alertname="RingpostServersRefuseAll", queue="path"}', value: 1}
           - {labels: '{alertname="RingpostOutcomesNearlyFull", queue="filling"}', value: 1}
+
+  # The planned restarts of a node's peers are no failures of its links.
+  - interval: 1m
+    input_series:
+      - {series: 'ringpost_link_downs_total{instance="rolled", reason="closed_by_peer"}', values: 0+1x15}
+      - {series: 'ringpost_link_downs_total{instance="cable", reason="heartbeat_timeout"}', values: 0+1x15}
+    alert_rule_test:
+      - alertname: RingpostLinksFlap
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: cable}
+            exp_annotations: {summary: Links of cable failed 15 times in 15 minutes}

@@ -12,6 +12,7 @@
 
 #include <api/grpc/client.h>
 #include <base/loop/background.h>
+#include <net/port/port.h>
 #include <node/control/cluster/trial_dial.h>
 #include <node/control/lifecycle/restart_check.h>
 #include <node/control/server/credentials.h>
@@ -280,10 +281,7 @@ static void probe_listener(
 			e->host, option);
 }
 
-/*
- * Probes the IP addresses of the listeners. The other checks of `ringpostd --check-config` need the
- * privileges that a running node has dropped.
- */
+/* Probes the IP addresses of the listeners. */
 static void probe_listeners(struct rehearsal *r, const struct rp_conf *conf)
 {
 	struct rp_conf_endpoints nats;
@@ -305,12 +303,35 @@ static void probe_listeners(struct rehearsal *r, const struct rp_conf *conf)
 	}
 }
 
+static void probe_device(struct rehearsal *r, unsigned port, const char *device)
+{
+	char error[256];
+
+	if (rp_port_check_device(device, error, sizeof(error)) != 0)
+		add_fault(&r->report, /* is_error= */ true,
+			"correct the configuration or prepare the device before the node stops",
+			"the node could not start again: ports[%u]: %s", port, error);
+}
+
+static void probe_ports(struct rehearsal *r, const struct rp_conf *conf)
+{
+	for (unsigned i = 0; i < conf->ports_count; i++) {
+		const struct rp_conf_port *port = &conf->ports[i];
+
+		probe_device(r, i, port->device);
+		for (unsigned k = 0; k < port->members.count; k++)
+			probe_device(r, i, port->members.items[k]);
+	}
+}
+
 /*
- * Takes the steps in the order of a start. After a fault, the later steps would only repeat
- * the fault.
+ * Takes the steps in the order of a start. After a fault, the later steps would only repeat the
+ * fault. The other checks of `ringpostd --check-config` need the privileges that a running node has
+ * dropped.
  */
 static void rehearse_with(struct rehearsal *r, const struct rp_conf *conf)
 {
+	probe_ports(r, conf);
 	probe_listeners(r, conf);
 	if (r->report.count == 0)
 		probe_credentials(r, conf);
@@ -347,8 +368,9 @@ static void rehearsal_run(void *ctx)
 	/* An error can quote a line with a password, which a monitor must not see. */
 	if (rc != 0)
 		add_fault(&r->report, /* is_error= */ true,
-			"list the errors with `ringpostd --check-config`, and correct them before the node stops",
-			"the node could not start again, because its configuration has errors");
+			"list the errors with `ringpostd --config FILE --check-config`, and correct them before the node stops",
+			"the node could not start again, because its configuration has errors: %s",
+			r->conf_file);
 	else
 		rehearse_with(r, conf);
 	rp_conf_report_free(&errors);

@@ -267,6 +267,18 @@ static bool offers_no_links(struct control_health *h, uint64_t node)
 	       r.tcp_count == 0 && r.ktcp.family == 0;
 }
 
+/* Returns true if one node offers links only on its DPDK ports, and the other only on sockets. */
+static bool has_other_transport(struct control_health *h, uint64_t node)
+{
+	struct rp_node_record r;
+
+	if (!rp_queue_proxy_node_get(control_queue_proxy(h->env->host), node, &r))
+		return false;
+	if (h->env->config.transport_tcp && r.tcp_count > 0)
+		return false;
+	return !h->env->config.transport_ktcp || r.ktcp.family == 0;
+}
+
 static void check_link(struct control_health *h, const struct control_peer_info *p)
 {
 	char obstacle[128], refusal[160] = "", address[64] = "an unknown address";
@@ -285,6 +297,13 @@ static void check_link(struct control_health *h, const struct control_peer_info 
 	/* An edge node may just have vanished. If it runs, it reports its missing links itself. */
 	if (p->is_edge && bundle.downs > 0)
 		return;
+	if (has_other_transport(h, p->node)) {
+		report(h, CONTROL_CONDITION_peer_without_link, p->id,
+			"no link to node %s, because only one of the two nodes has a DPDK port; "
+			"give every node a port, or none",
+			RP_NODE_TEXT(p->node));
+		return;
+	}
 	if (bundle.last_refusal != RP_LINK_REFUSAL_NONE)
 		snprintf(refusal, sizeof(refusal), " (link refused: %s)",
 			rp_link_refusal_text(bundle.last_refusal));
