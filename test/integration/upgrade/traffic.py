@@ -177,6 +177,7 @@ class Traffic:
         self.expect(sender, name, [b"" if queue in EDGE_QUEUES else body(name, "echo", BODY_BYTES)])
 
     def publish(self, sender, queue):
+        """The Python SDK of 0.6 fails with OUTCOME_UNKNOWN if a large body delays this call by a second during a stop."""
         self.expect(sender, self.submit(sender, "publish", queue, "echo"), [])
 
     def call_functions(self, caller):
