@@ -32,8 +32,9 @@ def test_path(tmp_path, monkeypatch):
     assert (tmp_path / "slowdown.svg").exists() or any(sweep["points"][0]["saturated"] for sweep in sweeps)
 
 
-@pytest.mark.long
+@pytest.mark.timing
 def test_round_trips_in_the_reference(tmp_path, monkeypatch, netns):
+    """The page's command fails unless it reaches its rate, for which both ends need a CPU of their own."""
     pytest.importorskip("matplotlib")
     monkeypatch.setenv("PATH", os.path.dirname(build.program("ringperf")), prepend=os.pathsep)
     commands = guides.block("reference/performance.md", "rr.json").replace("ringperf-plot", str(build.ROOT / "tools/plot"))
