@@ -6,7 +6,7 @@ import shutil
 import pytest
 import yaml
 
-from harness import build
+from harness import build, guides
 from harness.common import run, write_private
 from integration.package import pool
 from integration.package.chart import (CHART, DEVICE, NAME, OPEN_DOORS, SCHEDULING, SECURE, SECURE_DOORS, find, helm,
@@ -132,6 +132,11 @@ def test_front_doors_without_keys_check_the_host():
     assert hosts(OPEN_DOORS) == service
     assert not hosts(SECURE_DOORS)
     assert hosts(with_http(SECURE_DOORS, hosts=["models.example"])) == service | {"models.example"}
+
+
+def test_a_model_takes_every_field_of_the_reference():
+    models = yaml.safe_load(guides.block("reference/http.md", "max_model_len"))
+    helm("template", NAME, CHART, values=with_http(OPEN_DOORS, models=models))
 
 
 def test_front_doors_and_models_restart_no_pod():
