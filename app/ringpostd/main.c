@@ -155,7 +155,9 @@ static int check(struct rp_conf *conf, struct rp_conf_report *report)
 	print_messages(report, printed);
 	if (report->exit_code != RP_EXIT_OK)
 		return report->exit_code;
-	/* The service's file in /etc is not the default, and a user may believe that it has passed. */
+	/*
+	 * The service's file in /etc is not the default, and a user may believe that it has passed.
+	 */
 	printf(rp_conf_file(conf) ? "ok\n" : "ok, but no file was read; name one with --config\n");
 	return RP_EXIT_OK;
 }
