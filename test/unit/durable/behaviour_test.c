@@ -726,6 +726,31 @@ static void a_complete_set_works_without_a_quorum(void **state)
 	assert_int_equal(consume(2), 6);
 }
 
+/* The proposed set may come into force at any moment, and its new copy may then take over. */
+static void a_commit_waits_for_a_copy_that_an_open_proposal_adds(void **state)
+{
+	prepare(3, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 1);
+	cluster_run(c, 3 * SEC);
+	assert_int_equal(persist_record("q")->dispatcher, node_id(0));
+	c->cut[0][2] = c->cut[2][0] = true;
+	cluster_run(c, 8 * SEC);
+	put_many(0, 1);
+	assert_int_equal(persist_record("q")->count, 2);
+
+	/* The copy catches up, but Raft cannot decide the proposal that adds the copy. */
+	memset(harness.cut, true, sizeof(harness.cut));
+	c->cut[0][2] = c->cut[2][0] = false;
+	cluster_run(c, 15 * SEC);
+	c->cut[0][2] = c->cut[2][0] = true;
+	assert_int_not_equal(put_to(0, "q"), RP_Q_OK);
+
+	memset(harness.cut, false, sizeof(harness.cut));
+	cluster_run(c, 15 * SEC);
+	put_many(0, 1);
+}
+
 static void a_queue_is_recreated_while_a_copy_is_offline(void **state)
 {
 	prepare(3, RP_QUEUE_DISK);
@@ -2431,6 +2456,7 @@ int main(int argc, char **argv)
 		TEST(a_stopping_dispatcher_waits_for_its_last_commit),
 		TEST(a_dispatcher_with_a_stuck_disk_is_replaced),
 		TEST(a_complete_set_works_without_a_quorum),
+		TEST(a_commit_waits_for_a_copy_that_an_open_proposal_adds),
 		TEST(a_queue_is_recreated_while_a_copy_is_offline),
 		TEST(nodes_with_different_policies_use_one_queue),
 		TEST(a_memory_queue_moves_its_backlog_to_one_disk),
