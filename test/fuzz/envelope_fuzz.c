@@ -27,8 +27,13 @@ static void check_meta(const struct rp_meta *m)
 	struct rp_meta back;
 
 	RP_ASSERT(rp_meta_read(&back, (struct rp_span){bytes, n}));
-	RP_ASSERT(back.max_bytes == m->max_bytes && back.need_count == m->need_count &&
+	RP_ASSERT(back.mode == m->mode && back.need_count == m->need_count &&
 		  back.reply_to.length == m->reply_to.length && back.wait_max_ms == m->wait_max_ms);
+	/* The encoder raises a plain job's limit if that looks like the mark of recovery. */
+	if (m->mode == RP_JOB_PLAIN && m->max_bytes > INT32_MAX)
+		RP_ASSERT(back.max_bytes == UINT32_MAX || back.max_bytes == m->max_bytes);
+	else
+		RP_ASSERT(back.max_bytes == m->max_bytes);
 }
 
 static bool same(struct rp_span a, struct rp_span b)

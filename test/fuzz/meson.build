@@ -49,7 +49,8 @@ foreach name, deps : fuzz_targets
 	fuzz_corpus = meson.current_source_dir() / 'corpus' / name
 	if get_option('libfuzzer')
 		fuzz_failures = meson.project_build_root() / 'failures' / name + '-'
-		test('fuzz/' + name, fuzz_program, suite: 'fuzz', timeout: 0, args: ['-create_missing_dirs=1',
+		# By default, libFuzzer exits with 77 after a failed assertion, and meson reports that status as a skip.
+		test('fuzz/' + name, fuzz_program, suite: 'fuzz', timeout: 0, args: ['-error_exitcode=1', '-create_missing_dirs=1',
 			'-artifact_prefix=' + fuzz_failures, meson.project_build_root() / 'corpus' / name, fuzz_corpus])
 	else
 		test('fuzz/' + name, fuzz_program, args: fuzz_corpus, kwargs: unit_test + {'suite': ['unit', 'fuzz']})
