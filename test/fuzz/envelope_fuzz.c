@@ -29,9 +29,12 @@ static void check_meta(const struct rp_meta *m)
 	RP_ASSERT(rp_meta_read(&back, (struct rp_span){bytes, n}));
 	RP_ASSERT(back.mode == m->mode && back.need_count == m->need_count &&
 		  back.reply_to.length == m->reply_to.length && back.wait_max_ms == m->wait_max_ms);
-	/* The encoder raises a plain job's limit if that looks like the mark of recovery. */
-	if (m->mode == RP_JOB_PLAIN && m->max_bytes > INT32_MAX)
-		RP_ASSERT(back.max_bytes == UINT32_MAX || back.max_bytes == m->max_bytes);
+	/*
+	 * A max_bytes whose two highest bits are 1 and 0 marks a recoverable job. The encoder
+	 * therefore replaces such a limit of a plain job with the largest limit.
+	 */
+	if (m->mode == RP_JOB_PLAIN && m->max_bytes >> 30 == 2)
+		RP_ASSERT(back.max_bytes == UINT32_MAX);
 	else
 		RP_ASSERT(back.max_bytes == m->max_bytes);
 }
