@@ -37,9 +37,9 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from ringpost import codes
+from ringpost._exit import ExitRule
 from ringpost._processes import ProcessSettings
 from ringpost._service import ServiceOptions
-from ringpost._worker import ExitRule
 from ringpost.opentelemetry import TracingHook
 
 WAIT_S = 60

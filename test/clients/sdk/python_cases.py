@@ -619,7 +619,7 @@ async def test_a_stopping_worker_reports_progress_and_finishes_its_task(rp, queu
             finally:
                 release.set()
             assert await task.result(WAIT_S) == b"1"
-        assert proxy.seen[UP].count(b".progress.") <= 1 + (time.monotonic() - began) / ringpost._worker._PROGRESS_S
+        assert proxy.seen[UP].count(b".progress.") <= 1 + (time.monotonic() - began) / ringpost._job.PROGRESS_S
 
 
 @pytest.mark.parametrize("read_bytes", [1, 7, 1000])

@@ -16,7 +16,7 @@ from ._blocking import BlockingClient
 from ._client import Client, check_exit_rule, connect
 from ._definition import Definition, function_name
 from ._dialer import DEFAULT_SERVER, Path, Token
-from ._exit import GRACE_S
+from ._exit import GRACE_S, ExitRule
 from ._functions import Backend, BackendOf, BatchFunction, Function, GeneratorFunction
 from ._log import log_native_crashes
 from ._runs import Hook, current_run
@@ -24,7 +24,6 @@ from ._service import Service, ServiceOptions
 from ._signals import stop_on_signal
 from ._slots import SLOTS_MAX, Slots
 from ._starts import StartHook
-from ._worker import ExitRule
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -12,9 +12,10 @@ from concurrent.futures import ThreadPoolExecutor
 from . import _exit
 from ._connection import TICK_S
 from ._definition import Definition
+from ._failures import NotBegun, Raised, TimeLimitExceeded, drop_tracebacks
+from ._job import Job
 from ._log import log
 from ._protocol import Retry
-from ._worker import Job, NotBegun, Raised, TimeLimitExceeded, drop_tracebacks
 
 # How long a function may keep running after its time limit before it counts as stuck, unless exit_if_stuck is set.
 OVERSTAY_S = 5
@@ -134,8 +135,7 @@ class Batcher:
             error = Retry(reason=f"a batch of {len(batch)} items has exceeded the time limit of {limit_s:g} s")
         if not run.done():
             for item in batch:
-                if item.job._expire:
-                    item.job._expire(error)
+                item.job._expire(error)
 
     def _distribute(self, batch: list[_Item], outcome: list[object] | Raised) -> None:
         wanted = [item for item in batch if not item.outcome.done()]

@@ -14,13 +14,14 @@ from ._backoff import PAUSE_MAX_S
 from ._client import Client, check_exit_rule, check_handler, connect
 from ._dialer import DEFAULT_SERVER, Path, Token
 from ._exit import GRACE_S
+from ._job import Handler
 from ._loop_thread import LoopThread
 from ._protocol import Bytes
 from ._requester import Stream
 from ._signals import stop_on_signal
 from ._slots import Slots
 from ._tasks import Task, TaskStatus
-from ._worker import Handler, Worker
+from ._worker import Worker
 
 T = TypeVar("T")
 

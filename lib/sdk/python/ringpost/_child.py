@@ -16,13 +16,14 @@ from typing import Any
 
 from . import _channel, _runs
 from ._definition import refuse
+from ._exit import end_fork
+from ._failures import BadCall, BadResult, Reported, drop_tracebacks, has_own_code, only_cause, text_of
+from ._job import PROGRESS_S, Handler, Job
 from ._loading import load_app
 from ._processes import log_failure
 from ._protocol import Fail, JobError, Retry
 from ._signals import ignore_stop_signals
 from ._starts import PendingHooks, StartError
-from ._worker import (_PROGRESS_S, BadCall, BadResult, Handler, Job, Reported, _exit_child, _has_own_code, _only_cause,
-                      _text_of, drop_tracebacks)
 
 
 class _Server:
@@ -62,14 +63,14 @@ class _Server:
         _, (name, arguments) = _channel.read(self._input)
         job = Job(*arguments)
         if job.key is not None:
-            job._request_report = functools.partial(self._report_progress, job)
+            job._forward_progress(functools.partial(self._report_progress, job))
         with self._lock:
             self._job = job
             self._number += 1
             self._next_report_at = 0
             job.cancelled = self._number == self._cancelled_number
         verb, outcome = contextvars.copy_context().run(self._outcome_of, name, job)
-        job._request_report = None
+        job._end_forwarding()
         with self._lock:
             self._job = None
             self._send(verb, (outcome, job.is_fault))
@@ -110,16 +111,16 @@ class _Server:
 
     def _portable(self, name: str, job: Job, error: BaseException) -> BaseException:
         """Returns an exception with the same effect on the delivery. An application's own class may not survive a pickle."""
-        cause = _only_cause(error)
+        cause = only_cause(error)
         if isinstance(cause, SystemExit):
             return SystemExit(cause.code if isinstance(cause.code, int | None) else str(cause.code))
         if isinstance(cause, Retry):
             return Retry(cause.after, str(cause))
-        if _has_own_code(cause):
+        if has_own_code(cause):
             kind = next(kind for kind in (BadCall, BadResult, Fail, JobError) if isinstance(cause, kind))
             # The code may be a member of an enum.
             return kind(cause.code.encode().decode(), str(cause.reason))
-        reason = _text_of(cause, with_type=True)
+        reason = text_of(cause, with_type=True)
         log_failure(name, self._queue, job, reason, error)
         return Reported(reason)
 
@@ -134,9 +135,8 @@ class _Server:
             if now < self._next_report_at:
                 threading.Timer(self._next_report_at - now, self._report_progress, (job,)).start()
                 return
-            self._next_report_at = now + _PROGRESS_S
-            job._is_report_due = False
-            self._send(_channel.PROGRESS, job._progress)
+            self._next_report_at = now + PROGRESS_S
+            self._send(_channel.PROGRESS, job._take_progress())
 
     def _send(self, verb: str, value: object = None) -> None:
         with self._lock:
@@ -144,7 +144,7 @@ class _Server:
 
     def _exit_if_forked(self, error: BaseException | None) -> None:
         if os.getpid() != self._pid:
-            _exit_child(error)
+            end_fork(error)
 
 
 def _die_with_parent(lifeline: int) -> None:

@@ -11,13 +11,14 @@ from typing import TYPE_CHECKING, Any
 from . import _protocol, codes
 from ._connection import Connection
 from ._dialer import DEFAULT_SERVER, Dialer, Path, Token
-from ._exit import GRACE_S
+from ._exit import GRACE_S, ExitRule
+from ._job import Handler, Job
 from ._protocol import Bytes
 from ._requester import Call, Requester, Stream
 from ._signals import stop_on_signal
 from ._slots import Slots, check_slots
 from ._tasks import Task
-from ._worker import ExitRule, Handler, Job, Route, Worker, route_to
+from ._worker import Route, Worker, route_to
 
 _PUBLISH_RETRY_S = 0.1
 

@@ -8,9 +8,10 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 from . import codes
+from ._failures import BadCall, BadResult
+from ._job import Handler, Job
 from ._protocol import Mismatch, UnknownArgument, check_name, check_timeout
 from ._runs import Hook, Run, arunning, running
-from ._worker import BadCall, BadResult, Handler, Job
 
 if TYPE_CHECKING:
     from ._codec import Signature

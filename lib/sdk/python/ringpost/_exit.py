@@ -8,14 +8,25 @@ import os
 import sys
 import threading
 import time
+import traceback
 from collections.abc import Iterator
-from typing import Protocol
+from typing import NamedTuple, NoReturn, Protocol
 
 from ._connection import TICK_S
 from ._log import log
 
 # The default of `exit_grace`.
 GRACE_S = 30
+
+
+class ExitRule(NamedTuple):
+    """When a handler that keeps running counts as stuck, and ends the process. None stands for never."""
+
+    # The seconds after any cancellation, and after the handler's time limit.
+    after_cancellation_s: float | None
+    after_time_limit_s: float | None
+    # How long the other handlers of the process may then take.
+    grace_s: float
 
 
 class Member(Protocol):
@@ -62,6 +73,24 @@ def begin(grace_s: float) -> None:
         threading.Thread(target=_exit_when_finished, args=(grace_s,), name="ringpost-exit", daemon=False).start()
     except RuntimeError:
         _exit_when_finished(0)
+
+
+def end_fork(error: BaseException | None) -> NoReturn:
+    """Ends a forked process with the status and the output that Python gives to a script with this outcome."""
+    status = 1
+    try:
+        if error is None:
+            status = 0
+        elif not isinstance(error, SystemExit):
+            traceback.print_exception(error)
+        elif isinstance(error.code, int | None):
+            status = error.code or 0
+        else:
+            print(error.code, file=sys.stderr)
+        sys.stdout.flush()
+        sys.stderr.flush()
+    finally:
+        os._exit(status)
 
 
 def _exit_when_finished(grace_s: float) -> None:

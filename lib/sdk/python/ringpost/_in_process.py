@@ -14,11 +14,12 @@ from typing import Any, NamedTuple, TypeVar, cast
 from . import codes
 from ._client import Client
 from ._definition import Definition, called_name
+from ._failures import code_and_reason
+from ._job import Job
 from ._log import log
 from ._protocol import TaskFailed, client_error
 from ._starts import PendingHooks
 from ._tasks import TaskStatus
-from ._worker import Job, code_and_reason
 
 T = TypeVar("T")
 

@@ -24,11 +24,12 @@ from typing import Any, NamedTuple, cast
 
 from . import _channel
 from ._definition import Definition
+from ._failures import NotBegun, Reported, TimeLimitExceeded
+from ._job import Handler, Job
 from ._log import log
 from ._signals import signals_blocked
 from ._slots import Slots
 from ._starts import StartError, in_daemon_thread
-from ._worker import Handler, Job, NotBegun, Reported, TimeLimitExceeded
 
 # The default of --cancel-grace.
 CANCEL_GRACE_S = 30
@@ -338,9 +339,7 @@ class _Child(asyncio.BufferedProtocol):
 
     def _on_time_limit(self, job: Job, limit_s: float) -> None:
         self._kill(f"{self._function}() has exceeded its time limit")
-        # The call has no handler after a cancellation.
-        if job._expire:
-            job._expire(TimeLimitExceeded(limit_s))
+        job._expire(TimeLimitExceeded(limit_s))
 
     def _on_exit(self, status: int) -> None:
         ending = _describe_status(status)

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import NamedTuple
 
-from ._worker import Job
+from ._job import Job
 
 
 class Run(NamedTuple):

@@ -10,13 +10,15 @@ from ._batches import Batcher
 from ._client import Client
 from ._connection import TICK_S
 from ._definition import Definition, called_name, refuse
+from ._exit import ExitRule
+from ._job import Job
 from ._log import log
 from ._processes import Pool, ProcessSettings
 from ._protocol import check_capabilities
 from ._readiness import Readiness
 from ._slots import Slots, check_slots
 from ._starts import StartHook
-from ._worker import ExitRule, Job, Route, Worker
+from ._worker import Route, Worker
 
 
 class ServiceOptions(NamedTuple):

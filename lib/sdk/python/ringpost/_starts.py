@@ -8,8 +8,8 @@ import threading
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from typing import NamedTuple, TypeVar
 
+from ._failures import text_of
 from ._log import log
-from ._worker import _text_of
 
 T = TypeVar("T")
 
@@ -53,7 +53,7 @@ class StartHook(NamedTuple):
 
     def _failure(self, error: BaseException) -> StartError:
         name = getattr(self.function, "__name__", type(self.function).__name__)
-        failure = StartError(f"the start hook {name}() has failed with {_text_of(error, with_type=True)}")
+        failure = StartError(f"the start hook {name}() has failed with {text_of(error, with_type=True)}")
         log.error("%s", failure, exc_info=error)
         return failure
 

@@ -9,23 +9,24 @@ import functools
 import inspect
 import math
 import os
-import re
 import secrets
-import sys
 import threading
 import time
-import traceback
 import urllib.parse
-from collections.abc import AsyncIterable, Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, NamedTuple, NoReturn, TypeGuard
+from typing import Any, NamedTuple
 
 from . import _exit, codes
 from ._backoff import retry_delay
 from ._connection import TICK_S, Connection, Session
+from ._exit import ExitRule
+from ._failures import (BadCall, BadResult, ChunkTooLarge, NotBegun, Raised, Reported, TimeLimitExceeded,
+                        code_and_reason, drop_tracebacks, has_own_code, only_cause, text_of)
+from ._job import PROGRESS_S, Handler, Job
 from ._log import log
-from ._protocol import (RECOVERY, WINDOW_BYTES, WINDOW_CHUNKS, Bytes, Fail, JobError, Reject, Retry, base64_note,
-                        check_bytes, client_error, escape, join_chunks)
+from ._protocol import (RECOVERY, WINDOW_BYTES, WINDOW_CHUNKS, Fail, JobError, Retry, base64_note, check_bytes,
+                        client_error, escape, join_chunks)
 from ._slots import Slots
 from ._stalls import Stalls
 from ._tickets import REJOIN_S, Ticket, Tickets
@@ -43,12 +44,7 @@ _BATCH_CHUNKS = 256
 # The size of the chunks that carry a result which is too large for one chunk.
 _PIECE_BYTES = 256 << 10
 _REASON_BYTES = 4096
-_CODE = re.compile(r"[!-~]{1,255}")
 _RESEND_S = 0.1
-# The shortest time between two reports of a handler's progress.
-_PROGRESS_S = 0.1
-# The part of a progress value that a queue keeps.
-_PROGRESS_BYTES_MAX = 256
 # How long a generator may keep the event loop before its chunks are written and other tasks run.
 _SLICE_S = 0.0005
 # How long after its deadline a job is dropped without the node's event.
@@ -58,74 +54,6 @@ _LEAVE_S = 5
 # The same with the outcome of a task, or of a job with a ticket, which has to outlast a failover.
 _LEAVE_IN_FAILOVER_S = 30
 _CANCELLATIONS = (asyncio.CancelledError, concurrent.futures.CancelledError)
-
-
-class Job:
-    """A job, a task or a plain message, as its handler receives it.
-
-    Attributes:
-        data: The body.
-        headers: The headers of the requester or producer. A repeated name has its last value.
-        attempt: 1 for the first delivery, 2 for the second, and so on.
-        key: The id of a task, the message key of a plain message, and None for a job.
-        cancelled: True when the result is no longer wanted. A blocking function can poll this attribute.
-        id: The id that `ringpostctl job list` shows. A task or a plain message has its message id.
-        waited: The seconds from the job's submission until this delivery. A task or a plain message has 0.
-        is_fault: True after mark_fault().
-    """
-
-    def __init__(self, data: bytes, headers: dict[str, str] | None = None, attempt: int = 1,
-                 time_left: float = math.inf, key: str | None = None, id: int = 0, waited: float = 0) -> None:
-        self.data = data
-        self.headers = headers or {}
-        self.attempt = attempt
-        self.key = key
-        self.cancelled = False
-        self.id = id
-        self.waited = waited
-        self.is_fault = False
-        self._deadline = time.monotonic() + time_left
-        # Asks the event loop for a report of progress. The event loop clears the flag with that report.
-        self._request_report: Callable[[], None] | None = None
-        self._is_report_due = False
-        # Every report repeats the latest value, because a new dispatcher lacks it.
-        self._progress = b""
-        # Calls Worker._expire() for this delivery, while the delivery has a slot.
-        self._expire: Callable[[Exception], None] | None = None
-
-    @property
-    def time_left(self) -> float:
-        """The seconds from now until the deadline, and at least 0. A task or a plain message has math.inf."""
-        return max(0.0, self._deadline - time.monotonic())
-
-    def mark_fault(self) -> None:
-        """Marks the handler's coming result, whether an error or a success, as the fault of this worker.
-
-        The requester sees no difference, but the dispatcher ejects a worker after several faults in a row. An uncaught
-        exception is a fault without this call, whereas a handler's own JobError is not.
-        """
-        self.is_fault = True
-
-    def progress(self, value: str | bytes | float = "") -> None:
-        """Restarts the ack timeout of a task or a plain message, as a chunk does. The deadline of a job does not change.
-
-        Any thread may call this method, at any rate. The method does not wait for the node.
-
-        Args:
-            value: A text such as "page 3 of 10", or a number, which the status of a running task shows as a text. The
-                queue keeps the first 256 bytes in memory until the attempt ends. An empty text keeps the last value.
-        """
-        text = value if isinstance(value, bytes) else str(value).encode(errors="replace")
-        if text:
-            # The further byte lets the node cut the value between two characters.
-            self._progress = text[:_PROGRESS_BYTES_MAX + 1]
-        request = self._request_report
-        if request and not self._is_report_due:
-            self._is_report_due = True
-            request()
-
-
-Handler = Callable[[Job], AsyncIterable[Bytes] | Awaitable[Bytes | None] | Iterator[Bytes] | Bytes | None]
 
 
 class Route(NamedTuple):
@@ -142,49 +70,6 @@ class Route(NamedTuple):
 
 # The route of a response that only ends its delivery.
 _NO_ROUTE = Route(lambda job: None, is_blocking=False)
-
-
-class ExitRule(NamedTuple):
-    """When a handler that keeps running counts as stuck, and ends the process. None stands for never."""
-
-    # The seconds after any cancellation, and after the handler's time limit.
-    after_cancellation_s: float | None
-    after_time_limit_s: float | None
-    # How long the other handlers of the process may then take.
-    grace_s: float
-
-
-class NotBegun(Exception):
-    """Returns a delivery on which its handler has done no work. No attempt is counted."""
-
-
-class TimeLimitExceeded(Fail):
-    """Fails a delivery whose handler has run for too long."""
-
-    def __init__(self, limit_s: float) -> None:
-        super().__init__(codes.DEADLINE_EXCEEDED, f"the function has exceeded its time limit of {limit_s:g} s")
-
-
-class ChunkTooLarge(JobError):
-    """Fails a job with its code like a handler's own JobError, but is logged as a fault of the handler."""
-
-
-class BadResult(Fail):
-    """Fails a task for good, because another attempt would produce the same result."""
-
-
-class BadCall(JobError):
-    """Refuses a call that does not fit the worker's functions. The log shows it, because nobody may read the outcome."""
-
-
-class Reported(Exception):
-    """Stands for an uncaught exception or a crash in a child process. The text is complete, and is already in the log."""
-
-
-class Raised(NamedTuple):
-    """The exception of a blocking handler, as the result of its thread."""
-
-    error: BaseException
 
 
 class Command(NamedTuple):
@@ -208,6 +93,8 @@ class Response:
     final = False
     # The command that follows the chunks and ends the delivery.
     outcome: Command | None = None
+    # The handler has been started.
+    has_begun = False
     is_rejected = False
     is_returned = False
     # The worker no longer has the delivery, and sends nothing more for it.
@@ -360,8 +247,7 @@ class Response:
         if now < self.next_report_at:
             self.session.connection.loop.call_later(self.next_report_at - now, self.report_progress)
             return
-        self.next_report_at = now + _PROGRESS_S
-        self.job._is_report_due = False
+        self.next_report_at = now + PROGRESS_S
         self._send_progress()
 
     def confirm(self, count: int) -> None:
@@ -397,8 +283,7 @@ class Response:
 
     def send_ticket(self) -> None:
         """Sends the job's ticket if the node may lack it. A job that has ended without a ticket needs none."""
-        has_begun = self.job._expire is not None
-        if self.owes_ticket and has_begun and not self.has_ended:
+        if self.owes_ticket and self.has_begun and not self.has_ended:
             self.owes_ticket = False
             self.ticket = Ticket()
             self.session.tickets.add(self.ticket.secret, self)
@@ -449,7 +334,7 @@ class Response:
         """Returns true if an error ends the task or message, whatever attempts are left."""
         if isinstance(error, Fail):
             return self.job.key is not None
-        return self.is_task and _has_own_code(error) and error.code != codes.REJECTED
+        return self.is_task and has_own_code(error) and error.code != codes.REJECTED
 
     def _retry_delay(self, error: BaseException) -> int | str:
         """Returns the DELAY_MS of the command `retry`."""
@@ -461,7 +346,7 @@ class Response:
 
     def _send_progress(self) -> None:
         if not (self.has_ended or self.job.cancelled):
-            self.session.command(f"progress.{self.id}", self.job._progress)
+            self.session.command(f"progress.{self.id}", self.job._take_progress())
 
     def _next_confirmation(self) -> asyncio.Future[None]:
         self.credit = self.session.connection.loop.create_future()
@@ -687,7 +572,7 @@ class Worker(Session):
     def tick(self, now: float) -> None:
         self._stalls.note_awake()
         for response in list(self._responses.values()):
-            if now > response.job._deadline + _LATE_S or now - (response.lost_at or now) > REJOIN_S:
+            if response.job._is_overdue(_LATE_S) or now - (response.lost_at or now) > REJOIN_S:
                 self._drop(response.id)
             elif response.owes_ticket:
                 response.send_ticket()
@@ -868,7 +753,7 @@ class Worker(Session):
     def _start(self, response: Response) -> None:
         self._running.add(response)
         if response.job.key is not None:
-            response.job._request_report = functools.partial(self._call_on_loop, response.report_progress)
+            response.job._forward_progress(functools.partial(self._call_on_loop, response.report_progress))
         if response.stall:
             response.verify().add_done_callback(lambda _: self._begin(response))
         else:
@@ -880,7 +765,8 @@ class Worker(Session):
             self._free_slot(response)
             return
         self._stalls.clear(response.stall)
-        response.job._expire = functools.partial(self._expire, response)
+        response.has_begun = True
+        response.job._forward_expiry(functools.partial(self._expire, response))
         limit_s = response.route.time_limit_s
         if limit_s is not None:
             self._start_timer(response, limit_s, self._expire, TimeLimitExceeded(limit_s))
@@ -956,8 +842,7 @@ class Worker(Session):
 
     def _free_slot(self, response: Response) -> None:
         self._running.remove(response)
-        # The cycles would keep the data until the next garbage collection.
-        response.job._request_report = response.job._expire = None
+        response.job._end_forwarding()
         for timer in response.timers:
             timer.cancel()
         if response in self._orphans:
@@ -996,18 +881,18 @@ class Worker(Session):
             self._on_failure(response, error)
 
     def _on_failure(self, response: Response, error: BaseException) -> None:
-        cause = _only_cause(error)
+        cause = only_cause(error)
         is_exit = isinstance(cause, (SystemExit, KeyboardInterrupt))
         is_cancellation = response.job.cancelled and isinstance(cause, _CANCELLATIONS)
         # Nobody but the log learns why a plain message or a cancelled job has failed.
         has_reader = (response.job.key is None or response.is_task) and not response.job.cancelled
-        is_answer = has_reader and _has_own_code(cause) and not isinstance(cause, (ChunkTooLarge, BadResult, BadCall))
+        is_answer = has_reader and has_own_code(cause) and not isinstance(cause, (ChunkTooLarge, BadResult, BadCall))
         if is_exit:
             self._stop_with(cause)
         elif not is_cancellation and not is_answer and not isinstance(cause, (Retry, Reported)):
             # A bad call has reached no code of the application, so its traceback would tell nothing.
             log.error("%s of queue %s has failed on %s: %s", response.route.label, self._queue, response,
-                      _text_of(cause, with_type=not _has_own_code(cause)),
+                      text_of(cause, with_type=not has_own_code(cause)),
                       exc_info=None if isinstance(cause, BadCall) else error)
         if not response.job.cancelled:
             self._follow_slots()
@@ -1017,7 +902,7 @@ class Worker(Session):
     def _exit_if_forked(self, error: BaseException | None) -> None:
         """Ends a child that a handler has forked, when that child returns, raises or yields."""
         if os.getpid() != self._pid and not isinstance(error, _CANCELLATIONS):
-            _exit_child(error)
+            _exit.end_fork(error)
 
     async def _stream(self, response: Response, chunks: Any) -> None:
         slice_end = 0.0
@@ -1078,33 +963,6 @@ def route_to(handler: Handler) -> Callable[[Job], Route]:
     return lambda job: route
 
 
-def code_and_reason(error: BaseException, job: Job) -> tuple[str, str]:
-    """Returns what a requester or a task's reader learns of a handler's exception."""
-    if isinstance(error, Retry) and job.key is None:
-        error = Reject(str(error))
-    if _has_own_code(error):
-        return error.code, str(error.reason)
-    return codes.WORKER_ERROR, _text_of(error, with_type=True)
-
-
-def drop_tracebacks(error: BaseException) -> None:
-    """Frees the local variables of a failed handler, such as tensors, which would stay until a garbage collection.
-
-    traceback.clear_frames() would also close each suspended coroutine through which the exception has passed.
-    """
-    pending: list[BaseException | None] = [error]
-    seen = set()
-    while pending:
-        link = pending.pop()
-        if link is None or id(link) in seen:
-            continue
-        seen.add(id(link))
-        link.with_traceback(None)
-        pending += (link.__cause__, link.__context__)
-        if sys.version_info >= (3, 11) and isinstance(link, BaseExceptionGroup):
-            pending += link.exceptions
-
-
 def _job_of(words: list[str], message: Message) -> Job:
     """Returns what the event `job`, `task` or `message` delivers."""
     verb, delivery, _, attempt, *rest = words[3:]
@@ -1114,49 +972,3 @@ def _job_of(words: list[str], message: Message) -> Job:
     left_ms, waited_ms, job_id = rest[:3]
     return Job(message.data, message.headers, int(attempt), int(left_ms) / 1000, id=int(job_id),
                waited=int(waited_ms) / 1000)
-
-
-def _only_cause(error: BaseException) -> BaseException:
-    """Returns the exception that a task group has wrapped, if there is only one."""
-    if sys.version_info >= (3, 11):
-        while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
-            error = error.exceptions[0]
-    return error
-
-
-def _has_own_code(error: BaseException) -> TypeGuard[JobError]:
-    """Returns true if the handler has chosen a valid code for its job."""
-    if not isinstance(error, JobError) or error._from_client:
-        return False
-    return isinstance(error.code, str) and _CODE.fullmatch(error.code) is not None
-
-
-def _text_of(error: BaseException, with_type: bool) -> str:
-    if isinstance(error, SystemExit):
-        return f"the handler has called sys.exit({error.code!r})"
-    if isinstance(error, JobError) and error._from_client:
-        return f"a call of the handler has failed with {error}"
-    with contextlib.suppress(Exception):
-        text = str(error)
-        if text and with_type and not isinstance(error, (Retry, Reported)):
-            return f"{type(error).__name__}: {text}"
-        return text or type(error).__name__
-    return type(error).__name__
-
-
-def _exit_child(error: BaseException | None) -> NoReturn:
-    """Ends a forked process with the status and the output that Python gives to a script with this outcome."""
-    status = 1
-    try:
-        if error is None:
-            status = 0
-        elif not isinstance(error, SystemExit):
-            traceback.print_exception(error)
-        elif isinstance(error.code, int | None):
-            status = error.code or 0
-        else:
-            print(error.code, file=sys.stderr)
-        sys.stdout.flush()
-        sys.stderr.flush()
-    finally:
-        os._exit(status)

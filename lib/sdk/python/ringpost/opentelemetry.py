@@ -5,8 +5,8 @@ from collections.abc import Iterator
 
 from opentelemetry import context, propagate, trace
 
+from ._job import Job
 from ._runs import Hook, Run
-from ._worker import Job
 
 
 class TracingHook(Hook):

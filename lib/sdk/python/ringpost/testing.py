@@ -14,12 +14,11 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, TypeVar
 
 from ._app import App, close_all
-from ._exit import GRACE_S
+from ._exit import GRACE_S, ExitRule
 from ._functions import BackendOf
 from ._in_process import InProcess, Outcome
 from ._service import Service, ServiceOptions
 from ._starts import PendingHooks
-from ._worker import ExitRule
 
 __all__ = ["Node", "in_process"]
 
