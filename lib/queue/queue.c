@@ -234,8 +234,10 @@ static void queue_apply_resets(struct rp_queues *qs, struct queue *q)
 	if (!is_affected)
 		return;
 	r->recheck = true;
-	if (r->state)
-		consumers_on_reset(r->state);
+	if (!r->state)
+		return;
+	consumers_on_reset(r->state);
+	backlog_doubt_jobs(r->state);
 }
 
 /* Prepares a queue, which may be NULL, for a step or a frame. */
@@ -1754,6 +1756,7 @@ static void split_update(struct rp_queues *qs)
 static void peer_update(
 	struct rp_queues *qs, struct peer *p, enum rp_node_state state, bool reachable)
 {
+	bool was_serving = p->reachable && p->state == RP_NODE_ONLINE;
 	bool was_in_contact = p->reachable || p->state == RP_NODE_ONLINE;
 	bool is_in_contact = reachable || state == RP_NODE_ONLINE;
 
@@ -1763,8 +1766,10 @@ static void peer_update(
 	if (state == RP_NODE_GONE && p->state != RP_NODE_GONE && !p->is_edge)
 		split_start_countdown(qs);
 	/* A member that goes missing knows the epochs of the last round. */
-	if (p->reachable && p->state == RP_NODE_ONLINE && !p->is_edge)
+	if (was_serving && !p->is_edge)
 		qs->defence.next_round_ns = 0;
+	if (was_serving)
+		qs->peer_lost_ns = qs->now_ns;
 	p->state = state;
 	p->reachable = reachable;
 	p->changed_ns = qs->now_ns;
@@ -1802,6 +1807,7 @@ void rp_queues_set_node(
 	qs->now_ns = now_ns;
 	if (node == qs->config.node) {
 		qs->online = state == RP_NODE_ONLINE;
+		qs->peers_changed_ns = now_ns;
 		wake_active(qs);
 		return;
 	}

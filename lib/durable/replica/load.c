@@ -109,8 +109,10 @@ static void end_if_doubtful(struct entry *entry)
 	/* A recovered copy may lack a confirmed ack or retry, which no worker repeats. */
 	if (rp_route_idx_epoch(entry->id) < dq->record.loss_epoch)
 		orphan_set_deadline(entry);
-	if (entry->kind == ENTRY_JOB && entry->state != ENTRY_DISCARDING && entry->deliveries > 0)
-		job_fail(entry, entry_loss_outcome(entry, RP_QUEUE_WORKER_LOST));
+	if (entry->kind != ENTRY_JOB || entry->state == ENTRY_DISCARDING || entry->deliveries == 0)
+		return;
+	job_await_rejoin(entry);
+	job_fail(entry, entry_loss_outcome(entry, RP_QUEUE_WORKER_LOST));
 }
 
 /*
@@ -148,6 +150,8 @@ static void start_serving(struct durable_queue *dq)
 	}
 	if (handover_is_usable(&dq->handover))
 		COUNT(s->qs, dq->q, transfers_in, 1);
+	else
+		backlog_doubt_jobs(s); /* The earlier dispatcher's node may have had inboxes too. */
 	handover_discard(dq);
 
 	serve_set_service(leader, SERVICE_SERVING);

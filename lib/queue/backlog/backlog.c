@@ -26,6 +26,8 @@
 #define EXPIRY_UNIT_NS (250 * RP_NS_PER_MS)
 /* Memory is plentiful while this many quarters of it are free. */
 #define PLENTIFUL_FREE_QUARTERS 3
+/* A healthy reply queue confirms a doubted job within this time. */
+#define CONFIRMATION_WAIT_NS (250 * RP_NS_PER_MS)
 
 _Static_assert(sizeof(struct entry) <= ENTRY_BYTES, "a larger entry would take 512 bytes");
 _Static_assert(RP_QUEUE_OUTCOME_COUNT <= 1 << 5, "entry.outcome has five bits");
@@ -386,9 +388,24 @@ static void entry_leave_group(struct entry *e)
 
 /* ---- Reviews of the entries ---- */
 
-/* Brings an entry up to date with the policy's time limits and with the consumer groups. */
+/* Keeps a waiting job from the workers until its reply queue has confirmed the job. */
+static void entry_doubt(struct entry *e)
+{
+	struct state *s = e->owner;
+	bool is_waiting = e->state == ENTRY_READY || e->state == ENTRY_DELAYED;
+
+	if (!e->has_reply || !is_waiting || !state_is_served(s))
+		return;
+	e->outcome = RP_QUEUE_CANCELLED;
+	entry_set_state(e, ENTRY_FENCING);
+	s->backlog.confirmed_by_ns = s->qs->now_ns + CONFIRMATION_WAIT_NS;
+}
+
+/* Brings an entry up to date with the policy's time limits, the consumer groups and the nodes. */
 static void entry_review(struct entry *e)
 {
+	if (e->owner->backlog.doubts_jobs)
+		entry_doubt(e);
 	queue_timer_by(e->owner->qs, &e->timer, entry_expiry(e));
 	if (entry_group(e) && !entry_fits_group(e, e->group)) {
 		entry_leave_group(e);
@@ -414,6 +431,7 @@ static bool review_entries(struct state *s)
 		work_spend(s->qs, RP_COST_ITEM);
 		entry_review(rp_list_entry(rp_list_walk_next(walk), struct entry, all));
 	}
+	s->backlog.doubts_jobs = false;
 	return true;
 }
 
@@ -432,6 +450,20 @@ void backlog_review(struct state *s)
 {
 	review_entries(s);
 	queue_wake(s->qs, s->queue);
+}
+
+void backlog_doubt_jobs(struct state *s)
+{
+	if (s->backlog.job_count == 0)
+		return;
+	s->backlog.doubts_jobs = true;
+	rp_list_walk_start(&s->backlog.review, &s->backlog.entry_list);
+	queue_wake(s->qs, s->queue);
+}
+
+bool backlog_awaits_confirmations(const struct state *s)
+{
+	return s->backlog.entries[ENTRY_FENCING] > 0 && s->qs->now_ns < s->backlog.confirmed_by_ns;
 }
 
 void backlog_on_group(struct consumer_group *g)

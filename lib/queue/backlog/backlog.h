@@ -79,7 +79,8 @@ struct entry {
 	uint32_t deliveries;
 	uint32_t failures; /**< The deliveries that count against deliveries_max. */
 	/**
-	 * For an assigned job: how long its reply queue will have been silent at the next timer.
+	 * For an assigned or fencing job: how long its reply queue will have been silent at the
+	 * next timer.
 	 */
 	uint32_t unanswered_ms;
 	uint8_t state : 3; /**< An enum entry_state. */
@@ -171,6 +172,8 @@ struct backlog {
 	/** The elements that have yet to get their times for that TTL. */
 	struct vector old_delays;
 	struct rp_list_walk review; /**< Applies new time limits and groups to `entry_list`. */
+	bool doubts_jobs;	    /**< The review also does the work of backlog_doubt_jobs(). */
+	uint64_t confirmed_by_ns;   /**< Until this time, deliveries wait for the doubted jobs. */
 	uint64_t ttl_ns;	    /**< The TTL that the timers of the entries enforce. */
 	uint64_t wait_max_ns;	    /**< The wait_max_ms that the timers of the entries enforce. */
 	uint64_t delayed_id;	    /**< No message below this id is delayed. */
@@ -239,6 +242,18 @@ void backlog_on_policy(struct state *s);
  * delivered in the same step, because the timers of the reviewed entries may be due.
  */
 void backlog_review(struct state *s);
+
+/**
+ * Starts a review that moves every waiting job with a reply queue to ENTRY_FENCING, because any
+ * reply queue may have been lost with a node. A job that is confirmed returns to its place.
+ */
+void backlog_doubt_jobs(struct state *s);
+
+/**
+ * Returns true if a delivery could overtake a doubted job that is about to be confirmed. The wait
+ * ends at backlog.confirmed_by_ns, so that the jobs of a silent node delay nobody for long.
+ */
+bool backlog_awaits_confirmations(const struct state *s);
 
 /**
  * Frees every message, and counts each message with `outcome`. No consumer may have a message.
@@ -457,7 +472,7 @@ static inline void entry_await_call(struct entry *e, uint64_t call)
 	e->call = call;
 }
 
-/** Sets the silence of a running job's reply queue, which the next change of state resets. */
+/** Sets the silence of a job's reply queue, which the next change of state resets. */
 static inline void entry_set_unanswered(struct entry *e, uint32_t unanswered_ms)
 {
 	e->unanswered_ms = unanswered_ms;
@@ -510,6 +525,13 @@ static inline void backlog_advance_head(struct backlog *b, uint64_t first_id, ui
 static inline void backlog_advance_cursor(struct backlog *b, uint64_t id)
 {
 	b->cursor_id = id;
+}
+
+/** Puts a job in ENTRY_FENCING whose call has had no answer on backlog.calls_due again. */
+static inline void backlog_repeat_call(struct backlog *b, struct entry *e)
+{
+	rp_list_unlink(&e->link);
+	rp_list_push_back(&b->calls_due, &e->link);
 }
 
 /** Takes the first entry off backlog.calls_due, because its call starts. */

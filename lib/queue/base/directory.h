@@ -334,7 +334,8 @@ struct rp_queues {
 	 * does not.
 	 */
 	uint64_t inherited_until_ns;
-	uint64_t peers_changed_ns; /**< The last time at which a peer has come or gone. */
+	uint64_t peers_changed_ns; /**< When a peer or this node has last come or gone. */
+	uint64_t peer_lost_ns;	   /**< When a serving peer has last gone, or 0. */
 	/** The state of ownership_defend(). */
 	struct {
 		bool uses_raft;

@@ -39,7 +39,7 @@ static bool deliveries_may_wait(const struct state *s)
 	/* A step is due, or follows the end of a congestion or of a missed removal. */
 	if ((r->woken && !rp_list_empty(&r->work)) || r->missed_removals > 0)
 		return true;
-	if (policy->paused || policy->rate_limit)
+	if (policy->paused || policy->rate_limit || backlog_awaits_confirmations(s))
 		return true;
 	/* A job may avoid the idle workers, or wait for the record of its reply queue. */
 	if (s->qs->paths.count > 0 && s->backlog.job_count > 0)

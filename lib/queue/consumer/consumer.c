@@ -25,6 +25,12 @@ uint64_t consumer_resume_ns(const struct state *s)
 	return s->policy->resume_ns ? s->policy->resume_ns : s->qs->config.limits.resume_ns;
 }
 
+uint64_t consumer_failover_ns(const struct state *s)
+{
+	/* The client may need dead_after_ns to notice the failure, and only then resumes. */
+	return s->qs->config.dead_after_ns + consumer_resume_ns(s);
+}
+
 uint64_t consumer_ack_timeout_ns(const struct consumer *c)
 {
 	if (c->settings.ack_timeout_ms)
@@ -420,11 +426,8 @@ void consumer_detach(struct consumer *c, enum consumer_state state, uint64_t wai
 
 void consumer_suspect(struct consumer *c)
 {
-	/* The client may need dead_after_ns to notice the failure, and only then resumes. */
-	uint64_t wait_ns = c->owner->qs->config.dead_after_ns + consumer_resume_ns(c->owner);
-
 	if (consumer_is_attached(c))
-		consumer_detach(c, CONSUMER_SUSPECT, wait_ns);
+		consumer_detach(c, CONSUMER_SUSPECT, consumer_failover_ns(c->owner));
 }
 
 void consumer_evict(struct consumer *c, bool is_drained)

@@ -225,6 +225,9 @@ struct consumer_group *consumers_configure_group(
 /** Returns how long a disconnected consumer of this queue keeps its messages. */
 uint64_t consumer_resume_ns(const struct state *s);
 
+/** Returns how long the client of a lost node has to reach the queue through another node. */
+uint64_t consumer_failover_ns(const struct state *s);
+
 /** Returns a consumer's ack timeout for a first delivery, or 0 if there is none. */
 uint64_t consumer_ack_timeout_ns(const struct consumer *c);
 

@@ -929,6 +929,9 @@ void dispatcher_on_entry_timer(struct entry *e)
 		job_fail(e, entry_expiry_outcome(e));
 	} else if (e->state == ENTRY_ASSIGNED && e->has_reply) {
 		job_check(e);
+	} else if (e->state == ENTRY_FENCING && !e->call) {
+		backlog_repeat_call(&s->backlog, e);
+		queue_timer_set(s->qs, &e->timer, entry_expiry(e));
 	} else if (entry_is_orphan(e)) {
 		orphan_on_timer(e);
 	} else if (e->state == ENTRY_DELAYED || e->state == ENTRY_READY) {

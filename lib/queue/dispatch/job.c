@@ -267,22 +267,21 @@ void job_fail(struct entry *e, enum rp_queue_outcome outcome)
 	backlog_discard(e->owner, &r, outcome);
 }
 
-/* Returns true if the requester of a job may have got a ticket before it lost its inbox. */
-static bool may_be_rejoined(const struct entry *e)
+void job_await_rejoin(const struct entry *e)
 {
-	const struct rp_queues *qs = e->owner->qs;
+	struct state *s = e->owner;
 
-	if (e->mode == RP_JOB_PLAIN || !e->run->consumer->settings.recovers)
-		return false;
-	if (e->mode == RP_JOB_REJOIN)
-		return true;
-	/* If no node has failed during the run, the inbox was gone before the job began. */
-	return qs->now_ns - qs->peers_changed_ns <= qs->now_ns - e->run->since_ns;
+	if (e->message_group && e->mode != RP_JOB_PLAIN)
+		ready_hold_groups(s, s->qs->now_ns + consumer_resume_ns(s));
 }
 
 void job_lose_reply_stream(struct entry *e, enum rp_queue_outcome outcome)
 {
-	job_fail(e, may_be_rejoined(e) ? RP_QUEUE_INTERRUPTED : outcome);
+	if (e->run->consumer->settings.recovers) {
+		outcome = entry_loss_outcome(e, outcome);
+		job_await_rejoin(e);
+	}
+	job_fail(e, outcome);
 }
 
 void job_settle(struct state *s, struct rp_span key, const struct rp_queue_job_settle *in,
@@ -309,6 +308,8 @@ void job_settle(struct state *s, struct rp_span key, const struct rp_queue_job_s
 			consumer_count_ack(e->run->consumer);
 		else
 			entry_plan_outcome(e, in->outcome);
+		if (in->outcome == RP_QUEUE_INTERRUPTED)
+			job_await_rejoin(e);
 		consumer_release(e, !by_worker);
 	}
 	if (in->first_chunk_us)
@@ -382,6 +383,23 @@ enum rp_qstatus job_execute(struct state *s, enum rp_queue_command type, const v
 
 /* ---- Checks and results ---- */
 
+/* Returns how long after its first unanswered call a job gives up its reply queue. */
+static uint64_t silence_ns_max(const struct state *s)
+{
+	/* The reply queue may fail over, and its requester may resume. One interval has passed. */
+	return consumer_failover_ns(s) - job_check_interval_ns(s);
+}
+
+/* Arms the timer for the next call. The wait counts as unanswered in advance. */
+static void ask_again_after(struct entry *e, uint64_t wait_ns)
+{
+	struct rp_queues *qs = e->owner->qs;
+	uint32_t wait_ms = (uint32_t)((wait_ns + RP_NS_PER_MS - 1) / RP_NS_PER_MS);
+
+	entry_set_unanswered(e, e->unanswered_ms + wait_ms);
+	queue_timer_set(qs, &e->timer, RP_MIN(entry_expiry(e), qs->now_ns + wait_ns));
+}
+
 /*
  * Asks the reply queue whether a running job is still wanted, and cancels the job if that queue has
  * not answered for too long.
@@ -389,12 +407,8 @@ enum rp_qstatus job_execute(struct state *s, enum rp_queue_command type, const v
 void job_check(struct entry *e)
 {
 	struct state *s = e->owner;
-	uint64_t interval_ns = job_check_interval_ns(s);
 	uint64_t unanswered_ns = e->unanswered_ms * RP_NS_PER_MS;
-	/* The reply queue may fail over, and its requester may resume. One interval has passed. */
-	uint64_t timeout_ns = s->qs->config.dead_after_ns + consumer_resume_ns(s) - interval_ns;
-	uint64_t wait_ns;
-	uint32_t wait_ms;
+	uint64_t timeout_ns = silence_ns_max(s);
 
 	if (unanswered_ns >= timeout_ns) {
 		job_lose_reply_stream(e, RP_QUEUE_CANCELLED);
@@ -408,11 +422,7 @@ void job_check(struct entry *e)
 		call_bind(call, e);
 		work_spend(s->qs, RP_COST_ITEM);
 	}
-	/* The wait counts as unanswered in advance, and an answer resets the count. */
-	wait_ns = RP_MIN(interval_ns, timeout_ns - unanswered_ns);
-	wait_ms = (uint32_t)((wait_ns + RP_NS_PER_MS - 1) / RP_NS_PER_MS);
-	entry_set_unanswered(e, e->unanswered_ms + wait_ms);
-	queue_timer_set(s->qs, &e->timer, RP_MIN(entry_expiry(e), s->qs->now_ns + wait_ns));
+	ask_again_after(e, RP_MIN(job_check_interval_ns(s), timeout_ns - unanswered_ns));
 }
 
 /* Handles the answer that the reply queue no longer has a running job. */
@@ -459,6 +469,26 @@ static void on_check_done(struct entry *e, enum rp_qstatus status)
 	}
 }
 
+/* Handles the result of RP_QUEUE_JOB_REDELIVER. Without a permission, the job must not start. */
+static void on_fence_done(struct entry *e, const struct log_ref *r, enum rp_qstatus status)
+{
+	struct state *s = e->owner;
+
+	if (status == RP_Q_OK) {
+		consumers_requeue(e);
+	} else if (status == RP_Q_NOT_LIVE) {
+		backlog_discard(s, r, e->outcome);
+	} else if (e->unanswered_ms * RP_NS_PER_MS < silence_ns_max(s)) {
+		/* The reply queue's node may only be frozen. */
+		entry_await_call(e, 0);
+		ask_again_after(e, job_check_interval_ns(s));
+	} else {
+		/* If the reply queue returns even later, that queue seeks the job by itself. */
+		entry_end_deadline(e);
+		backlog_discard(s, r, entry_loss_outcome(e, e->outcome));
+	}
+}
+
 /* Handles the result of RP_QUEUE_JOB_END. */
 static void on_end_done(struct entry *e, const struct log_ref *r, enum rp_qstatus status)
 {
@@ -475,15 +505,10 @@ static void on_end_done(struct entry *e, const struct log_ref *r, enum rp_qstatu
 /* The entry's state tells which of the three calls in job.h has completed. */
 void job_on_call_done(struct entry *e, const struct log_ref *r, enum rp_qstatus status)
 {
-	if (e->state == ENTRY_ASSIGNED) {
+	if (e->state == ENTRY_ASSIGNED)
 		on_check_done(e, status);
-	} else if (e->state == ENTRY_FENCING) {
-		/* Without the reply queue's permission, the job must not run a second time. */
-		if (status == RP_Q_OK)
-			consumers_requeue(e);
-		else
-			backlog_discard(e->owner, r, e->outcome);
-	} else {
+	else if (e->state == ENTRY_FENCING)
+		on_fence_done(e, r, status);
+	else
 		on_end_done(e, r, status);
-	}
 }

@@ -9,7 +9,8 @@
  *
  * - In ENTRY_ASSIGNED, RP_QUEUE_JOB_CHECK asks regularly whether the job is still wanted. While
  *   other jobs wait, the call also limits the time for which the requester may block the job.
- * - In ENTRY_FENCING, RP_QUEUE_JOB_REDELIVER asks whether a second worker may get the job.
+ * - In ENTRY_FENCING, RP_QUEUE_JOB_REDELIVER asks whether a worker may get the job, after a failed
+ *   delivery or after the loss of a node.
  * - In ENTRY_DISCARDING, RP_QUEUE_JOB_END reports that the job has failed.
  *
  * A success needs no call if the worker is on the node of the job's memory queue. The result of the
@@ -54,6 +55,9 @@ void job_note_response(struct state *s, const struct rp_queue_job_responded *in)
 
 /** Ends a job or message with `outcome`, and revokes the delivery if a consumer has the message. */
 void job_fail(struct entry *e, enum rp_queue_outcome outcome);
+
+/** Keeps group_limit for a started job that is about to be interrupted, and may be rejoined. */
+void job_await_rejoin(const struct entry *e);
 
 /**
  * Ends a job whose reply stream is gone or out of reach. The job is only interrupted if its

@@ -29,6 +29,10 @@
 #define SIMPLE_FLAGS (RP_MESSAGE_FINAL | RP_MESSAGE_HEADERS)
 /* A named group leaves this fraction of its own size free below the default limits. */
 #define GROUP_HEADROOM_DIVISOR 3
+/* After the loss of a node, even a large fleet of workers has reconnected within this time. */
+#define WORKERS_RETURN_NS (10 * RP_NS_PER_S)
+/* After the loss of a node, G12 gives the worker of a running job this long. */
+#define RECOVERY_NS (25 * RP_NS_PER_S)
 
 /* ---- The limits of the queue and of the node ---- */
 
@@ -254,6 +258,30 @@ static bool is_deduplicated(const struct state *s, const struct rp_message *m, u
 	return fields.meta.reply_to.length == 0;
 }
 
+/* Returns RP_Q_OK if a rejoin can reach its worker now. */
+static enum rp_qstatus check_rejoin(struct state *s, const struct rp_ticket *ticket)
+{
+	bool follows_loss = s->qs->now_ns - s->qs->peers_changed_ns < RECOVERY_NS;
+
+	if (consumers_find_rejoined(s, ticket))
+		return RP_Q_OK;
+	if (follows_loss || consumer_find(s, ticket->worker))
+		return RP_Q_NOT_HOLDER;
+	/* The worker has had its time to resume, so the requester gives up sooner. */
+	return RP_Q_NO_CONSUMER;
+}
+
+/* Returns the refusal of a job that has no worker, which is normally `status`. */
+static enum rp_qstatus lack_of_worker(
+	const struct state *s, const struct rp_meta *meta, enum rp_qstatus status)
+{
+	uint64_t lost_ns = s->qs->peer_lost_ns;
+	bool workers_may_return = lost_ns > 0 && s->qs->now_ns - lost_ns < WORKERS_RETURN_NS;
+
+	/* An SDK repeats an idempotent job after this refusal. */
+	return workers_may_return && meta->mode == RP_JOB_RECOVERABLE ? RP_Q_NOT_HOLDER : status;
+}
+
 /* Returns RP_Q_OK if a job is valid, is not overdue, and need not fail for lack of a worker. */
 static enum rp_qstatus check_new_job(struct state *s, const struct rp_message *job, uint8_t flags,
 	uint64_t age_ns, struct rp_fields *fields)
@@ -268,16 +296,15 @@ static enum rp_qstatus check_new_job(struct state *s, const struct rp_message *j
 	if (s->policy->job_ttl_max_ms && s->policy->job_ttl_max_ms * RP_NS_PER_MS <= age_ns)
 		return RP_Q_DEADLINE;
 	if (fields->meta.rejoin)
-		return consumers_find_rejoined(s, &fields->meta.rejoin->ticket) ? RP_Q_OK
-										: RP_Q_NOT_HOLDER;
+		return check_rejoin(s, &fields->meta.rejoin->ticket);
 	if (fails_fast && !has_worker)
-		return RP_Q_NO_CONSUMER;
+		return lack_of_worker(s, &fields->meta, RP_Q_NO_CONSUMER);
 	if (fields->meta.need_count == 0 || (flags & RP_QUEUE_PUBLISH_WAIT))
 		return RP_Q_OK;
 	/* The job needs capabilities, and must not wait for a worker that has them. */
 	if (pools_accept(s, job, &fields->meta, (struct rp_span){0}))
 		return RP_Q_OK;
-	return RP_Q_INCAPABLE;
+	return lack_of_worker(s, &fields->meta, RP_Q_INCAPABLE);
 }
 
 /* Returns true if a message has only allowed flags. check_new_job() checks a job's fields. */

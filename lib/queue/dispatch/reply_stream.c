@@ -40,8 +40,9 @@
 #define TEXT_QUEUE_LOST                                             \
 	"the node with the job's queue has crashed or is cut off; " \
 	"submit the job again, or make the queue durable"
-#define TEXT_INTERRUPTED \
-	"a node has crashed or is cut off; submit the job again, or declare it idempotent"
+#define TEXT_INTERRUPTED                                          \
+	"a node or the worker's host has crashed or is cut off; " \
+	"submit the job again, or declare it idempotent"
 
 /* The states that may follow each state. A new reply stream is open. */
 static const bool reply_transitions[REPLY_STATE_COUNT][REPLY_STATE_COUNT] = {

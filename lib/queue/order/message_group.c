@@ -120,6 +120,9 @@ bool message_group_is_full(const struct state *s, const struct message_group *g)
 
 	if (limit == 0)
 		return false;
+	/* Only jobs are rejoined, so a queue of plain messages need not wait. */
+	if (s->ready.held_until_ns && s->backlog.job_count > 0)
+		return true;
 	/* A limit of 1 promises a strict order, so a delayed retry also holds its group back. */
 	if (limit == 1)
 		return g->unacked > 0 || g->retrying > 0;

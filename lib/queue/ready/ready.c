@@ -392,8 +392,27 @@ void ready_postpone(struct state *s, struct ready_list *list)
 	list_move(list, &s->ready.postponed);
 }
 
+void ready_hold_groups(struct state *s, uint64_t until_ns)
+{
+	if (s->policy->group_limit && until_ns > s->qs->now_ns)
+		s->ready.held_until_ns = RP_MAX(s->ready.held_until_ns, until_ns);
+}
+
+/* Ends the hold of the groups, or asks for a step at its end. */
+static void review_hold(struct state *s)
+{
+	if (s->qs->now_ns < s->ready.held_until_ns) {
+		queue_wake_by(s->qs, s->queue, s->ready.held_until_ns);
+		return;
+	}
+	s->ready.held_until_ns = 0;
+	s->ready.next_limit_check = s->ready.all.next;
+}
+
 void ready_resume(struct state *s)
 {
+	if (s->ready.held_until_ns)
+		review_hold(s);
 	while (!rp_list_empty(&s->ready.postponed)) {
 		struct rp_list *first = rp_list_pop_front(&s->ready.postponed);
 

@@ -128,6 +128,7 @@ struct ready {
 	struct rp_list all;	  /**< All lists, oldest first. */
 	struct rp_list empty;	  /**< The lists that are kept for reuse, oldest first. */
 	struct rp_list *next_limit_check; /**< The next of `all` to check for a new limit. */
+	uint64_t held_until_ns;		  /**< The end of ready_hold_groups(), or else 0. */
 	uint32_t group_limit;		  /**< The limit that the groups were last checked for. */
 	uint32_t turn_serial;
 	/** For each priority, the last turn of the messages without a group. */
@@ -215,6 +216,12 @@ void ready_recheck_limit(struct state *s, struct message_group *g);
 
 /** Has ready_prepare() check all groups again if group_limit has changed. */
 void ready_on_policy(struct state *s);
+
+/**
+ * Lets all message groups count as full until `until_ns`, because jobs that the queue does not know
+ * may be running, and their rejoins have yet to arrive. Only a queue with group_limit is delayed.
+ */
+void ready_hold_groups(struct state *s, uint64_t until_ns);
 
 /** Lets the jobs that a broken path has kept from some workers try all workers again. */
 void ready_on_paths(struct state *s);

@@ -169,6 +169,9 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node,
 		return status;
 	if (replaces)
 		consumer_send_ended(c, RP_QUEUE_END_REPLACED);
+	/* An unknown worker that resumes reveals that this node has lost the queue in a restart. */
+	if (!c && from > 0 && settings->recovers)
+		ready_hold_groups(s, s->qs->peers_changed_ns + consumer_failover_ns(s));
 	if (!c)
 		c = consumer_new(s, attach->consumer, node);
 	if (!c)

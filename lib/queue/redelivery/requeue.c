@@ -215,11 +215,11 @@ static bool has_reached_limit(const struct consumer *c, const struct entry *e, e
 	return failure_is_crash(why) && e->crashes == CRASHES_MAX;
 }
 
-/* Returns true if a job may have had effects at its worker, and must therefore not run again. */
+/*
+ * Returns true if a job may have had effects at a worker that has crashed, and must not run again.
+ */
 static bool job_may_have_run(const struct consumer *c, enum failure why)
 {
-	if (failure_is_loss(why))
-		return true;
 	if (why != FAILURE_CRASHED)
 		return false;
 	/* The absence of chunks proves nothing about the jobs of these workers. */
@@ -281,7 +281,7 @@ static void decide_after_failure(
 	bool is_exhausted = counts && has_reached_limit(c, e, why);
 	bool is_job = e->kind == ENTRY_JOB;
 
-	if (is_job && why == FAILURE_NODE_LOST) {
+	if (is_job && failure_is_loss(why)) {
 		entry_discard(e, entry_loss_outcome(e, RP_QUEUE_WORKER_LOST));
 	} else if (is_job && job_may_have_run(c, why)) {
 		entry_discard(e, RP_QUEUE_WORKER_LOST);

@@ -658,6 +658,8 @@ static bool allows_shortcut(const struct state *s)
 	/* Other messages compete, or the delivery would use up a turn. */
 	if (s->ready.listed_count > 0 || s->message_groups || s->shares)
 		return false;
+	if (backlog_awaits_confirmations(s))
+		return false;
 	/* The message may be held back, or may be on disk. */
 	if (policy->ttl_ns || policy->delay_ns || policy->paused || policy->rate_limit ||
 		s->journal)
@@ -881,6 +883,10 @@ static enum dispatch_result dispatch_once(struct state *s, uint64_t matched_id)
 	if (s->rate_ns > s->qs->now_ns) {
 		queue_wake_by(s->qs, s->queue, s->rate_ns);
 		return DISPATCH_DONE;
+	}
+	if (backlog_awaits_confirmations(s)) {
+		queue_wake_by(s->qs, s->queue, s->backlog.confirmed_by_ns);
+		return DISPATCH_WAITING;
 	}
 	if (s->ready.blocked.root) {
 		if (outcome_space_admits_tasks(s)) {

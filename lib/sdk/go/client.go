@@ -58,6 +58,8 @@ type Client struct {
 	requester  *requester // nil until the first job
 	queries    map[uint64]openQuery
 	changed    chan struct{} // closed and replaced by endPauses
+
+	reconnectedAt time.Time // when a connection has last replaced an earlier one, or zero
 }
 
 type connectionState int
@@ -143,6 +145,9 @@ func (c *Client) adopt(conn *connection) {
 	maxPayload := int(conn.MaxPayload())
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.conn != nil {
+		c.reconnectedAt = time.Now()
+	}
 	c.conn, c.maxPayload = conn, maxPayload
 	c.setState(online)
 }

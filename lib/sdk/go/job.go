@@ -227,7 +227,7 @@ func (job *Job) verify() {
 	case w.state != open: // The resume verifies every delivery.
 	case job.isLost():
 	case job.isJob():
-		w.command("sync").number(job.id).number(job.count).number(0).send()
+		w.command("sync").number(job.id).number(job.sent).number(0).send()
 	default:
 		w.command("progress").number(job.id).send([]byte(job.progressValue))
 	}
@@ -250,7 +250,7 @@ func (job *Job) check() error {
 
 // add keeps a chunk for the writer. The lock is released while the job has no credit.
 func (job *Job) add(chunk []byte) error {
-	for job.lacksCredit() && job.check() == nil {
+	for job.lacksCredit() && !job.mayRunAhead() && job.check() == nil {
 		if job.hasCredit == nil {
 			job.hasCredit = make(chan struct{})
 		}
@@ -281,12 +281,35 @@ func (job *Job) add(chunk []byte) error {
 	job.buffer.Write(binary.BigEndian.AppendUint32(job.buffer.AvailableBuffer(), uint32(len(chunk))))
 	job.buffer.Write(chunk)
 	job.count++
+	if job.isLost() {
+		job.worker.tickets.excessBytes += lengthBytes + len(chunk)
+	}
 	job.schedule()
 	return nil
 }
 
+func (job *Job) unconfirmedBytes() int {
+	if job.buffer == nil {
+		return 0
+	}
+	return job.buffer.Len() - job.keptBytes
+}
+
 func (job *Job) lacksCredit() bool {
-	return job.buffer != nil && (job.buffer.Len()-job.keptBytes > creditBytes || job.count-job.confirmed > creditChunks)
+	return job.unconfirmedBytes() > creditBytes || job.count-job.confirmed > creditChunks
+}
+
+// hasSentCredit reports whether further chunks have to wait for a confirmation, as those of a job that has run ahead do.
+func (job *Job) hasSentCredit() bool {
+	return job.sentBytes-job.keptBytes > creditBytes || job.sent-job.confirmed > creditChunks
+}
+
+// wakeSenders lets the calls of Send that wait for credit check again.
+func (job *Job) wakeSenders() {
+	if job.hasCredit != nil {
+		close(job.hasCredit)
+		job.hasCredit = nil
+	}
 }
 
 // checkChunk returns the error with which a chunk fails its job or task, or nil.
@@ -482,6 +505,9 @@ func (job *Job) flush() {
 	}
 	job.sendTicket()
 	for job.sent < job.count {
+		if job.hasSentCredit() {
+			return
+		}
 		job.sendBatch()
 	}
 	switch {
@@ -625,10 +651,10 @@ func (job *Job) confirmChunks(count uint64) {
 		job.trimKept(0)
 	}
 	job.sent, job.sentBytes = max(job.sent, job.confirmed), max(job.sentBytes, job.keptBytes)
-	if job.hasCredit != nil {
-		close(job.hasCredit)
-		job.hasCredit = nil
+	if job.sent < job.count {
+		job.schedule()
 	}
+	job.wakeSenders()
 }
 
 // resend sends everything unconfirmed again, and asks for a confirmation.

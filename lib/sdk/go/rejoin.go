@@ -17,6 +17,10 @@ const (
 	recoveryAbility = "recovery"
 	// RecoveryTime is how long a requester tries to reach a running job again after the loss of a node.
 	RecoveryTime = 25 * time.Second
+	// returnTime applies instead while the queue lacks the worker, or still has the job's lost leg in place of the new one.
+	returnTime = 12 * time.Second
+	// restartTime is how long a requester tries to rejoin a job that could start again instead.
+	restartTime = 4 * time.Second
 	// resubmissionsMax is how often an idempotent job starts again.
 	resubmissionsMax = 3
 )
@@ -26,9 +30,10 @@ type idempotence struct{ canRestart func() bool }
 
 func (idempotence) applyToJob(Header) error { return nil }
 
-// WithIdempotent declares that running the job more than once does no harm. If the loss of a node takes such a job before
-// any of its response has reached the caller, and the job cannot be rejoined, the client submits the job again, at most
-// three times and within its deadline. The runs may overlap, even with [WithAtMostOnce].
+// WithIdempotent declares that running the job more than once does no harm. If the loss of a node or of the worker's host
+// takes such a job before any of its response has reached the caller, and the job cannot be rejoined within seconds, the
+// client submits the job again, at most three times and within its deadline.
+// The runs may overlap, even with [WithAtMostOnce].
 //
 // The option repeats neither a handler's error, nor an overload, nor a job whose worker has crashed.
 func WithIdempotent() JobOption { return idempotence{} }
@@ -75,6 +80,7 @@ type legs struct {
 	retryingSince time.Time // zero unless the legs since then have not arrived
 	pauses        backoff
 	isParked      bool // A timer starts the next leg.
+	isStalled     bool // The rejoins have failed for so long that an idempotent job should start again.
 }
 
 // sendLeg sends the present leg. A later leg has the job's age and its whole timeout, and so keeps the deadline.
@@ -121,7 +127,7 @@ func (r *requester) noteArrival(job *request) {
 	if job.hasArrived {
 		return
 	}
-	job.hasArrived, job.retryingSince, job.pauses = true, time.Time{}, backoff{}
+	job.hasArrived, job.isStalled, job.retryingSince, job.pauses = true, false, time.Time{}, backoff{}
 	if job.kind != legRejoin {
 		return
 	}
@@ -146,7 +152,7 @@ func (r *requester) onError(job *request, cause string, err *JobError) {
 	switch {
 	case cause == "lost":
 		r.onLoss(job, err)
-	case cause == "refused" && job.outlastsRefusal(err.Code):
+	case cause == "refused" && r.outlastsRefusal(job, err.Code):
 		r.retry(job, err)
 	default:
 		// A worker answers an unknown ticket with this code.
@@ -156,17 +162,27 @@ func (r *requester) onError(job *request, cause string, err *JobError) {
 }
 
 // outlastsRefusal reports whether a leg that was not enqueued is worth another try, because a failover may be under way.
-func (job *request) outlastsRefusal(code string) bool {
+func (r *requester) outlastsRefusal(job *request, code string) bool {
 	switch {
 	case job.kind == legRejoin:
 		return promisesNoRun(code)
 	case job.state == abandoned:
 		return false
-	case code == CodeNoWorker: // The workers may not have reached a new dispatcher yet.
-		return job.kind == legAgain
-	default:
-		return code == CodeUnavailable && job.isIdempotent
+	case code == CodeUnavailable:
+		return job.isIdempotent
+	case job.kind == legAgain:
+		return code == CodeNoWorker || code == CodeOverloaded
+	default: // A node that has restarted does not know that its workers are on their way.
+		return code == CodeNoWorker && job.isIdempotent && time.Since(r.client.reconnectedAt) < returnTime
 	}
+}
+
+// patience returns how long the job's legs may fail, if the latest has failed with a code.
+func (job *request) patience(code string) time.Duration {
+	if code == CodeNoWorker || code == CodeOverloaded && job.kind != legRejoin {
+		return returnTime
+	}
+	return RecoveryTime
 }
 
 // onLoss handles a leg that a node has lost, and whose job may be running.
@@ -180,17 +196,23 @@ func (r *requester) onLoss(job *request, err *JobError) {
 	r.retry(job, err)
 }
 
-// retry gives up a leg, and starts the next one after a pause, or fails the job after RecoveryTime.
+// retry gives up a leg, and starts the next one after a pause, unless the legs have failed for too long.
 func (r *requester) retry(job *request, err *JobError) {
 	if job.retryingSince.IsZero() {
 		job.retryingSince = time.Now()
 	}
-	if time.Since(job.retryingSince) > RecoveryTime {
+	elapsed := time.Since(job.retryingSince)
+	if elapsed > job.patience(err.Code) {
 		if job.kind == legRejoin {
 			err = errNotRejoined()
 		}
 		r.finish(job, err)
 		return
+	}
+	// Only the caller's goroutine knows whether the job can start again. That goroutine then abandons this run.
+	if job.kind == legRejoin && job.isIdempotent && (elapsed > restartTime || err.Code == CodeNoWorker) {
+		job.isStalled = true
+		signal(job.wake)
 	}
 	r.renumber(job) // No later event of the old leg finds the job.
 	job.sentIn, job.flow, job.hasArrived = 0, "", false
@@ -221,7 +243,7 @@ func (r *requester) renumber(job *request) {
 }
 
 func errNotRejoined() *JobError {
-	err := clientError(CodeWorkerLost, "a node was lost, and the job's worker has not come back; submit the job again")
+	err := clientError(CodeWorkerLost, "the job's worker was cut off or lost its node, and has not come back; submit the job again")
 	err.isLoss = true
 	return err
 }

@@ -89,14 +89,15 @@ func (c *Client) run(ctx context.Context, queue string, data []byte, options []J
 	for resubmissions := 0; ; resubmissions++ {
 		job := &request{legs: start, queue: queue, data: data, header: header, deadline: deadline, wake: make(chan struct{}, 1)}
 		job.unread = job.firstChunk[:0]
-		err := c.runOnce(ctx, job, yield)
+		mayRestart := func() bool { return canRestart != nil && resubmissions < resubmissionsMax && canRestart() }
+		err := c.runOnce(ctx, job, mayRestart, yield)
 		if resubmissions > 0 {
 			err = withoutPromise(err)
 		}
 		if own, ok := err.(*JobError); !ok || !own.isLoss {
 			return err
 		}
-		if canRestart == nil || resubmissions == resubmissionsMax || !canRestart() {
+		if !mayRestart() {
 			c.lockAndCount("lost")
 			return err
 		}
@@ -115,8 +116,9 @@ func (c *Client) lockAndCount(what string) {
 	c.count(what)
 }
 
-// runOnce works as run for one submission of a job, together with its rejoins.
-func (c *Client) runOnce(ctx context.Context, job *request, yield func([]byte) bool) error {
+// runOnce works as run for one submission of a job, together with its rejoins. If those stall and mayRestart returns
+// true, runOnce abandons the job. A later rejoin then only takes the cancellation to the handler.
+func (c *Client) runOnce(ctx context.Context, job *request, mayRestart func() bool, yield func([]byte) bool) error {
 	r, err := c.add(job)
 	if err != nil {
 		return err
@@ -136,7 +138,8 @@ func (c *Client) runOnce(ctx context.Context, job *request, yield func([]byte) b
 			isLate = true
 		}
 		var chunks [][]byte
-		chunks, hasEnded, err = r.take(job)
+		var isStalled bool
+		chunks, hasEnded, isStalled, err = r.take(job)
 		// A response that has arrived completely is still valid after the deadline.
 		if isLate && !hasEnded {
 			return contextError(ctx)
@@ -148,6 +151,9 @@ func (c *Client) runOnce(ctx context.Context, job *request, yield func([]byte) b
 			if !yield(chunk) {
 				return nil
 			}
+		}
+		if isStalled && !hasEnded && mayRestart() {
+			return errNotRejoined()
 		}
 	}
 	return err
@@ -247,16 +253,16 @@ func (r *requester) submit(job *request) {
 	}
 }
 
-// take returns the unread chunks of a job, whether the job has ended, and its error.
-func (r *requester) take(job *request) ([][]byte, bool, error) {
+// take returns the unread chunks of a job, whether the job has ended, whether its rejoins have stalled, and its error.
+func (r *requester) take(job *request) (chunks [][]byte, hasEnded, isStalled bool, err error) {
 	r.client.mu.Lock()
 	defer r.client.mu.Unlock()
-	chunks := job.unread
+	chunks = job.unread
 	job.unread, job.unreadBytes = nil, 0
 	if job.flow == "pause" && job.state == awaited {
 		r.setFlow(job, "continue")
 	}
-	return chunks, job.state == finished, job.err
+	return chunks, job.state == finished, job.isStalled, job.err
 }
 
 func (r *requester) setFlow(job *request, verb string) {

@@ -16,6 +16,9 @@ const (
 	// that the requester may need to notice the loss.
 	rejoinPatience = 40 * time.Second
 	expiryInterval = time.Second
+	// Meanwhile the handler may run ahead of its credit, so that it ends and frees its slot even if no rejoin comes. These
+	// are the limits of the unconfirmed chunks for one such job, and for all jobs of a worker beyond their credit.
+	lostJobBytesMax, excessBytesMax = 16 << 20, 128 << 20
 	// A confirmation says only that an inbox has a chunk, so a job keeps keptBytesMin besides the newest confirmed chunk.
 	keptBytesMin = 2 * creditBytes
 	// The finished jobs of a worker share finishedBytesMax, of which each takes finishedOverheadBytes and its chunks.
@@ -36,6 +39,8 @@ type tickets struct {
 	bySecret      map[string]*Job
 	finished      fifo[finishedJob]
 	finishedBytes int
+	// excessBytes is the size of the chunks beyond their jobs' credit. Lost jobs add to the sum, and expire computes it anew.
+	excessBytes int
 
 	isIssueDue, isExpiryDue bool
 }
@@ -49,6 +54,11 @@ type finishedJob struct {
 }
 
 func (job *Job) isLost() bool { return !job.ticket.lostAt.IsZero() }
+
+// mayRunAhead reports whether the job waits for a rejoin, and has the memory for a further chunk.
+func (job *Job) mayRunAhead() bool {
+	return job.isLost() && job.unconfirmedBytes() <= lostJobBytesMax && job.worker.tickets.excessBytes <= excessBytesMax
+}
 
 // issueTicket makes a running job recoverable, and reports whether the ticket is new. A job that has ended needs none.
 func (job *Job) issueTicket() bool {
@@ -122,6 +132,7 @@ func (w *worker) lose(job *Job) {
 	if job.slot == slotTaken {
 		w.setSlot(job, slotLost)
 	}
+	job.wakeSenders()
 	w.expireSoon()
 }
 
@@ -178,12 +189,15 @@ func (w *worker) expire() {
 			break
 		}
 	}
+	w.tickets.excessBytes = 0
 	for _, job := range w.jobs {
+		w.tickets.excessBytes += max(0, job.unconfirmedBytes()-creditBytes)
 		switch {
 		case !job.isLost() && job.state != dropped:
 		case job.isOverdue():
 			w.forget(job)
 		default:
+			job.wakeSenders()
 			w.expireSoon()
 		}
 	}

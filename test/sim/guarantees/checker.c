@@ -30,6 +30,8 @@ static struct checker {
 	unsigned violations;
 	uint64_t last_chunk_ns; /* When a requester last received a chunk or the end of a job. */
 	uint64_t calm_since_ns; /* The end of the last recovery. May lie in the future. */
+	/* From this time on, the dispatchers know of every failure so far. */
+	uint64_t noticed_ns;
 	uint64_t reset_ns;
 	uint64_t lost_ns;			  /* When a consumer was last lost. */
 	unsigned reloads;			  /* The nodes that have other limits now. */
@@ -448,13 +450,14 @@ static bool has_returned(const struct message *m, unsigned node, const struct si
 
 void checker_on_failure(void)
 {
-	checker.calm_since_ns = RP_NEVER;
+	checker.calm_since_ns = checker.noticed_ns = RP_NEVER;
 }
 
 void checker_on_health(void)
 {
 	if (checker.calm_since_ns == RP_NEVER)
 		checker.calm_since_ns = now_ns() + RECOVERY_NS;
+	checker.noticed_ns = RP_MIN(checker.noticed_ns, checker.calm_since_ns);
 	checker.lying = 0;
 	settle_removals();
 	check_all_copies();
@@ -767,6 +770,15 @@ static void check_job_delivery(const struct message *m, unsigned consumer)
 		"G6: job %u went to consumer %u, whose prefetch is 0", m->number, consumer);
 }
 
+/* Checks that no job starts for a requester that has long been told of its failure. */
+static void check_job_is_wanted(const struct message *m, const struct sim_delivery *d)
+{
+	if (!m->job.has_inbox || m->job.failed_ns == 0 || d->arrived_ns < checker.noticed_ns)
+		return;
+	EXPECT(d->arrived_ns < m->job.failed_ns + RECOVERY_NS,
+		"progress: job %u starts although its requester has lost it", m->number);
+}
+
 /* Returns true if a delivery must not follow a result that a consumer has received at `at_ns`. */
 static bool is_too_late(const struct message *m, const struct sim_delivery *d, uint64_t at_ns)
 {
@@ -861,6 +873,7 @@ struct message *checker_on_delivery(
 	/* A consumer that has stalled first reads the deliveries that were on their way. */
 	EXPECT(!has_returned(m, node, d) || was_stalled(consumer, d),
 		"message %u was delivered after the removal of its queue", m->number);
+	check_job_is_wanted(m, d);
 	if (is_job(m))
 		check_job_delivery(m, consumer);
 	else
@@ -1100,6 +1113,7 @@ static void on_job_failed(struct message *m, const struct sim_delivery *d)
 	bool is_shed = is_same(d->code, span_of("OVERLOADED"));
 
 	m->job.state = JOB_FAILED;
+	m->job.failed_ns = now_ns();
 	if (!by_worker)
 		check_survival(m);
 	counts.jobs_failed += by_worker;
@@ -1168,6 +1182,7 @@ void checker_on_job_lost(struct message *m, enum rp_qstatus status)
 	check_survival(m);
 	EXPECT(m->job.state == JOB_OPEN, "G7: job %u has an event after its end", m->number);
 	m->job.state = JOB_FAILED;
+	m->job.failed_ns = now_ns();
 	/* Every other status is a refusal. */
 	m->maybe_stored = status == RP_Q_UNREACHABLE;
 	EXPECT(m->maybe_stored || m->attempt == 0, "G6: job %u was delivered, but was refused",
@@ -1206,6 +1221,26 @@ void checker_on_node_loss(void)
 		counts.jobs_survived++;
 	}
 	checker_on_failure();
+}
+
+void checker_on_loss_noticed(void)
+{
+	checker.noticed_ns = now_ns();
+}
+
+const struct message *checker_waiting_job(uint64_t since_ns)
+{
+	FOR_MESSAGES (m) {
+		bool is_limited = m->group && m->queue->group_limit;
+
+		if (!m->job.is_recoverable || m->job.state != JOB_OPEN || m->job.is_cancelled)
+			continue;
+		if (m->attempt > 0 || is_limited || m->meets_removal)
+			continue;
+		if (m->put_ns + m->attributes.delay_ms * MS <= since_ns)
+			return m;
+	}
+	return NULL;
 }
 
 const struct message *checker_open_survivor(void)

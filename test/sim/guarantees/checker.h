@@ -44,8 +44,9 @@ struct job_history {
 	bool is_endless; /**< Under load, the handler of an SDK is silent until it is cancelled. */
 	uint8_t ticket_author; /**< The delivery count in the requester's ticket, or 0. */
 	bool is_cancelled;
-	bool must_survive; /**< G12 applies. */
-	unsigned handlers; /**< The handlers of SDKs that run, and have not been cancelled. */
+	uint64_t failed_ns; /**< When the requester has learned of the failure, or 0. */
+	bool must_survive;  /**< G12 applies. */
+	unsigned handlers;  /**< The handlers of SDKs that run, and have not been cancelled. */
 	enum { JOB_OPEN, JOB_SUCCEEDED, JOB_FAILED, JOB_ABANDONED } state;
 };
 
@@ -300,6 +301,12 @@ void checker_on_handler(struct message *m, bool runs);
 
 /** Reports a failure that is the loss of one node. No fault follows until the survivors end. */
 void checker_on_node_loss(void);
+
+/** Reports that the node is back, and that every dispatcher has had the time to notice the loss. */
+void checker_on_loss_noticed(void);
+
+/** Returns a job of an SDK that any worker could have run since `since_ns`, or NULL. */
+const struct message *checker_waiting_job(uint64_t since_ns);
 
 /** Returns a job that must survive that loss, and whose response or handler goes on, or NULL. */
 const struct message *checker_open_survivor(void);

@@ -274,13 +274,18 @@ bool clients_fill_slots(void)
 	return true;
 }
 
-void clients_submit_long_jobs(void)
+void clients_submit_jobs(unsigned count)
 {
 	int node = world_serving_node(world_random_node());
 
-	clients.has_endless_jobs = true;
-	for (unsigned i = 0; i < LONG_JOBS && node >= 0; i++)
+	for (unsigned i = 0; i < count && node >= 0; i++)
 		put_new(scenario.jobs, (unsigned)node, QUEUES_MAX * NODES_MAX);
+}
+
+void clients_submit_long_jobs(void)
+{
+	clients.has_endless_jobs = true;
+	clients_submit_jobs(LONG_JOBS);
 	clients.has_endless_jobs = false;
 }
 

@@ -24,6 +24,9 @@ void clients_burst(void);
 /** Submits a few jobs, of which some are endless. */
 void clients_submit_long_jobs(void);
 
+/** Submits so many ordinary jobs at once. */
+void clients_submit_jobs(unsigned count);
+
 /** Returns true if every consumer has a connection. */
 bool clients_are_present(void);
 

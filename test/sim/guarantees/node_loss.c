@@ -17,6 +17,14 @@
 #define DEFENDED_NS (8 * SEC)
 /* A cancellation must take effect before the worker gives a lost job up by itself. */
 #define SURVIVAL_NS (REJOIN_NS - 2 * SEC)
+/* A full pool has this many jobs for each slot, so that its backlog outlasts the loss. */
+#define JOBS_PER_SLOT 5
+/* This long after the node's return, every dispatcher knows of the loss. */
+#define NOTICED_NS (4 * SEC)
+/* This long after the node's return, the running jobs of lost inboxes have timed out too. */
+#define SETTLED_NS (12 * SEC)
+/* A slot may stand free beside a waiting job for this long. */
+#define IDLE_NS_MAX (2 * SEC)
 
 static void set_cut_off(unsigned node, bool is_cut)
 {
@@ -92,6 +100,9 @@ static uint64_t lose_node(unsigned node)
 		end_ns += REJOIN_NS;
 		cut_off(node, outage_ns);
 	} else {
+		/* So can a dispatcher that thaws, and has yet to learn of its successor. */
+		if (node == world_dispatcher(scenario.jobs))
+			end_ns += REJOIN_NS;
 		NOTE("node %u freezes", node);
 		world_freeze(node, outage_ns);
 		await_silent_node(node, outage_ns);
@@ -105,20 +116,42 @@ static bool is_calm(void)
 	return checker_is_calm_since(now_ns()) && clients_are_present() && !world_problem();
 }
 
+/* Checks that the pool works for the living callers again, soon after the node has returned. */
+static void check_progress(void)
+{
+	run_for(NOTICED_NS);
+	checker_on_loss_noticed();
+	run_for(SETTLED_NS - NOTICED_NS);
+	for (uint64_t end_ns = now_ns() + 2 * IDLE_NS_MAX; now_ns() < end_ns;) {
+		const struct message *waiting = checker_waiting_job(now_ns() - IDLE_NS_MAX);
+		bool has_idle_slot = sdk_workers_have_idle_slot(now_ns() - IDLE_NS_MAX);
+
+		EXPECT(!waiting || !has_idle_slot || world_problem(),
+			"progress: job %u waits beside a free slot", waiting->number);
+		counts.full_pools += waiting != NULL;
+		run_for(IDLE_NS_MAX / 4);
+	}
+}
+
 void node_loss_run(void)
 {
+	bool is_full = one_in(3);
 	const struct message *open;
 	uint64_t end_ns;
 
 	for (unsigned i = 0; i < CALM_POLLS && !is_calm(); i++)
 		run_for(POLL_NS);
 	clients_submit_long_jobs();
+	if (is_full)
+		clients_submit_jobs(JOBS_PER_SLOT * sdk_workers_slots());
 	run_for(random_below(SEC));
 	requesters_cancel_endless(NOTICE_NS_MAX / 2);
 	if (!is_calm())
 		return;
 	checker_on_node_loss();
 	end_ns = lose_node(one_in(2) ? world_dispatcher(scenario.jobs) : world_random_node());
+	if (is_full)
+		check_progress();
 	while (checker_open_survivor() && now_ns() < end_ns)
 		run_for(POLL_NS);
 	open = checker_open_survivor();

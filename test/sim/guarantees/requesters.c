@@ -12,6 +12,8 @@
 #define REQUESTERS 2
 /* The SDKs' limits for the legs of a job. */
 #define RECOVERY_NS (25 * SEC)
+#define RETURN_NS (12 * SEC)
+#define RESTART_NS (4 * SEC)
 #define FIRST_PAUSE_NS (20 * MS)
 #define PAUSE_NS_MAX (500 * MS)
 #define RESUBMISSIONS_MAX 3
@@ -114,6 +116,11 @@ static struct job *submit(struct requester *r, struct message *m, const struct s
 	return j;
 }
 
+static bool can_restart(const struct job *j)
+{
+	return j->resubmissions_left > 0 && !j->job.cancelled && j->job.chunk_count == 0;
+}
+
 /* Submits a lost job again if it is idempotent. G6 applies to each submission as to a new job. */
 static void resubmit(const struct job *j)
 {
@@ -125,9 +132,7 @@ static void resubmit(const struct job *j)
 	struct sim_job job = {.queue = j->job.queue, .ttl_ns = j->deadline_ns - now_ns()};
 	struct message *m;
 
-	if (j->resubmissions_left == 0 || j->job.cancelled || j->job.chunk_count > 0)
-		return;
-	if (now_ns() + MS > j->deadline_ns)
+	if (!can_restart(j) || now_ns() + MS > j->deadline_ns)
 		return;
 	m = checker_new_message(old->queue, old->length, QUEUES_MAX * NODES_MAX);
 	if (!m)
@@ -165,15 +170,29 @@ static void rejoin(void *ctx)
 	sim_inbox_submit(&j->requester->inbox, &j->job);
 }
 
-/* Rejoins a job after a pause, unless its legs have failed for too long. */
-static void retry(struct job *j, const char *why)
+/* Submits an idempotent job again, and lets the next rejoin cancel the earlier run. */
+static void restart(struct job *j)
 {
-	NOTE("message %u: leg %u ends with %s", j->message->number, j->job.rejoin.leg, why);
+	counts.runs_abandoned++;
+	resubmit(j);
+	checker_on_cancel(j->message);
+	j->job.cancelled = true;
+}
+
+/* Rejoins a job after a pause, unless its legs have failed for too long. */
+static void retry(struct job *j, enum rp_qstatus status)
+{
+	bool lacks_worker = status == RP_Q_NO_CONSUMER;
+
+	NOTE("message %u: leg %u ends with %s", j->message->number, j->job.rejoin.leg,
+		sim_status_name(status));
 	if (j->retried_since_ns == 0) {
 		j->retried_since_ns = now_ns();
 		j->pause_ns = FIRST_PAUSE_NS;
 	}
-	if (now_ns() - j->retried_since_ns > RECOVERY_NS) {
+	if (can_restart(j) && (lacks_worker || now_ns() - j->retried_since_ns > RESTART_NS))
+		restart(j);
+	if (now_ns() - j->retried_since_ns > (lacks_worker ? RETURN_NS : RECOVERY_NS)) {
 		give_up(j);
 		return;
 	}
@@ -202,7 +221,7 @@ static void on_chunk(void *ctx, struct sim_job *job, const struct sim_delivery *
 	bool is_unknown_ticket = j->retried_since_ns && rp_span_is(d->code, "WORKER_LOST");
 
 	if (d->is_lost && j->has_ticket) {
-		retry(j, "a loss");
+		retry(j, RP_Q_UNREACHABLE);
 		return;
 	}
 	j->retried_since_ns = 0;
@@ -220,7 +239,7 @@ static void on_job_lost(void *ctx, struct sim_job *job, enum rp_qstatus status)
 	if (job->mode != RP_JOB_REJOIN && status != RP_Q_UNREACHABLE)
 		checker_on_job_lost(j->message, status);
 	else if (j->has_ticket)
-		retry(j, sim_status_name(status));
+		retry(j, status);
 	else
 		give_up(j);
 }

@@ -144,7 +144,9 @@ extern struct scenario {
 	X(legs_dropped, "legs that a rejoin replaced")                          \
 	X(tickets_withdrawn, "tickets that were withdrawn")                     \
 	X(jobs_resubmitted, "idempotent jobs that were submitted again")        \
+	X(runs_abandoned, "runs that a resubmission replaced")                  \
 	X(jobs_survived, "jobs that had to survive the loss of a node")         \
+	X(full_pools, "checks of a pool that was still full after a loss")      \
 	X(late_resumes, "workers that resumed long after a drain")              \
 	X(jobs_shed, "jobs that failed with OVERLOADED")                        \
 	X(jobs_returned, "jobs that a worker without a free slot returned")     \

@@ -67,6 +67,7 @@ struct worker {
 	uint64_t handle;
 	uint8_t uuid[RP_UUID_BYTES];
 	int64_t last_event;
+	uint64_t busy_ns; /* When the worker last had no free slot, or has connected. */
 	char settings[SETTINGS_BYTES];
 };
 
@@ -309,6 +310,8 @@ static void step_handler(void *response)
 			return;
 		}
 	}
+	if (count_handlers(r->worker) >= r->worker->slots)
+		r->worker->busy_ns = now_ns();
 	r->is_running = false;
 	if (r->state != RESPONSE_OPEN)
 		report(r->worker);
@@ -510,6 +513,7 @@ void sdk_workers_on_connected(unsigned number, unsigned node, uint64_t handle)
 
 	w->node = node;
 	w->handle = handle;
+	w->busy_ns = now_ns();
 	FOR_RESPONSES(r, w)
 	resend(r);
 }
@@ -525,6 +529,24 @@ void sdk_workers_on_crash(unsigned number)
 		set_state(r, RESPONSE_GONE);
 		r->is_running = false;
 	}
+}
+
+unsigned sdk_workers_slots(void)
+{
+	unsigned slots = 0;
+
+	for (const struct worker *w = workers.all; w < workers.all + CONSUMERS_MAX; w++)
+		slots += w->slots;
+	return slots;
+}
+
+bool sdk_workers_have_idle_slot(uint64_t since_ns)
+{
+	for (const struct worker *w = workers.all; w < workers.all + CONSUMERS_MAX; w++) {
+		if (w->handle && w->busy_ns <= since_ns && count_handlers(w) < w->slots)
+			return true;
+	}
+	return false;
 }
 
 static bool has_free_slots(const struct worker *w)

@@ -49,3 +49,9 @@ void sdk_workers_on_answer(
 
 /** Checks that all slots become free, at the workers and at the dispatcher. Time passes. */
 void sdk_workers_check_slots(void);
+
+/** Returns the slots of all workers. */
+unsigned sdk_workers_slots(void);
+
+/** Returns true if a connected worker has had a slot without a handler ever since `since_ns`. */
+bool sdk_workers_have_idle_slot(uint64_t since_ns);

@@ -39,6 +39,8 @@ static const char *status_text(enum rp_qstatus status)
 		return "there is no worker, and fail_fast is set; start a worker";
 	if (status == RP_Q_INCAPABLE)
 		return "no worker has the capabilities that the job needs; start such a worker, or set wait";
+	if (status == RP_Q_NOT_HOLDER)
+		return "a node was lost, and no worker for the job has reconnected yet; try again";
 	if (status == RP_Q_TOO_LARGE)
 		return "the message exceeds limits.message_bytes";
 	return rp_qstatus_text(status);

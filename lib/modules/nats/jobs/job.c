@@ -152,6 +152,11 @@ static bool execute_command(struct job_session *s, struct rp_span verb, struct r
 		job_session_end(s, "left", "", RP_QUEUE_CLOSE_LEFT);
 		return true;
 	}
+	/* A node of 0.7 ends the session in the same way, because the verb is unknown there. */
+	if (rp_span_equal(verb, SPAN("abort"))) {
+		job_session_end(s, "left", "", RP_QUEUE_CLOSE_CRASHED);
+		return true;
+	}
 	if (s->role->is_worker)
 		rc = job_worker_execute(s, verb, arguments, m);
 	else

@@ -44,7 +44,8 @@ def main() -> None:
             _check_use_of_processes(options, app._definitions_by_queue(options.queue))
         slots = 1 if options.slots is None else options.slots
         rule = app._exit_rule(options.exit_if_stuck, options.exit_grace)
-        asyncio.run(app._work(options.queue, ServiceOptions(slots, rule, options.capability, options.name, processes, readiness)))
+        service_options = ServiceOptions(slots, rule, options.capability, options.name, processes, readiness, options.at_most_once)
+        asyncio.run(app._work(options.queue, service_options))
     except ValueError as error:
         worker.error(str(error))
     except (JobError, StartError) as error:
@@ -61,6 +62,8 @@ def _add_arguments(worker: argparse.ArgumentParser) -> None:
     worker.add_argument("--capability", action="append", default=[], metavar="NAME",
                         help="offer this capability to jobs with `need`; may be repeated")
     worker.add_argument("--name", help="what operators see (default: HOST:PID)")
+    worker.add_argument("--at-most-once", action="store_true",
+                        help="fail this worker's calls if the worker crashes, so that they never run twice; tasks are retried")
     worker.add_argument("--exit-if-stuck", type=float, metavar="SECONDS",
                         help="exit with status 1 if a function still runs this long after a cancellation or a timeout")
     worker.add_argument("--exit-grace", type=float, metavar="SECONDS",

@@ -311,11 +311,12 @@ class BlockingClient:
         return BlockingTask(self, self._runner.client.task(queue, id))
 
     def work(self, queue: str, handler: Handler, *, slots: int | Slots = 1, capabilities: str | Iterable[str] = (),
-             name: str | None = None, exit_if_stuck: float | None = None, exit_grace: float = GRACE_S) -> None:
+             name: str | None = None, exit_if_stuck: float | None = None, exit_grace: float = GRACE_S,
+             at_most_once: bool = False) -> None:
         """Runs `handler` for each job, task and plain message, until SIGTERM, SIGINT or stop(). See Client.work()."""
         async def add() -> Worker:
             rule = check_exit_rule(exit_if_stuck, exit_grace)
-            return runner.client._add_worker(queue, check_handler(handler), slots, capabilities, name, rule)
+            return runner.client._add_worker(queue, check_handler(handler), slots, capabilities, name, rule, at_most_once)
 
         runner = self._own_runner()
         # The worker exists before the signals are handled, so that no signal finds nothing to stop.

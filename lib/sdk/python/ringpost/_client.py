@@ -200,7 +200,7 @@ class Client:
 
     async def work(self, queue: str, handler: Handler, *, slots: int | Slots = 1,
                    capabilities: str | Iterable[str] = (), name: str | None = None,
-                   exit_if_stuck: float | None = None, exit_grace: float = GRACE_S) -> None:
+                   exit_if_stuck: float | None = None, exit_grace: float = GRACE_S, at_most_once: bool = False) -> None:
         """Runs `handler` for each job, task and plain message of a queue, until SIGTERM, SIGINT or stop().
 
         The worker then finishes its jobs and returns. Cancelling the task cancels the handlers instead.
@@ -221,6 +221,8 @@ class Client:
                 All workers of the process then take no more work, and the process ends with status 1 and without
                 cleanup as soon as their other handlers have finished. A supervisor can then restart the process.
             exit_grace: The seconds after which that exit no longer waits for the other handlers.
+            at_most_once: If this worker crashes, is cancelled or loses its connection for good, its jobs fail with
+                WORKER_LOST instead of going to another worker. Tasks and plain messages are still delivered again.
 
         Raises:
             JobError: The nodes have refused the worker or its login, for example with the code PERMISSION_DENIED.
@@ -228,7 +230,7 @@ class Client:
             RuntimeError: Python cannot start a thread for a blocking handler.
         """
         rule = check_exit_rule(exit_if_stuck, exit_grace)
-        worker = self._add_worker(queue, check_handler(handler), slots, capabilities, name, rule)
+        worker = self._add_worker(queue, check_handler(handler), slots, capabilities, name, rule, at_most_once)
         with stop_on_signal(self.stop):
             await self._run_worker(worker)
 
@@ -238,10 +240,11 @@ class Client:
             requester.connection.loop.call_soon_threadsafe(self._stop_workers)
 
     def _add_worker(self, queue: str, route_of: Callable[[Job], Route], slots: int | Slots,
-                    capabilities: str | Iterable[str], name: str | None, exit_rule: ExitRule) -> Worker:
+                    capabilities: str | Iterable[str], name: str | None, exit_rule: ExitRule, at_most_once: bool) -> Worker:
         worker = Worker(self._connection(), _protocol.check_name("queue", queue), route_of, check_slots(slots),
                         _protocol.check_capabilities("capabilities", capabilities), _protocol.check_worker_name(name),
                         exit_rule)
+        worker.is_at_most_once = at_most_once
         self._workers.add(worker)
         return worker
 

@@ -107,6 +107,8 @@ class Connection:
         # The calls of wait_for_node(), in their order.
         self._waiters: dict[asyncio.Future[None], None] = {}
         self.is_closed = False
+        # When a connection has last replaced an earlier one, on the monotonic clock.
+        self.reconnected_at = -math.inf
         # The code and the reason with which all work fails until the next connection, if waiting is futile.
         self._failure: tuple[str, str] | None = None
         # Why the latest connection, or the latest attempt to connect, has failed.
@@ -127,12 +129,12 @@ class Connection:
             self._numbered[session.number] = session
             self.send(f"$RP.C.{session.number}.open", json.dumps(session.describe()).encode())
 
-    def detach(self, session: Session) -> None:
-        """Closes a session for good, without waiting for the node."""
+    def detach(self, session: Session, verb: str = "close") -> None:
+        """Ends a session for good with the command `verb`, without waiting for the node."""
         if session in self._sessions:
             self._sessions.remove(session)
         if session.number:
-            self.send(f"$RP.C.{session.number}.close")
+            self.send(f"$RP.C.{session.number}.{verb}")
         self._give_up(session)
 
     def send(self, subject: str, payload: bytes = b"", reply: str = "", headers: dict[str, str] | None = None) -> None:
@@ -253,6 +255,7 @@ class Connection:
                 await asyncio.sleep(flapping.next(0))
             socket = self._successor or await self._redial()
             self._successor = None
+            self.reconnected_at = time.monotonic()
 
     async def _redial(self) -> Socket | None:
         """Returns the next connection, or None after close(). A final failure does not end the attempts."""

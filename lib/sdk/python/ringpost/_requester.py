@@ -7,6 +7,7 @@ whose ticket it has. If that is impossible, the job fails, or starts again if th
 import asyncio
 import collections
 import contextlib
+import copy
 import math
 import secrets
 import time
@@ -22,6 +23,10 @@ from ._wire import Message
 _UNREACHABLE_S = 30
 # How long the requester tries to get a job's next leg to a worker.
 _RECOVERY_S = 25
+# How long it tries while the queue lacks the worker, or still has the job's lost leg in place of the new one.
+_RETURN_S = 12
+# How long it tries to rejoin a job that could start again instead.
+_RESTART_AFTER_S = 4
 # How often an idempotent job starts again.
 _RESUBMISSIONS_MAX = 3
 # These codes tell the caller that no handler has run the job.
@@ -75,6 +80,11 @@ class Call:
         """True if the job needs a leg, either for its response or to take a cancellation to its handler."""
         return not self.ended or bool(self.ticket)
 
+    @property
+    def can_restart(self) -> bool:
+        """True if the job would be submitted again if it could not be rejoined."""
+        return self.may_restart and not self.ended and self.resubmissions < _RESUBMISSIONS_MAX
+
     def timeout_ms(self, start: float) -> int:
         """Returns the time from `start` until the deadline, or 0 if the queue's policy applies."""
         return 0 if self.deadline == math.inf else max(1, math.ceil((self.deadline - start) * 1000))
@@ -85,10 +95,27 @@ class Call:
             return code in _PROMISES
         if self.ended:
             return False
-        # The workers may not have reached a new dispatcher yet.
-        if code == codes.NO_WORKER:
-            return self.resubmissions > 0
-        return code == codes.UNAVAILABLE and self.may_restart
+        if code == codes.UNAVAILABLE:
+            return self.may_restart
+        if self.resubmissions > 0:
+            return code in (codes.NO_WORKER, codes.OVERLOADED)
+        # A node that has restarted does not know that its workers are on their way.
+        has_reconnected = time.monotonic() - self.requester.connection.reconnected_at < _RETURN_S
+        return code == codes.NO_WORKER and self.may_restart and has_reconnected
+
+    def patience_s(self, code: str) -> float:
+        """Returns how long the job's legs may fail, if the latest has failed with `code`."""
+        if self.is_rejoin and self.can_restart:
+            return -math.inf if code == codes.NO_WORKER else _RESTART_AFTER_S
+        if code == codes.NO_WORKER or (code == codes.OVERLOADED and not self.is_rejoin):
+            return _RETURN_S
+        return _RECOVERY_S
+
+    def abandoned_run(self) -> "Call":
+        """Returns an ended copy of the job, whose rejoin only takes a cancellation to the handler."""
+        run = copy.copy(self)
+        run.ended, run.waiter, run.data, run.unread = True, None, b"", collections.deque()
+        return run
 
     async def join(self) -> bytes:
         """Waits for the end of the job, and returns the whole response."""
@@ -366,7 +393,7 @@ class Requester(Session):
         """Handles a lost job that cannot be rejoined."""
         if call.ended:
             self._finish(call, error)
-        elif not call.may_restart or call.resubmissions == _RESUBMISSIONS_MAX:
+        elif not call.can_restart:
             self._count("lost")
             self._finish(call, error)
         else:
@@ -381,14 +408,20 @@ class Requester(Session):
         """Gives up a leg, and starts the next one after a pause, unless the legs have failed for too long."""
         now = time.monotonic()
         since, pauses = call.retries = call.retries or (now, Backoff())
-        if now - since <= _RECOVERY_S:
+        if now - since <= call.patience_s(error.code):
             self._renumber(call)  # No later event of the old leg finds the job.
             call.first_session, call.paused, call.has_arrived, call.is_parked = "", None, False, True
             self.connection.loop.call_later(pauses.next(0), self._start_leg, call)
-        elif call.is_rejoin:
-            self._restart_or_fail(call, _not_rejoined())
-        else:
+        elif not call.is_rejoin:
             self._finish(call, error)
+        elif call.can_restart:
+            # The worker may still return, and must then not finish a run that nobody reads.
+            run = call.abandoned_run()
+            self._restart_or_fail(call, _not_rejoined())
+            self._calls[run.number] = run
+            self._retry(run, error)
+        else:
+            self._restart_or_fail(call, _not_rejoined())
 
     def _start_leg(self, call: Call) -> None:
         if call.number in self._calls:
@@ -440,7 +473,8 @@ def _times_of(call: Call) -> str:
 
 
 def _not_rejoined() -> JobError:
-    return client_error(codes.WORKER_LOST, "a node was lost, and the job's worker has not come back; submit the job again")
+    return client_error(codes.WORKER_LOST, "the job's worker was cut off or lost its node, and has not come back; "
+                        "submit the job again")
 
 
 def _without_promise(error: JobError) -> JobError:

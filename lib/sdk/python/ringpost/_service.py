@@ -30,6 +30,7 @@ class ServiceOptions(NamedTuple):
     name: str | None = None
     processes: ProcessSettings | None = None
     readiness: Readiness | None = None
+    at_most_once: bool = False
 
 
 class Service:
@@ -86,7 +87,8 @@ class Service:
         count = pool.settings.children if pool else slots.count
         if self._pending_hooks and queue in self._own_queues:
             slots = self._after_hooks(slots)
-        worker = self._client._add_worker(queue, _router(routes), slots, self._capabilities, options.name, options.exit_rule)
+        worker = self._client._add_worker(queue, _router(routes), slots, self._capabilities, options.name, options.exit_rule,
+                                          options.at_most_once)
         worker.stops_last = batcher is not None
         self._workers[worker] = pool
         log.info("the worker of queue %s has %d slots for %s", queue, count, ", ".join(routes))

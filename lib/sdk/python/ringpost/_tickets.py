@@ -9,11 +9,15 @@ from ._protocol import WINDOW_BYTES
 
 # How long a job without a delivery waits for its requester, which first has to notice the loss.
 REJOIN_S = 40
+# Meanwhile the handler may run ahead of its credit, so that it ends and frees its slot even if no rejoin comes. These are
+# the limits of the unconfirmed chunks for one such job, and for all jobs of a worker beyond their credit.
+LOST_JOB_BYTES_MAX = 16 << 20
+EXCESS_BYTES_MAX = 128 << 20
 # A confirmation says only that an inbox has the chunks, so a job keeps this much besides the newest confirmed ones.
 _KEPT_BYTES_MIN = 2 * WINDOW_BYTES
 # What a chunk takes in an inbox and in this process, besides its data.
 _INBOX_OVERHEAD_BYTES = 8
-_CHUNK_OVERHEAD_BYTES = 48
+CHUNK_OVERHEAD_BYTES = 48
 # The memory for the finished jobs of a worker, and what each takes besides its chunks.
 _FINISHED_BYTES_MAX = 32 << 20
 _FINISHED_OVERHEAD_BYTES = 4 << 10
@@ -55,7 +59,7 @@ class Ticket:
     def memory_bytes(self, unconfirmed_chunks: int, unconfirmed_bytes: int) -> int:
         """Estimates the memory of a finished job with this ticket."""
         count = unconfirmed_chunks + sum(len(batch.chunks) for batch in self._batches)
-        return _FINISHED_OVERHEAD_BYTES + self._size + unconfirmed_bytes + _CHUNK_OVERHEAD_BYTES * count
+        return _FINISHED_OVERHEAD_BYTES + self._size + unconfirmed_bytes + CHUNK_OVERHEAD_BYTES * count
 
     def begin_leg(self, leg: int) -> None:
         """Prepares for the delivery of a rejoin, in which nothing is confirmed yet."""

@@ -1,12 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs a handler for each job, task and plain message of a queue, as docs/reference/nats-jobs.md describes."""
 import asyncio
+import bisect
 import concurrent.futures
 import contextlib
 import contextvars
 import enum
 import functools
 import inspect
+import itertools
 import math
 import os
 import secrets
@@ -29,13 +31,15 @@ from ._protocol import (RECOVERY, WINDOW_BYTES, WINDOW_CHUNKS, Fail, JobError, R
                         client_error, escape, join_chunks)
 from ._slots import Slots
 from ._stalls import Stalls
-from ._tickets import REJOIN_S, Ticket, Tickets
+from ._tickets import CHUNK_OVERHEAD_BYTES, EXCESS_BYTES_MAX, LOST_JOB_BYTES_MAX, REJOIN_S, Ticket, Tickets
 from ._wire import Message
 
 # The ability that stands for the commands `slots`, `return`, `reject` and `fault`.
 _EXACT_SLOTS = "exact_slots"
 # The ability that stands for the event `task`, the commands `result`, `fail` and `progress`, and the long form of `retry`.
 _TASKS = "tasks"
+# With this ability, the crash of a worker fails its jobs, instead of passing them on.
+_AT_MOST_ONCE = "at_most_once"
 # A node with this ability takes the word in place of the delay of a `retry`.
 _BACKOFF = "backoff"
 # The limits of one message, which are also the distance between two requests for a confirmation.
@@ -141,6 +145,11 @@ class Response:
         """When a node has lost the delivery of a job that waits for a rejoin, or None."""
         return self.ticket.lost_at if self.ticket else None
 
+    @property
+    def memory_bytes(self) -> int:
+        """The memory of the unconfirmed chunks."""
+        return self.unconfirmed_bytes + CHUNK_OVERHEAD_BYTES * len(self.chunks)
+
     def __str__(self) -> str:
         """Names the delivery for the log, with the id that ringpostctl shows."""
         job = self.job
@@ -172,12 +181,21 @@ class Response:
         self.unconfirmed_bytes += len(chunk)
         if not self.flush_due:
             self._flush_soon()
-        return self.unconfirmed_bytes > WINDOW_BYTES or len(self.chunks) > WINDOW_CHUNKS
+        if self.unconfirmed_bytes <= WINDOW_BYTES and len(self.chunks) <= WINDOW_CHUNKS:
+            return False
+        if self.lost_at is not None:
+            self.session.excess_bytes += len(chunk) + CHUNK_OVERHEAD_BYTES
+        return not self._may_run_ahead()
 
     async def wait_for_credit(self) -> None:
-        """Waits until the unconfirmed chunks fit into the window."""
-        while self.unconfirmed_bytes > WINDOW_BYTES or len(self.chunks) > WINDOW_CHUNKS:
+        """Waits until the unconfirmed chunks fit into the window, or into the memory for lost jobs."""
+        while self._exceeds_window() and not self._may_run_ahead():
             await self._next_confirmation()
+
+    def wake_handler(self) -> None:
+        """Lets a handler that waits for credit check again."""
+        if self.credit and not self.credit.done():
+            self.credit.set_result(None)
 
     def verify(self) -> asyncio.Future[None]:
         """Returns a future for the node's confirmation that the job still runs. Otherwise the node revokes the job."""
@@ -263,8 +281,9 @@ class Response:
             del self.chunks[:newly]
             self.confirmed += newly
             self.sent = max(self.sent, self.confirmed)
-        if self.credit and not self.credit.done():
-            self.credit.set_result(None)
+            if self.sent < self.confirmed + len(self.chunks) and not self.flush_due:
+                self._flush_soon()
+        self.wake_handler()
 
     def resend(self) -> None:
         """Sends everything unconfirmed again, and asks for a confirmation."""
@@ -348,6 +367,22 @@ class Response:
         if not (self.has_ended or self.job.cancelled):
             self.session.command(f"progress.{self.id}", self.job._take_progress())
 
+    def _exceeds_window(self) -> bool:
+        return self.unconfirmed_bytes > WINDOW_BYTES or len(self.chunks) > WINDOW_CHUNKS
+
+    def _may_run_ahead(self) -> bool:
+        """Returns true if the job waits for a rejoin, and has the memory for a further chunk."""
+        if self.lost_at is None:
+            return False
+        return self.memory_bytes <= LOST_JOB_BYTES_MAX and self.session.excess_bytes <= EXCESS_BYTES_MAX
+
+    def _sendable_count(self) -> int:
+        """Returns how many of the unconfirmed chunks the credit covers, which after a rejoin may be only a part."""
+        if not self._exceeds_window():
+            return len(self.chunks)
+        ends = list(itertools.accumulate(map(len, self.chunks[:WINDOW_CHUNKS])))
+        return min(bisect.bisect(ends, WINDOW_BYTES) + 1, len(self.chunks))
+
     def _next_confirmation(self) -> asyncio.Future[None]:
         self.credit = self.session.connection.loop.create_future()
         return self.credit
@@ -376,8 +411,9 @@ class Response:
             self.send_ticket()
         chunks, start = self.chunks, self.sent - self.confirmed
         limit = min(_BATCH_BYTES, self.session.message_bytes)
-        while start < len(chunks):
-            end, size, most = start + 1, len(chunks[start]), min(len(chunks), start + _BATCH_CHUNKS)
+        count = self._sendable_count()
+        while start < count:
+            end, size, most = start + 1, len(chunks[start]), min(count, start + _BATCH_CHUNKS)
             while end < most and (larger := size + 4 + len(chunks[end])) <= limit:
                 end, size = end + 1, larger
             self.unsynced_bytes += size
@@ -393,7 +429,7 @@ class Response:
             self.session.command(f"{verb}.{self.id}.{self.sent}.{end - start}", payload)
             self.sent += end - start
             start = end
-        if self.outcome:
+        if self.outcome and start == len(chunks):
             self._send_fault_mark()
             self.session.command(*self.outcome)
 
@@ -424,6 +460,10 @@ class Worker(Session):
         self.has_backoff = False
         self.has_recovery = False
         self.tickets: Tickets[Response] = Tickets()
+        # The memory of the chunks beyond their jobs' credit. Lost jobs add to the sum, and each tick computes it anew.
+        self.excess_bytes = 0
+        # A job that a handler has begun fails if this worker crashes or is aborted.
+        self.is_at_most_once = False
         # A batch worker keeps serving the other functions of its process until those have finished.
         self.stops_last = False
         self._queue = queue
@@ -505,8 +545,11 @@ class Worker(Session):
         self._reported_slots = self._slots if self._state is State.WORKING or not revision else 0
         self._reported_busy = len(self._orphans)
         self._has_unreported_revocation = False
+        abilities = [_EXACT_SLOTS, _TASKS, RECOVERY]
+        if self.is_at_most_once:
+            abilities.append(_AT_MOST_ONCE)
         return {"role": "worker", "token": self.token, "queue": self._queue, "capabilities": self._capabilities,
-                "name": self._name, "abilities": [_EXACT_SLOTS, _TASKS, RECOVERY], "slots": self._reported_slots,
+                "name": self._name, "abilities": abilities, "slots": self._reported_slots,
                 "busy": self._reported_busy, "revision": revision}
 
     def on_open(self, details: dict[str, object]) -> None:
@@ -571,11 +614,14 @@ class Worker(Session):
 
     def tick(self, now: float) -> None:
         self._stalls.note_awake()
+        self.excess_bytes = sum(max(0, r.memory_bytes - WINDOW_BYTES) for r in self._responses.values() if r.ticket)
         for response in list(self._responses.values()):
             if response.job._is_overdue(_LATE_S) or now - (response.lost_at or now) > REJOIN_S:
                 self._drop(response.id)
             elif response.owes_ticket:
                 response.send_ticket()
+            elif response.lost_at is not None:
+                response.wake_handler()
         self.tickets.expire(now)
         self._leave_if_idle()
         if self._state is State.WORKING or any(not r.has_ended or r.lost_at for r in self._responses.values()):
@@ -585,10 +631,12 @@ class Worker(Session):
             self._leave_if_unconfirmed(now)
 
     def abort(self) -> None:
+        # The command `close` would pass the jobs on.
+        verb = "abort" if self.is_at_most_once and self._responses else "close"
         for delivery in list(self._responses):
             self._drop(delivery)
         self.tickets = Tickets()
-        self.connection.detach(self)
+        self.connection.detach(self, verb)
         if not self._done.done():
             self._done.set_result(None)
 
