@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Measures what the loss of one of three nodes does to streaming jobs, against a cluster of three nats-servers."""
+"""Measures what the loss of one of three nodes does to streaming jobs, to a full pool and to a large fleet of clients."""
 import contextlib
 import json
 import shutil
 from pathlib import Path
 
-from harness.common import wait_until
+from harness.certificates import Authority
+from harness.common import wait_until, write_private
 from harness.namespaces import NamespaceCluster, PartitionedCluster
 
 from . import common, results, systems
@@ -13,7 +14,15 @@ from .tables import LOWER, Contest, Row, Table
 
 SECONDS = 10
 FAULTS = {'kill': '`kill -9`', 'silent': 'silent loss'}
-PARTS = [f'{fault}-{system}' for fault in FAULTS for system in ('ringpost', 'nats')]
+POOL_VICTIMS = {'dispatcher': 'the dispatcher', 'other': 'another node'}
+DURABILITIES = {'memory': 'memory queue', 'disk': 'disk queue'}
+POOL_FAULTS = {f'{fault}_{victim}': f'{fault_text} of {victim_text}'
+               for fault, fault_text in FAULTS.items() for victim, victim_text in POOL_VICTIMS.items()}
+PARTS = [*(f'{fault}-{system}' for fault in FAULTS for system in ('ringpost', 'nats')),
+         *(f'{fault}-{durability}' for fault in ('healthy', *POOL_FAULTS) for durability in DURABILITIES),
+         *(f'fleet-{fault}' for fault in FAULTS)]
+FLEET_CLIENTS, SMOKE_CLIENTS = 4000, 60
+PASSWORD = 'bench'
 FIGURES = {
     'running': 'failed jobs, of those that had run for a second',
     'idempotent': 'failed idempotent jobs, waiting and new ones included',
@@ -38,33 +47,66 @@ nats-server carries core request/reply with a queue group, which promises no del
 Its servers and clients ping each second instead of every two minutes, and so notice a silent loss about as soon as Ringpost.
 Its requesters repeat an idempotent job after 2 s without a first chunk, up to three times.
 JetStream could keep the chunks by replicating each of them, and was not measured."""
+POOL_METHOD = """Three nodes each have a worker with four slots, and 40 callers that each submit one job after another.
+A job takes 0.1 to 1 s, so about 5 s of work is waiting at all times.
+Every third response has 1 MiB, every second job is idempotent, and the deadline is 30 s.
+After 10 s one node is lost, and the callers go on for another 20 s. All timers have their defaults, and no client dies.
+A job that is not idempotent fails if it was waiting in the lost node's memory queue, or for a caller at that node."""
+POOL_FIGURES = {'slowest': 'slowest successful job, s', 'idempotent': 'failed idempotent jobs', 'failed': 'failed jobs'}
+FLEET_METHOD = f"""{FLEET_CLIENTS:,} Go clients connect to three nodes with TLS and a login, and each runs one job and waits for one.
+Half of the jobs stream a chunk each second, and the others are idempotent and silent.
+The dispatcher is then lost, so a third of the clients must connect again, and all jobs must be rejoined.
+The clients and the nodes share the machine's CPUs."""
+FLEET_FIGURES = {'failed': 'failed jobs', 'repeated': 'repeated runs of idempotent jobs', 'pause': 'longest pause of a stream, s'}
 TABLES = [
     Table('The loss of a node', METHOD, {'ringpost': 'Ringpost', 'nats': 'nats-server'},
           [Row(f'{fault_text}: {text}', fault, figure, LOWER) for fault, fault_text in FAULTS.items()
            for figure, text in FIGURES.items()],
           [Contest('against nats-server', 'ringpost', ('nats',))]),
+    Table('A full pool loses a node', POOL_METHOD, DURABILITIES,
+          [Row(f'no fault: {POOL_FIGURES["slowest"]}', 'healthy', 'slowest', digits=3),
+           *(Row(f'{fault_text}: {text}', fault, figure, digits=3) for fault, fault_text in POOL_FAULTS.items()
+             for figure, text in POOL_FIGURES.items())]),
+    Table('A fleet loses a node', FLEET_METHOD, FAULTS, [Row(text, 'fleet', figure) for figure, text in FLEET_FIGURES.items()]),
 ]
 
 
-@contextlib.contextmanager
-def ringpost():
-    """Yields the hosts, and a function that kills the first host's server."""
+def secure(cluster):
+    """Lets the clients of a cluster use TLS and a login, and returns the load's options for that."""
+    authority = Authority(cluster.dir)
+    password_file = write_private(f'{cluster.dir}/root-password', PASSWORD)
+    for node in cluster.nodes:
+        cert, key = authority.issue(node.name, names=f'IP:{node.host}')
+        node.extra['nats']['tls'] = True
+        node.extra.update(tls={'cert_file': cert, 'key_file': key}, auth={'required': True, 'root_password_file': password_file})
+    return [f'--ca={authority.cert}', f'--password={PASSWORD}']
+
+
+def new_cluster():
     cluster = PartitionedCluster(config={'election_timeout': 1000, 'heartbeat_interval': 100})
     cluster.resume_ms = None
     for node in cluster.nodes:
         node.extra['nats'] = {'listen': f'{node.host}:4222'}
+    return cluster
+
+
+@contextlib.contextmanager
+def running(cluster):
     with cluster:
         for node in cluster.nodes:
             wait_until('the node is ready', lambda: 'ready: caught up' in node.log_text())
-        yield cluster, cluster.nodes[0].process.kill
-        if not any(node.stat('queue_dispatchers_lost') for node in cluster.nodes[1:]):
-            raise common.Failed('the lost node was not the dispatcher')
+        yield cluster
         cluster.kill()
+
+
+def dispatcher(cluster):
+    """Returns the node that dispatches the load's queue."""
+    return wait_until('the queue has a dispatcher', lambda: next((node for node in cluster.nodes if node.stat('queue_unacked')), None))
 
 
 @contextlib.contextmanager
 def nats_servers(program):
-    """Is like ringpost()."""
+    """Yields the hosts, and the first host's server."""
     hosts, servers = NamespaceCluster(3), []
     routes = json.dumps([f'nats://{node.host}:6222' for node in hosts.nodes])
     with hosts.network as stack:
@@ -75,27 +117,64 @@ def nats_servers(program):
             config.write_text(NATS_CONFIG.format(host=node.host, index=node.index, routes=routes), encoding='utf-8')
             servers.append(stack.enter_context(systems.process([*node.prefix, program, '--config', config, '--log', log])))
             wait_until('nats-server is ready', lambda: 'Server is ready' in log.read_text(encoding='utf-8'))
-        yield hosts, servers[0].kill
+        yield hosts, servers[0]
 
 
-def lose_server(args, fault, system):
-    with ringpost() if system == 'ringpost' else nats_servers(args.nats_server) as (hosts, kill):
-        hosts.hub.ip('addr', 'add', '10.98.0.100/24', 'dev', 'hub')
-        # A bridge otherwise has the address of one of its ports, and would change it in the fault.
-        hosts.hub.ip('link', 'set', 'hub', 'address', '02:00:00:00:01:00')
-        with results.reporting([*hosts.hub.prefix, args.load, f'--library={system}', f'--duration={args.seconds}s',
-                                *(f'nats://{node.host}:4222' for node in hosts.nodes)]) as load:
-            load.stdout.readline()
-            if fault == 'silent':
-                hosts.cut(0)
-            kill()
-            report = load.stdout.readline()
-        if not report:
-            raise common.Failed('the load has printed no result')
+def run_load(args, hosts, options, lose_server, scheme='nats'):
+    """Runs a load, calls lose_server() when the fault is due, and returns the figures."""
+    hosts.hub.ip('addr', 'add', '10.98.0.100/24', 'dev', 'hub')
+    # A bridge otherwise has the address of one of its ports, and would change it in the fault.
+    hosts.hub.ip('link', 'set', 'hub', 'address', '02:00:00:00:01:00')
+    with results.reporting([*hosts.hub.prefix, args.load, *options, f'--duration={args.seconds}s',
+                            *(f'{scheme}://{node.host}:4222' for node in hosts.nodes)]) as load:
+        if load.stdout.readline():
+            lose_server()
+        report = load.stdout.readline()
+    if not report:
+        raise common.Failed('the load has printed no result')
     figures = json.loads(report)
     if figures.pop('twice'):
-        raise common.Failed(f'{system} has run a job twice that is not idempotent')
+        raise common.Failed('a job that is not idempotent has run twice')
     return figures
+
+
+def lose(hosts, index, process, fault):
+    if fault == 'silent':
+        hosts.cut(index)
+    process.kill()
+
+
+def lose_node(cluster, fault, victim='dispatcher'):
+    node = dispatcher(cluster)
+    if victim == 'other':
+        node = cluster.others(node)[0]
+    lose(cluster, node.index, node.process, fault)
+
+
+def measure_streams(args, fault, system):
+    if system == 'nats':
+        with nats_servers(args.nats_server) as (hosts, server):
+            return run_load(args, hosts, ['--library=nats'], lambda: lose(hosts, 0, server, fault))
+    with running(new_cluster()) as cluster:
+        return run_load(args, cluster, [], lambda: lose_node(cluster, fault))
+
+
+def measure_pool(args, fault, durability):
+    with running(new_cluster()) as cluster:
+        cluster.nodes[0].run_ctl('queue', 'set', 'bench', f'durability={durability}')
+        return run_load(args, cluster, ['--load=pool'], lambda: fault == 'healthy' or lose_node(cluster, *fault.split('_')))
+
+
+def measure_fleet(args, fault):
+    cluster = new_cluster()
+    options = ['--load=fleet', f'--clients={SMOKE_CLIENTS if args.smoke else args.clients}', *secure(cluster)]
+    with running(cluster):
+        return run_load(args, cluster, options, lambda: lose_node(cluster, fault), scheme='tls')
+
+
+def add_arguments(parser):
+    parser.add_argument('--clients', type=common.bounded(int, 3, 20000), default=FLEET_CLIENTS,
+                        help='the size of the fleet (default %(default)s)')
 
 
 def measure(args, found):
@@ -104,4 +183,10 @@ def measure(args, found):
     args.load = common.build_go('failoverload', args.build)
     for name in args.parts * args.runs:
         found.wait_until_quiet()
-        found.add(name, lose_server(args, *name.split('-')))
+        row, column = name.split('-')
+        if row == 'fleet':
+            found.add(name, measure_fleet(args, column))
+        elif column in DURABILITIES:
+            found.add(name, measure_pool(args, row, column))
+        else:
+            found.add(name, measure_streams(args, row, column))

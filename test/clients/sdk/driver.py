@@ -81,7 +81,7 @@ async def operate(rp, line):
     options = {"headers": headers, "timeout": int(keys["timeout"]) / 1000 if "timeout" in keys else None,
                "priority": int(keys["priority"]) if "priority" in keys else None, "wait": "wait" in keys,
                "need": keys["need"].split(",") if "need" in keys else (), "fail_fast": "fail_fast" in keys,
-               "idempotent": "idempotent" in keys}
+               "idempotent": "idempotent" in keys, "group": keys.get("group")}
     try:
         if verb == "publish":
             await rp.publish(queue, data, headers=headers)

@@ -33,7 +33,7 @@ The SDKs' drivers also have the operation `task`, which submits a task and print
     size=N                  pads the data to N bytes, as body() does
     leave=N                 leaves the loop after N chunks
     stall=PATH              reads nothing after the first chunk until the file exists
-    timeout=MS, priority=N, need=LIST, wait=1, fail_fast=1, idempotent=1, header=NAME:VALUE
+    timeout=MS, priority=N, need=LIST, wait=1, fail_fast=1, idempotent=1, group=NAME, header=NAME:VALUE
 """
 import collections
 import contextlib

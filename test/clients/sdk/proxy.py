@@ -9,6 +9,8 @@ import time
 
 UP, DOWN = "to the node", "to the client"
 WAIT_S = 60
+# A target that drops packets must not keep the proxy from its later clients.
+CONNECT_S = 2
 POLL_S = 0.01
 
 
@@ -77,10 +79,11 @@ class Proxy:
             while True:
                 client = self.listener.accept()[0]
                 try:
-                    node = socket.create_connection(self.target)
-                except ConnectionError:
+                    node = socket.create_connection(self.target, CONNECT_S)
+                except (ConnectionError, TimeoutError):
                     client.close()
                     continue
+                node.settimeout(None)
                 with self.lock:
                     self.sockets += [client, node]
                 for source, sink, direction in ((client, node, UP), (node, client, DOWN)):

@@ -390,6 +390,23 @@ async def test_a_cancelled_worker_returns_its_job(rp, queue):
         assert await call == b"2"
 
 
+async def test_a_cancelled_worker_with_at_most_once_fails_its_job(rp, queue):
+    started = asyncio.Event()
+
+    async def hang(_):
+        started.set()
+        await asyncio.Future()
+
+    first = asyncio.create_task(rp.work(queue, hang, at_most_once=True))
+    call = asyncio.create_task(rp.call(queue))
+    await started.wait()
+    async with working(rp, queue, lambda job: b"again"):
+        first.cancel()
+        with pytest.raises(ringpost.JobError) as failure:
+            await call
+    assert failure.value.code == "WORKER_LOST"
+
+
 async def test_message_keys(rp, queue):
     jobs = asyncio.Queue()
     async with working(rp, queue, jobs.put):

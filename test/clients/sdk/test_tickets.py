@@ -12,6 +12,9 @@ from modules.nats.job_clients import requester
 
 pytestmark = DOWNLOADS
 
+# The answers to a rejoin whose worker is unknown: in the first 25 s of a node, and afterwards.
+WORKER_ABSENT = "UNAVAILABLE", "NO_WORKER"
+
 
 @pytest.mark.parametrize("sdk", ["python", "go"])
 def test_only_the_requester_can_rejoin(enter, start, sdk):
@@ -35,14 +38,14 @@ def test_only_the_requester_can_rejoin(enter, start, sdk):
 
     # Forged: the secret, the worker, the token, the job and the position.
     assert rejoin(alice, token, ticket[:32] + "0" * 32) == "WORKER_LOST"
-    assert rejoin(alice, token, "0" * 32 + ticket[32:]) == "UNAVAILABLE"
+    assert rejoin(alice, token, "0" * 32 + ticket[32:]) in WORKER_ABSENT
     assert rejoin(alice, alice.token, ticket) == "WORKER_LOST"
     assert rejoin(alice, token, ticket, job=2) == "WORKER_LOST"
     assert rejoin(alice, token, ticket, position=5) == "WORKER_LOST"
     # Foreign: other users have stolen both the ticket and the token.
     assert rejoin(eve, token, ticket) == "WORKER_LOST"
     assert rejoin(stranger, token, ticket) == "PERMISSION_DENIED"
-    assert rejoin(stranger, token, ticket, queue="other") == "UNAVAILABLE"
+    assert rejoin(stranger, token, ticket, queue="other") in WORKER_ABSENT
     # Replayed: the same rejoin works only once, and its repetition leaves the job alone.
     assert rejoin(alice, token, ticket, position=1) == "ticket"
     assert rejoin(log_in("alice"), token, ticket, position=1) == "WORKER_LOST"

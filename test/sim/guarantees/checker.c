@@ -20,6 +20,8 @@
  * The default of repl.sync_s with its jitter, within which every pair of nodes compares its keys.
  */
 #define ANTI_ENTROPY_NS (35 * SEC)
+/* A job's queue learns within this time that the job has ended at its reply queue. */
+#define SETTLEMENT_NS (2 * SEC)
 #define REPORTS_MAX 4
 #define GROUPS 5
 /* By default, and under the limits that the definitions set. */
@@ -770,12 +772,12 @@ static void check_job_delivery(const struct message *m, unsigned consumer)
 		"G6: job %u went to consumer %u, whose prefetch is 0", m->number, consumer);
 }
 
-/* Checks that no job starts for a requester that has long been told of its failure. */
+/* Checks that no job starts for a requester that has been told of its failure. */
 static void check_job_is_wanted(const struct message *m, const struct sim_delivery *d)
 {
 	if (!m->job.has_inbox || m->job.failed_ns == 0 || d->arrived_ns < checker.noticed_ns)
 		return;
-	EXPECT(d->arrived_ns < m->job.failed_ns + RECOVERY_NS,
+	EXPECT(d->arrived_ns < m->job.failed_ns + SETTLEMENT_NS,
 		"progress: job %u starts although its requester has lost it", m->number);
 }
 

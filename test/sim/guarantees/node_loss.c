@@ -116,6 +116,15 @@ static bool is_calm(void)
 	return checker_is_calm_since(now_ns()) && clients_are_present() && !world_problem();
 }
 
+static unsigned choose_victim(bool is_full)
+{
+	unsigned callers_node = requesters_random_node();
+
+	if (is_full && world_is_up(callers_node) && !one_in(3))
+		return callers_node;
+	return one_in(2) ? world_dispatcher(scenario.jobs) : world_random_node();
+}
+
 /* Checks that the pool works for the living callers again, soon after the node has returned. */
 static void check_progress(void)
 {
@@ -149,7 +158,7 @@ void node_loss_run(void)
 	if (!is_calm())
 		return;
 	checker_on_node_loss();
-	end_ns = lose_node(one_in(2) ? world_dispatcher(scenario.jobs) : world_random_node());
+	end_ns = lose_node(choose_victim(is_full));
 	if (is_full)
 		check_progress();
 	while (checker_open_survivor() && now_ns() < end_ns)

@@ -320,6 +320,11 @@ void requesters_disturb(enum client_fault fault)
 	after(random_below(10 * MS), disconnect, r);
 }
 
+unsigned requesters_random_node(void)
+{
+	return requesters[random_below(REQUESTERS)].node;
+}
+
 void requesters_leave_node(unsigned node)
 {
 	for (struct requester *r = requesters; r < requesters + REQUESTERS; r++) {

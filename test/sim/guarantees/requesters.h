@@ -35,6 +35,9 @@ void requesters_cancel_endless(uint64_t within_ns);
 /** Disturbs a random requester. */
 void requesters_disturb(enum client_fault fault);
 
+/** Returns the node to which a random requester has last connected. */
+unsigned requesters_random_node(void);
+
 /** Makes the requesters of a node that does not respond connect to other nodes. */
 void requesters_leave_node(unsigned node);
 

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Tests the defence of a queue against a returning node, and the time that a drain leaves a worker.
+ * Tests the defence of a queue against a returning node, the time that a drain leaves a worker, and
+ * the waiting jobs of a silent node.
  *
  * Node 0 of three nodes begins as the dispatcher of the queue "q", and has its worker.
  */
@@ -25,9 +26,16 @@
 
 static struct cluster cluster, *const c = &cluster;
 
+/* The first letters of the keys that the worker has received. */
+static char delivered[16];
+
 static void on_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
 	const struct rp_message *m)
 {
+	size_t count = strlen(delivered);
+
+	if (handle == WORKER && deliveries > 0 && count + 1 < sizeof(delivered))
+		delivered[count] = (char)m->key.data[0];
 }
 
 static void on_ended(uint64_t handle, enum rp_queue_end reason)
@@ -78,6 +86,7 @@ static void set_cut_off(unsigned node, bool is_cut)
 /* Leaves the worker with one unacked message. */
 static void start(const char *settings)
 {
+	memset(delivered, 0, sizeof(delivered));
 	cluster_init(c, 1, NODES);
 	c->hooks = (struct cluster_hooks){on_event, on_ended, is_stalled};
 	for (unsigned node = 0; node < NODES; node++) {
@@ -200,6 +209,58 @@ static void another_eviction_leaves_a_session_the_usual_time(void **state)
 	expect_kept_for(EVICTED_NS);
 }
 
+/* Lets the jobs "a" to "f" wait. The nodes 0, 1 and 2 have their reply queues in turn. */
+static void start_backlog(void)
+{
+	static const char *const replies[NODES] = {"r0", "r1", "r2"};
+
+	start(";prefetch=1");
+	for (unsigned i = 0; i < 2 * NODES; i++) {
+		const char key[] = {(char)('a' + i), 0};
+
+		cluster_submit_job(
+			c, i % NODES, "q", replies[i % NODES], 1 + i, key, 10 * MINUTE, NULL, NULL);
+		cluster_run(c, SEC / 10);
+	}
+	assert_int_equal(info_at(0).ready, 2 * NODES);
+}
+
+/* Gives the pool the slots for the whole backlog, and checks what it gets. */
+static void expect_backlog(const char *keys)
+{
+	memset(delivered, 0, sizeof(delivered));
+	cluster_unsubscribe(c, 0, "q", WORKER, RP_QUEUE_CLOSE_LEFT);
+	cluster_subscribe(c, 0, "q", WORKER + 1, WORKER, 0, ";prefetch=10");
+	cluster_run(c, SEC);
+	assert_string_equal(delivered, keys);
+}
+
+static void the_jobs_of_a_lost_node_take_no_slot(void **state)
+{
+	start_backlog();
+	cluster_crash(c, 1);
+	cluster_run(c, DEAD_AFTER_NS + SEC);
+	expect_backlog("kacdf");
+}
+
+static void the_jobs_of_a_lost_node_leave_a_full_queue(void **state)
+{
+	start_backlog();
+	cluster_crash(c, 1);
+	cluster_run(c, DEAD_AFTER_NS + EVICTED_NS + 4 * SEC);
+	assert_int_equal(cluster_totals(c, 0).messages, 5);
+}
+
+static void the_jobs_of_a_node_that_was_only_frozen_keep_their_places(void **state)
+{
+	start_backlog();
+	c->nodes[1].frozen = true;
+	cluster_run(c, EVICTED_NS);
+	c->nodes[1].frozen = false;
+	cluster_run(c, DEAD_AFTER_NS);
+	expect_backlog("kabcdef");
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -214,6 +275,10 @@ int main(void)
 			a_session_that_its_listener_has_ended_keeps_that_minute, stop),
 		cmocka_unit_test_teardown(a_drain_leaves_other_consumers_the_usual_time, stop),
 		cmocka_unit_test_teardown(another_eviction_leaves_a_session_the_usual_time, stop),
+		cmocka_unit_test_teardown(the_jobs_of_a_lost_node_take_no_slot, stop),
+		cmocka_unit_test_teardown(the_jobs_of_a_lost_node_leave_a_full_queue, stop),
+		cmocka_unit_test_teardown(
+			the_jobs_of_a_node_that_was_only_frozen_keep_their_places, stop),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

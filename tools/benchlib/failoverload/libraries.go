@@ -20,11 +20,13 @@ const (
 
 type sdkClient struct{ *ringpost.Client }
 
-func connectSDK(server string) client {
-	c, err := ringpost.Connect(server)
+func mustConnect(server string, options ...ringpost.ConnectOption) *ringpost.Client {
+	c, err := ringpost.Connect(server, options...)
 	check("connect", err)
-	return sdkClient{c}
+	return c
 }
+
+func connectSDK(server string) client { return sdkClient{mustConnect(server)} }
 
 func (c sdkClient) serve() {
 	handler := func(_ context.Context, job *ringpost.Job) ([]byte, error) { return nil, respond(job.Data, job.Send) }

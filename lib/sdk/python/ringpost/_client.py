@@ -105,9 +105,9 @@ class Client:
             need: The capabilities that the worker must have.
             wait: Accept the job even if no worker has those capabilities yet.
             fail_fast: Refuse the job if the queue has no worker.
-            idempotent: Running the job more than once does no harm. If the loss of a node takes the job before any of its
-                response has reached the caller, and the job cannot be rejoined, it is submitted again, at most three
-                times and within its deadline. The runs may overlap.
+            idempotent: Running the job more than once does no harm. If the loss of a node or of the worker's host takes
+                the job before any of its response has reached the caller, and the job cannot be rejoined within seconds,
+                it is submitted again, at most three times and within its deadline. The runs may overlap.
 
         Raises:
             JobError: The loop raises this exception if the job was refused or has failed.
@@ -244,7 +244,7 @@ class Client:
         worker = Worker(self._connection(), _protocol.check_name("queue", queue), route_of, check_slots(slots),
                         _protocol.check_capabilities("capabilities", capabilities), _protocol.check_worker_name(name),
                         exit_rule)
-        worker.is_at_most_once = at_most_once
+        worker.is_at_most_once = _protocol.check_flag("at_most_once", at_most_once)
         self._workers.add(worker)
         return worker
 

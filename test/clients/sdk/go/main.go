@@ -194,6 +194,8 @@ func parse(words []string) operation {
 			o.options = append(o.options, ringpost.WithWait())
 		case "idempotent":
 			o.options = append(o.options, ringpost.WithIdempotent())
+		case "group":
+			o.options = append(o.options, ringpost.WithGroup(value))
 		case "fail_fast":
 			o.options = append(o.options, ringpost.WithFailFast())
 		case "header":
