@@ -89,10 +89,14 @@ unity_options = get_option('debug') ? [] : ['unity=on', 'unity_size=100']
 build_tests = get_option('tests') and not meson.is_subproject()
 
 dep_dpdk = dependency('libdpdk', version: '>= 22.11')
+# The drivers that programs call directly are not in pkg-config's list, and DPDK may have a prefix of its own.
+dpdk_libdir = dep_dpdk.get_variable(pkgconfig: 'libdir')
 # Later versions of DPDK include all intrinsics in other ways as well.
 if dep_dpdk.version().version_compare('< 23')
 	dep_dpdk = declare_dependency(dependencies: dep_dpdk, include_directories: include_directories('lib/compat'))
 endif
+# A test without EAL's plugins links the driver of its mbuf pools.
+dep_mempool_ring = cc.find_library('rte_mempool_ring', dirs: dpdk_libdir, required: false)
 dep_nghttp2 = dependency('libnghttp2')
 dep_protobuf_c = dependency('libprotobuf-c')
 dep_jansson = dependency('jansson')

@@ -3,7 +3,7 @@
 # Maps each fuzz target to its dependencies. <name>_fuzz.c defines LLVMFuzzerTestOneInput, and corpus/<name>/ holds the
 # inputs. An ordinary build replays the corpus as a unit test, and tools/fuzz mutates the corpus with libFuzzer.
 fuzz_targets = {
-	'admin': [dep_control, dep_modules, dep_cmocka, cc.find_library('rte_mempool_ring', required: false)],
+	'admin': [dep_control, dep_modules, dep_cmocka, dep_mempool_ring],
 	'etcd_request': [dep_api_fakes],
 	'bolt': [dep_snapshot],
 	'conf': [dep_conf],

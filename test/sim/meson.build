@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-sim_needs = [dep_queue_proxy, dep_shard, dep_queue_check, dep_dpdk, cc.find_library('rte_mempool_ring', required: false)]
+sim_needs = [dep_queue_proxy, dep_shard, dep_queue_check, dep_dpdk, dep_mempool_ring]
 dep_sim = declare_dependency(link_with: static_library('sim', 'client.c', 'events.c', 'node.c', 'sim.c', dependencies: sim_needs),
 	dependencies: [sim_needs, dep_fast_link])
 sim_queues = executable('sim_queues', 'sim_queues.c', dependencies: [dep_sim, dep_test])

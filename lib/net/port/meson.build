@@ -45,9 +45,9 @@ lib_port = static_library('rp_port',
 dep_port = declare_dependency(
 	link_with: lib_port,
 	include_directories: inc_lib,
-	dependencies: [dep_util, dep_dpdk, dep_yaml, dep_threads, cc.find_library('rte_net_ring'),
-		cc.find_library('rte_net_bond'), cc.find_library('rte_net_vhost'),
-		cc.find_library('rte_bus_vdev')],
+	dependencies: [dep_util, dep_dpdk, dep_yaml, dep_threads, cc.find_library('rte_net_ring', dirs: dpdk_libdir),
+		cc.find_library('rte_net_bond', dirs: dpdk_libdir), cc.find_library('rte_net_vhost', dirs: dpdk_libdir),
+		cc.find_library('rte_bus_vdev', dirs: dpdk_libdir)],
 	link_args: cc.get_supported_link_arguments([
 		'-Wl,--export-dynamic-symbol=rte_intr_callback_register',
 		'-Wl,--export-dynamic-symbol=rte_intr_callback_unregister',

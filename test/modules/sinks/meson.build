@@ -2,7 +2,7 @@
 test('modules/sinks/backoff',
 	executable('sinks_backoff_test', 'backoff_test.c', dependencies: [dep_sink, dep_cmocka]), kwargs: unit_test)
 test('modules/sinks/host', executable('sinks_host_test', 'host_test.c',
-	dependencies: [dep_modules, dep_cmocka, cc.find_library('rte_mempool_ring', required: false)]), kwargs: unit_test)
+	dependencies: [dep_modules, dep_cmocka, dep_mempool_ring]), kwargs: unit_test)
 if dep_curl.found()
 	foreach t : ['clickhouse_batch', 'clickhouse_insert', 'clickhouse_row']
 		test('modules/sinks/' + t,
