@@ -185,9 +185,7 @@ static bool tw_segment(
 	const bool ts = t->ts && in->opt.has_ts;
 
 	if (in->flags & TCP_RST) {
-		/*
-		 * No reset ends the wait (RFC 1337). An inexact one is challenged (RFC 5961 3.2).
-		 */
+		/* An inexact reset is challenged (RFC 5961 3.2). */
 		n->drop_reset_invalid++;
 		return in_window && in->seq != t->rcv_nxt;
 	}
@@ -226,10 +224,24 @@ static bool tw_segment(
 	return in->length > 0 || in->flags & TCP_FIN;
 }
 
+/*
+ * Returns true for a reset that ends the wait, as in Linux and against RFC 1337. A NAT may give the
+ * ports to another host, whose timestamps are too old to reopen the connection. That host resets
+ * the ACK of its SYN, and its next SYN then succeeds.
+ */
+static bool tw_is_reset(const struct tcp_tw *t, const struct tcp_segment_in *in)
+{
+	if (!(in->flags & TCP_RST) || in->seq != t->rcv_nxt)
+		return false;
+	return !t->ts || !in->opt.has_ts || !rp_seq_lt(in->opt.ts_value, t->ts_recent);
+}
+
 void tcp_tw_input(
 	struct rp_tcp_stack *s, struct tcp_tw *t, const struct tcp_segment_in *in, uint64_t now_ns)
 {
-	if (tw_segment(s, t, in, now_ns))
+	if (tw_is_reset(t, in))
+		tcp_tw_drop(s, (uint32_t)(t - s->tws));
+	else if (tw_segment(s, t, in, now_ns))
 		tw_ack(s, t, now_ns);
 }
 

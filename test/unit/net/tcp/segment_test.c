@@ -585,7 +585,7 @@ static void time_wait(void **state)
 	assert_int_equal(u.time_wait, 1);
 	assert_int_equal(u.connections, 0);
 	wire_wait(w, 900 * RP_NS_PER_MS);
-	wire_put(w, RST, 2, 0, NULL, 0); /* RFC 1337 */
+	wire_put(w, RST, 1, 0, NULL, 0); /* only an exact reset ends the wait */
 	wire_none(w);
 	wire_put(w, FIN | ACK, 1, 2, NULL, 0); /* a retransmitted FIN restarts the timer */
 	wire_expect(w, ACK, 2, 2, 0);
