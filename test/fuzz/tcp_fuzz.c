@@ -434,7 +434,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 	for (unsigned i = 0; i < CONNS; i++)
 		z.c[i] = (struct fuzz_conn){.local_port = 80, .remote_port = (uint16_t)(1000 + i)};
 	RP_ASSERT(z.t->ops->listen(z.t, 80, NULL, on_accept, &z) == 0);
-	rp_net_neigh_learn(rp_tcp_net(z.stack), &peer, peer_mac, true, z.now_ns);
+	rp_net_neigh_learn(rp_tcp_net(z.stack), &peer, peer_mac,
+		RP_NEIGH_CONFIRMED | RP_NEIGH_CREATE, z.now_ns);
 	run(&z);
 	rte_pktmbuf_free_bulk(z.hog, z.hogged);
 	rp_tcp_destroy(z.stack);

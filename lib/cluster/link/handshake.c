@@ -12,6 +12,7 @@
  * handshake, received data goes to line.c.
  */
 
+#include <arpa/inet.h>
 #include <errno.h>
 
 #include <base/util/assert.h>
@@ -21,6 +22,10 @@
 
 #include <cluster/link/chain.h>
 #include "link_priv.h"
+
+/* Inbound handshakes may fail at this interval, and in bursts of this size, without a warning. */
+#define FAILURE_GAP_NS (200 * RP_NS_PER_MS)
+#define FAILURE_BURST RP_SHARDS_MAX
 
 /* Consumes exactly `n` received bytes into `out`. Returns false if fewer bytes have arrived. */
 static bool take(struct link_conn *c, void *out, uint32_t n, uint64_t now_ns)
@@ -53,6 +58,28 @@ static bool send_bytes(struct link_conn *c, const void *bytes, size_t n, uint64_
 	return true;
 }
 
+/* Names the source of a failed handshake. A peer that stops or a port scan causes no warning. */
+static void log_failure(const struct link_conn *c, enum rp_link_refusal why, uint64_t now_ns)
+{
+	const uint64_t flood_ns = now_ns + FAILURE_BURST * FAILURE_GAP_NS;
+	struct rp_links *l = c->links;
+	char source[INET6_ADDRSTRLEN];
+
+	if (l->failures_until_ns < flood_ns) {
+		l->failures_until_ns = RP_MAX(l->failures_until_ns, now_ns) + FAILURE_GAP_NS;
+		RP_LOG(RP_LOG_LINK, RP_LOG_DEBUG, "inbound handshake refused: %s",
+			rp_link_refusal_text(why));
+		return;
+	}
+	if (!rp_log_limit_allow(&l->failure_log, RP_LOG_LINK, "failed link handshakes", now_ns))
+		return;
+	inet_ntop(
+		c->source.family == 4 ? AF_INET : AF_INET6, c->source.addr, source, sizeof(source));
+	RP_LOG(RP_LOG_LINK, RP_LOG_WARNING,
+		"many handshakes fail at links.listen, the latest from %s: %s; unless that host is a node, block it in the network",
+		source, rp_link_refusal_text(why));
+}
+
 void link_handshake_fail(struct link_conn *c, enum rp_link_refusal why, uint64_t now_ns)
 {
 	struct rp_links *l = c->links;
@@ -65,8 +92,7 @@ void link_handshake_fail(struct link_conn *c, enum rp_link_refusal why, uint64_t
 	if (c->state == LINK_REJECTED)
 		why = RP_LINK_REFUSAL_TLS;
 	l->counters.refused[why]++;
-	RP_LOG(RP_LOG_LINK, RP_LOG_DEBUG, "inbound handshake refused: %s",
-		rp_link_refusal_text(why));
+	log_failure(c, why, now_ns);
 	link_conn_abort(c, now_ns);
 }
 
@@ -134,7 +160,7 @@ static void step_preamble(struct link_conn *c, const uint8_t *bytes, uint64_t no
 			link_handshake_fail(c, RP_LINK_REFUSAL_GONE, now_ns);
 			return;
 		}
-		c->state = LINK_HELLO;
+		c->state = c->tls ? LINK_ACCEPTING : LINK_HELLO;
 	}
 }
 
@@ -212,12 +238,17 @@ bool link_handshake_verdict(struct link_conn *c, enum rp_link_refusal refusal, u
  */
 static void proven(struct link_conn *c, uint64_t now_ns)
 {
+	struct link_peer *peer = link_peer_of(c->links, c->hello.dialer);
+
 	if (c->refusal == RP_LINK_REFUSAL_NONE)
-		c->refusal = link_tls_check_name(c, link_peer_of(c->links, c->hello.dialer));
-	if (c->refusal != RP_LINK_REFUSAL_NONE)
+		c->refusal = link_tls_check_name(c, peer);
+	if (c->refusal != RP_LINK_REFUSAL_NONE) {
 		link_handshake_verdict(c, c->refusal, now_ns);
-	else
-		link_owner_request_admission(c, now_ns);
+		return;
+	}
+	if (peer)
+		peer->last_source = c->source;
+	link_owner_request_admission(c, now_ns);
 }
 
 static void step_finish(struct link_conn *c, const uint8_t *bytes, uint64_t now_ns)
@@ -305,6 +336,24 @@ static bool handshake_step(struct link_conn *c, uint64_t now_ns)
 	return true;
 }
 
+/* Ends a handshake after an error of link_tls_pump(). */
+static void secure_failed(struct link_conn *c, int rc, uint64_t now_ns)
+{
+	if (rc == -ENOBUFS || rc == -EPIPE) {
+		link_handshake_fail(c, RP_LINK_REFUSAL_GONE, now_ns);
+	} else if (!c->line) {
+		/*
+		 * An abort would discard the TLS alert, from which the dialer learns the cause. The
+		 * connection remains a handshake, so handshakes_max and the grace period still
+		 * apply.
+		 */
+		c->state = LINK_REJECTED;
+		link_tls_end(c);
+	} else {
+		link_handshake_fail(c, RP_LINK_REFUSAL_TLS, now_ns);
+	}
+}
+
 /*
  * Advances TLS during the link handshake. A dialer sends the hello as soon as TLS is established.
  */
@@ -313,18 +362,8 @@ static void secure_step(struct link_conn *c, uint64_t now_ns)
 	int rc = link_tls_pump(c, SIZE_MAX, now_ns);
 	uint8_t out[LINK_HELLO_BYTES];
 
-	if (rc == -ENOBUFS || rc == -EPIPE) {
-		link_handshake_fail(c, RP_LINK_REFUSAL_GONE, now_ns);
-	} else if (rc != 0 && !c->line) {
-		/*
-		 * An abort would discard the TLS alert, from which the dialer learns the cause. The
-		 * connection remains a handshake, so handshakes_max and the grace period still
-		 * apply.
-		 */
-		c->state = LINK_REJECTED;
-		link_tls_end(c);
-	} else if (rc != 0) {
-		link_handshake_fail(c, RP_LINK_REFUSAL_TLS, now_ns);
+	if (rc != 0) {
+		secure_failed(c, rc, now_ns);
 	} else if (c->state == LINK_SECURING && rp_tls_open(c->tls)) {
 		enum rp_link_refusal refusal = link_tls_check_name(c, c->line->peer);
 
@@ -386,6 +425,31 @@ static void on_open(void *ctx, struct rp_conn *conn, uint64_t now_ns)
 	link_conn_leave(c);
 }
 
+/* Passes the received ciphertext of a handshake to TLS. After the handshake, line.c decrypts. */
+static void secure_input(struct link_conn *c, uint64_t now_ns)
+{
+	if (!c->cipher || c->is_lent || link_conn_established(c))
+		return;
+	if (c->state != LINK_ACCEPTING)
+		secure_step(c, now_ns);
+	else if (link_tls_queue_step(c, now_ns))
+		link_tls_lend(c->links, now_ns);
+	else
+		link_handshake_fail(c, RP_LINK_REFUSAL_MALFORMED, now_ns);
+}
+
+static void process_input(struct link_conn *c, uint64_t now_ns)
+{
+	secure_input(c, now_ns);
+	/* TLS data may have arrived together with the preamble. */
+	while (handshake_step(c, now_ns))
+		secure_input(c, now_ns);
+	if (c->state == LINK_UP)
+		link_line_receive(c, now_ns);
+	else if (c->state == LINK_PROBING)
+		link_line_probe_receive(c, now_ns);
+}
+
 static void on_data(void *ctx, struct rp_conn *conn, struct rte_mbuf *chain, uint64_t now_ns)
 {
 	struct link_conn *c = ctx;
@@ -409,19 +473,43 @@ static void on_data(void *ctx, struct rp_conn *conn, struct rte_mbuf *chain, uin
 		c->cipher = rx.first;
 	else
 		c->rx = rx.first;
-	/* After the handshake, line.c decrypts. */
-	if (c->tls && !link_conn_established(c))
-		secure_step(c, now_ns);
-	while (handshake_step(c, now_ns)) {
-		/* TLS data may have arrived together with the preamble. */
-		if (c->cipher && !link_conn_established(c))
-			secure_step(c, now_ns);
-	}
-	if (c->state == LINK_UP)
-		link_line_receive(c, now_ns);
-	else if (c->state == LINK_PROBING)
-		link_line_probe_receive(c, now_ns);
+	process_input(c, now_ns);
 	link_conn_leave(c);
+}
+
+/* Continues an inbound TLS handshake whose session has returned from the handshaker. */
+static void accept_step_done(struct link_conn *c, int rc, uint64_t now_ns)
+{
+	/* The revocation lists may have changed during the step. */
+	if (!rp_tls_session_recheck(c->tls, c->links->config.tls_server)) {
+		link_handshake_fail(c, RP_LINK_REFUSAL_TLS, now_ns);
+		return;
+	}
+	rc = link_tls_finish_step(c, rc, now_ns);
+	if (rc != 0 && rc != -EAGAIN) {
+		secure_failed(c, rc, now_ns);
+		return;
+	}
+	if (rc == 0)
+		c->state = LINK_HELLO;
+	process_input(c, now_ns);
+}
+
+void rp_links_step_done(void *conn, int rc, uint64_t now_ns)
+{
+	struct link_conn *c = conn;
+	struct rp_links *l = c->links;
+
+	RP_ASSERT(c->is_lent);
+	c->is_lent = false;
+	l->lent_count--;
+	/* The connection may have been aborted during the step. */
+	if (c->state == LINK_FREE)
+		link_tls_end(c);
+	else
+		accept_step_done(c, rc, now_ns);
+	link_conn_leave(c);
+	link_tls_lend(l, now_ns);
 }
 
 static void on_writable(void *ctx, struct rp_conn *conn, uint64_t now_ns)
@@ -446,6 +534,7 @@ static void on_peer_fin(void *ctx, struct rp_conn *conn, uint64_t now_ns)
 		link_owner_lost(c, RP_LINK_DOWN_CLOSED, now_ns);
 		break;
 	case LINK_PREAMBLE:
+	case LINK_ACCEPTING:
 	case LINK_HELLO:
 	case LINK_FINISH:
 	case LINK_REJECTED:
@@ -500,6 +589,7 @@ static void on_close(void *ctx, struct rp_conn *conn, enum rp_close_reason why, 
 		link_owner_dial_failed(c, now_ns);
 		break;
 	case LINK_PREAMBLE:
+	case LINK_ACCEPTING:
 	case LINK_HELLO:
 	case LINK_FINISH:
 	case LINK_REJECTED:
@@ -527,27 +617,29 @@ const struct rp_conn_events link_events = {
 };
 
 /*
- * Chooses the handshake to abort for a new connection from `source`; normally the oldest. An
- * address with more than a quarter of the handshakes loses its own oldest instead, so that a single
- * host cannot displace all others.
+ * Chooses the handshake to abort for a new connection from `source`: normally the oldest of a
+ * stranger, and without strangers the oldest of all. An address with more than a quarter of the
+ * handshakes loses its own oldest instead, so that a single host cannot displace all others.
  */
 static struct link_conn *handshake_to_drop(struct rp_links *l, const struct rp_endpoint *source)
 {
-	size_t length = source->family == 4 ? 4 : sizeof(source->addr);
-	struct link_conn *oldest = NULL;
+	struct link_conn *oldest_own = NULL, *oldest_stranger = NULL;
 	uint32_t own = 0;
 	struct rp_list *n;
 
 	rp_list_foreach (n, &l->handshakes) {
 		struct link_conn *c = rp_list_entry(n, struct link_conn, entry);
 
-		if (c->source.family != source->family ||
-			memcmp(c->source.addr, source->addr, length) != 0)
+		if (!oldest_stranger && !c->is_from_peer)
+			oldest_stranger = c;
+		if (!link_same_host(&c->source, source))
 			continue;
-		oldest = oldest ? oldest : c;
+		oldest_own = oldest_own ? oldest_own : c;
 		if (++own > l->config.handshakes_max / 4)
-			return oldest;
+			return oldest_own;
 	}
+	if (oldest_stranger)
+		return oldest_stranger;
 	return rp_list_entry(l->handshakes.next, struct link_conn, entry);
 }
 
@@ -567,6 +659,7 @@ int rp_links_accept(void *listen_ctx, struct rp_conn *conn, const struct rp_endp
 	l->counters.accepts++;
 	c->conn = conn;
 	c->source = *peer;
+	c->is_from_peer = link_is_peer_address(l, peer);
 	c->state = LINK_PREAMBLE;
 	c->deadline_ns = now_ns + l->config.handshake_grace_ns;
 	link_arm_timer(l, c->deadline_ns);

@@ -41,6 +41,8 @@ static bool config_ok(const struct rp_links_config *c)
 		return false;
 	if (!c->tls_client != !c->tls_server)
 		return false;
+	if (c->tls_server && !c->handshaker.step)
+		return false;
 	if (c->heartbeat_ns == 0 || c->handshake_grace_ns == 0)
 		return false;
 	if (c->dead_after_ns <= c->heartbeat_ns)
@@ -110,7 +112,10 @@ void rp_links_set_secrets(struct rp_links *l, const void *secret, size_t length,
 static void close_revoked(struct rp_links *l, uint64_t now_ns)
 {
 	for (struct link_conn *c = l->conns; c < l->conns + l->conn_count; c++) {
-		if (!c->tls || rp_tls_session_recheck(c->tls, l->config.tls_server))
+		/* rp_links_step_done() checks a session that is lent. */
+		if (!c->tls || c->is_lent)
+			continue;
+		if (rp_tls_session_recheck(c->tls, l->config.tls_server))
 			continue;
 		link_conn_enter(c);
 		if (c->state == LINK_UP || c->state == LINK_PROVEN)
@@ -166,6 +171,8 @@ struct rp_links *rp_links_create(
 	rp_list_init(&l->handshakes);
 	rp_list_init(&l->closing);
 	rp_list_init(&l->dirty);
+	rp_tls_backlog_init(&l->peer_steps);
+	rp_tls_backlog_init(&l->stranger_steps);
 	rp_links_set_secrets(l, config->secret, config->secret ? config->secret_length : 0,
 		config->secret_previous,
 		config->secret_previous ? config->secret_previous_length : 0);
@@ -195,6 +202,7 @@ void rp_links_destroy(struct rp_links *l)
 		struct link_conn *c = &l->conns[i];
 
 		rte_pktmbuf_free(c->rx);
+		c->is_lent = false;
 		link_tls_end(c);
 		if (c->conn)
 			c->conn->transport->ops->abort(c->conn, 0);
@@ -203,6 +211,8 @@ void rp_links_destroy(struct rp_links *l)
 		link_peer_free_lines(l->peers[i]);
 		free(l->peers[i]);
 	}
+	rp_tls_backlog_free(&l->peer_steps);
+	rp_tls_backlog_free(&l->stranger_steps);
 	free(l->peers);
 	free(l->by_node.chains);
 	free(l->conns);

@@ -40,6 +40,7 @@
 #include <stdint.h>
 
 #include <model/name_hash.h>
+#include <base/util/hash.h>
 #include <base/util/transport.h>
 #include <base/util/units.h>
 #include <cluster/link/frame.h>
@@ -54,6 +55,8 @@ struct rp_links;
 #define RP_LINK_SECRET_BYTES_MAX 256
 /** A value of rp_links_config.probe_bytes that fills a packet of the largest supported MTU. */
 #define RP_LINK_PROBE_BYTES 9600
+/** The most TLS sessions that a shard lends at a time. A peer waits for that many strangers. */
+#define RP_LINK_LENT_MAX 2
 
 /** The reasons why a bundle goes down, with the texts for logs and `ringpostctl links`. */
 #define RP_LINK_DOWNS(X)                                                \
@@ -238,6 +241,21 @@ struct rp_links_ops {
 	bool (*has_fallback)(void *ctx, uint64_t node);
 };
 
+/**
+ * Computes the TLS handshakes of inbound links on another thread. Anybody can begin such a
+ * handshake, and one step would occupy the shard for up to milliseconds.
+ */
+struct rp_links_handshaker {
+	/**
+	 * Lends a session to the callee, who calls rp_tls_handshake() on another thread, and later
+	 * rp_links_step_done() with `conn` on the shard.
+	 */
+	void (*step)(void *ctx, void *conn, struct rp_tls_session *session);
+	/** Makes the callee destroy a session that has been lent, and has returned. */
+	void (*release)(void *ctx, struct rp_tls_session *session);
+	void *ctx;
+};
+
 /** The data room for a full TLS record with its header and tag. */
 #define RP_LINK_RECORD_ROOM (16384 + 64)
 
@@ -277,7 +295,9 @@ struct rp_links_config {
 	 * own references. Other shards must not share these configurations.
 	 */
 	struct rp_tls_config *tls_client, *tls_server;
-	struct rte_mempool *data_pool; /**< borrowed; for TLS data; NULL selects `pool` */
+	struct rp_links_handshaker handshaker; /**< required with TLS */
+	struct rp_hash_key hash_key;	       /**< hashes the addresses of inbound connections */
+	struct rte_mempool *data_pool;	       /**< borrowed; for TLS data; NULL selects `pool` */
 	/**
 	 * Borrowed, and may be NULL. These mbufs of RP_LINK_RECORD_ROOM bytes take large TLS
 	 * records. While the pool is empty, `data_pool` serves instead.
@@ -309,8 +329,14 @@ static inline uint32_t rp_links_connections_max(
 struct rp_links *rp_links_create(
 	const struct rp_links_config *config, const struct rp_links_ops *ops, void *ctx);
 
-/** Aborts all connections and frees the object, without calling any callback. Accepts NULL. */
+/**
+ * Aborts all connections and frees the object, without calling any function of rp_links_ops. The
+ * handshaker must have finished its steps, but need not have reported them. Accepts NULL.
+ */
 void rp_links_destroy(struct rp_links *l);
+
+/** Completes rp_links_handshaker.step(). `rc` is the result of rp_tls_handshake(). */
+void rp_links_step_done(void *conn, int rc, uint64_t now_ns);
 
 /**
  * Replaces the secrets for future handshakes. Established links stay up, so the secret can be

@@ -27,6 +27,7 @@
  * All functions run on the thread of the shard that owns the links.
  */
 
+#include <base/tls/backlog.h>
 #include <base/util/hmap.h>
 #include <base/util/list.h>
 #include <base/util/log_limit.h>
@@ -130,6 +131,7 @@ enum link_msg {
 enum link_state {
 	LINK_FREE,
 	LINK_PREAMBLE,	/* acceptor: waiting for the preamble */
+	LINK_ACCEPTING, /* acceptor: in the TLS handshake, whose steps the handshaker computes */
 	LINK_HELLO,	/* acceptor: waiting for the hello */
 	LINK_FINISH,	/* acceptor: challenge sent, waiting for the finish */
 	LINK_REJECTED,	/* acceptor: TLS has failed, waiting for the dialer to close */
@@ -163,6 +165,9 @@ struct link_conn {
 	struct rp_tls_session *tls;	 /* NULL without TLS, or before TLS starts */
 	struct rte_mbuf *cipher;	 /* received bytes that are not yet decrypted */
 	struct rp_chain_batch sealed;	 /* ciphertext of the running call in tls.c */
+	struct rp_tls_waiter waiter;	 /* the wait for the next step in LINK_ACCEPTING */
+	bool is_lent;			 /* the handshaker has `tls`, and the entry is not reused */
+	bool is_from_peer;		 /* `source` is a known address of a peer */
 	uint32_t sent_crc, received_crc; /* the CRC of the latest frame in each direction */
 	bool is_checked;		 /* the frames carry a checksum */
 	bool aimed;			 /* the source port targets a shard of the peer */
@@ -294,6 +299,8 @@ struct link_peer {
 	struct link_path paths[RP_LINK_PATHS_MAX];
 	char host[256]; /* see rp_links_name_peer() */
 	struct rp_endpoint host_address;
+	/* The source of the peer's latest authenticated link to this shard, as behind a NAT. */
+	struct rp_endpoint last_source;
 };
 
 /** The link state of a shard. `deadline_ns` is no later than the earliest timer. */
@@ -316,6 +323,12 @@ struct rp_links {
 	bool stopping;
 	struct rp_link_counters counters;
 	struct rp_log_limit refusal_log; /* Anyone who reaches the link port can cause a refusal. */
+	/* The inbound TLS handshakes that wait for a step. Those of the peers go first. */
+	struct rp_tls_backlog peer_steps, stranger_steps;
+	uint32_t lent_count;
+	/* When the recent failures of inbound handshakes are forgotten; see log_failure(). */
+	uint64_t failures_until_ns;
+	struct rp_log_limit failure_log;
 };
 
 /** Looks up a peer by node id. Returns NULL if the peer is unknown. */
@@ -326,6 +339,12 @@ struct link_peer *link_peer_of(const struct rp_links *l, uint64_t node);
  * memory runs out.
  */
 struct link_peer *link_peer_get(struct rp_links *l, uint64_t node);
+
+/** Returns true if two endpoints have the same IP address. */
+bool link_same_host(const struct rp_endpoint *a, const struct rp_endpoint *b);
+
+/** Returns true if a connection from `source` is likely to come from a peer. */
+bool link_is_peer_address(const struct rp_links *l, const struct rp_endpoint *source);
 
 /** Returns the number of added peers with a lower id, for use with rp_link_place(). */
 uint32_t link_peer_rank(const struct link_peer *p);
@@ -547,8 +566,28 @@ int link_tls_begin(struct link_conn *c);
  */
 enum rp_link_refusal link_tls_check_name(const struct link_conn *c, const struct link_peer *peer);
 
-/** Frees a connection's TLS session and its undecrypted input, if any. */
+/**
+ * Frees a connection's TLS session and its undecrypted input, if any. A session that is lent needs
+ * another call after its return.
+ */
 void link_tls_end(struct link_conn *c);
+
+/**
+ * Moves c->cipher into the session, which must not be lent, and makes the session wait for a step.
+ * Returns false if the dialer has sent more than any handshake needs.
+ */
+bool link_tls_queue_step(struct link_conn *c, uint64_t now_ns);
+
+/** Lends the sessions whose turn it is, as far as RP_LINK_LENT_MAX allows. */
+void link_tls_lend(struct rp_links *l, uint64_t now_ns);
+
+/**
+ * Sends the output of a step whose result is `rc`. After the last step, the session uses c->cipher
+ * as a dialer's does, and c->rx has the plaintext so far.
+ *
+ * @return -EAGAIN if the handshake needs more input, or else as link_tls_pump().
+ */
+int link_tls_finish_step(struct link_conn *c, int rc, uint64_t now_ns);
 
 /**
  * Decrypts the received bytes into c->rx, and sends pending TLS handshake data.

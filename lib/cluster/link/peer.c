@@ -154,3 +154,26 @@ int rp_link_place(uint32_t rank, uint32_t link, uint32_t per_peer, uint32_t shar
 	first = skip_shard_zero && n > 1 && fit[0] == 0 ? 1 : 0;
 	return fit[first + rank % (n - first)];
 }
+
+bool link_same_host(const struct rp_endpoint *a, const struct rp_endpoint *b)
+{
+	size_t length = a->family == 4 ? 4 : sizeof(a->addr);
+
+	return a->family == b->family && memcmp(a->addr, b->addr, length) == 0;
+}
+
+static bool peer_has_address(const struct link_peer *p, const struct rp_endpoint *source)
+{
+	for (unsigned i = 0; i < p->path_count; i++)
+		if (link_same_host(&p->paths[i].route.endpoint, source))
+			return true;
+	return link_same_host(&p->host_address, source) || link_same_host(&p->last_source, source);
+}
+
+bool link_is_peer_address(const struct rp_links *l, const struct rp_endpoint *source)
+{
+	for (uint32_t i = 0; i < l->peer_count; i++)
+		if (l->peers[i]->added && peer_has_address(l->peers[i], source))
+			return true;
+	return false;
+}

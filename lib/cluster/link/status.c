@@ -123,6 +123,7 @@ static enum rp_link_stage stage_of(const struct link_conn *c)
 	case LINK_VERDICT:
 	/* The remaining states never occur on a line. */
 	case LINK_PREAMBLE:
+	case LINK_ACCEPTING:
 	case LINK_HELLO:
 	case LINK_FINISH:
 	case LINK_REJECTED:

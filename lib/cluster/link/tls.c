@@ -10,6 +10,9 @@
  *
  * A large record goes into one mbuf of the record pool, as ciphertext and as plaintext. That saves
  * the work for each mbuf in TCP, in the driver and in the TLS library.
+ *
+ * The handshake of an inbound link is the exception. Its steps run on the handshaker's thread,
+ * which must not touch mbufs, so the session uses its own buffers until the handshake is complete.
  */
 
 #include <errno.h>
@@ -90,7 +93,8 @@ int link_tls_begin(struct link_conn *c)
 		server ? config->tls_server : config->tls_client, NULL, (struct rp_span){0});
 	if (!c->tls)
 		return -ENOMEM;
-	rp_tls_session_set_io(c->tls, &cipher_io, c);
+	if (!server)
+		rp_tls_session_set_io(c->tls, &cipher_io, c);
 	/* Bytes that arrived after the preamble already belong to TLS. */
 	c->cipher = c->rx;
 	c->rx = NULL;
@@ -120,12 +124,25 @@ enum rp_link_refusal link_tls_check_name(const struct link_conn *c, const struct
 							: RP_LINK_REFUSAL_NAME;
 }
 
+static struct rp_tls_backlog *backlog_of(struct link_conn *c)
+{
+	return c->is_from_peer ? &c->links->peer_steps : &c->links->stranger_steps;
+}
+
 void link_tls_end(struct link_conn *c)
 {
-	rp_tls_session_destroy(c->tls);
-	c->tls = NULL;
+	const struct rp_links_handshaker *handshaker = &c->links->config.handshaker;
+
 	rte_pktmbuf_free(c->cipher);
 	c->cipher = NULL;
+	if (!c->tls || c->is_lent)
+		return;
+	rp_tls_backlog_remove(backlog_of(c), &c->waiter);
+	if (c->waiter.steps > 0)
+		handshaker->release(handshaker->ctx, c->tls);
+	else
+		rp_tls_session_destroy(c->tls);
+	c->tls = NULL;
 }
 
 /* Returns the ciphertext that the session has produced, which the caller owns, or NULL. */
@@ -178,22 +195,87 @@ static uint32_t cipher_bytes(const struct link_conn *c)
 	return c->cipher ? c->cipher->pkt_len : 0;
 }
 
+/* Sends the output of a call whose result is `rc`, and returns the result of link_tls_pump(). */
+static int conclude(struct link_conn *c, int rc, uint64_t now_ns)
+{
+	/* A handshake that lacks mbufs for its messages ends without blaming the certificates. */
+	if (rc == -ENOMEM && !link_conn_established(c))
+		rc = -ENOBUFS;
+	if (!flush(c, now_ns) && rc == 0)
+		rc = -ENOBUFS;
+	if (rc != 0 && rc != -ENOBUFS && rc != -EPIPE)
+		RP_LOG(RP_LOG_LINK, RP_LOG_DEBUG, "TLS failed on a link: %s", rp_tls_error(c->tls));
+	return rc;
+}
+
 int link_tls_pump(struct link_conn *c, size_t enough_bytes, uint64_t now_ns)
 {
 	uint32_t before = cipher_bytes(c);
 	int rc = drain(c, enough_bytes);
 	uint32_t done = before - cipher_bytes(c);
 
-	/* A handshake that lacks mbufs for its messages ends without blaming the certificates. */
-	if (rc == -ENOMEM && !link_conn_established(c))
-		rc = -ENOBUFS;
 	if (done > 0 && c->conn)
 		c->conn->transport->ops->consume(c->conn, done, now_ns);
-	if (!flush(c, now_ns) && rc == 0)
-		rc = -ENOBUFS;
-	if (rc != 0 && rc != -ENOBUFS && rc != -EPIPE)
-		RP_LOG(RP_LOG_LINK, RP_LOG_DEBUG, "TLS failed on a link: %s", rp_tls_error(c->tls));
-	return rc;
+	return conclude(c, rc, now_ns);
+}
+
+/* The input moves at once, so that the handshakes that wait occupy no receive buffers. */
+bool link_tls_queue_step(struct link_conn *c, uint64_t now_ns)
+{
+	size_t address_bytes = c->source.family == 4 ? 4 : sizeof(c->source.addr);
+	uint64_t source = rp_hash(&c->links->config.hash_key, c->source.addr, address_bytes);
+
+	for (const struct rte_mbuf *m = c->cipher; m; m = m->next) {
+		size_t fed = rp_tls_feed(c->tls, rte_pktmbuf_mtod(m, const void *), m->data_len);
+
+		if (fed < m->data_len)
+			return false;
+	}
+	c->conn->transport->ops->consume(c->conn, cipher_bytes(c), now_ns);
+	rte_pktmbuf_free(c->cipher);
+	c->cipher = NULL;
+	rp_tls_backlog_add(backlog_of(c), &c->waiter, source, now_ns);
+	return true;
+}
+
+void link_tls_lend(struct rp_links *l, uint64_t now_ns)
+{
+	while (l->lent_count < RP_LINK_LENT_MAX) {
+		struct rp_tls_waiter *next = rp_tls_backlog_next(&l->peer_steps, now_ns);
+		struct link_conn *c;
+
+		if (!next)
+			next = rp_tls_backlog_next(&l->stranger_steps, now_ns);
+		if (!next)
+			return;
+		c = RP_CONTAINER_OF(next, struct link_conn, waiter);
+		c->waiter.steps++;
+		c->is_lent = true;
+		l->lent_count++;
+		link_conn_enter(c);
+		l->config.handshaker.step(l->config.handshaker.ctx, c, c->tls);
+	}
+}
+
+int link_tls_finish_step(struct link_conn *c, int rc, uint64_t now_ns)
+{
+	const bool needs_input = rc == -EAGAIN;
+	struct rp_span output;
+	bool is_copied;
+
+	/* The dialer's hello may have arrived together with the end of the handshake. */
+	if (rc == 0)
+		rc = drain(c, SIZE_MAX);
+	output = rp_tls_pending(c->tls);
+	is_copied = cipher_send(c, output.data, output.length);
+	rp_tls_sent(c->tls, output.length);
+	rp_tls_shrink(c->tls);
+	if (!is_copied)
+		return conclude(c, -ENOBUFS, now_ns);
+	if (needs_input)
+		return flush(c, now_ns) ? -EAGAIN : -ENOBUFS;
+	rp_tls_session_set_io(c->tls, &cipher_io, c);
+	return conclude(c, rc, now_ns);
 }
 
 /*

@@ -47,7 +47,6 @@ struct rp_catalog;
 struct rp_datapath_snapshot;
 struct rp_impair_spec;
 struct rp_nats_block;
-struct rp_nats_conn;
 struct rp_nats_write;
 struct rp_tap_config;
 struct rp_tls_config;
@@ -352,7 +351,7 @@ struct rp_ring_neigh {
 	uint32_t port;
 	union rp_ip ip;
 	uint8_t mac[6];
-	bool confirmed; /**< The address comes from a reply, which proves reachability. */
+	uint8_t flags; /**< A set of enum rp_neigh_flag. */
 };
 
 /* ---- Messages of the components: durable queues and definitions ---- */
@@ -423,9 +422,9 @@ struct rp_ring_nats_write {
 	int rc;
 };
 
-/** TLS_STEP_DONE returns a lent TLS session from a handshake thread to its shard. */
+/** TLS_STEP_DONE and LINK_STEP_DONE return a lent TLS session to its shard; see handshaker.h. */
 struct rp_ring_tls_step_done {
-	struct rp_nats_conn *conn;
+	void *conn;
 	int rc; /**< The result of rp_tls_handshake(). */
 };
 
@@ -548,7 +547,10 @@ enum rp_ring_send_flags {
 	X(NATS_TLS)          /* announces a value in a struct rp_latest; one for each shard */     \
 	X(NATS_WRITE)        /* nats_write; one for each shard */                                  \
 	X(NATS_WRITTEN)      /* nats_written; one for each shard */                                \
-	X(TLS_STEP_DONE)     /* tls_step_done; CONTROL_HANDSHAKER_LENT_MAX, on the helper ring */
+	X(TLS_STEP_DONE)     /* tls_step_done; RP_HANDSHAKER_LENT_MAX, on the helper ring */       \
+	                                                                                           \
+	/* Links. */                                                                               \
+	X(LINK_STEP_DONE)    /* tls_step_done; RP_LINK_LENT_MAX, on the helper ring */
 /* clang-format on */
 
 enum rp_ring_msg_type {

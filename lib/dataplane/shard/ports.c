@@ -25,13 +25,13 @@
  * Shares a newly learned neighbour with the other shards. A lost message only costs the other shard
  * an ARP or NDP request.
  */
-static void on_neigh_learned(void *ctx, const union rp_ip *ip, const uint8_t mac[6], bool confirmed)
+static void on_neigh_learned(void *ctx, const union rp_ip *ip, const uint8_t mac[6], unsigned flags)
 {
 	const struct datapath_port *p = ctx;
 	struct rp_datapath *dp = p->datapath;
 	struct rp_ring_msg m = {
 		.type = RP_RING_MSG_NEIGH,
-		.neigh = {.port = p->port, .ip = *ip, .confirmed = confirmed},
+		.neigh = {.port = p->port, .ip = *ip, .flags = (uint8_t)flags},
 	};
 
 	memcpy(m.neigh.mac, mac, sizeof(m.neigh.mac));
@@ -49,7 +49,7 @@ static struct rp_tcp_stack *stack_of(const struct rp_datapath *dp, uint32_t port
 
 static void on_neigh_message(struct rp_datapath *dp, const struct rp_ring_neigh *n, uint64_t now_ns)
 {
-	rp_net_neigh_learn(rp_tcp_net(stack_of(dp, n->port)), &n->ip, n->mac, n->confirmed, now_ns);
+	rp_net_neigh_learn(rp_tcp_net(stack_of(dp, n->port)), &n->ip, n->mac, n->flags, now_ns);
 }
 
 /* ---- packet redirect ---- */

@@ -40,8 +40,8 @@
 #define RING_BUDGET 64
 /** An iteration reads further batches from full rings for this long. */
 #define RING_TIME_NS RP_NS_PER_MS
-/** Bursts that are received from one port in one iteration, so that no port starves the others. */
-#define RX_BURSTS_MAX 4
+/** A virtual device may buffer more frames than it has descriptors, as af_packet does. */
+#define RX_FRAMES_MIN 1024
 /** The ports' carriers are checked this often, and after each sleep. */
 #define CARRIER_CHECK_NS RP_NS_PER_MS
 /** The range of the retransmission timeout's floor. See record_gap(). */
@@ -65,6 +65,7 @@ struct rp_shard {
 	const struct rp_clock *clock;
 	/* NULL where another shard transmits. */
 	struct rp_port_queue *ports[RP_DATAPATH_PORTS_MAX];
+	uint32_t rx_frames_max[RP_DATAPATH_PORTS_MAX]; /* See poll_ports(). */
 	struct rte_mbuf *burst[BURST]; /* The frames on their way from or to a port. */
 	uint32_t port_count;
 	bool polls;	       /* The shard has at least one device queue. */
@@ -93,6 +94,7 @@ struct rp_shard {
 	uint64_t gap_ns_max[2], gap_window_ns, rto_floor_ns;
 	struct shard_load load;
 	struct check_pace check_pace;
+	struct rp_handshaker *handshaker;
 	_Atomic uint32_t iterations; /* Written by the shard and read by any thread. */
 	/* Any thread may write `stop`, so the flag has its own cache line. */
 	_Alignas(RP_CACHE_LINE) atomic_bool stop;
@@ -142,6 +144,27 @@ static const struct rp_datapath_ops shard_datapath_ops = {
 	.random = shard_random,
 };
 
+/* ---- the handshaker of the links ---- */
+
+static void shard_lend(void *ctx, void *conn, struct rp_tls_session *session)
+{
+	struct rp_shard *s = ctx;
+
+	rp_handshaker_step(s->handshaker, rp_ring_endpoint_id(s->endpoint), conn, session);
+}
+
+static void shard_release(void *ctx, struct rp_tls_session *session)
+{
+	struct rp_shard *s = ctx;
+
+	rp_handshaker_release(s->handshaker, rp_ring_endpoint_id(s->endpoint), session);
+}
+
+static void on_step_done(void *ctx, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
+{
+	rp_links_step_done(m->tls_step_done.conn, m->tls_step_done.rc, now_ns);
+}
+
 /* ---- creation ---- */
 
 struct rp_shard *rp_shard_create(const struct rp_shard_config *config)
@@ -158,21 +181,26 @@ struct rp_shard *rp_shard_create(const struct rp_shard_config *config)
 		.poll = config->poll,
 		.idle_spin_ns = config->idle_spin_ns,
 		.rings = config->rings,
+		.handshaker = config->handshaker,
 	};
 	s->tap = (struct rp_tap){.post = shard_send_capture, .ctx = s};
 	s->clock = config->clock;
 	datapath.ports_foreign = 0;
 	for (uint32_t i = 0; i < s->port_count; i++) {
 		s->ports[i] = config->ports[i];
+		s->rx_frames_max[i] = RP_MAX(config->rx_descriptors[i], RX_FRAMES_MIN);
 		s->polls |= s->ports[i] != NULL;
 		datapath.ports_foreign |= (uint32_t)(s->ports[i] == NULL) << i;
 	}
 	datapath.ktcp = config->ktcp ? rp_ktcp_transport(config->ktcp) : NULL;
+	datapath.links.handshaker = (struct rp_links_handshaker){shard_lend, shard_release, s};
 	s->datapath = rp_datapath_create(&datapath, &shard_datapath_ops, s, rp_clock_now());
-	if (s->datapath)
-		return s;
-	free(s);
-	return NULL;
+	if (!s->datapath) {
+		free(s);
+		return NULL;
+	}
+	rp_datapath_set_handler(s->datapath, RP_RING_MSG_LINK_STEP_DONE, on_step_done, s);
+	return s;
 }
 
 void rp_shard_destroy(struct rp_shard *s)
@@ -333,7 +361,11 @@ static bool poll_helpers(struct rp_shard *s, uint64_t now_ns)
 	return n > 0;
 }
 
-/* Receives from the ports. Returns true if any frame arrived. */
+/*
+ * Receives from the ports, and returns true if any frame arrived. An iteration takes up to a whole
+ * ring from each port. The excess of a busy shard then waits in the connections, whose windows
+ * close, and not in the ring, which would drop frames.
+ */
 static bool poll_ports(struct rp_shard *s, uint64_t now_ns)
 {
 	struct rte_mbuf **burst = s->burst;
@@ -342,7 +374,7 @@ static bool poll_ports(struct rp_shard *s, uint64_t now_ns)
 	for (uint32_t p = 0; p < s->port_count; p++) {
 		if (!s->ports[p])
 			continue;
-		for (unsigned i = 0; i < RX_BURSTS_MAX; i++) {
+		for (uint32_t frames = 0; frames < s->rx_frames_max[p]; frames += BURST) {
 			uint16_t n = rp_port_rx(s->ports[p], burst, BURST, now_ns);
 
 			if (n == 0)

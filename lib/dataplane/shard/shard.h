@@ -22,6 +22,7 @@
 #include <net/ktcp/ktcp.h>
 #include <net/port/port.h>
 #include <dataplane/ring/clock.h>
+#include <dataplane/ring/handshaker.h>
 #include <dataplane/ring/ring.h>
 #include <queue/protocol.h>
 
@@ -31,7 +32,8 @@ struct rp_shard;
 
 /** The configuration of a shard. Every object that a field points to must outlive the shard. */
 struct rp_shard_config {
-	struct rp_datapath_config datapath; /**< The shard fills in `ktcp` and `ports_foreign`. */
+	/** The shard fills in `ktcp`, `ports_foreign` and the links' handshaker. */
+	struct rp_datapath_config datapath;
 	struct rp_ring_set *rings;
 	const struct rp_clock *clock;
 	/**
@@ -39,8 +41,11 @@ struct rp_shard_config {
 	 * that the shard transmits through the shard in datapath.queue_shard.
 	 */
 	struct rp_port_queue *ports[RP_DATAPATH_PORTS_MAX];
-	struct rp_ktcp *ktcp;  /**< Kernel TCP sockets, or NULL. */
-	bool poll;	       /**< Busy-poll and never sleep. */
+	/** The size of each queue's receive ring. */
+	uint16_t rx_descriptors[RP_DATAPATH_PORTS_MAX];
+	struct rp_handshaker *handshaker; /**< For links with TLS; sends LINK_STEP_DONE. */
+	struct rp_ktcp *ktcp;		  /**< Kernel TCP sockets, or NULL. */
+	bool poll;			  /**< Busy-poll and never sleep. */
 	uint64_t idle_spin_ns; /**< Otherwise, how long to poll without work before sleeping. */
 };
 

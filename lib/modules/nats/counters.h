@@ -7,6 +7,7 @@
 #define RP_NATS_COUNTERS(X) \
 	X(accepts,           "NATS connections accepted") \
 	X(handshakes,        "TLS handshakes that the node began with NATS clients") \
+	X(handshakes_failed, "NATS connections that sent TLS data, but closed before their handshake was complete") \
 	X(refusals,          "NATS connections closed because of a connection limit, a login timeout or lame-duck mode") \
 	X(protocol_errors,   "NATS connections closed because of a protocol or TLS error") \
 	X(slow_clients,      "NATS connections closed because the client did not read or acknowledge its data, or its user held the most memory when nats.memory_bytes ran out") \

@@ -15,6 +15,6 @@ lib_nats = static_library('rp_nats',
 dep_nats = declare_dependency(link_with: lib_nats, dependencies: nats_deps)
 
 # The half that connects the module to the control thread.
-lib_nats_module = static_library('rp_nats_module', 'module.c', 'handshaker.c',
+lib_nats_module = static_library('rp_nats_module', 'module.c',
 	dependencies: [dep_nats, dep_control], c_args: control_plane_args)
 dep_nats_module = declare_dependency(link_with: lib_nats_module, dependencies: [dep_nats, dep_control])

@@ -32,7 +32,7 @@
 #include <model/subject.h>
 #include <node/admin/admin.h>
 #include <node/conf/budget.h>
-#include <modules/nats/handshaker.h>
+#include <dataplane/ring/handshaker.h>
 #include <node/control/catalog/catalog_write.h>
 #include <node/control/clients/logins.h>
 #include <node/control/core/module.h>
@@ -100,7 +100,7 @@ struct nats_module {
 	struct rp_loop_timer accept_timer;
 	struct rp_log_limit accept_log;
 	_Atomic uint32_t dealt;
-	struct nats_handshaker *handshaker; /* NULL without TLS. */
+	struct rp_handshaker *handshaker; /* NULL without TLS. */
 
 	struct rp_kv_hook hook, raft_hook;
 	struct rp_list writes;	   /* The proposals without a result. */
@@ -219,7 +219,7 @@ static void shard_handshake(void *ctx, struct rp_nats_conn *conn, struct rp_tls_
 {
 	struct nats_shard *s = ctx;
 
-	nats_handshaker_step(s->owner->handshaker, s->index, conn, session);
+	rp_handshaker_step(s->owner->handshaker, s->index, conn, session);
 }
 
 static void shard_on_step_done(
@@ -232,7 +232,7 @@ static void shard_release(void *ctx, struct rp_tls_session *session)
 {
 	struct nats_shard *s = ctx;
 
-	nats_handshaker_release(s->owner->handshaker, s->index, session);
+	rp_handshaker_release(s->owner->handshaker, s->index, session);
 }
 
 /* ---- To a shard ---- */
@@ -670,10 +670,15 @@ static uint32_t nats_consumers(void *ctx)
 static struct rp_admin_nats_state nats_state(void *ctx)
 {
 	struct nats_module *n = ctx;
+	uint64_t handshakes_failed = 0;
 
+	for (uint32_t i = 0; i < n->shard_count; i++)
+		handshakes_failed += __atomic_load_n(
+			&rp_nats_counters(n->shards[i].nats)->handshakes_failed, __ATOMIC_RELAXED);
 	return (struct rp_admin_nats_state){
 		.connections = (uint32_t)n->node.limits[RP_NATS_LIMIT_CONNECTIONS].used,
 		.port_connections = n->node.port_connections,
+		.handshakes_failed = handshakes_failed,
 		.uncertified = n->uncertified,
 	};
 }
@@ -966,8 +971,8 @@ static int shard_open(struct nats_module *n, struct rp_shard *shard)
 		.stacks = listens_on_a_port(n) ? n->serving_count : 0,
 		.write = shard_write,
 		.handshake = shard_handshake,
-		.lent_max =
-			RP_MIN(LENT_PER_THREAD * rp_pool_threads_max(), NATS_HANDSHAKER_LENT_MAX),
+		.lent_max = RP_MIN(LENT_PER_THREAD * rp_pool_threads_max(),
+			RP_HANDSHAKER_LENT_MAX - RP_LINK_LENT_MAX),
 		.release = shard_release,
 		.policy = shard_policy,
 		.ctx = s,
@@ -1006,8 +1011,8 @@ static int shard_open(struct nats_module *n, struct rp_shard *shard)
 /* Starts the handshake threads and gives the listeners their certificates. Returns 0 or -errno. */
 static int start_tls(struct nats_module *n, struct control_error *error)
 {
-	n->handshaker = nats_handshaker_create(
-		n->env->config.rings, n->shard_count, rp_pool_threads_max(), HANDSHAKER_SLOTS);
+	n->handshaker = rp_handshaker_create(n->env->config.rings, RP_RING_MSG_TLS_STEP_DONE,
+		n->shard_count, rp_pool_threads_max(), HANDSHAKER_SLOTS);
 	if (!n->handshaker) {
 		int rc = -errno;
 
@@ -1073,7 +1078,7 @@ static void nats_fini(void *ctx)
 	if (!n->is_enabled)
 		return;
 	if (n->handshaker) {
-		nats_handshaker_stop(n->handshaker);
+		rp_handshaker_stop(n->handshaker);
 		/* The listeners must get their lent sessions back before they are destroyed. */
 		control_queue_proxy_host_settle(n->env->host);
 	}
@@ -1109,7 +1114,7 @@ static void nats_fini(void *ctx)
 		if (n->shards[i].sockets.epoll_fd >= 0)
 			close(n->shards[i].sockets.epoll_fd);
 	}
-	nats_handshaker_destroy(n->handshaker);
+	rp_handshaker_destroy(n->handshaker);
 	n->is_enabled = false;
 }
 

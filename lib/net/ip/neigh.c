@@ -19,9 +19,12 @@
 #define NEIGH_BACKOFF_MAX 5
 /* The most timers that one poll runs. */
 #define NEIGH_TIMER_BUDGET 32
-/* Token bucket that limits on_neigh() calls: burst size and time per token. */
-#define NEIGH_NOTIFY_BURST 64
-#define NEIGH_NOTIFY_GAP_NS (1 * RP_NS_PER_MS)
+/*
+ * Token bucket that limits on_neigh() calls: burst size and time per token. After a failover, all
+ * hosts of a subnet arrive at once, and one loop iteration can bring a whole receive ring of them.
+ */
+#define NEIGH_NOTIFY_BURST 1024
+#define NEIGH_NOTIFY_GAP_NS (10 * RP_NS_PER_US)
 
 static const char *const neigh_state_names[] = {
 #define X(name, text) text,
@@ -317,11 +320,11 @@ static void neigh_flush(struct rp_net *net, struct rp_neigh *n)
  * filling the rings between lcores.
  */
 static void neigh_notify(
-	struct rp_net *net, const struct neigh_update *update, bool changed, uint64_t now_ns)
+	struct rp_net *net, const struct neigh_update *update, unsigned flags, uint64_t now_ns)
 {
 	uint64_t earliest_ns = now_ns - RP_MIN(now_ns, NEIGH_NOTIFY_BURST * NEIGH_NOTIFY_GAP_NS);
 
-	if (!net->config.on_neigh || (!changed && !update->solicited))
+	if (!net->config.on_neigh)
 		return;
 	net->notify_tokens_ns = RP_MAX(net->notify_tokens_ns, earliest_ns);
 	if (net->notify_tokens_ns > now_ns) {
@@ -329,7 +332,9 @@ static void neigh_notify(
 		return;
 	}
 	net->notify_tokens_ns += NEIGH_NOTIFY_GAP_NS;
-	net->config.on_neigh(net->config.ctx, update->ip, update->mac, update->solicited);
+	if (update->solicited)
+		flags |= RP_NEIGH_CONFIRMED;
+	net->config.on_neigh(net->config.ctx, update->ip, update->mac, flags);
 }
 
 /*
@@ -380,25 +385,28 @@ void neigh_learn(struct rp_net *net, const struct neigh_update *update, uint64_t
 			n->state = NEIGH_INCOMPLETE;
 	}
 	if (!n) {
-		if (update->mac)
-			/* another lcore may have the entry */
-			neigh_notify(net, update, update->announced, now_ns);
+		/* Another lcore may have the entry. */
+		if (update->mac && (update->announced || update->solicited))
+			neigh_notify(net, update, /* flags= */ 0, now_ns);
 		return;
 	}
 	asked = n->state == NEIGH_INCOMPLETE || n->state == NEIGH_PROBE;
 	changed = neigh_apply(net, n, update, now_ns);
-	if (update->mac && !n->fixed && (changed || !asked))
-		neigh_notify(net, update, changed, now_ns);
+	if (!update->mac || n->fixed)
+		return;
+	/* A reply that this lcore has not requested belongs to another lcore. */
+	if (changed || (update->solicited && !asked))
+		neigh_notify(net, update, RP_NEIGH_CREATE, now_ns);
 }
 
 void rp_net_neigh_learn(struct rp_net *net, const union rp_ip *ip, const uint8_t mac[6],
-	bool confirmed, uint64_t now_ns)
+	unsigned flags, uint64_t now_ns)
 {
 	struct neigh_update update = {
-		.ip = ip, .mac = mac, .solicited = confirmed, .override = true};
+		.ip = ip, .mac = mac, .solicited = flags & RP_NEIGH_CONFIRMED, .override = true};
 	struct rp_neigh *n = neigh_find(net, ip);
 
-	if (!n && confirmed) {
+	if (!n && flags & RP_NEIGH_CREATE) {
 		n = neigh_new(net, ip);
 		if (n)
 			n->state = NEIGH_INCOMPLETE;

@@ -161,6 +161,17 @@ struct rp_net_interface {
 	uint16_t tso_mbufs_max, tso_segment_mbufs_max;
 };
 
+/** The properties of a neighbour update that one lcore reports to the others. */
+enum rp_neigh_flag {
+	/** The address comes from a solicited reply, which proves reachability. */
+	RP_NEIGH_CONFIRMED = 1,
+	/**
+	 * The reporting lcore has an entry, so the others create theirs. A packet that creates no
+	 * entry on one lcore, such as an unsolicited reply, thus creates none on several.
+	 */
+	RP_NEIGH_CREATE = 2,
+};
+
 /** Parameters of rp_net_create(). "0 = x" means that zero selects the default x. */
 struct rp_net_config {
 	struct rp_net_interface iface;
@@ -212,7 +223,7 @@ struct rp_net_config {
 	 * another lcore requested. The owner passes the arguments to rp_net_neigh_learn() on the
 	 * other lcores. The callback may be NULL and must not call into this object.
 	 */
-	void (*on_neigh)(void *ctx, const union rp_ip *ip, const uint8_t mac[6], bool confirmed);
+	void (*on_neigh)(void *ctx, const union rp_ip *ip, const uint8_t mac[6], unsigned flags);
 	/**
 	 * Called when address resolution fails, once for each user registered by rp_neigh_ref().
 	 */
@@ -401,11 +412,10 @@ void rp_neigh_suspect(struct rp_net *net, struct rp_neigh *neigh, uint64_t now_n
  * Applies a neighbour update that another lcore reported through on_neigh(). Traffic switches to
  * the new MAC address immediately, and the update is not reported again.
  *
- * @param confirmed True if the update came from a solicited reply. Only such an update creates a
- *   missing entry.
+ * @param flags A set of enum rp_neigh_flag.
  */
 void rp_net_neigh_learn(struct rp_net *net, const union rp_ip *ip, const uint8_t mac[6],
-	bool confirmed, uint64_t now_ns);
+	unsigned flags, uint64_t now_ns);
 
 /** Returns the free slots of the transmit queue. The reserve counts only if `control` is true. */
 static inline uint32_t rp_net_tx_space(const struct rp_net *net, bool control)

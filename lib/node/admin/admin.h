@@ -171,8 +171,9 @@ void rp_admin_add_users(struct rp_admin *admin, rp_admin_list_users_fn fn, void 
 
 /** What the status and the diagnosis say about the NATS listener. */
 struct rp_admin_nats_state {
-	uint32_t connections;	   /**< the clients that have logged in */
-	uint32_t port_connections; /**< those of them that use a DPDK port */
+	uint32_t connections;	    /**< the clients that have logged in */
+	uint32_t port_connections;  /**< those of them that use a DPDK port */
+	uint64_t handshakes_failed; /**< TLS handshakes that were not completed, since the start */
 	/** The listener's addresses that its certificate lacks, separated by commas, or "". */
 	const char *uncertified;
 };

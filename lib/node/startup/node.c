@@ -56,6 +56,9 @@
  */
 #define CLIENT_WINDOW_BYTES_MAX ((uint32_t)RP_DELIVER_WINDOW_FRAMES * RP_FRAME_CHUNK_BYTES)
 
+/** The requests of one shard that can wait for the handshaker of the links. */
+#define HANDSHAKER_SLOTS 511
+
 /*
  * Everything that a node owns. The creation steps fill the struct in order, and rp_node_destroy()
  * accepts a partly filled one.
@@ -90,6 +93,7 @@ struct rp_node {
 	struct rp_queue_budget budget;
 	struct rp_queue_user_table users;
 	struct rp_ring_set *rings;
+	struct rp_handshaker *handshaker; /**< NULL without links.tls */
 	struct rp_ktcp *ktcp;
 	struct rp_shard *shard[RP_SHARDS_MAX];
 	struct rp_control *ctl;
@@ -579,6 +583,7 @@ static void fill_datapath(struct rp_node *n, uint32_t shard, struct rp_datapath_
 			.dead_after_ns = c->links.dead_after_ms * RP_NS_PER_MS},
 	};
 	random_bytes(&dp->queue.seed, sizeof(dp->queue.seed));
+	dp->links.hash_key = rp_hash_key_random();
 	dp->queue.hash_key = rp_hash_key_random();
 	memcpy(dp->links.cluster_uuid, n->cluster_uuid, RP_UUID_BYTES);
 }
@@ -605,6 +610,7 @@ static void fill_ports(struct rp_node *n, uint32_t shard, struct rp_shard_config
 		for (uint32_t i = 0; i < own % info.queues; i++)
 			left &= left - 1;
 		c->ports[p] = rp_port_queue(n->ports[p], (uint16_t)own);
+		c->rx_descriptors[p] = info.rx_descriptors;
 		c->datapath.queue_shard[p] = (uint8_t)__builtin_ctzll(left);
 		c->datapath.place[p] = n->place[p];
 		tcp_config(n, p, &c->datapath.tcp[p]);
@@ -615,11 +621,25 @@ static void fill_ports(struct rp_node *n, uint32_t shard, struct rp_shard_config
 	}
 }
 
+/* One thread is enough for the peers, and strangers can then occupy no more than one CPU. */
+static int create_handshaker(struct rp_node *n, const struct failure *f)
+{
+	if (!n->conf->links.tls)
+		return 0;
+	n->handshaker = rp_handshaker_create(n->rings, RP_RING_MSG_LINK_STEP_DONE, n->shards,
+		/* threads= */ 1, HANDSHAKER_SLOTS);
+	if (n->handshaker)
+		return 0;
+	return fail(f, RP_EXIT_HOST,
+		"links.tls: cannot start the thread for handshakes; raise the limit on tasks");
+}
+
 static int create_shards(struct rp_node *n, const struct failure *f)
 {
 	for (uint32_t s = 0; s < n->shards; s++) {
 		struct rp_shard_config c = {
 			.rings = n->rings,
+			.handshaker = n->handshaker,
 			.clock = &n->clock,
 			.poll = n->plan.poll,
 			.idle_spin_ns = n->conf->shards.idle_spin_us * RP_NS_PER_US,
@@ -787,7 +807,7 @@ static int create_all(struct rp_node *n, const struct failure *f)
 	/* A standalone node does not listen for links. */
 	if (ktcp && rp_conf_is_clustered(n->conf) && create_ktcp(n, f) != 0)
 		return -1;
-	if (create_shards(n, f) != 0 || create_control(n, f) != 0)
+	if (create_handshaker(n, f) != 0 || create_shards(n, f) != 0 || create_control(n, f) != 0)
 		return -1;
 	return drop_privileges(n, RP_PRIVILEGES_SERVING, f);
 }
@@ -950,9 +970,12 @@ void rp_node_destroy(struct rp_node *n)
 		return;
 	rp_control_destroy(n->ctl);
 	rp_control_data_close(n->data);
+	if (n->handshaker)
+		rp_handshaker_stop(n->handshaker);
 	drain_rings(n);
 	for (uint32_t s = 0; s < n->shards; s++)
 		rp_shard_destroy(n->shard[s]);
+	rp_handshaker_destroy(n->handshaker);
 	rp_ktcp_destroy(n->ktcp);
 	for (uint32_t p = 0; p < n->port_count; p++)
 		rp_port_destroy(n->ports[p]);

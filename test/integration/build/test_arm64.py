@@ -18,7 +18,7 @@ DAEMON, CTL = "app/ringpostd/ringpostd", "app/ringpostctl/ringpostctl"
 # Emulation is slow, so the long tier takes the units with vector code, atomics, system calls or shared layouts.
 MACHINE_UNITS = tuple(f"unit/{folder}/" for folder in (
     "base/util", "base/loop", "base/stats", "model", "client", "net/ip", "net/port", "dataplane/ring", "node"))
-MACHINE_UNITS += ("modules/shm/", "modules/rmb/", "modules/sinks/", "modules/nats/handshaker")
+MACHINE_UNITS += ("modules/shm/", "modules/rmb/", "modules/sinks/")
 
 
 @pytest.fixture

@@ -13,5 +13,3 @@ test('modules/nats/tls',
 	kwargs: unit_test)
 test('modules/nats/old_messages',
 	executable('nats_old_messages_test', 'old_messages_test.c', dependencies: [dep_nats, dep_cmocka]), kwargs: unit_test)
-test('modules/nats/handshaker', executable('nats_handshaker_test', 'handshaker_test.c',
-	dependencies: [dep_nats_module, dep_cmocka, cc.find_library('rte_mempool_ring', required: false)]), kwargs: unit_test)

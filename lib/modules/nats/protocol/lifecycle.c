@@ -67,6 +67,14 @@ static void enter(struct rp_nats_conn *conn, enum conn_state state, uint64_t dur
 
 /* ---- Closing ---- */
 
+/* A client that has sent nothing, such as the probe of a load balancer, has begun no handshake. */
+static bool has_unfinished_handshake(const struct nats_conn_protocol *protocol)
+{
+	if (protocol->is_lent || protocol->handshake.is_waiting)
+		return true;
+	return protocol->handshake.steps > 0 && !rp_tls_open(protocol->tls);
+}
+
 /* Ends everything that needs the client's rights, and then the login. */
 static void log_out(struct rp_nats_conn *conn)
 {
@@ -109,6 +117,8 @@ void nats_conn_close(struct rp_nats_conn *conn)
 
 	if (conn->state == CONN_CLOSED)
 		return;
+	if (has_unfinished_handshake(&conn->protocol))
+		conn->nats->counters.handshakes_failed++;
 	nats_output_end(conn);
 	log_out(conn);
 	nats_route_conn_stop(conn);

@@ -27,6 +27,7 @@ struct fake_conn {
 	uint32_t out_length, unconsumed;
 	bool opening, dead, fin, fin_seen, fin_told, refused, reset;
 	uint64_t bytes_total;
+	uint8_t host; /* the last byte of a dialer's address 0.0.0.x */
 };
 
 struct fake_transport {
@@ -205,8 +206,9 @@ static inline void fake_open(struct fake_net *net, struct fake_conn *c, uint64_t
 	o = fake_conn_new(t->other);
 	o->other = c;
 	c->other = o;
-	if (t->other->accept(t->other->listen_ctx, &o->conn, &(struct rp_endpoint){.family = 4},
-		    &o->events, &o->ctx, now) != 0) {
+	if (t->other->accept(t->other->listen_ctx, &o->conn,
+		    &(struct rp_endpoint){.family = 4, .addr[3] = c->host}, &o->events, &o->ctx,
+		    now) != 0) {
 		o->dead = true;
 		c->other = NULL;
 		fake_end(c, RP_CLOSE_RESET, now);

@@ -154,6 +154,38 @@ static const struct rp_links_ops node_ops = {
 	.on_space = node_space,
 };
 
+/* The sessions that the nodes have lent, oldest first. turn() takes one step, unless `is_held`. */
+static struct {
+	struct loan {
+		void *conn;
+		struct rp_tls_session *session;
+	} loans[3 * RP_LINK_LENT_MAX];
+	unsigned count;
+	bool is_held;
+} handshaker;
+
+static void handshaker_lend(void *ctx, void *conn, struct rp_tls_session *session)
+{
+	assert_true(handshaker.count < RP_ARRAY_SIZE(handshaker.loans));
+	handshaker.loans[handshaker.count++] = (struct loan){conn, session};
+}
+
+static void handshaker_release(void *ctx, struct rp_tls_session *session)
+{
+	rp_tls_session_destroy(session);
+}
+
+static inline void handshaker_step(void)
+{
+	const struct loan first = handshaker.loans[0];
+
+	if (handshaker.count == 0 || handshaker.is_held)
+		return;
+	handshaker.count--;
+	memmove(handshaker.loans, handshaker.loans + 1, handshaker.count * sizeof(first));
+	rp_links_step_done(first.conn, rp_tls_handshake(first.session), now);
+}
+
 static struct rp_links_config node_config(int i)
 {
 	return (struct rp_links_config){
@@ -171,6 +203,7 @@ static struct rp_links_config node_config(int i)
 		.peers_max = 4,
 		.handshakes_max = 8,
 		.pool = pool,
+		.handshaker = {.step = handshaker_lend, .release = handshaker_release},
 	};
 }
 
@@ -192,6 +225,7 @@ static inline void node_start(struct node *n, int i, const struct rp_links_confi
 static inline void turn(void)
 {
 	fake_step(&net, now);
+	handshaker_step();
 	for (int i = 0; i < 3; i++) {
 		if (!nodes[i].links)
 			continue;
@@ -215,6 +249,7 @@ static inline void world_start(const struct rp_links_config *a, const struct rp_
 	now = 0;
 	fake_init(&net, pool);
 	memset(nodes, 0, sizeof(nodes));
+	memset(&handshaker, 0, sizeof(handshaker));
 	if (a)
 		node_start(&nodes[0], 0, a);
 	if (b)

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Tests links over TLS: mutual authentication, certificate checks and rotation, and the channel
- * binding.
+ * Tests links over TLS: mutual authentication, certificate checks and rotation, the channel
+ * binding, and floods of strangers.
  */
 
 #include "nodes.h"
@@ -461,6 +461,169 @@ static void wrong_channel_binding_is_refused(void **state)
 	}
 }
 
+/* ---- strangers, who replay one ClientHello ---- */
+
+static uint64_t stranger_bytes; /* what the strangers have received */
+
+static void stranger_data(void *ctx, struct rp_conn *c, struct rte_mbuf *m, uint64_t t)
+{
+	stranger_bytes += m->pkt_len;
+	rte_pktmbuf_free(m);
+}
+
+/* Connects to node B from the address 0.0.0.`host`, and sends the preamble and a ClientHello. */
+static struct rp_conn *stranger_dial(uint8_t host, struct rp_span client_hello)
+{
+	static const struct rp_conn_events events = {.on_open = raw_open,
+		.on_data = stranger_data,
+		.on_writable = raw_writable,
+		.on_peer_fin = raw_fin,
+		.on_close = raw_close};
+	static struct raw ignored;
+	const struct link_preamble p = {
+		.version = LINK_VERSION, .mode = LINK_MODE_TLS, .k = 1, .node = NODE_A};
+	struct rp_conn *c = fake_dial(
+		&net.side[0].transport, NULL, &(struct rp_conn_options){0}, &events, &ignored, now);
+	struct fake_conn *fake = RP_CONTAINER_OF(c, struct fake_conn, conn);
+
+	fake->host = host;
+	link_preamble_write(&p, fake->out);
+	memcpy(fake->out + LINK_PREAMBLE_BYTES, client_hello.data, client_hello.length);
+	fake->out_length = LINK_PREAMBLE_BYTES + (uint32_t)client_hello.length;
+	return c;
+}
+
+/* Returns a session whose pending output is its ClientHello. */
+static struct rp_tls_session *stranger_session(void)
+{
+	struct rp_tls_session *s = rp_tls_session_new(
+		tls_of(&cert_other, &other_ca, false), NULL, (struct rp_span){0});
+
+	assert_int_equal(rp_tls_handshake(s), -EAGAIN);
+	stranger_bytes = 0;
+	return s;
+}
+
+static void only_the_handshaker_answers_a_hello(void **state)
+{
+	struct rp_links_config b = secure_config(1, &cert_b);
+	struct rp_tls_session *s = stranger_session();
+
+	world_start(NULL, &b);
+	handshaker.is_held = true;
+	/* Address 0 is that of the peer, and gets no more of the shard's time than the others. */
+	for (uint8_t host = 0; host < 100; host++) {
+		stranger_dial(host, rp_tls_pending(s));
+		run_for(1);
+	}
+	assert_int_equal(stranger_bytes, 0);
+	assert_int_equal(handshaker.count, RP_LINK_LENT_MAX);
+	/* Of the lent sessions, one has lost its connection to the newer strangers. */
+	handshaker.is_held = false;
+	run_for(RP_NS_PER_S);
+	assert_true(stranger_bytes > 0);
+	assert_int_equal(handshaker.count, 0);
+	/* A node may stop while a session is lent, and while others wait. */
+	handshaker.is_held = true;
+	for (uint8_t host = 1; host < 5; host++)
+		stranger_dial(host, rp_tls_pending(s));
+	run_for(1);
+	rp_tls_session_destroy(s);
+	secure_end();
+}
+
+/* In each turn, more strangers arrive than the node has space for, and one step is computed. */
+static void flood_until_linked(struct rp_span client_hello)
+{
+	for (unsigned i = 0; i < 100 && !(nodes[0].bundle && nodes[1].bundle); i++) {
+		for (unsigned j = 0; j < 20; j++)
+			stranger_dial((uint8_t)(1 + (20 * i + j) % 200), client_hello);
+		turn();
+	}
+	assert_true(nodes[0].bundle && nodes[1].bundle);
+}
+
+static void a_peer_links_during_a_flood(void **state)
+{
+	struct rp_links_config a = secure_config(0, &cert_a), b = secure_config(1, &cert_b);
+	struct rp_tls_session *s = stranger_session();
+
+	world_start(&a, &b);
+	flood_until_linked(rp_tls_pending(s));
+	assert_int_equal(COUNTERS(0)->dials, 1);
+	assert_true(COUNTERS(1)->refused[RP_LINK_REFUSAL_CAP] > 0);
+	rp_tls_session_destroy(s);
+	secure_end();
+}
+
+/* The node dials from an address that it does not advertise, as behind a NAT. */
+static void a_peer_is_known_by_its_last_source(void **state)
+{
+	static const struct rp_endpoint advertised = {
+		.family = 4, .addr = {10, 0, 0, 9}, .port = 7400};
+	struct rp_links_config a = secure_config(0, &cert_elsewhere), b = secure_config(1, &cert_b);
+	struct rp_tls_session *s = stranger_session();
+
+	world_start(&a, &b);
+	rp_links_add_peer(nodes[1].links, NODE_A,
+		&(struct rp_link_path){.transport = &net.side[1].transport, .endpoint = advertised},
+		1, now);
+	run_for(RP_NS_PER_S);
+	assert_true(nodes[0].bundle && nodes[1].bundle);
+	rp_links_violation(nodes[0].links, NODE_B, now);
+	run_for(1);
+	assert_int_equal(nodes[1].bundle, 0);
+	now += RP_NS_PER_S;
+	flood_until_linked(rp_tls_pending(s));
+	rp_tls_session_destroy(s);
+	secure_end();
+}
+
+static void a_waiting_handshake_has_limited_input(void **state)
+{
+	static const uint8_t too_much[RP_TLS_IN_BYTES + 1];
+	struct rp_links_config b = secure_config(1, &cert_b);
+	struct rp_tls_session *s = stranger_session();
+
+	world_start(NULL, &b);
+	handshaker.is_held = true;
+	for (uint8_t host = 1; host <= RP_LINK_LENT_MAX; host++)
+		stranger_dial(host, rp_tls_pending(s));
+	run_for(1);
+	stranger_dial(9, (struct rp_span){too_much, sizeof(too_much)});
+	run_for(RP_NS_PER_S);
+	assert_int_equal(COUNTERS(1)->refused[RP_LINK_REFUSAL_MALFORMED], 1);
+	rp_tls_session_destroy(s);
+	secure_end();
+}
+
+/*
+ * The certificate is revoked after the handshaker has accepted it, but before the session's return.
+ */
+static void revocation_reaches_a_lent_session(void **state)
+{
+	struct rp_links_config a = secure_config(0, &cert_a), b = secure_config(1, &cert_b);
+
+	world_start(&a, &b);
+	for (int step = 0; step < 2; step++) {
+		handshaker.is_held = false;
+		handshaker_step();
+		handshaker.is_held = true;
+		run_for(50 * RP_NS_PER_MS);
+		assert_int_equal(handshaker.count, 1);
+	}
+	assert_int_equal(rp_tls_handshake(handshaker.loans[0].session), 0);
+	test_crl_make(&crl, &ca, &cert_a, 0);
+	b = secure_config(1, &cert_b);
+	crl.pem[0] = 0;
+	rp_links_set_tls(nodes[1].links, rp_tls_config_ref(b.tls_client),
+		rp_tls_config_ref(b.tls_server), now);
+	handshaker.is_held = false;
+	run_for(RP_NS_PER_S);
+	assert_int_equal(nodes[0].ups + nodes[1].ups, 0);
+	secure_end();
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -477,6 +640,11 @@ int main(void)
 		cmocka_unit_test(mbedtls_peer_connects),
 		cmocka_unit_test(plain_and_tls_do_not_mix),
 		cmocka_unit_test(wrong_channel_binding_is_refused),
+		cmocka_unit_test(only_the_handshaker_answers_a_hello),
+		cmocka_unit_test(a_peer_links_during_a_flood),
+		cmocka_unit_test(a_peer_is_known_by_its_last_source),
+		cmocka_unit_test(a_waiting_handshake_has_limited_input),
+		cmocka_unit_test(revocation_reaches_a_lent_session),
 	};
 
 	test_cert_make(&ca, NULL, "the cluster's authority", NULL, NULL);

@@ -102,7 +102,8 @@ static void vlan_out(void **state)
 		rp_list_init(&user);
 		n = rp_neigh_ref(b.net, peers[i], &user, b.now_ns);
 		bench_output(&b, n, bench_packet(&b, 50, &sum), peers[i], 0);
-		rp_net_neigh_learn(b.net, peers[i], peer_mac, true, b.now_ns);
+		rp_net_neigh_learn(
+			b.net, peers[i], peer_mac, RP_NEIGH_CONFIRMED | RP_NEIGH_CREATE, b.now_ns);
 		bench_output(&b, n, bench_packet(&b, 50, &sum), peers[i], 0);
 		while (rp_net_tx(b.net, &m, 1)) {
 			const uint8_t *q = rte_pktmbuf_mtod(m, const uint8_t *);
@@ -303,7 +304,8 @@ static void configured_neighbours(void **state)
 		bench_rx(&b, f, frame_nd(f, 136, 0x60, &peer_ip6, &our_ip6, &peer_ip6, other), 0,
 			&p);
 		bench_rx(&b, f, frame_arp(f, 2, other, peer_ip, our_ip), 0, &p);
-		rp_net_neigh_learn(b.net, &two[i].ip, other, true, b.now_ns);
+		rp_net_neigh_learn(
+			b.net, &two[i].ip, other, RP_NEIGH_CONFIRMED | RP_NEIGH_CREATE, b.now_ns);
 		rp_neigh_suspect(b.net, n, b.now_ns);
 		b.now_ns += 1000 * RP_NS_PER_S;
 		rp_net_poll(b.net, b.now_ns);
@@ -327,12 +329,17 @@ static void configured_neighbours(void **state)
 static struct rp_net *shared[2];
 static unsigned notified;
 
-static void notify_other(void *ctx, const union rp_ip *ip, const uint8_t mac[6], bool confirmed)
+static void notify_other(void *ctx, const union rp_ip *ip, const uint8_t mac[6], unsigned flags)
 {
 	struct bench *b = ctx;
 
 	notified++;
-	rp_net_neigh_learn(shared[shared[0] == b->net], ip, mac, confirmed, b->now_ns);
+	rp_net_neigh_learn(shared[shared[0] == b->net], ip, mac, flags, b->now_ns);
+}
+
+static bool has_entry(struct rp_net *net, union rp_ip ip)
+{
+	return neigh_find(net, &ip) != NULL;
 }
 
 static void a_resolved_neighbour_is_reported(void **state)
@@ -383,17 +390,24 @@ static void a_resolved_neighbour_is_reported(void **state)
 	bench_output(&b[1], n, bench_packet(&b[1], 0, &sum), &peer_ip6, 0);
 	assert_int_equal(bench_tx(&b[1], out), 74);
 	assert_int_equal(out[5], 9);
-	/* Notifications for unsolicited replies are rate-limited. */
+	/* A host that asks for the node's address gets an entry on every lcore. */
+	assert_true(has_entry(b[1].net, rp_ip_from4(peer_ip)));
+	/*
+	 * Unsolicited replies create no entry on any lcore, and their notifications are
+	 * rate-limited.
+	 */
 	notified = 0;
-	for (unsigned i = 0; i < 1000; i++) {
+	for (unsigned i = 0; i < 5000; i++) {
 		union rp_ip ip = peer_ip6;
 
 		ip.b[14] = (uint8_t)(1 + i / 200);
 		ip.b[15] = (uint8_t)(1 + i % 200);
-		bench_rx(&b[0], f, frame_nd(f, 136, 0x60, &ip, &our_ip6, &ip, peer_mac), 0, &p);
+		bench_rx(&b[0], f,
+			frame_nd(f, 136, i % 2 ? 0x60 : 0x20, &ip, &our_ip6, &ip, peer_mac), 0, &p);
+		assert_false(has_entry(b[0].net, ip) || has_entry(b[1].net, ip));
 	}
-	assert_in_range(notified, 1, 66);
-	assert_int_equal(notified + b[0].counters.neigh_updates_limited, 1000);
+	assert_in_range(notified, 1000, 1026);
+	assert_int_equal(notified + b[0].counters.neigh_updates_limited, 5000);
 	rp_neigh_unref(b[1].net, n, &user);
 	bench_end(&b[0]);
 	bench_end(&b[1]);

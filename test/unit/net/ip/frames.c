@@ -17,7 +17,7 @@ int bench_eal(void)
 	return test_eal_init(64);
 }
 
-static void on_neigh(void *ctx, const union rp_ip *ip, const uint8_t mac[6], bool confirmed)
+static void on_neigh(void *ctx, const union rp_ip *ip, const uint8_t mac[6], unsigned flags)
 {
 	((struct bench *)ctx)->learned++;
 }

@@ -204,7 +204,8 @@ static void output_with_and_without_a_device(void **state)
 		bench_restart(&b);
 		while (bench_tx(&b, out))
 			;
-		rp_net_neigh_learn(b.net, &peer_ip6, peer_mac, true, b.now_ns);
+		rp_net_neigh_learn(
+			b.net, &peer_ip6, peer_mac, RP_NEIGH_CONFIRMED | RP_NEIGH_CREATE, b.now_ns);
 		b.ecn = (uint8_t)hw;
 		output(&b, 777, 7);
 		if (hw & 1) {
@@ -251,7 +252,8 @@ static void echoes(void **state)
 	struct bench b;
 
 	bench_start6(&b);
-	rp_net_neigh_learn(b.net, &peer_ip6, peer_mac, true, b.now_ns);
+	rp_net_neigh_learn(
+		b.net, &peer_ip6, peer_mac, RP_NEIGH_CONFIRMED | RP_NEIGH_CREATE, b.now_ns);
 	for (unsigned i = 8; i < sizeof(m); i++)
 		m[i] = (uint8_t)i;
 	for (unsigned k = 0; k < 24; k++) {

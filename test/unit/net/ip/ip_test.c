@@ -186,7 +186,8 @@ static void output_with_and_without_a_device(void **state)
 		b.config.iface.tx_csum_ip = hw & 1;
 		b.config.iface.tx_csum_tcp = hw & 2;
 		bench_restart(&b);
-		rp_net_neigh_learn(b.net, &peer, peer_mac, true, b.now_ns);
+		rp_net_neigh_learn(
+			b.net, &peer, peer_mac, RP_NEIGH_CONFIRMED | RP_NEIGH_CREATE, b.now_ns);
 		rp_list_init(&user);
 		neigh = rp_neigh_ref(b.net, &peer, &user, b.now_ns);
 		m = bench_packet(&b, 777, &sum);

@@ -235,8 +235,8 @@ static void traffic_follows_the_address(void **state)
 	assert_int_equal(b.counters.neigh_moved, 1);
 	assert_int_equal(b.learned, 2);
 	/* An update from another lcore is not reported again. */
-	rp_net_neigh_learn(b.net, &ip, peer_mac, false, b.now_ns);
-	rp_net_neigh_learn(b.net, &ip, peer_mac, false, b.now_ns);
+	rp_net_neigh_learn(b.net, &ip, peer_mac, /* flags= */ 0, b.now_ns);
+	rp_net_neigh_learn(b.net, &ip, peer_mac, /* flags= */ 0, b.now_ns);
 	assert_int_equal(b.learned, 2);
 	put(&b, n);
 	assert_int_equal(bench_tx(&b, out), 154);

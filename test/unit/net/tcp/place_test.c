@@ -43,7 +43,7 @@ struct item {
 	struct rp_net_packet error;
 	union rp_ip ip;
 	uint8_t mac[6];
-	bool confirmed;
+	unsigned flags;
 };
 
 struct node;
@@ -171,10 +171,10 @@ static void redirect(void *ctx, uint32_t shard, const struct rp_net_packet *p)
 		put(&e->node->end[shard], (struct item){.kind = ICMP, .error = *p});
 }
 
-static void on_neigh(void *ctx, const union rp_ip *ip, const uint8_t mac[6], bool confirmed)
+static void on_neigh(void *ctx, const union rp_ip *ip, const uint8_t mac[6], unsigned flags)
 {
 	struct end *e = ctx;
-	struct item item = {.kind = NEIGHBOUR, .ip = *ip, .confirmed = confirmed};
+	struct item item = {.kind = NEIGHBOUR, .ip = *ip, .flags = flags};
 
 	memcpy(item.mac, mac, 6);
 	for (unsigned s = 0; s < e->node->shards; s++)
@@ -197,8 +197,7 @@ static void take(struct end *e, const struct item *item, uint64_t now_ns)
 		rp_tcp_rx_error(e->stack, &item->error, now_ns);
 		return;
 	case NEIGHBOUR:
-		rp_net_neigh_learn(
-			rp_tcp_net(e->stack), &item->ip, item->mac, item->confirmed, now_ns);
+		rp_net_neigh_learn(rp_tcp_net(e->stack), &item->ip, item->mac, item->flags, now_ns);
 		return;
 	}
 }

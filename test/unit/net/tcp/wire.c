@@ -109,7 +109,8 @@ struct wire *wire_new(const struct sim_config *config)
 	w->sim = sim_new(&c);
 	SIM_CHECK(w->sim, rp_ip_from_endpoint(&peer, &e) == 0);
 	rp_net_neigh_learn(rp_tcp_net(w->sim->host[0].stack), &peer,
-		(const uint8_t[]){0x02, 0, 0, 0, 0, 0x11}, true, w->sim->now_ns);
+		(const uint8_t[]){0x02, 0, 0, 0, 0, 0x11}, RP_NEIGH_CONFIRMED | RP_NEIGH_CREATE,
+		w->sim->now_ns);
 	w->iss = 0xfffffff0; /* wraps soon */
 	w->remote_port = 1234;
 	w->local_port = 80;

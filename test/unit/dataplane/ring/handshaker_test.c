@@ -17,27 +17,27 @@
 #include <cmocka.h>
 
 #include <base/tls/tls.h>
-#include <modules/nats/handshaker.h>
+#include <dataplane/ring/handshaker.h>
 
-#include "../../eal.h"
+#include "../../../eal.h"
 
 #define RELEASE_SLOTS 2
-#define SLOTS (NATS_HANDSHAKER_LENT_MAX + RELEASE_SLOTS)
+#define SLOTS (RP_HANDSHAKER_LENT_MAX + RELEASE_SLOTS)
 #define THREADS 2
 #define DEADLINE_MS 60000
 
-struct rp_nats_conn {
+struct conn {
 	bool is_back;
 };
 
 struct rp_tls_session {
-	struct rp_nats_conn conn;
+	struct conn conn;
 	_Atomic unsigned destroyed;
 	bool is_destroyed_by_shard;
 };
 
 static struct rp_ring_set *rings;
-static struct nats_handshaker *handshaker;
+static struct rp_handshaker *handshaker;
 static pthread_t shard_thread;
 static sem_t step_began, step_may_end;
 
@@ -56,7 +56,7 @@ void rp_tls_session_destroy(struct rp_tls_session *session)
 
 static void begin_step(struct rp_tls_session *session)
 {
-	nats_handshaker_step(handshaker, 0, &session->conn, session);
+	rp_handshaker_step(handshaker, 0, &session->conn, session);
 	sem_wait(&step_began);
 }
 
@@ -73,7 +73,7 @@ static void receive_step_done(void)
 	}
 	assert_int_equal(m.type, RP_RING_MSG_TLS_STEP_DONE);
 	assert_int_equal(m.tls_step_done.rc, -EAGAIN);
-	m.tls_step_done.conn->is_back = true;
+	((struct conn *)m.tls_step_done.conn)->is_back = true;
 }
 
 static void shard_destroys_the_sessions_that_do_not_fit(void **state)
@@ -84,12 +84,12 @@ static void shard_destroys_the_sessions_that_do_not_fit(void **state)
 	for (unsigned i = 0; i < THREADS; i++)
 		begin_step(&lent[i]);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(closed); i++)
-		nats_handshaker_release(handshaker, 0, &closed[i]);
+		rp_handshaker_release(handshaker, 0, &closed[i]);
 	for (unsigned i = 0; i < THREADS; i++) {
 		sem_post(&step_may_end);
 		receive_step_done();
 	}
-	nats_handshaker_stop(handshaker);
+	rp_handshaker_stop(handshaker);
 
 	for (unsigned i = 0; i < THREADS; i++)
 		assert_true(lent[i].conn.is_back);
@@ -101,13 +101,13 @@ static void shard_destroys_the_sessions_that_do_not_fit(void **state)
 
 static void stop_finishes_the_last_steps(void **state)
 {
-	struct rp_tls_session lent[NATS_HANDSHAKER_LENT_MAX] = {0};
+	struct rp_tls_session lent[RP_HANDSHAKER_LENT_MAX] = {0};
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(lent); i++) {
 		sem_post(&step_may_end);
-		nats_handshaker_step(handshaker, 0, &lent[i].conn, &lent[i]);
+		rp_handshaker_step(handshaker, 0, &lent[i].conn, &lent[i]);
 	}
-	nats_handshaker_stop(handshaker);
+	rp_handshaker_stop(handshaker);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(lent); i++)
 		receive_step_done();
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(lent); i++)
@@ -122,14 +122,14 @@ static int setup(void **state)
 	shard_thread = pthread_self();
 	sem_init(&step_began, 0, 0);
 	sem_init(&step_may_end, 0, 0);
-	handshaker = nats_handshaker_create(rings, 1, THREADS, SLOTS);
+	handshaker = rp_handshaker_create(rings, RP_RING_MSG_TLS_STEP_DONE, 1, THREADS, SLOTS);
 	assert_non_null(handshaker);
 	return 0;
 }
 
 static int teardown(void **state)
 {
-	nats_handshaker_destroy(handshaker);
+	rp_handshaker_destroy(handshaker);
 	rp_ring_set_destroy(rings);
 	return 0;
 }

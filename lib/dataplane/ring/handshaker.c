@@ -19,7 +19,7 @@
 #include <base/tls/tls.h>
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
-#include <modules/nats/handshaker.h>
+#include <dataplane/ring/handshaker.h>
 
 enum request_kind {
 	REQUEST_STEP,
@@ -29,11 +29,12 @@ enum request_kind {
 struct handshaker_request {
 	enum request_kind kind;
 	struct rp_tls_session *session;
-	struct rp_nats_conn *conn;
+	void *conn;
 };
 
-struct nats_handshaker {
+struct rp_handshaker {
 	struct rp_ring_set *rings;
+	enum rp_ring_msg_type done;
 	sem_t has_work; /* Posted once for each request, and once for each thread at the stop. */
 	/* The control thread sets the flag after the shards have stopped. */
 	atomic_bool is_stopping;
@@ -44,9 +45,9 @@ struct nats_handshaker {
 
 /* ---- On the handshaker's threads ---- */
 
-static void execute(struct nats_handshaker *h, uint32_t shard, struct handshaker_request request)
+static void execute(struct rp_handshaker *h, uint32_t shard, struct handshaker_request request)
 {
-	struct rp_ring_msg done = {.type = RP_RING_MSG_TLS_STEP_DONE};
+	struct rp_ring_msg done = {.type = h->done};
 
 	if (request.kind == REQUEST_RELEASE) {
 		rp_tls_session_destroy(request.session);
@@ -58,7 +59,7 @@ static void execute(struct nats_handshaker *h, uint32_t shard, struct handshaker
 }
 
 /* Executes one request of each shard that has any. Returns false if all rings were empty. */
-static bool serve_round(struct nats_handshaker *h)
+static bool serve_round(struct rp_handshaker *h)
 {
 	bool has_served = false;
 
@@ -76,7 +77,7 @@ static bool serve_round(struct nats_handshaker *h)
 
 static void *handshaker_main(void *ctx)
 {
-	struct nats_handshaker *h = ctx;
+	struct rp_handshaker *h = ctx;
 	bool is_last_pass;
 
 	do {
@@ -92,7 +93,7 @@ static void *handshaker_main(void *ctx)
 /* ---- On a shard ---- */
 
 /* Sends a request for which the ring has space. */
-static void submit(struct nats_handshaker *h, uint32_t shard, struct handshaker_request request)
+static void submit(struct rp_handshaker *h, uint32_t shard, struct handshaker_request request)
 {
 	int rc = rte_ring_sp_enqueue_elem(h->requests[shard], &request, sizeof(request));
 
@@ -100,17 +101,16 @@ static void submit(struct nats_handshaker *h, uint32_t shard, struct handshaker_
 	sem_post(&h->has_work);
 }
 
-void nats_handshaker_step(struct nats_handshaker *h, uint32_t shard, struct rp_nats_conn *conn,
-	struct rp_tls_session *session)
+void rp_handshaker_step(
+	struct rp_handshaker *h, uint32_t shard, void *conn, struct rp_tls_session *session)
 {
 	RP_ASSERT(!h->is_stopping);
 	submit(h, shard, (struct handshaker_request){REQUEST_STEP, session, conn});
 }
 
-void nats_handshaker_release(
-	struct nats_handshaker *h, uint32_t shard, struct rp_tls_session *session)
+void rp_handshaker_release(struct rp_handshaker *h, uint32_t shard, struct rp_tls_session *session)
 {
-	bool has_space = rte_ring_free_count(h->requests[shard]) > NATS_HANDSHAKER_LENT_MAX;
+	bool has_space = rte_ring_free_count(h->requests[shard]) > RP_HANDSHAKER_LENT_MAX;
 
 	if (has_space && !h->is_stopping)
 		submit(h, shard, (struct handshaker_request){REQUEST_RELEASE, session, NULL});
@@ -136,13 +136,14 @@ static struct rte_ring *requests_create(uint32_t slots)
 	return ring;
 }
 
-struct nats_handshaker *nats_handshaker_create(
-	struct rp_ring_set *rings, uint32_t shards, uint32_t threads, uint32_t slots)
+struct rp_handshaker *rp_handshaker_create(struct rp_ring_set *rings, enum rp_ring_msg_type done,
+	uint32_t shards, uint32_t threads, uint32_t slots)
 {
-	struct nats_handshaker *h = rp_zalloc(sizeof(*h) + threads * sizeof(h->threads[0]));
+	struct rp_handshaker *h = rp_zalloc(sizeof(*h) + threads * sizeof(h->threads[0]));
 
-	RP_ASSERT(shards <= RP_SHARDS_MAX && threads > 0 && slots >= NATS_HANDSHAKER_LENT_MAX);
+	RP_ASSERT(shards <= RP_SHARDS_MAX && threads > 0 && slots >= RP_HANDSHAKER_LENT_MAX);
 	h->rings = rings;
+	h->done = done;
 	h->shard_count = shards;
 	for (uint32_t i = 0; i < shards; i++)
 		h->requests[i] = requests_create(slots);
@@ -151,8 +152,8 @@ struct nats_handshaker *nats_handshaker_create(
 		int rc = pthread_create(&h->threads[h->thread_count], NULL, handshaker_main, h);
 
 		if (rc != 0) {
-			nats_handshaker_stop(h);
-			nats_handshaker_destroy(h);
+			rp_handshaker_stop(h);
+			rp_handshaker_destroy(h);
 			errno = rc;
 			return NULL;
 		}
@@ -161,7 +162,7 @@ struct nats_handshaker *nats_handshaker_create(
 	return h;
 }
 
-void nats_handshaker_stop(struct nats_handshaker *h)
+void rp_handshaker_stop(struct rp_handshaker *h)
 {
 	atomic_store(&h->is_stopping, true);
 	for (uint32_t i = 0; i < h->thread_count; i++)
@@ -170,7 +171,7 @@ void nats_handshaker_stop(struct nats_handshaker *h)
 		pthread_join(h->threads[i], NULL);
 }
 
-void nats_handshaker_destroy(struct nats_handshaker *h)
+void rp_handshaker_destroy(struct rp_handshaker *h)
 {
 	if (!h)
 		return;
