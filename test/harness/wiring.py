@@ -92,6 +92,16 @@ def total(cluster, name):
     return sum(node.stat(name) for node in cluster.nodes)
 
 
+def findings(node):
+    """Returns the findings of `ringpostctl doctor` for one node, by their names."""
+    report = json.loads(node.run_ctl("--local", "doctor", "-j", status=None).stdout)
+    return {finding["check"]: finding for finding in report["findings"]}
+
+
+def wait_finding(node, name):
+    return wait_until(f"the doctor reports {name}", lambda: findings(node).get(name))
+
+
 def exchange(cluster, queue, sizes):
     """Sends messages from the first node to the second and back, through a new queue."""
     clients = [nats_wire.connect(node.nats, wait_s=2 * WAIT_S) for node in cluster.nodes]

@@ -2,16 +2,20 @@
 /*
  * Checks that a port on a kernel interface will receive all of its frames. The drivers of such
  * ports start without an error even if most frames go to a queue or a socket that nobody reads.
- * This file also protects the MTU of a kernel interface that shares a NIC with a port.
+ * This file also protects the MTU of a kernel interface that shares a NIC with a port, and
+ * counts the frames that the packet sockets of a port miss.
  */
+#include <dirent.h>
 #include <errno.h>
 #include <net/if.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/ioctl.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
 #include <linux/ethtool.h>
+#include <linux/if_packet.h>
 #include <linux/sockios.h>
 
 #include <base/util/log.h>
@@ -111,6 +115,52 @@ int port_kernel_interface_check(
 	if (p->config.vlan != 0)
 		check_xdp_vlan(nic, interface);
 	return check_xdp_queues(p, nic, interface, error, error_size);
+}
+
+static bool is_packet_socket(int fd, unsigned interface)
+{
+	struct sockaddr_ll address = {0};
+	socklen_t length = sizeof(address);
+
+	if (getsockname(fd, (struct sockaddr *)&address, &length) != 0)
+		return false;
+	return address.sll_family == AF_PACKET && (unsigned)address.sll_ifindex == interface;
+}
+
+/* The driver has no function that returns its sockets. */
+void port_kernel_interface_find_sockets(struct port_nic *nic)
+{
+	struct rte_eth_dev_info info;
+	DIR *fds;
+
+	nic->packet_socket_count = 0;
+	if (rte_eth_dev_info_get(nic->ethdev_id, &info) != 0)
+		return;
+	fds = strcmp(info.driver_name, "net_af_packet") == 0 ? opendir("/proc/self/fd") : NULL;
+	if (!fds)
+		return;
+	for (const struct dirent *e = readdir(fds); e; e = readdir(fds)) {
+		int fd = e->d_name[0] == '.' ? -1 : atoi(e->d_name);
+
+		if (is_packet_socket(fd, info.if_index) && nic->packet_socket_count < RP_SHARDS_MAX)
+			nic->packet_sockets[nic->packet_socket_count++] = fd;
+	}
+	closedir(fds);
+}
+
+uint64_t port_kernel_interface_take_drops(const struct port_nic *nic)
+{
+	uint64_t drops = 0;
+
+	for (unsigned i = 0; i < nic->packet_socket_count; i++) {
+		struct tpacket_stats stats = {0};
+		socklen_t length = sizeof(stats);
+
+		/* The kernel clears the counters, so a newer driver counts no frame again. */
+		getsockopt(nic->packet_sockets[i], SOL_PACKET, PACKET_STATISTICS, &stats, &length);
+		drops += stats.tp_drops;
+	}
+	return drops;
 }
 
 int port_device_mtu(const struct rp_port *p, const struct rte_eth_dev_info *info, char *error,

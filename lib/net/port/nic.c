@@ -276,6 +276,7 @@ int port_nic_attach(struct port_nic *nic, char *error, size_t error_size)
 	atomic_store(&nic->events, 0);
 	nic->stats = (struct rte_eth_stats){0};
 	nic->crc_errors = 0;
+	port_kernel_interface_find_sockets(nic);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(watched_events); i++)
 		rte_eth_dev_callback_register(
 			nic->ethdev_id, watched_events[i], on_ethdev_event, nic);

@@ -277,6 +277,8 @@ struct port_nic {
 	uint16_t ethdev_id;	    /* valid while the device is attached */
 	struct rte_eth_stats stats; /* the device's counters at the last reading */
 	uint64_t crc_errors;
+	int packet_sockets[RP_SHARDS_MAX]; /* borrowed from the driver net_af_packet */
+	unsigned packet_socket_count;
 	atomic_uint events; /* enum port_event; set by EAL's interrupt thread */
 };
 
@@ -536,6 +538,15 @@ int port_kernel_interface_check_exists(
  */
 int port_kernel_interface_check(
 	const struct rp_port *p, const struct port_nic *nic, char *error, size_t error_size);
+
+/** Finds the packet sockets of an AF_PACKET device that has been attached. */
+void port_kernel_interface_find_sockets(struct port_nic *nic);
+
+/**
+ * Returns the frames that the kernel has dropped since the last call, because the ring of a packet
+ * socket was full. Older drivers of DPDK do not report those frames.
+ */
+uint64_t port_kernel_interface_take_drops(const struct port_nic *nic);
 
 /**
  * Chooses the MTU to configure on the port's device. A bifurcated driver applies that MTU to the

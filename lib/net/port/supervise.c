@@ -126,6 +126,7 @@ static void read_counters(struct rp_port *p, struct port_nic *nic)
 	accumulate(&c->nic_tx_packets, &last->opackets, now.opackets);
 	accumulate(&c->nic_tx_bytes, &last->obytes, now.obytes);
 	accumulate(&c->nic_rx_missed, &last->imissed, now.imissed);
+	c->nic_rx_missed += port_kernel_interface_take_drops(nic);
 	accumulate(&c->nic_rx_no_buffer, &last->rx_nombuf, now.rx_nombuf);
 	accumulate(&c->nic_rx_errors, &last->ierrors, now.ierrors);
 	accumulate(&c->nic_tx_errors, &last->oerrors, now.oerrors);

@@ -25,6 +25,15 @@ struct admin_interceptor {
 	char path[48], peer_path[48];
 };
 
+/** The counters from which Admin.Diagnose learns of trouble in the network. */
+struct admin_network_faults {
+	uint64_t no_route;
+	uint64_t rx_missed[RP_DATAPATH_PORTS_MAX];
+	uint64_t excess_syns;			   /**< SYNs that got a cookie, or found no space */
+	uint64_t good_cookies;			   /**< those of them that became a connection */
+	uint64_t link_handshakes, nats_handshakes; /**< inbound handshakes that have failed */
+};
+
 struct rp_admin {
 	struct rp_admin_config config;
 	/* Copies of the members of `config` that most methods use. */
@@ -89,6 +98,8 @@ int admin_diagnose_register(struct rp_admin *admin);
  * -ENOMEM or an error of admin_add_methods().
  */
 int admin_history_register(struct rp_admin *admin);
+/** Returns the increase of the network's faults during about the last minute. */
+struct admin_network_faults admin_history_faults(const struct rp_admin *admin);
 /** Registers Admin.Rank. Returns 0 or an error of admin_add_methods(). */
 int admin_rank_register(struct rp_admin *admin);
 /** Registers Admin.Drain. Returns 0 or an error of admin_add_methods(). */

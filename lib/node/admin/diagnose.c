@@ -39,6 +39,10 @@
 #define EXPIRY_NOTICE_S (30 * DAY_S)
 /** The age up to which a restart check serves a caller that polls. */
 #define RESTART_CHECK_AGE_NS (30 * RP_NS_PER_S)
+/** The frames that a port may miss in a minute, as when its shard is preempted once. */
+#define MISSED_FRAMES_MAX 100
+/** This many SYNs or handshakes that lead nowhere within a minute are a flood. */
+#define FLOOD_COUNT 500
 
 /** A finding, with the strings that it points to. */
 struct finding {
@@ -338,6 +342,81 @@ static void check_broken_paths(struct rp_admin *admin, struct findings *all)
 			from);
 		reported++;
 	}
+}
+
+/* ---- the network during the last minute ---- */
+
+static void check_route(struct findings *all, uint64_t dropped)
+{
+	struct finding *x;
+
+	if (dropped == 0)
+		return;
+	x = report(all, false, "no_route",
+		"the ports have dropped %" PRIu64
+		" TCP segment%s in the last minute, because they have no route to the sender, so clients in other subnets cannot connect",
+		dropped, dropped == 1 ? "" : "s");
+	REMEDY(x,
+		"set `gateway` in the port's entry of `ports`, because a port does not use the kernel's routes, and restart the node");
+}
+
+static void check_receive_ring(
+	struct findings *all, uint32_t port, const char *device, uint64_t missed)
+{
+	struct finding *x;
+
+	if (missed <= MISSED_FRAMES_MAX)
+		return;
+	x = report(all, false, "receive_ring_full",
+		"port %u (%.100s) has dropped %" PRIu64
+		" frames in the last minute, because its receive ring was full",
+		port, device, missed);
+	REMEDY(x,
+		"give each shard a core that nothing else uses, and add shards if the status page shows them busy; a larger receive ring, in a copy of the driver's file for ports[%u].driver_config, absorbs longer bursts",
+		port);
+}
+
+/* A storm of real clients gets cookies too, but returns them. */
+static void check_syns(struct findings *all, const struct admin_network_faults *faults)
+{
+	uint64_t unanswered =
+		faults->excess_syns - RP_MIN(faults->good_cookies, faults->excess_syns);
+	struct finding *x;
+
+	if (unanswered < FLOOD_COUNT)
+		return;
+	x = report(all, false, "syn_flood",
+		"the ports have received at least %" PRIu64
+		" SYNs in the last minute that led to no connection",
+		unanswered);
+	REMEDY(x,
+		"find the source with `ringpostctl capture`, and block it in the network, because the host's firewall does not see a port's traffic");
+}
+
+static void check_handshakes(
+	struct findings *all, const char *option, uint64_t failed, const char *remedy)
+{
+	struct finding *x;
+
+	if (failed < FLOOD_COUNT)
+		return;
+	x = report(all, false, "handshake_flood",
+		"%" PRIu64 " handshakes have failed at %s in the last minute", failed, option);
+	REMEDY(x, "%s", remedy);
+}
+
+static void check_network(struct rp_admin *admin, struct findings *all)
+{
+	const struct admin_network_faults faults = admin_history_faults(admin);
+
+	check_route(all, faults.no_route);
+	for (uint32_t i = 0; i < admin->config.port_count; i++)
+		check_receive_ring(all, i, admin->conf->ports[i].device, faults.rx_missed[i]);
+	check_syns(all, &faults);
+	check_handshakes(all, "links.listen", faults.link_handshakes,
+		"find the source in the node's log, and block it in the network unless it is a node");
+	check_handshakes(all, "nats.listen", faults.nats_handshakes,
+		"find the source with `ringpostctl show tcp` for a port, or with `ss` for the kernel; block a stranger in the network, and check that the clients trust the node's certificate");
 }
 
 /* ---- queues and consumers ---- */
@@ -943,6 +1022,7 @@ static void diagnose_reply(
 	check_restart(admin, all);
 	check_racks(admin, all);
 	check_broken_paths(admin, all);
+	check_network(admin, all);
 	for (uint32_t i = 0; i < queues->count; i++) {
 		struct rp_ranking_row *row = queues->sorted[i];
 

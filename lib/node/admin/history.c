@@ -3,6 +3,7 @@
 /*
  * Admin.History: returns the node's totals of the last ten minutes, so that the status page has
  * charts as soon as it opens. A timer collects the totals of the shards, one shard after another.
+ * The same timer samples the faults of the network for Admin.Diagnose.
  */
 
 #include <errno.h>
@@ -10,10 +11,13 @@
 
 #include <ringpost/v1/admin.pb-c.h>
 
+#include <net/port/port.h>
 #include <node/admin/admin_priv.h>
 
 #define INTERVAL_NS (2 * RP_NS_PER_S)
 #define SAMPLES_MAX 301
+/* The samples of the faults span one minute. */
+#define FAULT_SAMPLES_MAX 31
 
 struct admin_history {
 	struct rp_loop_timer timer;
@@ -23,6 +27,8 @@ struct admin_history {
 	Ringpost__V1__HistorySample sum; /**< the totals of the shards before that shard */
 	uint64_t count;			 /**< the samples taken; sample i is at i % SAMPLES_MAX */
 	Ringpost__V1__HistorySample samples[SAMPLES_MAX];
+	/** The same for the faults. The samples that have not been taken yet are zero. */
+	struct admin_network_faults faults_sum, faults[FAULT_SAMPLES_MAX];
 };
 
 static void totals_add(Ringpost__V1__HistorySample *sum, const struct rp_queues_totals *t)
@@ -38,6 +44,40 @@ static void totals_add(Ringpost__V1__HistorySample *sum, const struct rp_queues_
 	for (unsigned i = 0; i < RP_QUEUE_TIMES_BUCKETS; i++)
 		sum->waits += t->wait.buckets[i];
 	sum->wait_sum_us += t->wait.sum_ns / RP_NS_PER_US;
+}
+
+static void shard_faults_add(struct admin_network_faults *sum, const struct rp_datapath_snapshot *s)
+{
+	sum->no_route += s->tcp.drop_no_route;
+	sum->excess_syns += s->tcp.cookies_sent + s->tcp.listen_overflow;
+	sum->good_cookies += s->tcp.cookies_good;
+	for (unsigned i = 0; i < RP_LINK_REFUSAL_COUNT; i++)
+		sum->link_handshakes += s->links.refused[i];
+}
+
+static void node_faults_add(struct admin_network_faults *sum, const struct rp_admin *admin)
+{
+	for (uint32_t i = 0; i < admin->config.port_count; i++)
+		sum->rx_missed[i] = rp_port_counters(admin->config.ports[i])->nic_rx_missed;
+	if (admin->nats_state)
+		sum->nats_handshakes = admin->nats_state(admin->nats_ctx).handshakes_failed;
+}
+
+struct admin_network_faults admin_history_faults(const struct rp_admin *admin)
+{
+	const struct admin_history *h = admin->history;
+	const struct admin_network_faults *oldest = &h->faults[h->count % FAULT_SAMPLES_MAX];
+	struct admin_network_faults f =
+		h->faults[(h->count + FAULT_SAMPLES_MAX - 1) % FAULT_SAMPLES_MAX];
+
+	f.no_route -= oldest->no_route;
+	for (uint32_t i = 0; i < admin->config.port_count; i++)
+		f.rx_missed[i] -= oldest->rx_missed[i];
+	f.excess_syns -= oldest->excess_syns;
+	f.good_cookies -= oldest->good_cookies;
+	f.link_handshakes -= oldest->link_handshakes;
+	f.nats_handshakes -= oldest->nats_handshakes;
+	return f;
 }
 
 static void on_history_snapshot(void *ctx);
@@ -59,10 +99,13 @@ static void on_history_snapshot(void *ctx)
 	struct admin_history *h = admin->history;
 
 	totals_add(&h->sum, &h->snapshot.queue);
+	shard_faults_add(&h->faults_sum, &h->snapshot);
 	if (++h->shard < admin->config.self.shards) {
 		shard_ask(admin);
 		return;
 	}
+	node_faults_add(&h->faults_sum, admin);
+	h->faults[h->count % FAULT_SAMPLES_MAX] = h->faults_sum;
 	h->sum.at_us = rp_loop_now_ns(admin->loop) / RP_NS_PER_US;
 	h->samples[h->count++ % SAMPLES_MAX] = h->sum;
 	rp_loop_timer_in(admin->loop, &h->timer, INTERVAL_NS);
@@ -75,6 +118,7 @@ static void on_history_timer(void *ctx)
 	if (admin_node_state(admin).stopping)
 		return;
 	ringpost__v1__history_sample__init(&admin->history->sum);
+	admin->history->faults_sum = (struct admin_network_faults){0};
 	admin->history->shard = 0;
 	shard_ask(admin);
 }

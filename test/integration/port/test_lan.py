@@ -10,7 +10,6 @@ import json
 import os
 import socket
 import time
-from pathlib import Path
 
 import pytest
 
@@ -18,7 +17,8 @@ from harness import packets
 from harness.common import WAIT_S, run, skip, wait_until
 from harness.namespaces import sh
 from harness.nats_wire import THREE_SHARDS, Client, connect
-from harness.wiring import cable, exchange_on_link, play_host, total, wired_cluster
+from harness.threads import shard_threads
+from harness.wiring import cable, exchange_on_link, play_host, total, wait_finding, wired_cluster
 
 NODE4, NODE6 = "10.78.0.1", "fd78::1"
 LINK_PORT = 7400
@@ -68,6 +68,7 @@ def test_no_route(start_node):
             inspect(node)
     assert node.stat("tcp_connections") == 0
     connect(node.nats).add_queue("q")
+    assert "`gateway`" in wait_finding(node, "no_route")["remedy"]
 
 
 @pytest.mark.parametrize("family, base, length", [("ipv4", "10.78.0.", 32), ("ipv6", "fd78::", 128)])
@@ -127,6 +128,7 @@ def test_absent_hosts(start_node):
     inspect(node)
     assert node.stat("tcp_cookies_sent") > 0
     assert node.stat("net_drop_nomem_tx") == node.stat("tcp_alloc_failed") == 0
+    wait_finding(node, "syn_flood")
 
 
 @contextlib.contextmanager
@@ -144,12 +146,6 @@ def stopped(*threads):
     finally:
         for thread in threads:
             ptrace(detach, thread, None, None)
-
-
-def shard_threads(node):
-    """Returns the thread ids of the shards, in the order of the shards."""
-    names = {int(task.name): (task / "comm").read_text() for task in Path(f"/proc/{node.process.pid}/task").iterdir()}
-    return sorted((thread for thread, name in names.items() if "worker" in name), key=names.get)
 
 
 def ping(icmp):
