@@ -23,7 +23,7 @@
 /** The methods that the page may call. None of these methods changes a queue or the node. */
 static const char *const page_methods[] = {"Status", "Nodes", "Links", "Route", "Copies", "Queues",
 	"Settings", "Quotas", "Consumers", "Messages", "Tasks", "Trace", "Rank", "Diagnose",
-	"History", NULL};
+	"History", "Stats", NULL};
 
 /* Trusted Types make the browser refuse every assignment of a string as HTML. */
 static const struct rp_http_field page_headers[] = {

@@ -17,8 +17,8 @@ from integration.durable.clusters import make_cluster
 from modules.nats.job_clients import requester, worker
 
 READING = ("Status", "Nodes", "Links", "Route", "Queues", "Consumers", "Messages", "Trace", "Rank", "Diagnose", "History",
-           "Quotas")
-OTHERS = ("Clear", "Cancel", "Drain", "SafeToStop", "Reload", "Log", "Impair", "ResetPort", "Config", "Capture", "Stats", "Task")
+           "Quotas", "Stats")
+OTHERS = ("Clear", "Cancel", "Drain", "SafeToStop", "Reload", "Log", "Impair", "ResetPort", "Config", "Capture", "Task")
 HOSTILE = "<img src=x onerror=hacked=1>\"'&#?\u202e"
 
 
@@ -205,7 +205,7 @@ def visit_nodes(c, b):
     b.wait_text("order queues n0", "root n2")
     b.screenshot("usage")
     b.click("Nodes")
-    b.wait_text("n1 n2 up", "n2 n0 up")
+    b.wait_text("n1 n2 up kernel", "n2 n0 up kernel", "n2 shard 0")
     c.nodes[1].kill()
     b.wait_text("The figures are incomplete: node n1", "n1 no answer ? ?", "1 node unreachable", "peer unreachable")
     b.screenshot("nodes")
@@ -246,6 +246,22 @@ def test_browser(enter, start):
     visit_nodes(c, b)
     assert not b.problems, b.problems
     assert all(url.startswith(c.nodes[0].client + "/") for url in b.urls), b.urls
+
+
+@pytest.mark.long
+@pytest.mark.cluster(port="vhost")
+def test_ports(enter, cluster):
+    """The nodes are joined as in the quickstart. The page shows their traffic, and then a cable that drops every frame."""
+    b = enter(Browser())
+    b.open(f"http://{cluster.nodes[0].client}/ui#/nodes")
+    b.wait_text("n0 ports[0] up", "n1 ports[0] up", "n0 n1 up DPDK ports[0]", "n1 shard 0")
+    # The links' heartbeats are traffic too.
+    wait_until("both ports have rates", lambda: len(re.findall(r"[1-9][\d.]* k?bit/s", b.text())) >= 4)
+    b.screenshot("ports")
+    cluster.nodes[0].ctl("impair", "0", "drop=1")
+    wait_until("the fallback carries the messages", lambda: re.search(r"n0 n1 \w+ fallback", b.text()))
+    wait_until("the port shows its drops", lambda: re.search(r"\d \(\+[\d.]+/s\)", b.text()))
+    assert not b.problems, b.problems
 
 
 @pytest.mark.long

@@ -6,7 +6,7 @@
 // view has two functions: load() fetches the data, and draw() turns the data into elements.
 
 import {CallError, Cluster, CONSUMER_SCORES, QUEUE_SCORES, call, firstMessages, hex, listTasks, logIn, logOut, trackConsumers, trackQueues, user} from "/ui/cluster.js";
-import {DASH, age, banner, bar, bytes, card, chart, compact, count, duration, el, meter, moveCursor, note, patch, percent, pill, rate, stateColour, table, tiles} from "/ui/widgets.js";
+import {DASH, age, banner, bar, bitRate, bytes, card, chart, compact, count, duration, el, meter, moveCursor, note, patch, percent, pill, rate, stateColour, table, tiles} from "/ui/widgets.js";
 
 const REFRESH_MS = 2000;
 const ROW_LIMITS = [25, 100, 500];
@@ -299,6 +299,46 @@ function nodeTable(cluster) {
 	], cluster.members);
 }
 
+const RX_DROPS = ["nic_rx_missed", "nic_rx_errors", "impair_rx_drops"];
+const TX_DROPS = ["tx_full_drops", "tx_down_drops", "tx_nomem_drops", "tx_size_drops", "tx_refused_drops", "nic_tx_errors", "impair_tx_drops"];
+
+// Shows the frames that a port has dropped since the start, and the rate while it drops frames.
+function drops(port, names) {
+	const sum = figures => names.reduce((n, name) => n + figures[name], 0);
+	return [count(sum(port.counters)), sum(port.rates) > 0 && el("b.red", ` (+${compact(sum(port.rates))}/s)`)];
+}
+
+function portState({link_up, bond_members, bond_members_up}) {
+	if (!link_up)
+		return pill("down");
+	return pill(bond_members_up < bond_members ? `${bond_members_up} of ${bond_members} NICs up` : "up");
+}
+
+const portTable = ports => table([
+	["Port", "text", p => [el("b", p.member.label), ` ports[${p.index}]`]],
+	["State", "state", p => portState(p.counters)],
+	["Speed", "number", p => bitRate(p.counters.speed_bytes || NaN)],
+	["Packets in/s", "number", p => compact(p.rates.rx_packets)],
+	["Packets out/s", "number", p => compact(p.rates.tx_packets)],
+	["In", "number", p => bitRate(p.rates.rx_bytes)],
+	["Out", "number", p => bitRate(p.rates.tx_bytes)],
+	["Dropped in", "number", p => drops(p, RX_DROPS)],
+	["Dropped out", "number", p => drops(p, TX_DROPS)],
+], ports);
+
+const loadTable = loads => table([
+	["Node", "text", l => el("b", l.member.label)],
+	["Load", "wrap.loads", l => l.shares.map((share, i) => el("span", el("span.muted", `shard ${i} `), meter(share), el("span.share", percent(share))))],
+], loads);
+
+// Shows what carries the messages to a peer.
+function carrier(l) {
+	if (l.state !== "up")
+		return l.grpc_up ? pill("fallback") : pill("nothing", "red");
+	const path = l.paths.find(p => p.active) ?? l.bundle_links[0];
+	return path?.transport === "tcp" ? [pill("DPDK", "blue"), ` ports[${path.port}]`] : pill("kernel", "muted");
+}
+
 async function loadFindings(cluster) {
 	const results = await cluster.askAll("Diagnose", {polls: true});
 	const list = results.flatMap(({member, reply}) => reply.findings.map(f => ({...f, member})));
@@ -379,7 +419,7 @@ const overview = {
 			charts(points, CLUSTER_WORDS),
 			card("Deepest queues", link(url("queues"), "All queues"),
 				queueTable(cluster, queues.rows.slice(0, OVERVIEW_QUEUES), "There are no queues yet. A queue exists as soon as a client uses its name.")),
-			card("Nodes", link(url("nodes"), "Links"), nodeTable(cluster)),
+			card("Nodes", link(url("nodes"), cluster.total("ports") > 0 ? "Ports, lcores and links" : "Lcores and links"), nodeTable(cluster)),
 		];
 	},
 };
@@ -514,8 +554,11 @@ const replicas = {
 
 const nodes = {
 	tab: "Nodes",
-	load: async cluster => (await cluster.askAll("Links")).flatMap(({member, reply}) => reply.links.map(l => ({...l, member}))),
-	draw(cluster, links) {
+	async load(cluster) {
+		const [results, ports, loads] = await Promise.all([cluster.askAll("Links"), cluster.ports(), cluster.loads()]);
+		return {links: results.flatMap(({member, reply}) => reply.links.map(l => ({...l, member}))), ports, loads};
+	},
+	draw(cluster, {links, ports, loads}) {
 		const sum = (l, field) => l.bundle_links.reduce((n, b) => n + b[field], 0);
 		const conditions = cluster.members.flatMap(member => (member.status?.conditions ?? []).map(c => ({...c, member})));
 		links.sort((a, b) => (a.state === "up") - (b.state === "up"));
@@ -528,10 +571,13 @@ const nodes = {
 				["For", "number", c => duration(c.duration_ns)],
 				["Cause and remedy", "wrap", c => withCommands(c.message)],
 			], conditions)),
+			ports.length > 0 && card("DPDK ports", el("span.muted", "Drops are frames since the node's start"), portTable(ports)),
+			card("Lcores", el("span.muted", "The share of the last second in which each shard had work"), loadTable(loads)),
 			card("Links", el("span.muted", "Each end reports its own view"), table([
 				["From", "text", l => el("b", l.member.label)],
 				["To", "text", l => cluster.label(l.node)],
 				["Link", "", l => pill(l.state, l.state === "up" ? "green" : "red")],
+				["Reached by", "", carrier],
 				["gRPC fallback", "", l => !l.grpc_up ? pill("down") : l.fallback_streams > 0 ? pill("in use") : pill("standby", "muted")],
 				["Round trip", "number", l => age(l.rtt_ns)],
 				["Up for", "number", l => age(l.up_ns)],

@@ -10,6 +10,7 @@ const STEP_MS = 2000;
 const TRACKED_MAX = 2000;
 const REDIRECTS_MAX = 4;
 const MESSAGES_WANTED = 10, MESSAGE_CALLS_MAX = 20, MESSAGE_PAUSE_MS = 20;
+const PORT_METRICS = "ringpost_port_", LOAD_METRIC = "ringpost_shard_busy_ratio";
 const NOT_FOUND = 5, PERMISSION_DENIED = 7, UNAUTHENTICATED = 16;
 
 // A failed call. `code` is the gRPC status, and is undefined if no response has arrived.
@@ -52,6 +53,7 @@ export function logOut() {
 	sessionStorage.clear();
 	histories.clear();
 	tracked.clear();
+	portSamples.clear();
 }
 
 // Converts a node id from the decimal form of a response to the form that operators see.
@@ -193,6 +195,19 @@ export class Cluster {
 		return {rows: rows.slice(0, request.limit), matched: results.reduce((sum, r) => sum + r.reply.matched, 0)};
 	}
 
+	// Returns the DPDK ports of all members. A port has its `member`, its `index`, its `counters`, and their `rates`.
+	async ports() {
+		const results = await this.askAll("Stats", {prefix: PORT_METRICS}, this.members.filter(m => m.status?.ports > 0));
+		return results.flatMap(({member, reply, received_ms}) => [...sumByPort(reply.metrics)].map(([index, counters]) =>
+			({member, index, counters, rates: portRates(`${member.node}/${index}`, member.status.incarnation, counters, received_ms)})));
+	}
+
+	// Returns the members that answer, each with the busy share of each shard's lcore.
+	async loads() {
+		const results = await this.askAll("Stats", {prefix: LOAD_METRIC});
+		return results.map(({member, reply}) => ({member, shares: reply.metrics.map(m => m.value / m.parts)}));
+	}
+
 	// Returns the points of the cluster's charts.
 	async history() {
 		const historyOf = m => histories.get(m.node) ?? histories.set(m.node, {samples: []}).get(m.node);
@@ -236,6 +251,27 @@ function compareNames(a, b) {
 const histories = new Map();
 // The recent points of the queues and consumers that the page has shown, least recently seen first.
 const tracked = new Map();
+// The latest counters of each port, by node and index.
+const portSamples = new Map();
+
+// Returns the metrics of the ports by port, without their prefix and summed over the port's queues.
+function sumByPort(metrics) {
+	const sums = new Map();
+	for (const m of metrics) {
+		const key = m.labels.match(/port="(\d+)"/)[1], name = m.name.slice(PORT_METRICS.length);
+		const sum = sums.get(key) ?? sums.set(key, {}).get(key);
+		sum[name] = (sum[name] ?? 0) + m.value;
+	}
+	return sums;
+}
+
+// Records a port's counters, and returns their increase in a second. The rates are unknown at first, and after a restart.
+function portRates(key, incarnation, counters, ms) {
+	const before = portSamples.get(key), seconds = (ms - before?.ms) / 1000;
+	const usable = before?.incarnation === incarnation && seconds < 60;
+	portSamples.set(key, {incarnation, counters, ms});
+	return Object.fromEntries(Object.entries(counters).map(([name, value]) => [name, usable ? (value - before.counters[name]) / seconds : NaN]));
+}
 
 // Returns a point of a chart from two samples of counters that are `seconds` apart.
 function pointBetween(before, now, seconds) {

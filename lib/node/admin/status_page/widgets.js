@@ -78,6 +78,11 @@ export const bytes = format(n => {
 	return `${rounded(n / 1024 ** step)}\u00a0${["B", "KiB", "MiB", "GiB", "TiB"][step]}`;
 });
 
+export const bitRate = format(bytesPerSecond => {
+	const bits = bytesPerSecond * 8, step = Math.min(3, Math.floor(Math.log10(Math.max(bits, 1)) / 3));
+	return `${rounded(bits / 1000 ** step)}\u00a0${["", "k", "M", "G"][step]}bit/s`;
+});
+
 export const duration = format(ns => {
 	const units = [[172800e9, 86400e9, "d"], [7200e9, 3600e9, "h"], [120e9, 60e9, "min"], [1e9, 1e9, "s"], [1e6, 1e6, "ms"], [0, 1e3, "\u00b5s"]];
 	const [, size, name] = units.find(([from]) => Math.abs(ns) >= from);
