@@ -6,7 +6,7 @@
  *   ca.pem, ca.key, cluster-secret, root-password    what all hosts have in common
  *   env                                              the variables of the command-line clients
  *   members/NAME                                     the address of each host
- *   ports/NAME                                       its DPDK port, if clients use that port
+ *   ports/NAME                                       its DPDK port, as on the command line
  *   hosts/NAME/                                      the files for /etc/ringpost on that host
  *   edge/                                            the same for the hosts of all edge nodes
  *   crl.pem                                          the operator's revocation list, if any
@@ -19,6 +19,7 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <regex.h>
 #include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
@@ -29,6 +30,7 @@
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/units.h>
+#include <node/conf/conf.h>
 
 #include "authority.h"
 #include "commands.h"
@@ -37,15 +39,21 @@
 /* The limits of the option initial_cluster. */
 #define HOSTS_MAX 32
 #define NAME_BYTES 128
+#define DEVICE_BYTES 256
 #define FILE_BYTES_MAX 65536
 #define SECRET_BYTES 32
 #define PASSWORD_BYTES 24
 /* A run creates 9 common paths, 7 paths for the edge nodes, and 10 paths for each host. */
 #define CREATED_MAX (9 + 7 + 10 * HOSTS_MAX)
 
-/* Where clients reach a DPDK port. The two texts are equal if only one is known. */
+/* A DPDK port. */
 struct port {
+	/* Where clients reach the port. The two texts are equal if only one is known. */
 	char name[NAME_BYTES], address[NAME_BYTES];
+	/*
+	 * These are empty if the operator writes the entry of `ports`. `subnet` is ADDRESS/PREFIX.
+	 */
+	char device[DEVICE_BYTES], subnet[NAME_BYTES], gateway[NAME_BYTES];
 };
 
 struct host {
@@ -54,7 +62,7 @@ struct host {
 	char url_host[NAME_BYTES + 2]; /* The address, in brackets if it is an IPv6 address. */
 	bool is_member;		       /* An earlier run has recorded the host. */
 	bool is_wanted;		       /* The command line names the host. */
-	struct port port;	       /* Empty unless clients use a port. */
+	struct port port;	       /* Empty without a port. */
 	bool has_new_port;	       /* No earlier run has recorded the port. */
 };
 
@@ -66,6 +74,7 @@ struct plan {
 	struct identity ca;
 	char *secret, *password;
 	char *revocations; /* The text of crl.pem, or NULL. */
+	char *kept;	   /* With --from: that configuration, and the port. Otherwise NULL. */
 	char *created[CREATED_MAX];
 	unsigned created_count;
 };
@@ -138,10 +147,9 @@ static int file_create(
 	return rc;
 }
 
-/* Reads a file of the folder into an allocated text. */
-static int file_read(const struct plan *p, const char *directory, const char *name, char **text)
+/* Reads a file into an allocated text. */
+static int path_read(const char *path, const char *remedy, char **text)
 {
-	char *path = rp_format("%s/%s%s", p->folder, directory, name);
 	int fd = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK), rc = 0;
 	ssize_t length;
 
@@ -149,10 +157,21 @@ static int file_read(const struct plan *p, const char *directory, const char *na
 	length = fd < 0 ? -1 : read(fd, *text, FILE_BYTES_MAX);
 	if (length == 0)
 		errno = ENODATA;
-	if (length <= 0)
-		rc = fail_on("read", path, "; restore the file from a copy of the folder");
+	if (length == FILE_BYTES_MAX)
+		errno = EFBIG;
+	if (length <= 0 || length == FILE_BYTES_MAX)
+		rc = fail_on("read", path, remedy);
 	if (fd >= 0)
 		close(fd);
+	return rc;
+}
+
+/* Reads a file of the folder into an allocated text. */
+static int file_read(const struct plan *p, const char *directory, const char *name, char **text)
+{
+	char *path = rp_format("%s/%s%s", p->folder, directory, name);
+	int rc = path_read(path, "; restore the file from a copy of the folder", text);
+
 	free(path);
 	return rc;
 }
@@ -211,30 +230,108 @@ static bool pair_parse(
 	return is_host_name(address) || is_ipv6_host(address);
 }
 
-/* Parses a port's ADDRESS, NAME or NAME=ADDRESS. Returns false for any other text. */
-static bool port_parse(struct port *port, const char *text)
+/* Returns true if an extended regular expression matches a part of the text. */
+static bool matches(const char *text, const char *pattern)
 {
-	bool is_valid = pair_parse(text, strlen(text), port->name, port->address);
+	regex_t regex;
+	int rc = regcomp(&regex, pattern, REG_EXTENDED | REG_NOSUB);
 
-	if (!is_valid || strcmp(port->name, port->address) == 0)
-		return is_valid;
-	return is_host_name(port->name) && !is_ip_address(port->name) &&
-	       is_ip_address(port->address);
+	RP_ASSERT(rc == 0);
+	rc = regexec(&regex, text, 0, NULL, 0);
+	regfree(&regex);
+	return rc == 0;
 }
 
-/* Parses NAME[=ADDRESS][,PORT]. Returns false for any other word. */
-static bool host_parse(struct host *h, const char *word)
+/* Returns true for a PCI address, a MAC address or a virtual device, with arguments KEY=VALUE. */
+static bool is_device(const char *text)
+{
+	return matches(text, "^(([[:xdigit:]]{4,8}:)?[[:xdigit:]]{2}:[01][[:xdigit:]]\\.[0-7]"
+			     "|([[:xdigit:]]{2}:){5}[[:xdigit:]]{2}|net_[[:alnum:]_-]+)"
+			     "(,[[:alnum:]_-]+=[^,\"\\[:space:][:cntrl:]]*)*$");
+}
+
+/* Returns true if a device's arguments have an option of `ports`, or a misspelt gateway. */
+static bool has_foreign_argument(const char *device)
+{
+	return matches(device,
+		",(mtu|vlan|dscp|ipv4|ipv6|members|bond_mode|gw|gateway)=|=[0-9]+(\\.[0-9]+){3}(,|$)");
+}
+
+/* Appends a part of the command line to a field. Returns false if the part does not fit. */
+static bool field_append(char *field, size_t size, const char *part, size_t length)
+{
+	size_t used = strlen(field);
+
+	if (used + length >= size)
+		return false;
+	memcpy(field + used, part, length);
+	return true;
+}
+
+/* Parses the first `length` bytes of ",gateway=...", ",device=..." or an argument of the device. */
+static bool port_setting_parse(struct port *port, const char *text, size_t length)
+{
+	const size_t value_at = strcspn(text, "=") + 1;
+
+	if (strncmp(text, ",gateway=", value_at) == 0 && value_at < length)
+		return !port->gateway[0] &&
+		       field_append(port->gateway, NAME_BYTES, text + value_at, length - value_at);
+	if (strncmp(text, ",device=", value_at) == 0 && value_at < length)
+		return !port->device[0] &&
+		       field_append(port->device, DEVICE_BYTES, text + value_at, length - value_at);
+	return port->device[0] && field_append(port->device, DEVICE_BYTES, text, length);
+}
+
+/* Parses what follows a port's address. Returns as port_parse(). */
+static const char *port_settings_parse(struct port *port, const char *text)
+{
+	size_t length = strcspn(text, ",");
+	bool has_prefix =
+		length > 1 && length <= strlen("/128") && strspn(text, "/0123456789") == length;
+
+	if (!has_prefix || !is_ip_address(port->address))
+		return "a port with a device needs an IP address with a prefix length, as in 10.91.0.11/24";
+	strcpy(port->subnet, port->address);
+	field_append(port->subnet, NAME_BYTES, text, length);
+	for (text += length; *text; text += length) {
+		length = 1 + strcspn(text + 1, ",");
+		if (!port_setting_parse(port, text, length))
+			return "after the port's address, give device=DEVICE and optionally gateway=ROUTER, each once";
+	}
+	if (!is_device(port->device))
+		return "the port needs device=DEVICE, with a PCI address such as 0000:00:10.0, a MAC address, or a virtual device such as net_af_packet0,iface=eth1";
+	if (has_foreign_argument(port->device))
+		return "only gateway=ROUTER and the driver's own arguments may follow the device; put other options of the port into ringpost.yml";
+	if (port->gateway[0] && !is_ip_address(port->gateway))
+		return "the port's gateway must be an IP address";
+	return NULL;
+}
+
+/* Parses a port into a zeroed struct. Returns NULL, or what is wrong with the text. */
+static const char *port_parse(struct port *port, const char *text)
+{
+	size_t length = strcspn(text, "/,");
+	bool is_valid = pair_parse(text, length, port->name, port->address);
+
+	if (is_valid && strcmp(port->name, port->address) != 0)
+		is_valid = is_host_name(port->name) && !is_ip_address(port->name) &&
+			   is_ip_address(port->address);
+	if (!is_valid)
+		return "the ADDRESS, NAME or NAME=ADDRESS of a DPDK port must follow the first comma";
+	return text[length] ? port_settings_parse(port, text + length) : NULL;
+}
+
+/* Parses NAME[=ADDRESS][,PORT]. Returns NULL, or what is wrong with the word. */
+static const char *host_parse(struct host *h, const char *word)
 {
 	size_t length = strcspn(word, ",");
-	bool is_valid;
 
 	*h = (struct host){0};
-	is_valid = pair_parse(word, length, h->name, h->address);
-	if (is_valid && word[length] == ',')
-		is_valid = port_parse(&h->port, word + length + 1);
+	if (!pair_parse(word, length, h->name, h->address) || !is_host_name(h->name))
+		return "expected NAME or NAME=ADDRESS, with a host name and an IP address or a DNS name, and without a TCP port";
 	snprintf(h->url_host, sizeof(h->url_host), is_ipv6_host(h->address) ? "[%s]" : "%s",
 		h->address);
-	return is_valid && is_host_name(h->name);
+	return word[length] == ',' ? port_parse(&h->port, word + length + 1) : NULL;
 }
 
 static bool has_port(const struct host *h)
@@ -301,14 +398,12 @@ static int port_request(struct plan *p, struct host *h, const struct port *port)
 static int host_request(struct plan *p, const char *word)
 {
 	struct host h, *known;
-	bool is_valid = host_parse(&h, word);
+	const char *fault = host_parse(&h, word);
 	bool has_address = word[strcspn(word, "=,")] == '=';
 	struct port port = h.port;
 
-	if (!is_valid)
-		return bad_usage(
-			"\"%s\" is not a host; expected NAME or NAME=ADDRESS, with a host name and an IP address or a DNS name, and without a TCP port; a comma and the ADDRESS, NAME or NAME=ADDRESS of a DPDK port may follow",
-			word);
+	if (fault)
+		return bad_usage("\"%s\" is not a host; %s", word, fault);
 	if (path_exists(p, "hosts/", h.name)) {
 		fprintf(stderr,
 			"ringpostctl: %s/hosts/%s exists; name only the new hosts, or move that folder away to get a new certificate\n",
@@ -381,7 +476,7 @@ static int port_load(const struct plan *p, struct host *h)
 	bool is_valid;
 
 	text[strcspn(text, "\n")] = '\0';
-	is_valid = port_parse(&h->port, text);
+	is_valid = port_parse(&h->port, text) == NULL;
 	if (rc == 0 && !is_valid) {
 		fprintf(stderr,
 			"ringpostctl: %s/ports/%s is not the address of a port; correct or delete the file\n",
@@ -400,7 +495,7 @@ static int member_load(struct plan *p, const char *name)
 	bool is_valid;
 
 	word = rp_format("%s=%.*s", name, (int)strcspn(address, "\n"), address);
-	is_valid = host_parse(&h, word);
+	is_valid = host_parse(&h, word) == NULL;
 	h.is_member = true;
 	if (rc == 0 && !is_valid) {
 		fprintf(stderr,
@@ -551,33 +646,53 @@ static int cluster_load(struct plan *p)
 
 /* ---- The files of a host ---- */
 
-static void nats_options_print(FILE *out, const struct host *h, const char *listen)
+/* A host may resolve its own name to a loopback address, as Debian's installer arranges. */
+static const char *listen_host_of(const struct host *h)
 {
-	fputs("nats:\n", out);
-	if (is_ipv6_host(h->port.address))
-		fprintf(out, "  listen: [\"%s:4222\", \"[%s]:4222\"]\n", listen, h->port.address);
-	else if (is_ip_address(h->port.address))
-		fprintf(out, "  listen: [\"%s:4222\", \"%s:4222\"]\n", listen, h->port.address);
+	return is_ip_address(h->address) ? h->url_host : "0.0.0.0";
+}
+
+/* Returns the allocated address of the NATS listener on a port whose IP address is known. */
+static char *port_listener(const struct port *port)
+{
+	return rp_format(is_ipv6_host(port->address) ? "[%s]:4222" : "%s:4222", port->address);
+}
+
+static void nats_listen_print(FILE *out, const struct host *h)
+{
+	char *on_port = port_listener(&h->port);
+
+	if (is_ip_address(h->port.address))
+		fprintf(out, "  listen: [\"%s:4222\", \"%s\"]\n", listen_host_of(h), on_port);
 	else
-		fprintf(out, "  listen: \"%s:4222\"\n", listen);
-	fprintf(out, "  advertise: \"%s:4222\"\n", h->url_host);
+		fprintf(out, "  listen: \"%s:4222\"\n", listen_host_of(h));
 	if (has_port(h) && !is_ip_address(h->port.name))
 		fprintf(out, "  port_advertise: \"%s:4222\"\n", h->port.name);
-	fputs("  tls: true\n", out);
+	free(on_port);
+}
+
+static void ports_option_print(FILE *out, const struct port *port)
+{
+	if (!port->device[0])
+		return;
+	fprintf(out, "ports:\n  - device: \"%s\"\n    %s: \"%s\"\n", port->device,
+		is_ipv6_host(port->address) ? "ipv6" : "ipv4", port->subnet);
+	if (port->gateway[0])
+		fprintf(out, "    gateway: \"%s\"\n", port->gateway);
 }
 
 static void host_options_print(FILE *out, const struct host *h)
 {
-	/* A host may resolve its own name to a loopback address, as Debian's installer arranges. */
-	const char *listen = is_ip_address(h->address) ? h->url_host : "0.0.0.0";
-
 	fprintf(out,
 		"name: \"%s\"\n"
 		"data_dir: /var/lib/ringpost\n"
 		"listen_client_urls: \"https://%s:2379\"\n"
 		"advertise_client_urls: \"https://%s:2379\"\n",
-		h->name, listen, h->url_host);
-	nats_options_print(out, h, listen);
+		h->name, listen_host_of(h), h->url_host);
+	ports_option_print(out, &h->port);
+	fputs("nats:\n", out);
+	nats_listen_print(out, h);
+	fprintf(out, "  advertise: \"%s:4222\"\n  tls: true\n", h->url_host);
 	fputs("auth:\n"
 	      "  required: true\n"
 	      "  root_password_file: /etc/ringpost/root-password\n",
@@ -656,7 +771,8 @@ static int node_files_write(struct plan *p, const char *directory, const struct 
 	if (rc == 0)
 		rc = directory_create(p, rp_format("%s/%s", p->folder, directory));
 	if (rc == 0)
-		rc = file_create(p, directory, "ringpost.yml", 0644, configuration);
+		rc = file_create(
+			p, directory, "ringpost.yml", 0644, h && p->kept ? p->kept : configuration);
 	if (rc == 0)
 		rc = file_create(p, directory, "node.pem", 0644, node.certificate);
 	if (rc == 0)
@@ -672,7 +788,11 @@ static int node_files_write(struct plan *p, const char *directory, const struct 
 
 static int port_write(struct plan *p, const struct host *h)
 {
-	char *text = rp_format("%s=%s\n", h->port.name, h->port.address);
+	const struct port *port = &h->port;
+	char *text = port->device[0] ? rp_format("%s=%s,device=%s%s%s\n", port->name, port->subnet,
+					       port->device, port->gateway[0] ? ",gateway=" : "",
+					       port->gateway)
+				     : rp_format("%s=%s\n", port->name, port->address);
 	int rc = directory_create(p, rp_format("%s/ports", p->folder));
 
 	if (rc == 0)
@@ -698,6 +818,180 @@ static int host_write(struct plan *p, const struct host *h)
 	return rc;
 }
 
+/* ---- The check of a port, and its addition to the operator's configuration ---- */
+
+/* Loads a configuration as the node will, and prints its errors. The caller frees `conf`. */
+static bool configuration_load(struct rp_conf *conf, const char *origin, const char *text)
+{
+	struct rp_conf_report report;
+	bool is_valid = true;
+
+	rp_conf_load_text(
+		origin, text, strlen(text), 1, (char *[]){"ringpostd", NULL}, conf, &report);
+	for (const struct rp_conf_message *m = report.messages; m < report.messages + report.count;
+		m++) {
+		/* The files that a configuration names are on the host, and not here. */
+		if (m->severity != RP_CONF_ERROR || strstr(m->path, "_file"))
+			continue;
+		fprintf(stderr, "ringpostctl: %s: %s%s%s\n", origin, m->path,
+			m->path[0] ? ": " : "", m->text);
+		is_valid = false;
+	}
+	rp_conf_report_free(&report);
+	return is_valid;
+}
+
+/* Refuses an address or a gateway with which the node would not start. */
+static int port_check(const struct host *h)
+{
+	struct rp_conf conf;
+	char *text;
+	size_t length;
+	FILE *out = open_memstream(&text, &length);
+	bool is_valid;
+
+	RP_ASSERT(out != NULL);
+	ports_option_print(out, &h->port);
+	fclose(out);
+	is_valid = configuration_load(&conf, h->name, text);
+	rp_conf_free(&conf);
+	free(text);
+	return is_valid ? 0 : 2;
+}
+
+/*
+ * Returns true if an entry of a list begins with `start`, and ends there or with a prefix length.
+ */
+static bool list_has(const struct rp_conf_list *list, const char *start)
+{
+	const size_t length = strlen(start);
+
+	for (const char **item = list->items; item < list->items + list->count; item++) {
+		if (strncmp(*item, start, length) == 0 && strchr("/", (*item)[length]))
+			return true;
+	}
+	return false;
+}
+
+/* Returns the index of the entry of `ports` that has all that is known of a port, or -1. */
+static int configuration_find_port(const struct rp_conf *conf, const struct port *port)
+{
+	const char *address = port->device[0] ? port->subnet : port->address;
+
+	for (unsigned i = 0; i < conf->ports_count; i++) {
+		const struct rp_conf_port *p = &conf->ports[i];
+		bool has_address = list_has(&p->ipv4, address) || list_has(&p->ipv6, address);
+		bool has_device = !port->device[0] || strcmp(p->device, port->device) == 0;
+		bool has_gateway = !port->gateway[0] || list_has(&p->gateway, port->gateway);
+
+		if (has_address && has_device && has_gateway)
+			return (int)i;
+	}
+	return -1;
+}
+
+/*
+ * Returns what the operator must correct in a configuration for it to serve a host's port, or NULL.
+ */
+static char *configuration_lack(const struct rp_conf *conf, const struct host *h)
+{
+	const int index = configuration_find_port(conf, &h->port);
+	char *listener = port_listener(&h->port);
+	char *lack = NULL;
+
+	if (strcmp(conf->name, h->name) != 0)
+		lack = rp_format(
+			"belongs to the node \"%s\"; fetch the file from %s", conf->name, h->name);
+	else if (index < 0)
+		lack = rp_format(
+			"has no entry of `ports` that matches the port %s; correct that option, or remove it and give the port's device",
+			h->port.address);
+	else if (rp_conf_nats_addresses_on(conf, index) == 0)
+		lack = rp_format("has its own nats.listen; add \"%s\" to that list", listener);
+	else if (!is_ip_address(h->port.name) && !conf->nats.port_advertise[0])
+		lack = rp_format(
+			"has its own nats.listen; also set nats.port_advertise to \"%s:4222\"",
+			h->port.name);
+	free(listener);
+	return lack;
+}
+
+/*
+ * Returns an allocated copy of a configuration with a host's port. The function replaces only the
+ * line of nats.listen as this command has written it, and leaves an existing `ports` alone.
+ */
+static char *configuration_add_port(const char *old, bool has_ports, const struct host *h)
+{
+	char *line = rp_format("\n  listen: \"%s:4222\"\n", listen_host_of(h));
+	const char *at = strstr(old, line);
+	char *text;
+	size_t length;
+	FILE *out = open_memstream(&text, &length);
+
+	RP_ASSERT(out != NULL);
+	if (at) {
+		fprintf(out, "%.*s\n", (int)(at - old), old);
+		nats_listen_print(out, h);
+	}
+	fputs(at ? at + strlen(line) : old, out);
+	if (!has_ports) {
+		fputc('\n', out);
+		ports_option_print(out, &h->port);
+	}
+	fclose(out);
+	free(line);
+	return text;
+}
+
+/* Sets p->kept from the file of --from. The result is loaded again, so no edit goes unchecked. */
+static int kept_create(struct plan *p, const struct host *h, const char *path)
+{
+	struct rp_conf before = {0}, after = {0};
+	char *old = NULL, *lack = NULL;
+	struct stat st;
+	int rc;
+
+	if (!h->is_member || !is_ip_address(h->port.address))
+		return bad_usage(
+			"--from adds a port to a member's configuration; name a member, and its port's address");
+	/* One read of a pipe could return only a part of the settings. */
+	if (stat(path, &st) == 0 && !S_ISREG(st.st_mode))
+		return bad_usage(
+			"--from: %s is not a regular file; copy the configuration with scp", path);
+	rc = path_read(path, "", &old);
+	if (rc == 0 && !configuration_load(&before, path, old))
+		rc = 1;
+	if (rc == 0) {
+		p->kept = configuration_add_port(old, before.ports_count > 0, h);
+		rc = configuration_load(&after, path, p->kept) ? 0 : 1;
+	}
+	if (rc == 0)
+		lack = configuration_lack(&after, h);
+	if (lack) {
+		fprintf(stderr, "ringpostctl: %s %s\n", path, lack);
+		rc = 1;
+	}
+	rp_conf_free(&before);
+	rp_conf_free(&after);
+	free(lack);
+	free(old);
+	return rc;
+}
+
+static int hosts_check(struct plan *p, const char *from_file)
+{
+	int rc = 0;
+
+	for (const struct host *h = p->hosts; rc == 0 && h < p->hosts + p->host_count; h++) {
+		if (!h->is_wanted)
+			continue;
+		rc = port_check(h);
+		if (rc == 0 && from_file)
+			rc = kept_create(p, h, from_file);
+	}
+	return rc;
+}
+
 /* ---- The command ---- */
 
 /* Names the options for a new port that this command cannot put into the node's configuration. */
@@ -715,22 +1009,41 @@ static void port_steps_print(const struct plan *p, const struct host *h, bool ke
 		printf("  #   nats.port_advertise must be %s:4222.\n", h->port.name);
 }
 
+/* Prints the commands that install some of a host's files, and then run `action`. */
+static void install_steps_print(
+	const struct plan *p, const struct host *h, const char *files, const char *action)
+{
+	fputs("  scp -r ", stdout);
+	shell_word_print(stdout, p->folder);
+	printf("/hosts/%s root@%s:ringpost-files\n"
+	       "  ssh root@%s 'install -g ringpost -m 440 ringpost-files/%s /etc/ringpost && rm -r ringpost-files%s'\n",
+		h->name, h->url_host, h->address, files, action);
+}
+
 static void host_steps_print(const struct plan *p, const struct host *h)
 {
 	/* A running node keeps its configuration, and loads a new certificate by itself. */
 	bool keeps_configuration = h->is_member && !grows_from_one(p);
 
-	if (h->has_new_port || (has_port(h) && !keeps_configuration))
+	if (p->kept) {
+		install_steps_print(p, h, "node.* ringpost-files/ringpost.yml",
+			" && ringpost-check-host && ringpostctl drain && ringpostctl safe-to-stop && systemctl restart ringpost");
+		return;
+	}
+	if (!h->port.device[0] && (h->has_new_port || (has_port(h) && !keeps_configuration)))
 		port_steps_print(p, h, keeps_configuration);
-	fputs("  scp -r ", stdout);
-	shell_word_print(stdout, p->folder);
-	printf("/hosts/%s root@%s:ringpost-files\n", h->name, h->url_host);
+	else if (h->has_new_port && keeps_configuration)
+		printf("  # The new ringpost.yml has the port, but none of your own settings, so these commands leave it out.\n"
+		       "  # For a running node, fetch /etc/ringpost/ringpost.yml from %s, remove %s/hosts/%s, and repeat `init` with --from FILE.\n",
+			h->name, p->folder, h->name);
+	else if (has_port(h) && !keeps_configuration)
+		printf("  # %s needs hugepages, and its NIC must be bound for DPDK; see ringpost-bind-nic(8) and ringpost-check-host(8).\n",
+			h->name);
 	if (keeps_configuration)
-		printf("  ssh root@%s 'install -g ringpost -m 440 ringpost-files/node.* /etc/ringpost && rm -r ringpost-files'\n",
-			h->address);
+		install_steps_print(p, h, "node.*", "");
 	else
-		printf("  ssh root@%s 'install -g ringpost -m 440 ringpost-files/* /etc/ringpost && rm -r ringpost-files && systemctl enable ringpost && systemctl restart --no-block ringpost'\n",
-			h->address);
+		install_steps_print(p, h, "*",
+			" && systemctl enable ringpost && systemctl restart --no-block ringpost");
 }
 
 static void next_steps_print(const struct plan *p)
@@ -770,6 +1083,7 @@ static void plan_free(struct plan *p, bool keeps_files)
 	free(p->secret);
 	free(p->password);
 	free(p->revocations);
+	free(p->kept);
 }
 
 int init(struct client *c, const struct options *o)
@@ -780,6 +1094,8 @@ int init(struct client *c, const struct options *o)
 
 	if (p.folder[0] == '\0')
 		return bad_usage("--dir: the name of the folder is empty");
+	if (o->from_file && o->argc != 1)
+		return bad_usage("--from is the configuration of one host; name only that host");
 	p.is_new = !path_exists(&p, "", "members");
 	if (o->argc == 0 && p.is_new)
 		return bad_usage(
@@ -799,6 +1115,8 @@ int init(struct client *c, const struct options *o)
 		rc = growth_check(&p);
 	if (rc == 0)
 		rc = ports_check(&p);
+	if (rc == 0)
+		rc = hosts_check(&p, o->from_file);
 	if (rc == 0 && p.is_new)
 		rc = cluster_create(&p);
 	if (rc == 0)

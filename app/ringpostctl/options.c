@@ -240,6 +240,7 @@ static int option_store(struct options *o, const struct entry *e, char *value)
 		{"--capabilities", NULL, &o->capabilities},
 		{"--name", NULL, &o->worker_name},
 		{"--dir", NULL, &o->directory},
+		{"--from", NULL, &o->from_file},
 		{"--ready", NULL, &o->ready_check},
 		{"--password", NULL, &o->password},
 		{"--node", NULL, &o->node},

@@ -50,6 +50,7 @@ struct options {
 	bool wait, fail_fast;
 	char *need, *capabilities;
 	char *directory; /**< --dir */
+	char *from_file; /**< --from */
 	char *worker_name, *ready_check;
 	char **headers; /**< the array is allocated */
 	uint32_t header_count, slots;

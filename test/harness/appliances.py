@@ -7,7 +7,8 @@
         host.release = another_build_folder
         host.restart()
 
-The nodes run with the files of `ringpostctl init`, in which only the directories change. The test is the admin machine,
+The nodes run with the files of `ringpostctl init`, in which only the directories change. All edge nodes share their
+files, so the edge node's port is appended, as by its operator. The test is the admin machine,
 and has the two bridges that nic/rig.py has too, so a host can also be a QEMU guest:
 
     mgmt  10.90.0.1/24   the kernels' NICs, which carry Raft, the gRPC fallback and the clients of Host.nats_url
@@ -46,7 +47,8 @@ def create_network():
 class Host:
     """Host n is a network namespace with the address 10.90.0.1n. Its port has the address 10.91.0.1n.
 
-    The next start uses the programs of the build folder `release`, and appends `options` to the configuration.
+    The next start uses the programs of the build folder `release`, appends `options` to the configuration, and has the
+    flags in `machine` and `flags`.
     """
 
     def __init__(self, cluster, n, is_edge=False):
@@ -59,8 +61,8 @@ class Host:
         self.files = cluster.folder / ("edge" if is_edge else f"hosts/{self.name}")
         self.home = cluster.work / f"host{n}"
         self.release = cluster.release
-        self.options = {"shards": {"cpus": "0,1"}, "dpdk": {"hugepages": "off"},
-                        "ports": [{"device": "net_af_packet0,iface=nic", "ipv4": f"{self.port_address}/24"}]}
+        self.device, self.options = "net_af_packet0,iface=nic", {}
+        self.machine = {"shards-cpus": "0,1", "dpdk-hugepages": "off"}
         self.flags = dict(PATIENCE)
         self.space, self.process = Namespace(n), None
 
@@ -107,7 +109,10 @@ class Host:
             host, port = self.name, f"{self.port_name}={self.port_address}"
         else:
             host, port = f"{self.name}={self.address}", self.port_address
-        return f"{host},{port}" if with_port else host
+        return f"{host},{port}/24,device={self.device}" if with_port else host
+
+    def add_port_by_hand(self):
+        self.options["ports"] = [{"device": self.device, "ipv4": f"{self.port_address}/24"}]
 
     def configuration(self):
         text = (self.files / "ringpost.yml").read_text()
@@ -119,7 +124,8 @@ class Host:
 
     def command(self):
         return [f"{self.release}/app/ringpostd/ringpostd", f"--config={self.home}/ringpost.yml",
-                f"--admin-socket={self.home}/admin.sock", *(f"--{name}={value}" for name, value in self.flags.items())]
+                f"--admin-socket={self.home}/admin.sock",
+                *(f"--{name}={value}" for name, value in (self.machine | self.flags).items())]
 
     def ctl(self, *words):
         """Runs ringpostctl as the host's root, and returns the output."""
@@ -158,16 +164,22 @@ class Appliances:
     """The hosts run until the `with` block ends. `release` is the build folder whose programs create the cluster.
 
     With `first_joins`, the other members found the cluster, and a second `init` adds the first member.
-    With `clients_on_ports`, the members serve clients on their ports too.
+    `ports` is "init", "by hand" for ports that carry only the links and that `init` does not know, or None.
+    first_host(cluster) returns the first member, if that is a subclass of Host.
     """
 
-    def __init__(self, work, by_name=False, release=None, wait_s=2 * WAIT_S, first_joins=False, clients_on_ports=False):
+    def __init__(self, work, by_name=False, release=None, wait_s=2 * WAIT_S, first_joins=False, ports="init",
+                 first_host=None):
         need("etcdctl", "ethtool", "unshare", "hostname")
         self.work, self.by_name, self.release, self.wait_s = work, by_name, release or build.folder(), wait_s
         self.folder = work / "ringpost-cluster"
         self.ca = str(self.folder / "ca.pem")
         self.members, self.edge = [Host(self, n) for n in (1, 2, 3)], Host(self, 4, is_edge=True)
-        hosts = [host.init_argument(clients_on_ports) for host in self.members]
+        if first_host:
+            self.members[0] = first_host(self)
+        for host in {"init": [self.edge], "by hand": self.hosts, None: []}[ports]:
+            host.add_port_by_hand()
+        hosts = [host.init_argument(ports == "init") for host in self.members]
         for group in [hosts[1:], hosts[:1]] if first_joins else [hosts]:
             run(f"{self.release}/app/ringpostctl/ringpostctl", "init", "--dir", self.folder, *group)
 

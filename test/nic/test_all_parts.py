@@ -20,9 +20,8 @@ class GuestHost(Host):
         super().__init__(cluster, guest.n)
         self.guest, self.node = guest, rig.Node(guest.work, guest.n, guest)
         self.home = pathlib.Path(self.node.dir)
-        self.options["ports"][0]["device"] = guest.address(0)
-        self.options["dpdk"]["hugepages"] = "on"
-        self.options["shards"]["idle"] = "adaptive"
+        self.device = guest.address(0)
+        self.machine |= {"dpdk-hugepages": "on", "shards-idle": "adaptive"}
 
     def power_on(self, stack):
         # With two queues, QEMU has stopped reading from the tap after a stall of the guest, even across a restart of the node.
@@ -58,8 +57,7 @@ def driver(sandbox):
 
 def test_faults(driver, guest, start, tmp_path):
     # A guest that keeps dialing its fellow founders has no time left for their TLS handshakes.
-    cluster = Appliances(tmp_path, wait_s=rig.DEADLINE_S, first_joins=True)
-    cluster.members[0] = GuestHost(cluster, guest)
+    cluster = Appliances(tmp_path, wait_s=rig.DEADLINE_S, first_joins=True, first_host=lambda cluster: GuestHost(cluster, guest))
     for host in cluster.hosts:
         # The emulated CPUs need many seconds to encrypt a large message, or to check a password.
         # The nodes must still notice a fault well within the 30 s for which the SDK repeats a task.

@@ -152,7 +152,7 @@ def follow_pages(hosts):
 def check_traffic(hosts):
     """The page's message must pass through every port."""
     def port_bytes():
-        output = follow_path(hosts, "### Check that the ports", "## 9. ")
+        output = follow_path(hosts, "### Check that the ports", "### Move the clients")
         return [sum(map(int, line.split()[1::2])) for line in output.splitlines()]
 
     before = port_bytes()

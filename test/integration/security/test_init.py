@@ -240,6 +240,98 @@ def test_renewals_keep_the_port(tmp_path, port, options, is_running):
     assert certified_names(folder, "a") == ["a", "192.0.2.1"]
 
 
+@pytest.mark.parametrize("port, entry, nats", [
+    ("10.91.0.1/24,device=0000:00:10.0", {"device": "0000:00:10.0", "ipv4": "10.91.0.1/24"},
+     {"listen": ["192.0.2.1:4222", "10.91.0.1:4222"]}),
+    ("fast=10.91.0.1/32,device=net_af_packet0,iface=nic,gateway=10.1.0.1,framecnt=1024",
+     {"device": "net_af_packet0,iface=nic,framecnt=1024", "ipv4": "10.91.0.1/32", "gateway": "10.1.0.1"},
+     {"listen": ["192.0.2.1:4222", "10.91.0.1:4222"], "port_advertise": "fast:4222"}),
+    ("fd91:0:0:0:0:0:0:1/64,gateway=fe80::1,device=02:00:00:00:00:01",
+     {"device": "02:00:00:00:00:01", "ipv6": "fd91:0:0:0:0:0:0:1/64", "gateway": "fe80::1"},
+     {"listen": ["192.0.2.1:4222", "[fd91:0:0:0:0:0:0:1]:4222"]})])
+def test_whole_appliance(tmp_path, port, entry, nats):
+    """A renewal, or the replacement of the host, gives the same port, listener and names."""
+    need("openssl")
+    folder = tmp_path / "cluster"
+    init(folder, f"a=192.0.2.1,{port}", "b")
+    for host in ("a", f"a,{port}", "a"):
+        assert certified_names(folder, "a") == ["a", "192.0.2.1", *port.split("/")[0].split("=")]
+        assert configuration(folder, "a")["ports"] == [entry]
+        assert configuration(folder, "a")["nats"] == {"advertise": "192.0.2.1:4222", "tls": True, **nats}
+        shutil.rmtree(folder / "hosts/a")
+        init(folder, host)
+    run(build.program("ringpostd"), "--config", folder / "hosts/a/ringpost.yml", "--dump-config")
+
+
+@pytest.mark.parametrize("port, cause", [
+    ("10.91.0.1,device=0000:00:10.0", "prefix length"), ("fast/24,device=0000:00:10.0", "needs an IP address"),
+    ("10.91.0.1/24", "needs device="), ("10.91.0.1/24,gateway=10.91.0.9", "needs device="),
+    ("10.91.0.1/24,0000:00:10.0", "give device=DEVICE"), ("10.91.0.1/24,device=eth1", "PCI address"),
+    ("10.91.0.1/24,device=0000:00:10", "PCI address"), ('10.91.0.1/24,device=net_tap0,iface="', "PCI address"),
+    ("10.91.0.1/24,device=00:10.0,device=00:11.0", "each once"), ("10.91.0.1/24,device=00:10.0,mtu=9000", "other options"),
+    ("10.91.0.1/24,device=00:10.0,router=10.91.0.9", "only gateway="), ("10.91.0.1/24,device=00:10.0,gateway=", "only gateway="),
+    ("10.91.0.1/33,device=00:10.0", "ports[0].ipv4"), ("224.0.0.1/24,device=00:10.0", "not a unicast address"),
+    ("10.91.0.1/24,device=00:10.0,gateway=router", "must be an IP address"),
+    ("10.91.0.1/24,device=00:10.0,gateway=10.92.0.1", "not in the port's network"),
+    ("10.91.0.1/24,device=00:10.0,gateway=fd00::1", "not in the port's network"),
+    ("10.91.0.2/24,device=00:10.0", "already uses")])
+def test_bad_ports(tmp_path, port, cause):
+    assert cause in init(tmp_path / "cluster", "good,10.91.0.2/24,device=00:10.0", f"a,{port}", status=2).stderr
+    assert not (tmp_path / "cluster").exists()
+
+
+@pytest.fixture
+def running(tmp_path):
+    """Returns the folder of a cluster, and the configuration that has been fetched from its member `a`."""
+    folder, current = tmp_path / "cluster", tmp_path / "current.yml"
+    init(folder, "a=192.0.2.1", "b")
+    shutil.move(folder / "hosts/a/ringpost.yml", current)
+    shutil.rmtree(folder / "hosts/a")
+    return folder, current
+
+
+def test_port_joins_the_operators_settings(running):
+    folder, current = running
+    own = current.read_text().replace("\nnats:\n", "\nnats:\n  connections: 777  # größer\n") + "log_level: debug"
+    current.write_text(own)
+    expected = yaml.safe_load(own)
+    expected["ports"] = [{"device": "00:10.0", "ipv4": "10.91.0.1/24"}]
+    expected["nats"] |= {"listen": ["192.0.2.1:4222", "10.91.0.1:4222"], "port_advertise": "fast:4222"}
+    # The second run repeats a step that was interrupted after the installation.
+    for _ in range(2):
+        assert "ringpost-files/ringpost.yml" in init(folder, "--from", current, "a,fast=10.91.0.1/24,device=00:10.0").stdout
+        assert configuration(folder, "a") == expected
+        shutil.move(folder / "hosts/a/ringpost.yml", current)
+        shutil.rmtree(folder / "hosts/a")
+    assert "# größer" in current.read_text()
+
+
+def test_operators_own_port_stays(running):
+    folder, current = running
+    bond = {"device": "net_bonding0", "members": ["00:10.0", "00:11.0"], "ipv4": "10.91.0.1/24", "mtu": 9000}
+    current.write_text(f"{current.read_text()}ports: [{bond}]\n")
+    init(folder, "--from", current, "a,10.91.0.1")
+    assert configuration(folder, "a")["ports"] == [bond]
+    assert configuration(folder, "a")["nats"]["listen"] == ["192.0.2.1:4222", "10.91.0.1:4222"]
+
+
+@pytest.mark.parametrize("old, new, remedy", [
+    ('"192.0.2.1:4222"\n  adv', '"0.0.0.0:4222"\n  adv', 'add "10.91.0.1:4222" to that list'),
+    ("\nnats:", "\nports: [{device: '00:11.0', ipv4: 10.91.0.1/24}]\nnats:", "correct that option"),
+    ('name: "a"', 'name: "b"', "fetch the file from a"), ("\nnats:", "\nnatz:", "unknown key")])
+def test_settings_that_conflict_with_the_port(running, old, new, remedy):
+    folder, current = running
+    current.write_text(current.read_text().replace(old, new))
+    before = contents(folder)
+    assert remedy in init(folder, "--from", current, "a,10.91.0.1/24,device=00:10.0", status=1).stderr
+    assert contents(folder) == before
+
+
+def test_steps_never_replace_a_running_configuration_unasked(running):
+    steps = init(running[0], "a,10.91.0.1/24,device=00:10.0").stdout
+    assert "--from FILE" in steps and "ringpost-files/node.* /etc/ringpost" in steps
+
+
 def test_ports_have_names_or_none(tmp_path):
     assert "name all ports or none" in init(tmp_path / "cluster", "a,10.91.0.1", "b,fast=10.91.0.2", status=2).stderr
 

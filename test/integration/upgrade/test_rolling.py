@@ -87,7 +87,7 @@ def test_forward_back_and_forward(enter, start, tmp_path, upgrade, flags):
     old_clients = {name: prepare() for name, prepare in previous_release.CLIENTS.items()}
     new_clients = {name: prepare() for name, prepare in DRIVERS.items()}
     new_clients |= {"http": toolchains.go_build(http_proxy.SOURCE), "functions": functions_python()}
-    cluster = Appliances(tmp_path, by_name=True, release=previous_release.programs())
+    cluster = Appliances(tmp_path, by_name=True, release=previous_release.programs(), ports="by hand")
     for host in cluster.hosts:
         host.flags = flags
     create_network()
