@@ -42,6 +42,10 @@ Twenty jobs arrive each second and stream 100 chunks in 10 s, so 200 run at a ti
 After 10 s one server is lost, which for Ringpost is the dispatcher, and jobs keep arriving for another 10 s.
 In a silent loss, the server's host stops answering, as after a power failure. No client dies.
 
+The clients use kernel sockets, which the kernel resets after `kill -9`.
+**A DPDK port sends no resets after a crash,** so its clients see every crash as a silent loss, and their streams pause for about 5 s.
+Other NATS clients [need shorter ping settings](../how-to/nics.md#when-a-node-crashes) there, or an idle one stays deaf for minutes.
+
 Ringpost has its default timers.
 nats-server carries core request/reply with a queue group, which promises no delivery, so a stream with a gap counts as failed.
 Its servers and clients ping each second instead of every two minutes, and so notice a silent loss about as soon as Ringpost.

@@ -15,6 +15,7 @@ from pathlib import Path
 from harness.certificates import NODE_NAMES, Authority, secure_links
 from harness.common import wait_until
 from harness.namespaces import Namespace
+from harness.threads import shard_threads, thread_seconds
 
 from . import common, systems
 from .common import CLIENT_ADDRESS, SERVER_ADDRESS, Failed
@@ -26,6 +27,8 @@ NATS_PORT, QUEUE = 4222, 'fleet'
 LINK_ADDRESSES = ('10.78.0.1', '10.78.0.2')
 WARMUP_MS, PATIENCE_S, SAMPLE_S = 300, 60, 0.05
 SIZES, USUAL_SIZE, LIGHT_RATE = (32, 512, 4096), 512, 5000
+SPREAD_SIZE = 1024
+IDLE = {'idle': 'adaptive', 'idle_spin_us': 0}
 
 
 class Load(typing.NamedTuple):
@@ -37,6 +40,7 @@ class Load(typing.NamedTuple):
 class Part(typing.NamedTuple):
     servers: tuple
     loads: list
+    shards: int = 0    # if not 0, the node has so many shards, and the CPU time of each is measured
 
 
 PARTS = {
@@ -44,6 +48,8 @@ PARTS = {
     'remote': Part(('port', 'kernel'), [Load('remote')]),
     'copying': Part(('port',), [Load('copying')]),
     'steered': Part(('kernel', 'nats'), [Load('steered')]),
+    'one-shard': Part(('port',), [Load('one-shard', SPREAD_SIZE)], shards=1),
+    'four-shards': Part(('port',), [Load('four-shards', SPREAD_SIZE)], shards=4),
 }
 BASELINE = Part(('port',), [Load('baseline')])
 MAIN_LOADS = (str(USUAL_SIZE), 'baseline')
@@ -59,7 +65,7 @@ METHOD = """Half of the clients are requesters with one job of 64 bytes in fligh
 Each client has its own connection, without a login.
 The server has one CPU, and `ringperf fleet` polls on another.
 Ringpost's clients use the SDKs' sessions, and those of nats-server use request/reply with a queue group.
-nats-server could spread that group over more cores, whereas one queue of Ringpost cannot.
+With more cores, nats-server would spread that group over them, and Ringpost [its clients](#one-queue-on-several-shards).
 
 The CPU time is that of the whole server, whose shard sleeps as soon as it is idle.
 At the full rate, the latency is mostly the wait behind the other clients, so three rows have a light load in an open loop.
@@ -76,12 +82,22 @@ The table above therefore does without RPS.
 
 No column of the table above pays for a NIC's driver or for checksums.
 Where the generator is nearly always busy, the server could reach a higher rate."""
+SPREAD = """A queue belongs to one shard, but the TCP, the TLS and the protocol of its clients run on all shards.
+These rows have 1,024 clients and one queue, as above, and show how much work remains for the queue's shard.
+
+**All shards share one CPU, so these are CPU times, and no rate on several cores was measured.**
+The virtual cable has one receive queue, so one further shard passes all frames to and from the others, which a NIC's RSS would save."""
 TABLES = [
     Table('A fleet of clients', METHOD, COLUMNS,
           [*(Row(f'{size:,} clients, {text}', str(size), figure, better) for text, figure, better in FIGURES for size in SIZES),
            *(Row(f'512 clients at {LIGHT_RATE:,} jobs a second, {text}', 'light', figure, better)
              for text, figure, better in FIGURES if figure != 'rate'),
            Row('512 clients, the queue on another node, CPU time of both nodes, µs', 'remote', 'cpu', LOWER)], CONTESTS),
+    Table('One queue on several shards', SPREAD, {column: COLUMNS[column] for column in ('port', 'tls-port')},
+          [Row("one shard: CPU time for a job, µs", 'one-shard', 'all-shards'),
+           Row("four shards: CPU time of the queue's shard for a job, µs", 'four-shards', 'queue-shard'),
+           Row('four shards: of the busiest other shard, µs', 'four-shards', 'other-shard'),
+           Row('four shards: of all shards together, µs', 'four-shards', 'all-shards')]),
     Table("The bias of the fleet's cables", BIAS, COLUMNS,
           [Row('CPU time for a job as above, µs', '512', 'cpu'), Row('if the server copies the frames, µs', 'copying', 'cpu'),
            Row('if each CPU receives its own packets, µs', 'steered', 'cpu'),
@@ -120,8 +136,13 @@ def virtual_cable(folder, number):
 
 def configure(args, part, tls):
     """Returns a cluster whose first node serves the clients, and whose last node will have the queue."""
-    cluster = systems.configure(2 if part == 'remote' else 1, None, {'shards': {'idle': 'adaptive', 'idle_spin_us': 0}})
+    cluster = systems.configure(2 if part == 'remote' else 1, None, {'shards': IDLE})
     cluster.nodes[0].extra['nats'] = {'listen': f'{SERVER_ADDRESS}:{NATS_PORT}', 'tls': tls}
+    shards = PARTS.get(part, BASELINE).shards
+    if shards > 1:
+        # A node on a NIC has one link for each shard by default, which gives every shard a TCP stack.
+        cluster.nodes[0].extra['shards'] = {**IDLE, 'cpus': ','.join([str(args.server_cpu)] * shards)}
+        cluster.nodes[0].extra['links'] = {'per_peer': shards}
     if tls and part == 'remote':
         secure_links(cluster, args.ca)
     elif tls:
@@ -155,7 +176,8 @@ def on_port(args, part, tls):
     if part == 'remote':
         for node, device in zip(cluster.nodes, virtual_cable(cluster.dir, 1)):
             node.extra['ports'] = [{'device': device, 'ipv4': f'{LINK_ADDRESSES[node.index]}/24'}]
-    cluster.nodes[0].extra.setdefault('ports', []).append({'device': server_end, 'ipv4': f'{SERVER_ADDRESS}/24'})
+    # The generator reads one ring.
+    cluster.nodes[0].extra.setdefault('ports', []).append({'device': server_end, 'ipv4': f'{SERVER_ADDRESS}/24', 'rings': 1})
     return running(cluster, [args.ringperf, 'fleet', '--device', client_end, '--ipv4', CLIENT_ADDRESS])
 
 
@@ -183,14 +205,14 @@ def nats_server(args, part, tls):
 STARTS = {'port': on_port, 'kernel': on_kernel, 'nats': nats_server}
 
 
-def run_sampling(words, pids):
-    """Runs ringperf. Returns its report, and pairs of a time and the CPU seconds that the processes had used by then."""
+def run_sampling(words, pids, threads):
+    """Runs ringperf. Returns its report, and rows of a time and the CPU seconds by then: of the processes, and of each thread."""
     samples = []
     with concurrent.futures.ThreadPoolExecutor() as pool:
         run = pool.submit(subprocess.run, [str(word) for word in words], capture_output=True, text=True, check=False)
         while not run.done():
             time.sleep(SAMPLE_S)
-            samples.append((time.monotonic(), sum(map(common.cpu_seconds, pids))))
+            samples.append((time.monotonic(), sum(map(common.cpu_seconds, pids)), *map(thread_seconds, threads)))
     # A stall at the end of an open loop makes ringperf miss its rate, which only shows in the latency.
     report = json.loads(run.result().stdout or '{}')
     if 'fleet' not in report or any(report['rate'][fault] for fault in ('open', 'lost', 'wrong')):
@@ -199,21 +221,36 @@ def run_sampling(words, pids):
 
 
 def interpolate(samples, when):
-    (t0, v0), (t1, v1) = next(pair for pair in zip(samples, samples[1:]) if pair[1][0] >= when)
-    return v0 + (v1 - v0) * (when - t0) / (t1 - t0)
+    (t0, *before), (t1, *after) = next(pair for pair in zip(samples, samples[1:]) if pair[1][0] >= when)
+    return [v0 + (v1 - v0) * (when - t0) / (t1 - t0) for v0, v1 in zip(before, after)]
 
 
-def one_run(args, server, load, tls):
+def by_shard(node, metric):
+    """Returns the values of a metric, in the order of the shards."""
+    return [float(line.split()[-1]) for line in node.ctl('stats', f'ringpost_{metric}').splitlines()]
+
+
+def shard_figures(node, job_us):
+    """Names the CPU times of the shards."""
+    if not all(by_shard(node, 'nats_accepts')):
+        raise Failed('a shard has served no client')
+    others = list(job_us)
+    own = others.pop(node.ctl_json('route', 'explain', QUEUE)['shard'])
+    return {'queue-shard': own, 'other-shard': max(others, default=0), 'all-shards': sum(job_us)}
+
+
+def one_run(args, server, load, tls, has_shard_figures):
     words = [*server.generator, '--peer', SERVER_ADDRESS, '--port', NATS_PORT, '--queue', QUEUE, '--cpu', args.client_cpu,
              '--requesters', load.clients // 2, '--rate', load.rate, '--seconds', args.seconds, '--warmup-ms', WARMUP_MS,
              '--connect-s', PATIENCE_S, '--json', *(['--cacert', args.ca.cert] if tls else [])]
-    report, samples = run_sampling(words, server.pids)
+    report, samples = run_sampling(words, server.pids, shard_threads(server.nodes[0]) if has_shard_figures else [])
     if len(server.nodes) > 1 and server.nodes[0].stat('queue_puts_forwarded') < report['rate']['done']:
         raise Failed('the jobs have not crossed the link')
     began, rate, latency = report['fleet']['window_begin_s'], report['rate']['achieved'], report['latency_us']['corrected']
-    used_s = interpolate(samples, began + args.seconds) - interpolate(samples, began)
-    return {'cpu': 1e6 * used_s / (rate * args.seconds), 'rate': rate, 'p50': latency['p50'],
-            'p99': latency.get('p99', latency['max']), 'busy': 100 * report['fleet']['busy_ratio']}
+    cpu_us, *shard_us = (1e6 * (after - before) / (rate * args.seconds)
+                         for before, after in zip(interpolate(samples, began), interpolate(samples, began + args.seconds)))
+    return {'cpu': cpu_us, 'rate': rate, 'p50': latency['p50'], 'p99': latency.get('p99', latency['max']),
+            'busy': 100 * report['fleet']['busy_ratio'], **(shard_figures(server.nodes[0], shard_us) if shard_us else {})}
 
 
 def add_arguments(parser):
@@ -246,4 +283,4 @@ def measure(args, found):
             found.wait_until_quiet()
             with STARTS[kind](args, name, tls) as server:
                 for load in loads:
-                    found.add(f'{load.name}-{"tls-" if tls else ""}{kind}', one_run(args, server, load, tls))
+                    found.add(f'{load.name}-{"tls-" if tls else ""}{kind}', one_run(args, server, load, tls, parts[name].shards > 0))
