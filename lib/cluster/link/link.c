@@ -173,6 +173,10 @@ struct rp_links *rp_links_create(
 	rp_list_init(&l->dirty);
 	rp_tls_backlog_init(&l->peer_steps);
 	rp_tls_backlog_init(&l->stranger_steps);
+	/*
+	 * In a flood, the oldest are about to be displaced. A stranger may be a peer behind a NAT.
+	 */
+	l->stranger_steps.recent.favours_newcomers = true;
 	rp_links_set_secrets(l, config->secret, config->secret ? config->secret_length : 0,
 		config->secret_previous,
 		config->secret_previous ? config->secret_previous_length : 0);

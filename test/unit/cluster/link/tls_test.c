@@ -579,6 +579,34 @@ static void a_peer_is_known_by_its_last_source(void **state)
 	secure_end();
 }
 
+/* A peer that is not known by its address competes with strangers who outrun the handshaker. */
+static void an_unknown_source_gets_its_chance(void **state)
+{
+	static const struct rp_endpoint advertised = {
+		.family = 4, .addr = {10, 0, 0, 9}, .port = 7400};
+	struct rp_links_config a = secure_config(0, &cert_elsewhere), b = secure_config(1, &cert_b);
+	struct rp_tls_session *s = stranger_session();
+	struct rp_rand rand = {1};
+	unsigned count = 0;
+
+	b.handshakes_max = 64;
+	a.redial_ns_min = a.redial_ns_max = RP_NS_PER_MS;
+	world_start(&a, &b);
+	rp_links_add_peer(nodes[1].links, NODE_A,
+		&(struct rp_link_path){.transport = &net.side[1].transport, .endpoint = advertised},
+		1, now);
+	while (count < b.handshakes_max)
+		stranger_dial((uint8_t)(1 + count++), rp_tls_pending(s));
+	for (unsigned i = 0; i < 1000 && !nodes[1].bundle; i++, now += RP_NS_PER_MS) {
+		for (uint64_t j = rp_rand_below(&rand, 6); j > 0; j--)
+			stranger_dial((uint8_t)(1 + count++ % 200), rp_tls_pending(s));
+		turn();
+	}
+	assert_true(nodes[1].bundle);
+	rp_tls_session_destroy(s);
+	secure_end();
+}
+
 static void a_waiting_handshake_has_limited_input(void **state)
 {
 	static const uint8_t too_much[RP_TLS_IN_BYTES + 1];
@@ -643,6 +671,7 @@ int main(void)
 		cmocka_unit_test(only_the_handshaker_answers_a_hello),
 		cmocka_unit_test(a_peer_links_during_a_flood),
 		cmocka_unit_test(a_peer_is_known_by_its_last_source),
+		cmocka_unit_test(an_unknown_source_gets_its_chance),
 		cmocka_unit_test(a_waiting_handshake_has_limited_input),
 		cmocka_unit_test(revocation_reaches_a_lent_session),
 	};
