@@ -57,6 +57,16 @@ func (o *clusterOptions) connect(ctx context.Context) (*ringpost.Client, error) 
 		}
 		options = append(options, ringpost.WithTLS(config))
 	}
+	if o.caFile != "" {
+		authorities, err := watch(ctx, parseAuthorities, o.caFile)
+		if err != nil {
+			return nil, fmt.Errorf("--cacert: %w", err)
+		}
+		options = append(options, func(settings *nats.Options) error {
+			settings.RootCAsCB = func() (*x509.CertPool, error) { return authorities.Load(), nil }
+			return nil
+		})
+	}
 	client, err := ringpost.ConnectWhenReady(ctx, o.servers, options...)
 	if errors.Is(err, nats.ErrAuthorization) {
 		return nil, o.errLogin()
@@ -73,16 +83,6 @@ func (o *clusterOptions) errLogin() error {
 
 func (o *clusterOptions) tlsConfig(ctx context.Context) (*tls.Config, error) {
 	config := &tls.Config{}
-	if o.caFile != "" {
-		pem, err := os.ReadFile(o.caFile)
-		if err != nil {
-			return nil, fmt.Errorf("--cacert: %w", err)
-		}
-		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("--cacert: %s has no certificate in PEM format", o.caFile)
-		}
-	}
 	if o.certFile != "" {
 		certificate, err := watchCertificate(ctx, o.certFile, o.keyFile)
 		if err != nil {
@@ -93,4 +93,12 @@ func (o *clusterOptions) tlsConfig(ctx context.Context) (*tls.Config, error) {
 		}
 	}
 	return config, nil
+}
+
+func parseAuthorities(contents [][]byte) (*x509.CertPool, error) {
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(contents[0]) {
+		return nil, errors.New("the file has no certificate in PEM format")
+	}
+	return pool, nil
 }

@@ -71,6 +71,7 @@ func (a *attempt) connect(n node) (*connection, error) {
 	options := *a.options
 	options.Url, options.CustomDialer = n.url.String(), a
 	options.MaxPingsOut = math.MaxInt // watchSilence applies the limit.
+	options.SkipHostLookup = true     // dialHost looks the name up.
 	if n.tlsName != "" {
 		options.TLSConfig = withServerName(options.TLSConfig, n.tlsName)
 	}
@@ -121,7 +122,7 @@ func (a *attempt) Dial(network, address string) (net.Conn, error) {
 		// nats.go reports only its last error, so this one must repeat the cause.
 		return nil, a.socket.failure
 	}
-	conn, err := a.dialTCP(network, address)
+	conn, err := a.dialHost(network, address)
 	if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,6 @@ import (
 	"io"
 	"log/slog"
 	"math/rand/v2"
-	"net"
 	"time"
 )
 
@@ -162,25 +161,18 @@ func (d *dialer) findLeader(ctx context.Context, current *connection) (node, boo
 	return node{}, false
 }
 
-// reportsLeader probes a node. As in nats.go, only the resolver's own timeouts bound the lookup of the node's name.
+// reportsLeader probes a node.
 func (a *attempt) reportsLeader(n node) bool {
-	hosts := []string{n.url.Hostname()}
-	if !a.options.SkipHostLookup {
-		if found, err := net.DefaultResolver.LookupHost(a.ctx, hosts[0]); err == nil {
-			hosts = found
-		}
+	greeting, err := a.readGreeting(n.url.Host)
+	if err != nil {
+		return false
 	}
-	for _, host := range hosts {
-		if greeting, err := a.readGreeting(net.JoinHostPort(host, n.url.Port())); err == nil {
-			hasLeader, _ := leaderIn(greeting)
-			return hasLeader
-		}
-	}
-	return false
+	hasLeader, _ := leaderIn(greeting)
+	return hasLeader
 }
 
 func (a *attempt) readGreeting(address string) ([]byte, error) {
-	conn, err := a.dialTCP("tcp", address)
+	conn, err := a.dialHost("tcp", address)
 	if err != nil {
 		return nil, err
 	}

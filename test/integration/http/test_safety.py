@@ -6,6 +6,7 @@ import json
 import os
 import resource
 import select
+import shutil
 import socket
 import threading
 import time
@@ -13,6 +14,7 @@ import time
 import pytest
 
 from clients.programs import DOWNLOADS
+from harness.certificates import Authority
 from harness.cluster import Cluster
 from harness.common import WAIT_S, run, wait_until
 from harness.nats_wire import PASSWORD, with_auth, with_listeners
@@ -150,6 +152,21 @@ def test_tls_and_logins(enter, program, start, ca):
     ca.sign("door", certificate, "DNS:renewed")
     renewed = ["--cacert", ca.cert, "--connect-to", f"::{door.address}", "https://renewed/healthz"]
     wait_until("the front door has the new certificate", lambda: curl(*renewed) == b"ok\n", pause_max_s=0.5)
+
+
+def test_a_renewed_authority_applies_to_the_next_connection(enter, program, start, ca, tmp_path):
+    rig = Rig(enter, program, start(with_listeners(Cluster(nodes=1, config={"tls": ca.server_options()}), "tls: true")))
+    server = enter(Backend())
+    trusted = tmp_path / "trusted.pem"
+    shutil.copy(ca.cert, trusted)
+    rig.relay(server.url, f"--cacert={trusted}")
+    door = rig.door(f"--cacert={trusted}")
+    assert fetch(door, "/q/q/").status == 200
+    rig.node.kill()
+    successor = Authority(ca.dir, "successor")
+    shutil.copy(successor.cert, trusted)
+    rig.node.start()
+    wait_until("both commands have reconnected", lambda: fetch(door, "/q/q/").status == 200)
 
 
 def test_foreign_origins_are_refused(rig, tmp_path):
