@@ -619,9 +619,8 @@ def test_a_stopping_worker_still_runs_the_batches_of_its_own_functions(ringpost_
     assert process.wait(WAIT_S) == 0
 
 
-@with_both_kinds_of_slot
-def test_sys_exit_in_one_queue_lets_the_other_queues_finish(ringpost_node, worker, tmp_path, slots):
-    process = worker(slots, "1")
+def test_sys_exit_in_a_thread_lets_the_other_queues_finish(ringpost_node, worker, tmp_path):
+    process = worker("--slots", "1")
     healthy = programs.gated.submit(str(tmp_path / "gate"))
     has_begun(tmp_path / "gate")
     with fails_with(codes.WORKER_ERROR, "sys.exit(7)"):

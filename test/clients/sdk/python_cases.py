@@ -780,15 +780,64 @@ async def test_a_slow_lookup_and_a_silent_address_leave_time_to_connect(queue):
     host, port = URL.removeprefix("nats://").split(":")
     timeout_s = 2
 
-    async def look_up(*_, **__):
-        await asyncio.sleep(timeout_s + 0.1)
+    def look_up(*_, **__):
+        time.sleep(timeout_s + 0.1)
         return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (ip, int(port))) for ip in ("127.0.0.77", host)]
 
     with (socket.create_server(("127.0.0.77", int(port))),
           unittest.mock.patch("ringpost._socket._GREETING_S", timeout_s),
-          unittest.mock.patch.object(asyncio.get_running_loop(), "getaddrinfo", look_up)):
+          unittest.mock.patch("socket.getaddrinfo", look_up)):
         async with ringpost.connect(f"node.test:{port}", wait_for_node=WAIT_S) as rp:
             await rp.publish(queue)
+
+
+async def test_the_lookup_and_the_token_need_no_thread_of_the_application(queue):
+    loop, release = asyncio.get_running_loop(), threading.Event()
+    loop.set_default_executor(concurrent.futures.ThreadPoolExecutor(1))
+    loop.run_in_executor(None, release.wait)
+    try:
+        client = ringpost.connect(f"localhost:{URL.rpartition(':')[2]}", token=lambda: "unchecked")
+        async with asyncio.timeout(WAIT_S), client as rp:
+            await rp.publish(queue)
+    finally:
+        release.set()
+
+
+@pytest.fixture
+def impatient(monkeypatch):
+    """Makes the reply with a result overdue after 0.2 s."""
+    for name in ("_tasks._FIRST_WAIT_S", "_tasks._REPLY_S", "_overdue._QUIET_S"):
+        monkeypatch.setattr(f"ringpost.{name}", 0.1)
+
+
+@pytest.mark.parametrize("count, size", [(1, 4_000_000), (40, 400_000)], ids=["large", "many"])
+async def test_a_slow_download_is_requested_once(rp, queue, impatient, count, size):
+    async with working(rp, queue, lambda job: bytes(size)):
+        tasks = [await rp.submit(queue) for _ in range(count)]
+        await tasks[-1].result(WAIT_S)
+    with Proxy(URL.removeprefix("nats://")) as proxy:
+        proxy.bytes_per_s = count * size / 2
+        async with asyncio.timeout(WAIT_S), ringpost.connect(proxy.url) as reader:
+            results = await asyncio.gather(*(reader.task(queue, task.id).result() for task in tasks))
+    assert results == [bytes(size)] * count
+    assert proxy.seen[UP].count(b"$RP.TASK.RESULT") == count
+
+
+async def test_a_lost_result_is_requested_again_on_a_busy_connection(rp, queue, impatient):
+    async with working(rp, queue, lambda job: bytes(100_000)):
+        task = await rp.submit(queue)
+        await task.result(WAIT_S)
+    with Proxy(URL.removeprefix("nats://")) as proxy:
+        async with asyncio.timeout(WAIT_S), ringpost.connect(proxy.url) as reader:
+            connection = reader._connection()
+            # The client does not recognize the first reply.
+            proxy.hidden = f"HMSG {connection._inbox}{connection._last_number + 1} ".encode()
+            unlucky = asyncio.create_task(reader.task(queue, task.id).result())
+            await asyncio.sleep(0)
+            while not unlucky.done():
+                await reader.task(queue, task.id).result()
+    assert unlucky.result() == bytes(100_000)
+    assert proxy.seen[DOWN].count(proxy.hidden) == proxy.seen[UP].count(b"CONNECT {") == 1
 
 
 async def test_a_client_outlasts_an_outage(queue, caplog):

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Checks the Python SDK's functions and types. test/integration/docs has the tests of their guides."""
 import os
+import shutil
 
 import psutil
 import pytest
@@ -71,8 +72,30 @@ def test_an_app_without_pydantic_names_the_remedy():
     assert "ringpost[functions]" in result.stderr
 
 
+@pytest.fixture
+def model_host(start):
+    """An interpreter that can run the example's model, and an environment with that model and a node."""
+    python = sdk_python("sdk-model", "-r", EXAMPLE / "requirements.txt", "-r", EXAMPLE / "model-requirements.txt")
+    node, = start(make_cluster()).nodes
+    env = dict(os.environ, RINGPOST_SERVERS=node.nats, HF_HOME=str(build.cache("models")))
+    toolchains.download("the model", python, "-B", "-c", DOWNLOAD, cwd=EXAMPLE, env=env)
+    return python, env
+
+
+@pytest.mark.long
+def test_bad_inputs_fail_no_other_call_of_a_real_model(model_host, tmp_path):
+    python, env = model_host
+    for source in (EXAMPLE / "model.py", HERE / "sdk/embedding_app.py"):
+        shutil.copy(source, tmp_path)
+    with Program(python, "-m", "ringpost", "worker", "embedding_app:app", "--processes", "2", cwd=tmp_path, env=env) as worker:
+        callers = run(python, "embedding_app.py", worker.log, cwd=tmp_path, env=env, timeout=1500, status=None)
+        print(callers.stdout, worker.output())
+        assert callers.returncode == 0, callers.stderr
+        assert worker.stop() == 0
+
+
 @pytest.mark.timing
-def test_batches_halve_the_cpu_time_of_the_examples_model(start, tmp_path):
+def test_batches_halve_the_cpu_time_of_the_examples_model(model_host, tmp_path):
     def cpu_s_for_each_job(size):
         folder = toolchains.copy_sources(EXAMPLE, tmp_path / str(size))
         (folder / "app.py").write_text((EXAMPLE / "app.py").read_text().replace("size=16", f"size={size}"))
@@ -84,10 +107,7 @@ def test_batches_halve_the_cpu_time_of_the_examples_model(start, tmp_path):
             assert worker.stop() == 0
         return (after_s - before_s) / jobs
 
-    python = sdk_python("sdk-model", "-r", EXAMPLE / "requirements.txt", "-r", EXAMPLE / "model-requirements.txt")
-    node, = start(make_cluster()).nodes
-    env, jobs = dict(os.environ, RINGPOST_SERVERS=node.nats, HF_HOME=str(build.cache("models"))), 640
-    toolchains.download("the model", python, "-B", "-c", DOWNLOAD, cwd=EXAMPLE, env=env)
+    (python, env), jobs = model_host, 640
     single_s, batched_s = cpu_s_for_each_job(1), cpu_s_for_each_job(16)
     print(f"the worker's CPU time for a job: {single_s * 1000:.2f} ms alone, {batched_s * 1000:.2f} ms in batches")
     assert batched_s <= single_s / 2

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """How our clients find a node again (docs/reference/nats-jobs.md, "Reconnecting")."""
+import os
 import select
 import socket
 import subprocess
@@ -11,8 +12,9 @@ from clients.programs import DOWNLOADS
 from clients.sdk.drivers import DRIVERS, Gate, Requester, Worker, chunks
 from clients.sdk.proxy import UP, Proxy
 from harness import toolchains
+from harness.certificates import Authority
 from harness.cluster import Cluster
-from harness.common import WAIT_S, wait_until
+from harness.common import WAIT_S, need_root, run, wait_until
 from harness.nats_wire import connect, with_listeners
 from harness.users import PASSWORD, AuthCluster, User
 
@@ -99,6 +101,51 @@ def test_another_node_is_tried_beside_a_slow_login(enter, listen, sdk):
     assert is_open(earlier)
     later.sendall(b"PONG\r\n")
     wait_until("the client has left the slower node", lambda: not is_open(earlier))
+
+
+def test_the_addresses_of_a_name_are_tried_side_by_side(enter, listen, sdk, tmp_path):
+    need_root()
+    first, _ = listen()
+    port = first.getsockname()[1]
+    waiting, attempts = [first, enter(socket.create_server(("127.0.0.77", port)))], []
+    (tmp_path / "hosts").write_text("127.0.0.1 node.test\n127.0.0.77 node.test\n")
+    (tmp_path / "host.conf").write_text("multi on\n")
+    run("mount", "--bind", tmp_path / "hosts", "/etc/hosts")
+    os.environ["RESOLV_HOST_CONF"] = str(tmp_path / "host.conf")
+    enter(Requester(sdk, f"node.test:{port}"))
+    while waiting:
+        ready = select.select(waiting, [], [], WAIT_S)[0]
+        assert ready, "the client has tried only one address"
+        waiting.remove(ready[0])
+        attempts.append(enter(ready[0].accept()[0]))
+    silent, alive = attempts
+    assert is_open(silent)
+    alive.sendall(GREETING)
+    assert alive.recv(65536).startswith(b"CONNECT ")
+
+
+def test_python_reconnects_with_renewed_tls_files(enter, start, ca, tmp_path):
+    """The node restarts with another authority, and the client's key is renewed later than its certificate."""
+    tls = ca.server_options(ca_file=ca.cert, client_cert_auth=True)
+    node, = start(with_listeners(Cluster(nodes=1, config={"tls": tls}), "tls: true")).nodes
+    certificate, key = ca.issue("shop")
+    requester = enter(Requester(DRIVERS["python"](), f"tls://{node.nats}", ca=ca.cert, cert=certificate, key=key, wait="1"))
+    requester.wait("ready")
+    successor = Authority(tmp_path / "successor", "successor")
+    successor.issue("shop")
+
+    def renew(*names):
+        for name in names:
+            os.replace(successor.path(name), ca.path(name))
+
+    renew("shop.pem")
+    node.kill()
+    node.start()
+    requester.expect(requester.start("q", "", verb="publish"), [])
+    node.kill()
+    renew("shop.key", "ca.pem", "node.pem", "node.key")
+    node.start()
+    requester.expect(requester.start("q", "", verb="publish"), [])
 
 
 def test_a_client_leaves_a_frozen_node_for_an_announced_one(enter, start, freeze, sdk):

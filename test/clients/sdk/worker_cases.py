@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests `ringpost worker` as the host of a model: its start, its child processes and its end. test_functions.py runs this file."""
+"""Tests `ringpost worker` as the host of a model: its start, its children and its end. test_functions.py runs this file."""
 import concurrent.futures
 import os
 import pathlib
@@ -10,12 +10,14 @@ import sys
 import time
 
 import pytest
+import ringpost
 import worker_programs as programs
 from function_cases import WAIT_S, fails_with, wait_until, with_both_kinds_of_slot
 from opentelemetry.sdk.trace import TracerProvider
 from ringpost import codes
 
 GATED_START = "wait_for(f'model-{ringpost.process_index()}')"
+SHORT_BACKOFF = "ringpost._processes.retry_delay = lambda failures: 0"
 
 
 @pytest.fixture
@@ -137,18 +139,70 @@ def test_a_worker_that_cannot_start_ends_with_the_reason(worker, options, on_sta
     assert reason in lines("log")[-1]
 
 
-def test_a_replacement_that_cannot_start_ends_the_worker_after_its_other_calls(worker):
-    process = worker("--processes", "2", "--max-runs", "1")
-    healthy = programs.gated.submit()
-    pids("began")
-    pids("loads", 2)
+def test_a_replacement_that_cannot_start_is_retried_while_another_child_serves(worker):
+    process = worker("--processes", "2", "--ready-file", "ready", ON_IMPORT=SHORT_BACKOFF)
+    wait_until(lambda: os.path.exists("ready"))
+    victim, survivor = pids("loads")
     programs.note("broken")
-    programs.where.call()
-    wait_until(lambda: "ImportError" in log())
-    programs.note("gate")
-    assert healthy.result(WAIT_S) == 1
+    os.kill(victim, signal.SIGKILL)
+    wait_until(lambda: log().count("trying again") > 5)
+    assert programs.where.call()[0] == survivor
+    os.remove("broken")
+    pids("loads", 3)
+    assert process.poll() is None
+
+
+def test_a_worker_ends_when_no_child_can_start_any_more(worker):
+    process = worker("--processes", "1", "--ready-file", "ready", ON_IMPORT=SHORT_BACKOFF)
+    wait_until(lambda: os.path.exists("ready"))
+    programs.note("broken")
+    os.kill(*pids("loads"), signal.SIGKILL)
     assert process.wait(WAIT_S) == 1
+    assert log().count("trying again") == 4
     assert "the new version is broken" in lines("log")[-1]
+
+
+def test_a_child_that_keeps_failing_is_replaced_with_a_backoff(worker):
+    def fail(count, token, code=codes.WORKER_ERROR):
+        for _ in range(count):
+            with fails_with(code):
+                mistyped.call(token)
+
+    mistyped = ringpost.App().function(name="predict")(lambda token: None)
+    worker("--processes", "1")
+    first = programs.predict.call(1)
+    fail(10, -3, "BAD_TOKEN")
+    fail(10, "text", codes.INVALID_ARGUMENT)
+    fail(7, -2)
+    assert programs.predict.call(1) == first
+
+    fail(1, -1)
+    fail(7, 1)
+    second = programs.predict.call(1)
+    assert second != first
+
+    for _ in range(2):
+        fail(15, -2)
+        assert programs.predict.call(1) == second
+    fail(16, -1)
+    assert programs.predict.call(1) != second
+
+
+def test_sys_exit_costs_one_attempt_and_one_child(worker):
+    process = worker("--processes", "1", queue="fragile")
+    before, _ = programs.fragile.call("a")
+    with fails_with(codes.WORKER_ERROR, "sys.exit(2)"):
+        programs.fragile.call("exit")
+    assert programs.fragile.call("a")[0] != before
+    assert (process.poll(), len(lines("exits"))) == (None, 1)
+
+
+def test_children_reach_max_runs_one_after_the_other(worker):
+    worker("--processes", "2", "--max-runs", "6", "--ready-file", "ready", ON_START="wait_for('model')")
+    programs.note("model")
+    wait_until(lambda: os.path.exists("ready"))
+    os.remove("model")
+    assert [programs.where.call()[1] for _ in range(9)] == [1] * 3 + [0] * 6
 
 
 def test_a_time_limit_and_a_crash_harm_only_their_own_calls(worker):
@@ -279,3 +333,151 @@ def test_the_items_of_a_batch_that_was_too_large_succeed_alone(worker):
     assert [task.result(WAIT_S) for task in tasks] == list(range(16))
     assert "repeating the items one by one" in log()
     assert len(lines("batch-loads")) == 1
+
+
+def queue_behind_a_gate(*items):
+    """Makes the items the second batch of the only child, which begins when the file `gate` exists."""
+    first = programs.fragile.submit("gate")
+    wait_until(lambda: first.status().progress)
+    tasks = [programs.fragile.submit(item) for item in items]
+    wait_until(lambda: all(task.status().state == "running" for task in tasks))
+    programs.where.call()  # The worker has read the earlier deliveries.
+    return tasks
+
+
+@pytest.mark.parametrize("misdeed, reason, is_stopping", [("crash", "SIGSEGV", False), ("exit", "sys.exit(2)", True)])
+def test_only_the_item_that_ends_a_child_fails(worker, misdeed, reason, is_stopping):
+    process = worker("--processes", "1", "--queue", "fragile")
+    a, bad, b = queue_behind_a_gate("a", misdeed, "b")
+    if is_stopping:
+        process.terminate()
+        wait_until(lambda: lines("exits"))
+    programs.note("gate")
+    with fails_with(codes.WORKER_ERROR, reason):
+        bad.result(WAIT_S)
+    assert a.result(WAIT_S) != b.result(WAIT_S)
+    assert lines("batches") == ["gate", f"a {misdeed} b", "a", misdeed, "b"]
+    if is_stopping:
+        assert process.wait(WAIT_S) == 0
+
+
+def test_only_the_item_that_hangs_a_child_exceeds_the_time_limit(worker):
+    a, bad, b = (programs.hasty.submit(item) for item in ("a", "hang", "b"))
+    process = worker("--processes", "1", queue="hasty")
+    with fails_with(codes.DEADLINE_EXCEEDED, "time limit of 3 s"):
+        bad.result(WAIT_S)
+    assert a.result(WAIT_S) and b.result(WAIT_S)
+    assert process.poll() is None
+
+
+def test_an_invalid_item_does_not_disturb_its_batch(worker):
+    worker("--processes", "1", "--queue", "fragile")
+    a, b = queue_behind_a_gate("a", "b")
+    invalid = ringpost.App().batch(size=4, name="fragile", queue="fragile")(lambda items: items).submit(7)
+    programs.note("gate")
+    with fails_with(codes.INVALID_ARGUMENT):
+        invalid.result(WAIT_S)
+    assert a.result(WAIT_S) == b.result(WAIT_S)
+    assert lines("batches") == ["gate", "a b"]
+
+
+def test_each_child_runs_a_batch_in_the_thread_of_its_start_hook(worker):
+    worker("--processes", "2", queue="fragile")
+    tasks = []
+    for _ in range(2):
+        tasks.append(programs.fragile.submit("gate"))
+        wait_until(lambda: tasks[-1].status().progress == "1")
+    programs.note("gate")
+    assert sorted(task.result(WAIT_S) for task in tasks) == [(pid, True) for pid in sorted(pids("loads"))]
+
+
+def test_a_batch_in_a_child_is_cancelled_with_its_last_item(worker):
+    worker("--processes", "1", "--queue", "fragile", "--cancel-grace", "0")
+    cancelled, kept = queue_behind_a_gate("a", "gate-2")
+    programs.note("gate")
+    wait_until(lambda: kept.status().progress == "2")
+    cancelled.cancel()
+    programs.where.call()
+    programs.note("gate-2")
+    child, _ = kept.result(WAIT_S)
+
+    task = programs.fragile.submit("gate-3")
+    wait_until(lambda: task.status().progress)
+    assert not has_ended(child)
+    task.cancel()
+    wait_for_end([child])
+
+
+def test_the_waiting_items_of_a_worker_without_a_child_go_to_another_worker(worker):
+    programs.note("model")
+    worker("--processes", "1", "--queue", "fragile", ON_START="wait_for('model')")
+    waiting, = queue_behind_a_gate("a")
+    os.remove("model")
+    for child in pids("loads", 2):
+        os.kill(child, signal.SIGKILL)
+    worker("--processes", "1", queue="fragile")
+    assert waiting.result(WAIT_S)
+
+
+@pytest.mark.parametrize("helper", ["thread", "daemon", "executor"])
+def test_a_cancellation_reaches_a_helper_thread_which_keeps_the_slot(worker, helper):
+    worker("--processes", "1")
+    stream = programs.chat.stream(helper)
+    next(stream)
+    stream.close()
+    following = programs.stopped_helpers.options(attempts=1).submit()
+    with pytest.raises(TimeoutError):
+        following.result(0.3)
+    programs.note("prompt")
+    assert following.result(WAIT_S) == (*pids("loads"), 1)
+
+
+def test_the_thread_of_an_executor_serves_each_call_in_turn(worker):
+    programs.note("prompt")
+    worker("--processes", "1")
+    for count in (1, 2):
+        task = programs.essay.submit()
+        wait_until(lambda: task.status().progress == "generating")
+        task.cancel()
+        assert programs.stopped_helpers.call() == (*pids("loads"), count)
+    assert log().count("essay() of queue tasks has lost task") == 2
+
+
+def test_a_helper_thread_that_ignores_its_cancellation_loses_its_child(worker):
+    worker("--processes", "1", "--cancel-grace", "0.2")
+    stream = programs.chat.stream("thread")
+    next(stream)
+    child = pids("loads")
+    stream.close()
+    wait_for_end(child)
+
+
+def test_a_stopping_worker_says_so_and_ends_its_idle_children(worker):
+    process = worker("--processes", "2", "--ready-file", "ready")
+    wait_until(lambda: os.path.exists("ready"))
+    task = programs.gated.submit()
+    idle = set(pids("loads")) - set(pids("began"))
+    process.send_signal(signal.SIGINT)
+    wait_for_end(idle)
+    assert "press Ctrl-C again" in log()
+    programs.note("gate")
+    assert task.result(WAIT_S) == 1
+    assert (process.wait(WAIT_S), len(lines("loads"))) == (0, 2)
+
+
+def test_a_batch_of_a_stopping_worker_can_call_another_batch_function(worker):
+    process = worker("--processes", "1", "--queue", "fragile", queue="outer")
+    task = programs.outer.submit("a")
+    wait_until(lambda: lines("began"))
+    process.terminate()
+    wait_until(lambda: "SIGTERM" in log())
+    programs.note("gate")
+    assert task.result(WAIT_S) in pids("loads")
+    assert process.wait(WAIT_S) == 0
+
+
+@pytest.mark.parametrize("slots, state", [("--slots", "the start hook load() still runs after 0.2 s"),
+                                          ("--processes", "process 0 of queue tasks still imports the app")])
+def test_a_slow_start_is_logged(worker, slots, state):
+    worker(slots, "1", ON_START=GATED_START, ON_IMPORT="ringpost._starts._SLOW_START_S = 0.1")
+    wait_until(lambda: state in log())

@@ -1,13 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """The app of worker_cases.py, which hosts a model. The functions and the test exchange files in the current directory."""
 import atexit
+import concurrent.futures
 import ctypes
 import gc
 import logging.config
 import multiprocessing
 import os
+import queue
 import resource
 import subprocess
+import sys
+import threading
 import time
 import weakref
 from collections.abc import Iterator
@@ -19,6 +23,11 @@ from ringpost.opentelemetry import TracingHook
 app = ringpost.App(hooks=[TracingHook()])
 gpu = weakref.WeakSet()
 leaked = []
+# Stands for the state that torch keeps for each thread.
+per_thread = threading.local()
+is_broken = False
+# The first use starts a thread that never ends.
+executor = concurrent.futures.ThreadPoolExecutor(1)
 
 
 def note(name, value=""):
@@ -38,6 +47,7 @@ def load():
     logging.config.dictConfig({"version": 1})
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     gc.disable()
+    per_thread.has_run_hook = True
     exec(os.environ.get("ON_START", ""))
 
 
@@ -143,6 +153,79 @@ def embed(items: list[int]) -> list[int]:
     return items
 
 
+def misbehave(items: list[str]) -> list[tuple[int, bool]]:
+    """An item names a misdeed, or else a file to wait for."""
+    note("batches", " ".join(items))
+    ringpost.progress(len(items))
+    for item in items:
+        if item == "crash":
+            ctypes.string_at(0)
+        elif item == "exit":
+            sys.exit(2)
+        elif item == "hang":
+            hang()
+        elif item.startswith("gate"):
+            wait_for(item)
+    return [(os.getpid(), hasattr(per_thread, "has_run_hook"))] * len(items)
+
+
+fragile = app.batch(size=4, name="fragile", queue="fragile", attempts=1)(misbehave)
+hasty = app.batch(size=4, name="hasty", queue="hasty", attempts=1, time_limit=3)(misbehave)
+
+
+@app.batch(size=4, queue="outer", attempts=1)
+def outer(items: list[str]) -> list[int]:
+    note("began")
+    wait_for("gate")
+    return [fragile.call(item)[0] for item in items]
+
+
+@app.function
+def predict(token: int) -> int:
+    """The token -1 breaks the process for good, as a failed assertion in CUDA does."""
+    global is_broken
+    is_broken = is_broken or token == -1
+    if is_broken or token == -2:
+        raise RuntimeError("device-side assert triggered")
+    if token == -3:
+        raise ringpost.Fail("BAD_TOKEN")
+    return os.getpid()
+
+
+def generate(tokens):
+    """Begins to look at its job only after a while, as a model that reads a long prompt does."""
+    tokens.put("first")
+    while not os.path.exists("prompt"):
+        sum(range(10_000))
+    while not ringpost.current_job().cancelled:
+        ringpost.progress("generating")
+        sum(range(10_000))
+    note("stopped")
+
+
+@app.function
+def chat(helper: str) -> Iterator[str]:
+    tokens = queue.Queue()
+    if helper == "executor":
+        executor.submit(generate, tokens)
+    else:
+        threading.Thread(target=generate, args=(tokens,), daemon=helper == "daemon").start()
+    while True:
+        yield tokens.get()
+        tokens.put("next")
+
+
+@app.function
+def essay() -> None:
+    executor.submit(generate, queue.Queue()).result()
+
+
+@app.function
+def stopped_helpers() -> tuple[int, int]:
+    with open("stopped") as file:
+        return os.getpid(), len(file.readlines())
+
+
 @app.function(queue="mixed")
 def blocking_pid() -> int:
     return os.getpid()
@@ -153,5 +236,6 @@ async def async_pid() -> int:
     return os.getpid()
 
 
+exec(os.environ.get("ON_IMPORT", ""))
 if os.path.exists("broken"):
     raise ImportError("the new version is broken")

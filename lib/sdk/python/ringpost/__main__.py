@@ -73,11 +73,11 @@ def _add_arguments(worker: argparse.ArgumentParser) -> None:
                         help="keep this file from the end of the start until the stop, for a readiness probe")
     children = worker.add_argument_group("child processes")
     children.add_argument("--processes", type=int, metavar="N",
-                          help="run the blocking functions of each queue in N child processes, which are that queue's slots "
-                               "(default: use threads)")
+                          help="run the blocking functions of each queue in N child processes, each of which runs one call "
+                               "or batch at a time (default: use threads)")
     children.add_argument("--cancel-grace", type=float, metavar="SECONDS",
                           help=f"kill a child whose call still runs this long after a cancellation (default: {CANCEL_GRACE_S})")
-    children.add_argument("--max-runs", type=int, metavar="N", help="replace a child after N calls")
+    children.add_argument("--max-runs", type=int, metavar="N", help="replace a child after at most N calls or batches")
     children.add_argument("--max-memory", type=int, metavar="MIB",
                           help="replace a child that has more resident memory than this after a call")
 
@@ -104,12 +104,12 @@ def _process_settings(options: argparse.Namespace) -> ProcessSettings | None:
 
 def _check_use_of_processes(options: argparse.Namespace, queues: dict[str, list[Definition]]) -> None:
     """Raises ValueError if --processes, or --slots beside it, would have no effect."""
-    in_parent = [definitions for definitions in queues.values() if not any(d.suits_a_child for d in definitions)]
+    in_parent = [definitions for definitions in queues.values() if all(d.is_async for d in definitions)]
     if len(in_parent) == len(queues):
-        raise ValueError("--processes has no effect, because async and batch functions stay in the parent; remove the option, "
+        raise ValueError("--processes has no effect, because async functions stay in the parent; remove the option, "
                          "and start several workers")
     if options.slots is not None and all(definitions[0].batch_size for definitions in in_parent):
-        raise ValueError("--slots has no effect, because a queue with blocking functions has one slot for each process; "
+        raise ValueError("--slots has no effect, because a queue with blocking functions gets its slots from --processes; "
                          "remove --slots")
 
 

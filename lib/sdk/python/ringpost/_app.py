@@ -15,7 +15,7 @@ from ._batches import OVERSTAY_S
 from ._blocking import BlockingClient
 from ._client import Client, check_exit_rule, connect
 from ._definition import Definition, function_name
-from ._dialer import DEFAULT_SERVER, Path, Token
+from ._dialer import DEFAULT_SERVER, Token
 from ._exit import GRACE_S, ExitRule
 from ._functions import Backend, BackendOf, BatchFunction, Function, GeneratorFunction
 from ._log import log_native_crashes
@@ -24,6 +24,7 @@ from ._service import Service, ServiceOptions
 from ._signals import stop_on_signal
 from ._slots import SLOTS_MAX, Slots
 from ._starts import StartHook
+from ._tls import Path
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -170,8 +171,9 @@ class App:
               attempts: int | None = None, keep: float | None = None, idempotent: bool = False) -> _BatchDecorator:
         """Adds a function that takes a list of items and returns a list of their results, as `@app.batch(size=16)`.
 
-        Callers pass single items. A worker runs one batch at a time, of the items that wait, and never waits for more.
-        A batch that fails is repeated item by item, so the function must tolerate a second run of an item.
+        Callers pass single items. A worker, or each of its child processes, runs one batch at a time, of the items that
+        wait, and never waits for more. A batch that fails is repeated item by item, so the function must tolerate a
+        second run of an item.
 
         Args:
             size: The largest number of items in a batch.
@@ -316,7 +318,7 @@ class App:
         client = self._new_client()
         await client._connect_in_background()
         try:
-            with stop_on_signal(client.stop):
+            with stop_on_signal(client._stop_after_signal):
                 await Service(client, self._definitions_by_queue(queues), self._start_hooks, options).run()
         finally:
             await client.close()

@@ -1,21 +1,27 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Collects the deliveries of a batch function, and runs one batch at a time.
+"""Collects the deliveries of a batch function, and runs one batch at a time in the worker or in each of its children.
 
 Each item is an ordinary delivery with a slot and a handler, which waits for the item's result. A batch has whatever waits
-when the previous batch ends, so an idle worker adds no delay, and a busy worker's batches grow by themselves.
+when an earlier batch ends, so an idle worker adds no delay, and a busy worker's batches grow by themselves.
+
+A batch that fails, crashes or hangs does not tell which item is the cause, so its items run again one by one. They wait
+for that in this worker, because the queue could tell another worker of the suspicion only by using up an attempt.
 """
 import asyncio
 import collections
 import contextvars
 from concurrent.futures import ThreadPoolExecutor
+from typing import cast
 
 from . import _exit
 from ._connection import TICK_S
-from ._definition import Definition
-from ._failures import NotBegun, Raised, TimeLimitExceeded, drop_tracebacks
+from ._definition import Definition, Outcomes
+from ._failures import NotBegun, Raised, TimeLimitExceeded, drop_tracebacks, text_of
 from ._job import Job
 from ._log import log
+from ._processes import Child, Pool
 from ._protocol import Retry
+from ._slots import SLOTS_MAX, Slots
 
 # How long a function may keep running after its time limit before it counts as stuck, unless exit_if_stuck is set.
 OVERSTAY_S = 5
@@ -24,32 +30,62 @@ OVERSTAY_S = 5
 class _Item:
     """One delivery, from its arrival until its handler ends."""
 
-    def __init__(self, job: Job, value: object) -> None:
+    def __init__(self, job: Job) -> None:
         self.job = job
-        self.value = value
-        # An item that has been tried before may be what failed, or what hung an earlier worker.
-        self.runs_alone = job.attempt > 1
-        # The function's value for this item, or Raised.
-        self.outcome: asyncio.Future[object] = asyncio.get_running_loop().create_future()
+        # The batch in which the item runs now.
+        self.batch: _Batch | None = None
+        # The item was in a batch that has failed in this worker.
+        self.is_suspect = False
+        self.outcome: asyncio.Future[bytes | Raised] = asyncio.get_running_loop().create_future()
 
-    def settle(self, outcome: object) -> None:
+    @property
+    def runs_alone(self) -> bool:
+        """True if the item has been tried before, and may be what failed, or what hung an earlier worker."""
+        return self.is_suspect or self.job.attempt > 1
+
+    def settle(self, outcome: bytes | Raised) -> None:
         if not self.outcome.done():
             self.outcome.set_result(outcome)
 
 
-class Batcher:
-    """The handler of one batch function in one worker. All methods run on the worker's event loop."""
+class _Batch:
+    """One run of the function."""
 
-    def __init__(self, definition: Definition) -> None:
+    def __init__(self, items: list[_Item]) -> None:
+        self.items = items
+        self.jobs = [item.job for item in items]
+        # The items whose handlers still wait.
+        self.wanted = set(items)
+        # A batch has either a child, or a run in the worker's own process.
+        self.child: Child | None = None
+        self.run: asyncio.Future[Outcomes | Raised] | None = None
+
+
+class Batcher:
+    """The handler of one batch function in one worker. All methods run on the worker's event loop.
+
+    Attributes:
+        slots: The slots for the queue's worker.
+    """
+
+    def __init__(self, definition: Definition, pool: Pool | None) -> None:
+        """Without a pool, the batches run in the worker's own process."""
         self._definition = definition
-        # The second half of the slots collects the next batch while one runs.
-        self.slots = 2 * definition.batch_size
+        self._pool = pool
+        self._loop = asyncio.get_running_loop()
+        self.slots = Slots(self.slots_for(0 if pool else 1))
         self._waiting: collections.deque[_Item] = collections.deque()
-        # The items of the running batch that are still wanted, and the function's run.
-        self._wanted: set[_Item] = set()
-        self._run: asyncio.Future[list[object] | Raised] | None = None
-        self._drainer: asyncio.Task[None] | None = None
+        # Each running batch has a task.
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._is_dispatch_due = False
         self._thread = ThreadPoolExecutor(1, "ringpost-batch")
+        if pool:
+            pool.on_change = self._follow_pool
+            pool.has_backlog = lambda: bool(self._waiting)
+
+    def slots_for(self, batches: int) -> int:
+        """Returns the slots for so many batches at a time. Half of the slots collect the next batches."""
+        return min(2 * self._definition.batch_size * batches, SLOTS_MAX)
 
     def close(self) -> None:
         """Ends the thread after its batch."""
@@ -57,12 +93,9 @@ class Batcher:
 
     async def handle(self, job: Job) -> bytes:
         """Adds a delivery to a coming batch, and returns its result."""
-        value, = self._definition.arguments_of(job).values()
-        item = _Item(job, value)
+        item = _Item(job)
         self._waiting.append(item)
-        if self._drainer is None or self._drainer.done():
-            # The task begins after the handlers of the other deliveries that have arrived together with this one.
-            self._drainer = asyncio.create_task(self._drain())
+        self._dispatch_soon()
         try:
             outcome = await item.outcome
         except asyncio.CancelledError:
@@ -70,113 +103,160 @@ class Batcher:
             raise
         if isinstance(outcome, Raised):
             raise outcome.error
-        return self._definition.result_of(outcome)
+        return outcome
 
     async def _withdraw(self, item: _Item) -> None:
         """Takes a cancelled item out. Only the last item of a running batch cancels the batch."""
         if item in self._waiting:
             self._waiting.remove(item)
-        run, was_last = self._run, self._wanted == {item}
-        self._wanted.discard(item)
-        if run is None or not was_last:
+        batch = item.batch
+        if batch is None:
             return
-        self._cancel(run)
-        # The item keeps its slot as any cancelled handler does, so the worker and the node notice a stuck batch.
-        while not run.done():
-            await asyncio.wait([run], timeout=TICK_S)
-            while _exit.has_begun() and self._waiting:
-                self._waiting.popleft().settle(Raised(NotBegun()))
+        batch.wanted.remove(item)
+        if batch.child:
+            batch.child.cancel(item.job)
+        elif batch.run and not batch.wanted:
+            self._cancel(batch.run)
+            # The item keeps its slot as any cancelled handler does, so the worker and the node notice a stuck batch.
+            while not batch.run.done():
+                await asyncio.wait([batch.run], timeout=TICK_S)
+                while _exit.has_begun() and self._waiting:
+                    self._waiting.popleft().settle(Raised(NotBegun()))
 
-    async def _drain(self) -> None:
-        while self._waiting:
-            batch = self._take_batch()
-            if not batch:
-                continue
-            try:
-                outcome = await self._run_within_limit(batch)
-            except Exception as error:  # Python cannot start the thread.
-                outcome = Raised(error)
-            self._distribute(batch, outcome)
-            del outcome  # The next batch may need the memory.
-            # The handlers hand in their results before the next batch takes the interpreter.
-            await asyncio.sleep(0)
+    def _follow_pool(self) -> None:
+        assert self._pool
+        count = self.slots_for(self._pool.slots.count)
+        if count != self.slots.count:
+            self.slots.set(count)
+        self._dispatch_soon()
 
-    def _take_batch(self) -> list[_Item]:
-        batch = [self._waiting.popleft()]
-        while self._waiting and len(batch) < self._definition.batch_size:
-            if batch[0].runs_alone or self._waiting[0].runs_alone:
+    def _dispatch_soon(self) -> None:
+        """Lets the handlers that are ready run first. They add the items of the same read, or hand in their results."""
+        if self._waiting and not self._is_dispatch_due:
+            self._is_dispatch_due = True
+            self._loop.call_soon(self._dispatch)
+
+    def _dispatch(self) -> None:
+        self._is_dispatch_due = False
+        while self._waiting and self._can_begin():
+            items = self._take_items()
+            if items:
+                self._begin(_Batch(items))
+        if self._pool and self._pool.slots.count == 0:
+            self._pass_on(self._pool)
+
+    def _can_begin(self) -> bool:
+        return bool(self._pool.idle) if self._pool else not self._tasks
+
+    def _pass_on(self, pool: Pool) -> None:
+        """Leaves the waiting items to other workers, because no child is ready. Suspects stay while a child may come."""
+        items, self._waiting = self._waiting, collections.deque()
+        for item in items:
+            if not item.is_suspect:
+                item.settle(Raised(NotBegun()))
+            elif pool.is_closed:
+                item.settle(Raised(Retry(reason="the item's batch has failed, and the worker cannot start another process")))
+            else:
+                self._waiting.append(item)
+
+    def _take_items(self) -> list[_Item]:
+        items = [self._waiting.popleft()]
+        while self._waiting and len(items) < self._definition.batch_size:
+            if items[0].runs_alone or self._waiting[0].runs_alone:
                 break
-            batch.append(self._waiting.popleft())
-        return [item for item in batch if not item.outcome.done()]
+            items.append(self._waiting.popleft())
+        return [item for item in items if not item.outcome.done()]
 
-    async def _run_within_limit(self, batch: list[_Item]) -> list[object] | Raised:
-        jobs, values = [item.job for item in batch], [item.value for item in batch]
-        run: asyncio.Future[list[object] | Raised]
-        if self._definition.is_async:
-            run = asyncio.create_task(self._run_async(jobs, values))
+    def _begin(self, batch: _Batch) -> None:
+        if self._pool:
+            batch.child = self._pool.begin(self._definition, batch.jobs)
+        elif self._definition.is_async:
+            batch.run = asyncio.create_task(self._run_async(batch.jobs))
         else:
-            context = contextvars.copy_context()
-            run = asyncio.wrap_future(self._thread.submit(context.run, self._run_blocking, jobs, values))
-        self._run, self._wanted = run, set(batch)
-        limit_s = self._definition.time_limit_s
+            batch.run = self._start_thread(batch.jobs)
+        for item in batch.items:
+            item.batch = batch
+        self._tasks.add(asyncio.create_task(self._finish(batch)))
+
+    async def _finish(self, batch: _Batch) -> None:
+        try:
+            outcome = await (self._reply_of(batch.child) if batch.child else self._wait_within_limit(batch))
+            self._distribute(batch, outcome)
+        finally:
+            for item in batch.items:
+                item.batch = None
+            if batch.child:
+                batch.child.release()
+            self._tasks.discard(asyncio.current_task())
+        self._dispatch_soon()
+
+    async def _reply_of(self, child: Child) -> Outcomes | Raised:
+        """Waits for a batch in a child. The pool enforces the time limit."""
+        try:
+            _, outcomes = await child.reply()
+        except Exception as error:
+            return Raised(error)
+        return cast(Outcomes, outcomes)
+
+    async def _wait_within_limit(self, batch: _Batch) -> Outcomes | Raised:
+        run, limit_s = batch.run, self._definition.time_limit_s
+        assert run
         await asyncio.wait([run], timeout=limit_s)
         if limit_s is not None and not run.done():
-            await self._enforce(limit_s, batch, run)
+            await self._enforce(limit_s, batch.jobs, run)
         await asyncio.wait([run])
-        self._run, self._wanted = None, set()
         return Raised(asyncio.CancelledError()) if run.cancelled() else run.result()
 
-    async def _enforce(self, limit_s: float, batch: list[_Item], run: asyncio.Future[list[object] | Raised]) -> None:
+    async def _enforce(self, limit_s: float, jobs: list[Job], run: asyncio.Future[Outcomes | Raised]) -> None:
         """Acts on a batch that has reached its time limit. Only an item that has run alone is known to be the cause."""
         error: Exception = TimeLimitExceeded(limit_s)
-        if len(batch) > 1:
+        if len(jobs) > 1:
             self._cancel(run)
             await asyncio.wait([run], timeout=OVERSTAY_S)
-            error = Retry(reason=f"a batch of {len(batch)} items has exceeded the time limit of {limit_s:g} s")
+            error = Retry(reason=f"a batch of {len(jobs)} items has exceeded the time limit of {limit_s:g} s")
         if not run.done():
-            for item in batch:
-                item.job._expire(error)
+            for job in jobs:
+                job._expire(error)
 
-    def _distribute(self, batch: list[_Item], outcome: list[object] | Raised) -> None:
-        wanted = [item for item in batch if not item.outcome.done()]
+    def _distribute(self, batch: _Batch, outcome: Outcomes | Raised) -> None:
+        wanted = [item for item in batch.items if not item.outcome.done()]
         if not isinstance(outcome, Raised):
-            for item, value in zip(batch, outcome):
-                item.settle(value)
+            for item, result in zip(batch.items, outcome):
+                item.settle(result)
         elif not wanted:
             drop_tracebacks(outcome.error)
-        elif len(batch) == 1 or isinstance(outcome.error, (SystemExit, KeyboardInterrupt)):
+        elif len(batch.items) == 1 or isinstance(outcome.error, (SystemExit, KeyboardInterrupt)):
             for item in wanted:
                 item.settle(outcome)
         else:
-            log.warning("%s() has failed on a batch of %d items with %r; repeating the items one by one",
-                        self._definition.name, len(batch), outcome.error)
+            log.warning("%s() has failed on a batch of %d items (%s); repeating the items one by one",
+                        self._definition.name, len(batch.items), text_of(outcome.error, with_type=True))
             drop_tracebacks(outcome.error)
             for item in reversed(wanted):
-                self._repeat_alone(item)
+                item.is_suspect = True
+                self._waiting.appendleft(item)
 
-    def _repeat_alone(self, item: _Item) -> None:
-        try:
-            # The failed run may have changed the value.
-            item.value, = self._definition.arguments_of(item.job).values()
-        except Exception as error:
-            item.settle(Raised(error))
-        else:
-            item.runs_alone = True
-            self._waiting.appendleft(item)
-
-    def _cancel(self, run: asyncio.Future[list[object] | Raised]) -> None:
+    def _cancel(self, run: asyncio.Future[Outcomes | Raised]) -> None:
         # A cancelled future would hide that its thread still runs.
         if self._definition.is_async:
             run.cancel()
 
-    def _run_blocking(self, jobs: list[Job], values: list[object]) -> list[object] | Raised:
+    def _start_thread(self, jobs: list[Job]) -> asyncio.Future[Outcomes | Raised]:
         try:
-            return self._definition.run_batch(jobs, values)
+            return asyncio.wrap_future(self._thread.submit(contextvars.copy_context().run, self._run_blocking, jobs))
+        except RuntimeError as error:  # Python cannot start the thread.
+            failure: asyncio.Future[Outcomes | Raised] = self._loop.create_future()
+            failure.set_result(Raised(error))
+            return failure
+
+    def _run_blocking(self, jobs: list[Job]) -> Outcomes | Raised:
+        try:
+            return self._definition.run_batch(jobs)
         except BaseException as error:
             return Raised(error)
 
-    async def _run_async(self, jobs: list[Job], values: list[object]) -> list[object] | Raised:
+    async def _run_async(self, jobs: list[Job]) -> Outcomes | Raised:
         try:
-            return await self._definition.arun_batch(jobs, values)
+            return await self._definition.arun_batch(jobs)
         except (Exception, SystemExit) as error:
             return Raised(error)

@@ -12,7 +12,7 @@ from typing import Any, Generic, TypeVar
 
 from ._backoff import PAUSE_MAX_S
 from ._client import Client, check_exit_rule, check_handler, connect
-from ._dialer import DEFAULT_SERVER, Path, Token
+from ._dialer import DEFAULT_SERVER, Token
 from ._exit import GRACE_S
 from ._job import Handler
 from ._loop_thread import LoopThread
@@ -21,6 +21,7 @@ from ._requester import Stream
 from ._signals import stop_on_signal
 from ._slots import Slots
 from ._tasks import Task, TaskStatus
+from ._tls import Path
 from ._worker import Worker
 
 T = TypeVar("T")
@@ -321,7 +322,7 @@ class BlockingClient:
         runner = self._own_runner()
         # The worker exists before the signals are handled, so that no signal finds nothing to stop.
         worker = runner.run(add())
-        with stop_on_signal(self.stop):
+        with stop_on_signal(runner.client._stop_after_signal):
             runner.run(runner.client._run_worker(worker))
 
     def stop(self) -> None:

@@ -9,13 +9,14 @@ import struct
 from typing import Any, BinaryIO
 
 # The parent's verbs.
-CALL = "call"          # The value has the function's name and the arguments of Job().
+CALL = "call"          # The value has the function's name, and the arguments of Job() for each job.
 CONTINUE = "continue"  # Answers each CHUNK. The value False closes the generator.
 
-# The child's verbs. Each CALL ends with a RESULT or an ERROR, whose value has the outcome and Job.is_fault.
+# The child's verbs. Each CALL ends with a RESULT or an ERROR, whose value has the outcome and each Job.is_fault.
+# The outcome in the RESULT of a batch is a list.
 READY = "ready"
 CANNOT_START = "cannot_start"  # The value is the reason.
-PROGRESS = "progress"
+PROGRESS = "progress"  # The value has the progress of each job.
 CHUNK = "chunk"
 RESULT = "result"
 ERROR = "error"

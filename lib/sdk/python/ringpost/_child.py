@@ -3,7 +3,6 @@
 import contextlib
 import contextvars
 import fcntl
-import functools
 import os
 import signal
 import socket
@@ -15,10 +14,11 @@ from collections.abc import Generator
 from typing import Any
 
 from . import _channel, _runs
-from ._definition import refuse
+from ._definition import Definition, refuse
 from ._exit import end_fork
-from ._failures import BadCall, BadResult, Reported, drop_tracebacks, has_own_code, only_cause, text_of
-from ._job import PROGRESS_S, Handler, Job
+from ._failures import BadCall, BadResult, Exited, Raised, Reported, drop_tracebacks, has_own_code, only_cause, text_of
+from ._helper_threads import wait_for_helpers
+from ._job import PROGRESS_S, Job
 from ._loading import load_app
 from ._processes import log_failure
 from ._protocol import Fail, JobError, Retry
@@ -34,21 +34,23 @@ class _Server:
         self._channel = channel
         self._input = channel.makefile("rb")
         self._pid = os.getpid()
-        self._handlers: dict[str, Handler] = {}
+        self._definitions: dict[str, Definition] = {}
         # The lock protects the channel's output and the fields below, because any thread may report progress.
         self._lock = threading.RLock()
-        self._job: Job | None = None
-        # The numbers of the latest call and of the latest cancelled call. A cancellation can overtake its call.
-        self._number = 0
-        self._cancelled_number = 0
+        # The jobs of the running call. Both ends number all jobs of a child, from 0.
+        self._jobs: dict[int, Job] = {}
+        self._job_count = 0
+        # The numbers of the jobs whose cancellations have overtaken their call.
+        self._cancelled_early: set[int] = set()
         self._next_report_at = 0.0
+        self._report_timer: threading.Timer | None = None
 
     def start(self, target: str) -> None:
         """Imports the app, runs its start hooks, and reports the outcome. The parent kills a child that has failed."""
         try:
             app = load_app(target)
             definitions = app._definitions_by_queue(self._queue)[self._queue]
-            self._handlers = {definition.name: definition.handler() for definition in definitions if not definition.is_async}
+            self._definitions = {definition.name: definition for definition in definitions if not definition.is_async}
             PendingHooks(app._start_hooks).run_for(self._queue)
         except StartError as error:
             self._send(_channel.CANNOT_START, str(error))
@@ -60,60 +62,92 @@ class _Server:
 
     def serve_call(self) -> None:
         """Waits for a call, and runs it. Raises EOFError when the child has to exit."""
-        _, (name, arguments) = _channel.read(self._input)
-        job = Job(*arguments)
-        if job.key is not None:
-            job._forward_progress(functools.partial(self._report_progress, job))
+        _, (name, deliveries) = _channel.read(self._input)
+        jobs = [Job(*arguments) for arguments in deliveries]
+        self._admit(jobs)
+        earlier_threads = threading.enumerate()
+        verb, outcome = contextvars.copy_context().run(self._outcome_of, name, jobs)
+        for job in jobs:
+            job._end_forwarding()
         with self._lock:
-            self._job = job
-            self._number += 1
-            self._next_report_at = 0
-            job.cancelled = self._number == self._cancelled_number
-        verb, outcome = contextvars.copy_context().run(self._outcome_of, name, job)
-        job._end_forwarding()
+            if self._report_timer:
+                self._report_timer.cancel()
+                self._report_timer = None
+        if all(job.cancelled for job in jobs):
+            wait_for_helpers(earlier_threads)
+        _runs.child_run = None
         with self._lock:
-            self._job = None
-            self._send(verb, (outcome, job.is_fault))
+            self._jobs = {}
+            self._send(verb, (outcome, [job.is_fault for job in jobs]))
 
     def watch_cancellations(self, descriptor: int) -> None:
         """Marks cancelled jobs until the parent has died, and then kills the process group. Runs in a thread."""
-        with open(descriptor, "rb", buffering=0) as numbers:
-            for line in numbers:
+        with open(descriptor, "rb", buffering=0) as lines:
+            for number in map(int, lines):
                 with self._lock:
-                    self._cancelled_number = int(line)
-                    if self._job and self._number == self._cancelled_number:
-                        self._job.cancelled = True
+                    if number in self._jobs:
+                        self._jobs[number].cancelled = True
+                    elif number >= self._job_count:
+                        self._cancelled_early.add(number)
         os.killpg(self._pid, signal.SIGKILL)
 
-    def _outcome_of(self, name: str, job: Job) -> tuple[str, object]:
+    def _admit(self, jobs: list[Job]) -> None:
+        with self._lock:
+            self._jobs = dict(enumerate(jobs, self._job_count))
+            self._job_count += len(jobs)
+            self._next_report_at = 0
+            for number, job in self._jobs.items():
+                job.cancelled = number in self._cancelled_early
+                if job.key is not None:
+                    job._forward_progress(self._report_progress)
+            self._cancelled_early.clear()
+
+    def _outcome_of(self, name: str, jobs: list[Job]) -> tuple[str, object]:
         try:
-            # A replacement imports the code that is on disk now, which may lack a function of the parent.
-            result: Any = self._handlers.get(name, refuse)(job)
-            if not isinstance(result, bytes):
-                self._stream(result)
-                result = b""
+            result = self._run(name, jobs)
         except BaseException as error:
             self._exit_if_forked(error)
-            portable = self._portable(name, job, error)
-            drop_tracebacks(error)
-            return _channel.ERROR, portable
+            return _channel.ERROR, self._portable(name, jobs, error)
         self._exit_if_forked(None)
         return _channel.RESULT, result
 
-    def _stream(self, chunks: Generator[bytes, None, None]) -> None:
+    def _run(self, name: str, jobs: list[Job]) -> object:
+        definition = self._definitions.get(name)
+        # A replacement imports the code that is on disk now, which may lack a function of the parent.
+        if definition is None:
+            refuse(jobs[0])
+        _runs.child_run = definition.run_of(jobs)
+        if definition.batch_size:
+            outcomes = definition.run_batch(jobs)
+            return [Raised(self._portable(name, [job], outcome.error)) if isinstance(outcome, Raised) else outcome
+                    for job, outcome in zip(jobs, outcomes)]
+        job, = jobs
+        result: Any = definition.handler()(job)
+        if not definition.is_generator:
+            return result
+        self._stream(job, result)
+        return b""
+
+    def _stream(self, job: Job, chunks: Generator[bytes, None, None]) -> None:
         with contextlib.closing(chunks):
             for chunk in chunks:
                 self._exit_if_forked(None)
                 self._send(_channel.CHUNK, chunk)
                 _, is_wanted = _channel.read(self._input)
                 if not is_wanted:
+                    # The generator may wait for its helper threads as it closes, and this message can overtake the pipe.
+                    job.cancelled = True
                     return
 
-    def _portable(self, name: str, job: Job, error: BaseException) -> BaseException:
+    def _portable(self, name: str, jobs: list[Job], error: BaseException) -> BaseException:
         """Returns an exception with the same effect on the delivery. An application's own class may not survive a pickle."""
+        try:
+            return self._stand_in_for(name, jobs, error)
+        finally:
+            drop_tracebacks(error)
+
+    def _stand_in_for(self, name: str, jobs: list[Job], error: BaseException) -> BaseException:
         cause = only_cause(error)
-        if isinstance(cause, SystemExit):
-            return SystemExit(cause.code if isinstance(cause.code, int | None) else str(cause.code))
         if isinstance(cause, Retry):
             return Retry(cause.after, str(cause))
         if has_own_code(cause):
@@ -121,22 +155,25 @@ class _Server:
             # The code may be a member of an enum.
             return kind(cause.code.encode().decode(), str(cause.reason))
         reason = text_of(cause, with_type=True)
-        log_failure(name, self._queue, job, reason, error)
-        return Reported(reason)
+        log_failure(name, self._queue, jobs, reason, error)
+        return Exited(reason) if isinstance(cause, SystemExit) else Reported(reason)
 
-    def _report_progress(self, job: Job) -> None:
+    def _report_progress(self) -> None:
         """Serves a call of Job.progress(), at once or when the previous report is old enough."""
         if os.getpid() != self._pid:
             return
         with self._lock:
-            if job is not self._job:
+            if self._report_timer is threading.current_thread():
+                self._report_timer = None
+            if self._report_timer or not self._jobs:
                 return
             now = time.monotonic()
             if now < self._next_report_at:
-                threading.Timer(self._next_report_at - now, self._report_progress, (job,)).start()
+                self._report_timer = threading.Timer(self._next_report_at - now, self._report_progress)
+                self._report_timer.start()
                 return
             self._next_report_at = now + PROGRESS_S
-            self._send(_channel.PROGRESS, job._take_progress())
+            self._send(_channel.PROGRESS, [job._take_progress() for job in self._jobs.values()])
 
     def _send(self, verb: str, value: object = None) -> None:
         with self._lock:

@@ -3,6 +3,7 @@
 import asyncio
 import inspect
 import secrets
+import signal
 import ssl
 import time
 from collections.abc import Callable, Generator, Iterable, Mapping
@@ -10,14 +11,16 @@ from typing import TYPE_CHECKING, Any
 
 from . import _protocol, codes
 from ._connection import Connection
-from ._dialer import DEFAULT_SERVER, Dialer, Path, Token
+from ._dialer import DEFAULT_SERVER, Dialer, Token
 from ._exit import GRACE_S, ExitRule
 from ._job import Handler, Job
+from ._log import log
 from ._protocol import Bytes
 from ._requester import Call, Requester, Stream
 from ._signals import stop_on_signal
 from ._slots import Slots, check_slots
 from ._tasks import Task
+from ._tls import Path
 from ._worker import Route, Worker, route_to
 
 _PUBLISH_RETRY_S = 0.1
@@ -38,7 +41,7 @@ def connect(servers: str | Iterable[str] = DEFAULT_SERVER, *, user: str | None =
         token: A token of the etcd API, in place of a password. To renew a token that expires, pass a function that
             returns a valid token. The function is called before each attempt to connect, and may be async.
         ca: A PEM file with the authorities that sign the nodes' certificates. The default is the system's list.
-        cert, key: The PEM files of a client certificate.
+        cert, key: The PEM files of a client certificate. Each attempt to connect reads these files and `ca` again.
         tls: A complete TLS configuration, in place of `ca`, `cert` and `key`.
         wait_for_node: The seconds for which the first connection waits for a node, or math.inf. By default, each
             server is tried once. A refused login or certificate ends the wait.
@@ -231,7 +234,7 @@ class Client:
         """
         rule = check_exit_rule(exit_if_stuck, exit_grace)
         worker = self._add_worker(queue, check_handler(handler), slots, capabilities, name, rule, at_most_once)
-        with stop_on_signal(self.stop):
+        with stop_on_signal(self._stop_after_signal):
             await self._run_worker(worker)
 
     def stop(self) -> None:
@@ -254,10 +257,24 @@ class Client:
         finally:
             self._workers.remove(worker)
 
+    def _stop_after_signal(self, number: int | None) -> None:
+        requester = self._requester
+        if requester and number:
+            # The signal may have interrupted a call that holds a lock of the log.
+            requester.connection.loop.call_soon_threadsafe(_log_stop, number)
+        self.stop()
+
     def _stop_workers(self) -> None:
-        first = [worker for worker in self._workers if not worker.stops_last]
-        for worker in first or self._workers:
+        for worker in self._next_to_stop():
             worker.stop()
+
+    def _next_to_stop(self) -> list[Worker]:
+        """Returns the workers to stop now. An app calls stop() again whenever one of its workers has ended."""
+        first = [worker for worker in self._workers if not worker.stops_last]
+        if first or any(worker.is_stopping() for worker in self._workers):
+            return first
+        # Only batch functions are left, and a running one may call another.
+        return [worker for worker in self._workers if worker.is_busy()] or list(self._workers)
 
     async def _connect_in_background(self) -> None:
         """Makes the client usable at once. Its calls wait for a node as they do after the loss of a connection."""
@@ -299,3 +316,10 @@ def check_handler(handler: Handler) -> Callable[[Job], Route]:
     except ValueError:
         pass  # Some built-in functions have no signature.
     return route_to(handler)
+
+
+def _log_stop(number: int) -> None:
+    if number == signal.SIGINT:
+        log.warning("the worker stops when its running work has finished; press Ctrl-C again to cancel that work")
+    else:
+        log.info("the worker has received SIGTERM, and stops when its running work has finished")

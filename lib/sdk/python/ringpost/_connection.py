@@ -15,6 +15,7 @@ from . import codes
 from ._backoff import PAUSE_MAX_S, RESUME_PAUSE_MAX_S, Backoff
 from ._dialer import Dialer, DialError
 from ._log import log
+from ._overdue import Overdue
 from ._protocol import JobError, client_error, header_bytes
 from ._socket import Socket
 from ._wire import Message, Wire
@@ -101,6 +102,7 @@ class Connection:
         self._last_number = 0
         self._inbox = f"_INBOX.{secrets.token_hex(12)}."
         self._requests: dict[str, asyncio.Future[Message | None]] = {}
+        self._overdue: Overdue | None = None
         self._deferred: collections.deque[Callable[[], None]] = collections.deque()
         # A call of _write() is certain to follow.
         self._is_write_due = False
@@ -187,18 +189,27 @@ class Connection:
         host, port = self._socket.address
         return f"the node at {host}:{port} {'is draining' if self._socket.draining else 'has not answered'}"
 
-    async def exchange(self, subject: str, data: bytes, headers: dict[str, str], deadline: float) -> Message | None:
-        """Sends a request on the current connection. Returns None if that connection or the time ends before the reply."""
+    async def exchange(self, subject: str, data: bytes, headers: dict[str, str], deadline: float,
+                       due_s: float | None = None) -> Message | None:
+        """Sends a request on the current connection. Returns None if that connection or the time ends before the reply.
+
+        With `due_s`, the result is also None if the reply is still missing after that time, and turns out to be lost.
+        """
         self._last_number += 1
         inbox = f"{self._inbox}{self._last_number}"
         future: asyncio.Future[Message | None] = self.loop.create_future()
         self._requests[inbox] = future
         self.send(subject, data, inbox, headers or None)
-        timer = self.loop.call_later(deadline - time.monotonic(), self._resolve, inbox, None)
+        timers = []
+        if deadline < math.inf:
+            timers.append(self.loop.call_later(deadline - time.monotonic(), self._resolve, inbox, None))
+        if due_s is not None:
+            timers.append(self.loop.call_later(due_s, self._on_overdue, inbox))
         try:
             return await future
         finally:
-            timer.cancel()
+            for timer in timers:
+                timer.cancel()
             self._requests.pop(inbox, None)
 
     async def request(self, subject: str, data: bytes, headers: dict[str, str], deadline: float) -> Message:
@@ -294,10 +305,12 @@ class Connection:
         self.max_payload = socket.max_payload
         self._wire = socket.wire
         self._wire.subscribe(self._on_messages, "$RP.E.>", f"{self._inbox}*")
+        self._overdue = Overdue(socket, lambda: self._last_number, lambda inbox: self._resolve(inbox, None))
         for session in self._sessions:
             self.attach(session)
         self._wake_waiters()
         mover = self.loop.create_task(self._move(socket))
+        watcher = self.loop.create_task(self._overdue.watch())
         try:
             await asyncio.wait([socket.lost])
         finally:
@@ -305,13 +318,15 @@ class Connection:
             self._outage = str(socket.failure)
             self._socket = None
             self._wire = None
+            self._overdue = None
             for session in self._sessions:
                 self._give_up(session)
             for inbox in list(self._requests):
                 self._resolve(inbox, None)
             mover.cancel()
+            watcher.cancel()
             # Closing can take a second, which must not delay the next connection.
-            for task in mover, self.loop.create_task(socket.discard()):
+            for task in mover, watcher, self.loop.create_task(socket.discard()):
                 self._ending.add(task)
                 task.add_done_callback(self._ending.discard)
 
@@ -350,11 +365,20 @@ class Connection:
         try:
             for message in messages:
                 if message.subject.startswith(self._inbox):
-                    self._resolve(message.subject, message)
+                    self._on_reply(message)
                 else:
                     self._on_event(message)
         finally:
             self._write()
+
+    def _on_reply(self, message: Message) -> None:
+        if self._overdue:
+            self._overdue.note_reply(message.subject)
+        self._resolve(message.subject, message)
+
+    def _on_overdue(self, inbox: str) -> None:
+        if self._overdue:
+            self._overdue.add(inbox)
 
     def _on_event(self, message: Message) -> None:
         words = message.subject.split(".")

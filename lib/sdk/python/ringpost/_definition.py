@@ -5,10 +5,10 @@ import functools
 import inspect
 import re
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from . import codes
-from ._failures import BadCall, BadResult
+from ._failures import BadCall, BadResult, Raised
 from ._job import Handler, Job
 from ._protocol import Mismatch, UnknownArgument, check_name, check_timeout
 from ._runs import Hook, Run, arunning, running
@@ -21,6 +21,9 @@ _JSON = "application/json"
 _RAW = "application/octet-stream"
 _NAME = re.compile(r"[A-Za-z0-9_.-]{1,100}")
 _NAME_PARAMETER = re.compile(r';\s*function="?([^";\s]+)', re.IGNORECASE)
+
+# The result or the error of each job of a batch.
+Outcomes = list[bytes | Raised]
 
 
 class Definition:
@@ -39,8 +42,6 @@ class Definition:
         layers = (function, inspect.unwrap(function))
         self.is_async = any(inspect.iscoroutinefunction(f) or inspect.isasyncgenfunction(f) for f in layers)
         self.is_generator = any(inspect.isgeneratorfunction(f) or inspect.isasyncgenfunction(f) for f in layers)
-        # `ringpost worker --processes` runs such a function in a child process.
-        self.suits_a_child = not self.is_async and not batch_size
         if batch_size and self.is_generator:
             raise TypeError(f"{self.name}(): a batch function cannot be a generator; return a list")
         # A type hint may name a class that the module defines later.
@@ -91,32 +92,42 @@ class Definition:
             return functools.partial(self._astream if self.is_async else self._stream, is_in_process)
         return functools.partial(self._acall if self.is_async else self._call, is_in_process)
 
-    def run_batch(self, jobs: Sequence[Job], items: list[object], is_in_process: bool = False) -> list[object]:
-        """Runs a blocking batch function, and returns one value for each item."""
-        with running(self._run(jobs, is_in_process), self.hooks):
-            return self._values_of(self.function(items), len(jobs))
+    def run_batch(self, jobs: Sequence[Job], is_in_process: bool = False) -> Outcomes:
+        """Runs a blocking batch function. A job whose item or result does not fit its type hint fails alone."""
+        items, outcomes = self._items_of(jobs)
+        if items:
+            with running(self.run_of(list(items), is_in_process), self.hooks):
+                outcomes |= self._outcomes_of(self.function(list(items.values())), list(items))
+        return [outcomes[job] for job in jobs]
 
-    async def arun_batch(self, jobs: Sequence[Job], items: list[object], is_in_process: bool = False) -> list[object]:
-        """Runs an async batch function, and returns one value for each item."""
-        async with arunning(self._run(jobs, is_in_process), self.hooks):
-            return self._values_of(await self.function(items), len(jobs))
+    async def arun_batch(self, jobs: Sequence[Job], is_in_process: bool = False) -> Outcomes:
+        """Works as run_batch() for an async function."""
+        items, outcomes = self._items_of(jobs)
+        if items:
+            async with arunning(self.run_of(list(items), is_in_process), self.hooks):
+                outcomes |= self._outcomes_of(await self.function(list(items.values())), list(items))
+        return [outcomes[job] for job in jobs]
+
+    def run_of(self, jobs: Sequence[Job], is_in_process: bool = False) -> Run:
+        """Returns what the hooks and current_job() know of a run."""
+        return Run(self.name, self.queue, jobs, self.batch_size > 0, self.is_async, is_in_process)
 
     def _call(self, is_in_process: bool, job: Job) -> bytes:
-        with running(self._run((job,), is_in_process), self.hooks):
+        with running(self.run_of((job,), is_in_process), self.hooks):
             return self.result_of(self.function(**self.arguments_of(job)))
 
     async def _acall(self, is_in_process: bool, job: Job) -> bytes:
-        async with arunning(self._run((job,), is_in_process), self.hooks):
+        async with arunning(self.run_of((job,), is_in_process), self.hooks):
             return self.result_of(await self.function(**self.arguments_of(job)))
 
     def _stream(self, is_in_process: bool, job: Job) -> Iterator[bytes]:
-        with running(self._run((job,), is_in_process), self.hooks):
+        with running(self.run_of((job,), is_in_process), self.hooks):
             with contextlib.closing(self.function(**self.arguments_of(job))) as values:
                 for value in values:
                     yield self._chunk_of(value)
 
     async def _astream(self, is_in_process: bool, job: Job) -> AsyncIterator[bytes]:
-        async with arunning(self._run((job,), is_in_process), self.hooks):
+        async with arunning(self.run_of((job,), is_in_process), self.hooks):
             async with contextlib.aclosing(self.function(**self.arguments_of(job))) as values:
                 async for value in values:
                     yield self._chunk_of(value)
@@ -124,6 +135,26 @@ class Definition:
     def _chunk_of(self, value: object) -> bytes:
         # The line feed separates the values for a caller that gets the chunks joined.
         return self.result_of(value) + (b"" if self.signature.result.is_bytes else b"\n")
+
+    def _items_of(self, jobs: Sequence[Job]) -> tuple[dict[Job, object], dict[Job, bytes | Raised]]:
+        """Returns the items of the valid jobs of a batch, and the errors of the others."""
+        items: dict[Job, object] = {}
+        errors: dict[Job, bytes | Raised] = {}
+        for job in jobs:
+            try:
+                items[job], = self.arguments_of(job).values()
+            except Exception as error:
+                errors[job] = Raised(error)
+        return items, errors
+
+    def _outcomes_of(self, result: object, jobs: list[Job]) -> dict[Job, bytes | Raised]:
+        outcomes: dict[Job, bytes | Raised] = {}
+        for job, value in zip(jobs, self._values_of(result, len(jobs))):
+            try:
+                outcomes[job] = self.result_of(value)
+            except Exception as error:
+                outcomes[job] = Raised(error)
+        return outcomes
 
     def _values_of(self, result: Any, count: int) -> list[object]:
         try:
@@ -135,9 +166,6 @@ class Definition:
             raise BadResult(codes.WORKER_ERROR, f"{self.name}() has returned {len(listed)} results for {count} items; "
                                                 "return one result for each item, in their order")
         return listed
-
-    def _run(self, jobs: Sequence[Job], is_in_process: bool) -> Run:
-        return Run(self.name, self.queue, jobs, self.batch_size > 0, self.is_async, is_in_process)
 
 
 def function_name(function: Callable[..., Any], name: str | None) -> str:
@@ -156,7 +184,7 @@ def called_name(job: Job) -> str | None:
     return match[1] if match else None
 
 
-def refuse(job: Job) -> None:
+def refuse(job: Job) -> NoReturn:
     """The handler of a delivery for which the worker has no function."""
     name = called_name(job)
     if name is None:

@@ -3,7 +3,7 @@
 
 A client cannot tell a busy node from one that has frozen. So the dialer does not choose between waiting and leaving:
 the dialer keeps a slow attempt, and tries the next node beside it. Each node has one task with its own backoff, and the
-first login wins.
+first login wins. The IP addresses of one name compete in the same way.
 """
 import asyncio
 import contextlib
@@ -11,19 +11,20 @@ import copy
 import inspect
 import logging
 import math
-import os
 import random
 import ssl
 import time
 import urllib.parse
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
+from typing import Any
 
 from ._backoff import Backoff, probe_pauses
 from ._log import log
 from ._probe import Address, find_leader, is_ip, look_up
 from ._socket import ServerError, Socket, TlsMissing
+from ._threads import in_daemon_thread
+from ._tls import Path, TlsFiles
 
-Path = str | os.PathLike[str]
 Token = str | Callable[[], str | Awaitable[str]]
 
 DEFAULT_SERVER = "nats://localhost:4222"
@@ -81,8 +82,9 @@ class Dialer:
             raise TypeError(f"token must be a string or a function that returns one, not {type(token).__name__}")
         if (user is None) != (password is None) or (user is not None and token is not None):
             raise ValueError("a login needs either both user and password, or a token")
+        self._tls_files: TlsFiles | None = None
         if tls is None and (ca or cert or key or any(url.scheme == "tls" for url in urls)):
-            tls = _tls_context(ca, cert, key)
+            self._tls_files = TlsFiles(ca, cert, key)
         elif not isinstance(tls, ssl.SSLContext | None):
             raise TypeError(f"tls must be an ssl.SSLContext, not {type(tls).__name__}; a tls:// URL also enables TLS")
         elif ca or cert or key:
@@ -239,25 +241,103 @@ class Dialer:
             raise _TokenError from self.token_failure
 
     async def open(self, address: Address, on_greeting: Callable[[], None]) -> Socket:
-        """Connects to a node. Each IP address of the node has its own timeout, which begins after the lookup."""
-        *others, last = await look_up(address)
-        for ip in others:
-            try:
-                return await self._open_ip(Socket(address, ip), on_greeting)
-            except (OSError, asyncio.TimeoutError) as error:
-                if isinstance(error, ssl.SSLError):
-                    raise  # The node has answered.
-        return await self._open_ip(Socket(address, last), on_greeting)
+        """Connects to a node. Each IP address of the node has its own timeout, which begins after the lookup.
+
+        The attempt fails when every IP address has failed, or when the node has answered with a refusal.
+        """
+        async def try_ip(index: int) -> Socket | None:
+            backoff = Backoff()
+            while not race.is_over:
+                try:
+                    with race.staggered(index, on_greeting) as note_greeting:
+                        return await self._open_ip(Socket(address, ips[index]), note_greeting)
+                except (OSError, asyncio.TimeoutError) as error:
+                    failed.add(index)
+                    if isinstance(error, ssl.SSLError) or len(failed) == len(ips):
+                        raise
+                race.pass_turn(index)
+                # A node that restarts must not wait for the timeout of a dead address.
+                await asyncio.sleep(backoff.next(0))
+            return None
+
+        ips = await look_up(address)
+        if len(ips) == 1:
+            return await self._open_ip(Socket(address, ips[0]), on_greeting)
+        failed: set[int] = set()
+        race = _Race(len(ips))
+        socket = await race.run(try_ip)
+        assert socket
+        return socket
 
     async def _open_ip(self, socket: Socket, on_greeting: Callable[[], None]) -> Socket:
         credentials = {"user": self._user, "pass": self._password, "auth_token": self._token}
         login = {name: value for name, value in credentials.items() if value is not None}
+        tls = self._tls_files.context() if self._tls_files else self._tls
         try:
-            await socket.open(login, self._tls, self._announced.get(socket.address, socket.address[0]), on_greeting)
+            await socket.open(login, tls, self._announced.get(socket.address, socket.address[0]), on_greeting)
         except BaseException:
             await socket.discard()
             raise
         return socket
+
+
+class _Race:
+    """Starts competing attempts one after the other, and keeps the first connection.
+
+    Attributes:
+        is_over: The attempts must end. asyncio.wait_for() can swallow the cancellation of their tasks.
+    """
+
+    def __init__(self, count: int) -> None:
+        self.is_over = False
+        # Each competitor starts at its event. The last event has no competitor.
+        self._turns = [asyncio.Event() for _ in range(count + 1)]
+
+    async def run(self, compete: Callable[[int], Coroutine[Any, Any, Socket | None]]) -> Socket | None:
+        """Calls `compete` with each index. Returns None if all calls have, and raises the first exception."""
+        async def in_turn(index: int) -> Socket | None:
+            await self._turns[index].wait()
+            return await compete(index)
+
+        self._turns[0].set()
+        tasks = {asyncio.create_task(in_turn(index)) for index in range(len(self._turns) - 1)}
+        try:
+            while tasks:
+                done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+                task = done.pop()
+                tasks.remove(task)
+                if socket := task.result():
+                    return socket
+            return None
+        finally:
+            self.is_over = True
+            for task in tasks:
+                task.cancel()
+            for result in await asyncio.gather(*tasks, return_exceptions=True):
+                if isinstance(result, Socket):
+                    await result.discard()
+
+    def pass_turn(self, index: int) -> None:
+        """Starts the competitor after this one."""
+        self._turns[index + 1].set()
+
+    @contextlib.contextmanager
+    def staggered(self, index: int, on_greeting: Callable[[], None] = lambda: None) -> Iterator[Callable[[], None]]:
+        """Passes the turn if the attempt in the block is slow. Yields the function to call at the greeting."""
+        stagger: asyncio.TimerHandle
+
+        def note_greeting() -> None:
+            nonlocal stagger
+            stagger.cancel()
+            stagger = loop.call_later(_STAGGER_AFTER_GREETING_S, self.pass_turn, index)
+            on_greeting()
+
+        loop = asyncio.get_running_loop()
+        stagger = loop.call_later(_STAGGER_BEFORE_GREETING_S, self.pass_turn, index)
+        try:
+            yield note_greeting
+        finally:
+            stagger.cancel()
 
 
 class _Search:
@@ -268,66 +348,36 @@ class _Search:
         self._addresses = addresses
         self._retries = retries
         self._started_at = time.monotonic()
-        # The task of a node starts at its event. The last event has no task.
-        self._turns = [asyncio.Event() for _ in range(len(addresses) + 1)]
+        self._race = _Race(len(addresses))
         self._errors: dict[Address, Exception] = {}
-        # asyncio.wait_for() can swallow the cancellation of a task, so the tasks also check this flag.
-        self._is_over = False
 
     async def run(self) -> Socket:
-        self._turns[0].set()
-        tasks = {asyncio.create_task(self._try_node(index)) for index in range(len(self._addresses))}
-        try:
-            while tasks:
-                done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-                task = done.pop()
-                tasks.remove(task)
-                if socket := task.result():
-                    return socket
-        finally:
-            self._is_over = True
-            for task in tasks:
-                task.cancel()
-            for result in await asyncio.gather(*tasks, return_exceptions=True):
-                if isinstance(result, Socket):
-                    await result.discard()
-        raise self._summary() from self._dialer.token_failure
+        socket = await self._race.run(self._try_node)
+        if socket is None:
+            raise self._summary() from self._dialer.token_failure
+        return socket
 
     async def _try_node(self, index: int) -> Socket | None:
         """Makes the attempts at one node, and gives the next node its turn. Returns None after giving up."""
-        address, next_turn = self._addresses[index], self._turns[index + 1]
-        await self._turns[index].wait()
+        address, race = self._addresses[index], self._race
         backoff = Backoff()
         token_stale_at = self._started_at
-        while not self._is_over:
+        while not race.is_over:
             try:
                 await self._dialer.renew_token(token_stale_at)
-                return await self._attempt(address, next_turn)
+                with race.staggered(index) as note_greeting:
+                    return await self._dialer.open(address, note_greeting)
             except RuntimeError:
                 raise  # The process cannot start the thread that looks up a name.
             except Exception as error:
                 self._errors[address] = error
-            next_turn.set()
+            race.pass_turn(index)
             token_stale_at = time.monotonic()
-            left_s = 0 if self._is_over else self._retries(self._summary())
+            left_s = 0 if race.is_over else self._retries(self._summary())
             if left_s <= 0:
                 break
             await asyncio.sleep(min(backoff.next(time.monotonic() - self._started_at), left_s))
         return None
-
-    async def _attempt(self, address: Address, next_turn: asyncio.Event) -> Socket:
-        loop = asyncio.get_running_loop()
-        stagger = loop.call_later(_STAGGER_BEFORE_GREETING_S, next_turn.set)
-
-        def on_greeting() -> None:
-            nonlocal stagger
-            stagger.cancel()
-            stagger = loop.call_later(_STAGGER_AFTER_GREETING_S, next_turn.set)
-
-        try:
-            return await self._dialer.open(address, on_greeting)
-        finally:
-            stagger.cancel()
 
     def _summary(self) -> DialError:
         """Describes the latest failure of each node."""
@@ -357,7 +407,7 @@ async def _fetch_token(function: Callable[[], object]) -> str:
 
 async def _call_function(function: Callable[[], object]) -> object:
     """Returns the result of an application's function, which may block or be asynchronous."""
-    result = function() if inspect.iscoroutinefunction(function) else await asyncio.to_thread(function)
+    result = function() if inspect.iscoroutinefunction(function) else await in_daemon_thread(function, "ringpost-token")
     return await result if inspect.isawaitable(result) else result
 
 
@@ -386,15 +436,3 @@ def _parse_servers(servers: str | Iterable[str]) -> list[urllib.parse.SplitResul
                 continue
         raise ValueError(f"server URL {text.rpartition('@')[2]!r} is invalid; use nats://HOST:PORT or tls://HOST:PORT")
     return urls
-
-
-def _tls_context(ca: Path | None, cert: Path | None, key: Path | None) -> ssl.SSLContext:
-    if key and not cert:
-        raise ValueError("key is set without cert; give the client certificate too")
-    try:
-        context = ssl.create_default_context(cafile=ca)
-        if cert:
-            context.load_cert_chain(cert, key)
-    except OSError as error:
-        raise ValueError(f"cannot load the TLS files (ca={ca}, cert={cert}, key={key}): {error}") from error
-    return context

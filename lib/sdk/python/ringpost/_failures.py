@@ -39,8 +39,12 @@ class Reported(Exception):
     """Stands for an uncaught exception or a crash in a child process. The text is complete, and is already in the log."""
 
 
+class Exited(Reported):
+    """Stands for a call of sys.exit() in a child process."""
+
+
 class Raised(NamedTuple):
-    """The exception of a blocking handler, as the result of its thread."""
+    """An exception in place of a result, for example as the result of a thread."""
 
     error: BaseException
 

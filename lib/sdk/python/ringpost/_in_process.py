@@ -13,8 +13,8 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 from . import codes
 from ._client import Client
-from ._definition import Definition, called_name
-from ._failures import code_and_reason
+from ._definition import Definition, Outcomes, called_name
+from ._failures import Raised, code_and_reason
 from ._job import Job
 from ._log import log
 from ._protocol import TaskFailed, client_error
@@ -167,8 +167,7 @@ class _Task:
 
 def _run_blocking(definition: Definition, job: Job, chunks: list[bytes]) -> None:
     if definition.batch_size:
-        value, = definition.run_batch([job], list(definition.arguments_of(job).values()), is_in_process=True)
-        chunks.append(definition.result_of(value))
+        chunks.append(_only_result(definition.run_batch([job], is_in_process=True)))
         return
     result: Any = definition.handler(is_in_process=True)(job)
     for chunk in result if definition.is_generator else [result]:
@@ -177,8 +176,7 @@ def _run_blocking(definition: Definition, job: Job, chunks: list[bytes]) -> None
 
 async def _run_async(definition: Definition, job: Job, chunks: list[bytes]) -> None:
     if definition.batch_size:
-        value, = await definition.arun_batch([job], list(definition.arguments_of(job).values()), is_in_process=True)
-        chunks.append(definition.result_of(value))
+        chunks.append(_only_result(await definition.arun_batch([job], is_in_process=True)))
         return
     result: Any = definition.handler(is_in_process=True)(job)
     if definition.is_generator:
@@ -186,3 +184,10 @@ async def _run_async(definition: Definition, job: Job, chunks: list[bytes]) -> N
             chunks.append(chunk)
     else:
         chunks.append(await result)
+
+
+def _only_result(outcomes: Outcomes) -> bytes:
+    outcome, = outcomes
+    if isinstance(outcome, Raised):
+        raise outcome.error
+    return outcome

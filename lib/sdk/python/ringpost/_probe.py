@@ -4,37 +4,53 @@ import asyncio
 import contextlib
 import ipaddress
 import json
-from socket import SOCK_STREAM
+import socket
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
 
+from ._threads import in_daemon_thread
+
+T = TypeVar("T")
+R = TypeVar("R")
 Address = tuple[str, int]
 
 # The time for the greeting at one IP address.
 _PROBE_S = 2
-# The delay between the probes of two nodes. Usually the first probe ends the search.
+# The delay between the probes of two nodes, or of two IP addresses of a node. Usually the first probe ends the search.
 _STAGGER_S = 0.25
 
 
 async def find_leader(addresses: list[Address]) -> Address | None:
     """Probes the nodes in their order, and returns the first one that reports a leader."""
-    probes = [asyncio.create_task(_probe(address, index * _STAGGER_S)) for index, address in enumerate(addresses)]
+    return await _first_answer(_probe, addresses)
+
+
+async def _first_answer(probe: Callable[[T], Awaitable[R | None]], targets: list[T]) -> R | None:
+    """Probes the targets in their order, without waiting for a slow one, and returns the first result other than None."""
+    async def in_turn(index: int) -> R | None:
+        await asyncio.sleep(index * _STAGGER_S)
+        with contextlib.suppress(Exception):
+            return await probe(targets[index])
+        return None
+
+    tasks = [asyncio.create_task(in_turn(index)) for index in range(len(targets))]
     try:
-        for probe in asyncio.as_completed(probes):
-            if address := await probe:
-                return address
+        for earliest in asyncio.as_completed(tasks):
+            answer = await earliest
+            if answer is not None:
+                return answer
         return None
     finally:
-        for task in probes:
+        for task in tasks:
             task.cancel()
 
 
-async def _probe(address: Address, delay_s: float) -> Address | None:
-    await asyncio.sleep(delay_s)
-    with contextlib.suppress(Exception):
-        for ip in await look_up(address):
-            with contextlib.suppress(OSError, asyncio.TimeoutError):
-                greeting = await asyncio.wait_for(_read_greeting(ip, address[1]), _PROBE_S)
-                return address if json.loads(greeting.removeprefix(b"INFO "))["ringpost_leader"] else None
-    return None
+async def _probe(address: Address) -> Address | None:
+    async def reports_leader(ip: str) -> bool:
+        greeting = await asyncio.wait_for(_read_greeting(ip, address[1]), _PROBE_S)
+        return bool(json.loads(greeting.removeprefix(b"INFO "))["ringpost_leader"])
+
+    return address if await _first_answer(reports_leader, await look_up(address)) else None
 
 
 async def _read_greeting(ip: str, port: int) -> bytes:
@@ -54,8 +70,8 @@ async def look_up(address: Address) -> list[str]:
     host, port = address
     if is_ip(host):
         return [host]
-    found = await asyncio.get_running_loop().getaddrinfo(host, port, type=SOCK_STREAM)
-    return [str(target[0]) for *_, target in found]
+    found = await in_daemon_thread(lambda: socket.getaddrinfo(host, port, type=socket.SOCK_STREAM), "ringpost-lookup")
+    return list(dict.fromkeys(str(target[0]) for *_, target in found))
 
 
 def is_ip(host: str) -> bool:

@@ -2,7 +2,8 @@
 """Runs the blocking functions of a queue in child processes. _child.py is the program of a child.
 
 Nobody can end a thread, but a process can be killed whatever it does. So the parent keeps the connection and the clocks,
-and the Worker sees each blocking function as an async handler, which passes the call to an idle child.
+and the Worker sees each blocking function as an async handler, which passes the call to an idle child. For a batch
+function, _batches.py stands between the handlers and the pool, and a call has several jobs.
 
 The worker has one slot for each child that is idle or runs a wanted call. A cancelled handler therefore returns at once,
 and its child's slot is missing until the child, or its replacement, is idle. The pools of the standard library cannot end
@@ -18,24 +19,33 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 import weakref
 from collections.abc import AsyncIterator, Callable
 from typing import Any, NamedTuple, cast
 
 from . import _channel
+from ._backoff import retry_delay
+from ._connection import TICK_S
 from ._definition import Definition
-from ._failures import NotBegun, Reported, TimeLimitExceeded
+from ._failures import Exited, NotBegun, Reported, TimeLimitExceeded
 from ._job import Handler, Job
 from ._log import log
 from ._signals import signals_blocked
 from ._slots import Slots
-from ._starts import StartError, in_daemon_thread
+from ._starts import StartError, logging_delay
+from ._threads import in_daemon_thread
 
 # The default of --cancel-grace.
 CANCEL_GRACE_S = 30
 # The time in which an idle child runs its exit handlers, such as the export of its last spans.
 _EXIT_S = 10
 _READ_BYTES = 64 << 10
+# A pool gives up when each of its children has failed to start so many times in a row.
+_FAILED_STARTS_MAX = 5
+# The lowest value of a _FaultLimit, and the time after which a higher value halves.
+_FAULTS_MIN = 8
+_FAULT_LIMIT_HALF_LIFE_S = 600
 
 _pipes: weakref.WeakSet[io.FileIO] = weakref.WeakSet()
 
@@ -64,64 +74,135 @@ class _State(enum.Enum):
 _HAS_SLOT = (_State.IDLE, _State.RUNNING)
 
 
+class _FaultLimit:
+    """The number of calls in a row that the child with one index may fail before it is replaced.
+
+    A child with a lasting error, such as a failed assertion in CUDA, fails each call at once, and thus gets the most calls.
+    A run of bad inputs looks the same, but a replacement does not end it. So each replacement doubles the limit, which soon
+    exceeds the runs of bad inputs between the healthy calls.
+    """
+
+    def __init__(self) -> None:
+        self._count = _FAULTS_MIN
+        self._raised_at = time.monotonic()
+
+    def current(self) -> int:
+        halvings = int((time.monotonic() - self._raised_at) / _FAULT_LIMIT_HALF_LIFE_S)
+        return max(_FAULTS_MIN, self._count >> halvings)
+
+    def double(self) -> None:
+        self._count = 2 * self.current()
+        self._raised_at = time.monotonic()
+
+
 class Pool:
     """The children for one queue. All methods run on the worker's event loop.
 
     Attributes:
-        slots: The slots for the queue's worker.
+        slots: The number of children that are idle or run a wanted call.
         idle: The children that wait for a call.
         unstarted: The indexes whose first child is not ready yet.
+        is_closed: The pool starts no further child.
+        on_change: Is called after each change of `slots`, `idle` or `is_closed`.
+        has_backlog: Returns true if calls wait in the worker for a child.
     """
 
     def __init__(self, queue: str, settings: ProcessSettings) -> None:
         self.queue = queue
         self.settings = settings
         self.slots = Slots(0)
-        self.idle: list[_Child] = []
+        self.idle: list[Child] = []
         self.unstarted = set(range(settings.children))
-        # The latest child with each index.
-        self._children: dict[int, _Child] = {}
-        self._is_closed = False
+        self.is_closed = False
+        self.on_change: Callable[[], None] = lambda: None
+        self.has_backlog: Callable[[], bool] = lambda: False
+        # For each index: the latest child, and the starts that have failed since a child was ready.
+        self._children: dict[int, Child] = {}
+        self._failed_starts = [0] * settings.children
 
     def handler(self, definition: Definition) -> Handler:
         """Returns the async handler of a blocking function. The handler enforces the function's time limit."""
         return functools.partial(self._stream if definition.is_generator else self._call, definition)
 
     async def supervise(self, index: int, is_stopping: Callable[[], bool]) -> None:
-        """Keeps a child with this index running until the worker stops. A cancellation kills the child.
+        """Keeps a child with this index running until close(). A cancellation kills the child.
 
         A replacement starts only after its predecessor has ended, so two children never share a GPU.
 
         Raises:
-            StartError: A child has ended before it was ready.
+            StartError: The first child has ended before it was ready, or no index can start a child any more.
         """
-        while not self._is_closed and not is_stopping():
-            child = self._children[index] = _Child(self, index)
-            await child.live()
+        fault_limit = _FaultLimit()
+        next_start_at = 0.0
+        while not self.is_closed:
+            if time.monotonic() < next_start_at or (is_stopping() and not self._is_stranded()):
+                await asyncio.sleep(TICK_S)
+                continue
+            child = self._children[index] = Child(self, index, fault_limit)
+            try:
+                await child.live()
+            except StartError as error:
+                next_start_at = time.monotonic() + self._pause_after(index, error)
+
+    async def end_unneeded_children(self, is_stopping: Callable[[], bool]) -> None:
+        """Ends the children of a stopping worker as they run out of work, which frees their GPUs. Returns after close()."""
+        while not self.is_closed:
+            if is_stopping() and not self.has_backlog():
+                for child in self._children.values():
+                    if child.state in (_State.STARTING, _State.IDLE):
+                        child.dismiss()
+            await asyncio.sleep(TICK_S)
+
+    def note_ready(self, index: int) -> None:
+        """Records that a child has started."""
+        self.unstarted.discard(index)
+        self._failed_starts[index] = 0
 
     def close(self) -> None:
         """Makes the children of a worker that has left exit. A cancelled call still gets its grace period."""
-        self._is_closed = True
+        self.is_closed = True
         for child in self._children.values():
             child.dismiss()
+        self.on_change()
 
-    def _begin(self, definition: Definition, job: Job) -> "_Child":
+    def begin(self, definition: Definition, jobs: list[Job]) -> "Child":
+        """Passes a call to an idle child, and returns that child. The caller must end with its release()."""
         if not self.idle:
             raise NotBegun  # A child has died since the worker accepted the delivery.
         child = self.idle[0]
-        child.begin(definition, job)
+        # Children that took turns would wear out together, and leave the worker without a slot.
+        if self.settings.max_runs or self.settings.max_memory_mib:
+            child = max(self.idle, key=Child.wear)
+        child.begin(definition, jobs)
         return child
 
+    def _is_stranded(self) -> bool:
+        """Returns true if calls wait although no child is left for them."""
+        return self.has_backlog() and all(child.state is _State.ENDING for child in self._children.values())
+
+    def _pause_after(self, index: int, error: StartError) -> float:
+        """Returns the seconds until the next start after one that has failed, or raises the error to end the worker."""
+        is_first = index in self.unstarted
+        self._failed_starts[index] += _FAILED_STARTS_MAX if is_first else 1
+        if min(self._failed_starts) >= _FAILED_STARTS_MAX:
+            self.close()
+            raise error
+        if is_first:
+            raise error
+        pause_s = retry_delay(self._failed_starts[index])
+        log.error("%s; trying again in %.1f s", error, pause_s)
+        return pause_s
+
     async def _call(self, definition: Definition, job: Job) -> bytes:
-        child = self._begin(definition, job)
+        child = self.begin(definition, [job])
         try:
             _, result = await child.reply()
-            return result
+            return cast(bytes, result)
         finally:
             child.release()
 
     async def _stream(self, definition: Definition, job: Job) -> AsyncIterator[bytes]:
-        child = self._begin(definition, job)
+        child = self.begin(definition, [job])
         try:
             while True:
                 verb, chunk = await child.reply()
@@ -133,39 +214,53 @@ class Pool:
             child.release()
 
 
-class _Child(asyncio.BufferedProtocol):
+class Child(asyncio.BufferedProtocol):
     """The parent's end of one child process, which leads a process group with its own subprocesses."""
 
     _process: subprocess.Popen[bytes]
     _transport: asyncio.Transport
-    # Carries the number of each cancelled call, which a running function could not read from the channel.
+    # Carries the number of each cancelled job, which a running function could not read from the channel.
     _cancellations: io.FileIO
 
-    def __init__(self, pool: Pool, index: int) -> None:
+    def __init__(self, pool: Pool, index: int, fault_limit: _FaultLimit) -> None:
         self._pool = pool
         self._settings = pool.settings
         self._index = index
         self._loop = asyncio.get_running_loop()
-        self._state = _State.STARTING
+        self.state = _State.STARTING
         self._buffer = memoryview(bytearray(_READ_BYTES))
         self._unparsed = bytearray()
         self._runs = 0
-        # The call that the child has not finished, and the child's messages for that call's handler.
-        self._job: Job | None = None
+        self._max_runs = self._settings.max_runs
+        if self._max_runs and index in pool.unstarted:
+            # The first children get different limits, because busy children all get the same number of calls.
+            self._max_runs -= self._max_runs * index // self._settings.children
+        # The calls that have failed since the last success.
+        self._faults = 0
+        self._fault_limit = fault_limit
+        self._has_called_exit = False
+        # The jobs of the call that the child has not finished. Those that are not cancelled also have their numbers, by
+        # which both ends count all jobs of a child from 0.
+        self._jobs: list[Job] = []
+        self._wanted: dict[Job, int] = {}
+        self._job_count = 0
         self._function = ""
+        # The messages for the handler of the call.
         self._replies: asyncio.Queue[tuple[str, Any]] = asyncio.Queue()
         self._has_unanswered_chunk = False
         # Each timer kills the child.
         self._timers: list[asyncio.TimerHandle] = []
         self._is_dismissed = False
         self._start_failure = ""
+        self._starting = contextlib.ExitStack()
 
     def __str__(self) -> str:
         return f"process {self._index} of queue {self._pool.queue}"
 
     async def live(self) -> None:
         """Starts the child, and returns when the child and its process group have ended. Raises StartError."""
-        with contextlib.ExitStack() as resources:
+        with self._starting, contextlib.ExitStack() as resources:
+            self._starting.enter_context(logging_delay(f"{self} still imports the app or runs its start hooks"))
             try:
                 channel = self._spawn(resources)
                 resources.callback(self._kill)
@@ -179,20 +274,26 @@ class _Child(asyncio.BufferedProtocol):
         if self._start_failure:
             raise StartError(f"{self} cannot start: {self._start_failure}")
 
-    def begin(self, definition: Definition, job: Job) -> None:
-        """Passes a call to an idle child. The call's handler must end with release()."""
-        assert self._state is _State.IDLE
+    def wear(self) -> int:
+        """Returns a number that is highest for the child whose replacement is nearest."""
+        return self._runs - (self._max_runs or 0)
+
+    def begin(self, definition: Definition, jobs: list[Job]) -> None:
+        """Passes a call to an idle child. Only a batch has more than one job."""
+        assert self.state is _State.IDLE
         self._set_state(_State.RUNNING)
         self._runs += 1
-        self._job = job
+        self._jobs = jobs
+        self._wanted = {job: number for number, job in enumerate(jobs, self._job_count)}
+        self._job_count += len(jobs)
         self._function = definition.name
-        arguments = (job.data, job.headers, job.attempt, job.time_left, job.key, job.id, job.waited)
-        self._transport.write(_channel.encode(_channel.CALL, (definition.name, arguments)))
+        deliveries = [(job.data, job.headers, job.attempt, job.time_left, job.key, job.id, job.waited) for job in jobs]
+        self._transport.write(_channel.encode(_channel.CALL, (definition.name, deliveries)))
         limit_s = definition.time_limit_s
         if limit_s is not None:
-            self._timers.append(self._loop.call_later(limit_s, self._on_time_limit, job, limit_s))
+            self._timers.append(self._loop.call_later(limit_s, self._on_time_limit, limit_s))
 
-    async def reply(self) -> tuple[str, bytes]:
+    async def reply(self) -> tuple[str, Any]:
         """Waits for the call's next CHUNK or its RESULT, and raises its ERROR."""
         verb, value = await self._replies.get()
         if verb == _channel.ERROR:
@@ -201,33 +302,41 @@ class _Child(asyncio.BufferedProtocol):
 
     def continue_stream(self, is_wanted: bool) -> None:
         """Lets a generator that waits after a chunk continue, or closes that generator."""
-        if self._has_unanswered_chunk and self._state is not _State.ENDING:
+        if self._has_unanswered_chunk and self.state is not _State.ENDING:
             self._has_unanswered_chunk = False
             self._transport.write(_channel.encode(_channel.CONTINUE, is_wanted))
+
+    def cancel(self, job: Job) -> None:
+        """Cancels one job of a batch. The last cancellation ends the wait for the reply."""
+        if job not in self._wanted or self.state is _State.ENDING:
+            return
+        self._send_cancellation(self._wanted.pop(job))
+        if not self._wanted:
+            self._replies.put_nowait((_channel.ERROR, Reported("all items of the batch were cancelled")))
 
     def release(self) -> None:
         """Takes the child from its handler, and cancels the call unless the call has ended."""
         while not self._replies.empty():
             self._replies.get_nowait()
-        if self._state is _State.ENDING:
+        if self.state is _State.ENDING:
             return
-        if self._job is None:
+        if not self._jobs:
             self._become_idle()
             return
         self._set_state(_State.CANCELLED)
-        with contextlib.suppress(BrokenPipeError):
-            self._cancellations.write(b"%d\n" % self._runs)
+        for number in self._wanted.values():
+            self._send_cancellation(number)
         self.continue_stream(False)
         grace_s = self._settings.cancel_grace_s
-        self._kill_after(grace_s, f"{self._function}() still runs {grace_s:g} s after its cancellation; let the function "
-                                  "check current_job().cancelled, or raise --cancel-grace")
+        self._kill_after(grace_s, f"{self._function}() or one of its threads still runs {grace_s:g} s after the cancellation; "
+                                  "let that code check current_job().cancelled, or raise --cancel-grace")
 
     def dismiss(self) -> None:
         """Makes the child exit as soon as it has no call."""
         self._is_dismissed = True
-        if self._state is _State.STARTING:
+        if self.state is _State.STARTING:
             self._kill()
-        elif self._state is _State.IDLE:
+        elif self.state is _State.IDLE:
             self._ask_to_exit()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -235,7 +344,7 @@ class _Child(asyncio.BufferedProtocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         # Usually the child has died, and its status follows at once. Otherwise a function has closed the descriptor.
-        if self._state is not _State.ENDING:
+        if self.state is not _State.ENDING:
             self._timers.append(self._loop.call_later(_EXIT_S, self._kill_group))
 
     def get_buffer(self, sizehint: int) -> memoryview:
@@ -243,7 +352,7 @@ class _Child(asyncio.BufferedProtocol):
 
     def buffer_updated(self, nbytes: int) -> None:
         self._unparsed += self._buffer[:nbytes]
-        while self._state is not _State.ENDING:
+        while self.state is not _State.ENDING:
             message = _channel.take(self._unparsed)
             if message is None:
                 return
@@ -263,6 +372,8 @@ class _Child(asyncio.BufferedProtocol):
         # The child inherits the mask, so a SIGTERM for all processes of a service waits until the child can ignore it.
         with contextlib.ExitStack() as theirs, signals_blocked():
             cancellations, self._cancellations = pipe()
+            # A child that holds the GIL reads nothing, and a large batch could fill the pipe.
+            os.set_blocking(self._cancellations.fileno(), False)
             lifeline, _ = pipe()
             channel, their_channel = socket.socketpair()
             resources.enter_context(channel)
@@ -273,6 +384,10 @@ class _Child(asyncio.BufferedProtocol):
                 [*interpreter, "-m", "ringpost._child", *map(str, arguments)], cwd=self._settings.directory,
                 env=self._settings.environment, stdin=subprocess.DEVNULL, pass_fds=descriptors, start_new_session=True)
         return channel
+
+    def _send_cancellation(self, number: int) -> None:
+        with contextlib.suppress(BrokenPipeError):
+            self._cancellations.write(b"%d\n" % number)
 
     def _wait_for_group(self) -> int:
         """Waits for the child's exit, kills its subprocesses, and returns its status. Runs in a thread."""
@@ -285,7 +400,7 @@ class _Child(asyncio.BufferedProtocol):
         return status
 
     def _set_state(self, state: _State) -> None:
-        previous, self._state = self._state, state
+        previous, self.state = self.state, state
         if previous is _State.IDLE:
             self._pool.idle.remove(self)
         if state is _State.IDLE:
@@ -293,6 +408,7 @@ class _Child(asyncio.BufferedProtocol):
         change = (state in _HAS_SLOT) - (previous in _HAS_SLOT)
         if change:
             self._pool.slots.set(self._pool.slots.count + change)
+        self._pool.on_change()
 
     def _on_message(self, verb: str, value: Any) -> None:
         if verb == _channel.READY:
@@ -301,8 +417,8 @@ class _Child(asyncio.BufferedProtocol):
             self._start_failure = value
             self._kill()
         elif verb == _channel.PROGRESS:
-            assert self._job
-            self._job.progress(value)
+            for job, progress in zip(self._jobs, value):
+                job.progress(progress)
         elif verb == _channel.CHUNK:
             self._on_chunk(value)
         else:
@@ -316,57 +432,74 @@ class _Child(asyncio.BufferedProtocol):
             self._kill()
             return
         log.info("%s is ready, with the pid %d", self, self._process.pid)
-        self._pool.unstarted.discard(self._index)
+        self._starting.close()
+        self._pool.note_ready(self._index)
         self._set_state(_State.IDLE)
 
     def _on_chunk(self, chunk: bytes) -> None:
         self._has_unanswered_chunk = True
-        if self._state is _State.CANCELLED:
+        if self.state is _State.CANCELLED:
             self.continue_stream(False)
         else:
             self._replies.put_nowait((_channel.CHUNK, chunk))
 
-    def _on_outcome(self, verb: str, outcome: object, is_fault: bool) -> None:
-        assert self._job
-        if is_fault:
-            self._job.mark_fault()
-        self._job = None
+    def _on_outcome(self, verb: str, outcome: object, fault_marks: list[bool]) -> None:
+        for job, is_fault in zip(self._jobs, fault_marks):
+            if is_fault:
+                job.mark_fault()
+        self._jobs, self._wanted = [], {}
         self._cancel_timers()
-        if self._state is _State.CANCELLED:
+        self._has_called_exit = isinstance(outcome, Exited)
+        if self.state is _State.CANCELLED:
             self._become_idle()
-        else:
-            self._replies.put_nowait((verb, outcome))
+            return
+        # An invalid argument or a deliberate error tells nothing about the child.
+        if isinstance(outcome, Reported) or any(fault_marks):
+            self._faults += 1
+        elif _has_result(outcome):
+            self._faults = 0
+        self._replies.put_nowait((verb, outcome))
 
-    def _on_time_limit(self, job: Job, limit_s: float) -> None:
+    def _on_time_limit(self, limit_s: float) -> None:
         self._kill(f"{self._function}() has exceeded its time limit")
-        job._expire(TimeLimitExceeded(limit_s))
+        # A generator's handler may wait for its reader, and not for a reply. Of a batch, no job is known to be the cause.
+        if len(self._jobs) == 1:
+            self._jobs[0]._expire(TimeLimitExceeded(limit_s))
+        self._replies.put_nowait((_channel.ERROR, TimeLimitExceeded(limit_s)))
 
     def _on_exit(self, status: int) -> None:
         ending = _describe_status(status)
-        if self._state is _State.STARTING:
+        if self.state is _State.STARTING:
             self._start_failure = f"the process {ending}"
-        elif self._state is _State.ENDING:
+        elif self.state is _State.ENDING:
             return
-        elif self._job is None:
+        elif not self._jobs:
             log.error("%s had no call, and %s", self, ending)
         else:
             reason = f"the function's process {ending}"
-            log_failure(self._function, self._pool.queue, self._job, reason)
+            log_failure(self._function, self._pool.queue, self._jobs, reason)
             self._replies.put_nowait((_channel.ERROR, Reported(reason)))
 
     def _become_idle(self) -> None:
         """Frees the child for the next call, unless the child has to go."""
-        if self._runs == self._settings.max_runs:
-            wear = f"the process has reached --max-runs {self._runs}"
-        else:
-            wear = self._memory_excess()
+        is_failing = self._faults > 0 and self._faults >= self._fault_limit.current()
         if self._is_dismissed:
             self._ask_to_exit()
-        elif wear:
-            log.info("replacing %s, because %s", self, wear)
-            self._ask_to_exit()
+        elif self._has_called_exit:
+            self._replace(f"{self._function}() has called sys.exit()")
+        elif is_failing:
+            self._fault_limit.double()
+            self._replace(f"the process has failed {self._faults} calls in a row")
+        elif self._runs == self._max_runs:
+            self._replace(f"the process has had {self._runs} calls, with --max-runs {self._settings.max_runs}")
+        elif excess := self._memory_excess():
+            self._replace(excess)
         else:
             self._set_state(_State.IDLE)
+
+    def _replace(self, reason: str) -> None:
+        log.info("replacing %s, because %s", self, reason)
+        self._ask_to_exit()
 
     def _memory_excess(self) -> str:
         """Describes by how much the child exceeds its limit on memory, or returns ""."""
@@ -404,8 +537,16 @@ class _Child(asyncio.BufferedProtocol):
             self._timers.pop().cancel()
 
 
-def log_failure(function: str, queue: str, job: Job, reason: str, error: BaseException | None = None) -> None:
-    """Logs an uncaught exception or a crash, in the words that a worker has for a thread."""
+def _has_result(outcome: object) -> bool:
+    """Returns true if a call, or any item of a batch, has succeeded."""
+    return any(map(_has_result, outcome)) if isinstance(outcome, list) else isinstance(outcome, bytes)
+
+
+def log_failure(function: str, queue: str, jobs: list[Job], reason: str, error: BaseException | None = None) -> None:
+    """Logs an uncaught exception or a crash, in the words that a worker has for a thread. The batcher logs for several jobs."""
+    if len(jobs) > 1:
+        return
+    job, = jobs
     delivery = f"job {job.id}" if job.key is None else f"task {job.key!r}"
     log.error("the function %s() of queue %s has failed on %s, attempt %d: %s", function, queue, delivery, job.attempt,
               reason, exc_info=error)

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import NamedTuple
 
+from . import _helper_threads
 from ._job import Job
 
 
@@ -58,6 +59,8 @@ class Hook:
 current_run: contextvars.ContextVar[Run | None] = contextvars.ContextVar("ringpost.run", default=None)
 # A child process sets its index before it imports the application.
 child_index = 0
+# The call that a child process is running, for the threads that lack the context of that call.
+child_run: Run | None = None
 
 
 def process_index() -> int:
@@ -71,16 +74,20 @@ def process_index() -> int:
 def current_job() -> Job:
     """Returns the job or task for which the calling function runs, with its `attempt`, `headers` and `cancelled`.
 
-    A plain call, as in a unit test, gets a job that is on its first attempt and is never cancelled.
+    A plain call, as in a unit test, gets a job that is on its first attempt and is never cancelled. So does a thread
+    that the function has started, except in a child process, where all threads get the job of the running call.
 
     Raises:
         RuntimeError: The function is a batch function, which runs for several jobs.
     """
-    run = current_run.get()
+    own_run = current_run.get()
+    run = own_run or child_run
     if run is None:
         return Job(b"")
     if run.is_batch:
         raise RuntimeError(f"the batch function {run.function}() has no single job; put what it needs into its items")
+    if own_run is None:
+        _helper_threads.note_question(run.jobs[0].cancelled)
     return run.jobs[0]
 
 
@@ -90,7 +97,7 @@ def progress(value: str | bytes | float = "") -> None:
     The task's status shows the first 256 bytes of `value` as a text. An empty text keeps the last value.
     A function may call this at any rate. A batch reports for all its items, and a plain call reports nothing.
     """
-    run = current_run.get()
+    run = current_run.get() or child_run
     for job in run.jobs if run else ():
         job.progress(value)
 

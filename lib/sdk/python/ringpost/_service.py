@@ -61,6 +61,7 @@ class Service:
             for worker, pool in self._workers.items():
                 if pool:
                     tasks += [self._spawn(pool.supervise(index, worker.is_stopping)) for index in range(pool.settings.children)]
+                    tasks.append(self._spawn(pool.end_unneeded_children(worker.is_stopping)))
             start = self._spawn(self._start())
             try:
                 await asyncio.gather(*tasks, return_exceptions=True)
@@ -71,20 +72,20 @@ class Service:
             raise self._failures[0]
 
     def _is_in_child(self, definition: Definition) -> bool:
-        return self._options.processes is not None and definition.suits_a_child
+        return self._options.processes is not None and not definition.is_async
 
     def _add_worker(self, queue: str, definitions: list[Definition]) -> None:
         options = self._options
         pool = batcher = None
         slots = self._slots
-        if definitions[0].batch_size:
-            batcher = self._resources.enter_context(contextlib.closing(Batcher(definitions[0])))
-            slots = Slots(batcher.slots)
-        elif options.processes and any(map(self._is_in_child, definitions)):
+        count = slots.count
+        if options.processes and any(map(self._is_in_child, definitions)):
             pool = Pool(queue, options.processes)
-            slots = pool.slots
+            slots, count = pool.slots, pool.settings.children
+        if definitions[0].batch_size:
+            batcher = self._resources.enter_context(contextlib.closing(Batcher(definitions[0], pool)))
+            slots, count = batcher.slots, batcher.slots_for(count if pool else 1)
         routes = {definition.name: _route(definition, batcher, pool) for definition in definitions}
-        count = pool.settings.children if pool else slots.count
         if self._pending_hooks and queue in self._own_queues:
             slots = self._after_hooks(slots)
         worker = self._client._add_worker(queue, _router(routes), slots, self._capabilities, options.name, options.exit_rule,
@@ -153,7 +154,7 @@ def _route(definition: Definition, batcher: Batcher | None, pool: Pool | None) -
     route = functools.partial(Route, label=f"the function {definition.name}()")
     if batcher:
         return route(batcher.handle, is_blocking=False)
-    if pool and definition.suits_a_child:
+    if pool and not definition.is_async:
         return route(pool.handler(definition), is_blocking=False)
     return route(definition.handler(), is_blocking=not definition.is_async, time_limit_s=definition.time_limit_s)
 

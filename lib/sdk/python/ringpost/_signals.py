@@ -10,21 +10,24 @@ from typing import Any
 
 _SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
-_stops: list[Callable[[], None]] = []
+_stops: list[Callable[[int | None], None]] = []
 _previous: dict[int, Any] = {}
-_interrupted = threading.Event()
+_received: set[int] = set()
 # `mask` has the signal mask that a thread had before its fork.
 _forking = threading.local()
 
 
 @contextlib.contextmanager
-def stop_on_signal(stop: Callable[[], None]) -> Iterator[None]:
-    """Calls `stop` for each signal within the block. Has no effect outside the main thread."""
+def stop_on_signal(stop: Callable[[int | None], None]) -> Iterator[None]:
+    """Calls `stop` for each signal within the block. Has no effect outside the main thread.
+
+    One call for the first signal of each kind has the signal's number, for the log. The other calls have None.
+    """
     if threading.current_thread() is not threading.main_thread():
         yield
         return
     if not _stops:
-        _interrupted.clear()
+        _received.clear()
         _previous.update({number: signal.signal(number, _on_signal) for number in _SIGNALS})
     _stops.append(stop)
     try:
@@ -65,16 +68,17 @@ def _restore_handlers() -> None:
 
 
 def _on_signal(number: int, frame: FrameType | None) -> None:
+    news = None if number in _received else number
     for stop in _stops:
-        stop()
+        stop(news)
+        news = None
     previous = _previous[number]
     # The application's own handler still runs. The handlers of Python and of asyncio.run() would abort the jobs,
     # so those get only a repeated SIGINT.
     module = getattr(getattr(previous, "func", previous), "__module__", None)
     aborts = previous is signal.default_int_handler or module == "asyncio.runners"
-    repeated = _interrupted.is_set()
-    if number == signal.SIGINT:
-        _interrupted.set()
+    repeated = signal.SIGINT in _received
+    _received.add(number)
     if callable(previous) and (repeated or not aborts):
         previous(number, frame)
 

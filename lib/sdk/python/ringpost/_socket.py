@@ -100,7 +100,7 @@ class Socket:
         await self.flush(_LOGIN_S, f"CONNECT {json.dumps(_OPTIONS | login)}")
         self._pinger = self._loop.call_later(_PING_S, self._check_liveness, self.wire.reads, 0)
 
-    async def flush(self, timeout_s: float, *lines: str) -> None:
+    async def flush(self, timeout_s: float | None, *lines: str) -> None:
         """Writes any control lines, and waits until the node has read everything. Raises `failure` or a timeout."""
         pong = self._ping(*lines)
         await asyncio.wait([pong, self.lost], timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)

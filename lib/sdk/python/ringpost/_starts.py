@@ -2,16 +2,18 @@
 """Runs an app's start hooks in a process that is about to run functions."""
 import asyncio
 import concurrent.futures
-import contextvars
+import contextlib
 import inspect
 import threading
-from collections.abc import Awaitable, Callable, Collection, Iterable
-from typing import NamedTuple, TypeVar
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
+from typing import NamedTuple
 
 from ._failures import text_of
 from ._log import log
+from ._threads import in_daemon_thread
 
-T = TypeVar("T")
+# A start is logged when it has lasted for so long, and again whenever that time has doubled.
+_SLOW_START_S = 10
 
 
 class StartError(RuntimeError):
@@ -31,9 +33,10 @@ class StartHook(NamedTuple):
     async def run(self) -> None:
         """Runs an async hook on the event loop, and a blocking hook in a thread. Raises StartError."""
         try:
-            result = await in_daemon_thread(self.function, "ringpost-start")
-            if inspect.isawaitable(result):
-                await result
+            with logging_delay(f"the start hook {self._name()}() still runs"):
+                result = await in_daemon_thread(self.function, "ringpost-start")
+                if inspect.isawaitable(result):
+                    await result
         except (Exception, SystemExit) as error:
             raise self._failure(error) from error
 
@@ -51,9 +54,11 @@ class StartHook(NamedTuple):
         except (Exception, SystemExit) as error:
             raise self._failure(error) from error
 
+    def _name(self) -> str:
+        return getattr(self.function, "__name__", type(self.function).__name__)
+
     def _failure(self, error: BaseException) -> StartError:
-        name = getattr(self.function, "__name__", type(self.function).__name__)
-        failure = StartError(f"the start hook {name}() has failed with {text_of(error, with_type=True)}")
+        failure = StartError(f"the start hook {self._name()}() has failed with {text_of(error, with_type=True)}")
         log.error("%s", failure, exc_info=error)
         return failure
 
@@ -75,17 +80,19 @@ class PendingHooks:
                 hook.run_blocking()
 
 
-def in_daemon_thread(function: Callable[[], T], name: str) -> asyncio.Future[T]:
-    """Works as asyncio.to_thread(), but takes no thread of a pool, and does not delay the end of the process."""
-    def run() -> None:
-        try:
-            outcome.set_result(function())
-        except StopIteration as error:
-            outcome.set_exception(RuntimeError(repr(error)))  # A future of asyncio refuses this exception.
-        except BaseException as error:
-            outcome.set_exception(error)
+@contextlib.contextmanager
+def logging_delay(state: str) -> Iterator[None]:
+    """Logs the state of a start for as long as the block lasts. The block must run on the event loop."""
+    timer: asyncio.TimerHandle
 
-    outcome: concurrent.futures.Future[T] = concurrent.futures.Future()
-    outcome.set_running_or_notify_cancel()
-    threading.Thread(target=contextvars.copy_context().run, args=(run,), name=name, daemon=True).start()
-    return asyncio.wrap_future(outcome)
+    def report(elapsed_s: float) -> None:
+        nonlocal timer
+        log.info("%s after %g s", state, elapsed_s)
+        timer = loop.call_later(elapsed_s, report, 2 * elapsed_s)
+
+    loop = asyncio.get_running_loop()
+    timer = loop.call_later(_SLOW_START_S, report, _SLOW_START_S)
+    try:
+        yield
+    finally:
+        timer.cancel()

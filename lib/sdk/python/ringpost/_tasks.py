@@ -17,7 +17,7 @@ from ._wire import Message
 # request is long only when its caller has shown patience.
 _FIRST_WAIT_S = 5
 _WAIT_MAX_S = 60
-# The further time that the node has for its reply.
+# The further time that the node has for its reply, unless the reply waits behind other downloads.
 _REPLY_S = 5
 # The further time for asking why a task has no result yet.
 _LAST_ERROR_S = 1
@@ -117,7 +117,7 @@ class Task:
         while True:
             try:
                 await self._reach_node(connection, node_deadline)
-                reply = await self._wait_once(connection, min(longest_s, deadline - time.monotonic()))
+                reply = await self._wait_once(connection, longest_s, deadline)
             except JobError as error:
                 if isinstance(error, TaskFailed) or error.code not in _TRANSIENT_FOR_READS:
                     raise
@@ -150,11 +150,13 @@ class Task:
         reply = await self._repeat("SUBMIT", data, headers, timeout, _TRANSIENT)
         return bool(json.loads(reply.data)["created"])
 
-    async def _wait_once(self, connection: Connection, wait_s: float) -> Message:
+    async def _wait_once(self, connection: Connection, longest_s: float, deadline: float) -> Message:
         """Returns the reply about a task that has succeeded or has not finished. Raises JobError otherwise."""
-        wait_s = max(0, wait_s)
+        now = time.monotonic()
+        wait_s = max(0, min(longest_s, deadline - now))
         headers = {"Ringpost-Timeout-Ms": str(math.ceil(wait_s * 1000))}
-        reply = await self._exchange(connection, "RESULT", self.id.encode(), headers, time.monotonic() + wait_s + _REPLY_S)
+        reply = await self._exchange(connection, "RESULT", self.id.encode(), headers, max(deadline, now) + _REPLY_S,
+                                     due_s=wait_s + _REPLY_S)
         error = reply_error(reply.headers)
         if error is None:
             return reply
@@ -200,10 +202,10 @@ class Task:
             raise self._refusal(connection.unreachable_error())
 
     async def _exchange(self, connection: Connection, verb: str, data: bytes, headers: dict[str, str],
-                        deadline: float) -> Message:
+                        deadline: float, due_s: float | None = None) -> Message:
         if error := connection.size_error(data, headers):
             raise self._refusal(error)
-        reply = await connection.exchange(f"$RP.TASK.{verb}.{escape(self.queue)}", data, headers, deadline)
+        reply = await connection.exchange(f"$RP.TASK.{verb}.{escape(self.queue)}", data, headers, deadline, due_s)
         if reply is None:
             raise self._refusal(client_error(
                 codes.OUTCOME_UNKNOWN, f"the connection or the timeout ended before the node replied about task {self.id!r}"))

@@ -57,6 +57,9 @@ _LATE_S = 1
 _LEAVE_S = 5
 # The same with the outcome of a task, or of a job with a ticket, which has to outlast a failover.
 _LEAVE_IN_FAILOVER_S = 30
+# Why a worker loses a running task or message. The node does not tell the causes of a revocation apart.
+_REVOKED = "a caller has cancelled the work, or the queue's ack_timeout_ms has passed without progress"
+_AWAY = "the worker was away for longer than the queue's resume_ms, or a node has lost the delivery"
 _CANCELLATIONS = (asyncio.CancelledError, concurrent.futures.CancelledError)
 
 
@@ -536,6 +539,10 @@ class Worker(Session):
         """Returns true if the worker will start no further handler."""
         return self._state is not State.WORKING
 
+    def is_busy(self) -> bool:
+        """Returns true if a handler runs."""
+        return bool(self._running)
+
     def has_finished(self) -> bool:
         """Returns true if the worker has left its queue, and only stuck handlers still run. Any thread may ask."""
         return self._done.done() and len(self._running) == len(self._stuck)
@@ -604,7 +611,7 @@ class Worker(Session):
     def on_closed(self, why: str, last: int, reason: str) -> None:
         if why == "lost" and self._state is State.WORKING:
             for delivery in list(self._responses):
-                self._drop(delivery)
+                self._drop(delivery, _AWAY)
             self.token, self._revision = secrets.token_hex(16), 0
             self.connection.attach(self)
         elif why != "retry":
@@ -648,7 +655,7 @@ class Worker(Session):
         elif is_lost and response and response.ticket:
             self._lose(response, response.ticket)
         else:
-            self._drop(delivery)
+            self._drop(delivery, _AWAY if is_lost else _REVOKED)
 
     def _on_new_dispatcher(self) -> None:
         """Handles the news that the queue has none of the earlier jobs."""
@@ -788,7 +795,7 @@ class Worker(Session):
         if earlier := self._responses.get(response.id):
             if not earlier.is_replaced_by(response):
                 return
-            self._drop(response.id)
+            self._drop(response.id, "the queue has begun another attempt")
         self._responses[response.id] = response
         if response.job.key is None:
             response.stall = self._stalls.pending()
@@ -840,10 +847,12 @@ class Worker(Session):
         self._tasks.add(task)
         task.add_done_callback(functools.partial(self._on_task_end, response))
 
-    def _drop(self, delivery: str) -> None:
-        """Cancels a delivery's handler, and sends nothing more for the delivery."""
+    def _drop(self, delivery: str, why: str = "") -> None:
+        """Cancels a delivery's handler, and sends nothing more for the delivery. `why` explains the loss of a task."""
         response = self._responses.pop(delivery, None)
         if response:
+            if why and response.job.key is not None and response.has_begun and not response.has_ended:
+                log.warning("%s of queue %s has lost %s, and is cancelled: %s", response.route.label, self._queue, response, why)
             response.is_dropped = True
             self._cancel(response)
             if response.ticket:
