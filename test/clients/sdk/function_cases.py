@@ -795,6 +795,12 @@ def test_a_batch_with_the_wrong_number_of_results_fails(app):
         app.batch(size=2, name="lose")(lambda items: []).call(1)
 
 
+def test_a_batch_function_refuses_at_most_once(app):
+    app.batch(size=2, name="pairs")(lambda items: items)
+    with pytest.raises(ValueError, match=r"at_most_once cannot hold for pairs\(\)"):
+        app.work(at_most_once=True)
+
+
 def test_hooks_wrap_a_run_in_its_own_thread(serve):
     class Note(ringpost.Hook):
         @contextlib.contextmanager

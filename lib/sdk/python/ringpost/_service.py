@@ -38,6 +38,8 @@ class Service:
 
     def __init__(self, client: Client, queues: dict[str, list[Definition]], hooks: Sequence[StartHook],
                  options: ServiceOptions) -> None:
+        if options.at_most_once:
+            _refuse_batches(queues)
         self._client = client
         self._queues = queues
         self._options = options
@@ -147,6 +149,13 @@ class Service:
 
     def _is_stopping(self) -> bool:
         return any(worker.is_stopping() for worker in self._workers)
+
+
+def _refuse_batches(queues: dict[str, list[Definition]]) -> None:
+    for queue, (definition, *_) in queues.items():
+        if definition.batch_size:
+            raise ValueError(f"at_most_once cannot hold for {definition.name}(), because the items of a failed batch run again; "
+                             f"serve the queue {queue} from another worker")
 
 
 def _route(definition: Definition, batcher: Batcher | None, pool: Pool | None) -> Route:
