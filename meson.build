@@ -54,6 +54,11 @@ if fortify and cc.get_define('_FORTIFY_SOURCE', args: '-O2') == ''
 	add_project_arguments('-D_FORTIFY_SOURCE=2', language: 'c')
 endif
 
+# ThreadSanitizer understands DPDK's rings only in their C11 form. gcc would warn of each fence in DPDK's headers.
+if get_option('b_sanitize') == 'thread'
+	add_project_arguments('-DRTE_USE_C11_MEM_MODEL', cc.get_supported_arguments('-Wno-tsan'), language: 'c')
+endif
+
 if get_option('libfuzzer')
 	add_project_arguments('-fsanitize=fuzzer-no-link', language: 'c')
 endif
@@ -97,6 +102,9 @@ if dep_dpdk.version().version_compare('< 23')
 endif
 # A test without EAL's plugins links the driver of its mbuf pools.
 dep_mempool_ring = cc.find_library('rte_mempool_ring', dirs: dpdk_libdir, required: false)
+if get_option('b_sanitize') == 'thread'
+	subdir('test/tsan')
+endif
 dep_nghttp2 = dependency('libnghttp2')
 dep_protobuf_c = dependency('libprotobuf-c')
 dep_jansson = dependency('jansson')
@@ -179,7 +187,8 @@ if not build_tests
 	subdir_done()
 endif
 
-dep_cmocka = declare_dependency(dependencies: [dependency('cmocka'), dep_test])
+dep_cmocka = declare_dependency(dependencies: [dependency('cmocka'), dep_test], link_args: '-Wl,--wrap=_cmocka_run_group_tests',
+	link_with: static_library('group_teardown', 'test/group_teardown.c', dependencies: dependency('cmocka')))
 # The time limit only ends a test that hangs, so it is far above the time of any test on a busy machine.
 unit_test = {'suite': 'unit', 'timeout': 600}
 # These tests move much data through mbufs, which the sanitizers slow down and cannot check. Only `tools/check --long`

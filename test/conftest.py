@@ -16,7 +16,8 @@ import pytest
 pytest.register_assert_rewrite("harness", "integration", "modules", "clients", "nic", "lint")
 pytest_plugins = ["harness.reporting", "harness.skips"]
 
-from harness import build, faults, long_parts, namespaces, servers, timing  # noqa: E402
+from harness import (build, crashes, environment, faults, long_parts, namespaces, sanitized, servers,  # noqa: E402
+                     timing)
 from harness.certificates import Authority  # noqa: E402
 from harness.cluster import Cluster  # noqa: E402
 from harness.members import RaftCluster  # noqa: E402
@@ -29,6 +30,7 @@ from harness.standalone import Etcd, Ringpostd  # noqa: E402
 def pytest_configure(config):
     for part in long_parts.NAMES:
         config.addinivalue_line("markers", f"long_{part}: the test is in `tools/check --long={part}`; see long_parts.py")
+    environment.prepare()
     # A leak aborts a node under test, although a production node only logs it.
     os.environ["RP_FATAL_SOFT_ASSERTS"] = "1"
     # The workers of xdist inherit the id of the run.
@@ -38,13 +40,19 @@ def pytest_configure(config):
 
 
 def pytest_itemcollected(item):
+    if not item.path.is_relative_to(build.ROOT / "test"):
+        return
+    path = item.path.relative_to(build.ROOT / "test")
     if item.get_closest_marker("release"):
         item.add_marker("long_prerelease")
     elif item.get_closest_marker("timing"):
         item.add_marker("long")
         item.add_marker("long_timing")
     elif item.get_closest_marker("long"):
-        item.add_marker(f"long_{long_parts.part_of(item.path.relative_to(build.ROOT / 'test'))}")
+        item.add_marker(f"long_{long_parts.part_of(path)}")
+    elif not item.get_closest_marker("unsanitized"):
+        for name in sanitized.markers_of(path):
+            item.add_marker(name)
 
 
 @pytest.fixture(autouse=True)
@@ -77,9 +85,27 @@ def isolate(markers):
         namespaces.sh(namespaces.only_drivers(*VIRTUAL_DRIVERS))
 
 
+def processes_of_test():
+    """Returns the descendants of the test's process, and the orphans that have inherited its environment."""
+    this, folder = psutil.Process(), os.environ["RP_TEST_FOLDER"]
+    heirs = {p for p in psutil.process_iter(["environ"]) if (p.info["environ"] or {}).get("RP_TEST_FOLDER") == folder}
+    return heirs.union(this.children(recursive=True)) - {this}
+
+
+def kill_leftovers():
+    killed = set()
+    # A process may start another one before it is killed.
+    while found := processes_of_test() - killed:
+        for process in found:
+            with contextlib.suppress(psutil.Error):
+                process.kill()
+        killed |= found
+    psutil.wait_procs(killed, timeout=1)
+
+
 @pytest.fixture(autouse=True)
 def sandbox(request, tmp_path):
-    """Limits the test's time, and kills the processes that it leaves behind.
+    """Limits the test's time, fails the test if a program has crashed, and kills the processes that it leaves behind.
 
     A test that runs as root also gets its own mounts and its own network, so any number of tests can run at once.
     """
@@ -93,15 +119,16 @@ def sandbox(request, tmp_path):
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGALRM, time_out)
     signal.alarm(time_limit_s(request.node))
+    markers = {marker.name for marker in request.node.iter_markers()}
+    if "downloads" not in markers:
+        environment.leave_proxy()
     if namespaces.enter_new_mounts():
-        isolate({marker.name for marker in request.node.iter_markers()})
-    yield
-    signal.alarm(0)
-    children = psutil.Process().children(recursive=True)
-    for child in children:
-        with contextlib.suppress(psutil.NoSuchProcess):
-            child.kill()
-    psutil.wait_procs(children, timeout=1)
+        isolate(markers)
+    os.environ["RP_TEST_FOLDER"] = str(tmp_path)
+    with crashes.forbidden():
+        yield
+        signal.alarm(0)
+        kill_leftovers()
 
 
 @pytest.fixture(params=["untimed", pytest.param("timed", marks=pytest.mark.timing)])

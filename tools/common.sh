@@ -145,7 +145,8 @@ apt_without_services() (
 	log=$(mktemp)
 	# Ubuntu's needrestart would restart the host's services, and its unattended upgrades may hold dpkg's lock.
 	export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=yes
-	(apt-get update -q && apt-get -y -q --no-install-recommends -o DPkg::Lock::Timeout=600 "$@") \
+	# The update fails if one of the sources is gone, such as archived backports, but renews the lists of the others.
+	(apt-get update -q || true; apt-get -y -q --no-install-recommends -o DPkg::Lock::Timeout=600 "$@") \
 		>"$log" 2>&1 </dev/null || status=$?
 	if [ $status -ne 0 ]; then
 		tail -n 20 "$log" >&2
@@ -170,15 +171,24 @@ libraft_is_installed() {
 	"${PKG_CONFIG:-pkg-config}" --exact-version="${libraft_version%-*}" raft 2>/dev/null
 }
 
+# libraft_is_absent: succeeds if the host has no libraft at all. meson then builds the library from its wrap.
+libraft_is_absent() { ! "${PKG_CONFIG:-pkg-config}" --exists raft 2>/dev/null; }
+
+# libraft_is_settled: succeeds if the host has that revision of libraft, or if an earlier build has used the wrap.
+libraft_is_settled() {
+	libraft_is_installed || { libraft_is_absent && [ -d "$root/tools/subprojects/raft-${libraft_version%-*}" ]; }
+}
+
 libraft_remedy() {
 	echo "libraft-dev $libraft_version is not installed. Raft mode and durable queues need exactly that version." \
 		"Install it as root: apt-get install 'libraft-dev=$libraft_version*' 'libraft0=$libraft_version*'." \
-		"On Debian 12, first add bookworm-backports to apt's sources."
+		"On Debian 12, first add bookworm-backports to apt's sources." \
+		"Alternatively, remove libraft-dev, and meson builds the library from its source."
 }
 
-# libraft_require: exits with the remedy if Debian lacks that revision of libraft. Elsewhere, meson builds it.
+# libraft_require: exits with the remedy if Debian has another revision of libraft, which meson would use.
 libraft_require() {
-	! host_is_debian || libraft_is_installed || die "$(libraft_remedy)"
+	! host_is_debian || libraft_is_installed || libraft_is_absent || die "$(libraft_remedy)"
 }
 
 # libraft_install: tries to install that revision of libraft. The caller checks the result with libraft_require.
@@ -187,7 +197,9 @@ libraft_install() {
 	case $(host_codename) in
 	bookworm) as_root libraft_install_from bookworm bookworm-backports || true ;;
 	trixie) as_root libraft_install_from trixie || true ;;
+	*) return 0 ;;
 	esac
+	libraft_is_installed || say "Debian's libraft $libraft_version could not be installed"
 }
 
 # libraft_install_from SUITE...: installs libraft from the last suite, and its dependencies from any of them. The
@@ -379,23 +391,46 @@ host_is_debian || release_options=(--buildtype=release -Dwerror=false)
 # --buildtype is omitted because it would override the optimization level on reconfiguration and rebuild everything.
 sanitizer_options=(-Ddebug=false -Doptimization=1 -Dwerror=false -Db_sanitize=address,undefined -Db_lundef=false)
 
-# sanitizer_environment: exports the settings of the sanitizers, unless the caller has its own.
-# test/lsan.supp suppresses the leaks of DPDK and of the libraries that DPDK loads.
+# sanitizer_environment: exports the settings of the sanitizers, unless the caller has its own. The first report ends a
+# program with a status that no program has otherwise, and for which test/harness/crashes.py fails the test.
 sanitizer_environment() {
-	export ASAN_OPTIONS=${ASAN_OPTIONS:-abort_on_error=0:detect_stack_use_after_return=0:max_malloc_fill_size=1048576}
+	local ending=halt_on_error=1:abort_on_error=0:exitcode=66
+	# Some tests preload a library of their own.
+	local preloads=verify_asan_link_order=0
+	export ASAN_OPTIONS=${ASAN_OPTIONS:-$ending:detect_stack_use_after_return=0:max_malloc_fill_size=1048576:$preloads}
 	export LSAN_OPTIONS=${LSAN_OPTIONS:-suppressions=$root/test/lsan.supp:print_suppressions=0}
-	export UBSAN_OPTIONS=${UBSAN_OPTIONS:-halt_on_error=1:print_stacktrace=1}
+	export UBSAN_OPTIONS=${UBSAN_OPTIONS:-$ending:print_stacktrace=1}
+	export TSAN_OPTIONS=${TSAN_OPTIONS:-$ending:suppressions=$root/test/tsan.supp}
 }
 
-# show_progress DIR: reads ninja's output, and reports the finished steps. A terminal gets one line that is updated,
-# and any other reader gets a line for each tenth of the build.
+# other_cluster_variables: prints the names of the variables with which the user's clients and servers find a cluster, a
+# database or a collector, or log in there.
+other_cluster_variables() {
+	compgen -e | grep -E '^((ETCD|ETCDCTL|RINGPOST|RINGPOSTCTL|NATS|REDISCLI|CLICKHOUSE|OTEL)_|PG[A-Z]|KUBECONFIG$)' || true
+}
+
+# forget_other_clusters: keeps the programs that the caller starts away from the user's clusters, and exempts the
+# loopback addresses from the user's proxy. Downloads still use the proxy.
+forget_other_clusters() {
+	local loopback=127.0.0.1,localhost,::1 exempt=${no_proxy:-${NO_PROXY:-}}
+	# shellcheck disable=SC2046
+	unset $(other_cluster_variables) grpc_proxy no_grpc_proxy
+	case $exempt in
+	'*' | "$loopback"*) ;;
+	*) exempt=$loopback${exempt:+,$exempt} ;;
+	esac
+	export no_proxy=$exempt NO_PROXY=$exempt
+}
+
+# show_progress NAME UNIT: reads the output of ninja, meson test or pytest, and reports the finished steps or tests. A
+# terminal gets one line that is updated, and any other reader gets a line for each tenth of the work.
 show_progress() {
 	local line finished total tenth shown=0 start=$SECONDS report=
 	while IFS= read -r line; do
-		[[ $line =~ ^\[([0-9]+)/([0-9]+)\] ]] || continue
+		[[ $line =~ ^\ *([0-9]+)/([1-9][0-9]*)\  || $line =~ \[\ *([0-9]+)/([1-9][0-9]*)\] ]] || continue
 		finished=${BASH_REMATCH[1]} total=${BASH_REMATCH[2]}
-		tenth=$((finished * 10 / total))
-		report="   $1: $finished of $total steps after $((SECONDS - start)) s"
+		tenth=$((10#$finished * 10 / total))
+		report="   $1: $finished of $total $2 after $((SECONDS - start)) s"
 		if [ -t 1 ]; then
 			printf '\r%s\e[K' "$report"
 		elif [ "$tenth" != "$shown" ]; then
@@ -429,7 +464,7 @@ build_in() {
 	if [ $status -eq 0 ]; then
 		(
 			set -o pipefail
-			NINJA_STATUS='[%f/%t] ' ninja -C "$root/$dir" "$@" 2>&1 | tee -a "$log" | show_progress "$dir"
+			NINJA_STATUS='[%f/%t] ' ninja -C "$root/$dir" "$@" 2>&1 | tee -a "$log" | show_progress "$dir" steps
 		) || status=$?
 	fi
 	exec {lock}>&-

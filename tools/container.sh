@@ -21,7 +21,7 @@ may_install() {
 # debian_provides SECTION...: succeeds if the packages of those sections are installed, or can be installed.
 debian_provides() {
 	if [ -z "$(packages_missing "$@")" ]; then
-		! libraft_is_installed || return 0
+		! libraft_is_settled || return 0
 	fi
 	may_install
 }
@@ -68,8 +68,8 @@ host_problem() {
 	for name in meson ninja "${PKG_CONFIG:-pkg-config}" etcdctl; do
 		command -v "$name" >/dev/null || { echo "$name is missing" && return; }
 	done
-	if host_is_debian && ! libraft_is_installed; then
-		echo "libraft $libraft_version is missing"
+	if host_is_debian && ! libraft_is_installed && ! libraft_is_absent; then
+		echo "libraft is not of the revision $libraft_version"
 		return
 	fi
 	if [[ " $* " == *" core "* ]]; then
@@ -133,7 +133,7 @@ install_remedy() {
 	missing=$(packages_missing "$@")
 	[ -z "$missing" ] || printf 'Run as root: apt-get install -y --no-install-recommends %s. ' "${missing//$'\n'/ }"
 	if host_is_debian; then
-		libraft_is_installed || libraft_remedy
+		libraft_is_installed || libraft_is_absent || libraft_remedy
 	elif [ -z "$missing" ]; then
 		echo "Correct the fault above. \`meson setup build\` shows the details."
 	fi

@@ -135,6 +135,8 @@ jobs:
           - debian: 12
             parts: debs
     runs-on: ${{ matrix.runner }}
+    # The packages for Debian 12 need its backports, which Debian will archive. The rest of a release does without them.
+    continue-on-error: ${{ matrix.debian == 12 }}
     timeout-minutes: 60
     container:
       image: debian:${{ matrix.debian }}

@@ -91,7 +91,8 @@ struct rp_durable_files {
 	pthread_mutex_t ballast_lock;
 	bool has_ballast;
 	bool is_surveyed; /* The files are only read, possibly on a read-only file system. */
-	uint64_t checked_free_bytes; /* What rp_durable_files_free_bytes() has found last. */
+	/* What rp_durable_files_free_bytes() has found last, on any thread. */
+	_Atomic uint64_t checked_free_bytes;
 	atomic_bool is_used; /* A log has been written, so the ballast is worth its space. */
 	atomic_bool is_stopping;
 	struct shard shards[];
@@ -486,9 +487,9 @@ static bool adjust_ballast(struct rp_durable_files *f, uint64_t free_bytes)
 
 uint64_t rp_durable_files_free_bytes(struct rp_durable_files *f)
 {
-	uint64_t free_bytes = free_bytes_of(f), before = f->checked_free_bytes;
+	uint64_t free_bytes = free_bytes_of(f);
+	uint64_t before = atomic_exchange(&f->checked_free_bytes, free_bytes);
 
-	f->checked_free_bytes = free_bytes;
 	/* Another program that is still filling the disk would take the ballast's space too. */
 	if (free_bytes < before && free_bytes < f->config.reserve_bytes)
 		return free_bytes;
@@ -1472,7 +1473,7 @@ uint64_t rp_durable_files_first_use_bytes(const struct rp_durable_files *f)
 
 	if (atomic_load(&f->is_used))
 		return 0;
-	if (!has_space_for_ballast(f, f->checked_free_bytes))
+	if (!has_space_for_ballast(f, atomic_load(&f->checked_free_bytes)))
 		return log_bytes;
 	return log_bytes + ballast_bytes_of(f);
 }

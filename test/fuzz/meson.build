@@ -42,6 +42,8 @@ if get_option('libfuzzer')
 else
 	fuzz_main = declare_dependency(link_whole: static_library('fuzz_replay', 'replay.c'))
 endif
+# By default, libFuzzer exits with 77 after a failed assertion, and meson reports that status as a skip.
+fuzz_status = '-error_exitcode=1'
 fuzz_programs = []
 foreach name, deps : fuzz_targets
 	fuzz_program = executable(name + '_fuzz', name + '_fuzz.c', dependencies: [fuzz_main, dep_util, dep_test] + deps)
@@ -49,11 +51,15 @@ foreach name, deps : fuzz_targets
 	fuzz_corpus = meson.current_source_dir() / 'corpus' / name
 	if get_option('libfuzzer')
 		fuzz_failures = meson.project_build_root() / 'failures' / name + '-'
-		# By default, libFuzzer exits with 77 after a failed assertion, and meson reports that status as a skip.
-		test('fuzz/' + name, fuzz_program, suite: 'fuzz', timeout: 0, args: ['-error_exitcode=1', '-create_missing_dirs=1',
+		test('fuzz/' + name, fuzz_program, suite: 'fuzz', timeout: 0, args: [fuzz_status, '-create_missing_dirs=1',
 			'-artifact_prefix=' + fuzz_failures, meson.project_build_root() / 'corpus' / name, fuzz_corpus])
 	else
 		test('fuzz/' + name, fuzz_program, args: fuzz_corpus, kwargs: unit_test + {'suite': ['unit', 'fuzz']})
 	endif
 endforeach
+# Only `tools/fuzz --self-test` runs this target.
+if get_option('libfuzzer')
+	test('fuzz/planted', executable('planted_fuzz', 'planted_fuzz.c', dependencies: [fuzz_main, dep_util, dep_test]),
+		suite: 'planted', timeout: 0, args: [fuzz_status, '-artifact_prefix=' + meson.current_build_dir() / 'planted-'])
+endif
 alias_target('fuzz-programs', fuzz_programs)

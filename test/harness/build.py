@@ -57,3 +57,9 @@ def has_library(name):
 
 def is_sanitized():
     return option("b_sanitize") not in ("none", [])
+
+
+def shard_cpus():
+    """Returns shards.cpus for a node whose test does not choose. ThreadSanitizer finds more with several shards."""
+    cpus = sorted(os.sched_getaffinity(0))
+    return f"{cpus[0]},{cpus[-1]}" if "thread" in option("b_sanitize") else "auto"

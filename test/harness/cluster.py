@@ -103,7 +103,7 @@ class Node:
             f"name: n{self.index}",
             f"listen_client_urls: http://{self.client}",
             f"admin_socket: {self.admin}",
-            "shards: {idle: adaptive}",
+            f"shards: {{idle: adaptive, cpus: '{build.shard_cpus()}'}}",
             # Tests run in parallel, so they must not compete for hugepages.
             "dpdk: {hugepages: off}",
             # The same applies to the default NATS port.

@@ -90,8 +90,7 @@ class FalseClock:
         self.path = pathlib.Path(node.dir, "clock")
         self.set(0)
         node.launcher = ["env", faketime_preload(), f"FAKETIME_TIMESTAMP_FILE={self.path}", "FAKETIME_CACHE_DURATION=1",
-                         "FAKETIME_DONT_FAKE_MONOTONIC=1",
-                         f"ASAN_OPTIONS={os.environ.get('ASAN_OPTIONS', '')}:verify_asan_link_order=0"]
+                         "FAKETIME_DONT_FAKE_MONOTONIC=1"]
 
     def set(self, offset_s):
         """Puts the clock ahead of the true time. A running node sees the change within two seconds."""

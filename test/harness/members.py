@@ -32,7 +32,7 @@ class Member(Node):
             "name": self.name, "data_dir": self.data, "admin_socket": self.admin,
             "listen_client_urls": f"http://{self.client}", "initial_cluster": c.initial_cluster(),
             "election_timeout": 500, "heartbeat_interval": 50, "health": {"grace_ms": 0},
-            "shards": {"idle": "adaptive"}, "dpdk": {"hugepages": "off"},
+            "shards": {"idle": "adaptive", "cpus": build.shard_cpus()}, "dpdk": {"hugepages": "off"},
             "links": {"listen": self.link_port, "secret_file": c.secret}, "auth": {"bcrypt_cost": 4},
             **self.extra}
         with open(os.path.join(self.dir, "config.yml"), "w", encoding="utf-8") as f:

@@ -4,6 +4,7 @@ import contextlib
 import ctypes
 import os
 
+from harness import environment
 from harness.cluster import Cluster
 from harness.common import need, need_root, run, skip
 from harness.members import RaftCluster
@@ -33,6 +34,7 @@ def enter_new_network():
     need("ip")
     if not unshare(CLONE_NEWNET):
         skip(f"cannot create a network namespace: {os.strerror(ctypes.get_errno())}")
+    environment.leave_proxy()
     ip("link", "set", "lo", "up")
 
 
@@ -64,6 +66,7 @@ class Namespace:
         created = run("ip", "netns", "add", self.name, status=None)
         if created.returncode != 0:
             skip(f"cannot create a network namespace: {created.stderr}")
+        environment.leave_proxy()
         self.ip("link", "set", "lo", "up")
         return self
 

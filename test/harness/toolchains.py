@@ -15,7 +15,7 @@ import subprocess
 import sys
 import time
 
-from harness import build
+from harness import build, environment
 from harness.common import is_ci, need, run, skip
 
 FETCH_S, BUILD_S = 600, 1800
@@ -85,6 +85,7 @@ def download(what, *command, third_party=False, **options):
     unreachable registry of a `third_party` client, which is always a skip.
     """
     need(str(command[0]))
+    options["env"] = {**environment.proxy_variables, **options.get("env", os.environ)}
     for pause_s in DOWNLOAD_PAUSES_S:
         time.sleep(pause_s)
         try:
@@ -200,7 +201,7 @@ def _need_pypi(python):
         folder.mkdir()
         with contextlib.suppress(subprocess.TimeoutExpired):
             result = run(python, _pip(python), "index", "versions", "--disable-pip-version-check", "--retries=2", "flit_core",
-                         status=None, timeout=PYPI_PROBE_S)
+                         status=None, timeout=PYPI_PROBE_S, env={**environment.proxy_variables, **os.environ})
             # A host that installs from a folder has no index, and only the installation shows what the folder has.
             if result.returncode == 0 or not UNREACHABLE.search(result.stderr):
                 (folder / "reachable").touch()

@@ -2,7 +2,7 @@
 """Checks that tools/check, its packages, the paths of the Python tests and CONTRIBUTING.md agree on the long tier's parts."""
 import re
 
-from harness import long_parts
+from harness import long_parts, sanitized
 from lint import tree
 
 
@@ -15,6 +15,11 @@ def test_each_path_exists_and_has_one_part():
     assert not [path for path in paths if not (tree.ROOT / "test" / path).exists()], "update test/harness/long_parts.py"
     assert len(paths) == len(set(paths))
     assert long_parts.DEFAULT in long_parts.PATHS
+
+
+def test_each_path_for_the_sanitizers_exists():
+    paths = [*sanitized.ASAN, *sanitized.NOT_ASAN, *sanitized.TSAN]
+    assert not [path for path in paths if not (tree.ROOT / "test" / path).exists()], "update test/harness/sanitized.py"
 
 
 def test_tests_do_not_name_their_part():

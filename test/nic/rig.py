@@ -24,7 +24,7 @@ import time
 import urllib.request
 import uuid
 
-from harness import build
+from harness import build, crashes
 from harness.common import need, need_root, run, skip
 from harness.namespaces import enter_new_network, only_drivers, sh
 from harness.queue_client import PUT, Client, Consumer
@@ -305,7 +305,9 @@ class Node:
     def stop(self, signal="TERM"):
         self.run(f"cd {self.dir} && [ ! -e status ] && kill -{signal} $(<pid)")
         self.wait("[[ -s status ]]")
-        return self.status()
+        status = self.status()
+        assert status not in crashes.CAUSES, f"the node has crashed with {crashes.CAUSES[status]}\n{self.log()}"
+        return status
 
     def metrics(self):
         """Returns each metric with its labels, and its sum over all labels. Names lose ringpost_ and _total."""

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-# In a sanitizer build, each shard checks the invariants of its queues.
-shard_checks = get_option('b_sanitize') == 'none' ? [] : [dep_durable_check]
+# In a sanitizer build, each shard checks the invariants of its queues. ThreadSanitizer would make that too slow.
+shard_checks = get_option('b_sanitize') in ['none', 'thread'] ? [] : [dep_durable_check]
 shard_loop_source = files('shard.c')
 lib_shard = static_library('rp_shard',
 	'clients.c', 'datapath.c', 'inbox.c', 'links.c', 'nats_mesh.c', 'load.c', 'outbox.c', 'paths.c', 'peers.c', 'ports.c',

@@ -8,7 +8,7 @@ import signal
 
 import pytest
 
-from harness import build, guides
+from harness import build, crashes, guides
 from harness.common import WAIT_S, need, run, skip
 
 pytestmark = pytest.mark.core
@@ -19,6 +19,7 @@ def crash(node, thread, signo):
     if build.is_sanitized():
         skip("a sanitizer makes its own report")
     process = node.process
+    crashes.expect(process)
     resource.prlimit(process.pid, resource.RLIMIT_CORE, (0, 0))
     names = {int(task.name): (task / "comm").read_text().strip() for task in pathlib.Path(f"/proc/{process.pid}/task").iterdir()}
     thread_id = next(id_ for id_, name in names.items() if thread in name)

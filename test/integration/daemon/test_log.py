@@ -11,6 +11,7 @@ import termios
 
 import pytest
 
+from harness import crashes
 from harness.common import WAIT_S, wait_until
 from harness.standalone import Ringpostd
 
@@ -62,6 +63,7 @@ def test_node_serves_while_nobody_reads_its_log(enter, kind):
 def test_node_ends_while_nobody_reads_its_log(enter, signo, status):
     node = enter(StalledLog("pipe"))
     process = node.process
+    crashes.expect(process)
     node.kill(signo)
     assert process.returncode == status
 

@@ -43,8 +43,7 @@ def measure_iterations(node):
     """Prepares a node that has not started for sliced()."""
     pathlib.Path(node.dir, "longest-iteration").write_bytes(bytes(8))
     library = build.built("test/integration/limits/liblongest_iteration.so")
-    sanitizer = os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"
-    node.launcher = ["env", f"LD_PRELOAD={library}", f"ASAN_OPTIONS={sanitizer}"]
+    node.launcher = ["env", f"LD_PRELOAD={library}"]
 
 
 @contextlib.contextmanager

@@ -105,6 +105,18 @@ def test_debian_refuses_another_revision_of_libraft(host, tool):
 
 
 @both_tools
+def test_debian_without_backports_leaves_libraft_to_meson(host, tmp_path, tool):
+    programs = {**WITH_LIBRARIES, **debian("libraft-dev", "not-installed"), "codename": "echo bookworm", "pkg-config": "exit 1",
+                "sudo": 'echo "sudo $*"; [ "$2" = true ]', "python3": "exit 1", "podman": engine()}
+    output = host(programs, tool)
+    assert output.index("libraft_install_from") < output.index("meson got")
+    # Once meson has the source, the tools no longer ask for root.
+    (tmp_path / "tools/subprojects/raft-0.22.1").mkdir()
+    output = host(programs, tool)
+    assert "meson got" in output and "sudo" not in output
+
+
+@both_tools
 def test_ubuntu_installs_packages_and_leaves_libraft_to_meson(host, tool):
     output = host({**WITH_LIBRARIES, **ubuntu(meson="1.3.2-1ubuntu1"), "pkg-config": "exit 1", "podman": engine()}, tool)
     assert output.index("apt_update") < output.index("apt_install build-essential") < output.index("meson got")

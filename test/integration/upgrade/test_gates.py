@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from harness import bulk, durable, nats_wire
+from harness import bulk, crashes, durable, nats_wire
 from harness.cluster import Cluster
 from harness.common import wait_until
 from harness.members import DEFINITIONS, SmallCluster
@@ -219,6 +219,7 @@ def test_gate_catches_a_missing_check(start, kind, nodes, assertion):
     next_release.use(newer)
     newer.launcher = ["env", f"NEXT_SKIPS_CHECK={kind}"]
     newer.start()
+    crashes.expect(newer.process)
 
     def has_ended():
         newer.run_ctl("publish", "disk", "x", status=None)
