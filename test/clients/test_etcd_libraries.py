@@ -2,12 +2,14 @@
 """Runs unmodified etcd client libraries against ringpostd and a real etcd. matrix.py describes the method."""
 import concurrent.futures
 
+import grpc
 import pytest
 
 from clients import matrix
 from clients.programs import DOWNLOADS, Program
 from harness.common import wait_until
 from harness.members import SmallCluster
+from harness.users import User, Watch
 
 # The full tier has etcdctl, the current Go library and one other library. The other clients are in the long tier.
 MARKS = {"etcdctl": [], "go-3.6": DOWNLOADS, "python-etcd3": [], "python-etcd3gw": [pytest.mark.long]}
@@ -51,6 +53,16 @@ def test_an_idle_watch_gets_its_progress_before_a_restart(start, client):
     node.put("watch_restart", "fresh")
     answer = answers.result()["watch_restart"]
     assert answer["ok"] and AFTER_RESTART[client].format(revision) in answer["detail"], answer
+
+
+def test_an_idle_watch_gets_nothing_before_a_restart_without_a_compaction(start):
+    node, = start(SmallCluster(1)).nodes
+    watch = Watch(User(node), "config")
+    for _ in range(3):
+        node.put("other", "x")
+    assert node.stop() == 0
+    with pytest.raises(grpc.RpcError, match="server stopped"):
+        next(watch.call)
 
 
 def test_etcdctl_keeps_its_watch_and_its_place_for_a_lock(start, enter):

@@ -287,6 +287,7 @@ static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision
 	}
 	w->sent = true;
 	w->last_revision = events[count - 1].kv->mod_revision;
+	w->resume_revision = w->last_revision + 1;
 	stream_resume_one(s);
 	return true;
 }
@@ -365,6 +366,10 @@ static void create_keys(struct etcd_stream *s, const Etcdserverpb__WatchCreateRe
 	w->kv = kv;
 	w->progress_notify = r->progress_notify;
 	w->last_revision = r->start_revision > 0 ? r->start_revision - 1 : rp_kv_revision(kv);
+	/*
+	 * Without a start revision, etcd's Go client resumes at the revision of the confirmation.
+	 */
+	w->resume_revision = r->start_revision > 0 ? r->start_revision : w->last_revision;
 	w->fragment = r->fragment;
 	w->alias = rp_alias_range(&a, &o.key, &o.end);
 	w->watcher = rp_kv_watch(kv, &o);
@@ -756,16 +761,24 @@ void etcd_streams_recheck(struct rp_etcd_service *e)
 	}
 }
 
-/*
- * Lets a key watch that has had all its events resume at the present revision, because that of its
- * last event may have been compacted. A client that knows the present revision gets nothing: older
- * Go clients resume at the revision of a notification, and would see its events twice.
- */
+/* Lets a key watch that has had all its events resume at the present revision. */
 static void progress_before_end(struct rp_hmap_node *n, void *ctx)
 {
 	struct etcd_watch *w = watch_of_node(n);
 
-	if (w->kind == ETCD_WATCH_KEYS && rp_kv_watcher_progress(w->watcher) > w->last_revision)
+	if (w->kind != ETCD_WATCH_KEYS)
+		return;
+	/*
+	 * Older Go clients resume at the revision of a notification, and would see its events
+	 * twice.
+	 */
+	if (rp_kv_watcher_progress(w->watcher) <= w->last_revision)
+		return;
+	/*
+	 * A program that has not asked for progress may take the first event of a response
+	 * unchecked. That risk is justified only if the watch would otherwise fail as compacted.
+	 */
+	if (w->progress_notify || w->resume_revision < rp_kv_watcher_compacted(w->watcher))
 		watch_progress(w);
 }
 

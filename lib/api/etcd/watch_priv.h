@@ -93,6 +93,8 @@ struct etcd_watch {
 	bool sent;
 	/** The client knows that it has all events up to this revision. */
 	int64_t last_revision;
+	/** The client of a key watch would resume at this revision, or at a later one. */
+	int64_t resume_revision;
 	uint64_t queue_user; /**< The user against whose limit this watch counts, or 0. */
 	uint32_t name_length, client_key_length;
 	size_t charged_bytes; /**< The memory that the stream's call is charged for this watch. */

@@ -456,6 +456,13 @@ static struct kv_selector watcher_selector(const struct rp_kv_watcher *w)
 	return kv_selector_of(start, end);
 }
 
+int64_t rp_kv_watcher_compacted(const struct rp_kv_watcher *w)
+{
+	const struct kv_selector s = watcher_selector(w);
+
+	return kv_compacted_for(w->kv, &s);
+}
+
 int64_t kv_watch_short_history_needed(const struct rp_kv *kv)
 {
 	const struct rp_span from = kv->config.short_history_key,

@@ -83,3 +83,6 @@ void rp_kv_watcher_range(const struct rp_kv_watcher *w, struct rp_span *start, s
  * revision. Returns 0 if the watcher is behind or starts at a future revision.
  */
 int64_t rp_kv_watcher_progress(const struct rp_kv_watcher *w);
+
+/** Returns the oldest revision at which a watch of the same keys can start, or -1 for any. */
+int64_t rp_kv_watcher_compacted(const struct rp_kv_watcher *w);

@@ -516,6 +516,41 @@ static void test_stream_ends(void **state)
 	fake_call_free(late);
 }
 
+/* Of the idle watches, only those that have asked for progress or cannot resume get a response. */
+static void test_progress_before_end(void **state)
+{
+	struct rig *r = *state;
+	struct rp_grpc_call *compacted = stream(r), *resumable = stream(r), *served = stream(r);
+	struct rp_grpc_call *asking = stream(r);
+	Etcdserverpb__WatchCreateRequest o = ETCDSERVERPB__WATCH_CREATE_REQUEST__INIT;
+
+	watch(served, "served", B(""), 0);
+	expect_created(r, served, 0);
+	rig_put(r, "served", "1");
+	assert_int_equal(next(r, served)->n_events, 1);
+	watch(compacted, "k", B(""), 0);
+	expect_created(r, compacted, 0);
+	rig_put(r, "other", "1");
+	watch(resumable, "k", B(""), 0);
+	expect_created(r, resumable, 0);
+	o.key = B("k");
+	o.progress_notify = 1;
+	create(asking, &o);
+	expect_created(r, asking, 0);
+	rp_kv_compact(r->kv, rp_kv_revision(r->kv));
+	rig_put(r, "other", "2");
+
+	rp_api_stop(r->e);
+	assert_int_equal(next(r, compacted)->header->revision, rp_kv_revision(r->kv));
+	assert_int_equal(next(r, asking)->header->revision, rp_kv_revision(r->kv));
+	assert_null(next(r, resumable));
+	assert_null(next(r, served));
+	fake_call_free(compacted);
+	fake_call_free(resumable);
+	fake_call_free(served);
+	fake_call_free(asking);
+}
+
 int main(void)
 {
 #define T(f) cmocka_unit_test_setup_teardown(f, rig_setup, rig_teardown)
@@ -536,6 +571,7 @@ int main(void)
 		T(test_alias),
 		T(test_leader),
 		T(test_stream_ends),
+		T(test_progress_before_end),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
