@@ -226,6 +226,7 @@ static int channel_session_new(struct rp_grpc_channel *c)
 	nghttp2_settings_entry settings[] = {
 		{NGHTTP2_SETTINGS_ENABLE_PUSH, 0},
 		{NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, CHANNEL_STREAM_WINDOW_BYTES},
+		{HTTP_SETTING_CHOOSES_SERVER, 1},
 	};
 	nghttp2_session_callbacks *callbacks;
 	nghttp2_option *option;

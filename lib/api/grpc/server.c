@@ -112,6 +112,11 @@ int rp_grpc_server_reserve_for_peers(struct rp_grpc_server *server, int listener
 	return 0;
 }
 
+void rp_grpc_server_turn_away(struct rp_grpc_server *server, bool turns_away)
+{
+	http_server_turn_away(server->http, turns_away);
+}
+
 void rp_grpc_server_close_listeners(struct rp_grpc_server *server)
 {
 	http_server_close_listeners(server->http);

@@ -272,6 +272,16 @@ void rp_grpc_server_trust_listener(struct rp_grpc_server *server, int listener);
  */
 int rp_grpc_server_reserve_for_peers(struct rp_grpc_server *server, int listener);
 
+/**
+ * Starts or stops turning gRPC clients away, so that their libraries choose another server. An open
+ * connection gets a GOAWAY, and its calls continue. A new connection gets no SETTINGS, and is
+ * closed unless the server admits clients again within a second.
+ *
+ * These connections are exempt: those on peer ports and unix sockets, those that carry plain HTTP
+ * requests, and those of client.h, whose owner chooses the server.
+ */
+void rp_grpc_server_turn_away(struct rp_grpc_server *server, bool turns_away);
+
 /** Closes the listening sockets and removes their unix paths. Open connections continue. */
 void rp_grpc_server_close_listeners(struct rp_grpc_server *server);
 

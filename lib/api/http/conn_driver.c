@@ -239,7 +239,8 @@ static const struct http_io_ops conn_ops = {
 
 /*
  * Handles the connection's main timer. Depending on the state, the timer limits the close, the
- * handshake or HTTP/1.1 idleness, or drives the HTTP/2 keepalive ping.
+ * handshake, the wait of a muted connection or HTTP/1.1 idleness, or drives the HTTP/2 keepalive
+ * ping.
  */
 static void conn_on_timer(void *ctx)
 {
@@ -249,6 +250,11 @@ static void conn_on_timer(void *ctx)
 
 	if (conn->io.closing) {
 		http_io_lost(&conn->io, conn->io.end_error, "connection ended");
+		return;
+	}
+	if (conn->io.is_muted) {
+		conn->finishing = true;
+		http_io_lost(&conn->io, -ECONNREFUSED, "the server turns gRPC clients away");
 		return;
 	}
 	if (conn->mode == HTTP_CONN_SNIFF || (conn->mode == HTTP_CONN_HTTP1 && !conn->http1) ||
@@ -457,9 +463,7 @@ void http_conn_drain(struct rp_http_conn *conn)
 		http_conn_finish(conn);
 		break;
 	case HTTP_CONN_HTTP2:
-		(void)nghttp2_submit_shutdown_notice(conn->io.session);
-		(void)nghttp2_submit_ping(conn->io.session, NGHTTP2_FLAG_NONE, NULL);
-		http_io_post_flush(&conn->io);
+		http2_drain(conn);
 		break;
 	case HTTP_CONN_HTTP1:
 		if (http1_idle(conn))

@@ -17,6 +17,8 @@
 /* With `client_ping_needs_call`, a client without a stream may ping once in two hours. */
 #define CONN_PING_IDLE_NS (7200 * RP_NS_PER_S)
 #define CONN_PING_STRIKES_MAX 2
+/* A muted connection has this long to show that its client may stay. */
+#define CONN_MUTED_NS RP_NS_PER_S
 #define CONN_OUTBOUND_ACKS_MAX 100000
 /* What a field counts besides its name and its value (RFC 9113, 6.5.2). */
 #define FIELD_OVERHEAD_BYTES 32
@@ -99,6 +101,7 @@ static void exchange_begin_plain(struct http2_exchange *x, const char *method, c
 {
 	struct rp_http_conn *conn = http2_exchange_conn(x);
 
+	conn->may_stay = true;
 	x->stream.raw = true;
 	x->request = http_request_new(conn, &x->headers, method, path);
 	if (!x->request) {
@@ -359,6 +362,54 @@ void http2_arm_keepalive(struct rp_http_conn *conn)
 		rp_loop_timer_cancel(&conn->timer);
 }
 
+static void conn_unmute(struct rp_http_conn *conn)
+{
+	if (!conn->io.is_muted)
+		return;
+	conn->io.is_muted = false;
+	if (!conn->io.closing)
+		http2_arm_keepalive(conn);
+	http_io_post_flush(&conn->io);
+}
+
+void http2_drain(struct rp_http_conn *conn)
+{
+	if (conn->goaway != HTTP_GOAWAY_NONE)
+		return;
+	conn->goaway = HTTP_GOAWAY_NOTICE;
+	conn_unmute(conn);
+	(void)nghttp2_submit_shutdown_notice(conn->io.session);
+	(void)nghttp2_submit_ping(conn->io.session, NGHTTP2_FLAG_NONE, NULL);
+	http_io_post_flush(&conn->io);
+}
+
+static bool conn_is_turned_away(const struct rp_http_conn *conn)
+{
+	if (!conn->server->turns_away || conn->may_stay)
+		return false;
+	return !conn->is_unix && !rp_http_conn_is_on_peer_port(conn);
+}
+
+void http2_review_admission(struct rp_http_conn *conn)
+{
+	if (conn->io.dead)
+		return;
+	if (conn_is_turned_away(conn))
+		http2_drain(conn);
+	else
+		conn_unmute(conn);
+}
+
+static void conn_on_settings(struct rp_http_conn *conn, const nghttp2_settings *settings)
+{
+	for (size_t i = 0; i < settings->niv; i++) {
+		if (settings->iv[i].settings_id != HTTP_SETTING_CHOOSES_SERVER)
+			continue;
+		conn->may_stay = true;
+		http2_review_admission(conn);
+	}
+}
+
 /* Handles a PING frame. An ack completes a keepalive ping, or the first step of a drain. */
 static void conn_on_ping(struct rp_http_conn *conn, bool ack)
 {
@@ -370,13 +421,13 @@ static void conn_on_ping(struct rp_http_conn *conn, bool ack)
 		conn->ping_sent_ns = 0;
 		http2_arm_keepalive(conn);
 	}
-	if (!conn->server->draining || conn->final_goaway_sent)
+	if (conn->goaway != HTTP_GOAWAY_NOTICE)
 		return;
 	/*
 	 * The client has seen the first GOAWAY, so all earlier requests have arrived (RFC 9113,
 	 * 6.8).
 	 */
-	conn->final_goaway_sent = true;
+	conn->goaway = HTTP_GOAWAY_FINAL;
 	(void)nghttp2_submit_goaway(conn->io.session, NGHTTP2_FLAG_NONE,
 		nghttp2_session_get_last_proc_stream_id(conn->io.session), NGHTTP2_NO_ERROR, NULL,
 		0);
@@ -413,6 +464,11 @@ static int conn_on_frame_recv(nghttp2_session *session, const nghttp2_frame *fra
 			exchange_abort(x, HTTP2_ABORT_UNEXPECTED_HEADERS);
 		if (end)
 			conn_request_ended(x);
+		if (conn->io.is_muted)
+			http2_review_admission(conn);
+		break;
+	case NGHTTP2_SETTINGS:
+		conn_on_settings(conn, &frame->settings);
 		break;
 	case NGHTTP2_DATA:
 		if (x && end)
@@ -528,6 +584,15 @@ void http2_open(struct rp_http_conn *conn)
 		http_io_submit_settings(&conn->io, settings, RP_ARRAY_SIZE(settings),
 			limits->conn_window_bytes) != 0) {
 		http_io_lost(&conn->io, -ENOMEM, "out of memory");
+		return;
+	}
+	/*
+	 * A gRPC client uses a connection only after the server's SETTINGS. A scraper or a browser
+	 * sends its request at once, and so shows that it may stay.
+	 */
+	if (conn_is_turned_away(conn)) {
+		conn->io.is_muted = true;
+		rp_loop_timer_in(conn->io.loop, &conn->timer, CONN_MUTED_NS);
 		return;
 	}
 	http2_arm_keepalive(conn);

@@ -181,6 +181,12 @@ void http1_end(struct rp_http_request *request);
 /** Starts the HTTP/2 session and queues SETTINGS. The connection is lost if memory runs out. */
 void http2_open(struct rp_http_conn *conn);
 
+/** Sends the first GOAWAY of a graceful close, unless that has been sent. */
+void http2_drain(struct rp_http_conn *conn);
+
+/** Drains a connection whose client the server turns away, and unmutes any other connection. */
+void http2_review_admission(struct rp_http_conn *conn);
+
 /** Sets the connection's timer for the next keepalive PING, or cancels it if pings are disabled. */
 void http2_arm_keepalive(struct rp_http_conn *conn);
 

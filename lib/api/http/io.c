@@ -261,7 +261,8 @@ static void io_flush(struct http_io *io)
 		io->ops->before_flush(io);
 	if (!io->socket.blocked)
 		error = http_socket_flush(&io->socket);
-	if (error == 0 && io->session && (!io->socket.tls || rp_tls_open(io->socket.tls)))
+	if (error == 0 && io->session && !io->is_muted &&
+		(!io->socket.tls || rp_tls_open(io->socket.tls)))
 		error = io_flush_session(io);
 	if (error < 0) {
 		http_io_lost(io, error, strerror(-error));

@@ -37,6 +37,11 @@
 #define HTTP_SPACE_BYTES (256u << 10)
 /* Reading stops when this many frames wait behind a blocked socket. */
 #define HTTP_FRAMES_WAITING_MAX 4096
+/**
+ * With this private HTTP/2 setting, a client says that it chooses its server itself, and is never
+ * turned away. Other servers ignore the setting (RFC 9113, 6.5.2).
+ */
+#define HTTP_SETTING_CHOOSES_SERVER 0xf272
 
 struct h2_stream;
 struct http_io;
@@ -147,6 +152,7 @@ struct http_io {
 	bool orphan;	/**< The owner wants the `orphaned` callback when `depth` reaches 0. */
 	bool dead;	/**< The connection has ended and performs no more I/O. */
 	bool closing;	/**< The connection ends when the queued output has been written. */
+	bool is_muted;	/**< The session's output is withheld. */
 	bool lingering; /**< All output is written; input is discarded until the peer closes. */
 	int end_error;	/**< The error that `lost` reports after an orderly close. */
 };

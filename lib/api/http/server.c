@@ -127,6 +127,21 @@ int http_server_attach(struct http_server *server, int fd, struct rp_tls_config 
 	return http_conn_new(server, fd, &peer, -1, false, tls);
 }
 
+void http_server_turn_away(struct http_server *server, bool turns_away)
+{
+	struct rp_list *n;
+
+	if (turns_away == server->turns_away)
+		return;
+	server->turns_away = turns_away;
+	rp_list_foreach (n, &server->conns) {
+		struct rp_http_conn *conn = rp_list_entry(n, struct rp_http_conn, node);
+
+		if (conn->mode == HTTP_CONN_HTTP2)
+			http2_review_admission(conn);
+	}
+}
+
 void http_server_drain(struct http_server *server, uint64_t grace_ns, const char *text)
 {
 	struct rp_list *n, *t;

@@ -137,6 +137,7 @@ struct http_server {
 	struct http_stats stats;
 	bool draining;	  /**< A drain has begun. */
 	bool stopped;	  /**< The grace period of the drain is over. */
+	bool turns_away;  /**< See rp_grpc_server_turn_away(). */
 	char *drain_text; /**< The error message for calls that outlast the grace period. */
 	struct rp_loop_timer drain_timer;
 };
@@ -146,6 +147,15 @@ enum http_conn_mode {
 	HTTP_CONN_SNIFF,
 	HTTP_CONN_HTTP2,
 	HTTP_CONN_HTTP1,
+};
+
+/** The steps of a graceful close of HTTP/2 (RFC 9113, 6.8). */
+enum http_goaway {
+	HTTP_GOAWAY_NONE,
+	/** The first GOAWAY has been submitted, with a PING. */
+	HTTP_GOAWAY_NOTICE,
+	/** The second GOAWAY has been submitted, and the connection ends with its last stream. */
+	HTTP_GOAWAY_FINAL,
 };
 
 /** Why a connection is being destroyed. */
@@ -167,11 +177,12 @@ struct rp_http_conn {
 	int listener; /**< The listener's number, or -1 for an attached socket. */
 	enum http_conn_mode mode;
 	enum http_close_reason close_reason;
+	enum http_goaway goaway;
 	bool local, is_unix;
-	bool final_goaway_sent; /**< The second GOAWAY of a drain has been submitted. */
-	bool finishing;		/**< The server, not the client, decided to close. */
-	bool is_dropped;	/**< See HTTP_CLOSED_DROPPED. */
-	bool output_full;	/**< A response was refused at `limits.conn_out_bytes`. */
+	bool may_stay;	  /**< The HTTP/2 client is one that rp_grpc_server_turn_away() exempts. */
+	bool finishing;	  /**< The server, not the client, decided to close. */
+	bool is_dropped;  /**< See HTTP_CLOSED_DROPPED. */
+	bool output_full; /**< A response was refused at `limits.conn_out_bytes`. */
 	bool too_many_pings; /**< The connection is closing because the client pinged too often. */
 	char peer[HTTP_PEER_BYTES];	   /**< The client's address as text. */
 	uint8_t sniff[HTTP_PREFACE_BYTES]; /**< The first bytes, for detecting the version. */
@@ -299,6 +310,9 @@ void http_server_close_listeners(struct http_server *server);
 
 /** Serves the connected socket `fd`, which is closed on failure. Returns 0 or -errno. */
 int http_server_attach(struct http_server *server, int fd, struct rp_tls_config *tls);
+
+/** Starts or stops turning clients away; see rp_grpc_server_turn_away(). */
+void http_server_turn_away(struct http_server *server, bool turns_away);
 
 /** Starts a graceful shutdown; see rp_grpc_server_drain(). */
 void http_server_drain(struct http_server *server, uint64_t grace_ns, const char *text);

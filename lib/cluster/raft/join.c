@@ -39,6 +39,14 @@ static const struct rp_join_peer *peer_with(
 	return found;
 }
 
+bool rp_join_sees_leader(const struct rp_join *j, uint64_t now_ns)
+{
+	for (const struct rp_join_peer *p = j->peers; p < j->peers + j->peer_count; p++)
+		if (kind_of(p, now_ns) != RP_JOIN_SILENT && p->answer.is_current)
+			return true;
+	return false;
+}
+
 /* Returns a peer that is a member of a cluster other than `cluster`, or NULL. */
 static const struct rp_join_peer *member_outside(
 	const struct rp_join *j, const uint8_t *cluster, uint64_t now_ns)

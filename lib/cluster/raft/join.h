@@ -115,6 +115,9 @@ void rp_join_miss(struct rp_join *j, uint32_t peer, const char *failure);
 /** Returns what the node must do, given the recent answers. */
 struct rp_join_decision rp_join_decide(const struct rp_join *j, uint64_t now_ns);
 
+/** Returns true if a peer has recently answered as a member of a cluster with a leader. */
+bool rp_join_sees_leader(const struct rp_join *j, uint64_t now_ns);
+
 /** Writes why the node waits. The remedy follows the last semicolon. */
 void rp_join_explain(const struct rp_join *j, uint64_t now_ns, char text[RP_JOIN_TEXT_BYTES]);
 

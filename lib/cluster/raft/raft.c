@@ -40,6 +40,7 @@ static void status_update(struct rp_raft *r)
 
 	s->leader_changes += leader != 0 && (leader != s->leader || s->term != r->lib.current_term);
 	s->leader = leader;
+	s->can_commit = raft_cluster_can_commit(r);
 	s->term = r->lib.current_term;
 	s->last_index = r->log.last;
 	s->commit_index = r->lib.commit_index;

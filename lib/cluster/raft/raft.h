@@ -240,6 +240,7 @@ struct rp_raft_status {
 	 */
 	bool restored;
 	bool disk_full;
+	bool can_commit; /**< a leader is known, and hears a majority with sound disks */
 	/** A new cluster has been forced since the start, so committed entries may be lost. */
 	bool was_forced;
 	bool has_ignored_force; /**< `force_new_cluster` had no effect, because it acts only once */

@@ -144,6 +144,8 @@ static uint64_t run_services(void *ctx)
 {
 	struct rp_control *ctl = ctx;
 
+	rp_grpc_server_turn_away(
+		control_server(ctl->env.services), control_turns_clients_away(ctl->env.phase));
 	control_stores_complete_writes(ctl->env.stores);
 	return rp_api_run(control_api(ctl->env.services), rp_loop_now_ns(ctl->env.loop));
 }

@@ -40,6 +40,7 @@ struct control_raft_view {
 	bool ready;	      /**< the store has been current at some time since the start */
 	bool serving;	      /**< the node is ready, or has restored its users without a leader */
 	bool handing_over;    /**< the node is stopping, and waits for another member to lead */
+	bool lacks_majority;  /**< the cluster has been unable to commit for some seconds */
 	bool snapshot_failed; /**< the last snapshot could not be saved */
 	uint64_t slow_ns; /**< the longest recent write to the log if that was slow, or else 0 */
 	int exit_status;  /**< an enum rp_exit; set when the member can no longer take part */

@@ -46,6 +46,19 @@ bool control_is_stopping(const struct control_phase *phase)
 	return phase->stop >= CONTROL_STOP_TRANSFERRING;
 }
 
+bool control_turns_clients_away(const struct control_phase *phase)
+{
+	const struct control_raft_view *raft = phase->env->raft;
+
+	/* In broadcast mode, the peers use the client URLs too. */
+	if (!raft->kv)
+		return false;
+	/* No other member could do better, and a refusal tells the client why. */
+	if (raft->status->voters == 1 || raft->lacks_majority)
+		return false;
+	return !control_is_ready(phase) || control_is_behind(phase) || control_is_stopping(phase);
+}
+
 void control_phase_set_ready(struct control_phase *phase)
 {
 	phase->ready = true;

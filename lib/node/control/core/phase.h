@@ -69,6 +69,12 @@ bool control_sheds_work(const struct control_phase *phase);
 /** Returns true once a stop has closed the listeners. */
 bool control_is_stopping(const struct control_phase *phase);
 
+/**
+ * Returns true while this member refuses writes that another member would accept. etcd's clients
+ * use all their open connections in turn, so they must lose their connection to this member.
+ */
+bool control_turns_clients_away(const struct control_phase *phase);
+
 /** Records that the shards have the definitions of the ready stores. */
 void control_phase_set_ready(struct control_phase *phase);
 

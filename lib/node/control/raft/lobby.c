@@ -326,12 +326,18 @@ struct lobby *lobby_create(
 	l->server = rp_grpc_server_new(loop, &config);
 	RP_ASSERT(l->server != NULL);
 	control_limits_allow_browsers(l->server, conf);
+	rp_grpc_server_turn_away(l->server, true);
 	lobby_add_methods(l);
 	l->health = rp_health_new(l->server);
 	l->gateway = rp_gateway_new(l->server, rp_proto_services);
 	RP_ASSERT(l->health && l->gateway);
 	RP_ASSERT(rp_grpc_server_add_http(l->server, l->probes, RP_ARRAY_SIZE(l->probes)) == 0);
 	return l;
+}
+
+void lobby_review(struct lobby *l)
+{
+	rp_grpc_server_turn_away(l->server, rp_join_sees_leader(l->join, rp_loop_now_ns(l->loop)));
 }
 
 void lobby_destroy(struct lobby *l)

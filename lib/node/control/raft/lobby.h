@@ -33,5 +33,11 @@ struct lobby *lobby_create(
 int lobby_listen(struct lobby *lobby, const struct control_tls_set *tls, const char *wildcard_host,
 	char *error, size_t error_size);
 
+/**
+ * Turns gRPC clients away if the peers have a working cluster, and otherwise admits those clients.
+ * The lobby turns them away until the first call, by which the peers should have answered.
+ */
+void lobby_review(struct lobby *lobby);
+
 /** Closes the listeners and their connections, and frees the lobby. */
 void lobby_destroy(struct lobby *lobby);

@@ -44,9 +44,10 @@ struct control_raft {
 	struct rp_loop_task task; /**< runs the member */
 	struct rp_loop_fd disk_watch;
 	struct rp_loop_timer timer;
-	uint64_t leader, term;	     /**< as last logged */
-	uint8_t cluster_version;     /**< as last logged */
-	uint64_t leader_ns;	     /**< when a leader was last known */
+	uint64_t leader, term;	 /**< as last logged */
+	uint8_t cluster_version; /**< as last logged */
+	uint64_t leader_ns;	 /**< when a leader was last known */
+	uint64_t majority_ns; /**< when the cluster could last commit, or the member has started */
 	bool leader_lost, loss_seen; /**< the loss is yet to be, or has been, reported to clients */
 	bool disk_full, is_behind, stop_seen, ended;
 	uint64_t write_ns; /**< when the open write began; 0 if none is open */
@@ -155,6 +156,19 @@ static void leader_follow(struct control_raft *h, uint64_t now_ns)
 		h->leader_lost = h->loss_seen = true;
 		control_kick(h->env->host);
 	}
+}
+
+/* An election is no loss of the majority, and neither is the search for the leader at the start. */
+static void majority_follow(struct control_raft *h, uint64_t now_ns)
+{
+	uint64_t patience_ns = LEADERLESS_ELECTIONS * h->env->conf->election_timeout * RP_NS_PER_MS;
+	bool lacked_majority = h->view.lacks_majority;
+
+	if (h->view.status->can_commit || h->majority_ns == 0)
+		h->majority_ns = now_ns;
+	h->view.lacks_majority = now_ns - h->majority_ns > patience_ns;
+	if (h->view.lacks_majority != lacked_majority)
+		control_kick(h->env->host);
 }
 
 static void version_follow(struct control_raft *h)
@@ -310,6 +324,7 @@ static void on_run(void *ctx)
 	rp_loop_timer_at(h->env->loop, &h->timer, RP_MIN(next_ns, clocks_ns));
 	duration_note(h, h->write_ns ? now.ns - h->write_ns : 0, now.ns);
 	leader_follow(h, now.ns);
+	majority_follow(h, now.ns);
 	version_follow(h);
 	behind_follow(h);
 	/* The comparison of the clocks begins when the member has caught up. */

@@ -44,6 +44,7 @@ struct wait {
 	const struct rp_control_wait *options;
 	struct rp_join *join;
 	struct rp_loop *loop;
+	struct lobby *lobby;
 	struct wait_peer peers[RP_RAFT_MEMBERS_MAX];
 	struct rp_loop_timer ask_timer, report_timer;
 	struct rp_loop_signals signals;
@@ -131,6 +132,7 @@ static void wait_on_report_timer(void *ctx)
 	uint64_t now_ns = rp_loop_now_ns(w->loop);
 	char text[RP_JOIN_TEXT_BYTES];
 
+	lobby_review(w->lobby);
 	rp_join_explain(w->join, now_ns, text);
 	if (now_ns - w->warned_ns >= WARN_NS) {
 		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING, "raft: %s", text);
@@ -219,23 +221,22 @@ int raft_wait(const struct rp_conf *conf, const struct rp_conf_members *members,
 {
 	struct wait w = {.options = options, .join = join};
 	struct control_tls_set tls;
-	struct lobby *lobby;
 	int rc;
 
 	if (control_tls_load(conf, 0, &tls, error, RP_STORAGE_ERROR_BYTES) != 0)
 		return -EINVAL;
 	w.loop = rp_loop_new();
 	RP_ASSERT(w.loop != NULL);
-	lobby = lobby_create(w.loop, conf, join);
+	w.lobby = lobby_create(w.loop, conf, join);
 	rc = options->no_signals ? 0 : wait_watch_signals(&w, error);
 	if (rc == 0)
 		rc = lobby_listen(
-			lobby, &tls, options->wildcard_host, error, RP_STORAGE_ERROR_BYTES);
+			w.lobby, &tls, options->wildcard_host, error, RP_STORAGE_ERROR_BYTES);
 	if (rc == 0)
 		wait_run(&w, members, tls.peer);
 	if (w.signals.watch.loop)
 		rp_loop_signals_remove(&w.signals);
-	lobby_destroy(lobby);
+	lobby_destroy(w.lobby);
 	rp_loop_destroy(w.loop);
 	control_tls_free(&tls);
 	*out = w.decision;
