@@ -260,6 +260,8 @@ static bool explain_peers(const struct rp_join *j, uint64_t now_ns, char *text)
 	else if (has_different)
 		text_add(text,
 			"; give all founders the same initial_cluster, initial_cluster_token and restored snapshot");
+	else if (has_silent && j->own_fault[0] != '\0')
+		text_add(text, "; %s", j->own_fault);
 	else if (has_silent)
 		text_add(text, "; start every node of initial_cluster, or correct that option");
 	return has_silent || has_different;

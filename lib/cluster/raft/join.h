@@ -17,6 +17,7 @@
 #include <cluster/raft/raft.h>
 
 #define RP_JOIN_REASON_BYTES 256
+#define RP_JOIN_OWN_FAULT_BYTES 768
 /** The size of the text of rp_join_explain(). */
 #define RP_JOIN_TEXT_BYTES 2048
 
@@ -83,6 +84,8 @@ struct rp_join {
 		char failure[128];  /**< why the last question has failed */
 	} peers[RP_RAFT_MEMBERS_MAX];
 	bool replaces_learner;
+	/** Why the peers would refuse this node's connections, with the remedy; usually empty. */
+	char own_fault[RP_JOIN_OWN_FAULT_BYTES];
 };
 
 /** The result of rp_join_decide(). */

@@ -97,6 +97,17 @@ def test_mistyped_device_of_a_port(members):
             expect_fault(members[0], text)
 
 
+@pytest.mark.parametrize("usage", ["serverAuth", "clientAuth"])
+def test_a_new_cluster_names_the_missing_usage(enter, ca, usage):
+    sign(ca, ca.path("node.pem"), extensions=f"subjectAltName=IP:127.0.0.1;extendedKeyUsage={usage}")
+    c = enter(RaftCluster(2, {**ONE_SHARD_MEMORY, "tls": ca.peer_options()}, peer_scheme="https"))
+    for n in c.nodes:
+        n.wait_log("this node is new and waits")
+        for text in n.log_text(), n.run_ctl("doctor", status=1).stdout:
+            assert "purpose" in text and "serverAuth and clientAuth" in text
+            assert "start every node" not in text
+
+
 def test_certificates(members, ca, tmp_path):
     node, stranger = members[0], Authority(tmp_path / "stranger", "stranger")
     expect_no_fault(node)

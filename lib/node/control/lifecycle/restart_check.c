@@ -159,8 +159,7 @@ static void try_certificates(struct rehearsal *r, const struct rp_conf *conf)
 	int rc = control_credentials_handshake(conf, &r->self, r->peer_url, error, sizeof(error));
 
 	if (rc != 0)
-		add_fault(&r->report, /* is_error= */ true,
-			"install a current certificate from the CA in tls.peer_ca_file that names this node, and is valid for both servers and clients",
+		add_fault(&r->report, /* is_error= */ true, CONTROL_CERTIFICATE_REMEDY,
 			"the node could not join again, because %s", error);
 }
 

@@ -17,6 +17,7 @@
 #include <base/util/log.h>
 #include <node/control/raft/lobby.h>
 #include <node/control/raft/join_wire.h>
+#include <node/control/server/credentials.h>
 
 #include "raft_priv.h"
 
@@ -215,6 +216,18 @@ static int wait_watch_signals(struct wait *w, char *error)
 	return rc;
 }
 
+/* A peer that refuses this node's certificate only closes the connection, and so seems silent. */
+static void wait_try_certificate(struct wait *w, const struct rp_conf *conf, const char *peer_urls)
+{
+	char cause[512];
+
+	if (control_credentials_handshake(conf, NULL, peer_urls, cause, sizeof(cause)) == 0)
+		return;
+	snprintf(w->join->own_fault, sizeof(w->join->own_fault),
+		"%s; " CONTROL_CERTIFICATE_REMEDY ", and restart the node", cause);
+	RP_LOG(RP_LOG_REPL, RP_LOG_WARNING, "raft: %s", w->join->own_fault);
+}
+
 int raft_wait(const struct rp_conf *conf, const struct rp_conf_members *members,
 	const struct rp_control_wait *options, struct rp_join *join, struct rp_join_decision *out,
 	char error[RP_STORAGE_ERROR_BYTES])
@@ -225,6 +238,7 @@ int raft_wait(const struct rp_conf *conf, const struct rp_conf_members *members,
 
 	if (control_tls_load(conf, 0, &tls, error, RP_STORAGE_ERROR_BYTES) != 0)
 		return -EINVAL;
+	wait_try_certificate(&w, conf, members->at[members->own].urls);
 	w.loop = rp_loop_new();
 	RP_ASSERT(w.loop != NULL);
 	w.lobby = lobby_create(w.loop, conf, join);

@@ -238,7 +238,7 @@ int control_credentials_handshake(const struct rp_conf *conf, const struct rp_no
 		return 0;
 	if (rp_conf_member_endpoint(peer_url, &url) == 0 && url.tls)
 		rc = try_peer_url(conf, url.host, error, error_size);
-	if (rc == 0 && conf->links.tls)
+	if (rc == 0 && conf->links.tls && self)
 		rc = try_links(conf, self, error, error_size);
 	return rc;
 }

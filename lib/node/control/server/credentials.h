@@ -6,6 +6,10 @@
 #include <node/conf/conf.h>
 #include <cluster/membership/node_record.h>
 
+/** The remedy for a failure of control_credentials_handshake(). */
+#define CONTROL_CERTIFICATE_REMEDY \
+	"install a current certificate from the CA in tls.peer_ca_file that names this node, and is valid for both servers and clients (serverAuth and clientAuth)"
+
 /**
  * Loads and discards the secrets, root's password, the certificates and the JWT keys, with the
  * loaders that the start uses.
@@ -18,7 +22,7 @@ void control_credentials_check(const struct rp_conf *conf, struct rp_conf_report
  * Makes the node's TLS handshakes with itself, in memory. The handshakes test the dates, the
  * issuer, the usage and the names of the node's certificates as a peer with the same CA would.
  *
- * @param self Supplies the addresses of the node's links.
+ * @param self Supplies the addresses of the node's links. NULL omits the test of the links.
  * @param peer_url The URL at which peers dial the node.
  * @param error Receives the file and the cause of a failure, in at most `error_size` bytes.
  * @return 0 or -EACCES.
