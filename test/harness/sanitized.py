@@ -6,10 +6,14 @@ The part takes only tests of the shorter tiers, and none with the marker `unsani
 import pathlib
 
 ASAN = ["integration", "modules"]
-# These tests are about the build, the packages, the tools, other releases, or counts of instructions.
-NOT_ASAN = ["integration/build", "integration/package", "integration/perf", "integration/tools", "integration/upgrade"]
-# In these tests, several threads share work. A node has two shards here, unless its test chooses.
-TSAN = ["integration/queues"]
+# These tests are about the build, the pages, the tools, the packages, other releases, or counts of instructions.
+NOT_ASAN = ["integration/build", "integration/docs", "integration/host", "integration/package", "integration/perf",
+            "integration/tools", "integration/upgrade"]
+# These tests cover the ways in which threads share data: rings, mbufs, disks, handshakes, reloads and scrapes.
+TSAN = [
+    "integration/ctl/test_capture.py", "integration/daemon/test_reload.py", "integration/durable/test_durable.py",
+    "integration/jobs/test_keys.py", "integration/links/test_two_nodes.py", "integration/queues/test_consumers.py",
+    "integration/queues/test_transfer.py", "modules/nats/test_cluster.py", "modules/nats/test_jobs.py"]
 
 
 def markers_of(path):

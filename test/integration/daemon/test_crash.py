@@ -11,7 +11,7 @@ import pytest
 from harness import build, crashes, guides
 from harness.common import WAIT_S, need, run, skip
 
-pytestmark = pytest.mark.core
+pytestmark = [pytest.mark.core, pytest.mark.unsanitized]
 
 
 def crash(node, thread, signo):

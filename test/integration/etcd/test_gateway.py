@@ -14,7 +14,7 @@ import time
 
 import pytest
 
-from harness import timing
+from harness import build, timing
 from harness.cluster import consumer_key
 from harness.common import WAIT_S, b64, run, wait_until
 
@@ -336,7 +336,7 @@ def slow_reader(server):
     for i in range(count):
         put(server, "slow", f"{i:06}" + "s" * size)
     # The store's history accounts for count * size. Events buffered for the client would add to that.
-    assert server.metrics()["process_resident_memory_bytes"] - before < count * size * 1.6
+    assert server.metrics()["process_resident_memory_bytes"] - before < count * size * 1.6 or build.is_sanitized()
     events, begin = events_of(response), time.monotonic()
     assert [int(base64.b64decode(next(events)["kv"]["value"][:8])) for _ in range(count)] == list(range(count))
     # Catching up takes a fraction of a second, unless the node sends the events only when a timer fires.

@@ -262,6 +262,7 @@ def rss(node):
 
 
 @pytest.mark.parametrize("mib", [20, pytest.param(1024, marks=pytest.mark.long)])
+@pytest.mark.unsanitized
 def test_slow_requester(cluster, mib):
     """A requester that does not read stops its own job, without growing the nodes or stopping the worker's other jobs."""
     a, b, c = cluster.nodes

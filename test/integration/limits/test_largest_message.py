@@ -254,6 +254,7 @@ def test_largest_message(enter, ca, words):
         assert node.stat("port_tx_bytes") > least
 
 
+@pytest.mark.unsanitized
 def test_large_pauses():
     """On no path does a shard copy more in one loop iteration than a link's window, a client's ring and a socket take."""
     if build.is_sanitized():

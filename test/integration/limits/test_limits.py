@@ -462,6 +462,7 @@ def test_framing(started):
     assert exchange(node, good * 20).count(b"HTTP/1.1 200 OK") == 60
 
 
+@pytest.mark.unsanitized
 def test_an_idle_node_returns_freed_memory(started):
     if build.is_sanitized():
         skip("a sanitizer has its own allocator")

@@ -4,12 +4,15 @@ import pathlib
 import sys
 import time
 
+import pytest
+
 from harness import build, nats_wire
 from harness.common import skip, wait_until
 
 POLL_INTERVAL_S = 50e-6
 
 
+@pytest.mark.unsanitized
 def test_idle_client(start):
     if build.is_sanitized():
         skip("a sanitizer's library must be the first one that is loaded")

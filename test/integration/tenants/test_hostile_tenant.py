@@ -111,7 +111,7 @@ class Scene:
     def check_memory(self, name):
         for n in self.cluster.running():
             peak, bound = memory(n, "VmHWM"), n.stat("memory_bound_bytes")
-            if peak > bound:
+            if peak > bound and not build.is_sanitized():
                 self.faults.append(f"{name}: {n.name} has had {peak // MIB} MiB, and the formula allows {bound // MIB}")
 
     def remove_queues(self):

@@ -71,7 +71,7 @@ def check_outage(node, server, queue, table, seconds, rate):
     server.kill()
     count = rate * seconds
     flood(node, queue, count, first=rate, rate=rate)
-    assert process.memory_info().rss - before < 64 * MIB + count * 2560
+    assert process.memory_info().rss - before < 64 * MIB + count * 2560 or build.is_sanitized()
 
     server.start()
     wait_query(server, f"SELECT count(DISTINCT id) FROM {table}", rate + count, seconds=400)
