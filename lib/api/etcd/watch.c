@@ -366,9 +366,7 @@ static void create_keys(struct etcd_stream *s, const Etcdserverpb__WatchCreateRe
 	w->kv = kv;
 	w->progress_notify = r->progress_notify;
 	w->last_revision = r->start_revision > 0 ? r->start_revision - 1 : rp_kv_revision(kv);
-	/*
-	 * Without a start revision, etcd's Go client resumes at the revision of the confirmation.
-	 */
+	/* Without a start revision, etcd's Go client resumes at that of the confirmation. */
 	w->resume_revision = r->start_revision > 0 ? r->start_revision : w->last_revision;
 	w->fragment = r->fragment;
 	w->alias = rp_alias_range(&a, &o.key, &o.end);
@@ -768,10 +766,7 @@ static void progress_before_end(struct rp_hmap_node *n, void *ctx)
 
 	if (w->kind != ETCD_WATCH_KEYS)
 		return;
-	/*
-	 * Older Go clients resume at the revision of a notification, and would see its events
-	 * twice.
-	 */
+	/* Older Go clients resume at a notification's revision, and would see its events twice. */
 	if (rp_kv_watcher_progress(w->watcher) <= w->last_revision)
 		return;
 	/*
