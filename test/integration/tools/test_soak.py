@@ -30,6 +30,6 @@ def test_a_short_run_has_no_verdict():
 
 @pytest.mark.long
 @pytest.mark.downloads
-@pytest.mark.timeout(2400)
+@pytest.mark.timeout(3600)
 def test_ten_minutes_of_faults():
-    run_tool("soak", "--minutes", 10)
+    run_tool("soak", "--minutes", 10, "--verdict")
