@@ -4,7 +4,7 @@ control_deps = [dep_admin, dep_conf, dep_queue_proxy, dep_raft_adapter, dep_shar
 lib_control = static_library('rp_control',
 	'assembly.c', 'control.c', 'operations.c',
 	'core/component.c', 'core/key_space.c', 'core/module.c', 'core/phase.c', 'core/queue_proxy_host.c', 'core/server_limits.c', 'core/snapshots.c',
-	'security/file_probe.c', 'security/proof.c', 'security/secrets.c', 'security/tls.c',
+	'security/file_probe.c', 'security/proof.c', 'security/secrets.c', 'security/self_handshake.c', 'security/tls.c',
 	'server/auth.c', 'server/credentials.c', 'server/grpc_services.c', 'server/resource_limits.c', 'server/stores.c',
 	'raft/clock_guard.c', 'raft/join_wire.c', 'raft/lobby.c', 'raft/raft.c', 'raft/raft_data.c', 'raft/raft_restore.c', 'raft/raft_wait.c',
 	'cluster/force_admin.c', 'cluster/link_mismatch.c', 'cluster/members.c', 'cluster/peers.c', 'cluster/policy.c', 'cluster/prove_service.c',

@@ -15,6 +15,7 @@
 #include <net/port/port.h>
 #include <node/control/cluster/trial_dial.h>
 #include <node/control/lifecycle/restart_check.h>
+#include <node/control/security/self_handshake.h>
 #include <node/control/server/credentials.h>
 #include <node/control/security/file_probe.h>
 
@@ -156,7 +157,7 @@ static void load_credentials(struct rehearsal *r, const struct rp_conf *conf)
 static void try_certificates(struct rehearsal *r, const struct rp_conf *conf)
 {
 	char error[512];
-	int rc = control_credentials_handshake(conf, &r->self, r->peer_url, error, sizeof(error));
+	int rc = control_self_handshake(conf, &r->self, r->peer_url, error, sizeof(error));
 
 	if (rc != 0)
 		add_fault(&r->report, /* is_error= */ true, CONTROL_CERTIFICATE_REMEDY,

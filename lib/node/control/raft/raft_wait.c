@@ -17,7 +17,7 @@
 #include <base/util/log.h>
 #include <node/control/raft/lobby.h>
 #include <node/control/raft/join_wire.h>
-#include <node/control/server/credentials.h>
+#include <node/control/security/self_handshake.h>
 
 #include "raft_priv.h"
 
@@ -221,7 +221,7 @@ static void wait_try_certificate(struct wait *w, const struct rp_conf *conf, con
 {
 	char cause[512];
 
-	if (control_credentials_handshake(conf, NULL, peer_urls, cause, sizeof(cause)) == 0)
+	if (control_self_handshake(conf, NULL, peer_urls, cause, sizeof(cause)) == 0)
 		return;
 	snprintf(w->join->own_fault, sizeof(w->join->own_fault),
 		"%s; " CONTROL_CERTIFICATE_REMEDY ", and restart the node", cause);
