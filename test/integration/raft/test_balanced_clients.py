@@ -43,7 +43,7 @@ def admits_grpc(node):
 
 @pytest.fixture
 def hosts(enter):
-    c = enter(PartitionedCluster(config=ONE_SHARD_MEMORY))
+    c = enter(PartitionedCluster(config={**ONE_SHARD_MEMORY, "stop": {"grace_ms": 10 * WAIT_S * 1000}}))
     c.enter_hub()
     c.join()
     return c
