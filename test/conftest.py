@@ -51,7 +51,7 @@ def pytest_itemcollected(item):
     elif item.get_closest_marker("long"):
         item.add_marker(f"long_{long_parts.part_of(path)}")
     elif not item.get_closest_marker("unsanitized"):
-        for name in sanitized.markers_of(path):
+        for name in sanitized.markers_of(path, item.originalname):
             item.add_marker(name)
 
 
