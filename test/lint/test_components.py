@@ -12,7 +12,7 @@ PRIVATE = {
     "durable_priv.h": {"durable.c", "durable_admin.c", "durable_restore.c"},
 }
 # These files prepare the data directory before any component exists, and share only plain functions with components.
-BEFORE_ASSEMBLY = {"raft_restore.c", "lobby.h", "join_wire.c"}
+BEFORE_ASSEMBLY = {"raft_restore.c", "lobby.h", "join_wire.c", "self_handshake.c"}
 ARGUMENTS_MAX = 6
 ASSEMBLY = (CONTROL / "assembly.c").read_text()
 # The field in struct control_env and the create function of each component, in the order of creation.

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Tests a node's certificates as its peers would. Any thread may call the function, which blocks. */
+/*
+ * Tests a node's certificates as its peers would. Any thread may call the function, which blocks.
+ */
 
 #include <cluster/membership/node_record.h>
 #include <node/conf/conf.h>
