@@ -17,6 +17,7 @@
 #include <cluster/raft/raft.h>
 
 #define RP_JOIN_REASON_BYTES 256
+#define RP_JOIN_OWN_FAULT_BYTES 768
 /** The size of the text of rp_join_explain(). */
 #define RP_JOIN_TEXT_BYTES 2048
 
@@ -83,6 +84,8 @@ struct rp_join {
 		char failure[128];  /**< why the last question has failed */
 	} peers[RP_RAFT_MEMBERS_MAX];
 	bool replaces_learner;
+	/** Why the peers would refuse this node's connections, with the remedy; usually empty. */
+	char own_fault[RP_JOIN_OWN_FAULT_BYTES];
 };
 
 /** The result of rp_join_decide(). */
@@ -114,6 +117,9 @@ void rp_join_miss(struct rp_join *j, uint32_t peer, const char *failure);
 
 /** Returns what the node must do, given the recent answers. */
 struct rp_join_decision rp_join_decide(const struct rp_join *j, uint64_t now_ns);
+
+/** Returns true if a peer has recently answered as a member of a cluster with a leader. */
+bool rp_join_sees_leader(const struct rp_join *j, uint64_t now_ns);
 
 /** Writes why the node waits. The remedy follows the last semicolon. */
 void rp_join_explain(const struct rp_join *j, uint64_t now_ns, char text[RP_JOIN_TEXT_BYTES]);
