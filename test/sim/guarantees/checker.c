@@ -22,6 +22,8 @@
 #define ANTI_ENTROPY_NS (35 * SEC)
 /* A job's queue learns within this time that the job has ended at its reply queue. */
 #define SETTLEMENT_NS (2 * SEC)
+/* After a drain, an inbox keeps its jobs this long, even if the requester cannot reach it. */
+#define DRAINED_RESUME_NS (60 * SEC)
 #define REPORTS_MAX 4
 #define GROUPS 5
 /* By default, and under the limits that the definitions set. */
@@ -34,6 +36,7 @@ static struct checker {
 	uint64_t calm_since_ns; /* The end of the last recovery. May lie in the future. */
 	/* From this time on, the dispatchers know of every failure so far. */
 	uint64_t noticed_ns;
+	uint64_t drained_ns; /* When a drain has last disconnected a requester. */
 	uint64_t reset_ns;
 	uint64_t lost_ns;			  /* When a consumer was last lost. */
 	unsigned reloads;			  /* The nodes that have other limits now. */
@@ -777,6 +780,8 @@ static void check_job_is_wanted(const struct message *m, const struct sim_delive
 {
 	if (!m->job.has_inbox || m->job.failed_ns == 0 || d->arrived_ns < checker.noticed_ns)
 		return;
+	if (checker.drained_ns > m->put_ns && now_ns() < checker.drained_ns + DRAINED_RESUME_NS)
+		return;
 	EXPECT(d->arrived_ns < m->job.failed_ns + SETTLEMENT_NS,
 		"progress: job %u starts although its requester has lost it", m->number);
 }
@@ -875,7 +880,8 @@ struct message *checker_on_delivery(
 	/* A consumer that has stalled first reads the deliveries that were on their way. */
 	EXPECT(!has_returned(m, node, d) || was_stalled(consumer, d),
 		"message %u was delivered after the removal of its queue", m->number);
-	check_job_is_wanted(m, d);
+	if (!was_stalled(consumer, d))
+		check_job_is_wanted(m, d);
 	if (is_job(m))
 		check_job_delivery(m, consumer);
 	else
@@ -1175,6 +1181,11 @@ void checker_on_chunk(const struct sim_delivery *d)
 	EXPECT((!job->has_inbox && !is_strict(m)) || job->received == job->chunk_count,
 		"G9: job %u has succeeded with %u of %u chunks", m->number, job->received,
 		job->chunk_count);
+}
+
+void checker_on_requester_drained(void)
+{
+	checker.drained_ns = now_ns();
 }
 
 void checker_on_job_lost(struct message *m, enum rp_qstatus status)

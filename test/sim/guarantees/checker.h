@@ -287,6 +287,9 @@ void checker_on_chunks_result(struct message *m, const struct sim_result *result
 /** Reports a chunk that has reached its requester. */
 void checker_on_chunk(const struct sim_delivery *d);
 
+/** Reports that a drain has disconnected a requester, whose inbox then waits for a long time. */
+void checker_on_requester_drained(void);
+
 /** Reports that an inbox has given a job up. */
 void checker_on_job_lost(struct message *m, enum rp_qstatus status);
 

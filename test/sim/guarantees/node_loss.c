@@ -13,6 +13,11 @@
 #define OUTAGE_NS_MAX (14 * SEC)
 /* The clients of a silent node leave within this time. */
 #define NOTICE_NS_MAX (8 * SEC)
+/*
+ * A node that is cut off still answers its clients, which leave only when it has lost its leader.
+ * The simulator's resume time is so short that an earlier departure would count as a crash.
+ */
+#define CUT_NOTICE_NS_MIN (3 * SEC)
 /* The other nodes have a leader, and have raised their epochs, after this time. */
 #define DEFENDED_NS (8 * SEC)
 /* A cancellation must take effect before the worker gives a lost job up by itself. */
@@ -37,9 +42,9 @@ static void set_cut_off(unsigned node, bool is_cut)
 	}
 }
 
-static void await_silent_node(unsigned node, uint64_t outage_ns)
+static void await_silent_node(unsigned node, uint64_t outage_ns, uint64_t notice_ns_min)
 {
-	uint64_t notice_ns = random_below(NOTICE_NS_MAX);
+	uint64_t notice_ns = notice_ns_min + random_below(NOTICE_NS_MAX - notice_ns_min);
 
 	run_for(RP_MIN(notice_ns, outage_ns));
 	if (notice_ns >= outage_ns)
@@ -78,7 +83,7 @@ static void cut_off(unsigned node, uint64_t outage_ns)
 	NOTE("node %u is cut off", node);
 	set_cut_off(node, true);
 	world_set_avoided(node, true);
-	await_silent_node(node, outage_ns);
+	await_silent_node(node, outage_ns, CUT_NOTICE_NS_MIN);
 	if (outage_ns >= DEFENDED_NS)
 		check_defence(node);
 	world_set_avoided(node, false);
@@ -105,7 +110,7 @@ static uint64_t lose_node(unsigned node)
 			end_ns += REJOIN_NS;
 		NOTE("node %u freezes", node);
 		world_freeze(node, outage_ns);
-		await_silent_node(node, outage_ns);
+		await_silent_node(node, outage_ns, /* notice_ns_min= */ 0);
 	}
 	NOTE("node %u returns", node);
 	return end_ns;
