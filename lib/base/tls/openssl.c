@@ -22,7 +22,10 @@
 #include "tls_priv.h"
 
 /* The peer chooses among these. A finite-field group would cost the shard many milliseconds. */
-#define GROUPS "X25519:P-256:P-384:P-521"
+#define FAST_GROUPS "X25519:P-256"
+#define GROUPS FAST_GROUPS ":P-384:P-521"
+/* The number of X25519 in a ClientHello (RFC 8446, 4.2.7). */
+#define GROUP_X25519 0x1d
 /* Keys and signatures need 112 bits of security: RSA has at least 2048 bits, and SHA-1 is out. */
 #define SECURITY_LEVEL 2
 /* The limits of mbedtls on the peer's chain. */
@@ -418,6 +421,37 @@ static bool config_set_alpn(struct ossl_config *c)
 	return SSL_CTX_set_alpn_protos(c->ctx, offers, (unsigned)used) == 0;
 }
 
+/* Returns true if a ClientHello has a key share of TLS 1.3, and supports X25519. */
+static bool hello_allows_x25519(SSL *ssl)
+{
+	const unsigned char *groups;
+	size_t length;
+
+	if (!SSL_client_hello_get0_ext(ssl, TLSEXT_TYPE_key_share, &groups, &length))
+		return false;
+	if (!SSL_client_hello_get0_ext(ssl, TLSEXT_TYPE_supported_groups, &groups, &length))
+		return false;
+	/* The list's own length comes first. */
+	for (size_t at = 2; at + 1 < length; at += 2) {
+		if (groups[at] == 0 && groups[at + 1] == GROUP_X25519)
+			return true;
+	}
+	return false;
+}
+
+/*
+ * OpenSSL accepts whichever key share the client has sent. Recent Go clients send one of P-384,
+ * which makes a handshake ten times as expensive, and a fleet then cannot reconnect in time. With
+ * the shorter list, OpenSSL asks such a client for another share (RFC 8446, 4.1.4).
+ */
+static int prefer_fast_groups(SSL *ssl, int *alert, void *arg)
+{
+	if (!hello_allows_x25519(ssl) || SSL_set1_groups_list(ssl, FAST_GROUPS))
+		return SSL_CLIENT_HELLO_SUCCESS;
+	*alert = SSL_AD_INTERNAL_ERROR;
+	return SSL_CLIENT_HELLO_ERROR;
+}
+
 /* Sets the options of the protocol, which override those of the host's openssl.cnf. */
 static bool config_set_options(struct ossl_config *c)
 {
@@ -438,6 +472,7 @@ static bool config_set_options(struct ossl_config *c)
 	if (!c->base.between_nodes)
 		SSL_CTX_set_mode(ctx, SSL_MODE_RELEASE_BUFFERS);
 	SSL_CTX_set_max_cert_list(ctx, CHAIN_BYTES_MAX);
+	SSL_CTX_set_client_hello_cb(ctx, prefer_fast_groups, NULL);
 	if (c->base.verify) {
 		SSL_CTX_set_verify(
 			ctx, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, verify_finding);
