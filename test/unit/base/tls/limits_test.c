@@ -100,6 +100,21 @@ static void finite_field_groups_are_avoided(void **state)
 	assert_int_equal(SSL_get_negotiated_group(client), NID_X9_62_prime256v1);
 }
 
+static void large_curves_serve_only_clients_without_x25519(void **state)
+{
+	assert_true(SSL_set1_groups_list(client, "P-384:P-521:X25519"));
+	assert_int_equal(client_connect(), -EAGAIN);
+	assert_true(rp_tls_open(server));
+	assert_int_equal(SSL_get_negotiated_group(client), NID_X25519);
+
+	teardown(state);
+	setup(state);
+	assert_true(SSL_set1_groups_list(client, "P-384"));
+	assert_int_equal(client_connect(), -EAGAIN);
+	assert_true(rp_tls_open(server));
+	assert_int_equal(SSL_get_negotiated_group(client), NID_secp384r1);
+}
+
 static void sessions_cannot_be_resumed(void **state)
 {
 	for (int version = TLS1_2_VERSION; version <= TLS1_3_VERSION; version++) {
@@ -196,6 +211,7 @@ int main(void)
 		TEST(old_versions_are_refused),
 		TEST(suites_without_aead_are_refused),
 		TEST(finite_field_groups_are_avoided),
+		TEST(large_curves_serve_only_clients_without_x25519),
 		TEST(sessions_cannot_be_resumed),
 		TEST(renegotiation_is_refused),
 		TEST(key_updates_are_limited),
