@@ -282,6 +282,18 @@ static bool port_setting_parse(struct port *port, const char *text, size_t lengt
 	return port->device[0] && field_append(port->device, DEVICE_BYTES, text, length);
 }
 
+/* Returns true for the first and the last address of an IPv4 subnet, which no host can have. */
+static bool is_subnet_address(const char *subnet)
+{
+	uint32_t address, host_mask;
+	uint8_t bits;
+
+	if (rp_conf_ip4net_parse(subnet, (uint8_t *)&address, &bits) != 0 || bits > 30)
+		return false;
+	host_mask = htonl(UINT32_MAX >> bits);
+	return (address & host_mask) == 0 || (address & host_mask) == host_mask;
+}
+
 /* Parses what follows a port's address. Returns as port_parse(). */
 static const char *port_settings_parse(struct port *port, const char *text)
 {
@@ -293,6 +305,8 @@ static const char *port_settings_parse(struct port *port, const char *text)
 		return "a port with a device needs an IP address with a prefix length, as in 10.91.0.11/24";
 	strcpy(port->subnet, port->address);
 	field_append(port->subnet, NAME_BYTES, text, length);
+	if (is_subnet_address(port->subnet))
+		return "the port needs the address of a host, and not the first or the last address of its subnet";
 	for (text += length; *text; text += length) {
 		length = 1 + strcspn(text + 1, ",");
 		if (!port_setting_parse(port, text, length))
@@ -906,6 +920,10 @@ static char *configuration_lack(const struct rp_conf *conf, const struct host *h
 		lack = rp_format(
 			"has no entry of `ports` that matches the port %s; correct that option, or remove it and give the port's device",
 			h->port.address);
+	else if (h->port.device[0] && !h->port.gateway[0] && conf->ports[index].gateway.count > 0)
+		lack = rp_format(
+			"gives the port a gateway, which a replaced host would lack; append ,gateway=%s to the host",
+			conf->ports[index].gateway.items[0]);
 	else if (rp_conf_nats_addresses_on(conf, index) == 0)
 		lack = rp_format("has its own nats.listen; add \"%s\" to that list", listener);
 	else if (!is_ip_address(h->port.name) && !conf->nats.port_advertise[0])

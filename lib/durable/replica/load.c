@@ -148,10 +148,13 @@ static void start_serving(struct durable_queue *dq)
 		dedup_move(&s->dedup, &dq->downgrade.window);
 		store_window(s);
 	}
-	if (handover_is_usable(&dq->handover))
+	if (handover_is_usable(&dq->handover)) {
 		COUNT(s->qs, dq->q, transfers_in, 1);
-	else
-		backlog_doubt_jobs(s); /* The earlier dispatcher's node may have had inboxes too. */
+	} else {
+		state_inherit_unknown_jobs(s);
+		/* The earlier dispatcher's node may have had inboxes too. */
+		backlog_doubt_jobs(s);
+	}
 	handover_discard(dq);
 
 	serve_set_service(leader, SERVICE_SERVING);

@@ -35,8 +35,10 @@
 
 struct state *dispatcher_state(struct rp_queues *qs, struct queue *q)
 {
-	if (!q->roles->state)
+	if (!q->roles->state) {
 		q->roles->state = state_new(qs, q, PHASE_SERVING);
+		state_inherit_unknown_jobs(q->roles->state);
+	}
 	return q->roles->state;
 }
 

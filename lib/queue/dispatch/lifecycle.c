@@ -92,10 +92,13 @@ struct state *state_new(struct rp_queues *qs, struct queue *q, enum phase phase)
 	rp_list_init(&s->sessions);
 	rp_list_init(&s->groups);
 	state_set_policy(s);
-	/* The lost peer may have been the dispatcher of running jobs. */
-	if (qs->peer_lost_ns)
-		ready_hold_groups(s, qs->peer_lost_ns + consumer_failover_ns(s));
 	return s;
+}
+
+void state_inherit_unknown_jobs(struct state *s)
+{
+	if (s->qs->peer_lost_ns)
+		ready_hold_groups(s, s->qs->peer_lost_ns + consumer_failover_ns(s));
 }
 
 bool state_dismantle(struct state *s, enum rp_queue_outcome outcome)

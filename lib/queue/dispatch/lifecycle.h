@@ -14,6 +14,12 @@
 /** Creates an empty state for a queue with roles. The caller decides where the state belongs. */
 struct state *state_new(struct rp_queues *qs, struct queue *q, enum phase phase);
 
+/**
+ * Keeps group_limit in a state that has had no handover. If a peer has just been lost, that peer
+ * may have been the dispatcher of jobs that still run.
+ */
+void state_inherit_unknown_jobs(struct state *s);
+
 /** Moves a state to a phase. Asserts that the table in lifecycle.c allows the transition. */
 void state_set_phase(struct state *s, enum phase phase);
 

@@ -19,6 +19,8 @@ __all__ = ["lone", "trio"]
 pytestmark = DOWNLOADS
 
 SHORT = "chunks:1:16:0"
+# Several times the calls that a queue may have open.
+LARGE_BACKLOG = 1500
 PIECE_BYTES = 64 << 10
 LOST_JOB_PIECES = 16 * MIB // PIECE_BYTES
 
@@ -57,6 +59,26 @@ def test_the_backlog_of_a_lost_node_leaves_without_a_slot(trio, durability):
     gate.open()
     near.expect(names[-1], chunks(16))
     assert starts(worker) == [running, *names[::2]]
+
+
+@pytest.mark.parametrize("sdk", [long("go")])
+def test_a_large_backlog_of_a_silent_node_leaves_without_a_slot(trio):
+    home, victim, other = trio.cluster.nodes
+    worker, gate = trio.worker(home, slots=1), Gate()
+    healthy, doomed = trio.requester(other), trio.requester(victim)
+    running = trio.hold(healthy, gate)
+    for _ in range(LARGE_BACKLOG):
+        doomed.start("q", SHORT, TIMEOUT)
+    wait_until("the backlog has arrived", lambda: home.stat("queue_messages") > LARGE_BACKLOG)
+    last = healthy.start("q", SHORT, TIMEOUT)
+
+    faults.suspend(doomed.process)
+    with faults.frozen(victim.process):
+        wait_until("the loss is noticed", lambda: "[link] warning: down" in home.log_text())
+        gate.open()
+        healthy.expect(last, chunks(16))
+        wait_until("the queue is empty", lambda: home.stat("queue_messages") == 0)
+    assert starts(worker) == [running, last]
 
 
 @pytest.mark.parametrize("sdk", [long("python")])

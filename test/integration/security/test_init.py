@@ -274,6 +274,7 @@ def test_whole_appliance(tmp_path, port, entry, nats):
     ("10.91.0.1/24,device=00:10.0,gateway=router", "must be an IP address"),
     ("10.91.0.1/24,device=00:10.0,gateway=10.92.0.1", "not in the port's network"),
     ("10.91.0.1/24,device=00:10.0,gateway=fd00::1", "not in the port's network"),
+    ("10.91.0.0/24,device=00:10.0", "address of a host"), ("10.91.0.63/26,device=00:10.0", "address of a host"),
     ("10.91.0.2/24,device=00:10.0", "already uses")])
 def test_bad_ports(tmp_path, port, cause):
     assert cause in init(tmp_path / "cluster", "good,10.91.0.2/24,device=00:10.0", f"a,{port}", status=2).stderr
@@ -318,6 +319,7 @@ def test_operators_own_port_stays(running):
 @pytest.mark.parametrize("old, new, remedy", [
     ('"192.0.2.1:4222"\n  adv', '"0.0.0.0:4222"\n  adv', 'add "10.91.0.1:4222" to that list'),
     ("\nnats:", "\nports: [{device: '00:11.0', ipv4: 10.91.0.1/24}]\nnats:", "correct that option"),
+    ("\nnats:", "\nports: [{device: '00:10.0', ipv4: 10.91.0.1/24, gateway: 10.91.0.9}]\nnats:", "append ,gateway=10.91.0.9"),
     ('name: "a"', 'name: "b"', "fetch the file from a"), ("\nnats:", "\nnatz:", "unknown key")])
 def test_settings_that_conflict_with_the_port(running, old, new, remedy):
     folder, current = running
