@@ -287,7 +287,7 @@ void checker_on_chunks_result(struct message *m, const struct sim_result *result
 /** Reports a chunk that has reached its requester. */
 void checker_on_chunk(const struct sim_delivery *d);
 
-/** Reports that a drain has disconnected a requester, whose inbox then waits for a long time. */
+/** Reports that a drain or a stop has disconnected a requester, whose inbox then waits long. */
 void checker_on_requester_drained(void);
 
 /** Reports that an inbox has given a job up. */

@@ -100,7 +100,7 @@ static void on_inbox_ended(void *ctx, struct sim_inbox *inbox)
 	struct requester *r = RP_CONTAINER_OF(inbox, struct requester, inbox);
 
 	NOTE("requester %td is disconnected", r - requesters);
-	if (world_is_draining(r->node))
+	if (world_is_draining(r->node) || sim_is_stopping(scenario.sim, r->node))
 		checker_on_requester_drained();
 	reconnect_soon(r);
 }

@@ -41,6 +41,7 @@ OUTCOME_CASES = {
 }
 # The seeds that last exposed the rare faults are tried first. An outdated seed only costs time.
 LIKELY_SEEDS = {
+    "the waiting jobs of a lost inbox stay in the queue": 69,
     "a job is redelivered although its worker may be alive": 194,
     "a worker adopts the deliveries that it has not named": 88,
     "a subscription does not attach again after a reset, so messages never arrive": 430,
