@@ -62,4 +62,6 @@ def is_sanitized():
 def shard_cpus():
     """Returns shards.cpus for a node whose test does not choose. ThreadSanitizer finds more with several shards."""
     cpus = sorted(os.sched_getaffinity(0))
-    return f"{cpus[0]},{cpus[-1]}" if "thread" in option("b_sanitize") else "auto"
+    # Some tests name a folder that has only the programs.
+    checks_threads = (folder() / "meson-info").exists() and "thread" in option("b_sanitize")
+    return f"{cpus[0]},{cpus[-1]}" if checks_threads else "auto"
