@@ -11,6 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <rte_malloc.h>
 #include <rte_mempool.h>
 
 struct pile {
@@ -22,11 +23,12 @@ struct pile {
 static bool armed;
 static uint64_t allocations, fail_at, fail_count;
 
+/* The pile is in DPDK's memory, where LeakSanitizer would not find the pool's pointer to it. */
 static int pile_alloc(struct rte_mempool *mp)
 {
-	struct pile *p = calloc(1, sizeof(*p));
+	struct pile *p = rte_zmalloc(NULL, sizeof(*p), 0);
 
-	p->objects = calloc(mp->size, sizeof(void *));
+	p->objects = rte_calloc(NULL, mp->size, sizeof(void *), 0);
 	mp->pool_data = p;
 	return 0;
 }
@@ -35,8 +37,8 @@ static void pile_free(struct rte_mempool *mp)
 {
 	struct pile *p = mp->pool_data;
 
-	free(p->objects);
-	free(p);
+	rte_free(p->objects);
+	rte_free(p);
 }
 
 static int pile_enqueue(struct rte_mempool *mp, void *const *objects, unsigned n)
