@@ -28,6 +28,12 @@
 #define REAP_MS 2000
 /* The node may wait for a silent peer before it says whether a stop is safe. */
 #define SAFETY_TIMEOUT_NS (30 * RP_NS_PER_S)
+/*
+ * On a node that drains, `safe-to-stop` repeats a refused request at this interval and for this
+ * long. Each request makes the node check its files and dial its peers.
+ */
+#define SAFETY_POLL_NS RP_NS_PER_S
+#define SAFETY_WAIT_NS (30 * RP_NS_PER_S)
 /* A drain is stuck if space is lacking, and nothing leaves the node, during this many requests. */
 #define STUCK_POLLS 50
 
@@ -49,6 +55,11 @@ static void shortage_update(struct shortage *s, const Ringpost__V1__DrainReply *
 		s->polls++;
 }
 
+static bool is_drain_state(const char *state)
+{
+	return strcmp(state, "draining") == 0 || strcmp(state, "drained") == 0;
+}
+
 static bool is_empty(const Ringpost__V1__DrainReply *r)
 {
 	return strcmp(r->state, "drained") == 0;
@@ -56,7 +67,7 @@ static bool is_empty(const Ringpost__V1__DrainReply *r)
 
 static bool has_started(const Ringpost__V1__DrainReply *r)
 {
-	return is_empty(r) || strcmp(r->state, "draining") == 0;
+	return is_drain_state(r->state);
 }
 
 static bool is_refused(const Ringpost__V1__DrainReply *r)
@@ -226,16 +237,59 @@ int undrain(struct client *c, const struct options *o)
 	return 0;
 }
 
+static Ringpost__V1__SafeToStopReply *safety_ask(struct client *c)
+{
+	Ringpost__V1__SafeToStopRequest q = RINGPOST__V1__SAFE_TO_STOP_REQUEST__INIT;
+
+	return call_unpack(c, "/ringpost.v1.Admin/SafeToStop", &q.base,
+		&ringpost__v1__safe_to_stop_reply__descriptor);
+}
+
+/* Asks for the node's status, because the role `monitor` may not ask for a drain's progress. */
+static bool node_drains(struct client *c)
+{
+	Ringpost__V1__StatusRequest q = RINGPOST__V1__STATUS_REQUEST__INIT;
+	Ringpost__V1__StatusReply *r = call_unpack(
+		c, "/ringpost.v1.Admin/Status", &q.base, &ringpost__v1__status_reply__descriptor);
+	bool drains;
+
+	if (!r)
+		return false;
+	drains = is_drain_state(r->state);
+	ringpost__v1__status_reply__free_unpacked(r, NULL);
+	return drains;
+}
+
+/*
+ * Returns the node's answer, or NULL after an error. A node that drains gets time to overcome an
+ * obstacle: a copy that needs a moment for a large message leaves its queue's copy set for a
+ * second, and that must not end a rolling restart just after `drain` has succeeded.
+ */
+static Ringpost__V1__SafeToStopReply *safety_await(struct client *c)
+{
+	Ringpost__V1__SafeToStopReply *r = safety_ask(c);
+	uint64_t deadline_ns = rp_loop_now_ns(c->loop) + SAFETY_WAIT_NS;
+
+	if (!r || r->safe || !node_drains(c))
+		return r;
+	fprintf(stderr, "waiting up to %u s, because %s\n",
+		(unsigned)(SAFETY_WAIT_NS / RP_NS_PER_S), r->obstacle);
+	while (r && !r->safe && rp_loop_now_ns(c->loop) < deadline_ns) {
+		ringpost__v1__safe_to_stop_reply__free_unpacked(r, NULL);
+		pause_for(c, SAFETY_POLL_NS, NULL);
+		r = safety_ask(c);
+	}
+	return r;
+}
+
 /* Returns 0 if it is safe to stop the node, and otherwise 1. */
 int safe_to_stop(struct client *c, const struct options *o)
 {
-	Ringpost__V1__SafeToStopRequest q = RINGPOST__V1__SAFE_TO_STOP_REQUEST__INIT;
 	Ringpost__V1__SafeToStopReply *r;
 	int rc;
 
 	c->timeout_ns = SAFETY_TIMEOUT_NS;
-	r = call_unpack(c, "/ringpost.v1.Admin/SafeToStop", &q.base,
-		&ringpost__v1__safe_to_stop_reply__descriptor);
+	r = safety_await(c);
 	if (!r)
 		return 1;
 	rc = r->safe ? 0 : 1;

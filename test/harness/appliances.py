@@ -149,7 +149,7 @@ class Host:
     def restart(self):
         """Takes one turn of the operator's loop, which ends as soon as the node serves clients."""
         self.ctl("drain")
-        self.cluster.wait(f"{self.name} is safe to stop", lambda: self.ctl("safe-to-stop"))
+        self.ctl("safe-to-stop")
         self.restart_service()
 
     def restart_service(self):

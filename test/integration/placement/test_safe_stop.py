@@ -4,6 +4,7 @@ import concurrent.futures
 import itertools
 import json
 import os
+import subprocess
 import threading
 import time
 import urllib.error
@@ -157,6 +158,29 @@ def test_copies(enter):
     c.start()
     wait_readyz(c)
     bulk.wait_served(c, ["large"], ("offline",))
+
+
+def test_obstacle_after_drain(enter):
+    """`drain && safe-to-stop` outlasts an obstacle that appears between the commands and passes again."""
+    c = enter(bulk.make_cluster(3, 16 * MIB))
+    drained, absent, _ = c.nodes
+    wait_readyz(c)
+    drained.ctl("drain")
+    absent.kill()
+    question = subprocess.Popen(drained.ctl_command("safe-to-stop"), stderr=subprocess.PIPE, text=True)
+    assert question.stderr.readline().startswith("waiting up to 30 s, because Raft would keep 1 of 3 voters")
+    absent.start()
+    assert question.wait(WAIT_S) == 0
+
+
+@pytest.mark.long
+def test_lasting_obstacle_after_drain(enter):
+    c = enter(bulk.make_cluster(3, 16 * MIB))
+    drained, absent, _ = c.nodes
+    wait_readyz(c)
+    drained.ctl("drain")
+    absent.kill()
+    assert "no majority" in obstacle(drained)
 
 
 @pytest.mark.long
