@@ -59,6 +59,7 @@ def steps(page):
             found.append((block, Expected()))
             continue
         varies, stays = (tuple(re.findall(rf"<!-- {word}: (.*) -->", comments)) for word in ("varies", "stays"))
+        assert all(text in block for text in stays), f"one of the texts {stays} is not in its block:\n{block}"
         for step in re.split(r"^\$ ", block, flags=re.M)[1:]:
             command, _, text = step.partition("\n")
             found.append((command, Expected(text, varies, stays)))

@@ -3,6 +3,7 @@
 import pytest
 import yaml
 
+from harness import long_parts
 from harness.common import need, run
 from lint import tree
 
@@ -21,4 +22,5 @@ def test_a_tag_publishes_only_what_has_passed():
     assert jobs["publish"]["needs"] == "release" and "if" not in jobs["publish"]
     assert {"check", "long"} <= set(jobs["release"]["needs"])
     assert "github.ref_type == 'tag'" in jobs["long"]["if"]
+    assert jobs["long"]["strategy"]["matrix"]["part"] == [*long_parts.NAMES, "sanitizers", "fuzz"]
     assert jobs["long"]["continue-on-error"] == "${{ matrix.part == 'timing' }}"
