@@ -60,6 +60,9 @@ static bool run_once(struct perf_host *h, struct perf_run *r, double rate)
 		return false;
 	ended = perf_host_watch(h, until_ns, has_ended, r);
 	perf_host_stop_run(h, r);
+	if (!ended && !r->why && !atomic_load(&perf_stop_requested))
+		r->why =
+			"the run has not ended in time, because the other end is stalled or overloaded; check that end, or lower the rate or the load";
 	/* A signal is the normal end of a run without a time limit. */
 	return (ended || until_ns == RP_NEVER) && !r->why;
 }

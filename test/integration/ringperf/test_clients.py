@@ -185,3 +185,13 @@ def test_the_nats_modes(tmp_path, mode):
     subprocess.Popen(["nats-server", "-a", "127.0.0.1", "-p", str(port), "-js", "-sd", tmp_path])
     wait_until("nats-server listens", lambda: socket.create_connection(("127.0.0.1", port))).close()
     assert result(mode, *at(port), *SHARED, "--warmup-ms", 0, "--window", 16)["rate"]["done"] >= 16
+
+
+@pytest.mark.long
+def test_a_run_that_does_not_end_gives_the_reason(pair):
+    """A window of one job cannot keep the schedule on any machine."""
+    a, b = (node.socket for node in pair)
+    with server("job", "--serve", "--socket", a, *CLIENT):
+        pair[1].wait_dispatcher("ringperf-messages")
+        stalled = ringperf("job", "--socket", b, "--rate", 50_000_000, "--window", 1, *ADAPTIVE, status=1)
+    assert "the run has not ended in time" in stalled.stderr
