@@ -54,6 +54,13 @@ class Pod:
 A, B, C = PODS = [Pod(i) for i in range(3)]
 
 
+def recreate(pods, *options):
+    """Deletes pods, and waits for their successors. kubectl 1.34 can miss a quick replacement, and then waits forever."""
+    old_uids = {pod.uid() for pod in pods}
+    kubectl("delete", *(f"pod/{pod.name}" for pod in pods), "--wait=false", *options)
+    eventually("the pods are replaced", lambda: old_uids.isdisjoint(pod.uid() for pod in pods))
+
+
 def shell(script):
     """Runs commands of the page in the test's folder, with the page's function as_root."""
     script = script.replace("tools/packaging/helm/ringpost", str(CHART))
@@ -175,7 +182,7 @@ def survive_an_unchecked_typo(chart):
     """The rollout stops at the last pod. The first pod restarts meanwhile, and a rollback repairs the last one."""
     upgrade(chart, "--set=config.log_levle=debug", "--no-hooks")
     eventually("the last pod fails", lambda: "log_levle" in C.container()["lastState"]["terminated"]["message"])
-    kubectl("delete", "pod", A.name, "--grace-period=1")
+    recreate([A], "--grace-period=1")
     put("majority", "kept")
     run("helm", "rollback", NAME, 1, timeout=600)
     wait_rollout()
@@ -204,7 +211,8 @@ def connect_a_sink():
 
 def replace_a_volume():
     eventually("a stop is safe", lambda: B.run("ringpostctl", "safe-to-stop"))
-    kubectl("delete", f"pvc/data-{B.name}", f"pod/{B.name}")
+    kubectl("delete", f"pvc/data-{B.name}", "--wait=false")
+    recreate([B])
     eventually("the pod names the remedy", lambda: "member replace" in kubectl("logs", B.name))
     shell(guides.block(PAGE, "member replace"))
     wait_voters(3)
@@ -218,7 +226,7 @@ def crash_all_pods(kube):
         with contextlib.suppress(psutil.NoSuchProcess):
             if process.name() == "ringpostd":
                 process.suspend()
-    kubectl("delete", "pod", *(pod.name for pod in PODS), "--grace-period=1")
+    recreate(PODS, "--grace-period=1")
     kube.dns.stale = eventually("the pods have addresses",
                                 lambda: {A.host: B.address(), B.host: C.address(), C.host: A.address()})
     eventually("the pods are alive", lambda: all(pod.container()["started"] for pod in PODS))
