@@ -16,6 +16,13 @@
 #define RECEIVE_BUFFER_PART 64
 #define RECEIVE_BUFFER_BYTES_MAX (4u << 20)
 
+/* How the listener has coped with a client's input. */
+enum read_pace {
+	PACE_BACKLOG, /* The input has always had unread bytes, all of them in the port's mbufs. */
+	PACE_KEPT_UP, /* A read has emptied the input. */
+	PACE_BEHIND,  /* Unread bytes had to be copied. This value takes precedence. */
+};
+
 /* Joins a connection of the TCP stack to a connection of the listener. */
 struct tcp_client {
 	const struct rp_nats_tcp *tcp;
@@ -25,6 +32,7 @@ struct tcp_client {
 	struct nats_tcp_loans loans;
 	uint32_t receive_buffer_bytes;
 	uint32_t consumed_bytes; /* The bytes read since the receive buffer was last sized. */
+	enum read_pace pace;	 /* The pace of those reads. */
 	bool ended;
 	bool timed_out; /* The connection has ended without a FIN or a RST from the client. */
 };
@@ -32,7 +40,8 @@ struct tcp_client {
 /*
  * Returns the size that a client's receive buffer should have next. What a client sends while the
  * listener does not read waits in the listener's memory. A client therefore earns a large window
- * by sending data that the listener takes, and loses the window while that memory is scarce.
+ * by sending data with which the listener keeps up, and loses the window while that memory is
+ * scarce.
  */
 static uint32_t next_receive_buffer_bytes(const struct tcp_client *client)
 {
@@ -43,7 +52,12 @@ static uint32_t next_receive_buffer_bytes(const struct tcp_client *client)
 
 	if (is_scarce)
 		return RP_TCP_GUEST_RECEIVE_BYTES;
-	bytes = RP_MIN(2 * bytes, RP_MIN(bytes_max, RECEIVE_BUFFER_BYTES_MAX));
+	/* A backlog that does not fit into the port's mbufs costs a busy shard a second copy. */
+	if (client->pace == PACE_BEHIND)
+		bytes /= 2;
+	else if (client->pace == PACE_KEPT_UP)
+		bytes *= 2;
+	bytes = RP_MIN(bytes, RP_MIN(bytes_max, RECEIVE_BUFFER_BYTES_MAX));
 	return (uint32_t)RP_MAX(bytes, RP_TCP_GUEST_RECEIVE_BYTES);
 }
 
@@ -54,8 +68,9 @@ static void client_consume(struct tcp_client *client, uint32_t bytes)
 		return;
 	client->consumed_bytes += bytes;
 	if (client->consumed_bytes >= client->receive_buffer_bytes / 2) {
-		client->consumed_bytes = 0;
 		client->receive_buffer_bytes = next_receive_buffer_bytes(client);
+		client->consumed_bytes = 0;
+		client->pace = PACE_BACKLOG;
 		rp_tcp_guest_set_receive_buffer(client->socket, client->receive_buffer_bytes);
 	}
 	client->socket->transport->ops->consume(client->socket, bytes, client->tcp->nats->now_ns);
@@ -65,12 +80,17 @@ static void client_consume(struct tcp_client *client, uint32_t bytes)
 static ssize_t client_read(void *io, uint8_t *out, size_t size)
 {
 	struct tcp_client *client = io;
+	bool had_copy = nats_tcp_input_has_copy(&client->input);
 	size_t bytes = nats_tcp_input_read(&client->input, out, size);
 
 	if (bytes == 0 && client->timed_out)
 		return -ETIMEDOUT;
 	if (bytes == 0)
 		return client->ended ? 0 : -EAGAIN;
+	if (had_copy)
+		client->pace = PACE_BEHIND;
+	else if (client->pace == PACE_BACKLOG && nats_tcp_input_is_empty(&client->input))
+		client->pace = PACE_KEPT_UP;
 	/* Only now does the receive window open again, which gives the client backpressure. */
 	client_consume(client, (uint32_t)bytes);
 	return (ssize_t)bytes;

@@ -6,8 +6,13 @@
 #include <modules/nats/tcp_input.h>
 #include <base/util/mbuf.h>
 
-/* The limit for all inputs of a stack. A port delivers about half as many in a loop iteration. */
-#define MBUFS_MAX 256
+/*
+ * The limit for all inputs of a stack. A port with the usual receive ring delivers up to 1,024 in a
+ * loop iteration, of which the listener reads about half in the same iteration. The limit must stay
+ * below half of RP_PORT_RX_MBUFS_EXTRA, because the clients' out-of-order data may take the other
+ * half.
+ */
+#define MBUFS_MAX 1536
 
 void nats_tcp_inputs_init(struct nats_tcp_inputs *all)
 {
@@ -35,16 +40,14 @@ static void drop_first(struct nats_tcp_input *input)
 	rp_mbuf_free(m);
 }
 
-/* Copies all mbufs of an input, and returns them to the port. */
-static void release_mbufs(struct nats_tcp_input *input)
+/* Copies the first mbuf of an input, and returns that mbuf to the port. */
+static void release_first(struct nats_tcp_input *input)
 {
-	while (input->first) {
-		const struct rte_mbuf *m = input->first;
-		struct rp_span bytes = {rte_pktmbuf_mtod(m, const uint8_t *), m->data_len};
+	const struct rte_mbuf *m = input->first;
+	struct rp_span bytes = {rte_pktmbuf_mtod(m, const uint8_t *), m->data_len};
 
-		nats_bytebuf_write(input->conn, &input->copied, bytes);
-		drop_first(input);
-	}
+	nats_bytebuf_write(input->conn, &input->copied, bytes);
+	drop_first(input);
 }
 
 void nats_tcp_input_add(struct nats_tcp_input *input, struct rte_mbuf *chain)
@@ -63,7 +66,7 @@ void nats_tcp_input_add(struct nats_tcp_input *input, struct rte_mbuf *chain)
 	}
 	rp_list_push_back(&all->holders, &input->link);
 	while (all->mbufs > MBUFS_MAX)
-		release_mbufs(rp_list_entry(all->holders.next, struct nats_tcp_input, link));
+		release_first(rp_list_entry(all->holders.next, struct nats_tcp_input, link));
 }
 
 /* Works as nats_tcp_input_read() for the bytes that have been copied. */

@@ -6,8 +6,8 @@
  *
  * The bytes stay in the port's mbufs, so that the read is their only copy. The listener normally
  * reads them in the next loop iteration. Links share the port's mbufs, so all inputs together keep
- * only a few. Beyond that limit, the input that has received nothing for longest is copied to
- * memory for which its connection pays.
+ * only a part of them. The excess comes from the input that has received nothing for longest, and
+ * is copied to memory for which its connection pays.
  *
  * - The unread bytes of an input are `copied`, followed by `first`.
  * - An input is on nats_tcp_inputs.holders if and only if it has mbufs, none of which is empty.
@@ -48,6 +48,12 @@ void nats_tcp_input_add(struct nats_tcp_input *input, struct rte_mbuf *chain);
 static inline bool nats_tcp_input_is_empty(const struct nats_tcp_input *input)
 {
 	return !input->first && input->copied.length == 0;
+}
+
+/** Returns true if some unread bytes of an input have had to leave the port's mbufs. */
+static inline bool nats_tcp_input_has_copy(const struct nats_tcp_input *input)
+{
+	return input->copied.length > 0;
 }
 
 /** Moves up to `size` bytes to `out`, and returns their number. */

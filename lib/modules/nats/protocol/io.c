@@ -29,7 +29,7 @@
 /* The most that one read takes, and that one call of nats_conn_write() sends. */
 #define READ_BYTES_MAX 65536
 #define WRITE_BYTES_MAX (256u << 10)
-/* The most that one read of a large payload takes. A turn ends after this much. */
+/* The most that one read of a large payload takes. A kernel socket's turn ends then. */
 #define LARGE_READ_BYTES_MAX (256u << 10)
 /* The size of a read that is expected to find the line of a large payload. */
 #define LINE_READ_BYTES 1024
@@ -479,10 +479,12 @@ static size_t read_input(struct rp_nats_conn *conn)
 
 /*
  * Reads and executes the input of one turn. That is one read, unless the client sends large
- * payloads: those cost little for each byte, and must not fall behind what a port delivers.
+ * payloads, which cost little for each byte. On a port, only the budget ends their turn, because
+ * what stays unread may have to be copied twice.
  */
 static enum parse_result read_and_parse(struct rp_nats_conn *conn)
 {
+	size_t total_max = conn->protocol.ops->is_on_port ? SIZE_MAX : LARGE_READ_BYTES_MAX;
 	size_t total = 0;
 
 	for (;;) {
@@ -496,7 +498,7 @@ static enum parse_result read_and_parse(struct rp_nats_conn *conn)
 			return result;
 		if (n == 0 || !conn->protocol.readable || conn->state >= CONN_FAILING)
 			return result;
-		if (total >= LARGE_READ_BYTES_MAX || conn->nats->budget <= 0)
+		if (total >= total_max || conn->nats->budget <= 0)
 			return result;
 	}
 }
