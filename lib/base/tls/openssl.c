@@ -28,6 +28,7 @@
 #define GROUP_X25519 0x1d
 /* Keys and signatures need 112 bits of security: RSA has at least 2048 bits, and SHA-1 is out. */
 #define SECURITY_LEVEL 2
+#define SECURITY_BITS 112
 /* The limits of mbedtls on the peer's chain. */
 #define CHAIN_BYTES_MAX RP_TLS_RECORD_BYTES
 #define INTERMEDIATES_MAX 8
@@ -283,6 +284,22 @@ static bool config_add_authority(struct ossl_config *c, X509 *cert)
 	       (!c->base.server || SSL_CTX_add_client_CA(c->ctx, cert));
 }
 
+/*
+ * Returns false, and queues an error, if peers would refuse the signature on a certificate of the
+ * own chain. Only older releases of OpenSSL check that themselves. No peer checks a self-signature.
+ */
+static bool check_signature_strength(X509 *cert)
+{
+	int bits = 0;
+
+	if (X509_get_extension_flags(cert) & EXFLAG_SS)
+		return true;
+	if (X509_get_signature_info(cert, NULL, NULL, &bits, NULL) && bits >= SECURITY_BITS)
+		return true;
+	ERR_raise(ERR_LIB_SSL, SSL_R_CA_MD_TOO_WEAK);
+	return false;
+}
+
 /* Loads the trusted authorities, or the own chain. */
 static bool config_load_certs(struct ossl_config *c, struct rp_span file, bool is_ca)
 {
@@ -297,6 +314,8 @@ static bool config_load_certs(struct ossl_config *c, struct rp_span file, bool i
 
 		if (is_ca)
 			ok = config_add_authority(c, cert);
+		else if (!check_signature_strength(cert))
+			ok = false;
 		else if (count == 0)
 			ok = SSL_CTX_use_certificate(c->ctx, cert);
 		else
