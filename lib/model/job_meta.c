@@ -8,10 +8,18 @@
 #include <model/subject.h>
 #include <model/record.h>
 
-bool rp_meta_add_needs(struct rp_meta *m, struct rp_span list)
+/* Returns the total length of the capabilities. */
+static size_t need_bytes(const struct rp_meta *m)
 {
 	size_t bytes = 0;
 
+	for (uint32_t i = 0; i < m->need_count; i++)
+		bytes += m->need[i].length;
+	return bytes;
+}
+
+bool rp_meta_add_needs(struct rp_meta *m, struct rp_span list)
+{
 	for (size_t i = 0; i < list.length; i++) {
 		if (list.data[i] <= ' ' || list.data[i] == ';')
 			return false;
@@ -23,9 +31,7 @@ bool rp_meta_add_needs(struct rp_meta *m, struct rp_span list)
 			return false;
 		m->need[m->need_count++] = need;
 	}
-	for (uint32_t i = 0; i < m->need_count; i++)
-		bytes += m->need[i].length;
-	return list.length == 0 && bytes <= RP_PROCESS_NEED_BYTES_MAX;
+	return list.length == 0 && need_bytes(m) <= RP_PROCESS_NEED_BYTES_MAX;
 }
 
 /*
@@ -46,8 +52,7 @@ uint32_t rp_meta_size(const struct rp_meta *m)
 {
 	size_t bytes = sizeof(m->max_bytes) + 1 + m->reply_to.length + 1 + m->need_count;
 
-	for (uint32_t i = 0; i < m->need_count; i++)
-		bytes += m->need[i].length;
+	bytes += need_bytes(m);
 	if (m->wait_max_ms || m->mode == RP_JOB_REJOIN)
 		bytes += sizeof(m->wait_max_ms);
 	if (m->mode == RP_JOB_REJOIN)
@@ -92,6 +97,8 @@ bool rp_meta_read(struct rp_meta *out, struct rp_span bytes)
 		if (r.bad || out->need[i].length == 0)
 			return false;
 	}
+	if (need_bytes(out) > RP_PROCESS_NEED_BYTES_MAX)
+		return false;
 	out->wait_max_ms = 0;
 	out->mode = RP_JOB_PLAIN;
 	out->rejoin = NULL;

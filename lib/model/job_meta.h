@@ -96,7 +96,8 @@ uint32_t rp_meta_write(const struct rp_meta *m, uint8_t *out);
  * Decodes job metadata, which may come from another node.
  *
  * @param out Receives the fields, whose spans point into `bytes`.
- * @return False if the bytes are truncated, malformed or followed by extra bytes.
+ * @return False if the bytes are truncated, malformed or followed by extra bytes, or if the
+ *   capabilities exceed their limits.
  */
 bool rp_meta_read(struct rp_meta *out, struct rp_span bytes);
 

@@ -48,6 +48,17 @@ static void test_round_trip(void **state)
 	assert_false(rp_meta_read(&back, (struct rp_span){bytes, n + 1}));
 }
 
+static void test_needs_beyond_their_limit_are_malformed(void **state)
+{
+	static const uint8_t name[RP_PROCESS_NEED_BYTES_MAX];
+	struct rp_meta m = {.need_count = 2, .need = {{name, sizeof(name) - 1}, {name, 1}}}, back;
+	uint8_t bytes[RP_META_BYTES_MAX];
+
+	assert_true(rp_meta_read(&back, (struct rp_span){bytes, rp_meta_write(&m, bytes)}));
+	m.need[1].length++;
+	assert_false(rp_meta_read(&back, (struct rp_span){bytes, rp_meta_write(&m, bytes)}));
+}
+
 static void test_a_limit_never_changes_the_mode(void **state)
 {
 	static const uint32_t limits[] = {
@@ -132,6 +143,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(test_round_trip),
+		cmocka_unit_test(test_needs_beyond_their_limit_are_malformed),
 		cmocka_unit_test(test_a_limit_never_changes_the_mode),
 		cmocka_unit_test(test_a_recoverable_job_has_the_layout_of_a_plain_one),
 		cmocka_unit_test(test_rejoin),
