@@ -23,8 +23,10 @@ GUESTS = (1, 2, 3)
 # The guests have no network to download from, so the image has the dependencies of the page's packages.
 SYSTEM = ("systemd-sysv udev dbus iproute2 kmod linux-image-cloud-amd64 initramfs-tools zstd grub2-common grub-pc-bin "
           "openssh-client openssh-server driverctl etcd-client")
-KERNEL_ARGS = (f"console=ttyS0 mitigations=off no_timer_check tsc=reliable tsc_early_khz={rig.host_tsc_khz()} "
-               "cryptomgr.notests systemd.default_timeout_start_sec=900")
+KERNEL_ARGS = f"{rig.KERNEL_ARGS} tsc_early_khz={rig.host_tsc_khz()} systemd.default_timeout_start_sec=900"
+# With a thread for each CPU, QEMU can run a breakpoint that the guest's kernel has already removed from its own code, and
+# that kernel then panics.
+EMULATION = ["-accel", "tcg,thread=single", "-cpu", "max,la57=off"]
 FILES = {
     "/etc/fstab": "/dev/vda / ext4 defaults 0 0\n",
     "/etc/default/grub": f'GRUB_TIMEOUT=0\nGRUB_TERMINAL=console\nGRUB_CMDLINE_LINUX="{KERNEL_ARGS}"\n',
@@ -82,7 +84,7 @@ class Host(rig.Guest):
         files = f"{self.work}/guest{self.n}"
         with open(f"{files}.log", "wb") as log:
             self.process = subprocess.Popen(
-                ["qemu-system-x86_64", "-M", "q35,kernel-irqchip=split", "-accel", "tcg", "-cpu", "max", "-smp", "2",
+                ["qemu-system-x86_64", "-M", "q35,kernel-irqchip=split", *EMULATION, "-smp", "2",
                  "-m", "2048", "-no-reboot", "-nodefaults", "-display", "none", "-serial", f"file:{files}.console",
                  "-kernel", f"{self.work}/core.img", "-device", "intel-iommu,intremap=on,aw-bits=48",
                  "-drive", f"file={files}.disk,format=raw,if=virtio,cache=unsafe", *self.network],
