@@ -183,14 +183,14 @@ static struct nats_pull *pull_of(const struct rp_list *n)
 }
 
 /*
- * Frees a request without sending a status. The position of a push subscription is announced first,
- * so that the client's next subscription continues from it on any shard.
+ * Frees a request without sending a status. A puller's last push subscription announces the
+ * position first, so that the client's next subscription continues from it on any shard.
  */
 static void pull_free(struct nats_pull *pull)
 {
 	struct nats_puller *puller = pull->puller;
 
-	if (pull->push)
+	if (pull->push && puller->pull_count == 1)
 		announce_position(puller);
 	nats_timer_set(puller->conn->nats, &pull->timer, RP_NEVER);
 	rp_list_remove(&pull->link);
