@@ -265,6 +265,14 @@ def test_stranger(enter):
     assert not scene.missing_operations()
 
 
+@timing.has_bounds
+def test_new_inboxes_stay_within_the_users_share(enter):
+    """Each session that is opened and closed leaves an inbox for a second. A user's share is about a quarter of the budget."""
+    scene = Scene(enter, SMALL, has_role=True, seed=3)
+    scene.check("resuming_sessions", lambda: scene.attack("resuming_sessions"))
+    assert max(n.stat("queue_memory_bytes") for n in scene.cluster.nodes) < SMALL.memory_bytes // 2
+
+
 @pytest.mark.long
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("has_role", [True, False], ids=["tenant", "stranger"])
