@@ -5,7 +5,6 @@
 #include <errno.h>
 
 #include <base/util/assert.h>
-#include <model/inbox.h>
 #include <queue/base/reset.h>
 #include <queue/base/settings.h>
 #include <queue/relay/ownership.h>
@@ -566,18 +565,9 @@ static struct subscription *subscription_new(
 	return sub;
 }
 
-/* Returns true if a subscription would make this node create an inbox. */
-static bool creates_inbox(const struct rp_queues *qs, const struct queue *q)
-{
-	return !q->roles->state && !q->recorded && rp_inbox_home(queue_name(q)) == qs->config.node;
-}
-
 /* Returns RP_Q_OK, or why a queue's tenant has no memory for a further subscription. */
-static enum rp_qstatus admit_subscription(const struct rp_queues *qs, const struct queue *q)
+static enum rp_qstatus admit_subscription(const struct queue *q)
 {
-	/* An inbox is many times the size of a client, so the clients' share must not admit one. */
-	if (creates_inbox(qs, q) && !memory_fits_own(&q->roles->memory, 0, MEMORY_PROGRESS))
-		return RP_Q_QUEUE_BUFFERS;
 	/*
 	 * Every queue may have a first consumer, which empties the queue. Inboxes are the
 	 * exception, because nothing bounds their number.
@@ -615,7 +605,7 @@ void subscriber_open(
 		return;
 	}
 	/* A client that resumes takes over the memory of the earlier subscription. */
-	status = old ? RP_Q_OK : admit_subscription(qs, q);
+	status = old ? RP_Q_OK : admit_subscription(q);
 	if (status != RP_Q_OK) {
 		qs->ops->ended(qs->ctx, request->handle, end_for_refusal(status));
 		return;

@@ -653,6 +653,17 @@ def resuming_sessions(eve):
 
 
 @attack_with_role
+def invented_inboxes(eve):
+    """Opens and closes sessions that resume inboxes of nodes which have never existed."""
+    def opening():
+        return json.dumps({"role": "requester", "token": new_uuid(eve).hex, "inbox": "inbox:" + new_uuid(eve).hex})
+
+    for c in crowd(eve, eve.nats):
+        c.send(command(i, "open", opening()) + command(i, "close") for i in count(1))
+    eve.fill("$RP.E.")
+
+
+@attack_with_role
 def waiting_jobs(eve):
     """Submits jobs that none of the most workers can run. All jobs are cancelled when she disconnects."""
     eve.nats().send(worker(eve, i, capabilities=[f"c{i}-{k}" for k in range(16)]) for i in count(1))

@@ -265,11 +265,12 @@ def test_stranger(enter):
     assert not scene.missing_operations()
 
 
+@pytest.mark.parametrize("attack", ["resuming_sessions", "invented_inboxes"])
 @timing.has_bounds
-def test_new_inboxes_stay_within_the_users_share(enter):
+def test_new_inboxes_stay_within_the_users_share(enter, attack):
     """Each session that is opened and closed leaves an inbox for a second. A user's share is about a quarter of the budget."""
     scene = Scene(enter, SMALL, has_role=True, seed=3)
-    scene.check("resuming_sessions", lambda: scene.attack("resuming_sessions"))
+    scene.check(attack, lambda: scene.attack(attack))
     assert max(n.stat("queue_memory_bytes") for n in scene.cluster.nodes) < SMALL.memory_bytes // 2
 
 
