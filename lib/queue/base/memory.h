@@ -10,7 +10,6 @@
  * - roles.memory pays for a queue's messages and jobs, and for all that orders or describes them.
  * - roles.client_memory pays for the queue's clients: consumers, subscriptions, commands that wait,
  *   deliveries and response chunks that are not confirmed, and the frames of the replication.
- *   It also pays for the struct state of an inbox.
  * - rp_queues.memory pays for the shard's tables, its scratch space, and each struct queue.
  *
  * The accounts of one quota or user add up in a *sum* (see tenant.h), and all accounts add up in

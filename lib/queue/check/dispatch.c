@@ -5,7 +5,6 @@
 #include <queue/check/check_priv.h>
 #include <queue/dispatch/call.h>
 #include <queue/dispatch/clearing.h>
-#include <queue/dispatch/lifecycle.h>
 #include <queue/dispatch/progress.h>
 #include <queue/dispatch/session.h>
 
@@ -94,11 +93,10 @@ static void check_state_calls(struct check *c, const struct state *s)
  */
 void check_dismantled_state(struct check *c, const struct state *s)
 {
-	const struct memory *previous = check_charge_to(c, state_account(s->queue));
+	const struct memory *previous = check_charge_to(c, s->memory);
 
 	CHECK(c, s->qs == c->qs && s->queue == c->queue, "a state belongs to its queue");
 	check_add_block(c, s, sizeof(*s));
-	check_charge_to(c, s->memory);
 	check_add_block(c, s->clearing, sizeof(*s->clearing));
 	check_add_block(c, s->progress, sizeof(*s->progress));
 	check_log(c, &s->backlog.log);

@@ -75,7 +75,7 @@ uint64_t state_bytes_limit(const struct state *s)
 
 struct state *state_new(struct rp_queues *qs, struct queue *q, enum phase phase)
 {
-	struct state *s = memory_alloc(state_account(q), sizeof(*s));
+	struct state *s = memory_alloc(&q->roles->memory, sizeof(*s));
 
 	*s = (struct state){.qs = qs,
 		.queue = q,
@@ -150,7 +150,7 @@ void state_free(struct state *s, enum rp_queue_outcome outcome)
 	match_fini(s);
 	progress_forget(s);
 	memory_free(s->memory, s->clearing, sizeof(*s->clearing));
-	memory_free(state_account(s->queue), s, sizeof(*s));
+	memory_free(s->memory, s, sizeof(*s));
 }
 
 bool state_is_empty(const struct state *s)

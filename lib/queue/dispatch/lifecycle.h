@@ -11,15 +11,6 @@
 /** The time between two rounds of a state's maintenance. See state.sweep_ns. */
 #define STATE_SWEEP_NS RP_NS_PER_S
 
-/**
- * Returns the account that pays for the struct state of a queue with roles. An inbox exists only
- * for its client, and so counts against the clients' share, which admits the subscription.
- */
-static inline struct memory *state_account(const struct queue *q)
-{
-	return q->is_inbox ? &q->roles->client_memory : &q->roles->memory;
-}
-
 /** Creates an empty state for a queue with roles. The caller decides where the state belongs. */
 struct state *state_new(struct rp_queues *qs, struct queue *q, enum phase phase);
 

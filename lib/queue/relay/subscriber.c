@@ -565,9 +565,21 @@ static struct subscription *subscription_new(
 	return sub;
 }
 
+/*
+ * Returns true if a subscription may make this node create an inbox. The name does not matter,
+ * because the requester's node also creates any resumed inbox that no other node knows.
+ */
+static bool may_create_inbox(const struct queue *q)
+{
+	return q->is_inbox && !q->roles->state && !q->recorded;
+}
+
 /* Returns RP_Q_OK, or why a queue's tenant has no memory for a further subscription. */
 static enum rp_qstatus admit_subscription(const struct queue *q)
 {
+	/* An inbox is many times the size of a client, so the clients' share must not admit one. */
+	if (may_create_inbox(q) && !memory_fits_own(&q->roles->memory, 0, MEMORY_PROGRESS))
+		return RP_Q_QUEUE_BUFFERS;
 	/*
 	 * Every queue may have a first consumer, which empties the queue. Inboxes are the
 	 * exception, because nothing bounds their number.

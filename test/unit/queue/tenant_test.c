@@ -276,6 +276,25 @@ static void test_a_user_cannot_fill_the_budget_with_inboxes(void **state)
 	assert_int_equal(end_count, 1);
 }
 
+static void test_idle_inboxes_leave_a_full_user_room_for_responses(void **state)
+{
+	char names[200][RP_INBOX_NAME_BYTES + 1], key[RP_INBOX_KEY_BYTES + 1] = "";
+	uint64_t id = 1;
+
+	start(1);
+	for (uint16_t i = 0; i < RP_ARRAY_SIZE(names); i++)
+		open_inbox(names[i], i + 1, "eve");
+	assert_int_equal(end_count, 0);
+	while (open_job(names[id % RP_ARRAY_SIZE(names)], id) == RP_Q_OK)
+		id++;
+	assert_int_equal(last_status, RP_Q_QUEUE_BUFFERS);
+
+	for (id = 1; id <= RP_ARRAY_SIZE(names); id++) {
+		rp_inbox_key_write((uint8_t *)key, id);
+		assert_int_equal(put(0, names[id % RP_ARRAY_SIZE(names)], key, 100), RP_Q_OK);
+	}
+}
+
 static void test_invented_inboxes_leave_no_records_and_block_no_queue(void **state)
 {
 	char name[RP_INBOX_NAME_BYTES + 1] = "";
@@ -438,6 +457,8 @@ int main(void)
 		cmocka_unit_test_teardown(
 			test_a_requester_that_does_not_confirm_stalls_only_itself, stop),
 		cmocka_unit_test_teardown(test_a_user_cannot_fill_the_budget_with_inboxes, stop),
+		cmocka_unit_test_teardown(
+			test_idle_inboxes_leave_a_full_user_room_for_responses, stop),
 		cmocka_unit_test_teardown(
 			test_invented_inboxes_leave_no_records_and_block_no_queue, stop),
 		cmocka_unit_test_teardown(
