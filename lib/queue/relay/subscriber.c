@@ -566,8 +566,9 @@ static struct subscription *subscription_new(
 }
 
 /*
- * Returns true if a subscription may make this node create an inbox. The name does not matter,
- * because the requester's node also creates any resumed inbox that no other node knows.
+ * Returns true if `q` is an inbox that this node neither holds nor has an ownership record of, so
+ * that a subscription may create the inbox here. That can happen even if the inbox's name refers
+ * to another node, which may have died or may never have existed.
  */
 static bool may_create_inbox(const struct queue *q)
 {
@@ -577,7 +578,10 @@ static bool may_create_inbox(const struct queue *q)
 /* Returns RP_Q_OK, or why a queue's tenant has no memory for a further subscription. */
 static enum rp_qstatus admit_subscription(const struct queue *q)
 {
-	/* An inbox is many times the size of a client, so the clients' share must not admit one. */
+	/*
+	 * A user who is at the limit still has a reserve for subscriptions. An inbox is several
+	 * times as large as its subscription, so a new inbox must fit without that reserve.
+	 */
 	if (may_create_inbox(q) && !memory_fits_own(&q->roles->memory, 0, MEMORY_PROGRESS))
 		return RP_Q_QUEUE_BUFFERS;
 	/*

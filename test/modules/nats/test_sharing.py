@@ -2,6 +2,7 @@
 """The largest user gives way at the listener's limits. modules/nats/yield has the rule for each limit."""
 import json
 import re
+import uuid
 
 import pytest
 
@@ -101,6 +102,38 @@ def test_a_user_without_permissions_cannot_take_all_sessions(start):
 
     check_bob_is_served(node)
     assert requester(node.nats, login=login("bob"))
+
+
+def test_a_users_requesters_stop_at_their_share_of_the_default_memory(start):
+    """The reference promises about 19,000 idle requesters, and a refusal of both new and resuming ones after that."""
+    node = start_node(start)
+    User(node, "root").add_user("eve", readwrite=["/q/eve-"])
+    hogs = [nats_login(node, "eve") for _ in range(2)]
+
+    def open_sessions(hog, numbers, resumes=False):
+        for i in numbers:
+            opening = {"role": "requester", "token": uuid.uuid4().hex}
+            if resumes:
+                opening["inbox"] = "inbox:" + uuid.uuid4().hex
+            hog.send(frame(f"$RP.C.{i}.open", json.dumps(opening)))
+            if i % 250 == 0:
+                hog.flush()
+
+    def refusals(hog):
+        hog.flush()
+        return sum(".closed.OVERLOADED" in m.subject for m in hog.mail["e"])
+
+    for hog in hogs:
+        hog.subscribe("$RP.E.>", sid="e")
+        open_sessions(hog, range(1, 9001))
+    assert sum(map(refusals, hogs)) == 0
+    open_sessions(hogs[0], range(9001, 11001))
+    wait_until("a new requester is refused", lambda: refusals(hogs[0]))
+    open_sessions(hogs[1], range(9001, 11001), resumes=True)
+    wait_until("a resuming requester is refused", lambda: refusals(hogs[1]))
+
+    assert node.stat("queue_memory_bytes") < 512 * MIB // 3
+    check_bob_is_served(node)
 
 
 def test_teams_cannot_take_all_definitions(start):
