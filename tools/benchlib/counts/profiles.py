@@ -8,8 +8,9 @@ import typing
 
 from .. import common
 
-CALLGRIND = ['valgrind', '--tool=callgrind', '--log-file=/dev/null', '--vgdb=no', '--instr-atstart=no', '--collect-atstart=no',
-             '--dump-instr=yes', '--compress-pos=no', '--compress-strings=no', '--combine-dumps=yes']
+# valgrind runs one thread at a time. Without --fair-sched, a polling lcore can keep the others waiting for ever.
+CALLGRIND = ['valgrind', '--tool=callgrind', '--fair-sched=try', '--log-file=/dev/null', '--vgdb=no', '--instr-atstart=no',
+             '--collect-atstart=no', '--dump-instr=yes', '--compress-pos=no', '--compress-strings=no', '--combine-dumps=yes']
 
 
 class Place(typing.NamedTuple):
