@@ -10,7 +10,7 @@ import pytest
 from harness import build, toolchains
 from harness.common import run, skip
 
-VERSION, COMMIT = "0.7.0", "869448843d09838ab9b954cadb67bfa8a43fe74c"
+VERSION, COMMIT = "0.8.0", "c00a3c0f82ec1c4669c38eb138074557e3e67c29"
 TARGETS = ["ringpostd:executable", "ringpostctl:executable", "ringpost:shared_library"]
 SDK_TESTS = "test/clients/sdk"
 CROWD = pathlib.Path(__file__).with_name("crowd") / "main.go"
