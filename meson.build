@@ -59,6 +59,11 @@ if get_option('b_sanitize') == 'thread'
 	add_project_arguments('-DRTE_USE_C11_MEM_MODEL', cc.get_supported_arguments('-Wno-tsan'), language: 'c')
 endif
 
+# The allocators and the soft assertions ask this macro, which gcc defines by itself and older versions of clang do not.
+if get_option('b_sanitize').contains('address') and cc.get_define('__SANITIZE_ADDRESS__', args: '-fsanitize=address') == ''
+	add_project_arguments('-D__SANITIZE_ADDRESS__=1', language: 'c')
+endif
+
 if get_option('libfuzzer')
 	add_project_arguments('-fsanitize=fuzzer-no-link', language: 'c')
 endif

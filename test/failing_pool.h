@@ -4,6 +4,9 @@
 /*
  * The mempool driver "pile", which keeps its objects on a stack and fails on request. Only one file
  * of a program may include this header.
+ *
+ * To ASan, a pool is a single block, in which every address is valid. The driver therefore poisons
+ * the data of the free mbufs, and pile_tighten() poisons the unused parts of a received packet.
  */
 
 #include <errno.h>
@@ -12,7 +15,17 @@
 #include <string.h>
 
 #include <rte_malloc.h>
+#include <rte_mbuf.h>
 #include <rte_mempool.h>
+
+#include <base/util/assert.h>
+
+#ifdef __SANITIZE_ADDRESS__
+#include <sanitizer/asan_interface.h>
+#else
+#define ASAN_POISON_MEMORY_REGION(start, bytes) ((void)(start), (void)(bytes))
+#define ASAN_UNPOISON_MEMORY_REGION(start, bytes) ((void)(start), (void)(bytes))
+#endif
 
 struct pile {
 	void **objects;
@@ -37,6 +50,9 @@ static void pile_free(struct rte_mempool *mp)
 {
 	struct pile *p = mp->pool_data;
 
+	/* DPDK's heap reuses the memory. */
+	for (unsigned i = 0; i < p->count; i++)
+		ASAN_UNPOISON_MEMORY_REGION(p->objects[i], mp->elt_size);
 	rte_free(p->objects);
 	rte_free(p);
 }
@@ -45,6 +61,9 @@ static int pile_enqueue(struct rte_mempool *mp, void *const *objects, unsigned n
 {
 	struct pile *p = mp->pool_data;
 
+	for (unsigned i = 0; i < n; i++)
+		ASAN_POISON_MEMORY_REGION(
+			(struct rte_mbuf *)objects[i] + 1, mp->elt_size - sizeof(struct rte_mbuf));
 	memcpy(p->objects + p->count, objects, n * sizeof(void *));
 	p->count += n;
 	return 0;
@@ -64,6 +83,13 @@ static int pile_dequeue(struct rte_mempool *mp, void **objects, unsigned n)
 		return -ENOBUFS;
 	p->count -= n;
 	memcpy(objects, p->objects + p->count, n * sizeof(void *));
+	for (unsigned i = 0; i < n; i++) {
+		struct rte_mbuf *m = objects[i];
+
+		ASAN_UNPOISON_MEMORY_REGION(m, mp->elt_size);
+		/* This undoes pile_tighten(). */
+		m->buf_len = rte_pktmbuf_data_room_size(mp);
+	}
 	return 0;
 }
 
@@ -81,3 +107,29 @@ static const struct rte_mempool_ops pile_ops = {
 	.get_count = pile_count,
 };
 RTE_MEMPOOL_REGISTER_OPS(pile_ops);
+
+/** Creates a pool of `count` mbufs with this driver. `data_room` includes the headroom. */
+static inline struct rte_mempool *pile_create(const char *name, unsigned count, uint16_t data_room)
+{
+	struct rte_mempool *pool =
+		rte_pktmbuf_pool_create_by_ops(name, count, 0, 0, data_room, SOCKET_ID_ANY, "pile");
+
+	RP_ASSERT(pool);
+	return pool;
+}
+
+/**
+ * Lets ASan notice a read before or after the data of each mbuf in a chain from such a pool. The
+ * mbufs lose their tailroom, so that nothing is appended there. Returns the chain, which may be
+ * NULL.
+ */
+static inline struct rte_mbuf *pile_tighten(struct rte_mbuf *chain)
+{
+	for (struct rte_mbuf *m = chain; m; m = m->next) {
+		ASAN_POISON_MEMORY_REGION(m->buf_addr, m->data_off);
+		ASAN_POISON_MEMORY_REGION(
+			rte_pktmbuf_mtod_offset(m, char *, m->data_len), rte_pktmbuf_tailroom(m));
+		m->buf_len = m->data_off + m->data_len;
+	}
+	return chain;
+}

@@ -129,7 +129,27 @@ jobs:
           persist-credentials: false
           fetch-depth: 0
       - uses: ./.github/actions/test-tools
+      # The fuzzers continue from the inputs that the earlier runs have found. A cache cannot change, so each run saves a new one.
+      - if: matrix.part == 'fuzz'
+        uses: actions/cache/restore@v5
+        with:
+          path: build-fuzz/corpus
+          key: fuzz-corpus-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: fuzz-corpus-
       - run: PATH=$PATH:/opt/languages/bin tools/check --long=${{ matrix.part }}
+      - if: ${{ matrix.part == 'fuzz' && !cancelled() }}
+        uses: actions/cache/save@v5
+        with:
+          path: build-fuzz/corpus
+          key: fuzz-corpus-${{ github.run_id }}-${{ github.run_attempt }}
+      # GitHub drops a cache after a week without use, so the corpus is also kept here, with the inputs that have failed.
+      - if: ${{ matrix.part == 'fuzz' && !cancelled() }}
+        uses: actions/upload-artifact@v6
+        with:
+          name: fuzz-inputs
+          path: |
+            build-fuzz/failures
+            build-fuzz/corpus
       # The logs also have the times that the tests have measured.
       - if: ${{ !cancelled() }}
         uses: actions/upload-artifact@v6

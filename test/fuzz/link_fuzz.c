@@ -22,6 +22,7 @@
 #include <cluster/link/link.h>
 
 #include "../eal.h"
+#include "../failing_pool.h"
 #include "../unit/cluster/link/fake_transport.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
@@ -166,9 +167,7 @@ static const struct rp_links_ops ops = {
 static void start(void)
 {
 	RP_ASSERT(test_eal_init(64) >= 0);
-	pool = rte_pktmbuf_pool_create(
-		"fuzz", 2047, 0, 0, RTE_MBUF_DEFAULT_BUF_SIZE, SOCKET_ID_ANY);
-	RP_ASSERT(pool);
+	pool = pile_create("fuzz", 2047, RTE_MBUF_DEFAULT_BUF_SIZE);
 	pool_start = rte_mempool_avail_count(pool);
 	rp_log_set_level(RP_LOG_CRIT);
 }
@@ -177,9 +176,13 @@ static void feed(struct wire *w, const uint8_t *data, size_t size, uint32_t piec
 {
 	while (size > 0 && w->alive) {
 		size_t n = RP_MIN(size, (size_t)piece);
-		struct rte_mbuf *m = rp_mbuf_from(pool, data, n);
+		struct rte_mbuf *m = pile_tighten(rp_mbuf_from(pool, data, n));
 
-		RP_ASSERT(m);
+		/*
+		 * A long frame in small pieces can hold all mbufs, as it would fill TCP's window.
+		 */
+		if (!m)
+			return;
 		w->unconsumed += (uint32_t)n;
 		w->events->on_data(w->ctx, &w->conn, m, now);
 		data += n;

@@ -36,9 +36,15 @@ if dep_hiredis.found() and dep_pq.found()
 	fuzz_targets += {'bus': [dep_rmb, dep_postgres]}
 endif
 
+# The longest input of a target, which exceeds the limits of what the target parses. These targets ignore more, because
+# their input is a short script, or because they lower the limits.
+fuzz_bytes_default = 131072
+fuzz_bytes = {'grpc_frame': 65536, 'http1': 4096, 'queue_frame': 4096, 'refill': 4096, 'shard': 32768, 'transfer': 4096}
+
 # With the option libfuzzer, a test keeps what it finds in the build folder, and tools/fuzz limits its time.
 if get_option('libfuzzer')
-	fuzz_main = declare_dependency(link_args: '-fsanitize=fuzzer')
+	fuzz_main = declare_dependency(link_args: '-fsanitize=fuzzer',
+		link_whole: static_library('fuzz_grow', 'grow.c', dependencies: dep_util))
 else
 	fuzz_main = declare_dependency(link_whole: static_library('fuzz_replay', 'replay.c'))
 endif
@@ -52,6 +58,7 @@ foreach name, deps : fuzz_targets
 	if get_option('libfuzzer')
 		fuzz_failures = meson.project_build_root() / 'failures' / name + '-'
 		test('fuzz/' + name, fuzz_program, suite: 'fuzz', timeout: 0, args: [fuzz_status, '-create_missing_dirs=1',
+			'-max_len=@0@'.format(fuzz_bytes.get(name, fuzz_bytes_default)),
 			'-artifact_prefix=' + fuzz_failures, meson.project_build_root() / 'corpus' / name, fuzz_corpus])
 	else
 		test('fuzz/' + name, fuzz_program, args: fuzz_corpus, kwargs: unit_test + {'suite': ['unit', 'fuzz']})
@@ -59,7 +66,8 @@ foreach name, deps : fuzz_targets
 endforeach
 # Only `tools/fuzz --self-test` runs this target.
 if get_option('libfuzzer')
-	test('fuzz/planted', executable('planted_fuzz', 'planted_fuzz.c', dependencies: [fuzz_main, dep_util, dep_test]),
-		suite: 'planted', timeout: 0, args: [fuzz_status, '-artifact_prefix=' + meson.current_build_dir() / 'planted-'])
+	test('fuzz/planted', executable('planted_fuzz', 'planted_fuzz.c', dependencies: [fuzz_main, dep_ip, dep_util, dep_test]),
+		suite: 'planted', timeout: 0, args: [fuzz_status, '-max_len=@0@'.format(fuzz_bytes_default),
+			'-artifact_prefix=' + meson.current_build_dir() / 'planted-'])
 endif
 alias_target('fuzz-programs', fuzz_programs)

@@ -22,6 +22,8 @@
 #include "../modules/nats/rig.h"
 
 #define PEER 2
+/* A payload of 32 KiB or more takes another path through the listener. */
+#define PAYLOAD_BYTES_MAX 40000
 
 enum command {
 	SWITCH = 1, /* Continues with the other connection. */
@@ -244,7 +246,7 @@ static void start(const struct rp_nats_settings *settings)
 		.send = peer_send, .congested = peer_congested, .isolated = peer_isolated};
 	const struct rig_options options = {
 		.settings = *settings,
-		.limits = {.value_bytes_max = 8192,
+		.limits = {.value_bytes_max = PAYLOAD_BYTES_MAX,
 			.depth_max = 16,
 			.bytes_max = 65536,
 			.resume_ns = RP_NS_PER_S,
@@ -277,7 +279,7 @@ static void start(const struct rp_nats_settings *settings)
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
 	struct rp_nats_settings settings = {.memory_bytes = 256u << 10,
-		.payload_bytes_max = 8192,
+		.payload_bytes_max = PAYLOAD_BYTES_MAX,
 		.connections_max = 2,
 		.connections_per_address_max = 2,
 		.definitions_max = 8};

@@ -7,7 +7,7 @@
  * Each record of the input has a 16-bit length, a byte of repair flags, a byte that sets the mbuf
  * size, and the frame. A repair fills in our addresses and valid checksums so that the frame
  * reaches the deeper code. The top bit of the length selects IPv6. The total size of the input
- * selects a VLAN and duplicate address detection.
+ * selects a VLAN, the MTU and duplicate address detection.
  */
 
 #include <stdlib.h>
@@ -22,8 +22,11 @@
 #include <net/ip/net.h>
 
 #include "../eal.h"
+#include "../failing_pool.h"
 
 #define VLAN 7
+/* More than a jumbo frame. */
+#define FRAME_BYTES_MAX 10000
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
@@ -34,8 +37,7 @@ static const uint8_t addr6[16] = {0xfd, [15] = 1};
 static void start(void)
 {
 	RP_ASSERT(test_eal_init(64) >= 0);
-	pool = rte_pktmbuf_pool_create("net_fuzz", 1023, 0, 0, 512, SOCKET_ID_ANY);
-	RP_ASSERT(pool);
+	pool = pile_create("net_fuzz", 2047, 512);
 }
 
 static void store16(uint8_t *p, uint16_t v)
@@ -212,8 +214,7 @@ static void drain(struct rp_net *net)
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
 	struct rp_reader r = rp_reader_of(data, size);
-	struct rp_net_config config = {
-		.header_pool = NULL, .neighbours_max = 4, .iface = {.mtu = 1500}};
+	struct rp_net_config config = {.neighbours_max = 4};
 	uint64_t now_ns = 1000 * RP_NS_PER_S;
 	struct rp_net *net;
 	unsigned before;
@@ -229,13 +230,14 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 		(struct rp_net_address){.ip = rp_ip_from6(addr6), .prefix_length = 64};
 	config.iface.gateway6 = (union rp_ip){.b = {0xfe, 0x80, [15] = 9}};
 	config.iface.vlan = size % 8 == 1 ? VLAN : 0;
+	config.iface.mtu = size % 3 ? 1500 : 9000;
 	config.dad = config.mld = size % 2;
 	net = rp_net_create(&config, now_ns);
 	RP_ASSERT(net);
 	for (unsigned i = 0; i < 64 && rp_reader_left(&r) > 4; i++) {
-		uint8_t frame[4096 + 4];
+		uint8_t frame[FRAME_BYTES_MAX + 4];
 		uint16_t head = rp_read_le16(&r);
-		uint32_t n = (head & 0x7fff) % 4097;
+		uint32_t n = (head & 0x7fff) % (FRAME_BYTES_MAX + 1);
 		uint8_t how = rp_read_u8(&r), piece = rp_read_u8(&r);
 		struct rp_net_packet out;
 		struct rte_mbuf *m;
@@ -250,6 +252,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 		if (config.iface.vlan && n >= 14 && piece & 3)
 			n = tag(frame, n);
 		m = cut(frame, n, piece ? 8 + piece : 384);
+		/* The stack joins split headers in the tailroom of the first mbuf. */
+		pile_tighten(m->next ? m->next : m);
 		if (rp_net_rx(net, &m, 1, &out, now_ns))
 			check(&out);
 		now_ns += (uint64_t)piece << (how % 24);

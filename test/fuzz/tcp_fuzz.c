@@ -21,6 +21,7 @@
 #include <net/tcp/tcp.h>
 
 #include "../eal.h"
+#include "../failing_pool.h"
 #include "tcp_support.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
@@ -48,15 +49,15 @@ struct fuzz {
 	struct rp_reader r;
 	struct rte_mbuf *hog[256]; /* Mbufs withheld to exhaust a pool. */
 	unsigned hogged;
+	bool keeps_tailroom; /* The stack can then pack received segments together. */
 };
 
 static void start(void)
 {
 	RP_ASSERT(test_eal_init(64) >= 0);
-	headers = rte_pktmbuf_pool_create("fuzz_h", 255, 0, 0, 384, SOCKET_ID_ANY);
-	payloads = rte_pktmbuf_pool_create("fuzz_p", 127, 0, 0, 2048, SOCKET_ID_ANY);
-	received = rte_pktmbuf_pool_create("fuzz_r", 1023, 0, 0, 2048, SOCKET_ID_ANY);
-	RP_ASSERT(headers && payloads && received);
+	headers = pile_create("fuzz_h", 255, 384);
+	payloads = pile_create("fuzz_p", 127, 2048);
+	received = pile_create("fuzz_r", 1023, 2048);
 }
 
 static void on_open(void *ctx, struct rp_conn *c, uint64_t now_ns)
@@ -206,6 +207,8 @@ static void packet(struct fuzz *z, uint8_t *p, uint32_t n, bool tcp)
 		memcpy(p + 50, &v, 2);
 	}
 	m = rp_mbuf_from(received, p, n);
+	if (!z->keeps_tailroom)
+		pile_tighten(m);
 	if (m)
 		rp_tcp_rx(z->stack, &m, 1, z->now_ns);
 }
@@ -215,12 +218,14 @@ static void op_segment(struct fuzz *z, uint8_t how)
 	static const uint8_t ip[20] = {
 		0x45, 0, 0, 0, 0, 0, 0x40, 0, 64, 6, 0, 0, 10, 0, 0, 2, 10, 0, 0, 1};
 	struct fuzz_conn *f = &z->c[z->current];
-	uint8_t p[4096] = {0};
+	uint8_t p[9216] = {0};
 	uint8_t flags = rp_read_u8(&z->r), shape = rp_read_u8(&z->r);
 	int32_t seq = (int16_t)rp_read_le16(&z->r), ack = (int16_t)rp_read_le16(&z->r);
 	uint16_t window = rp_read_le16(&z->r);
 	uint32_t options = (shape & 15) % 11 * 4, length = (uint32_t)(shape >> 4) * 97, n;
 
+	/* A jumbo frame. */
+	length *= (how & 12) == 12 ? 6 : 1;
 	/* Scale the offsets to reach numbers far outside the window too. */
 	seq *= how & 16 ? 4001 : 1;
 	ack *= how & 32 ? 4001 : 1;
@@ -391,9 +396,11 @@ static void run(struct fuzz *z)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-	struct fuzz z = {.now_ns = 1000 * RP_NS_PER_S, .r = rp_reader_of(data, size)};
+	struct fuzz z = {.now_ns = 1000 * RP_NS_PER_S,
+		.r = rp_reader_of(data, size),
+		.keeps_tailroom = size % 7 < 2};
 	struct rp_tcp_config config = {
-		.net = {.iface = {.mtu = 1500}, .neighbours_max = 4},
+		.net = {.iface = {.mtu = size % 11 < 3 ? 9000 : 1500}, .neighbours_max = 4},
 		.connections_max = 8,
 		.listeners_max = 2,
 		.time_wait_max = 4,

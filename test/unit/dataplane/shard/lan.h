@@ -288,6 +288,9 @@ static inline void lan_deliver(struct rp_datapath *dp, const uint8_t *frame, uin
 {
 	struct rte_mbuf *m = rp_mbuf_from(lan.wire_pool, frame, length);
 
+	/* Some frames keep their tailroom, in which TCP packs received segments together. */
+	if (length % 4 != 1)
+		pile_tighten(m);
 	if (m)
 		rp_datapath_rx(dp, 0, &m, 1, lan.now_ns);
 	if (dp == lan.shard)
