@@ -160,10 +160,17 @@ enum rp_qstatus backup_export(
 	return RP_Q_OK;
 }
 
+static bool has_attributes(const struct rp_attributes *a)
+{
+	return a->has_priority || a->delay_ms > 0 || a->group.length > 0 || a->affinity.length > 0;
+}
+
 /* Returns true if export_message() can have saved a well-formed task or outcome in this way. */
 static bool saved_task_is_valid(const struct rp_queue_saved *saved, const struct rp_message *m,
-	const struct rp_task_fields *task)
+	const struct rp_fields *fields)
 {
+	const struct rp_task_fields *task = &fields->task;
+
 	if (!rp_task_id_is_valid(m->key) || (m->flags & ~RP_TASK_MESSAGE_FLAGS))
 		return false;
 	/* A task is never parked or dead-lettered. */
@@ -171,7 +178,12 @@ static bool saved_task_is_valid(const struct rp_queue_saved *saved, const struct
 		return false;
 	if (task->state == RP_TASK_FAILED && !task->has_input)
 		return false;
-	return !rp_task_is_finished(task->state) || saved->deliveries == 0;
+	if (!rp_task_is_finished(task->state))
+		return true;
+	/* An outcome is never delivered, and outcome_encode() keeps nothing for a delivery. */
+	if (saved->deliveries > 0)
+		return false;
+	return !has_attributes(&fields->attributes) && fields->headers.length == 0;
 }
 
 /*
@@ -196,7 +208,7 @@ static const struct rp_queue_saved *saved_take(struct rp_span *page, struct rp_s
 	m = rp_message_read(bytes->data);
 	if (m.key.length == 0 || !rp_fields_read(&fields, &m))
 		return NULL;
-	if (rp_flags_have_task(m.flags) && !saved_task_is_valid(saved, &m, &fields.task))
+	if (rp_flags_have_task(m.flags) && !saved_task_is_valid(saved, &m, &fields))
 		return NULL;
 	return saved;
 }

@@ -1142,6 +1142,11 @@ static void a_restore_refuses_tasks_that_no_backup_has(void **state)
 	assert_int_equal(import("a", (struct rp_queue_saved){0}), RP_Q_INVALID);
 	fields.task.state = RP_TASK_SUCCEEDED;
 	assert_int_equal(import("a", (struct rp_queue_saved){.deliveries = 1}), RP_Q_INVALID);
+	/* An outcome has no attributes. */
+	fields.attributes = (struct rp_attributes){.group = text("g")};
+	assert_int_equal(import("a", (struct rp_queue_saved){0}), RP_Q_INVALID);
+	fields.attributes = (struct rp_attributes){.delay_ms = 1000};
+	assert_int_equal(import("a", (struct rp_queue_saved){0}), RP_Q_INVALID);
 	assert_int_equal(get("a"), RP_Q_NOT_FOUND);
 }
 
