@@ -62,7 +62,7 @@ int rp_service_submit(struct rp_service *service, struct rp_operation *op,
 /**
  * Returns false while the shard of the request's queue applies backpressure to commands of the
  * request's type. The control thread's service accepts every command, so a protocol on that thread
- * calls this function before it encodes a client's request. On a shard, the result is true.
+ * calls this function before it encodes a client's request. A protocol on a shard need not ask.
  */
 bool rp_service_has_space(const struct rp_service *service, const struct rp_queue_request *request);
 
@@ -473,6 +473,7 @@ struct rp_inbox {
 	struct rp_list jobs;
 	struct rp_hmap jobs_by_id;
 	uint64_t submission_bytes; /**< The size of the submissions that have no result yet. */
+	struct rp_inbox_account *account; /**< The same for all inboxes of the user. */
 	uint8_t name[RP_INBOX_NAME_BYTES];
 };
 
@@ -487,6 +488,7 @@ struct rp_job {
 	 */
 	bool has_arrived;
 	struct submission *submission; /**< NULL once the submission has its result. */
+	struct job_control *control; /**< The last pause or cancellation, until its result. */
 };
 
 /** Prepares an inbox without jobs. `ops` must outlive the inbox, and `client` is copied. */
@@ -504,11 +506,14 @@ struct rp_span rp_inbox_next_key(const struct rp_service *service, uint8_t out[R
  * @param job Belongs to the service until ops->released().
  * @return 0, or -EAGAIN for backpressure, in which case no callback concerns this job. Backpressure
  *   also applies while 1 MiB of the inbox's jobs, cancelled or not, are on their way to
- *   their queues.
+ *   their queues, and while the user's jobs fill the ring to the queue's shard.
  */
 int rp_inbox_submit(struct rp_inbox *inbox, struct rp_job *job, struct rp_job_request *request);
 
-/** Cancels a job that has not been released. The job still ends through the callbacks. */
+/**
+ * Cancels a job that has not been released, unless an earlier cancellation is still on its way. The
+ * job still ends through the callbacks.
+ */
 void rp_job_cancel(struct rp_job *job);
 
 /** Cancels a job, and calls ops->released() at once. No callback may call this function. */
@@ -520,7 +525,10 @@ void rp_job_drop(struct rp_job *job);
  */
 void rp_job_give_up(struct rp_job *job);
 
-/** Withholds the credit of a job that has not been released, or grants the credit again. */
+/**
+ * Withholds the credit of a job that has not been released, or grants the credit again. Of the calls
+ * during the round trip of an earlier one, only the last takes effect.
+ */
 void rp_job_pause(struct rp_job *job, bool paused);
 
 /** Returns the job of an inbox with this id, or NULL. */

@@ -218,12 +218,12 @@ void step_finish(struct step *step, const struct rp_queue_result *result)
 		client->done(client, result);
 }
 
-void command_defer(struct rp_service *service, enum rp_queue_command type, struct rp_span name,
-	struct rp_span head, struct rp_span rest)
+void *command_step_new(struct rp_service *service, size_t struct_bytes, enum rp_queue_command type,
+	struct rp_span name, struct rp_span head, struct rp_span rest)
 {
 	struct step *step =
-		step_new(service, sizeof(*step) + name.length + head.length + rest.length);
-	uint8_t *bytes = (uint8_t *)(step + 1);
+		step_new(service, struct_bytes + name.length + head.length + rest.length);
+	uint8_t *bytes = (uint8_t *)step + struct_bytes;
 	uint8_t *body = bytes + name.length;
 
 	rp_span_write(bytes, name);
@@ -234,7 +234,13 @@ void command_defer(struct rp_service *service, enum rp_queue_command type, struc
 		.hash = rp_queue_hash(name.data, name.length)};
 	step->head = (struct rp_span){body, head.length + rest.length};
 	step->rest = (struct rp_span){0};
-	step_defer(step);
+	return step;
+}
+
+void command_defer(struct rp_service *service, enum rp_queue_command type, struct rp_span name,
+	struct rp_span head, struct rp_span rest)
+{
+	step_defer(command_step_new(service, sizeof(struct step), type, name, head, rest));
 }
 
 void step_submit(struct step *step)

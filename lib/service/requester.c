@@ -13,12 +13,21 @@
  *
  * The status RP_Q_UNREACHABLE means that the outcome of a command is unknown: the command may have
  * been executed.
+ *
+ * The publish and the commands for a running job ignore a full ring, so this file bounds them. A
+ * job has at most one pause and one cancellation on their way, and the submissions count against
+ * their user even after their inbox has closed.
  */
 
 #include <errno.h>
 
 #include <base/util/assert.h>
 #include <service/service_priv.h>
+
+/* A user with this much in submissions sends no further job to a shard whose ring is full. */
+#define USER_BYTES_FEW (256u << 10)
+/* The submissions of a user that wait for their reply streams take at most this many windows. */
+#define USER_OPENING_WINDOWS 16
 
 /* A job that is being submitted. The step's command is the publish. */
 struct submission {
@@ -27,9 +36,18 @@ struct submission {
 	bool cancelled;	    /* The job must not be published. */
 	bool resent;	    /* An earlier submission of the job may have arrived. */
 	uint64_t job_id;
-	uint64_t inbox_handle; /* The subscription of the inbox that is charged, or 0. */
+	uint64_t inbox_handle;		  /* The subscription of the inbox that is charged, or 0. */
+	struct rp_inbox_account *account; /* The account of that inbox's user, or NULL. */
 	struct rp_span key, reply_to;
 	uint8_t bytes[]; /* The names of the two queues, and the body of the publish. */
+};
+
+/* A pause, a continue or a cancellation that is on its way to the inbox of a job. */
+struct job_control {
+	struct step step;
+	struct rp_job *job; /* NULL once the job is released, or has a newer command. */
+	/* The last pause or continue that has arrived meanwhile, or 0. */
+	enum rp_queue_command next;
 };
 
 static uint64_t random_number(struct rp_service *service)
@@ -88,6 +106,7 @@ static void job_add(struct rp_inbox *inbox, struct rp_job *job, uint64_t id, uin
 	job->next_number = chunk_count;
 	job->has_arrived = false;
 	job->submission = NULL;
+	job->control = NULL;
 	rp_hmap_add(&inbox->jobs_by_id, &job->id, id);
 	rp_list_push_back(&inbox->jobs, &job->link);
 }
@@ -98,6 +117,8 @@ static void job_remove(struct rp_job *job)
 	if (job->submission)
 		job->submission->job = NULL;
 	job->submission = NULL;
+	if (job->control)
+		job->control->job = NULL;
 	rp_hmap_remove(&job->inbox->jobs_by_id, &job->id);
 	rp_list_remove(&job->link);
 }
@@ -137,11 +158,6 @@ static void job_abort(struct rp_job *job, enum abort_mode mode)
 		job->inbox->service, SPAN_OF(job->inbox->name), job->id.key, SPAN_OF(key), mode);
 }
 
-void rp_job_cancel(struct rp_job *job)
-{
-	job_abort(job, ABORT_CANCEL);
-}
-
 void rp_job_give_up(struct rp_job *job)
 {
 	job_abort(job, ABORT_LOST);
@@ -156,22 +172,66 @@ static void inbox_give_up_jobs(struct rp_inbox *inbox)
 
 void rp_job_drop(struct rp_job *job)
 {
-	rp_job_cancel(job);
+	job_abort(job, ABORT_CANCEL);
 	job_release(job);
+}
+
+/* Sends the pause or the continue that has waited for this result. */
+static void on_controlled(struct rp_operation *op, const struct rp_queue_result *result)
+{
+	struct job_control *control = RP_CONTAINER_OF(op, struct job_control, step.op);
+	struct rp_job *job = control->job;
+	enum rp_queue_command next = control->next;
+
+	step_free(&control->step);
+	if (!job)
+		return;
+	job->control = NULL;
+	if (next)
+		rp_job_pause(job, next == RP_QUEUE_JOB_PAUSE);
+}
+
+/* Sends a command for a job to its inbox. The job's key follows `head` in the command's body. */
+static void control_send(struct rp_job *job, enum rp_queue_command type, struct rp_span head)
+{
+	uint8_t key[RP_INBOX_KEY_BYTES];
+	struct job_control *control;
+
+	rp_inbox_key_write(key, job->id.key);
+	control = command_step_new(job->inbox->service, sizeof(*control), type,
+		SPAN_OF(job->inbox->name), head, SPAN_OF(key));
+	control->step.op.done = on_controlled;
+	control->job = job;
+	control->next = 0;
+	job->control = control;
+	step_defer(&control->step);
+}
+
+void rp_job_cancel(struct rp_job *job)
+{
+	const struct rp_queue_job_abort head = {.job = {job->id.key, RP_INBOX_KEY_BYTES}};
+
+	if (job->submission)
+		job->submission->cancelled = true;
+	if (job->control && job->control->step.request.type == RP_QUEUE_JOB_ABORT)
+		return;
+	/* A cancellation does not wait for the result of a pause. */
+	if (job->control)
+		job->control->job = NULL;
+	control_send(job, RP_QUEUE_JOB_ABORT, SPAN_OF(head));
 }
 
 void rp_job_pause(struct rp_job *job, bool paused)
 {
 	const struct rp_job_name name = {job->id.key, RP_INBOX_KEY_BYTES};
-	uint8_t key[RP_INBOX_KEY_BYTES];
 
-	rp_inbox_key_write(key, job->id.key);
-	if (paused)
-		command_defer(job->inbox->service, RP_QUEUE_JOB_PAUSE, SPAN_OF(job->inbox->name),
-			SPAN_OF((struct rp_queue_job_pause){name}), SPAN_OF(key));
+	if (job->control)
+		job->control->next = paused ? RP_QUEUE_JOB_PAUSE : RP_QUEUE_JOB_CONTINUE;
+	else if (paused)
+		control_send(job, RP_QUEUE_JOB_PAUSE, SPAN_OF((struct rp_queue_job_pause){name}));
 	else
-		command_defer(job->inbox->service, RP_QUEUE_JOB_CONTINUE, SPAN_OF(job->inbox->name),
-			SPAN_OF((struct rp_queue_job_continue){name}), SPAN_OF(key));
+		control_send(
+			job, RP_QUEUE_JOB_CONTINUE, SPAN_OF((struct rp_queue_job_continue){name}));
 }
 
 struct rp_job *rp_inbox_find(const struct rp_inbox *inbox, uint64_t job_id)
@@ -207,6 +267,8 @@ static void submission_end(struct submission *s, const struct rp_queue_result *r
 
 	if (charged)
 		inbox_of(charged)->submission_bytes -= submission_bytes(s);
+	if (s->account)
+		s->account->submission_bytes -= submission_bytes(s);
 	if (job) {
 		RP_ASSERT(job->submission == s);
 		job->submission = NULL;
@@ -275,6 +337,8 @@ static void on_opened(struct rp_operation *op, const struct rp_queue_result *res
 {
 	struct submission *s = RP_CONTAINER_OF(op, struct submission, step.op);
 
+	if (s->account)
+		s->account->opening_bytes -= submission_bytes(s);
 	if (result->status != RP_Q_OK && s->resent) {
 		on_reopen_failed(s, result);
 	} else if (result->status != RP_Q_OK) {
@@ -335,6 +399,7 @@ static struct submission *submission_new(
 
 	s->job = NULL;
 	s->inbox_handle = 0;
+	s->account = NULL;
 	s->cancelled = false;
 	s->resent = false;
 	s->job_id = r->fields.job_id;
@@ -503,12 +568,14 @@ void rp_inbox_init(struct rp_inbox *inbox, struct rp_service *service,
 	const struct rp_inbox_ops *ops, const struct rp_client_info *client)
 {
 	static const struct rp_subscriber_ops subscriber_ops = {on_chunks, on_notice, on_ended};
+	uint64_t user = rp_hash(&service->config.hash_key, client->user, strlen(client->user));
 
 	*inbox = (struct rp_inbox){
 		.subscriber = {.ops = &subscriber_ops, .name = SPAN_OF(inbox->name)},
 		.service = service,
 		.ops = ops,
 		.client = *client,
+		.account = &service->accounts[user % SERVICE_ACCOUNTS],
 		/* A requester that can fail over chooses the ids of its jobs. */
 		.jobs_by_id.secret = ops->ended ? &service->config.hash_key : NULL};
 	rp_list_init(&inbox->jobs);
@@ -588,7 +655,7 @@ static enum rp_qstatus open_locally(const struct rp_inbox *inbox, const struct r
 	return channel->open_job(channel, inbox->subscriber.by_handle.key, &open, r->key, r->queue);
 }
 
-/* Works as submission_new() for the job of an inbox, and charges the inbox. */
+/* Works as submission_new() for the job of an inbox, and charges the inbox and its user. */
 static struct submission *submission_for(
 	struct rp_job *job, const struct rp_job_request *r, bool is_kept)
 {
@@ -598,7 +665,9 @@ static struct submission *submission_for(
 	job->submission = s;
 	s->job = job;
 	s->inbox_handle = inbox->subscriber.by_handle.key;
+	s->account = inbox->account;
 	inbox->submission_bytes += submission_bytes(s);
+	s->account->submission_bytes += submission_bytes(s);
 	/* A requester hears only of a refusal. Late successes leave most of the window free. */
 	s->step.request.is_unawaited = inbox->submission_bytes < RP_QUEUE_WINDOW_BYTES_MIN / 4;
 	return s;
@@ -621,18 +690,43 @@ static void job_publish(struct rp_job *job, const struct rp_job_request *r)
 /* Submits RP_QUEUE_JOB_OPEN for a job, whose result leads to the publish. Returns 0 or -EAGAIN. */
 static int job_open_by_command(struct rp_job *job, const struct rp_job_request *r, bool resent)
 {
-	struct submission *s = submission_for(job, r, /* is_kept= */ true);
-	uint64_t bytes = submission_bytes(s);
+	struct rp_inbox_account *account = job->inbox->account;
+	uint64_t window_bytes = job->inbox->service->config.window_bytes;
+	struct submission *s;
+	uint64_t bytes;
 	int rc;
 
+	/* The command is small, so a full ring would come too late to bound the jobs' values. */
+	if (account->opening_bytes >= USER_OPENING_WINDOWS * window_bytes)
+		return -EAGAIN;
+	s = submission_for(job, r, /* is_kept= */ true);
 	s->resent = resent;
+	bytes = submission_bytes(s);
+	account->opening_bytes += bytes;
 	/* The result may come, and free the submission, before this call returns. */
 	rc = submission_start(s, NULL, r);
 	if (rc == 0)
 		return 0;
 	job->inbox->submission_bytes -= bytes;
+	account->submission_bytes -= bytes;
+	account->opening_bytes -= bytes;
 	job->submission = NULL;
 	return -EAGAIN;
+}
+
+/* Returns true if a further job of an inbox has to wait for the results of earlier jobs. */
+static bool must_wait_for_results(const struct rp_inbox *inbox, struct rp_span queue)
+{
+	if (inbox->submission_bytes >= inbox->service->config.window_bytes)
+		return true;
+	/* A ring that other users have filled does not hold up this user's connection. */
+	if (inbox->account->submission_bytes < USER_BYTES_FEW)
+		return false;
+	/* A user could otherwise get a further window with each new inbox. */
+	return !rp_service_has_space(
+		inbox->service, &(struct rp_queue_request){.type = RP_QUEUE_PUBLISH,
+					.name = queue,
+					.hash = rp_queue_hash(queue.data, queue.length)});
 }
 
 /* Works as job_submit() for a request that already has a key, an id and a reply queue. */
@@ -640,7 +734,7 @@ static int job_start(struct rp_job *job, const struct rp_job_request *r, bool re
 {
 	enum rp_qstatus status = RP_Q_STALL;
 
-	if (job->inbox->submission_bytes >= job->inbox->service->config.window_bytes)
+	if (must_wait_for_results(job->inbox, r->queue))
 		return -EAGAIN;
 	if (!resent)
 		status = open_locally(job->inbox, r);

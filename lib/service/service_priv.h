@@ -28,6 +28,15 @@
 #include <queue/service.h>
 #include <service/channel.h>
 
+/** The users are divided among this many accounts by a keyed hash of their names. */
+#define SERVICE_ACCOUNTS 1024
+
+/** What the inboxes of a user, whether open or closed, have on the way to the queues. */
+struct rp_inbox_account {
+	uint64_t submission_bytes; /**< The size of the submissions that have no result yet. */
+	uint64_t opening_bytes;	   /**< The part of these that waits for RP_QUEUE_JOB_OPEN. */
+};
+
 struct rp_service {
 	struct rp_service_config config;
 	struct rp_channel *channel; /**< NULL after rp_service_disconnect(). */
@@ -48,6 +57,7 @@ struct rp_service {
 	struct rp_list due_steps;     /**< The steps that the next flush submits. */
 	struct rp_list pending_steps; /**< The other steps. */
 	struct rp_slab slab;	      /**< Holds the steps and the held jobs. */
+	struct rp_inbox_account accounts[SERVICE_ACCOUNTS];
 };
 
 /** Returns the time of the present loop iteration. */
@@ -124,6 +134,13 @@ void step_defer(struct step *step);
 
 /** Frees a step, and completes the protocol's operation. */
 void step_finish(struct step *step, const struct rp_queue_result *result);
+
+/**
+ * Allocates a struct of `struct_bytes` bytes that starts with a step, and gives the step a command.
+ * The bytes are copied.
+ */
+void *command_step_new(struct rp_service *service, size_t struct_bytes, enum rp_queue_command type,
+	struct rp_span name, struct rp_span head, struct rp_span rest);
 
 /** Lets the next flush submit a command whose result does not matter. The bytes are copied. */
 void command_defer(struct rp_service *service, enum rp_queue_command type, struct rp_span name,

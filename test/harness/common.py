@@ -95,6 +95,15 @@ def b64(text):
     return base64.b64encode(as_bytes(text)).decode()
 
 
+def crc32c(data):
+    crc = 0xffffffff
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ (0x82f63b78 if crc & 1 else 0)
+    return crc ^ 0xffffffff
+
+
 def write_private(path, text):
     """Writes a file that only its owner can read, as a node demands of secrets. Returns the path as a string."""
     with open(os.open(path, os.O_CREAT | os.O_WRONLY | os.O_TRUNC, 0o600), "w", encoding="utf-8") as f:

@@ -25,8 +25,8 @@ def dial(path):
     return sock
 
 
-def hello(user="", password=""):
-    return MAGIC + f"{user}\0{password}\0\0\0".encode()
+def hello(user="", password="", main_queue=""):
+    return MAGIC + f"{user}\0{password}\0\0{main_queue}\0".encode()
 
 
 def record(kind, body=b"", target=0, arg=0, message_id=0):
@@ -53,10 +53,10 @@ def valid_records(queue):
 class Raw:
     """A connection that has logged in."""
 
-    def __init__(self, path, user="", password=""):
+    def __init__(self, path, user="", password="", main_queue=""):
         self.sock = dial(path)
         with contextlib.suppress(BrokenPipeError):
-            self.sock.send(hello(user, password))
+            self.sock.send(hello(user, password, main_queue))
         welcome, fds, _, _ = socket.recv_fds(self.sock, 260, 2)
         if len(fds) != 2:
             self.sock.close()

@@ -1,6 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Finds the threads of a node's shards, and reads their CPU time."""
+"""Finds the threads of a node's shards, reads their CPU time, and holds them still."""
+import contextlib
+import ctypes
+import os
 from pathlib import Path
+
+from harness.common import skip
+
+PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT = 17, 0x4206, 0x4207
+WAIT_ALL = 0x40000000  # __WALL, with which waitpid() also accepts a thread.
 
 
 def shard_threads(node):
@@ -12,3 +20,17 @@ def shard_threads(node):
 def thread_seconds(thread):
     """Returns the CPU time of one thread."""
     return int(Path(f"/proc/{thread}/task/{thread}/schedstat").read_text().split()[0]) / 1e9
+
+
+@contextlib.contextmanager
+def held(thread):
+    """Stops one thread of a process until the block ends."""
+    libc = ctypes.CDLL(None, use_errno=True)
+    if libc.ptrace(PTRACE_SEIZE, thread, 0, 0) != 0:
+        skip(f"ptrace is not permitted: {os.strerror(ctypes.get_errno())}")
+    try:
+        libc.ptrace(PTRACE_INTERRUPT, thread, 0, 0)
+        os.waitpid(thread, WAIT_ALL)
+        yield
+    finally:
+        libc.ptrace(PTRACE_DETACH, thread, 0, 0)

@@ -60,6 +60,9 @@ struct etcd_consumer {
 };
 
 static const struct rp_subscriber_ops consumer_ops;
+/* The only refusal of consumer_open() that passes, so that the client should reconnect. */
+static const char text_shard_behind[] =
+	"queue consumer: the queue's shard does not keep up with this user's new consumers; watch again later";
 
 static struct etcd_consumer *consumer_of(struct rp_subscriber *sub)
 {
@@ -265,6 +268,8 @@ static const char *consumer_open(struct etcd_watch *w, const struct rp_route_key
 	if (start_revision > RP_REVISION_START_MAX)
 		return "queue consumer: the start revision is too high; use 0, or the last event's mod_revision plus one";
 	rc = rp_subscriber_open(e->backend->service, &k->subscriber, &request);
+	if (rc == -EAGAIN)
+		return text_shard_behind;
 	if (rc != 0)
 		return "queue consumer: the queue is the private inbox of a requester; use another name";
 	return NULL;
@@ -301,7 +306,10 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 	if ((reason = consumer_open(w, key, r))) {
 		consumer_mark_ended(w, RP_QUEUE_CLOSE_LOST);
 		etcd_watch_free(w);
-		etcd_stream_refuse(s, reason);
+		if (reason == text_shard_behind)
+			etcd_stream_end_in(s, ETCD_RETRY_DELAY_NS, reason);
+		else
+			etcd_stream_refuse(s, reason);
 		return;
 	}
 	w->progress_notify = r->progress_notify;

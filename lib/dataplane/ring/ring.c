@@ -53,6 +53,7 @@ struct ring_window {
 	/* For each of the latest units, the ring position that follows the unit's message. */
 	uint32_t ends[WINDOW_UNITS];
 	uint32_t oldest;
+	uint32_t rest; /* The weight of the messages that do not add up to a unit yet. */
 };
 
 /** The ring from one endpoint to another. The fields are grouped into cache lines by writer. */
@@ -80,9 +81,7 @@ struct ring_pair {
 	/** The value of `seen_tail` when `waits` was set. */
 	uint32_t waits_tail;
 	struct ring_backlog backlog;
-	/** The delivered messages that do not add up to a unit of `deliveries` yet. */
-	uint32_t delivered_rest;
-	struct ring_window packets_out, deliveries;
+	struct ring_window packets_out, deliveries, commands;
 
 	/*
 	 * The sender sets this flag to request a wakeup for new space. The receiver clears the
@@ -622,23 +621,43 @@ static int post_in_window(struct rp_ring_endpoint *e, unsigned to, const struct 
 	return 0;
 }
 
-/* Sends a DELIVERY, unless the receiver has yet to read RP_RING_DELIVERED_MAX messages. */
-static int post_delivery(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m)
+/* Sends a message, unless the receiver has yet to read messages that weigh `weight_max` in all. */
+static int post_weighed(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m,
+	struct ring_window *w, uint32_t weight, uint32_t weight_max)
 {
-	const uint32_t unit = RP_RING_DELIVERED_MAX / WINDOW_UNITS;
-	const struct rp_queue_delivery *d = &m->delivery.delivery;
-	struct ring_pair *p = e->out[to];
-	uint32_t weight =
-		p->delivered_rest + d->count + d->batch.length / DELIVERY_BYTES_PER_MESSAGE;
+	const uint32_t unit = weight_max / WINDOW_UNITS;
+	uint32_t sum = w->rest + weight;
 	int rc;
 
-	if (weight < unit)
+	if (sum < unit)
 		rc = post_with_flags(e, to, m);
 	else
-		rc = post_in_window(e, to, m, &p->deliveries, weight / unit);
+		rc = post_in_window(e, to, m, w, sum / unit);
 	if (rc == 0)
-		p->delivered_rest = weight % unit;
+		w->rest = sum % unit;
 	return rc;
+}
+
+static int post_delivery(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m)
+{
+	const struct rp_queue_delivery *d = &m->delivery.delivery;
+	uint32_t weight = d->count + d->batch.length / DELIVERY_BYTES_PER_MESSAGE;
+
+	return post_weighed(e, to, m, &e->out[to]->deliveries, weight, RP_RING_DELIVERED_MAX);
+}
+
+/*
+ * Sends a PUBLISH or a COMMAND. A client on a shard may leave before the result, and no longer pays
+ * for the command then. The control thread's calls pay until their results.
+ */
+static int post_command(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m)
+{
+	uint32_t bytes = (uint32_t)rp_ring_msg_body(m).length;
+
+	/* The ring's slots bound the small commands, which need not wait for the large ones. */
+	if (bytes < RP_BUFFER_BYTES_MIN || e->id == RP_RING_CONTROL)
+		return post_with_flags(e, to, m);
+	return post_weighed(e, to, m, &e->out[to]->commands, bytes, RP_RING_COMMAND_BYTES_MAX);
 }
 
 int rp_ring_post(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m)
@@ -646,6 +665,8 @@ int rp_ring_post(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_m
 	RP_ASSERT(to < RP_RING_ENDPOINTS_MAX && e->out[to]);
 	if (m->type == RP_RING_MSG_DELIVERY)
 		return post_delivery(e, to, m);
+	if (m->type == RP_RING_MSG_PUBLISH || m->type == RP_RING_MSG_COMMAND)
+		return post_command(e, to, m);
 	if (m->type == RP_RING_MSG_PACKETS_OUT)
 		return post_in_window(e, to, m, &e->out[to]->packets_out, 1);
 	return post_with_flags(e, to, m);

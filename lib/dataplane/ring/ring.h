@@ -74,6 +74,11 @@
  * messages. Whatever follows on the ring then waits for a bounded amount of work.
  */
 #define RP_RING_DELIVERED_MAX 4096
+/**
+ * rp_ring_post() refuses a shard's large PUBLISH or COMMAND while the unread large ones on the ring
+ * have about this many bytes.
+ */
+#define RP_RING_COMMAND_BYTES_MAX (32u << 20)
 
 struct rp_ring_set;
 struct rp_ring_endpoint;
@@ -183,7 +188,8 @@ int rp_ring_send(
  * Sends a message with the flags that message.h defines for its type.
  *
  * @return The result of rp_ring_send(), whose ownership rules also apply. -EAGAIN for a PACKETS_OUT
- *   beyond RP_RING_PACKETS_OUT_MAX, and for a DELIVERY beyond RP_RING_DELIVERED_MAX.
+ *   beyond RP_RING_PACKETS_OUT_MAX, for a DELIVERY beyond RP_RING_DELIVERED_MAX, and for a command
+ *   beyond RP_RING_COMMAND_BYTES_MAX.
  */
 int rp_ring_post(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m);
 

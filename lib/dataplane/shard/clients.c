@@ -273,6 +273,17 @@ static void service_follow_up(struct rp_channel *channel, const struct rp_queue_
 	datapath_send(dp, shard, &m);
 }
 
+/* Returns true unless messages for the shard of a queue wait in the outbox. */
+static bool has_space_for(const struct rp_datapath *dp, uint32_t hash)
+{
+	return !(dp->outbox_threads >> rp_hash_pick(hash, dp->shards) & 1);
+}
+
+static bool service_has_space(struct rp_channel *channel, const struct rp_queue_request *request)
+{
+	return has_space_for(datapath_of(channel), request->hash);
+}
+
 static enum rp_qstatus service_open_job(struct rp_channel *channel, uint64_t handle,
 	const struct rp_queue_job_open *job, struct rp_span key, struct rp_span queue)
 {
@@ -307,7 +318,7 @@ static int service_subscribe(
 	uint32_t hash = rp_queue_hash(request->name.data, request->name.length);
 	struct rp_ring_msg m;
 
-	if (dp->outbox_threads >> rp_hash_pick(hash, dp->shards) & 1)
+	if (!has_space_for(dp, hash))
 		return -EAGAIN;
 	rp_ring_msg_subscribe(&m, request);
 	service_send(dp, hash, &m);
@@ -373,6 +384,7 @@ void datapath_service_create(struct rp_datapath *dp, const struct rp_queues_conf
 	memcpy(&config.hash_key, key, sizeof(config.hash_key));
 	dp->channel = (struct rp_channel){.submit = service_submit,
 		.follow_up = service_follow_up,
+		.has_space = service_has_space,
 		.open_job = service_open_job,
 		.prefetch = service_prefetch,
 		.subscribe = service_subscribe,

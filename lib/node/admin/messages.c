@@ -178,23 +178,38 @@ static const char *kept_reason(const struct rp_queue_result *answer)
 	return rp_qstatus_text(answer->refusal);
 }
 
+static struct rp_queue_request clear_request(const struct clear_call *x, enum rp_queue_command type)
+{
+	return (struct rp_queue_request){.type = type,
+		.name = {(const uint8_t *)x->queue, strlen(x->queue)},
+		.hash = rp_queue_hash(x->queue, strlen(x->queue))};
+}
+
+/* Fails and frees a new call, and returns true, if the ring to the queue's shard is full. */
+static bool clear_refuse_if_full(struct clear_call *x, enum rp_queue_command type)
+{
+	const struct rp_queue_request request = clear_request(x, type);
+
+	if (x->count > 0 ||
+		rp_service_has_space(rp_queue_proxy_service(x->admin->queue_proxy), &request))
+		return false;
+	rp_grpc_call_finish(
+		x->call, RP_GRPC_UNAVAILABLE, "ringpost: the ring to the shard is full; try again");
+	clear_free(x);
+	return true;
+}
+
 /* Submits the command of a call, whose body is the object at `head` followed by the call's key. */
 static void clear_submit(
 	struct clear_call *x, enum rp_queue_command type, const void *head, size_t head_bytes)
 {
 	struct rp_service *service = rp_queue_proxy_service(x->admin->queue_proxy);
-	struct rp_queue_request request = {.type = type,
-		.name = {(const uint8_t *)x->queue, strlen(x->queue)},
-		.hash = rp_queue_hash(x->queue, strlen(x->queue))};
+	struct rp_queue_request request = clear_request(x, type);
 
-	if (x->count > 0 || rp_service_has_space(service, &request)) {
-		rp_service_submit(service, &x->op, &request, (struct rp_span){head, head_bytes},
-			(struct rp_span){(const uint8_t *)x->key, strlen(x->key)});
+	if (clear_refuse_if_full(x, type))
 		return;
-	}
-	rp_grpc_call_finish(
-		x->call, RP_GRPC_UNAVAILABLE, "ringpost: the ring to the shard is full; try again");
-	clear_free(x);
+	rp_service_submit(service, &x->op, &request, (struct rp_span){head, head_bytes},
+		(struct rp_span){(const uint8_t *)x->key, strlen(x->key)});
 }
 
 /* Completes a Clear or a Cancel with the result from the shard, or continues a long Clear. */
@@ -254,6 +269,15 @@ static struct clear_call *clear_new(
 	return x;
 }
 
+/* Purges or replays up to `count_max` messages of the call's queue. */
+static void clear_all(struct clear_call *x, uint32_t count_max)
+{
+	if (clear_refuse_if_full(x, RP_QUEUE_PURGE))
+		return;
+	rp_service_clear(rp_queue_proxy_service(x->admin->queue_proxy), &x->op,
+		rp_span_of(x->queue), x->act->how, count_max);
+}
+
 static void clear_ask(
 	struct rp_admin *admin, struct rp_grpc_call *call, const Ringpost__V1__ClearRequest *q)
 {
@@ -287,8 +311,7 @@ static void clear_ask(
 			&(struct rp_queue_purge){q->id, q->id ? q->id + 1 : UINT64_MAX, act->how},
 			sizeof(struct rp_queue_purge));
 	else
-		rp_service_clear(
-			rp_queue_proxy_service(admin->queue_proxy), &x->op, name, act->how, q->max);
+		clear_all(x, q->max);
 }
 
 static void on_clear(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)

@@ -3,9 +3,11 @@
 /*
  * The channel of the control thread's service (service/channel.h).
  *
- * A request travels as a ring message to the shard of its queue. The channel accepts every request,
+ * A request travels as a ring message to the shard of its queue. The channel accepts every command,
  * and has_space() supplies the backpressure.
  */
+
+#include <errno.h>
 
 #include <base/util/alloc.h>
 #include <node/queue_proxy/queue_proxy_priv.h>
@@ -133,12 +135,15 @@ static int channel_subscribe(
 {
 	struct rp_queue_proxy *proxy = queue_proxy_of(channel);
 	struct rp_queue_subscription own = *request;
+	unsigned shard = rp_hash_pick(rp_queue_hash(own.name.data, own.name.length), proxy->shards);
 	struct rp_ring_msg m;
 
+	if (!own.reconfigure && !queue_proxy_admit_subscription(proxy, shard, own.client.user))
+		return -EAGAIN;
 	if (rp_consumer_settings_are_default(&own.settings))
 		own.settings = queue_proxy_recorded_settings(proxy, own.name, own.uuid);
 	rp_ring_msg_subscribe(&m, &own);
-	send_by_hash(channel, rp_queue_hash(own.name.data, own.name.length), &m);
+	queue_proxy_send(proxy, shard, &m);
 	if (!own.reconfigure)
 		proxy->counters.consumers_opened++;
 	return 0;

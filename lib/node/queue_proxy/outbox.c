@@ -14,6 +14,13 @@
 #include <base/util/alloc.h>
 #include <node/queue_proxy/queue_proxy_priv.h>
 
+/*
+ * A watch cannot wait for space, because its client could open any number of further streams. A
+ * user may therefore add this many subscriptions to the backlogs, and then none until those are
+ * empty.
+ */
+#define USER_SUBSCRIPTIONS_MAX 16384
+
 /** A message that waits for space in a ring. */
 struct queue_proxy_post {
 	struct rp_list node;
@@ -42,6 +49,19 @@ bool queue_proxy_can_post(struct rp_queue_proxy *proxy, unsigned shard, enum rp_
 {
 	return rp_list_empty(&proxy->outbox.backlog[shard]) &&
 	       proxy->ops->tokens(proxy->ctx, shard, type) > 0;
+}
+
+bool queue_proxy_admit_subscription(struct rp_queue_proxy *proxy, unsigned shard, const char *user)
+{
+	uint64_t hash = rp_hash(&proxy->hash_key, user, strlen(user));
+	uint16_t *count = &proxy->outbox.subscriptions[hash % QUEUE_PROXY_USER_GROUPS];
+
+	if (rp_list_empty(&proxy->outbox.backlog[shard]))
+		return true;
+	if (*count == USER_SUBSCRIPTIONS_MAX)
+		return false;
+	*count += 1;
+	return true;
 }
 
 struct rte_mbuf *queue_proxy_chain(
@@ -81,7 +101,7 @@ struct rte_mbuf *queue_proxy_chain(
 
 bool queue_proxy_outbox_flush(struct rp_queue_proxy *proxy)
 {
-	bool left = false;
+	bool left = false, has_sent = false;
 
 	for (uint32_t s = 0; s < proxy->shards; s++) {
 		while (!rp_list_empty(&proxy->outbox.backlog[s])) {
@@ -94,8 +114,11 @@ bool queue_proxy_outbox_flush(struct rp_queue_proxy *proxy)
 			}
 			rp_list_unlink(&p->node);
 			free(p);
+			has_sent = true;
 		}
 	}
+	if (has_sent && !left)
+		memset(proxy->outbox.subscriptions, 0, sizeof(proxy->outbox.subscriptions));
 	return left;
 }
 

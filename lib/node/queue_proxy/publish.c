@@ -19,6 +19,9 @@
 #include <model/key.h>
 #include <node/queue_proxy/queue_proxy_priv.h>
 
+/* Clients write no further record for a shard that has yet to get this many. */
+#define DELAYED_KEYS_MAX 65536
+
 /** A key whose current value must be sent to the shards. */
 struct unpublished_key {
 	struct rp_list node;
@@ -86,11 +89,16 @@ static void fill_set_consumer(
 	m->bytes = rp_ring_bytes_with_settings(k->name, &record.settings, (struct rp_span){0});
 }
 
+static unsigned shard_of(const struct rp_queue_proxy *proxy, struct rp_span name)
+{
+	return rp_hash_pick(rp_queue_hash(name.data, name.length), proxy->shards);
+}
+
 /* Sends a queue's or a consumer's record to the queue's shard. Returns 0 or -EAGAIN. */
 static int publish_record(
 	struct rp_queue_proxy *proxy, const struct rp_route_key *k, struct rp_span key)
 {
-	unsigned shard = rp_hash_pick(rp_queue_hash(k->name.data, k->name.length), proxy->shards);
+	unsigned shard = shard_of(proxy, k->name);
 	struct rp_ring_msg m = {
 		.type = k->kind == RP_KEY_DISPATCHER ? RP_RING_MSG_SET_DISPATCHER
 						     : RP_RING_MSG_SET_CONSUMER,
@@ -149,7 +157,7 @@ static struct queue_proxy_reached *reached_find(struct rp_queue_proxy *proxy, ui
 }
 
 /* Sends a peer's link addresses and RSS configuration to all shards. */
-static int publish_node(struct rp_queue_proxy *proxy, uint64_t node)
+static void publish_node(struct rp_queue_proxy *proxy, uint64_t node)
 {
 	struct rp_node_record r;
 	struct rp_ring_set_peer peer = {.node = node};
@@ -165,7 +173,7 @@ static int publish_node(struct rp_queue_proxy *proxy, uint64_t node)
 	else if (node != 0 && !known)
 		forget_node(proxy, node);
 	if (node == proxy->self.node || !known)
-		return 0;
+		return;
 	rp_node_name_set(node, r.name);
 	peer.per_peer = r.per_peer <= RP_SHARDS_MAX ? (uint8_t)r.per_peer : 0;
 	peer.per_peer_auto = r.per_peer_auto;
@@ -183,7 +191,7 @@ static int publish_node(struct rp_queue_proxy *proxy, uint64_t node)
 
 		/* rp_queue_proxy_peer_reached() will publish the node. */
 		if (!reached)
-			return 0;
+			return;
 		peer.ktcp = reached->address;
 		peer.ktcp.port = r.ktcp.port;
 	}
@@ -193,7 +201,6 @@ static int publish_node(struct rp_queue_proxy *proxy, uint64_t node)
 
 		queue_proxy_send(proxy, s, &m);
 	}
-	return 0;
 }
 
 void rp_queue_proxy_peer_reached(struct rp_queue_proxy *proxy, rp_repl_peer_id peer, uint64_t node,
@@ -207,16 +214,6 @@ void rp_queue_proxy_peer_reached(struct rp_queue_proxy *proxy, rp_repl_peer_id p
 	proxy->reached[peer] = (struct queue_proxy_reached){node, address};
 	if (rp_queue_proxy_node_get(proxy, node, &r) && rp_node_record_has_wildcard(&r))
 		publish_node(proxy, node);
-}
-
-static int publish_one(struct rp_queue_proxy *proxy, struct rp_span key)
-{
-	struct rp_route_key k;
-
-	if (rp_span_starts_with(key, RP_QUEUE_PROXY_NODE_PREFIX))
-		return publish_node(proxy, queue_proxy_node_of_key(key));
-	rp_route_key_parse(&k, key.data, key.length);
-	return publish_record(proxy, &k, key);
 }
 
 void queue_proxy_publish_registry(struct rp_queue_proxy *proxy)
@@ -237,29 +234,69 @@ void queue_proxy_publish_registry(struct rp_queue_proxy *proxy)
 	} while (n == RP_ARRAY_SIZE(page));
 }
 
-bool queue_proxy_publish_flush(struct rp_queue_proxy *proxy)
+bool queue_proxy_publish_is_behind(const struct rp_queue_proxy *proxy, struct rp_span name)
 {
-	struct rp_list *n, *t;
+	return proxy->delayed[shard_of(proxy, name)].count >= DELAYED_KEYS_MAX;
+}
 
-	/*
-	 * One full ring delays the keys of all shards. This keeps the order, and is acceptable
-	 * because records change rarely.
-	 */
-	rp_list_foreach_safe (n, t, &proxy->unpublished) {
-		struct unpublished_key *p = rp_list_entry(n, struct unpublished_key, node);
+/* Publishes the delayed keys of a shard, until its ring is full again. */
+static void publish_delayed(struct rp_queue_proxy *proxy, struct queue_proxy_delayed *delayed)
+{
+	while (delayed->count > 0) {
+		struct unpublished_key *p =
+			rp_list_entry(delayed->keys.next, struct unpublished_key, node);
+		struct rp_route_key k;
 
-		if (publish_one(proxy, (struct rp_span){p->key, p->length}) != 0)
-			return true;
-		rp_list_unlink(&p->node);
+		rp_route_key_parse(&k, p->key, p->length);
+		if (publish_record(proxy, &k, (struct rp_span){p->key, p->length}) != 0)
+			return;
+		rp_list_remove(&p->node);
+		delayed->count--;
 		free(p);
 	}
-	return false;
+}
+
+/* Publishes a key behind the delayed ones of its shard, or delays it too. Takes the struct. */
+static void publish_key(struct rp_queue_proxy *proxy, struct unpublished_key *p)
+{
+	const struct rp_span key = {p->key, p->length};
+	struct queue_proxy_delayed *delayed;
+	struct rp_route_key k;
+
+	if (rp_span_starts_with(key, RP_QUEUE_PROXY_NODE_PREFIX)) {
+		publish_node(proxy, queue_proxy_node_of_key(key));
+		free(p);
+		return;
+	}
+	rp_route_key_parse(&k, key.data, key.length);
+	delayed = &proxy->delayed[shard_of(proxy, k.name)];
+	rp_list_push_back(&delayed->keys, &p->node);
+	delayed->count++;
+	publish_delayed(proxy, delayed);
+}
+
+bool queue_proxy_publish_flush(struct rp_queue_proxy *proxy)
+{
+	bool left = false;
+
+	while (!rp_list_empty(&proxy->unpublished)) {
+		struct rp_list *n = rp_list_pop_front(&proxy->unpublished);
+
+		publish_key(proxy, rp_list_entry(n, struct unpublished_key, node));
+	}
+	for (uint32_t s = 0; s < proxy->shards; s++) {
+		publish_delayed(proxy, &proxy->delayed[s]);
+		left |= proxy->delayed[s].count > 0;
+	}
+	return left;
 }
 
 void queue_proxy_publish_free(struct rp_queue_proxy *proxy)
 {
 	struct rp_list *n;
 
+	for (uint32_t s = 0; s < proxy->shards; s++)
+		rp_list_splice_back(&proxy->unpublished, &proxy->delayed[s].keys);
 	while ((n = rp_list_pop_front(&proxy->unpublished)))
 		free(rp_list_entry(n, struct unpublished_key, node));
 }

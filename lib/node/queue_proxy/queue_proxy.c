@@ -52,8 +52,10 @@ static int create_store(struct rp_queue_proxy *proxy, const struct rp_queue_prox
 
 static void init_lists(struct rp_queue_proxy *proxy)
 {
-	for (unsigned s = 0; s < RP_SHARDS_MAX; s++)
+	for (unsigned s = 0; s < RP_SHARDS_MAX; s++) {
 		rp_list_init(&proxy->outbox.backlog[s]);
+		rp_list_init(&proxy->delayed[s].keys);
+	}
 	rp_list_init(&proxy->settings.by_expiry);
 	rp_list_init(&proxy->unpublished);
 	rp_list_init(&proxy->rules_versions);
@@ -146,7 +148,7 @@ void rp_queue_proxy_start(struct rp_queue_proxy *proxy, struct rp_repl_now now)
 uint64_t rp_queue_proxy_run(struct rp_queue_proxy *proxy, struct rp_repl_now now)
 {
 	uint64_t next_ns;
-	bool more;
+	bool more, has_backlog;
 
 	proxy->now = now;
 	if (rp_repl_next_ns(proxy->repl) <= now.ns)
@@ -157,7 +159,9 @@ uint64_t rp_queue_proxy_run(struct rp_queue_proxy *proxy, struct rp_repl_now now
 	next_ns = RP_MIN(next_ns, queue_proxy_relays_run(proxy));
 	more = rp_kv_step(proxy->kv, STEP_BUDGET);
 	queue_proxy_peers_flush(proxy);
-	if (queue_proxy_outbox_flush(proxy) || queue_proxy_publish_flush(proxy))
+	has_backlog = queue_proxy_outbox_flush(proxy);
+	has_backlog |= queue_proxy_publish_flush(proxy);
+	if (has_backlog)
 		next_ns = RP_MIN(next_ns, now.ns + RP_NS_PER_MS);
 	if (more || !rp_list_empty(&proxy->peers.changes))
 		next_ns = now.ns;

@@ -223,7 +223,8 @@ struct rp_record_write {
  * @param prev_kv True if the result should contain the previous record.
  * @param message Receives an error text, which is valid until the next call.
  * @return 0; -EPERM if the put changes a field that belongs to the node; -ENOSPC if the queue may
- *   have no further consumer record; -EINVAL if the put is malformed.
+ *   have no further consumer record, or if its shard is far behind; -EINVAL if the put is
+ *   malformed.
  */
 int rp_queue_proxy_record_prepare(struct rp_queue_proxy *proxy, const struct rp_route_key *key,
 	struct rp_span value, int64_t lease, bool prev_kv, struct rp_record_write *out,

@@ -23,9 +23,14 @@
 
 /* ---- outbox.c: sending to the shards ---- */
 
+/** The users are divided into this many groups by a keyed hash of their names. */
+#define QUEUE_PROXY_USER_GROUPS 1024
+
 struct queue_proxy_outbox {
 	/** Messages that wait for space in the ring to each shard, oldest first. */
 	struct rp_list backlog[RP_SHARDS_MAX];
+	/** The subscriptions that each group of users has added since no message has waited. */
+	uint16_t subscriptions[QUEUE_PROXY_USER_GROUPS];
 };
 
 /**
@@ -35,6 +40,13 @@ struct queue_proxy_outbox {
 void queue_proxy_send(struct rp_queue_proxy *proxy, unsigned shard, const struct rp_ring_msg *m);
 /** Returns true if a message of this type would enter the ring now, behind all earlier ones. */
 bool queue_proxy_can_post(struct rp_queue_proxy *proxy, unsigned shard, enum rp_ring_msg_type type);
+/**
+ * Counts a new subscription of a user, if the subscription will have to wait for a shard.
+ *
+ * @param user The user's name, which is "" while auth is off.
+ * @return False if the user has too many such subscriptions, so that the caller must not send it.
+ */
+bool queue_proxy_admit_subscription(struct rp_queue_proxy *proxy, unsigned shard, const char *user);
 
 /**
  * Copies `count` spans into a new mbuf chain.
@@ -146,6 +158,8 @@ void queue_proxy_publish_node(struct rp_queue_proxy *proxy, uint64_t node);
 void queue_proxy_publish_dispatcher(struct rp_queue_proxy *proxy, struct rp_span name);
 /** Queues the records of all queues and consumers for publishing. */
 void queue_proxy_publish_registry(struct rp_queue_proxy *proxy);
+/** Returns true if so many records wait for a queue's shard that clients may write no more. */
+bool queue_proxy_publish_is_behind(const struct rp_queue_proxy *proxy, struct rp_span name);
 /** Sends the queued records as far as the rings allow. Returns true if some still wait. */
 bool queue_proxy_publish_flush(struct rp_queue_proxy *proxy);
 /** Discards the records that are queued for publishing. */
@@ -276,6 +290,11 @@ struct rp_queue_proxy {
 	char record_error[512]; /**< records.c: the text of the last refused write. */
 	struct queue_proxy_settings settings;
 	struct rp_list unpublished; /**< publish.c: the keys to publish, oldest first. */
+	/** publish.c: the keys that have found the ring to their shard full, oldest first. */
+	struct queue_proxy_delayed {
+		struct rp_list keys;
+		uint32_t count;
+	} delayed[RP_SHARDS_MAX];
 	/** Where the last dial of each peer has reached a node. No node has two entries. */
 	struct queue_proxy_reached {
 		uint64_t node;

@@ -457,6 +457,11 @@ int rp_queue_proxy_record_prepare(struct rp_queue_proxy *proxy, const struct rp_
 		*message = "dispatcher record: a lease is for consumer records only";
 		return -EINVAL;
 	}
+	if (value.data && queue_proxy_publish_is_behind(proxy, key->name)) {
+		*message =
+			"queue record: the queue's shard does not keep up with the changes; try again later";
+		return -ENOSPC;
+	}
 	if (value.data) {
 		n = key->kind == RP_KEY_DISPATCHER
 			    ? merge_dispatcher(

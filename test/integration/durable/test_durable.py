@@ -12,7 +12,7 @@ import time
 import pytest
 
 from harness import faults
-from harness.common import MIB, WAIT_S, b64, need, wait_until
+from harness.common import MIB, WAIT_S, b64, crc32c, need, wait_until
 from harness.durable import body, dispatcher, drain, fill, number_of, view, wait_state
 from harness.members import ONE_SHARD_MEMORY
 from harness.namespaces import PEER_PORT, PartitionedCluster
@@ -44,15 +44,6 @@ def flip_bit(data, offset=None):
 
 def zero_tail(data):
     data[-2000:] = bytes(2000)
-
-
-def crc32c(data):
-    crc = 0xffffffff
-    for byte in data:
-        crc ^= byte
-        for _ in range(8):
-            crc = crc >> 1 ^ (0x82f63b78 if crc & 1 else 0)
-    return crc ^ 0xffffffff
 
 
 def test_backlog(start):

@@ -260,10 +260,10 @@ class Tenant:
         grpc_wire.Channel.__init__(connection, self.token(node))
         return connection.send(grpc_wire.HELLO)
 
-    def shm(self, reads=True):
+    def shm(self, reads=True, main_queue=""):
         """Waits for the login. After a refusal, the result is a connection that is closed."""
         try:
-            return SharedMemory(self, shm_wire.Raw(self.node.socket, NAME, PASSWORD), reads)
+            return SharedMemory(self, shm_wire.Raw(self.node.socket, NAME, PASSWORD, main_queue), reads)
         except OSError as e:
             self.heard.append(f"{CLOSED}: {e}".encode())
         connection = Connection(self, socket.socket(), reads)

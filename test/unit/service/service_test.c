@@ -13,6 +13,7 @@
 #include <queue/base/directory.h>
 #include <queue/check/check.h>
 #include <queue/service.h>
+#include <queue/state.h>
 #include <service/channel.h>
 
 static uint64_t now_ns;
@@ -587,6 +588,40 @@ static void test_a_job_does_not_overtake_one_that_has_waited_for_the_inbox(void 
 	assert_string_equal(jobs[0].chunks, ".");
 }
 
+static void test_chosen_job_ids_do_not_share_a_hash_chain(void **state)
+{
+	/*
+	 * rp_hmap_chain() multiplies a key by the inverse of this number, and takes the top bits.
+	 */
+	const uint64_t inverse = 0xf1de83e19937733dull;
+	static struct job chosen[1000];
+	const struct rp_hmap *table;
+	unsigned longest = 0;
+
+	submit_job(0, "", 0);
+	for (uint64_t i = 1, count = 0; count < RP_ARRAY_SIZE(chosen); i++) {
+		struct rp_job_request request = {.queue = text("idle"),
+			.fields = {.ttl_us = 600000000, .job_id = i * inverse}};
+
+		if (request.fields.job_id <= INT64_MAX)
+			assert_int_equal(
+				rp_inbox_submit(&inbox, &chosen[count++].job, &request), 0);
+	}
+	run(1);
+	table = &directory_find(qs, inbox.subscriber.name, inbox.subscriber.hash)
+			 ->roles->state->replies.by_key;
+	assert_true(table->count > RP_ARRAY_SIZE(chosen));
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(chosen); i++) {
+		unsigned length = 0;
+
+		for (struct rp_hmap_node *n = *rp_hmap_chain(table, chosen[i].job.id.key); n;
+			n = n->next)
+			length++;
+		longest = RP_MAX(longest, length);
+	}
+	assert_in_range(longest, 1, 30);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, start, stop)
 
 int main(void)
@@ -608,6 +643,7 @@ int main(void)
 		TEST(test_a_requester_that_resumes_learns_of_a_late_refusal),
 		TEST(test_a_job_of_a_local_inbox_needs_neither_an_open_command_nor_a_flush),
 		TEST(test_a_job_does_not_overtake_one_that_has_waited_for_the_inbox),
+		TEST(test_chosen_job_ids_do_not_share_a_hash_chain),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

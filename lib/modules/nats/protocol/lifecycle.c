@@ -155,6 +155,14 @@ void nats_conn_fail(struct rp_nats_conn *conn, uint64_t *counter, const char *er
 	enter(conn, CONN_FAILING, CLOSING_NS);
 }
 
+/* Ends the sessions of a client that has gone. */
+static void end_lost_sessions(struct rp_nats_conn *conn)
+{
+	/* A client behind a broken network may still be running its jobs. */
+	nats_jobs_end(
+		conn, conn->protocol.has_timed_out ? RP_QUEUE_CLOSE_EVICTED : RP_QUEUE_CLOSE_LOST);
+}
+
 void nats_conn_part(struct rp_nats_conn *conn)
 {
 	if (conn->state >= CONN_PARTING) {
@@ -169,9 +177,7 @@ void nats_conn_part(struct rp_nats_conn *conn)
 		 * commands.
 		 */
 		nats_pullers_close(conn, RP_QUEUE_CLOSE_CRASHED);
-		/* A client behind a broken network may still be running its jobs. */
-		nats_jobs_end(conn, conn->protocol.has_timed_out ? RP_QUEUE_CLOSE_EVICTED
-								 : RP_QUEUE_CLOSE_LOST);
+		end_lost_sessions(conn);
 		enter(conn, CONN_PARTING, CLOSING_NS);
 	}
 }
@@ -325,6 +331,12 @@ void nats_conn_check(struct rp_nats_conn *conn)
 		nats_conn_fail(conn, &conn->nats->counters.stale_clients, "Stale Connection");
 		return;
 	}
+	/*
+	 * The client has gone, but the end of its input lies behind a command that waits. The jobs
+	 * of its sessions must not wait for that command.
+	 */
+	if (conn->state == CONN_OPEN && conn->output.has_ended && conn->work.is_paused)
+		end_lost_sessions(conn);
 	/* This node cannot serve a job session, so the connection leaves as in lame-duck mode. */
 	if (conn->state == CONN_OPEN && conn->jobs.must_move) {
 		start_leaving(conn);
