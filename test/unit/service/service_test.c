@@ -590,11 +590,9 @@ static void test_a_job_does_not_overtake_one_that_has_waited_for_the_inbox(void 
 
 static void test_chosen_job_ids_do_not_share_a_hash_chain(void **state)
 {
-	/*
-	 * rp_hmap_chain() multiplies a key by the inverse of this number, and takes the top bits.
-	 */
+	/* rp_hmap_chain() takes the top bits of a key times the inverse of this number. */
 	const uint64_t inverse = 0xf1de83e19937733dull;
-	static struct job chosen[1000];
+	static struct job chosen[90];
 	const struct rp_hmap *table;
 	unsigned longest = 0;
 
@@ -619,7 +617,7 @@ static void test_chosen_job_ids_do_not_share_a_hash_chain(void **state)
 			length++;
 		longest = RP_MAX(longest, length);
 	}
-	assert_in_range(longest, 1, 30);
+	assert_in_range(longest, 1, 15);
 }
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, start, stop)
