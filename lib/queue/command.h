@@ -49,6 +49,11 @@ enum rp_queue_command {
  * deletion of that stream has begun meanwhile.
  */
 #define RP_QUEUE_PUBLISH_STREAM 0x20
+/**
+ * The batch is one job that has been lost and is submitted again, and that precedes the other jobs
+ * of its priority and message group. A dispatcher of release 0.8 ignores the flag.
+ */
+#define RP_QUEUE_PUBLISH_RESUBMITTED 0x40
 
 struct RP_PACKED rp_queue_published {
 	uint64_t id; /**< For a duplicate, the id of the original. */

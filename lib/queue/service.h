@@ -400,7 +400,7 @@ struct rp_job_request {
 	struct rp_span queue;
 	struct rp_span key, value;
 	uint8_t message_flags; /**< RP_MESSAGE_RAW and RP_MESSAGE_ENCODED. */
-	uint8_t publish_flags; /**< RP_QUEUE_PUBLISH_FAIL_FAST and RP_QUEUE_PUBLISH_WAIT. */
+	uint8_t publish_flags; /**< RP_QUEUE_PUBLISH_FAIL_FAST, _WAIT and _RESUBMITTED. */
 	/** Within the limits of queue/fields.h and model/job_meta.h. The service sets `job_id`. */
 	struct rp_fields fields;
 	/**
@@ -488,7 +488,7 @@ struct rp_job {
 	 */
 	bool has_arrived;
 	struct submission *submission; /**< NULL once the submission has its result. */
-	struct job_control *control; /**< The last pause or cancellation, until its result. */
+	struct job_control *control;   /**< The last pause or cancellation, until its result. */
 };
 
 /** Prepares an inbox without jobs. `ops` must outlive the inbox, and `client` is copied. */
@@ -526,8 +526,8 @@ void rp_job_drop(struct rp_job *job);
 void rp_job_give_up(struct rp_job *job);
 
 /**
- * Withholds the credit of a job that has not been released, or grants the credit again. Of the calls
- * during the round trip of an earlier one, only the last takes effect.
+ * Withholds the credit of a job that has not been released, or grants the credit again. Of the
+ * calls during the round trip of an earlier one, only the last takes effect.
  */
 void rp_job_pause(struct rp_job *job, bool paused);
 

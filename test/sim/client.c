@@ -468,6 +468,7 @@ static struct rp_job_request *job_request(const struct sim_job *job, const char 
 		.key = key.value,
 		.value = job->value,
 		.message_flags = RP_MESSAGE_RAW,
+		.publish_flags = job->is_resubmitted ? RP_QUEUE_PUBLISH_RESUBMITTED : 0,
 		.fields = {.ttl_us = job->ttl_ns / RP_NS_PER_US,
 			.attributes = job->attributes,
 			.headers = {headers, rp_header_size(&key)},

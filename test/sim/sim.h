@@ -122,6 +122,7 @@ struct sim_job {
 	struct rp_attributes attributes; /**< The spans must outlive the job. */
 	enum rp_job_mode mode;
 	struct rp_rejoin rejoin; /**< For RP_JOB_REJOIN. */
+	bool is_resubmitted;
 
 	/* The simulator maintains the fields below. */
 	struct rp_list link;

@@ -111,7 +111,7 @@ static void end_if_doubtful(struct entry *entry)
 		orphan_set_deadline(entry);
 	if (entry->kind != ENTRY_JOB || entry->state == ENTRY_DISCARDING || entry->deliveries == 0)
 		return;
-	job_await_rejoin(entry);
+	job_await_all_rejoins(entry);
 	job_fail(entry, entry_loss_outcome(entry, RP_QUEUE_WORKER_LOST));
 }
 

@@ -82,8 +82,9 @@ struct entry {
 	 * For an assigned or fencing job: how long its reply queue will have been silent at the
 	 * next timer.
 	 */
-	uint32_t unanswered_ms;
-	uint8_t state : 3; /**< An enum entry_state. */
+	uint32_t unanswered_ms : 31;
+	uint32_t is_resubmitted : 1; /**< See order/precedence.h. */
+	uint8_t state : 3;	     /**< An enum entry_state. */
 	/** How often every consumer has rejected the message, up to BACKOFFS_MAX. */
 	uint8_t backoffs : 3;
 	/** The crashes of consumers that had the message, up to CRASHES_MAX. See trial.h. */

@@ -7,6 +7,7 @@
 #include <queue/order/affinity_index.h>
 #include <queue/order/group_depth.h>
 #include <queue/order/overtaken.h>
+#include <queue/order/precedence.h>
 #include <queue/order/share.h>
 
 /* Adds the message groups, which are listed by their size. */
@@ -102,8 +103,24 @@ static void add_group_depths(struct check *c, const struct group_depths *depths)
 	}
 }
 
+/* Adds the index of resubmitted jobs, and checks that the index has exactly the ready ones. */
+static void add_resubmitted(struct check *c, const struct state *s)
+{
+	uint64_t count =
+		check_tree(c, s->ready.resubmitted, /* before= */ NULL, "resubmitted jobs");
+	uint64_t listed = 0;
+
+	foreach_checked (e, c, &s->backlog.entry_list, struct entry, all) {
+		if (e->is_resubmitted && e->list)
+			listed++;
+	}
+	CHECK_EQUAL(c, "the resubmitted jobs that are ready have precedence", count, listed);
+	c->memory_bytes += count * memory_block_bytes(sizeof(struct resubmitted_job));
+}
+
 void order_inventory(struct check *c, const struct state *s)
 {
+	add_resubmitted(c, s);
 	add_message_groups(c, s);
 	if (s->group_depths)
 		add_group_depths(c, s->group_depths);
@@ -127,7 +144,9 @@ static void check_message_group(struct check *c, const struct message_group *g)
 	CHECK_EQUAL(c, invariant, g->entries, t->references);
 	CHECK_EQUAL(c, invariant, g->unacked, t->unacked);
 	CHECK_EQUAL(c, invariant, g->retrying, t->returned);
-	CHECK(c, g->ready > 0 || g->entries > 0, "a message group ends with its last message");
+	CHECK(c, g->ready > 0 || g->entries > 0 || g->held_until_ns,
+		"a message group ends with its last message or its hold");
+	CHECK(c, (g->held_until_ns != 0) == !rp_list_empty(&g->hold), "a held group is listed");
 	foreach_checked (l, c, &g->lists, struct ready_list, place)
 		CHECK(c, l->group == g && l->count > 0, "a message group has only its own lists");
 }

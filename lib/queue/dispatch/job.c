@@ -267,11 +267,26 @@ void job_fail(struct entry *e, enum rp_queue_outcome outcome)
 	backlog_discard(e->owner, &r, outcome);
 }
 
-void job_await_rejoin(const struct entry *e)
+/* Returns true if a started job may go on running, and so keeps its place in group_limit. */
+static bool may_be_rejoined_in_group(const struct entry *e)
+{
+	return e->message_group && e->mode != RP_JOB_PLAIN;
+}
+
+/* Keeps group_limit for a started job that is about to be interrupted, and may be rejoined. */
+static void job_await_rejoin(const struct entry *e)
 {
 	struct state *s = e->owner;
 
-	if (e->message_group && e->mode != RP_JOB_PLAIN)
+	if (may_be_rejoined_in_group(e))
+		ready_hold_group(s, e->message_group, s->qs->now_ns + consumer_resume_ns(s));
+}
+
+void job_await_all_rejoins(const struct entry *e)
+{
+	struct state *s = e->owner;
+
+	if (may_be_rejoined_in_group(e))
 		ready_hold_groups(s, s->qs->now_ns + consumer_resume_ns(s));
 }
 

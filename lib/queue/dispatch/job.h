@@ -56,8 +56,11 @@ void job_note_response(struct state *s, const struct rp_queue_job_responded *in)
 /** Ends a job or message with `outcome`, and revokes the delivery if a consumer has the message. */
 void job_fail(struct entry *e, enum rp_queue_outcome outcome);
 
-/** Keeps group_limit for a started job that is about to be interrupted, and may be rejoined. */
-void job_await_rejoin(const struct entry *e);
+/**
+ * Keeps group_limit after a takeover has found a started job that may be rejoined. All groups are
+ * held, because the log may lack the last deliveries of the lost dispatcher.
+ */
+void job_await_all_rejoins(const struct entry *e);
 
 /**
  * Ends a job whose reply stream is gone or out of reach. The job is only interrupted if its

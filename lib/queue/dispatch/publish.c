@@ -765,6 +765,19 @@ static void start_rejoin(struct state *s, const struct rp_rejoin *rejoin)
 	consumer_deliver_rejoin(consumer_find(s, rejoin->ticket.worker), &r);
 }
 
+/* Gives precedence to the message `id`, if the publish has enqueued that message as a job. */
+static void mark_resubmitted(struct state *s, uint64_t id)
+{
+	struct log_ref r;
+	struct entry *e;
+
+	if (!log_find(&s->backlog.log, id, &r))
+		return;
+	e = desc_entry(log_desc(&r));
+	if (e && e->kind == ENTRY_JOB)
+		ready_grant_precedence(e);
+}
+
 /* Returns true if a step would deliver a single plain message more cheaply. */
 static bool prefers_step(const struct state *s, uint64_t node)
 {
@@ -823,6 +836,8 @@ enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_qu
 		start_rejoin(s, job.meta.rejoin);
 	else if (head->count == 1 && !prefers_step(s, node))
 		is_delivered = consumers_deliver_new(s, /* job= */ NULL);
+	if (head->flags & RP_QUEUE_PUBLISH_RESUBMITTED)
+		mark_resubmitted(s, result->first_id);
 	/* A step also sends the dead letters of dropped messages, and routes chunks. */
 	if (is_delivered && rp_list_empty(&s->backlog.calls_due) && s->replies.by_key.count == 0)
 		queue_wake_by(s->qs, s->queue, s->sweep_ns);

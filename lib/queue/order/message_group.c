@@ -29,6 +29,7 @@ static struct message_groups *message_groups_new(struct state *s)
 	all->by_digest = (struct rp_hmap){.secret = &s->qs->config.hash_key};
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(all->by_size); i++)
 		rp_list_init(&all->by_size[i]);
+	rp_list_init(&all->held);
 	return all;
 }
 
@@ -50,6 +51,7 @@ static struct message_group *message_group_new(struct state *s, uint64_t digest)
 	g = memory_alloc(s->memory, sizeof(*g));
 	*g = (struct message_group){0};
 	rp_list_init(&g->lists);
+	rp_list_init(&g->hold);
 	rp_list_push_back(&s->message_groups->by_size[0], &g->by_size);
 	rp_hmap_add(&s->message_groups->by_digest, &g->by_digest, digest);
 	return g;
@@ -68,12 +70,17 @@ struct message_group *message_group_open(struct state *s, const struct rp_schedu
 	return g;
 }
 
-/* Frees a group that has no message, and the table together with its last group. */
+static bool message_group_is_idle(const struct message_group *g)
+{
+	return g->ready == 0 && g->entries == 0 && g->held_until_ns == 0;
+}
+
+/* Frees a group that is idle, and the table together with its last group. */
 static void message_group_free_if_idle(struct state *s, struct message_group *g)
 {
 	struct message_groups *all = s->message_groups;
 
-	if (g->ready > 0 || g->entries > 0)
+	if (!message_group_is_idle(g))
 		return;
 	rp_hmap_delete(&all->by_digest, &g->by_digest);
 	rp_list_remove(&g->by_size);
@@ -114,12 +121,38 @@ void message_group_drop_entry(struct state *s, struct message_group *g)
 	message_group_free_if_idle(s, g);
 }
 
+void message_group_hold(struct state *s, struct message_group *g, uint64_t until_ns)
+{
+	g->held_until_ns = until_ns;
+	rp_list_remove(&g->hold);
+	rp_list_push_back(&s->message_groups->held, &g->hold);
+}
+
+struct message_group *message_groups_first_held(const struct state *s)
+{
+	if (!s->message_groups || rp_list_empty(&s->message_groups->held))
+		return NULL;
+	return rp_list_entry(s->message_groups->held.next, struct message_group, hold);
+}
+
+struct message_group *message_group_end_hold(struct state *s, struct message_group *g)
+{
+	g->held_until_ns = 0;
+	rp_list_unlink(&g->hold);
+	if (!message_group_is_idle(g))
+		return g;
+	message_group_free_if_idle(s, g);
+	return NULL;
+}
+
 bool message_group_is_full(const struct state *s, const struct message_group *g)
 {
 	uint32_t limit = s->policy->group_limit;
 
 	if (limit == 0)
 		return false;
+	if (g->held_until_ns)
+		return true;
 	/* Only jobs are rejoined, so a queue of plain messages need not wait. */
 	if (s->ready.held_until_ns && s->backlog.job_count > 0)
 		return true;

@@ -4,9 +4,9 @@
 /*
  * The table of a queue's named message groups. group.h is about consumer groups instead.
  *
- * A group exists while one of its messages is on a ready list or has a side entry. A group is
- * identified by the digest of its name, because a queue on disk keeps only that digest in memory.
- * ready.c decides whose turn it is.
+ * A group exists while one of its messages is on a ready list or has a side entry, and while the
+ * group is held. A group is identified by the digest of its name, because a queue on disk keeps
+ * only that digest in memory. ready.c decides whose turn it is.
  *
  * Only the shard's thread may call these functions.
  */
@@ -25,7 +25,9 @@ struct message_group {
 	struct rp_list by_size; /**< A place on message_groups.by_size. */
 	/** The group's ready lists that have a message. */
 	struct rp_list lists;
-	uint8_t *name; /**< NULL until a message of the group has been in memory. */
+	struct rp_list hold;	/**< A place on message_groups.held, or on none. */
+	uint64_t held_until_ns; /**< The end of message_group_hold(), or else 0. */
+	uint8_t *name;		/**< NULL until a message of the group has been in memory. */
 	struct turn turn;
 	uint32_t ready;	   /**< The messages on `lists`. */
 	uint32_t entries;  /**< The entries that refer to the group. */
@@ -39,6 +41,7 @@ struct message_groups {
 	struct rp_hmap by_digest;
 	/** The groups by the number of significant bits in their `ready`, from 0 to 32. */
 	struct rp_list by_size[33];
+	struct rp_list held; /**< The groups that are held, in the order of their last holds. */
 };
 
 /** Returns the group of a message, or NULL if there is none. */
@@ -64,6 +67,15 @@ static inline void message_group_add_entry(struct message_group *g)
 
 /** Counts that an entry no longer refers to a group, and frees a group that is then idle. */
 void message_group_drop_entry(struct state *s, struct message_group *g);
+
+/** Lets a group count as full until `until_ns`, and keeps it even without a message. */
+void message_group_hold(struct state *s, struct message_group *g, uint64_t until_ns);
+
+/** Returns the group whose hold ends first, or NULL if no group is held. */
+struct message_group *message_groups_first_held(const struct state *s);
+
+/** Ends the hold of a group. Returns the group, or NULL if it was idle and has been freed. */
+struct message_group *message_group_end_hold(struct state *s, struct message_group *g);
 
 /** Returns true if the node lacks the memory for a further group of this queue. */
 bool message_groups_are_scarce(const struct state *s);

@@ -7,6 +7,7 @@
 #include <queue/order/affinity_index.h>
 #include <queue/order/message_group.h>
 #include <queue/order/overtaken.h>
+#include <queue/order/precedence.h>
 #include <queue/order/share.h>
 #include <queue/ready/group.h>
 #include <queue/ready/pool.h>
@@ -15,6 +16,8 @@
 
 /* The number of consumers that are compared for each delivery. */
 #define CHOICE_WIDTH 8
+/* The number of lists on which a delivery looks for a resubmitted job. */
+#define RESUBMITTED_LISTS_MAX 64
 /* A queue keeps this many empty lists for reuse. */
 #define EMPTY_LISTS_MIN 16
 #define EMPTY_LISTS_PER_POOL 2
@@ -409,10 +412,36 @@ static void review_hold(struct state *s)
 	s->ready.next_limit_check = s->ready.all.next;
 }
 
+void ready_hold_group(struct state *s, struct message_group *g, uint64_t until_ns)
+{
+	if (!s->policy->group_limit)
+		return;
+	message_group_hold(s, g, until_ns);
+	queue_wake_by(s->qs, s->queue, until_ns);
+}
+
+/* Ends the holds of single groups that are due, and asks for a step at the end of the next one. */
+static void review_group_holds(struct state *s)
+{
+	for (struct message_group *g = message_groups_first_held(s); g;
+		g = message_groups_first_held(s)) {
+		if (s->qs->now_ns < g->held_until_ns || !work_is_left(s->qs)) {
+			queue_wake_by(s->qs, s->queue, g->held_until_ns);
+			return;
+		}
+		work_spend(s->qs, RP_COST_STEP);
+		g = message_group_end_hold(s, g);
+		if (g)
+			ready_recheck_limit(s, g);
+	}
+}
+
 void ready_resume(struct state *s)
 {
 	if (s->ready.held_until_ns)
 		review_hold(s);
+	if (s->message_groups)
+		review_group_holds(s);
 	while (!rp_list_empty(&s->ready.postponed)) {
 		struct rp_list *first = rp_list_pop_front(&s->ready.postponed);
 
@@ -718,6 +747,8 @@ void ready_remove_entry(struct entry *e)
 {
 	if (e->owner->affinity_index)
 		affinity_index_remove(e);
+	if (e->is_resubmitted)
+		precedence_remove(e);
 	list_shrink(e->owner, e->list);
 	e->list = NULL;
 }
@@ -768,6 +799,16 @@ void ready_add(struct state *s, const struct log_ref *r, const struct rp_meta *n
 	list_grow(s, list, r, g);
 	if (e && s->affinity_index)
 		affinity_index_add(e, r);
+	if (e && e->is_resubmitted)
+		precedence_add(e);
+}
+
+void ready_grant_precedence(struct entry *e)
+{
+	RP_ASSERT(!e->is_resubmitted);
+	e->is_resubmitted = true;
+	if (e->list)
+		precedence_add(e);
 }
 
 /* ---- Edges ---- */
@@ -1074,6 +1115,12 @@ bool ready_fini(struct state *s)
 			return false;
 		work_spend(s->qs, RP_COST_ITEM);
 		list_free(s, rp_list_entry(s->ready.all.next, struct ready_list, link));
+	}
+	while (message_groups_first_held(s)) {
+		if (!work_is_left(s->qs))
+			return false;
+		work_spend(s->qs, RP_COST_STEP);
+		message_group_end_hold(s, message_groups_first_held(s));
 	}
 	/* Every pool was woken when it lost its last member or its group. */
 	while (!rp_list_empty(&s->pools.woken)) {
@@ -1509,6 +1556,25 @@ bool ready_suits(struct state *s, const struct ready_list *list, const struct co
 	if (c->pool->pulls && list->rank.level < LEVEL_PLAIN)
 		return false;
 	return pool_takes(s, c->pool, list) && !list_avoids(s, list, c);
+}
+
+struct entry *ready_find_resubmitted(const struct ready_list *list, const struct consumer *c)
+{
+	struct state *s = c->owner;
+	struct entry *e = NULL, *oldest = NULL;
+
+	for (unsigned i = 0; i < RESUBMITTED_LISTS_MAX; i++) {
+		e = precedence_next(s, list, e);
+		if (!e)
+			break;
+		work_spend(s->qs, RP_COST_STEP);
+		/* A suspect waits for a consumer of its own. */
+		if (e->list->has_suspects || !ready_suits(s, e->list, c))
+			continue;
+		if (!oldest || e->id < oldest->id)
+			oldest = e;
+	}
+	return oldest;
 }
 
 bool ready_is_outranked(

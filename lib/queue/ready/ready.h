@@ -127,6 +127,7 @@ struct ready {
 	struct rp_list rejected;  /**< The lists with rejectors that need no review. */
 	struct rp_list all;	  /**< All lists, oldest first. */
 	struct rp_list empty;	  /**< The lists that are kept for reuse, oldest first. */
+	struct tree_node *resubmitted;	  /**< See order/precedence.h, whose functions write it. */
 	struct rp_list *next_limit_check; /**< The next of `all` to check for a new limit. */
 	uint64_t held_until_ns;		  /**< The end of ready_hold_groups(), or else 0. */
 	uint32_t group_limit;		  /**< The limit that the groups were last checked for. */
@@ -161,6 +162,15 @@ void ready_add(struct state *s, const struct log_ref *r, const struct rp_meta *n
  * rp_queues.key.
  */
 bool ready_probe_space(struct state *s, const struct log_ref *r);
+
+/** Marks a new job as resubmitted, whether or not the job is on a list; see order/precedence.h. */
+void ready_grant_precedence(struct entry *e);
+
+/**
+ * Returns the oldest resubmitted job that the consumer `c` gets in place of the first job of
+ * `list`, or NULL. `c` is the result of ready_choose() for that list.
+ */
+struct entry *ready_find_resubmitted(const struct ready_list *list, const struct consumer *c);
 
 /** Takes a ready entry off its list. */
 void ready_remove_entry(struct entry *e);
@@ -222,6 +232,9 @@ void ready_on_policy(struct state *s);
  * may be running, and their rejoins have yet to arrive. Only a queue with group_limit is delayed.
  */
 void ready_hold_groups(struct state *s, uint64_t until_ns);
+
+/** Works as ready_hold_groups() for one group, whose job has been lost and may be rejoined. */
+void ready_hold_group(struct state *s, struct message_group *g, uint64_t until_ns);
 
 /** Lets the jobs that a broken path has kept from some workers try all workers again. */
 void ready_on_paths(struct state *s);

@@ -559,10 +559,9 @@ static bool allows_preference(const struct state *s, const struct ready_list *li
 	return list->rank.level < LEVEL_PLAIN && s->backlog.entries[ENTRY_READY] > 1;
 }
 
-/* Works as serve_consumer() for the job `next`, or for a job that the worker prefers to it. */
-static bool serve_preferred(struct consumer *c, struct entry *next)
+/* Works as serve_consumer() for a job on any list. */
+static bool serve_job(struct consumer *c, struct entry *e)
 {
-	struct entry *e = preference_choose(c, next);
 	struct log_ref r = entry_ref(e);
 
 	return serve_consumer(c, e->list, &r);
@@ -585,8 +584,14 @@ static bool serve_list(struct state *s, struct ready_list *list, const struct lo
 		trials_enlist(list, c);
 		return true;
 	}
+	if (s->ready.resubmitted) {
+		struct entry *resubmitted = ready_find_resubmitted(list, c);
+
+		if (resubmitted)
+			return serve_job(c, resubmitted);
+	}
 	if (allows_preference(s, list))
-		return serve_preferred(c, desc_entry(log_desc(r)));
+		return serve_job(c, preference_choose(c, desc_entry(log_desc(r))));
 	return serve_consumer(c, list, r);
 }
 

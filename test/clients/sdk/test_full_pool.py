@@ -120,6 +120,22 @@ def test_its_lost_leg_does_not_keep_an_idempotent_job_out_of_a_full_queue(trio):
         assert trio.runs(name) == 1
 
 
+@pytest.mark.parametrize("sdk", ["go", long("python")])
+def test_a_resubmitted_job_precedes_the_backlog(trio):
+    (home, victim, _), gate = trio.cluster.nodes, Gate()
+    worker = trio.worker(home, slots=1)
+    near, far = trio.requester(home), trio.requester(victim)
+    running = trio.hold(near, gate)
+    lost, *backlog = submit_in_order(trio, [far, near, near], "idempotent=1")
+    first_ids = trio.job_ids()
+
+    victim.kill()
+    wait_until("the job has been submitted again", lambda: set(trio.job_ids()) - set(first_ids))
+    gate.open()
+    near.expect(backlog[-1], chunks(16))
+    assert starts(worker) == [running, lost, *backlog]
+
+
 @both_sdks
 def test_a_lost_job_runs_ahead_of_its_credit_up_to_a_limit(lone):
     node, gate = lone.cluster.nodes[0], Gate()
@@ -224,6 +240,27 @@ def test_group_limit_waits_for_a_rejoin(trio, durability, lost):
         eager.expect(eager.start("q", SHORT, TIMEOUT, "idempotent=1"), chunks(16))
         if lost == "caller":
             trio.wait_jobs(1)
+    trio.wait_counted("rejoined", 1)
+    assert trio.runs(second) == 0
+    gate.open()
+    slow.expect(first, HELD)
+    eager.expect(second, chunks(16))
+
+
+@pytest.mark.parametrize("sdk", ["go"])
+def test_a_lost_job_holds_only_its_own_group(trio):
+    """The held group has no message when the hold begins."""
+    (home, victim, _), gate = trio.cluster.nodes, Gate()
+    home.run_ctl("queue", "set", "q", "group_limit=1", "resume_ms=30000")
+    trio.worker(home, slots=3)
+    slow, eager = trio.requester(victim), trio.requester(home)
+    first = trio.hold(slow, gate, "group=account")
+
+    with faults.frozen(slow.process):
+        victim.kill()
+        trio.wait_jobs(0)
+        second, = submit_in_order(trio, [eager], "group=account")
+        eager.expect(eager.start("q", SHORT, TIMEOUT, "group=other"), chunks(16))
     trio.wait_counted("rejoined", 1)
     assert trio.runs(second) == 0
     gate.open()

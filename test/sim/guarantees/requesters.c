@@ -144,6 +144,7 @@ static void resubmit(const struct job *j)
 	snprintf(job.key, sizeof(job.key), "%u", m->number);
 	job.value = (struct rp_span){checker_value(m), m->length};
 	job.attributes = m->attributes;
+	job.is_resubmitted = true;
 	submit(j->requester, m, &job, history)->resubmissions_left = j->resubmissions_left - 1;
 }
 

@@ -177,10 +177,10 @@ void cluster_submit(struct cluster *c, unsigned node, const char *queue, enum rp
 	rp_queue_submit(shard_of(n, queue)->qs, &request, fixed, rest, c->now_ns);
 }
 
-void cluster_publish(struct cluster *c, unsigned node, const char *queue,
-	const struct rp_message *m, cluster_done *done, void *ctx)
+void cluster_publish_with(struct cluster *c, unsigned node, const char *queue,
+	const struct rp_message *m, uint8_t flags, cluster_done *done, void *ctx)
 {
-	struct rp_queue_publish head = {.count = 1, .flags = RP_QUEUE_PUBLISH_WAIT};
+	struct rp_queue_publish head = {.count = 1, .flags = RP_QUEUE_PUBLISH_WAIT | flags};
 	uint8_t *batch = allocate(rp_message_size(m));
 
 	rp_message_write(batch, m);
@@ -188,6 +188,12 @@ void cluster_publish(struct cluster *c, unsigned node, const char *queue,
 		(struct rp_span){(uint8_t *)&head, sizeof(head)},
 		(struct rp_span){batch, rp_message_size(m)}, done, ctx);
 	free(batch);
+}
+
+void cluster_publish(struct cluster *c, unsigned node, const char *queue,
+	const struct rp_message *m, cluster_done *done, void *ctx)
+{
+	cluster_publish_with(c, node, queue, m, /* flags= */ 0, done, ctx);
 }
 
 void cluster_ack(struct cluster *c, unsigned node, const char *queue, uint16_t consumer,

@@ -184,6 +184,10 @@ void cluster_submit(struct cluster *c, unsigned node, const char *queue, enum rp
 void cluster_publish(struct cluster *c, unsigned node, const char *queue,
 	const struct rp_message *m, cluster_done *done, void *ctx);
 
+/** Works as cluster_publish(), with further flags for struct rp_queue_publish. */
+void cluster_publish_with(struct cluster *c, unsigned node, const char *queue,
+	const struct rp_message *m, uint8_t flags, cluster_done *done, void *ctx);
+
 /** Opens the reply stream of a job and then publishes the job, as a node's queue proxy does. */
 void cluster_submit_job(struct cluster *c, unsigned node, const char *queue, const char *reply,
 	uint64_t job_id, const char *key, uint64_t ttl_ns, cluster_done *done, void *ctx);

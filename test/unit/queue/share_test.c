@@ -37,7 +37,8 @@ static struct tenant {
 	unsigned first_key, key_count;
 	uint64_t pause_ns; /* The time between the end of a job and the next submission. */
 	bool has_stopped;
-	bool cancels; /* Each job is cancelled at the start, and the handler runs on. */
+	bool resubmits; /* Each job is marked as resubmitted. */
+	bool cancels;	/* Each job is cancelled at the start, and the handler runs on. */
 } tenants[TENANTS_MAX];
 
 static struct job {
@@ -83,10 +84,10 @@ static void submit(void *tenant)
 	if (t->need)
 		f.meta = (struct rp_meta){.need_count = 1, .need = {text(t->need)}};
 	flags = rp_fields_write(fields, &f);
-	cluster_publish(c, 0, "q",
+	cluster_publish_with(c, 0, "q",
 		&(struct rp_message){text("k"), {fields, rp_fields_size(&f)},
 			{(uint8_t *)&index, sizeof(index)}, flags},
-		expect_ok, NULL);
+		t->resubmits ? RP_QUEUE_PUBLISH_RESUBMITTED : 0, expect_ok, NULL);
 }
 
 static void report(uint16_t worker, uint32_t busy)
@@ -572,6 +573,82 @@ static void test_affinity_does_not_defeat_fair_sharing(void **state)
 	cluster_fini(c);
 }
 
+/* ---- Resubmitted jobs ---- */
+
+static void expect_starts(const unsigned *indexes, unsigned count)
+{
+	assert_int_equal(started_count, count);
+	for (unsigned i = 0; i < count; i++)
+		assert_int_equal(started[i] - jobs, indexes[i]);
+}
+
+/* The needs put the jobs on two lists. */
+static void test_resubmitted_jobs_precede_their_group_in_their_own_order(void **state)
+{
+	for (unsigned variant = 0; variant < 4; variant++) {
+		struct tenant t = {"a", .run_ns = SHORT_NS, .has_stopped = true};
+
+		if (variant & 1)
+			t.group[0] = '\0';
+		start((struct rp_queue_policy){.group_limit = variant & 2 ? 1 : 0});
+		add_tenant(t, 3);
+		t.resubmits = true;
+		add_tenant(t, 1);
+		t.need = "gpu";
+		add_tenant(t, 2);
+		t.need = NULL;
+		add_tenant(t, 1);
+		add_workers(1, 1, "gpu");
+		run_for(SEC);
+		expect_starts((const unsigned[]){3, 4, 5, 6, 0, 1, 2}, 7);
+		cluster_fini(c);
+	}
+}
+
+static void test_a_resubmitted_job_waits_for_a_higher_priority(void **state)
+{
+	struct tenant t = {.run_ns = SHORT_NS, .has_stopped = true};
+
+	start((struct rp_queue_policy){0});
+	add_tenant(t, 1);
+	t.resubmits = true;
+	add_tenant(t, 1);
+	add_tenant((struct tenant){.priority = 1, .run_ns = SHORT_NS, .has_stopped = true}, 2);
+	add_workers(1, 1, "any");
+	run_for(SEC);
+	expect_starts((const unsigned[]){2, 3, 1, 0}, 4);
+	cluster_fini(c);
+}
+
+static void test_a_resubmitted_job_goes_only_to_a_capable_worker(void **state)
+{
+	struct tenant t = {.run_ns = SHORT_NS, .has_stopped = true};
+
+	start((struct rp_queue_policy){0});
+	add_tenant(t, 2);
+	t.resubmits = true;
+	t.need = "gpu";
+	add_tenant(t, 1);
+	add_workers(1, 1, "cpu");
+	run_for(SEC);
+	expect_starts((const unsigned[]){0, 1}, 2);
+	cluster_fini(c);
+}
+
+static void test_a_group_gains_nothing_by_resubmitting(void **state)
+{
+	const struct tenant *plain, *eager;
+
+	start((struct rp_queue_policy){0});
+	plain = add_tenant((struct tenant){"plain", .run_ns = SHORT_NS}, 20);
+	eager = add_tenant((struct tenant){"eager", .run_ns = LONG_NS, .resubmits = true}, 20);
+	add_workers(2, 4, "any");
+	expect_halves(plain, eager, 8);
+	cluster_fini(c);
+}
+
+/* ---- Memory ---- */
+
 static void test_a_drained_queue_frees_its_accounts_and_its_index(void **state)
 {
 	uint64_t idle_bytes;
@@ -617,6 +694,10 @@ int main(int argc, char **argv)
 		cmocka_unit_test(test_affinity_keeps_the_order_of_limited_groups),
 		cmocka_unit_test(test_affinity_does_not_cross_priorities),
 		cmocka_unit_test(test_affinity_does_not_defeat_fair_sharing),
+		cmocka_unit_test(test_resubmitted_jobs_precede_their_group_in_their_own_order),
+		cmocka_unit_test(test_a_resubmitted_job_waits_for_a_higher_priority),
+		cmocka_unit_test(test_a_resubmitted_job_goes_only_to_a_capable_worker),
+		cmocka_unit_test(test_a_group_gains_nothing_by_resubmitting),
 		cmocka_unit_test(test_a_drained_queue_frees_its_accounts_and_its_index),
 	};
 

@@ -828,6 +828,7 @@ static bool leg_apply(const struct requester *r, const struct leg *leg,
 		return false;
 	if (leg->kind == LEG_REJOIN)
 		return make_rejoin(conn, request, &leg->rejoin, error);
+	request->publish_flags |= RP_QUEUE_PUBLISH_RESUBMITTED;
 	return true;
 }
 
