@@ -5,9 +5,11 @@
  *
  * Visible and hidden keys are in two AVL trees. Each node counts the live keys in its subtree, so a
  * range can be counted, and deleted keys skipped, in logarithmic time. Each node also sums the
- * weights (share.h) of its subtree. This file also does the reference counting and the memory
- * accounting of keys and versions.
+ * weights (share.h) of its subtree, and knows the subtree's latest change. This file also does the
+ * reference counting and the memory accounting of keys and versions.
  */
+
+#include <stdlib.h>
 
 #include <base/util/cost.h>
 #include <kv/mvcc/share.h>
@@ -20,13 +22,16 @@ static void index_augment(struct kv_node *n)
 
 	k->live_below = k->live;
 	k->weight_below = k->weight;
+	k->changed_below = k->changed;
 	if (n->left) {
 		k->live_below += kv_key_of(n->left)->live_below;
 		k->weight_below += kv_key_of(n->left)->weight_below;
+		k->changed_below = RP_MAX(k->changed_below, kv_key_of(n->left)->changed_below);
 	}
 	if (n->right) {
 		k->live_below += kv_key_of(n->right)->live_below;
 		k->weight_below += kv_key_of(n->right)->weight_below;
+		k->changed_below = RP_MAX(k->changed_below, kv_key_of(n->right)->changed_below);
 	}
 }
 
@@ -36,6 +41,14 @@ static void key_add_weight(struct rp_kv_key *k, int64_t amount)
 	k->weight += (uint64_t)amount;
 	for (struct kv_node *n = &k->node; n; n = n->parent)
 		kv_key_of(n)->weight_below += (uint64_t)amount;
+}
+
+/* Records that a key in a tree has got a version with `revision`. */
+static void key_set_changed(struct rp_kv_key *k, int64_t revision)
+{
+	k->changed = revision;
+	for (; k && k->changed_below < revision; k = kv_key_of(k->node.parent))
+		k->changed_below = revision;
 }
 
 void kv_index_init(struct rp_kv *kv)
@@ -90,13 +103,15 @@ struct rp_kv_key *kv_any_find(const struct rp_kv *kv, struct rp_span key)
 }
 
 /*
- * The weights do not count. The cost must not change, because every release must reach the quota
- * at the same write of a Raft log.
+ * The weights and the revisions do not count. The cost must not change, because every release must
+ * reach the quota at the same write of a Raft log.
  */
 static size_t key_cost(const struct rp_kv_key *k)
 {
-	return sizeof(*k) - sizeof(k->weight) - sizeof(k->weight_below) + k->length +
-	       KV_MALLOC_OVERHEAD;
+	size_t uncounted = sizeof(k->weight) + sizeof(k->weight_below) + sizeof(k->changed) +
+			   sizeof(k->changed_below);
+
+	return sizeof(*k) - uncounted + k->length + KV_MALLOC_OVERHEAD;
 }
 
 static size_t version_cost(const struct rp_kv_version *v)
@@ -248,6 +263,57 @@ uint64_t kv_tree_count_live(const struct kv_tree *t, const struct kv_selector *s
 	return high > low ? high - low : 0;
 }
 
+/* Appends a key's changes to `out`. Returns false if the list would be longer than `max`. */
+static bool key_changes(
+	const struct rp_kv_key *k, int64_t from, uint32_t max, struct kv_changes *out)
+{
+	uint32_t first;
+
+	if (k->changed < from)
+		return true;
+	first = kv_key_versions_until(k, from - 1);
+	if (k->version_count - first > max - out->count)
+		return false;
+	for (uint32_t i = first; i < k->version_count; i++)
+		out->revisions[out->count++] = k->versions[i]->mod_revision;
+	return true;
+}
+
+/* Calls key_changes() for the selected keys in the subtree of `k`, until that function fails. */
+static bool subtree_changes(const struct rp_kv_key *k, const struct kv_selector *s, int64_t from,
+	uint32_t max, struct kv_changes *out)
+{
+	for (; k && k->changed_below >= from; k = kv_key_of(k->node.right)) {
+		out->visits++;
+		if (kv_bytes_compare(k->bytes, k->length, s->start.data, s->start.length) < 0)
+			continue;
+		if (!subtree_changes(kv_key_of(k->node.left), s, from, max, out))
+			return false;
+		if (!kv_selector_below_end(s, k))
+			break;
+		if (!key_changes(k, from, max, out))
+			return false;
+	}
+	return true;
+}
+
+static int revision_compare(const void *a, const void *b)
+{
+	int64_t first = *(const int64_t *)a, second = *(const int64_t *)b;
+
+	return (first > second) - (first < second);
+}
+
+bool kv_index_changes(const struct rp_kv *kv, const struct kv_selector *s, int64_t from,
+	uint32_t max, struct kv_changes *out)
+{
+	out->count = out->visits = 0;
+	if (!subtree_changes(kv_key_of(kv->index.root), s, from, max, out))
+		return false;
+	qsort(out->revisions, out->count, sizeof(out->revisions[0]), revision_compare);
+	return true;
+}
+
 void kv_key_unref(struct rp_kv_key *k)
 {
 	RP_ASSERT(k->references > 0);
@@ -337,6 +403,7 @@ void kv_key_append(struct rp_kv *kv, struct rp_kv_key *k, struct rp_kv_version *
 	size_t history_count = (size_t)v->deleted + k->live;
 
 	key_add_weight(k, (int64_t)(version_cost(v) + history_count * RP_KV_HISTORY_WEIGHT));
+	key_set_changed(k, v->mod_revision);
 	if (k->live && !k->hidden)
 		kv->stats.bytes_in_use -= key_in_use(k);
 	if (k->version_count == k->version_size) {

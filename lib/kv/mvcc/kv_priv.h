@@ -43,6 +43,8 @@
 /** The limits of a batch of past events that a watcher receives in a single callback. */
 #define KV_CATCH_UP_REVISIONS 1000
 #define KV_CATCH_UP_BYTES (1u << 20)
+/** The most changes that a search of the index lists. */
+#define KV_CHANGES_MAX 2048u
 /** See kv_compared_max() and kv_compare_cost(). */
 #define KV_COMPARED_BASE (512ull << 20)
 #define KV_COMPARED_FREE 256
@@ -60,6 +62,8 @@ struct rp_kv_key {
 	uint64_t live_below; /**< live keys in this subtree, this one included */
 	/** the weight (share.h) of this key, and of this subtree with this key */
 	uint64_t weight, weight_below;
+	/** the revision of the latest change of this key, and of this subtree with this key */
+	int64_t changed, changed_below;
 	uint32_t references;
 	uint32_t length;
 	uint32_t version_count, version_size;
@@ -131,6 +135,8 @@ struct rp_kv_watcher {
 	bool endless; /**< the range has no upper bound */
 	/** the first undelivered revision; only a lower bound while synced */
 	int64_t next_revision;
+	/** the events to read from the logs before the index is searched again */
+	uint32_t search_after_events;
 	uint32_t hit_first, hit_last; /**< the watcher's list in kv->hits during a commit */
 	uint32_t start_length, end_length;
 	uint8_t bytes[]; /**< start, then end; a single key ends at the key plus a zero byte */
@@ -254,6 +260,23 @@ struct rp_kv_key *kv_tree_lower(const struct kv_tree *t, struct rp_span key, boo
 
 /** Counts the selected live keys in logarithmic time, from the subtree counts. */
 uint64_t kv_tree_count_live(const struct kv_tree *t, const struct kv_selector *s);
+
+/** The result of kv_index_changes(). */
+struct kv_changes {
+	uint32_t count;
+	uint32_t visits; /**< the keys that the search has visited */
+	int64_t revisions[KV_CHANGES_MAX];
+};
+
+/**
+ * Lists the revision of each version that the selected keys have from revision `from` on, in
+ * ascending order. The keys that have not changed since then add only logarithmic time.
+ *
+ * @param max At most KV_CHANGES_MAX.
+ * @return False if there are more than `max` such versions. The list is then incomplete.
+ */
+bool kv_index_changes(const struct rp_kv *kv, const struct kv_selector *s, int64_t from,
+	uint32_t max, struct kv_changes *out);
 
 /** Removes a key from its tree if the key has no versions and no tombstone. May free `k`. */
 void kv_index_reap(struct rp_kv *kv, struct rp_kv_key *k);

@@ -5,8 +5,9 @@
  *
  * Synced watchers are in an interval tree that is ordered by range start. A commit looks up each
  * changed key in the tree, groups the matches ("hits") by watcher, and calls each watcher once.
- * Unsynced watchers read batches from the commit logs until they reach the current revision. Their
- * owners take turns, and so do the watchers of one owner.
+ * Unsynced watchers read batches from the commit logs until they reach the current revision. If a
+ * watcher's range has few changes, the index says which commits to read. The owners of unsynced
+ * watchers take turns, and so do the watchers of one owner.
  */
 
 #include <errno.h>
@@ -18,6 +19,8 @@
 
 /* Bounds the memory of a commit's hits. Watchers beyond the bound catch up from the log. */
 #define WATCH_HITS_MAX (1u << 16)
+/* Finding a change through the index costs about as much as reading this many commits in a row. */
+#define WATCH_SEARCH_COST 16
 
 static struct rp_kv_watcher *watcher_of(struct kv_node *n)
 {
@@ -113,6 +116,7 @@ static void watcher_enter(struct rp_kv_watcher *w, enum kv_watch_state state)
 	w->state = state;
 	switch (state) {
 	case KV_WATCH_SYNCED:
+		w->search_after_events = 0;
 		intervals_insert(kv, w);
 		break;
 	case KV_WATCH_UNSYNCED:
@@ -410,19 +414,33 @@ static void batch_add(
 	*budget -= RP_MIN(*budget, 1 + c->count);
 }
 
+/* Sets the position in each log to the first commit from `revision` on that is not compacted. */
+static void logs_seek(const struct kv_log *const logs[2], uint64_t at[2], int64_t revision)
+{
+	for (unsigned i = 0; i < 2; i++)
+		at[i] = kv_log_below(logs[i], RP_MAX(revision, logs[i]->compacted));
+}
+
+/* Returns the revision of the change at `position`, or INT64_MAX past the end. */
+static int64_t change_at(const struct kv_changes *changes, uint32_t position)
+{
+	return position < changes->count ? changes->revisions[position] : INT64_MAX;
+}
+
 /*
  * Collects a watcher's events from both logs into kv->outgoing, in complete revisions, and returns
- * their number. Starts at `*revision`, and leaves the first unread revision there.
+ * their number. Starts at `*revision`, and leaves the first unread revision there. Reads only the
+ * commits that `changes` lists, or all commits if `changes` is NULL.
  */
-static uint32_t watcher_collect(
-	struct rp_kv *kv, struct rp_kv_watcher *w, int64_t *revision, uint32_t *budget)
+static uint32_t watcher_collect(struct rp_kv *kv, struct rp_kv_watcher *w,
+	const struct kv_changes *changes, int64_t *revision, uint32_t *budget)
 {
 	const struct kv_log *logs[] = {&kv->log, &kv->short_log};
+	uint32_t next_change = 0;
 	struct batch b = {0};
 	uint64_t at[2];
 
-	for (unsigned i = 0; i < 2; i++)
-		at[i] = kv_log_below(logs[i], RP_MAX(*revision, logs[i]->compacted));
+	logs_seek(logs, at, changes ? change_at(changes, 0) : *revision);
 	for (;;) {
 		const struct kv_commit *c[] = {
 			kv_log_at(logs[0], at[0]), kv_log_at(logs[1], at[1])};
@@ -445,6 +463,11 @@ static uint32_t watcher_collect(
 			}
 		}
 		b.revisions += b.count > before;
+		if (!changes)
+			continue;
+		while (change_at(changes, next_change) <= *revision)
+			next_change++;
+		logs_seek(logs, at, change_at(changes, next_change));
 	}
 }
 
@@ -486,12 +509,34 @@ int64_t kv_watch_short_history_needed(const struct rp_kv *kv)
 }
 
 /*
+ * Lists the changes that a watcher has yet to receive. Returns false if they are so many that the
+ * watcher should read all commits.
+ */
+static bool watcher_search(
+	struct rp_kv_watcher *w, const struct kv_selector *s, struct kv_changes *changes)
+{
+	int64_t unread = RP_MAX(w->kv->revision - w->next_revision, 0);
+	uint32_t max = (uint32_t)RP_MIN(1 + unread / WATCH_SEARCH_COST, (int64_t)KV_CHANGES_MAX);
+
+	changes->count = changes->visits = 0;
+	if (w->search_after_events > 0)
+		return false;
+	if (kv_index_changes(w->kv, s, w->next_revision, max, changes))
+		return true;
+	/* The range has at least this many events, and delivering them pays for the next search. */
+	w->search_after_events = max;
+	return false;
+}
+
+/*
  * Sends a batch of past events to an unsynced watcher, or ends the watcher if they are compacted.
  */
 static void watcher_catch_up(struct rp_kv *kv, struct rp_kv_watcher *w, uint32_t *budget)
 {
 	const struct kv_selector s = watcher_selector(w);
 	int64_t revision = w->next_revision, compacted = kv_compacted_for(kv, &s);
+	struct kv_changes changes;
+	bool is_listed;
 	uint32_t count;
 
 	if (revision < compacted) {
@@ -500,7 +545,11 @@ static void watcher_catch_up(struct rp_kv *kv, struct rp_kv_watcher *w, uint32_t
 		w->ops->on_compacted(w->ctx, w, compacted);
 		return;
 	}
-	count = watcher_collect(kv, w, &revision, budget);
+	is_listed = watcher_search(w, &s, &changes);
+	count = watcher_collect(kv, w, is_listed ? &changes : NULL, &revision, budget);
+	/* The search is charged last, so that it cannot use up the budget of its own batch. */
+	*budget -= RP_MIN(*budget, changes.visits + changes.count);
+	w->search_after_events -= RP_MIN(w->search_after_events, count);
 	if (count > 0 && !w->ops->on_events(w->ctx, w, kv->revision, kv->outgoing, count)) {
 		if (w->state == KV_WATCH_UNSYNCED)
 			watcher_set_state(w, KV_WATCH_BLOCKED);

@@ -326,6 +326,120 @@ static void test_ten_thousand(void **state)
 	assert_int_equal(l.calls, 4);
 }
 
+/* Counts and hashes events that are too many for a struct log. */
+struct digest {
+	uint64_t count, hash;
+};
+
+static bool on_digest_events(void *ctx, struct rp_kv_watcher *w, int64_t revision,
+	const struct rp_kv_event *events, uint32_t count)
+{
+	struct digest *d = ctx;
+
+	d->count += count;
+	for (uint32_t i = 0; i < count; i++)
+		d->hash = d->hash * 1000003 + (uintptr_t)events[i].kv;
+	return true;
+}
+
+static void watch_digest(
+	struct rp_kv *kv, struct digest *d, const char *key, const char *end, int64_t start)
+{
+	static const struct rp_kv_watch_ops digest_ops = {.on_events = on_digest_events};
+	const struct rp_kv_watch_options o = {.key = S(key),
+		.end = S(end),
+		.start_revision = start,
+		.ops = &digest_ops,
+		.ctx = d};
+
+	assert_non_null(rp_kv_watch(kv, &o));
+}
+
+static void put_numbered(struct rp_kv *kv, const char *prefix, int number)
+{
+	char key[32];
+
+	snprintf(key, sizeof(key), "%s%05d", prefix, number);
+	kv_put(kv, key, "");
+}
+
+/* Returns the number of steps, with a budget of 100 each, in which a watcher gets its events. */
+static int resume_steps(
+	struct rp_kv *kv, const char *key, const char *end, int64_t start, int events)
+{
+	struct digest d = {0};
+	int steps = 1;
+
+	watch_digest(kv, &d, key, end, start);
+	while (rp_kv_step(kv, 100))
+		steps++;
+	assert_int_equal(d.count, events);
+	return steps;
+}
+
+/* Reading the whole history takes 1,000 steps. */
+static void test_resume_passes_over_other_keys(void **state)
+{
+	struct rp_kv *kv = *state;
+	int64_t start;
+
+	for (int i = 0; i < 5000; i++) {
+		put_numbered(kv, "idle/", i);
+		put_numbered(kv, "rare/", i);
+	}
+	start = rp_kv_revision(kv) + 1;
+	for (int i = 0; i < 3000; i++)
+		put_numbered(kv, "burst/", i);
+	for (int i = 0; i < 50000; i++) {
+		put_numbered(kv, "other/", i % 5000);
+		if (i % 500 == 0)
+			put_numbered(kv, "rare/", i / 10);
+	}
+	assert_int_equal(resume_steps(kv, "missing", "", start, 0), 1);
+	assert_int_equal(resume_steps(kv, "idle/", "idle0", start, 0), 1);
+	assert_int_equal(resume_steps(kv, "rare/02500", "", start, 1), 1);
+	assert_in_range(resume_steps(kv, "rare/", "rare0", start, 100), 1, 3);
+	assert_in_range(resume_steps(kv, "burst/", "burst0", start, 3000), 30, 100);
+}
+
+/* Inserts and compactions rotate the index, which must still find every change. */
+static void test_resume_equals_live(void **state)
+{
+	enum { WATCHERS = 100, KEYS = 2000 };
+	struct digest live[WATCHERS] = {0}, resumed[WATCHERS] = {0};
+	char keys[WATCHERS][16], ends[WATCHERS][16], key[16], end[16];
+	struct rp_kv *kv = *state;
+	int64_t starts[WATCHERS];
+	unsigned seed = 1;
+
+	for (int w = -WATCHERS; w < WATCHERS; w++) {
+		for (int i = 0; i < 100; i++) {
+			int number = rand_r(&seed) % KEYS;
+
+			snprintf(key, sizeof(key), "k%05d", number);
+			snprintf(end, sizeof(end), "k%05d", number + 5);
+			if (rand_r(&seed) % 8 == 0)
+				kv_delete(kv, key, end);
+			else
+				kv_put(kv, key, "");
+		}
+		if (w < 0)
+			continue;
+		int first = rand_r(&seed) % KEYS;
+
+		snprintf(keys[w], sizeof(keys[w]), "k%05d", first);
+		snprintf(ends[w], sizeof(ends[w]), "k%05d", first + (1 << w % 11));
+		starts[w] = rp_kv_revision(kv) + 1;
+		watch_digest(kv, &live[w], keys[w], ends[w], 0);
+	}
+	rp_kv_compact(kv, starts[0]);
+	kv_settle(kv);
+	for (int w = 0; w < WATCHERS; w++)
+		watch_digest(kv, &resumed[w], keys[w], ends[w], starts[w]);
+	kv_settle(kv);
+	assert_memory_equal(live, resumed, sizeof(live));
+}
+
 /* Creates a store with the short-history range ["q", "r"). Revision 2 writes both kinds of key. */
 static struct rp_kv *short_history_store(void)
 {
@@ -405,6 +519,8 @@ int main(void)
 		T(test_cancel_inside),
 		T(test_refused),
 		T(test_ten_thousand),
+		T(test_resume_passes_over_other_keys),
+		T(test_resume_equals_live),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
