@@ -111,7 +111,7 @@ static void greet(struct rp_raft *r)
 
 		if (node == r->id)
 			continue;
-		raft_send_numbers(r, node, WIRE_HELLO, NULL, 0);
+		raft_send_greeting(r, node);
 		raft_force_announce(r, node);
 	}
 }

@@ -335,6 +335,12 @@ bool raft_message_send(struct rp_raft *r, uint64_t node);
 bool raft_send_numbers(struct rp_raft *r, uint64_t node, enum raft_wire_type type,
 	const uint64_t *numbers, unsigned count);
 
+/**
+ * Sends a WIRE_HELLO to another member. A greeting promises nothing, so it also leaves a member
+ * that cannot store its term, and such a member learns of its removal too.
+ */
+void raft_send_greeting(struct rp_raft *r, uint64_t node);
+
 /** Sends a message that libraft has produced. */
 void raft_send_library(struct rp_raft *r, const struct raft_message *m);
 

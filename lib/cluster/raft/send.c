@@ -2,7 +2,7 @@
 
 /*
  * Keeps the table of peers, and encodes and sends messages. No message leaves while the term or the
- * vote in memory is newer than that on the disk.
+ * vote in memory is newer than that on the disk, except for a greeting with the disk's term.
  */
 
 #include "raft_priv.h"
@@ -166,6 +166,13 @@ bool raft_send_numbers(struct rp_raft *r, uint64_t node, enum raft_wire_type typ
 	const uint64_t *numbers, unsigned count)
 {
 	return send_numbers_in(r, node, type, r->lib.current_term, numbers, count);
+}
+
+void raft_send_greeting(struct rp_raft *r, uint64_t node)
+{
+	if (r->status.end == RP_RAFT_END_NONE)
+		transmit(r, node,
+			rp_bytebuf_span(raft_message_begin(r, WIRE_HELLO, r->durable_term)));
 }
 
 /* Sends entries in messages of about chunk_bytes. libraft limits only the number of entries. */

@@ -53,6 +53,11 @@ bool control_turns_clients_away(const struct control_phase *phase)
 	/* In broadcast mode, the peers use the client URLs too. */
 	if (!raft->kv)
 		return false;
+	/*
+	 * A removed member has no leader although the cluster works. A hung disk delays its exit.
+	 */
+	if (raft->status->end == RP_RAFT_END_REMOVED)
+		return true;
 	/* No other member could do better, and a refusal tells the client why. */
 	if (raft->status->voters == 1 || raft->lacks_majority)
 		return false;

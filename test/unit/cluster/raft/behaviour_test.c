@@ -270,6 +270,31 @@ static void test_full_leader(void)
 	CHECK(status_of(follower)->proposals_failed == 0, "a healthy member refuses a write");
 }
 
+/* The old leader cannot store the term of its successor. */
+static void check_removed_leader_ends(void)
+{
+	clients_put(follower, 0);
+	harness_run(7000 * MS);
+	CHECK(leader->raft->durable_term < status_of(leader)->term,
+		"the member has stored its term");
+	clients_propose(
+		follower, (struct rp_raft_command){RP_RAFT_MEMBER_REMOVE, .member = leader->id});
+	harness_run(SETTLE_NS);
+	CHECK(!leader->raft, "the member does not learn of its removal");
+}
+
+static void test_removal_with_full_disk(void)
+{
+	leader->disk_full = true;
+	check_removed_leader_ends();
+}
+
+static void test_removal_with_hung_disk(void)
+{
+	harness.hooks.ran = hang_disk;
+	check_removed_leader_ends();
+}
+
 static void change_auth(struct member *n)
 {
 	static const uint8_t key[] = RP_KV_HIDDEN_PREFIX "auth/enabled";
@@ -383,9 +408,9 @@ int main(void)
 	static void (*const tests[])(void) = {test_appends_do_not_leak, test_old_copy,
 		test_unusable_command, test_hung_disk, test_hung_disk_with_one_write, test_lag,
 		test_stalled_process, test_stalled_disk_under_load, test_behind_without_leader,
-		test_full_disks, test_full_leader, test_restart_alone,
-		test_restart_during_auth_change, test_new_member_alone, test_edges_at_the_limit,
-		test_edge_and_outages};
+		test_full_disks, test_full_leader, test_removal_with_full_disk,
+		test_removal_with_hung_disk, test_restart_alone, test_restart_during_auth_change,
+		test_new_member_alone, test_edges_at_the_limit, test_edge_and_outages};
 	static struct raft_heap heap;
 
 	heap = *raft_heap_get();
