@@ -275,7 +275,7 @@ int rp_grpc_server_reserve_for_peers(struct rp_grpc_server *server, int listener
 /**
  * Starts or stops turning gRPC clients away, so that their libraries choose another server. An open
  * connection gets a GOAWAY, and its calls continue. A new connection gets no SETTINGS, and is
- * closed unless the server admits clients again within a second.
+ * closed at its first call, or else after a second unless the server admits clients again.
  *
  * These connections are exempt: those on peer ports and unix sockets, those that carry plain HTTP
  * requests, and those of client.h, whose owner chooses the server.

@@ -253,8 +253,7 @@ static void conn_on_timer(void *ctx)
 		return;
 	}
 	if (conn->io.is_muted) {
-		conn->finishing = true;
-		http_io_lost(&conn->io, -ECONNREFUSED, "the server turns gRPC clients away");
+		http2_refuse(conn);
 		return;
 	}
 	if (conn->mode == HTTP_CONN_SNIFF || (conn->mode == HTTP_CONN_HTTP1 && !conn->http1) ||

@@ -390,14 +390,27 @@ static bool conn_is_turned_away(const struct rp_http_conn *conn)
 	return !conn->is_unix && !rp_http_conn_is_on_peer_port(conn);
 }
 
+void http2_refuse(struct rp_http_conn *conn)
+{
+	conn->finishing = true;
+	http_io_lost(&conn->io, -ECONNREFUSED, "the server turns gRPC clients away");
+}
+
 void http2_review_admission(struct rp_http_conn *conn)
 {
 	if (conn->io.dead)
 		return;
-	if (conn_is_turned_away(conn))
-		http2_drain(conn);
-	else
+	if (!conn_is_turned_away(conn)) {
 		conn_unmute(conn);
+	} else if (conn->io.is_muted) {
+		/*
+		 * The client has made a call without waiting for SETTINGS, as proxies do. A proxy
+		 * passes a gRPC error on, and avoids the server only if the connection fails.
+		 */
+		http2_refuse(conn);
+	} else {
+		http2_drain(conn);
+	}
 }
 
 static void conn_on_settings(struct rp_http_conn *conn, const nghttp2_settings *settings)

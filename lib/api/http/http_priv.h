@@ -184,7 +184,10 @@ void http2_open(struct rp_http_conn *conn);
 /** Sends the first GOAWAY of a graceful close, unless that has been sent. */
 void http2_drain(struct rp_http_conn *conn);
 
-/** Drains a connection whose client the server turns away, and unmutes any other connection. */
+/** Closes a muted connection without any output. */
+void http2_refuse(struct rp_http_conn *conn);
+
+/** Drains or refuses a connection whose client the server turns away, and unmutes any other. */
 void http2_review_admission(struct rp_http_conn *conn);
 
 /** Sets the connection's timer for the next keepalive PING, or cancels it if pings are disabled. */

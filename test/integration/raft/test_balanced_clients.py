@@ -1,13 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests that a member which refuses writes fails none for a client that uses all members in turn, as etcd's Go client does."""
+import contextlib
 import re
 import shutil
 import socket
+import subprocess
+import time
+import types
 
 import grpc
 import pytest
 
-from harness import faults, http2, timing
+from harness import build, faults, http2, timing
 from harness.common import MIB, WAIT_S, need, run, wait_until
 from harness.members import ONE_SHARD_MEMORY, SmallCluster
 from harness.namespaces import PartitionedCluster
@@ -41,6 +45,17 @@ def admits_grpc(node):
         return connection.recv(9) != b""
 
 
+def answers_a_proxy(node):
+    """Returns True if a call gets any response although it has not waited for SETTINGS, as with nginx."""
+    call = http2.frame(http2.HEADERS, http2.END_HEADERS, 1, http2.block(http2.RANGE)) + http2.message(1, b"\n\1k")
+    with socket.create_connection(node.client.split(":"), WAIT_S) as connection:
+        connection.sendall(http2.PREFACE + http2.frame(http2.SETTINGS, 0, 0) + call)
+        try:
+            return connection.recv(9) != b""
+        except ConnectionResetError:
+            return False
+
+
 @pytest.fixture
 def hosts(enter):
     c = enter(PartitionedCluster(config={**ONE_SHARD_MEMORY, "stop": {"grace_ms": 10 * WAIT_S * 1000}}))
@@ -63,6 +78,7 @@ def test_a_member_that_is_behind(start, ca):
         sick.wait_condition("behind")
         client.wait_members(2)
         assert not admits_grpc(sick)
+        assert not answers_a_proxy(sick) and answers_a_proxy(healthy[0])
         assert client.members(60) <= 2 and BalancedClient(*c.nodes).members(60) <= 2
 
         # Prometheus and the probes of Kubernetes choose HTTP/2 on a port with TLS.
@@ -90,6 +106,78 @@ def test_a_full_disk_sends_the_clients_away_before_the_member_is_behind(start):
         if timing.is_checked():
             assert BEHIND not in sick.refusal("k")
         assert BalancedClient(*c.nodes).members(60) <= 2
+
+
+def remove(c, sick):
+    """Removes the leader `sick`, whose disk cannot store the term of its successor."""
+    member_id, healthy = sick.status()["header"]["member_id"], c.others(sick)[0]
+    sick.wait_condition("behind")
+    wait_until("the member is removed", lambda: "header" in healthy.post("cluster/member/remove", {"ID": member_id}))
+
+
+def test_a_removed_member_with_a_full_disk_ends(start):
+    c = SmallCluster(queues=SMALL_RESERVE)
+    for n in c.nodes:
+        faults.limit_disk(n, DISK_BYTES)
+    sick = start(c).leader()
+    # The block ends with the member, whose tmpfs then vanishes.
+    with contextlib.suppress(FileNotFoundError), full_disk(sick, c.others(sick)[0].refusal):
+        remove(c, sick)
+        assert sick.exit_status() == 0
+    assert "has been removed from the cluster" in sick.log_text()
+
+
+@pytest.mark.long
+def test_a_removed_member_with_a_hung_disk_admits_no_clients(start):
+    c = SmallCluster()
+    for n in c.nodes:
+        faults.allow_slow_disk(n)
+    sick = start(c).leader()
+    client = BalancedClient(*c.nodes)
+    client.wait_members(3)
+    with faults.hung_disks(sick):
+        c.others(sick)[0].refusal("k")
+        remove(c, sick)
+        wait_until("the member learns of its removal", lambda: "has been removed from the cluster" in sick.log_text())
+        # After three election timeouts without a leader, any other member would admit clients again.
+        end = time.monotonic() + 4
+        while time.monotonic() < end:
+            assert client.members() <= 2
+    assert sick.exit_status() == 0
+
+
+@pytest.mark.long
+def test_haproxy_as_in_the_guide(start, tmp_path):
+    need("haproxy")
+    c = SmallCluster(queues=SMALL_RESERVE)
+    sick, *healthy = c.nodes
+    faults.limit_disk(sick, DISK_BYTES)
+    start(c)
+    proxy = types.SimpleNamespace(client=f"127.0.0.1:{free_port()}")
+    guide = (build.ROOT / "docs/reference/etcd-compatibility.md").read_text()
+    config = re.search(r"^listen etcd\n[^`]*", guide, re.M)[0].replace("bind :2379", f"bind {proxy.client}")
+    for number, n in enumerate(c.nodes, 1):
+        config = config.replace(f"192.0.2.{number}:2379", n.client)
+    (tmp_path / "haproxy.cfg").write_text(config)
+
+    def members():
+        """Returns the members that serve six new connections, with None for a failure."""
+        found = set()
+        for _ in range(6):
+            with grpc.insecure_channel(proxy.client, [("grpc.use_local_subchannel_pool", 1)]) as channel:
+                try:
+                    found.add(stubs.KVStub(channel).Put(pb.PutRequest(key=b"k"), timeout=WAIT_S).header.member_id)
+                except grpc.RpcError:
+                    found.add(None)
+        return found
+
+    with subprocess.Popen(["haproxy", "-f", tmp_path / "haproxy.cfg"]) as haproxy:
+        try:
+            wait_until("the proxy uses all members", lambda: members() == {int(n.id(), 16) for n in c.nodes})
+            with full_disk(sick, healthy[0].put):
+                wait_until("the proxy avoids the member", lambda: members() == {int(n.id(), 16) for n in healthy})
+        finally:
+            haproxy.kill()
 
 
 def test_a_member_that_stops(hosts):
