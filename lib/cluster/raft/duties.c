@@ -147,20 +147,58 @@ static uint64_t expire(struct rp_raft *r)
 	return RP_NEVER;
 }
 
+/* A compaction can end the idle watches of a member that crashes, so it needs a reason. */
+static bool compaction_is_needed(const struct rp_raft *r, struct rp_kv_mark mark)
+{
+	const struct rp_kv *kv = r->machine.kv;
+	uint64_t quota_bytes = rp_kv_quota_bytes(kv);
+	struct rp_kv_stats stats;
+
+	if (rp_kv_mark_freeable_bytes(kv, mark) >= r->settings.compaction_min_bytes)
+		return true;
+	rp_kv_stats_get(kv, &stats);
+	if (quota_bytes != 0 && stats.bytes >= quota_bytes / 2)
+		return true;
+	return r->ops->is_share_half_used && r->ops->is_share_half_used(r->ctx);
+}
+
 /* Every member samples the revision, so that a new leader can continue the compactions. */
+static void history_sample(struct rp_raft *r)
+{
+	if (r->settings.history_ns == 0 || !r->status.ready || r->now_ns < r->sample_ns)
+		return;
+	r->sample_ns = r->now_ns + r->settings.history_ns / RAFT_HISTORY_SAMPLES;
+	memmove(r->samples + 1, r->samples, sizeof(r->samples) - sizeof(r->samples[0]));
+	r->samples[0] = rp_kv_mark_take(r->machine.kv);
+	r->compaction_review_ns = r->now_ns;
+}
+
+/*
+ * Takes the revision at which to compact now, or returns 0. A postponed compaction is reviewed
+ * between the samples too, because a burst of writes can need the space within seconds.
+ */
+static int64_t compaction_take(struct rp_raft *r)
+{
+	struct rp_kv_mark oldest = r->samples[RAFT_HISTORY_SAMPLES];
+
+	if (r->now_ns < r->compaction_review_ns || !rp_kv_compact_done(r->machine.kv))
+		return 0;
+	r->compaction_review_ns = r->now_ns + r->election_ns;
+	if (oldest.revision <= RP_MAX(rp_kv_compacted_revision(r->machine.kv), 1))
+		return 0;
+	if (!compaction_is_needed(r, oldest))
+		return 0;
+	r->samples[RAFT_HISTORY_SAMPLES] = (struct rp_kv_mark){0};
+	return oldest.revision;
+}
+
 static void compact(struct rp_raft *r)
 {
 	struct rp_kv *kv = r->machine.kv;
 	struct rp_raft_command command = {.type = RP_RAFT_COMPACT_STEP};
-	int64_t old = 0;
+	int64_t old = compaction_take(r);
 
-	if (r->settings.history_ns != 0 && r->status.ready && r->now_ns >= r->sample_ns) {
-		r->sample_ns = r->now_ns + r->settings.history_ns / RAFT_HISTORY_SAMPLES;
-		old = r->samples[RAFT_HISTORY_SAMPLES - 1];
-		memmove(r->samples + 1, r->samples, sizeof(r->samples) - sizeof(r->samples[0]));
-		r->samples[0] = rp_kv_revision(kv);
-	}
-	if (old > 1 && old > rp_kv_compacted_revision(kv))
+	if (old != 0)
 		command =
 			(struct rp_raft_command){.type = RP_RAFT_COMPACT, .number = (uint64_t)old};
 	else if (rp_kv_compact_done(kv))
@@ -173,6 +211,7 @@ uint64_t raft_duties_run(struct rp_raft *r)
 {
 	publish(r);
 	greet(r);
+	history_sample(r);
 	compact(r);
 	return r->lease_owner == r->id ? expire(r) : RP_NEVER;
 }

@@ -42,12 +42,16 @@ struct rp_raft_ops {
 	void (*snapshot_save)(void *ctx, const struct rp_raft_snapshot *s);
 	/** Reads from the snapshot that was last reported as saved. Returns false on failure. */
 	bool (*snapshot_read)(void *ctx, uint64_t offset, void *out, size_t length);
+	/** Returns true if a tenant has used half of its share of the store. May be NULL. */
+	bool (*is_share_half_used)(void *ctx);
 };
 
 /** The settings that can change while the member runs. */
 struct rp_raft_settings {
 	uint64_t quota_bytes; /**< the store's quota while this member is the leader; 0 for none */
 	uint64_t history_ns;  /**< the age at which the leader compacts history; 0 for never */
+	/** A compaction that would free less is postponed while the store has enough space. */
+	uint64_t compaction_min_bytes;
 	char name[RP_RAFT_NAME_BYTES];
 };
 

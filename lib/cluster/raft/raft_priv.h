@@ -249,8 +249,10 @@ struct rp_raft {
 	} publish, expire, compact;
 	bool checking, current; /**< the first barrier is open; that barrier has succeeded */
 	uint64_t lease_owner, lease_term, hello_ns, started_ns;
-	int64_t samples[RAFT_HISTORY_SAMPLES];
+	/** The newest comes first. The last is old enough to compact, or zero if that is done. */
+	struct rp_kv_mark samples[RAFT_HISTORY_SAMPLES + 1];
 	uint64_t sample_ns;
+	uint64_t compaction_review_ns; /**< when a postponed compaction is considered again */
 };
 
 static inline bool raft_leads(const struct rp_raft *r)

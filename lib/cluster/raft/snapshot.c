@@ -23,6 +23,11 @@
 #define TRAILING_BYTES (16u << 20)
 /* An edge node divides both sizes by this number, because its directory is usually in memory. */
 #define EDGE_DIVISOR 8
+/* A store above this size is saved only when the log weighs a part of the store's size. */
+#define SMALL_STORE_BYTES (8u << 20)
+#define STORE_TO_LOG_DIVISOR 4
+/* What an entry weighs besides its payload, for its memory and for its replay at a restart. */
+#define ENTRY_WEIGHT_BYTES 256
 #define SAVE_RETRY_NS (2 * RP_NS_PER_S)
 
 static uint64_t size_for_role(const struct rp_raft *r, uint64_t bytes)
@@ -87,9 +92,23 @@ void raft_snapshot_load(struct rp_raft *r, const struct raft_snapshot_head *head
 	r->applied_term = head->term;
 	r->applied_bytes = 0;
 	stored_set(r, head, bytes);
+	/* The samples have measured the history of the store that is now replaced. */
+	for (size_t i = 0; i < RP_ARRAY_SIZE(r->samples); i++)
+		r->samples[i].history_bytes = 0;
 }
 
 /* ---- this member's snapshots ---- */
+
+/* A snapshot writes the whole store, so its cost must be in proportion to the log that it frees. */
+static bool log_is_worth_a_snapshot(const struct rp_raft *r)
+{
+	uint64_t entries = r->applied - r->snapshot.index;
+	uint64_t log_bytes = r->applied_bytes + entries * ENTRY_WEIGHT_BYTES;
+	struct rp_kv_stats stats;
+
+	rp_kv_stats_get(r->machine.kv, &stats);
+	return stats.bytes < SMALL_STORE_BYTES || log_bytes >= stats.bytes / STORE_TO_LOG_DIVISOR;
+}
 
 static bool take_is_due(const struct rp_raft *r)
 {
@@ -102,9 +121,12 @@ static bool take_is_due(const struct rp_raft *r)
 
 	if (r->applied > r->written || !rp_kv_compact_done(r->machine.kv))
 		return false;
-	return r->snapshot.damaged ||
-	       r->applied - r->snapshot.index >= factor * r->snapshot_entries ||
-	       (r->applied > r->snapshot.index && r->applied_bytes >= factor * due_bytes);
+	if (r->snapshot.damaged)
+		return true;
+	if (r->applied > r->snapshot.index && r->applied_bytes >= factor * due_bytes)
+		return true;
+	return r->applied - r->snapshot.index >= factor * r->snapshot_entries &&
+	       log_is_worth_a_snapshot(r);
 }
 
 static void take(struct rp_raft *r)

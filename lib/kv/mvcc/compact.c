@@ -113,7 +113,26 @@ static bool compact_log(struct rp_kv *kv, struct kv_log *log, uint32_t *budget)
 
 bool kv_compact_step(struct rp_kv *kv, uint32_t *budget)
 {
-	return compact_log(kv, &kv->log, budget) || compact_log(kv, &kv->short_log, budget);
+	uint64_t bytes = kv->stats.bytes;
+	bool has_more =
+		compact_log(kv, &kv->log, budget) || compact_log(kv, &kv->short_log, budget);
+
+	kv->compacted_bytes += bytes - kv->stats.bytes;
+	return has_more;
+}
+
+struct rp_kv_mark rp_kv_mark_take(const struct rp_kv *kv)
+{
+	const struct rp_kv_key *hidden = kv_key_of(kv->hidden.root);
+	uint64_t kept_bytes = kv->stats.bytes_in_use + (hidden ? hidden->weight_below : 0);
+	uint64_t history_bytes = kv->stats.bytes - RP_MIN(kept_bytes, kv->stats.bytes);
+
+	return (struct rp_kv_mark){kv->revision, kv->compacted_bytes + history_bytes};
+}
+
+uint64_t rp_kv_mark_freeable_bytes(const struct rp_kv *kv, struct rp_kv_mark mark)
+{
+	return mark.history_bytes - RP_MIN(kv->compacted_bytes, mark.history_bytes);
 }
 
 void rp_kv_compact_step(struct rp_kv *kv, uint32_t budget)

@@ -577,6 +577,18 @@ enum rp_kv_error rp_kv_apply(struct rp_kv *kv, const struct rp_kv_txn *txn,
  */
 enum rp_kv_error rp_kv_compact(struct rp_kv *kv, int64_t revision);
 
+/** A past state of the store, at which a compaction may follow later. */
+struct rp_kv_mark {
+	int64_t revision;
+	uint64_t history_bytes; /**< all history up to `revision`, including what has been freed */
+};
+
+/** Returns a mark of the current revision. Loading an image invalidates its `history_bytes`. */
+struct rp_kv_mark rp_kv_mark_take(const struct rp_kv *kv);
+
+/** Estimates the memory that a compaction at the revision of `mark` would free, in bytes. */
+uint64_t rp_kv_mark_freeable_bytes(const struct rp_kv *kv, struct rp_kv_mark mark);
+
 /**
  * Compacts only the short-history keys, up to `revision` at most. Events that a watcher has yet to
  * receive are kept, unless those keys weigh more than a sixty-fourth of the quota (share.h).

@@ -195,6 +195,7 @@ struct rp_kv {
 
 	struct rp_slab slab; /**< holds the keys, versions and commits */
 	struct rp_kv_stats stats;
+	uint64_t compacted_bytes; /**< the memory that all compactions have freed */
 };
 
 /** Compares two byte strings in key order, and returns a result as memcmp() does. */

@@ -840,7 +840,8 @@ static void check_without_data_dir(const struct checker *c)
 		{"", "force_new_cluster"}, {"", "restore_accept_loss"}, {"", "heartbeat_interval"},
 		{"", "snapshot_count"}, {"", "rack"}, {"queues", "durable_max"},
 		{"queues", "disk_reserve_bytes"}, {"queues", "rebalance_s"},
-		{"queues", "stop_wait_s"}, {"queues", "refill_bytes_per_s"}};
+		{"queues", "stop_wait_s"}, {"queues", "refill_bytes_per_s"},
+		{"kv", "compaction_min_bytes"}};
 
 	/* Ignoring this option would start several unrelated nodes that all look healthy. */
 	if (c->conf->initial_cluster.count > 0)

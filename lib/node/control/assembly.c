@@ -9,6 +9,7 @@
 
 #include <base/util/node_name.h>
 #include <node/control/control_priv.h>
+#include <node/control/catalog/store_share.h>
 
 /* The context of every callback is the struct rp_control. */
 static struct control_env *env_of(void *ctx)
@@ -195,6 +196,13 @@ static void on_raft_ended(void *ctx)
 		control_phase_request_stop(ctl->env.phase);
 }
 
+static bool on_raft_is_share_half_used(void *ctx)
+{
+	const struct control_env *env = env_of(ctx);
+
+	return control_share_is_any_half_used(env->raft->kv, control_catalog_current(env->catalog));
+}
+
 static const struct control_raft_events raft_events = {
 	.term = on_raft_term,
 	.progressed = on_raft_progressed,
@@ -202,6 +210,7 @@ static const struct control_raft_events raft_events = {
 	.behind_changed = on_raft_behind_changed,
 	.clock_changed = on_raft_clock_changed,
 	.ended = on_raft_ended,
+	.is_share_half_used = on_raft_is_share_half_used,
 };
 
 static void on_tls_change(void *ctx, const struct control_tls_set *set)

@@ -29,6 +29,23 @@ bool control_share_allows_definitions(const struct rp_kv *kv, const struct rp_ca
 	return share_allows(kv, catalog, RP_DEFINITION_PREFIX, quota, bytes);
 }
 
+bool control_share_is_any_half_used(const struct rp_kv *kv, const struct rp_catalog *catalog)
+{
+	const struct rp_definition *d =
+		rp_catalog_next(catalog, RP_CATALOG_QUOTAS, (struct rp_span){0});
+	char prefix[RP_DEFINITION_KEY_BYTES];
+
+	for (; d; d = rp_catalog_next(catalog, RP_CATALOG_QUOTAS, d->key.path)) {
+		uint64_t used_bytes;
+
+		snprintf(prefix, sizeof(prefix), RP_DEFINITION_PREFIX "%s", d->quota->prefix);
+		used_bytes = rp_kv_weight(kv, rp_span_of(prefix));
+		if (!control_share_allows_definitions(kv, catalog, d->quota, used_bytes))
+			return true;
+	}
+	return false;
+}
+
 bool control_share_allows_records(
 	const struct control_record_shares *shares, const struct rp_quota *quota)
 {

@@ -34,6 +34,9 @@ struct control_record_shares {
 bool control_share_allows_definitions(const struct rp_kv *kv, const struct rp_catalog *catalog,
 	const struct rp_quota *quota, uint64_t bytes);
 
+/** Returns true if the definitions of any quota, which are in `kv`, take half of their share. */
+bool control_share_is_any_half_used(const struct rp_kv *kv, const struct rp_catalog *catalog);
+
 /**
  * Returns true if the queue and consumer records of `quota` are within the quota's share of the
  * store, and so may grow.

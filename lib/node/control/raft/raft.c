@@ -384,9 +384,18 @@ static bool on_send(void *ctx, uint64_t node, struct rp_span message)
 	return h->send(h->send_ctx, node, message);
 }
 
+static bool on_is_share_half_used(void *ctx)
+{
+	struct control_raft *h = ctx;
+
+	return h->events->is_share_half_used(h->ctx);
+}
+
 static struct rp_raft_settings settings_of(const struct rp_conf *c)
 {
-	struct rp_raft_settings s = {c->quota_backend_bytes, c->kv.auto_compaction_s * RP_NS_PER_S};
+	struct rp_raft_settings s = {.quota_bytes = c->quota_backend_bytes,
+		.history_ns = c->kv.auto_compaction_s * RP_NS_PER_S,
+		.compaction_min_bytes = c->kv.compaction_min_bytes};
 
 	snprintf(s.name, sizeof(s.name), "%s", c->name);
 	return s;
@@ -395,7 +404,7 @@ static struct rp_raft_settings settings_of(const struct rp_conf *c)
 static struct rp_raft *member_create(struct control_raft *h, char error[RP_STORAGE_ERROR_BYTES])
 {
 	static const struct rp_raft_ops ops = {
-		on_send, on_write, on_snapshot_save, on_snapshot_read};
+		on_send, on_write, on_snapshot_save, on_snapshot_read, on_is_share_half_used};
 	const struct rp_conf *c = h->env->conf;
 	struct rp_raft_config config = {.node = h->env->config.self.node,
 		.client_urls = h->env->config.self.client_url,

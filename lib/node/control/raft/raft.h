@@ -35,6 +35,8 @@ struct control_raft_events {
 	void (*clock_changed)(void *ctx);
 	/** The member can no longer take part, so the node must stop. */
 	void (*ended)(void *ctx);
+	/** Returns true if a team's definitions have used half of their share of the store. */
+	bool (*is_share_half_used)(void *ctx);
 };
 
 struct control_raft;

@@ -62,7 +62,7 @@ struct harness {
 	struct harness_hooks hooks;
 	bool shrinking; /**< the operator has asked for a removal, so no disk may be lost */
 	uint32_t founder_count, election_ms, snapshot_entries, chunk_bytes, lost_ms;
-	uint64_t quota_bytes, history_ns;
+	uint64_t quota_bytes, history_ns, compaction_min_bytes;
 	bool cut[HARNESS_NODES][HARNESS_NODES]; /**< by sender and receiver */
 	uint32_t loss_percent, delay_ms, disk_ms;
 	struct packet *packets;

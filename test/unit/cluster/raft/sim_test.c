@@ -244,6 +244,7 @@ static void run(uint64_t seed)
 	harness.chunk_bytes = 200 + (uint32_t)pick(4000);
 	harness.quota_bytes = pick(3) ? 0 : 6000;
 	harness.history_ns = pick(2) * 500 * MS;
+	harness.compaction_min_bytes = seed / 2 % 2 * 4000;
 	harness.loss_percent = (uint32_t)(pick(2) * pick(15));
 	harness.delay_ms = 1 + (uint32_t)pick(15);
 	harness.disk_ms = 1 + (uint32_t)pick(15);

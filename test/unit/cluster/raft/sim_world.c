@@ -132,7 +132,8 @@ bool member_start(struct member *n)
 		.peer_urls = urls,
 		.client_urls = urls,
 		/* The quotas differ, because only the leader's quota may have an effect. */
-		.settings = {harness.quota_bytes * (1 + n->id % 2), harness.history_ns},
+		.settings = {harness.quota_bytes * (1 + n->id % 2), harness.history_ns,
+			harness.compaction_min_bytes},
 		.founders = harness.founders,
 		.founder_count = n->founder ? harness.founder_count : 0,
 		.force_new_cluster = n->force_new,

@@ -111,6 +111,44 @@ static void test_hash(void **state)
 	rp_kv_destroy(b);
 }
 
+static uint64_t bytes_of(const struct rp_kv *kv)
+{
+	struct rp_kv_stats stats;
+
+	rp_kv_stats_get(kv, &stats);
+	return stats.bytes;
+}
+
+/* Live keys, leases, later history and earlier compactions do not count for a mark. */
+static void test_marks_predict_what_a_compaction_frees(void **state)
+{
+	struct rp_kv *kv = kv_new();
+	struct rp_kv_mark marks[3];
+	char key[16], value[500] = "";
+
+	memset(value, 'v', sizeof(value) - 1);
+	for (int round = 0; round < 3; round++) {
+		for (int i = 0; i < 300; i++) {
+			snprintf(key, sizeof(key), "%d/%d", round, i % 100);
+			kv_put(kv, key, value);
+			kv_lease(kv, RP_KV_SYSTEM_GRANT, 1 + round * 300 + i, 60, 0);
+			if (i >= 250)
+				kv_delete(kv, key, "");
+		}
+		marks[round] = rp_kv_mark_take(kv);
+	}
+	for (int round = 0; round < 3; round++) {
+		uint64_t predicted = rp_kv_mark_freeable_bytes(kv, marks[round]);
+		uint64_t before = bytes_of(kv);
+
+		rp_kv_compact(kv, marks[round].revision);
+		kv_settle(kv);
+		assert_in_range(before - bytes_of(kv), predicted * 99 / 100, predicted);
+	}
+	assert_int_equal(rp_kv_mark_freeable_bytes(kv, marks[0]), 0);
+	rp_kv_destroy(kv);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -118,6 +156,7 @@ int main(void)
 		cmocka_unit_test(test_steps),
 		cmocka_unit_test(test_keeps_newest),
 		cmocka_unit_test(test_hash),
+		cmocka_unit_test(test_marks_predict_what_a_compaction_frees),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
