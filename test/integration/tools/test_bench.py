@@ -37,7 +37,7 @@ def contents(folder):
     ("throughput", [], "appliance.md", "64 KiB, cores for 25 Gbit/s"),
     ("tcp", ["ip"], "appliance.md", "bulk transfer, Gbit/s"),
     ("sizing", [], "cluster.md", "a queue on three disks"),
-    ("keys", ["etcd"], "cluster.md", "writes a second"),
+    ("keys", ["etcd"], "cluster.md", "bytes written for a lone put, with a large store"),
 ]])
 def test_renew(tmp_path, step, programs, page, row):
     need_root()

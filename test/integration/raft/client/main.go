@@ -5,6 +5,8 @@
 //	client check ENDPOINTS [MS]      runs all workloads until the standard input ends, and verifies their results;
 //	                                 each worker pauses for up to MS milliseconds between two steps (default 10)
 //	client put|get ENDPOINTS SECONDS prints the requests per second with about 256 requests in flight
+//	client fill ENDPOINTS COUNT      puts COUNT keys with values of 2,000 bytes
+//	client lone ENDPOINTS COUNT      makes COUNT puts of 256 bytes, one after the other
 package main
 
 import (
@@ -284,12 +286,34 @@ func bench(kind string, seconds float64) {
 	workers.Wait()
 }
 
+// putAll makes `count` puts of `size` bytes from `writers` goroutines, and spreads them over `keys` keys.
+func putAll(prefix string, count, keys, size, writers int) {
+	c, value := connect(endpoints...), strings.Repeat("v", size)
+	for writer := range writers {
+		workers.Go(func() {
+			for i := writer; i < count; i += writers {
+				must(c.Put(forever, fmt.Sprint(prefix, i%keys), value))
+			}
+		})
+	}
+	workers.Wait()
+}
+
 func main() {
 	endpoints = strings.Split(os.Args[2], ",")
-	if os.Args[1] != "check" {
+	switch os.Args[1] {
+	case "fill":
+		putAll("objects/", number(os.Args[3]), math.MaxInt, 2000, 128)
+	case "lone":
+		putAll("status/", number(os.Args[3]), 1000, 256, 1)
+	case "check":
+		check()
+	default:
 		bench(os.Args[1], must(strconv.ParseFloat(os.Args[3], 64)))
-		return
 	}
+}
+
+func check() {
 	if len(os.Args) > 3 {
 		pauseMs = must(strconv.Atoi(os.Args[3]))
 	}
@@ -298,7 +322,7 @@ func main() {
 	io.Copy(io.Discard, os.Stdin)
 	stopping.Store(true)
 	workers.Wait()
-	for _, check := range checks {
-		check()
+	for _, verify := range checks {
+		verify()
 	}
 }
