@@ -16,7 +16,7 @@ import uuid
 import pytest
 
 from harness import threads
-from harness.common import KIB, MIB, crc32c, wait_until, write_private
+from harness.common import KIB, MIB, WAIT_S, crc32c, wait_until, write_private
 from harness.members import SmallCluster
 from harness.nats_wire import frame
 from harness.users import PASSWORD, User, nats_login
@@ -72,6 +72,8 @@ class Scene:
         self.root = User(self.node, "root")
         self.root.add_user("eve", readwrite=["/q/eve-"])
         self.root.add_user("bob", readwrite=["/q/bob-"])
+        for prefix in "eve-", "bob-":
+            assert not self.root.put(f"/ringpost/quotas/{prefix}", json.dumps({"memory_bytes": BUDGET_BYTES // 4})).error
         self.eve, self.bob = Tenant([self.node]), User(self.node, "bob")
         self.eve.node = self.node
         self.eve.token()
@@ -115,14 +117,25 @@ class Scene:
             others.append(client)
         pytest.fail(f"the shard {shard} gets no connection")
 
-    def check_bystanders(self):
-        """Runs a job on the free shard, for the other tenant and for another connection of the flooding one."""
+    def run_job(self, user):
+        """Lets a user's bystander submit a job on the free shard and run it, and returns the job's last event."""
+        client, deadline = self.bystanders[user], time.monotonic() + WAIT_S
         self.job_count += 1
-        for user, client in self.bystanders.items():
-            client.send(command(1, f"submit.{self.job_count}.{HOUR_MS}.{queue_on(FREE, user + '-own')}", b"job"))
-            client.send(frame(client.take("jobs").reply, b"response"))
-            final = next(m for m in iter(lambda: client.take("events"), None) if ".mark." not in m.subject)
-            assert final.data == b"response", (user, final)
+        client.send(command(1, f"submit.{self.job_count}.{HOUR_MS}.{queue_on(FREE, user + '-own')}", b"job"))
+        while time.monotonic() < deadline:
+            client.read()
+            if client.mail["jobs"]:
+                client.send(frame(client.take("jobs").reply, b"response"))
+            if client.mail["events"] and ".mark." not in (event := client.take("events")).subject:
+                return event
+        pytest.fail(f"the job of {user} does not end")
+
+    def check_bystanders(self):
+        """The other tenant is served. So is another connection of the flooding one, unless its memory is used up."""
+        event = self.run_job("bob")
+        assert event.data == b"response", event
+        event = self.run_job("eve")
+        assert event.data == b"response" or event.data.startswith(b"OVERLOADED"), event
 
     # The entrances. Each returns a connection of eve that the held shard does not serve.
 
