@@ -264,6 +264,8 @@ static bool node_drains(struct client *c)
  * Returns the node's answer, or NULL after an error. A node that drains gets time to overcome an
  * obstacle: a copy that needs a moment for a large message leaves its queue's copy set for a
  * second, and that must not end a rolling restart just after `drain` has succeeded.
+ *
+ * After an undrain, the last refusal stands, because the node has queues and clients again.
  */
 static Ringpost__V1__SafeToStopReply *safety_await(struct client *c)
 {
@@ -275,9 +277,16 @@ static Ringpost__V1__SafeToStopReply *safety_await(struct client *c)
 	fprintf(stderr, "waiting up to %u s, because %s\n",
 		(unsigned)(SAFETY_WAIT_NS / RP_NS_PER_S), r->obstacle);
 	while (r && !r->safe && rp_loop_now_ns(c->loop) < deadline_ns) {
-		ringpost__v1__safe_to_stop_reply__free_unpacked(r, NULL);
+		Ringpost__V1__SafeToStopReply *refusal = r;
+
 		pause_for(c, SAFETY_POLL_NS, NULL);
 		r = safety_ask(c);
+		if (r && !node_drains(c)) {
+			fputs("no longer waiting, because the node has been undrained\n", stderr);
+			ringpost__v1__safe_to_stop_reply__free_unpacked(r, NULL);
+			return refusal;
+		}
+		ringpost__v1__safe_to_stop_reply__free_unpacked(refusal, NULL);
 	}
 	return r;
 }

@@ -173,6 +173,21 @@ def test_obstacle_after_drain(enter):
     assert question.wait(WAIT_S) == 0
 
 
+def test_undrain_during_the_wait(enter):
+    """The rest of `drain && safe-to-stop && restart` must not stop a node that is back in service."""
+    c = enter(bulk.make_cluster(3, 16 * MIB))
+    drained, absent, _ = c.nodes
+    wait_readyz(c)
+    drained.ctl("drain")
+    absent.kill()
+    question = subprocess.Popen(drained.ctl_command("safe-to-stop"), stderr=subprocess.PIPE, text=True)
+    assert question.stderr.readline().startswith("waiting up to 30 s")
+    drained.ctl("undrain")
+    absent.start()
+    assert question.wait(WAIT_S) == 1
+    assert "has been undrained" in question.stderr.read()
+
+
 @pytest.mark.long
 def test_lasting_obstacle_after_drain(enter):
     c = enter(bulk.make_cluster(3, 16 * MIB))
