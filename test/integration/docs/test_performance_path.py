@@ -14,6 +14,7 @@ from integration.docs.test_tutorials import follow_page
 pytestmark = pytest.mark.xdist_group("hugepages")
 # All that follows the heading of a run at a fixed rate, or of a sweep.
 RESULTS_UNDER_LOAD = r"(?s:(?<=open loop)\n.*|(?<=ideal)\n.*)"
+TYPIST = 'while read -r line; do sleep 1; echo "$line"; done <typed'
 
 
 @timing.has_bounds
@@ -22,8 +23,10 @@ def test_path(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(build.ROOT / "tools"), prepend=os.pathsep)
     page = (build.ROOT / "docs/paths/performance.md").read_text()
     (tmp_path / "typed").write_text("".join(re.findall(r"^ringperf> (.*\n)", page, re.M)))
-    page = page.replace(" -- -i\n", " -- -i <typed\n")
+    page = page.replace(" -- -i\n", f" -- -i < <({TYPIST if timing.is_checked() else 'cat typed'})\n")
     if not timing.is_checked():
+        # Without pauses, the shell can stop before it has sent a frame.
+        page = page.replace("<!-- stays: txonly", "<!-- varies: [\\d.]+ -->\n<!-- stays: txonly")
         # A busy machine misses the rate of the frames, and saturates the first load, which leaves nothing to plot.
         page = page.replace("\nslowdown.svg\n", " >/dev/null\n")
         page = re.sub(r"^\$ (ringperf udp|plot) .*", r"\g<0> || [ $? = 1 ]", page, flags=re.M)
@@ -45,3 +48,14 @@ def test_round_trips_in_the_reference(tmp_path, monkeypatch, netns):
     run("bash", "-ec", f"trap 'kill $!' EXIT\n{commands}", cwd=tmp_path)
 
     assert "<svg" in (tmp_path / "rr.svg").read_text()
+
+
+def test_no_mark_accepts_results_of_zero():
+    """A run that has moved nothing must not pass for the page's output."""
+    for command, expected in guides.steps((build.ROOT / "docs/paths/performance.md").read_text()):
+        if command.startswith("ringperf") and expected.text:
+            heading, _, results = expected.text.partition("\n")
+            # The settings and the loads have fewer digits, and stay.
+            zeros = re.sub(r"\b\d+\.\d\d\b|\b\d{4,}\b", "0", results)
+            assert guides.matches(command, expected, expected.text)
+            assert not guides.matches(command, expected, f"{heading}\n{zeros}"), command
