@@ -239,6 +239,11 @@ struct rp_response {
 	struct rp_queue_result *result;
 	/** NULL, or the buffer of `batch`; see rp_queue_request.buffer. */
 	struct rp_buffer *buffer;
+	/**
+	 * For rp_service_respond(): the user who gets backpressure while too many chunks wait for their
+	 * results. NULL if the protocol bounds its chunks even after their client has left.
+	 */
+	const char *user;
 };
 
 /**
@@ -473,7 +478,7 @@ struct rp_inbox {
 	struct rp_list jobs;
 	struct rp_hmap jobs_by_id;
 	uint64_t submission_bytes; /**< The size of the submissions that have no result yet. */
-	struct rp_inbox_account *account; /**< The same for all inboxes of the user. */
+	struct rp_service_account *account; /**< The same for all inboxes of the user. */
 	uint8_t name[RP_INBOX_NAME_BYTES];
 };
 

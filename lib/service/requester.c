@@ -26,8 +26,6 @@
 
 /* A user with this much in submissions sends no further job to a shard whose ring is full. */
 #define USER_BYTES_FEW (256u << 10)
-/* The submissions of a user that wait for their reply streams take at most this many windows. */
-#define USER_OPENING_WINDOWS 16
 
 /* A job that is being submitted. The step's command is the publish. */
 struct submission {
@@ -36,8 +34,8 @@ struct submission {
 	bool cancelled;	    /* The job must not be published. */
 	bool resent;	    /* An earlier submission of the job may have arrived. */
 	uint64_t job_id;
-	uint64_t inbox_handle;		  /* The subscription of the inbox that is charged, or 0. */
-	struct rp_inbox_account *account; /* The account of that inbox's user, or NULL. */
+	uint64_t inbox_handle; /* The subscription of the inbox that is charged, or 0. */
+	struct rp_service_account *account; /* The account of that inbox's user, or NULL. */
 	struct rp_span key, reply_to;
 	uint8_t bytes[]; /* The names of the two queues, and the body of the publish. */
 };
@@ -568,14 +566,13 @@ void rp_inbox_init(struct rp_inbox *inbox, struct rp_service *service,
 	const struct rp_inbox_ops *ops, const struct rp_client_info *client)
 {
 	static const struct rp_subscriber_ops subscriber_ops = {on_chunks, on_notice, on_ended};
-	uint64_t user = rp_hash(&service->config.hash_key, client->user, strlen(client->user));
 
 	*inbox = (struct rp_inbox){
 		.subscriber = {.ops = &subscriber_ops, .name = SPAN_OF(inbox->name)},
 		.service = service,
 		.ops = ops,
 		.client = *client,
-		.account = &service->accounts[user % SERVICE_ACCOUNTS],
+		.account = service_account(service, client->user),
 		/* A requester that can fail over chooses the ids of its jobs. */
 		.jobs_by_id.secret = ops->ended ? &service->config.hash_key : NULL};
 	rp_list_init(&inbox->jobs);
@@ -690,14 +687,13 @@ static void job_publish(struct rp_job *job, const struct rp_job_request *r)
 /* Submits RP_QUEUE_JOB_OPEN for a job, whose result leads to the publish. Returns 0 or -EAGAIN. */
 static int job_open_by_command(struct rp_job *job, const struct rp_job_request *r, bool resent)
 {
-	struct rp_inbox_account *account = job->inbox->account;
-	uint64_t window_bytes = job->inbox->service->config.window_bytes;
+	struct rp_service_account *account = job->inbox->account;
 	struct submission *s;
 	uint64_t bytes;
 	int rc;
 
 	/* The command is small, so a full ring would come too late to bound the jobs' values. */
-	if (account->opening_bytes >= USER_OPENING_WINDOWS * window_bytes)
+	if (service_waiting_is_full(job->inbox->service, account->opening_bytes))
 		return -EAGAIN;
 	s = submission_for(job, r, /* is_kept= */ true);
 	s->resent = resent;

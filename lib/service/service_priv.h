@@ -31,10 +31,14 @@
 /** The users are divided among this many accounts by a keyed hash of their names. */
 #define SERVICE_ACCOUNTS 1024
 
-/** What the inboxes of a user, whether open or closed, have on the way to the queues. */
-struct rp_inbox_account {
+/** A user's values that wait for the result of a small command take at most this many windows. */
+#define SERVICE_WAITING_WINDOWS 16
+
+/** What the clients of a user, whether connected or gone, have on the way to the queues. */
+struct rp_service_account {
 	uint64_t submission_bytes; /**< The size of the submissions that have no result yet. */
 	uint64_t opening_bytes;	   /**< The part of these that waits for RP_QUEUE_JOB_OPEN. */
+	uint64_t response_bytes;   /**< The chunks in rp_service_respond(). */
 };
 
 struct rp_service {
@@ -57,8 +61,22 @@ struct rp_service {
 	struct rp_list due_steps;     /**< The steps that the next flush submits. */
 	struct rp_list pending_steps; /**< The other steps. */
 	struct rp_slab slab;	      /**< Holds the steps and the held jobs. */
-	struct rp_inbox_account accounts[SERVICE_ACCOUNTS];
+	struct rp_service_account accounts[SERVICE_ACCOUNTS];
 };
+
+/** Returns the account of a user, whose name is empty without authentication. */
+static inline struct rp_service_account *service_account(
+	struct rp_service *service, const char *user)
+{
+	return &service->accounts[rp_hash(&service->config.hash_key, user, strlen(user)) %
+				  SERVICE_ACCOUNTS];
+}
+
+/** Returns true if an account's values, which have `bytes` bytes, let no further value wait. */
+static inline bool service_waiting_is_full(const struct rp_service *service, uint64_t bytes)
+{
+	return bytes >= (uint64_t)SERVICE_WAITING_WINDOWS * service->config.window_bytes;
+}
 
 /** Returns the time of the present loop iteration. */
 static inline uint64_t service_now(const struct rp_service *service)

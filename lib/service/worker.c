@@ -71,6 +71,7 @@ union command_head {
 struct response_step {
 	struct step step;
 	struct rp_response response;
+	struct rp_service_account *account; /* Pays for the chunks. May be NULL. */
 	uint8_t uuid[RP_UUID_BYTES];
 	struct holder holder;
 	union command_head head;
@@ -418,6 +419,13 @@ int rp_subscriber_respond(
 
 /* ---- Jobs that the service has to look up ---- */
 
+static void response_finish(struct response_step *r, const struct rp_queue_result *result)
+{
+	if (r->account)
+		r->account->response_bytes -= r->response.batch.length;
+	step_finish(&r->step, result);
+}
+
 /* Handles the result of the chunks. If the job has ended, the worker's slot is freed too. */
 static void on_responded(struct rp_operation *op, const struct rp_queue_result *result)
 {
@@ -428,7 +436,7 @@ static void on_responded(struct rp_operation *op, const struct rp_queue_result *
 		own.status = RP_Q_NOT_LIVE;
 	if (own.status == RP_Q_NOT_LIVE)
 		abandon_job(r->step.service, &r->holder, r->response.message_id, own.status);
-	step_finish(&r->step, &own);
+	response_finish(r, &own);
 }
 
 /* Sends the chunks to the job in a result. Returns RP_Q_OK, or why they cannot be sent. */
@@ -476,11 +484,13 @@ static void on_located(struct rp_operation *op, const struct rp_queue_result *re
 		return;
 	if (status == RP_Q_NOT_FOUND)
 		status = RP_Q_NOT_LIVE;
-	step_finish(&r->step, &(struct rp_queue_result){.status = status});
+	response_finish(r, &(struct rp_queue_result){.status = status});
 }
 
-int rp_service_respond(struct rp_service *service, struct rp_operation *op, struct rp_span name,
-	const uint8_t uuid[RP_UUID_BYTES], const struct rp_response *response)
+/* Starts to look the job up. Returns 0 or -EAGAIN. */
+static int response_start(struct rp_service *service, struct rp_operation *op, struct rp_span name,
+	const uint8_t uuid[RP_UUID_BYTES], const struct rp_response *response,
+	struct rp_service_account *account)
 {
 	const struct rp_span copied = response->buffer ? (struct rp_span){0} : response->batch;
 	struct response_step *r = step_new(service, sizeof(*r) + name.length + copied.length);
@@ -493,6 +503,7 @@ int rp_service_respond(struct rp_service *service, struct rp_operation *op, stru
 	rp_span_write(r->text + name.length, copied);
 	r->holder = (struct holder){{r->text, name.length}, request.hash, r->uuid};
 	r->response = *response;
+	r->account = account;
 	if (response->buffer)
 		r->step.buffer = rp_buffer_get(response->buffer);
 	else
@@ -500,4 +511,24 @@ int rp_service_respond(struct rp_service *service, struct rp_operation *op, stru
 	r->step.op.done = on_located;
 	get.message = message_ref(&r->holder, response->message_id);
 	return step_start(&r->step, op, &request, SPAN_OF(get), (struct rp_span){0});
+}
+
+int rp_service_respond(struct rp_service *service, struct rp_operation *op, struct rp_span name,
+	const uint8_t uuid[RP_UUID_BYTES], const struct rp_response *response)
+{
+	struct rp_service_account *account;
+	int rc;
+
+	if (!response->user)
+		return response_start(service, op, name, uuid, response, /* account= */ NULL);
+	account = service_account(service, response->user);
+	/* The lookup is small, so a full ring would come too late to bound the chunks. */
+	if (service_waiting_is_full(service, account->response_bytes))
+		return -EAGAIN;
+	/* The result may come before the call returns. */
+	account->response_bytes += response->batch.length;
+	rc = response_start(service, op, name, uuid, response, account);
+	if (rc != 0)
+		account->response_bytes -= response->batch.length;
+	return rc;
 }

@@ -42,7 +42,8 @@ STALL_S = 0.1
 # These floods have once exhausted a node, and run in the full tier.
 REGRESSIONS = {"session_pause-small-steady", "session_cancel-small-steady", "alternating_pauses-small-steady",
                "closed_requesters-large-steady", "closed_resumes-large-steady", "closed_workers-large-steady",
-               "shm_PUBLISH-large-reconnecting", "etcd_consumers-small-steady", "grpc_Admin_Clear-small-reconnecting"}
+               "session_chunks-large-reconnecting", "nats_publish-large-reconnecting", "shm_PUBLISH-large-reconnecting",
+               "etcd_consumers-small-steady", "grpc_Admin_Clear-small-reconnecting"}
 
 
 def shard_of(name):
@@ -84,7 +85,6 @@ class Scene:
         self.held_client.send(command(1, f"submit.1.{HOUR_MS}.{self.free_queue}"))
         self.held_client.flush()
         self.bystanders = {user: self.client_on(FREE, user)[0] for user in ("eve", "bob")}
-        self.job_count = 0
         for user, client in self.bystanders.items():
             client.subscribe(f"$RP.JOB.{queue_on(FREE, user + '-own')}", "workers", "jobs")
         self.check_bystanders()
@@ -118,24 +118,22 @@ class Scene:
         pytest.fail(f"the shard {shard} gets no connection")
 
     def run_job(self, user):
-        """Lets a user's bystander submit a job on the free shard and run it, and returns the job's last event."""
+        """Lets a user's bystander submit a job on the free shard and run it, and returns the reply."""
         client, deadline = self.bystanders[user], time.monotonic() + WAIT_S
-        self.job_count += 1
-        client.send(command(1, f"submit.{self.job_count}.{HOUR_MS}.{queue_on(FREE, user + '-own')}", b"job"))
-        while time.monotonic() < deadline:
+        inbox = client.start(f"$RP.JOB.{queue_on(FREE, user + '-own')}", b"job")
+        while not client.mail[inbox]:
+            assert time.monotonic() < deadline, f"the job of {user} does not end"
             client.read()
             if client.mail["jobs"]:
                 client.send(frame(client.take("jobs").reply, b"response"))
-            if client.mail["events"] and ".mark." not in (event := client.take("events")).subject:
-                return event
-        pytest.fail(f"the job of {user} does not end")
+        return client.take(inbox)
 
     def check_bystanders(self):
         """The other tenant is served. So is another connection of the flooding one, unless its memory is used up."""
-        event = self.run_job("bob")
-        assert event.data == b"response", event
-        event = self.run_job("eve")
-        assert event.data == b"response" or event.data.startswith(b"OVERLOADED"), event
+        reply = self.run_job("bob")
+        assert reply.data == b"response", reply
+        reply = self.run_job("eve")
+        assert reply.data == b"response" or b"OVERLOADED" in reply.headers, reply
 
     # The entrances. Each returns a connection of eve that the held shard does not serve.
 

@@ -2,12 +2,15 @@
 
 /* Submits commands and passes their results on. See request_priv.h. */
 
+#include <modules/nats/conn/memory_priv.h>
 #include <modules/nats/conn/request_priv.h>
 #include <modules/nats/conn/turn_priv.h>
 #include <base/util/alloc.h>
 
 /* The work of a call of nats_submit_deferred(). */
 #define DEFERRED_BUDGET (256 << 10)
+/* Waiting commands may exceed the shard's memory by this part, while connections are being closed. */
+#define OVERDRAFT_DIVISOR 4
 
 /* Counts an open command, which keeps the connection from being freed. */
 static void account_add(struct rp_nats_conn *conn, size_t bytes)
@@ -170,18 +173,34 @@ static void defer(struct nats_request *r)
 	nats_line_add(r->conn, WORK_COMMANDS, &r->link);
 }
 
+/*
+ * Returns true if a command is refused instead of waiting. Closing a user's connections does not
+ * free the commands that they have left behind, so ever new connections could add to those.
+ */
+static bool lacks_memory_to_wait(const struct rp_nats_conn *conn)
+{
+	uint64_t limit_bytes = conn->nats->settings.memory_bytes;
+
+	return nats_memory_is_short(conn, limit_bytes + limit_bytes / OVERDRAFT_DIVISOR);
+}
+
 void nats_submit(struct rp_nats_conn *conn, const struct nats_command *c)
 {
 	const struct rp_list *deferred = &conn->work.turns->lines[WORK_COMMANDS].items;
 	struct nats_request *r = request_new(conn, c, c->head.length + c->rest.length);
-	bool must_wait = conn->nats->commands.in_callback || !rp_list_empty(deferred);
 
-	if (must_wait) {
+	if (conn->nats->commands.in_callback) {
 		defer(r);
 		return;
 	}
-	if (!try_submit(r))
-		defer(r);
+	if (rp_list_empty(deferred) && try_submit(r))
+		return;
+	if (lacks_memory_to_wait(conn)) {
+		rp_list_init(&r->link);
+		on_result(&r->op, &(struct rp_queue_result){.status = RP_Q_LIMIT});
+		return;
+	}
+	defer(r);
 }
 
 /* Submits the deferred commands of a user. A result may add a further command. */

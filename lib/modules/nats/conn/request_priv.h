@@ -42,7 +42,10 @@ struct nats_request {
 /** Prepares the lists of a new listener. */
 void nats_requests_init(struct rp_nats *nats);
 
-/** Submits a command for a connection, which then exists at least until the result. */
+/**
+ * Submits a command for a connection, which then exists at least until the result. A command that
+ * would have to wait ends with RP_Q_LIMIT if its user has exhausted the memory.
+ */
 void nats_submit(struct rp_nats_conn *conn, const struct nats_command *command);
 
 /**

@@ -448,10 +448,17 @@ static void questions_overtake(struct worker *w, const struct rp_queue_delivery 
 	}
 }
 
+/* Works as rp_service_respond(), and charges the user of a connection. */
+static int respond_by_lookup(const struct rp_nats_conn *conn, struct rp_operation *op,
+	struct rp_span queue, const uint8_t uuid[RP_UUID_BYTES], struct rp_response response)
+{
+	response.user = rp_rights_user(conn->client.rights);
+	return rp_service_respond(conn->nats->config.service, op, queue, uuid, &response);
+}
+
 /* Submits chunks. Returns 0, -EAGAIN, or RP_SERVICE_DONE if response->result has been filled. */
 static int submit_chunks(struct command *c, const struct rp_response *response)
 {
-	struct rp_service *service = c->worker->session.conn->nats->config.service;
 	struct rp_subscriber *sub = &c->worker->subscriber;
 
 	/* An open subscriber remembers where the responses of the jobs that it delivered go. */
@@ -462,7 +469,7 @@ static int submit_chunks(struct command *c, const struct rp_response *response)
 			return rc;
 	}
 	/* The worker has got the job in another session, so the service has to look the job up. */
-	return rp_service_respond(service, &c->op, sub->name, sub->uuid, response);
+	return respond_by_lookup(c->worker->session.conn, &c->op, sub->name, sub->uuid, *response);
 }
 
 static struct rp_queue_request queue_request(enum rp_queue_command type, struct rp_span queue)
@@ -1793,9 +1800,10 @@ struct basic_reply {
 };
 
 /* Submits the reply to a job as its only chunk. `c` is the command of `op`, or NULL. */
-static int submit_response(struct rp_nats *nats, const struct basic_reply *reply, struct command *c,
-	struct rp_operation *op)
+static int submit_response(struct rp_nats_conn *conn, const struct basic_reply *reply,
+	struct command *c, struct rp_operation *op)
 {
+	struct rp_nats *nats = conn->nats;
 	struct rp_response response = {.message_id = reply->ref.id, .count = 1};
 	struct rp_bytebuf *batch = &nats->jobs.chunks.batch;
 	int rc;
@@ -1813,8 +1821,7 @@ static int submit_response(struct rp_nats *nats, const struct basic_reply *reply
 	if (c)
 		rc = submit_chunks(c, &response);
 	else
-		rc = rp_service_respond(
-			nats->config.service, op, reply->queue, reply->ref.consumer, &response);
+		rc = respond_by_lookup(conn, op, reply->queue, reply->ref.consumer, response);
 	batch->length = 0;
 	return rc;
 }
@@ -1957,7 +1964,7 @@ static bool submit_reply(
 		op = nats_operation_new(conn, bytes, /* done= */ NULL);
 	}
 	if (is_job)
-		rc = submit_response(conn->nats, reply, c, op);
+		rc = submit_response(conn, reply, c, op);
 	else if (reply->has_failed || kind == JOB_KIND_TASK)
 		rc = submit_reply_verdict(service, op, reply);
 	else
