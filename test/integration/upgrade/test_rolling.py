@@ -40,16 +40,6 @@ def install(host, version):
     host.release = previous_release.programs() if version == OLD else build.folder()
 
 
-def run_ctl(host, version, words):
-    """Runs a command once. The guide says to repeat only the previous release's safe-to-stop, during a refill."""
-    try:
-        host.ctl(*words)
-    except AssertionError as error:
-        if (version, words) != (OLD, ["safe-to-stop"]) or "wait for the refill" not in str(error):
-            raise
-        host.cluster.wait(f"{host.name} is safe to stop", lambda: host.ctl(*words))
-
-
 def upgrade_package(host, version):
     for program, *words in commands("### Upgrade each node", "### Go back"):
         if program == "apt-get":
@@ -58,7 +48,7 @@ def upgrade_package(host, version):
             host.restart_service()
         else:
             assert program == "ringpostctl"
-            run_ctl(host, version, words)
+            host.ctl(*words)
 
 
 def replace_pod(host, version):

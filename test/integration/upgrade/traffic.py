@@ -200,7 +200,7 @@ class Traffic:
     def expect_events(self, key):
         """Checks that the watch gets each value once and in order. An event has three lines."""
         self.watches[key].wait(self.values[key][-1])
-        # A node of release 0.7 sends a progress notification before it drains or stops.
+        # A node can send a progress notification before it drains or stops.
         events = [words for words in self.watches[key].lines if words[:2] != ["progress", "notify:"]]
         assert [value for value, in events[2::3]] == self.values[key]
 
