@@ -6,6 +6,7 @@ import os
 import pathlib
 import re
 import signal
+import threading
 
 from harness import build
 from harness.common import MIB, run, skip, wait_until
@@ -34,6 +35,26 @@ def frozen(*processes):
     finally:
         for process in processes:
             process.send_signal(signal.SIGCONT)
+
+
+@contextlib.contextmanager
+def stuttering(*processes, stall_s=0.7, run_s=0.1):
+    """Lets processes run only in short bursts until the block ends, as on a host that swaps."""
+    is_over = threading.Event()
+
+    def stutter():
+        while not is_over.is_set():
+            for signal_, duration_s in (signal.SIGSTOP, stall_s), (signal.SIGCONT, run_s):
+                for process in processes:
+                    process.send_signal(signal_)
+                is_over.wait(duration_s)
+    thread = threading.Thread(target=stutter)
+    thread.start()
+    try:
+        yield
+    finally:
+        is_over.set()
+        thread.join()
 
 
 @contextlib.contextmanager

@@ -57,6 +57,11 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} is behind the Raft leader and refuses clients; ringpostctl doctor names the cause"}
+      - alert: RingpostStuttering
+        expr: ringpost_health_condition{condition="stuttering"} > 0
+        for: 30s
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} keeps losing time in stalls; check its host for swapping, stolen CPU time and a low CPU limit"}
       - alert: RingpostDiskFull
         expr: ringpost_health_condition{condition="disk_full"} > 0
         labels: {severity: critical}

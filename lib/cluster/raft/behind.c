@@ -5,7 +5,7 @@
  * other members.
  *
  * The rules never apply to all members at once. A disk counts only while a majority has sound
- * disks, and a leader never lags behind itself.
+ * disks, a leader never lags behind itself, and aside.c chooses at most one member that stutters.
  */
 
 #include "raft_priv.h"
@@ -55,6 +55,14 @@ static enum rp_raft_behind review_lag(struct rp_raft *r)
 	return RP_RAFT_BEHIND_LAG;
 }
 
+/* Returns the cause if the leader has chosen this member. The choice has its own patience. */
+static enum rp_raft_behind review_stutter(const struct rp_raft *r)
+{
+	if (r->aside.member != r->id || r->aside.level == RP_STUTTER_NONE)
+		return RP_RAFT_BEHIND_NONE;
+	return RP_RAFT_BEHIND_STUTTER;
+}
+
 /* Returns true if a member that has stepped aside has not recovered, although no cause is due. */
 static bool is_still_sick(const struct rp_raft *r)
 {
@@ -66,11 +74,12 @@ static bool is_still_sick(const struct rp_raft *r)
 
 void raft_behind_review(struct rp_raft *r)
 {
-	enum rp_raft_behind disk, lag, cause;
+	enum rp_raft_behind disk, lag, stutter, cause;
 
 	advance_clock(r);
 	disk = review_disk(r);
 	lag = review_lag(r);
+	stutter = review_stutter(r);
 	cause = disk != RP_RAFT_BEHIND_NONE ? disk : lag;
 	/* A member that is starting serves nobody yet. */
 	if (!r->status.ready && !r->status.restored)
@@ -80,5 +89,5 @@ void raft_behind_review(struct rp_raft *r)
 	if (cause != RP_RAFT_BEHIND_NONE || is_still_sick(r))
 		r->behind.cause_ns = r->behind.clock_ns;
 	if (r->behind.clock_ns - r->behind.cause_ns >= PATIENCE_NS)
-		r->status.behind = RP_RAFT_BEHIND_NONE;
+		r->status.behind = stutter;
 }

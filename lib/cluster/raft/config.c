@@ -128,6 +128,20 @@ static bool is_active(struct rp_raft *r, uint64_t id)
 
 /* ---- the transfer of leadership ---- */
 
+/* Returns true if the voter `id` would be a better leader than `other`, which may be 0. */
+static bool is_better_leader(struct rp_raft *r, uint64_t id, uint64_t other)
+{
+	bool is_sound = !(raft_flags_of(r, id) & WIRE_FLAG_UNSOUND);
+
+	if (!raft_can_store(r, id))
+		return false;
+	if (other == 0)
+		return true;
+	if (is_sound != !(raft_flags_of(r, other) & WIRE_FLAG_UNSOUND))
+		return is_sound;
+	return match_of(r, id) > match_of(r, other);
+}
+
 bool raft_transfer_begin(struct rp_raft *r, uint64_t target)
 {
 	uint64_t best = 0;
@@ -138,9 +152,7 @@ bool raft_transfer_begin(struct rp_raft *r, uint64_t target)
 		if (s->id == r->id || s->role != RAFT_VOTER ||
 			!rp_raft_member_find(&r->machine, s->id))
 			continue;
-		if (target != 0 ? s->id == target
-				: raft_can_store(r, s->id) &&
-					  (best == 0 || match_of(r, s->id) > match_of(r, best)))
+		if (target != 0 ? s->id == target : is_better_leader(r, s->id, best))
 			best = s->id;
 	}
 	if (best != 0) {
@@ -339,9 +351,11 @@ static void votes_run(struct rp_raft *r)
 
 /* ---- the leader's run ---- */
 
-/* Returns true if the leader's own disk keeps the leader from storing entries. */
-static bool disk_is_stuck(const struct rp_raft *r)
+/* Returns true if the leader stutters, or its own disk keeps the leader from storing entries. */
+static bool is_unfit_to_lead(const struct rp_raft *r)
 {
+	if (r->status.behind == RP_RAFT_BEHIND_STUTTER)
+		return true;
 	return r->status.disk_full || raft_write_hangs(r);
 }
 
@@ -360,7 +374,7 @@ void raft_config_run(struct rp_raft *r)
 		raft_transferee(&r->lib) != 0)
 		return;
 	/* A leader never removes itself. The next leader makes that change. */
-	if ((disk_is_stuck(r) || !rp_raft_member_find(&r->machine, r->id)) &&
+	if ((is_unfit_to_lead(r) || !rp_raft_member_find(&r->machine, r->id)) &&
 		raft_transfer_begin(r, 0))
 		return;
 	for (unsigned i = 0; i < c->n; i++) {

@@ -70,6 +70,7 @@ static uint64_t work(struct rp_raft *r)
 	if (r->now_ns >= r->tick_ns) {
 		r->tick_ns = r->now_ns + r->heartbeat_ns;
 		raft_proposals_expire(r, r->now_ns);
+		raft_aside_review(r);
 	}
 	next_ns = raft_duties_run(r);
 	raft_edge_run(r);

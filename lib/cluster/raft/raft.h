@@ -17,6 +17,7 @@
  */
 
 #include <base/util/hash.h>
+#include <base/util/stutter.h>
 #include <cluster/raft/disk.h>
 #include <cluster/raft/machine.h>
 
@@ -118,6 +119,9 @@ struct rp_raft_place {
 /** Replaces the places of the members with a copy of at most RP_RAFT_MEMBERS_MAX `places`. */
 void rp_raft_set_places(struct rp_raft *r, const struct rp_raft_place *places, uint32_t count);
 
+/** Reports how much time the member's process loses in stalls; see RP_RAFT_BEHIND_STUTTER. */
+void rp_raft_set_stutter(struct rp_raft *r, enum rp_stutter_level level);
+
 /**
  * Applies committed entries, completes requests, runs timers, and starts the resulting I/O.
  *
@@ -184,7 +188,7 @@ bool rp_raft_barrier(struct rp_raft *r, rp_raft_done_fn done, void *ctx);
 /**
  * Transfers the leadership, and calls `done` when the new leader is known.
  *
- * @param target A voter, or 0 for the voter with the longest log.
+ * @param target A voter, or 0 for the sound voter with the longest log.
  */
 void rp_raft_move_leader(struct rp_raft *r, uint64_t target, rp_raft_done_fn done, void *ctx);
 
@@ -228,6 +232,7 @@ enum rp_raft_behind {
 	RP_RAFT_BEHIND_DISK_FULL,
 	RP_RAFT_BEHIND_DISK_HUNG, /**< a write to the log takes seconds */
 	RP_RAFT_BEHIND_LAG,	  /**< entries that were committed seconds ago are not applied */
+	RP_RAFT_BEHIND_STUTTER,	  /**< the process keeps losing time, and a majority does not */
 };
 
 /** The state and the counters of a member. */

@@ -6,6 +6,7 @@
  *
  *   send.c      the table of peers, and outgoing messages
  *   step.c      calls of raft_step(), and writes to the log
+ *   aside.c     which member steps aside because it stutters
  *   behind.c    whether this member keeps up with its leader
  *   config.c    the Raft configuration, and the transfer of leadership
  *   propose.c   proposals
@@ -63,6 +64,7 @@ enum raft_wire_type {
 	WIRE_CHUNK_ACK,
 	WIRE_MATCH,
 	WIRE_FORCED,
+	WIRE_ASIDE,
 };
 
 /* The flags with which each message describes its sender. */
@@ -70,6 +72,8 @@ enum raft_wire_type {
 #define WIRE_FLAG_DISK_HUNG 0x2	 /**< the open or the last write has taken raft_hung_ns() */
 #define WIRE_FLAG_CAN_COMMIT 0x4 /**< the sender leads, and a majority can store entries */
 #define WIRE_FLAG_EDGE 0x8	 /**< the sender is an edge node */
+#define WIRE_FLAG_UNSOUND 0x10	 /**< the sender loses time in stalls, or lags behind the log */
+#define WIRE_FLAG_STUTTERS 0x20	 /**< the sender asks to step aside because of its stalls */
 
 /** The offset in a WIRE_CHUNK_ACK that reports a damaged snapshot. */
 #define RAFT_OFFSET_DAMAGED UINT64_MAX
@@ -173,6 +177,16 @@ struct rp_raft {
 		uint64_t began_ns, retry_ns;
 		bool has_hung; /**< the last completed write has taken raft_hung_ns() */
 	} write;
+
+	/* aside.c */
+	struct {
+		enum rp_stutter_level level; /**< this member's */
+		uint8_t flags;	  /**< what `level` and the lag add to the flags of each message */
+		uint64_t stay_ns; /**< this member does not ask to step aside before this time */
+		uint64_t member;  /**< the leader's choice, or 0 */
+		uint64_t renewed_ns; /**< when the leader last named `member`, by behind.clock_ns */
+		uint64_t preferred, preferred_ns; /**< the leader's next choice, and since when */
+	} aside;
 
 	/* behind.c */
 	struct {
@@ -377,6 +391,17 @@ void raft_write_start(struct rp_raft *r);
 
 /** Frees what an unfinished write holds. */
 void raft_write_free(struct rp_raft *r);
+
+/* ---- aside.c ---- */
+
+/** Returns the WIRE_FLAG_ values that describe the health of a server, which may be this member. */
+uint8_t raft_flags_of(struct rp_raft *r, uint64_t id);
+
+/** Records the leader's choice of the member that steps aside, which is 0 for none. */
+void raft_aside_set(struct rp_raft *r, uint64_t member);
+
+/** Updates this member's flags, and the leader's choice. Call this function for each heartbeat. */
+void raft_aside_review(struct rp_raft *r);
 
 /* ---- behind.c ---- */
 

@@ -248,6 +248,8 @@ static void from_leader(struct rp_raft *r, enum raft_wire_type type, struct mess
 		on_timeout_now(r, m);
 	} else if (type == WIRE_CHUNK) {
 		raft_snapshot_on_chunk(r, m->from, &m->body);
+	} else if (type == WIRE_ASIDE) {
+		raft_aside_set(r, rp_read_le64(&m->body));
 	} else if (type == WIRE_MATCH) {
 		/* Within a term, a follower never discards an entry that it has acknowledged. */
 		if (rp_read_le64(&m->body) > r->log.last)
@@ -324,6 +326,7 @@ static void dispatch(struct rp_raft *r, enum raft_wire_type type, struct message
 	case WIRE_CHUNK:
 	case WIRE_MATCH:
 	case WIRE_PING:
+	case WIRE_ASIDE:
 		if (current && r->lib.state == RAFT_FOLLOWER)
 			from_leader(r, type, m);
 		return;

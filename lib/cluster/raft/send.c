@@ -104,7 +104,7 @@ static bool vote_is_durable(const struct rp_raft *r)
 
 struct rp_bytebuf *raft_message_begin(struct rp_raft *r, enum raft_wire_type type, uint64_t term)
 {
-	uint8_t flags = raft_disk_flags(r);
+	uint8_t flags = raft_disk_flags(r) | r->aside.flags;
 
 	if (raft_leads(r) && raft_cluster_can_commit(r))
 		flags |= WIRE_FLAG_CAN_COMMIT;

@@ -13,6 +13,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 
 #include <base/util/log.h>
 #include <base/util/node_name.h>
@@ -20,6 +21,7 @@
 #include <node/admin/admin.h>
 #include <node/control/monitor/health.h>
 #include <node/control/cluster/link_mismatch.h>
+#include <node/control/raft/raft.h>
 #include <api/gateway/health.h>
 
 /* The message memory counts as nearly full above this level. Refusals begin at 87.5 %. */
@@ -69,7 +71,9 @@ struct control_health {
 	struct rp_api_condition active_kinds[CONTROL_CONDITION_COUNT];
 	uint32_t active_kind_count;
 	bool fails_readiness;
-	uint64_t duplicate_ns; /**< when another node last had this node's id, or 0 */
+	uint64_t duplicate_ns;	   /**< when another node last had this node's id, or 0 */
+	struct rp_stutter stutter; /**< the stalls of the control thread */
+	struct rp_loop_timer stutter_timer;
 
 	/*
 	 * The link shard fills this snapshot, which leaves out the queues and is therefore cheap.
@@ -531,6 +535,10 @@ static void check_behind(struct control_health *h)
 			TEXT_BEHIND
 			"it receives or applies the log too slowly; check its disk, its CPU time and its network path to the leader");
 		break;
+	case RP_RAFT_BEHIND_STUTTER:
+		report(h, CONTROL_CONDITION_behind, 0,
+			"this member has stepped aside and refuses clients, because it stutters; resolve the condition stuttering, and the member returns by itself");
+		break;
 	}
 }
 
@@ -570,6 +578,30 @@ static void check_raft(struct control_health *h)
 		report(h, CONTROL_CONDITION_slow_disk, 0,
 			"a write to the Raft log took %llu ms; give data_dir %.200s a faster disk, or one of its own",
 			r->slow_ns / RP_NS_PER_MS, h->env->conf->data_dir);
+}
+
+static void on_stutter_timer(void *ctx)
+{
+	struct control_health *h = ctx;
+	uint64_t now_ns = rp_loop_clock_ns();
+	struct timespec cpu;
+
+	clock_gettime(CLOCK_THREAD_CPUTIME_ID, &cpu);
+	rp_stutter_tick(
+		&h->stutter, now_ns, (uint64_t)cpu.tv_sec * RP_NS_PER_S + (uint64_t)cpu.tv_nsec);
+	control_raft_set_stutter(h->env->member, rp_stutter_level(&h->stutter));
+	rp_loop_timer_at(h->env->loop, &h->stutter_timer, now_ns + RP_STUTTER_TICK_NS);
+}
+
+static void check_stutter(struct control_health *h)
+{
+	bool is_active = h->active[CONTROL_CONDITION_stuttering] > 0;
+
+	if (rp_stutter_level(&h->stutter) >= (is_active ? RP_STUTTER_SLIGHT : RP_STUTTER_SEVERE))
+		report(h, CONTROL_CONDITION_stuttering, 0,
+			"this node keeps losing time in stalls, of which the last took %" PRIu64
+			" ms; check its host for swapping, for CPU time that a hypervisor or other processes take, and for a low CPU limit",
+			h->stutter.stall_ns / (uint64_t)RP_NS_PER_MS);
 }
 
 static void check_memory(struct control_health *h)
@@ -697,6 +729,7 @@ void control_health_check(struct control_health *h)
 	check_peers(h);
 	check_durable(h);
 	check_raft(h);
+	check_stutter(h);
 	check_memory(h);
 	if (!h->snapshot_open) {
 		h->snapshot_open =
@@ -715,6 +748,8 @@ static int health_init(void *ctx, struct control_error *error)
 	struct control_health *h = ctx;
 	size_t port_shards = (size_t)__builtin_popcountll(h->env->config.port_shards);
 
+	rp_loop_timer_setup(&h->stutter_timer, on_stutter_timer, h);
+	rp_loop_timer_in(h->env->loop, &h->stutter_timer, RP_STUTTER_TICK_NS);
 	h->snapshot.links_known = h->links;
 	h->address_checks = calloc(port_shards, sizeof(*h->address_checks));
 	return h->address_checks || port_shards == 0 ? 0 : -ENOMEM;
@@ -725,6 +760,7 @@ static void health_fini(void *ctx)
 	struct control_health *h = ctx;
 	struct rp_list *n;
 
+	rp_loop_timer_cancel(&h->stutter_timer);
 	while ((n = rp_list_pop_front(&h->faults)))
 		free(rp_list_entry(n, struct fault, link));
 	free(h->address_checks);

@@ -28,6 +28,7 @@ struct rp_metrics;
 	X(no_leader,         true,  "this member knows no Raft leader") \
 	X(behind,            true,  "this member cannot keep up with the Raft leader") \
 	X(wrong_clock,       true,  "the clock of this member differs from those of a majority by more than a minute") \
+	X(stuttering,        false, "this node keeps losing time, because its host does not let it run") \
 	X(disk_full,         false, "the disk of data_dir is full") \
 	X(slow_disk,         false, "writes to data_dir are slow") \
 	X(disk_failed,       false, "the files of the durable queues cannot be written or read") \

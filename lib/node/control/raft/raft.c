@@ -515,6 +515,12 @@ void control_raft_after_events(struct control_raft *h)
 		control_raft_kick(h);
 }
 
+void control_raft_set_stutter(struct control_raft *h, enum rp_stutter_level level)
+{
+	if (h->raft)
+		rp_raft_set_stutter(h->raft, level);
+}
+
 void control_raft_hand_over(struct control_raft *h)
 {
 	h->view.handing_over = h->view.kv && h->view.status->leader == h->env->config.self.node;

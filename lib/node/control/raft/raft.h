@@ -64,6 +64,9 @@ void control_raft_propose(struct control_raft *member, const struct rp_kv_txn *t
 /** Schedules a run of the member if event handlers have left work for its store. */
 void control_raft_after_events(struct control_raft *member);
 
+/** Passes the level to rp_raft_set_stutter(). Does nothing in broadcast mode. */
+void control_raft_set_stutter(struct control_raft *member, enum rp_stutter_level level);
+
 /** Starts to transfer the leadership, if this member is the leader. */
 void control_raft_hand_over(struct control_raft *member);
 

@@ -37,6 +37,7 @@ struct member {
 	const struct rp_raft_write *write;
 	const struct rp_raft_snapshot *save;
 	uint64_t run_ns, write_ns, save_ns, paused_ns;
+	struct rp_stutter stutter; /**< measures the pauses */
 	struct rp_kv_hook hook;
 	uint64_t applied; /**< the highest applied index that has been compared */
 };

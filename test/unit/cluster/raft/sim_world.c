@@ -150,6 +150,7 @@ bool member_start(struct member *n)
 	n->raft = rp_raft_create(&config, &stored, harness.now_ns, &why);
 	CHECK(n->raft || n->lost, "node %" PRIu64 " refuses an intact disk: %s", n->id, why);
 	n->run_ns = n->paused_ns = 0;
+	n->stutter = (struct rp_stutter){0};
 	if (!n->raft)
 		return false;
 	clients_attach(n);
@@ -198,6 +199,16 @@ static void deliver(struct packet *p)
 	}
 }
 
+/* A member has no timer for this purpose, so all time without a pause counts as its own work. */
+static void measure_stalls(struct member *n)
+{
+	struct rp_stutter *s = &n->stutter;
+	uint64_t work_ns = n->paused_ns > s->tick_ns ? 0 : harness.now_ns - s->tick_ns;
+
+	rp_stutter_tick(s, harness.now_ns, s->cpu_ns + work_ns);
+	rp_raft_set_stutter(n->raft, rp_stutter_level(s));
+}
+
 static void member_step(struct member *n)
 {
 	int status = n->disk_full ? -ENOSPC : 0;
@@ -215,6 +226,7 @@ static void member_step(struct member *n)
 		n->save = NULL;
 		rp_raft_snapshot_saved(n->raft, status, n->disk.snapshot.length, harness.now_ns);
 	}
+	measure_stalls(n);
 	n->run_ns =
 		rp_raft_run(n->raft, harness.now_ns, harness.now_ns / RP_NS_PER_US + n->id * 1000);
 	clients_check(n);
