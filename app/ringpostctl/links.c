@@ -109,7 +109,8 @@ static void path_row(char (*row)[TABLE_CELL_SIZE], const Ringpost__V1__LinkView 
 	snprintf(row[4], TABLE_CELL_SIZE, kernel ? "kernel" : "ports[%u]", p->port);
 	snprintf(row[5], TABLE_CELL_SIZE, kernel ? "kernel" : "ports[%u]", p->peer_port);
 	snprintf(row[6], TABLE_CELL_SIZE, "%.60s", p->peer[0] ? p->peer : "-");
-	snprintf(row[7], TABLE_CELL_SIZE, l->n_paths > 1 ? "%u%%" : "-", p->loss_percent);
+	snprintf(row[7], TABLE_CELL_SIZE, l->n_paths > 1 || p->loss_percent > 0 ? "%u%%" : "-",
+		p->loss_percent);
 }
 
 /* Starts a row. With several members, the first cell names the member that reports the row. */

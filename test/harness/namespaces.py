@@ -199,6 +199,19 @@ class PortCluster(NamespaceCluster):
         """Silently drops the frames of a node's DPDK port, or stops that. The port keeps its carrier."""
         self.hub.ip("link", "set", f"d{index}", *(("nomaster",) if on else ("master", "data")))
 
+    def lose_packets(self, index, percent, management=False):
+        """Makes the cable of a node's port lose packets in both directions, in place of any earlier loss.
+
+        With `management`, the cable of the node's management network loses as many.
+        """
+        need("nft")
+        cables = f"{{ d{index}, n{index} }}" if management else f"d{index}"
+        rules = "".join(f"{way}ifname {cables} numgen random mod 100 < {percent} drop;" for way in "io" if percent)
+        self.hub.run("nft", "-f", "-", input=f"""flush ruleset
+            table bridge loss {{
+                chain forward {{ type filter hook forward priority 0; {rules} }}
+            }}""")
+
     def isolate(self, index, on=True):
         """Separates a node from its peers on both networks, or stops that."""
         super().isolate(index, on)

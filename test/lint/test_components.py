@@ -7,7 +7,7 @@ from lint import tree
 CONTROL = tree.LIB / "node/control"
 # The components that have several source files share their struct through a private header.
 PRIVATE = {
-    "peers_priv.h": {"peers.c", "unreached.c", "zone.c"},
+    "peers_priv.h": {"peers.c", "fallback_loss.c", "unreached.c", "zone.c"},
     "raft_priv.h": {"raft.c", "raft_data.c", "raft_restore.c", "raft_wait.c"},
     "durable_priv.h": {"durable.c", "durable_admin.c", "durable_restore.c"},
 }

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Tests the failover of links between the paths of two nodes that have two ports each.
+ * Tests the failover of links between the paths of two nodes that have two ports each, and from a
+ * single lossy path to the gRPC fallback.
  *
  *   sim_paths [SEEDS]
  *
@@ -21,6 +22,7 @@
 
 #define QUEUES 8
 #define PUT_INTERVAL_NS (5 * RP_NS_PER_MS)
+#define SPARSE_INTERVAL_NS (50 * RP_NS_PER_MS)
 #define TOKEN_ACK (1ull << 40)
 #define TIMER_PUT UINT64_MAX
 #define VALUE_WORDS 500
@@ -41,6 +43,7 @@ static struct {
 	const char *scenario;
 	uint64_t seed;
 	bool putting;
+	uint64_t put_interval_ns;
 	uint32_t put, confirmed, expected[QUEUES];
 	/* A timer sends each ack, because a delivery hook must not call the queue proxy. */
 	struct {
@@ -102,7 +105,7 @@ static void on_timer(void *ctx, uint64_t id)
 		fill_value(value, run.put / QUEUES);
 		run.put += sim_put(run.sim, 0, queue_name(run.put % QUEUES), "x", value,
 				   sizeof(value), run.put) == 0;
-		sim_at(run.sim, sim_now(run.sim) + PUT_INTERVAL_NS, TIMER_PUT);
+		sim_at(run.sim, sim_now(run.sim) + run.put_interval_ns, TIMER_PUT);
 	}
 }
 
@@ -176,6 +179,7 @@ static void create(const char *scenario, struct sim_options options)
 
 	memset(&run, 0, sizeof(run));
 	run.scenario = scenario;
+	run.put_interval_ns = PUT_INTERVAL_NS;
 	options.seed = run.seed = seed;
 	options.nodes = options.ports = 2;
 	options.shards = options.shards ? options.shards : 1 + seed % 3;
@@ -366,6 +370,109 @@ static void all_ports_damage_bytes(unsigned sender, double fraction)
 	end(true);
 }
 
+static void begin_with_one_path(const char *scenario)
+{
+	create(scenario, (struct sim_options){.single_port = 3});
+	start_traffic();
+	CHECK(uses(0) && bundle_of(0).path_count == 1);
+}
+
+static bool is_held_within(unsigned ms)
+{
+	for (unsigned waited = 0; waited < ms && bundle_of(0).held_until_ns == 0; waited += 10)
+		run_ms(10);
+	return bundle_of(0).held_until_ns != 0;
+}
+
+/* Either node finds the loss. The bundle stays away until the path is clean. */
+static void only_path_is_very_lossy(double sent, double received)
+{
+	begin_with_one_path(__func__);
+	run.put_interval_ns = SPARSE_INTERVAL_NS;
+	sim_port_loss(run.sim, 1, 0, sent, received);
+	CHECK(is_held_within(30000));
+	CHECK(!moves_within(0, 90000));
+	switch_loses(0, 0);
+	CHECK(moves_within(0, 50000));
+	run_ms(10000);
+	CHECK(bundle_of(0).loss_percent == 0 && bundle_of(1).loss_percent == 0);
+	end(true);
+}
+
+static void only_path_is_slightly_lossy(void)
+{
+	begin_with_one_path(__func__);
+	run.put_interval_ns = SPARSE_INTERVAL_NS;
+	switch_loses(0, 0.05);
+	run_ms(300000);
+	CHECK(bundle_of(0).downs == 0 && is_in_state(0, RP_LINK_PATH_LOSSY));
+	CHECK(bundle_of(0).loss_percent >= 2 && bundle_of(0).loss_percent <= 8);
+	end(false);
+}
+
+static void only_path_reorders(void)
+{
+	begin_with_one_path(__func__);
+	run.put_interval_ns = SPARSE_INTERVAL_NS;
+	sim_network(
+		run.sim, &(struct rp_impair_spec){.reorder = 0.3, .reorder_ns = 5 * RP_NS_PER_MS});
+	run_ms(60000);
+	CHECK(bundle_of(0).downs == 0 && is_in_state(0, RP_LINK_PATH_UP));
+	end(false);
+}
+
+static void set_fallback_lossy(bool is_lossy)
+{
+	for (unsigned node = 0; node < 2; node++) {
+		sim_queue_proxy_wake(run.sim, node);
+		rp_queue_proxy_set_fallback_lossy(
+			sim_queue_proxy(run.sim, node), sim_node_id(1 - node), is_lossy);
+	}
+}
+
+static void fallback_is_no_better(void)
+{
+	begin_with_one_path(__func__);
+	run.put_interval_ns = SPARSE_INTERVAL_NS;
+	set_fallback_lossy(true);
+	switch_loses(0, 0.18);
+	CHECK(!is_held_within(30000));
+	set_fallback_lossy(false);
+	CHECK(is_held_within(30000));
+	run_ms(2000);
+	set_fallback_lossy(true);
+	CHECK(moves_within(0, 10000));
+	switch_loses(0, 0);
+	end(true);
+}
+
+/* A path that fails every few seconds is not tried again, however long it does so. */
+static void only_path_keeps_flapping(void)
+{
+	begin_with_one_path(__func__);
+	run.put_interval_ns = SPARSE_INTERVAL_NS;
+	for (unsigned i = 0; i < 20; i++) {
+		switch_loses(0, 1);
+		run_ms(4000);
+		switch_loses(0, 0);
+		run_ms(3000);
+	}
+	CHECK(bundle_of(0).downs == 3 && moves_within(0, 10000));
+	end(true);
+}
+
+static void both_paths_are_very_lossy(void)
+{
+	begin(__func__, (struct sim_options){0});
+	run.put_interval_ns = SPARSE_INTERVAL_NS;
+	switch_loses(0, 0.3);
+	switch_loses(1, 0.3);
+	CHECK(is_held_within(60000));
+	switch_loses(1, 0);
+	CHECK(moves_within(1, 90000));
+	end(true);
+}
+
 static void switches_fail_at_random(void)
 {
 	static const double fractions[] = {1, 1, 0.5, 0.2, 0.03};
@@ -416,6 +523,15 @@ int main(int argc, char **argv)
 			all_ports_damage_bytes(sender, 0.02);
 			all_ports_damage_bytes(sender, 0.3);
 		}
+		only_path_is_very_lossy(0.3, 0.3);
+		only_path_is_very_lossy(0.18, 0.18);
+		only_path_is_very_lossy(0.3, 0);
+		only_path_is_very_lossy(0, 0.3);
+		only_path_is_slightly_lossy();
+		only_path_reorders();
+		fallback_is_no_better();
+		only_path_keeps_flapping();
+		both_paths_are_very_lossy();
 		switches_fail_at_random();
 	}
 	/* In this run, the dialer starts a hold-down while the acceptor waits for a bundle. */

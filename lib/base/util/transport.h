@@ -151,6 +151,21 @@ struct rp_conn_options {
 	bool is_guest;
 };
 
+/** The totals of a connection's way to the peer. The counts wrap around. */
+struct rp_conn_sent {
+	uint64_t bytes;	  /**< Without retransmissions. */
+	uint32_t packets; /**< The packets with data, including retransmissions. */
+	/**
+	 * The retransmissions, of which adjacent large ones count once, because a full buffer drops
+	 * the whole tail of a burst. The count falls again when the peer reports a duplicate.
+	 */
+	uint32_t losses;
+	/**
+	 * The *openers*, which are the packets that end an idle time, and their retransmissions.
+	 */
+	uint32_t openers, opener_losses;
+};
+
 /** The operations that a transport implements. */
 struct rp_transport_ops {
 	/**
@@ -191,6 +206,8 @@ struct rp_transport_ops {
 	 * of loss on the way here. The count wraps around. NULL if the transport cannot tell.
 	 */
 	uint32_t (*receive_gaps)(const struct rp_conn *c);
+	/** Returns what the connection has sent and lost. NULL if the transport cannot tell. */
+	struct rp_conn_sent (*sent)(const struct rp_conn *c);
 	/**
 	 * Stores both endpoints, for display. An unknown endpoint, such as the local one before
 	 * on_open(), has family 0.

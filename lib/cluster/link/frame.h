@@ -79,6 +79,7 @@ struct RP_PACKED rp_frame_tested {
 	uint64_t time_ns; /**< That of the TEST. */
 	uint32_t gaps;	  /**< The gaps that the acceptor has seen in the monitor's TCP sequence. */
 	uint8_t has_black_hole; /**< The path drops the acceptor's full-sized packets. */
+	uint8_t is_lossy; /**< The path loses too many of the acceptor's packets for a bundle. */
 	RP_GROWN_FIELD;
 };
 

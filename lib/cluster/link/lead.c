@@ -9,7 +9,8 @@
  * exponential backoff.
  *
  * Every failure of a bundle interrupts its streams. The dialer therefore holds a flapping bundle
- * down, for as long as the messages have another path.
+ * down, for as long as the messages have another path. Either node does the same with a bundle that
+ * loses many packets. On DPDK ports, a hold-down counts only while a monitor finds a path clean.
  *
  * A bundle moves to another path by ending and being dialed again. While a monitor hears the peer,
  * the shards wait for the next bundle and do not use the fallback. If the old path still works,
@@ -26,12 +27,25 @@
 #include "link_priv.h"
 
 #define ECN_SUSPECT_NS (10 * RP_NS_PER_S)
+/* A report of loss is forgotten if this many heartbeats bring no other. */
+#define LOSS_REPORT_HEARTBEATS 10
 
 static bool has_fallback(const struct link_peer *p)
 {
 	const struct rp_links *l = p->links;
 
 	return l->ops.has_fallback && l->ops.has_fallback(l->ctx, p->node);
+}
+
+/* Returns true if the fallback can replace a faulty bundle. The two may share a bad cable. */
+static bool has_better_fallback(const struct link_peer *p)
+{
+	const struct rp_links *l = p->links;
+
+	if (link_paths_measured(p) && l->ops.is_fallback_lossy &&
+		l->ops.is_fallback_lossy(l->ctx, p->node))
+		return false;
+	return has_fallback(p);
 }
 
 void link_lead_schedule(struct link_peer *p, uint64_t now_ns)
@@ -133,34 +147,64 @@ static void dial(struct link_peer *p, uint64_t now_ns)
 	}
 }
 
-/* Counts the failure of a bundle that was up, and starts a hold-down if the bundle is flapping. */
-static void count_flap(struct link_peer *p, uint64_t now_ns)
+/* Counts the failure of a bundle, and starts a hold-down if the bundle is flapping or lossy. */
+static void count_flap(struct link_peer *p, bool is_lossy, uint64_t now_ns)
 {
 	struct link_lead *lead = &p->lead;
 	uint64_t hold_ns = 0;
 
 	lead->flaps = now_ns < lead->flaps_until_ns ? lead->flaps + 1 : 1;
-	if (lead->flaps >= LINK_FLAPS_MIN)
-		hold_ns = RP_MIN(LINK_HOLD_NS_MIN << RP_MIN(lead->flaps - LINK_FLAPS_MIN, 8u),
-			LINK_HOLD_NS_MAX);
+	if (is_lossy || lead->flaps >= LINK_FLAPS_MIN) {
+		uint32_t doublings = is_lossy ? lead->flaps : lead->flaps - LINK_FLAPS_MIN;
+
+		hold_ns = RP_MIN(LINK_HOLD_NS_MIN << RP_MIN(doublings, 8u), LINK_HOLD_NS_MAX);
+	}
 	lead->flap_ns = now_ns;
 	lead->flaps_until_ns = now_ns + hold_ns + LINK_FLAP_WINDOW_NS;
-	if (hold_ns == 0 || !link_lead_dials(p) || !has_fallback(p))
+	/* The dialer sees the failures too, but not the packets that the acceptor loses. */
+	if (hold_ns == 0 || !(is_lossy || link_lead_dials(p)) || !has_better_fallback(p))
 		return;
+	lead->hold_ns = hold_ns;
 	lead->held_until_ns = now_ns + hold_ns;
+	link_arm_timer(p->links, now_ns);
 	p->links->counters.hold_downs++;
-	RP_LOG(RP_LOG_LINK, RP_LOG_WARNING,
-		"the link to node %s is flapping, with %u failures in a row; holding it down for %u s, while messages use the gRPC fallback",
-		RP_NODE_TEXT(p->node), lead->flaps, (unsigned)(hold_ns / RP_NS_PER_S));
+	if (is_lossy)
+		RP_LOG(RP_LOG_LINK, RP_LOG_WARNING,
+			"the link to node %s loses too many packets; holding it down until it is clean, while messages use the gRPC fallback",
+			RP_NODE_TEXT(p->node));
+	else
+		RP_LOG(RP_LOG_LINK, RP_LOG_WARNING,
+			"the link to node %s is flapping, with %u failures in a row; holding it down for at least %u s, while messages use the gRPC fallback",
+			RP_NODE_TEXT(p->node), lead->flaps, (unsigned)(hold_ns / RP_NS_PER_S));
 }
 
-/* Ends a hold-down that has expired or has lost its fallback, and the record of old failures. */
+/*
+ * Restarts a hold-down while no path is clean, and ends one that has expired or lost its fallback.
+ */
+static void review_hold(struct link_peer *p, uint64_t now_ns)
+{
+	struct link_lead *lead = &p->lead;
+
+	if (link_paths_monitored(p) && !link_paths_have_clean(p, now_ns)) {
+		lead->held_until_ns = now_ns + lead->hold_ns;
+		lead->flaps_until_ns = lead->held_until_ns + LINK_FLAP_WINDOW_NS;
+	}
+	if (lead->held_until_ns > now_ns && has_better_fallback(p))
+		return;
+	lead->held_until_ns = 0;
+	/* The next poll closes the monitor of a single path. */
+	link_arm_timer(p->links, now_ns);
+}
+
+/* Ends the records of old failures and of old losses. */
 static void expire_flaps(struct link_peer *p, uint64_t now_ns)
 {
 	struct link_lead *lead = &p->lead;
 
-	if (lead->held_until_ns != 0 && (lead->held_until_ns <= now_ns || !has_fallback(p)))
-		lead->held_until_ns = 0;
+	if (lead->loss_until_ns > now_ns)
+		link_arm_timer(p->links, lead->loss_until_ns);
+	else if (lead->held_until_ns == 0)
+		lead->loss_percent = 0;
 	if (lead->flaps_until_ns > now_ns)
 		link_arm_timer(p->links, lead->flaps_until_ns);
 	else
@@ -243,8 +287,12 @@ static bool count_down(struct link_peer *p, enum rp_link_down why, uint64_t now_
 		"down: node %s: %s", RP_NODE_TEXT(p->node), rp_link_down_text(why));
 	if (link_down_is_orderly(why))
 		return false;
+	if (why == RP_LINK_DOWN_LOSSY) {
+		count_flap(p, /* is_lossy= */ true, now_ns);
+		return false;
+	}
 	if (!planned && !link_paths_blame(p, now_ns)) {
-		count_flap(p, now_ns);
+		count_flap(p, /* is_lossy= */ false, now_ns);
 		/* The waits for several bundles in a row would outlast the commands' timeout. */
 		if (lead->flaps > 1 && has_fallback(p))
 			return false;
@@ -319,7 +367,9 @@ static void on_failed(struct link_peer *p, const struct rp_link_msg *m, uint64_t
 	else
 		lead->redial_wait_ns = RP_MIN(lead->redial_wait_ns,
 			RP_MAX(LINK_REDIAL_NS_UNREACHABLE, p->links->config.redial_ns_min));
-	if (lead->state == LINK_LEAD_FORMING && m->why != RP_LINK_REFUSAL_UNKNOWN_PEER)
+	if (m->why == RP_LINK_REFUSAL_LOSSY)
+		count_flap(p, /* is_lossy= */ true, now_ns);
+	else if (lead->state == LINK_LEAD_FORMING && m->why != RP_LINK_REFUSAL_UNKNOWN_PEER)
 		link_paths_blame(p, now_ns);
 	link_lead_down(p,
 		lead->state == LINK_LEAD_UP ? RP_LINK_DOWN_NETWORK : RP_LINK_DOWN_INCOMPLETE,
@@ -343,6 +393,8 @@ static enum rp_link_refusal admit(
 		return RP_LINK_REFUSAL_NONE;
 	lead = &p->lead;
 	same_boot = lead->boot == m->boot;
+	if (same_boot && lead->held_until_ns != 0)
+		return RP_LINK_REFUSAL_LOSSY;
 	if (same_boot &&
 		(m->epoch < lead->epoch ||
 			(m->epoch == lead->epoch && (lead->state != LINK_LEAD_FORMING ||
@@ -358,7 +410,7 @@ static enum rp_link_refusal admit(
 	}
 	/* Another process with the peer's id explains the failures, even if its bundle fails. */
 	if (!same_boot)
-		lead->flaps = lead->flaps_until_ns = 0;
+		lead->flaps = lead->flaps_until_ns = lead->held_until_ns = 0;
 	lead->admitted |= 1u << m->link;
 	lead->owners[m->link] = (uint8_t)from;
 	return RP_LINK_REFUSAL_NONE;
@@ -398,6 +450,20 @@ static void on_damaged(struct link_peer *p, const struct rp_link_msg *m, uint64_
 	lead->damage_boot = m->boot;
 	lead->damages_until_ns = now_ns + LINK_DAMAGE_REPORT_NS;
 	link_arm_timer(p->links, lead->damages_until_ns);
+}
+
+/* Records a link's loss, and leaves a very lossy bundle if only the fallback is better. */
+static void on_lossy(struct link_peer *p, const struct rp_link_msg *m, uint64_t now_ns)
+{
+	struct link_lead *lead = &p->lead;
+
+	if (lead->state != LINK_LEAD_UP || lead->bundle != m->bundle)
+		return;
+	lead->loss_percent = m->loss_percent;
+	lead->loss_until_ns = now_ns + LOSS_REPORT_HEARTBEATS * p->links->config.heartbeat_ns;
+	link_arm_timer(p->links, lead->loss_until_ns);
+	if ((m->flags & LINK_MSG_SEVERE) && has_better_fallback(p) && !link_paths_have_spare(p))
+		link_lead_down(p, RP_LINK_DOWN_LOSSY, now_ns);
 }
 
 static void drain_bundle(struct link_peer *p, uint64_t now_ns)
@@ -440,6 +506,8 @@ void link_lead_on_msg(
 		on_failed(p, m, now_ns);
 	else if (m->type == LINK_MSG_DAMAGED)
 		on_damaged(p, m, now_ns);
+	else if (m->type == LINK_MSG_LOSSY)
+		on_lossy(p, m, now_ns);
 	else if (m->type == LINK_MSG_PATHS)
 		on_paths(p, m, now_ns);
 	else if (m->type == LINK_MSG_BLACK_HOLE && p->lead.bundle == m->bundle)
@@ -501,6 +569,8 @@ void link_lead_poll(struct link_peer *p, uint64_t now_ns)
 		link_arm_timer(l, lead->damages_until_ns);
 	else
 		lead->damages = 0;
+	if (lead->held_until_ns != 0)
+		review_hold(p, now_ns);
 	expire_flaps(p, now_ns);
 	if (lead->held_until_ns != 0) {
 		link_arm_timer(l, RP_MIN(lead->held_until_ns, now_ns + LINK_HOLD_CHECK_NS));

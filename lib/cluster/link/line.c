@@ -65,6 +65,7 @@ void link_line_up(struct link_line *line, uint64_t now_ns)
 	RP_ASSERT(line->conn && line->conn->state == LINK_PROVEN);
 	line->conn->state = LINK_UP;
 	line->answered_ns = line->heard_ns = line->ping_at_ns = now_ns;
+	line->loss = (struct link_loss){.sampled_ns = now_ns};
 	link_arm_timer(l, now_ns);
 	link_line_mark(line);
 	RP_LOG(RP_LOG_LINK, RP_LOG_DEBUG, "link %u to node %s is up over %s", line->link,
@@ -544,10 +545,17 @@ static void heartbeat(struct link_line *line, uint64_t now_ns)
 		return;
 	}
 	if (now_ns >= line->ping_at_ns) {
+		bool is_answered = line->answered_ns >= line->last_ping_ns;
+		unsigned factor =
+			is_answered && line->loss.notice_score > 0 ? LINK_LOSS_PING_FACTOR : 1;
+
 		line->ping_due = true;
-		line->ping_at_ns = now_ns + l->config.heartbeat_ns;
+		line->ping_at_ns = now_ns + l->config.heartbeat_ns / factor;
 		link_line_mark(line);
 		link_owner_check_path(c, now_ns);
+		link_owner_check_loss(c, now_ns);
+		if (line->conn != c)
+			return;
 	}
 	link_arm_timer(l, RP_MIN(line->ping_at_ns, line->heard_ns + l->config.dead_after_ns));
 	if (c->rx_starved) {

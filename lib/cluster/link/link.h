@@ -8,8 +8,8 @@
  * Two nodes are connected by a bundle of k links (links.per_peer), so that several shards can share
  * the traffic. The node with the lower id dials. A bundle is up when all k links have completed the
  * handshake and carried full-sized packets, and the whole bundle goes down when any link fails. A
- * bundle that fails repeatedly is held down for a while. A queue's hash selects the link, so the
- * frames of a queue stay in order.
+ * bundle that fails repeatedly, or loses many packets, is held down for a while. A queue's hash
+ * selects the link, so the frames of a queue stay in order.
  *
  * A peer can have several paths, each from a local port to a port of the peer. All links of a
  * bundle use one path. The dialer tests every path, and replaces the bundle with a bundle on
@@ -59,21 +59,22 @@ struct rp_links;
 #define RP_LINK_LENT_MAX 2
 
 /** The reasons why a bundle goes down, with the texts for logs and `ringpostctl links`. */
-#define RP_LINK_DOWNS(X)                                                \
-	X(CLOSED, "the peer closed a link")                             \
-	X(RESET, "a connection was reset")                              \
-	X(TIMEOUT, "no TCP acknowledgement within links.dead_after_ms") \
-	X(DEAD, "no heartbeat within links.dead_after_ms")              \
-	X(VIOLATION, "protocol violation")                              \
-	X(DAMAGED, "damaged bytes arrived")                             \
-	X(SUPERSEDED, "the peer started a new bundle")                  \
-	X(REMOVED, "the peer was removed")                              \
-	X(STOPPED, "this node is stopping")                             \
-	X(NOMEM, "out of buffers")                                      \
-	X(NETWORK, "the network failed")                                \
-	X(REVOKED, "the peer's certificate has been revoked")           \
-	X(MOVED, "the links moved to another path")                     \
-	X(INCOMPLETE, "not all links came up within links.handshake_grace_ms")
+#define RP_LINK_DOWNS(X)                                                       \
+	X(CLOSED, "the peer closed a link")                                    \
+	X(RESET, "a connection was reset")                                     \
+	X(TIMEOUT, "no TCP acknowledgement within links.dead_after_ms")        \
+	X(DEAD, "no heartbeat within links.dead_after_ms")                     \
+	X(VIOLATION, "protocol violation")                                     \
+	X(DAMAGED, "damaged bytes arrived")                                    \
+	X(SUPERSEDED, "the peer started a new bundle")                         \
+	X(REMOVED, "the peer was removed")                                     \
+	X(STOPPED, "this node is stopping")                                    \
+	X(NOMEM, "out of buffers")                                             \
+	X(NETWORK, "the network failed")                                       \
+	X(REVOKED, "the peer's certificate has been revoked")                  \
+	X(MOVED, "the links moved to another path")                            \
+	X(INCOMPLETE, "not all links came up within links.handshake_grace_ms") \
+	X(LOSSY, "too many packets were lost")
 
 enum rp_link_down {
 #define X(name, text) RP_LINK_DOWN_##name,
@@ -102,7 +103,8 @@ enum rp_link_down {
 	X(TLS, 15,                                                                                       \
 		"TLS: the handshake failed, or the certificate is revoked or not from tls.peer_ca_file") \
 	X(NAME, 16, "TLS: the certificate does not name the node's host or link address")                \
-	X(PROBE, 17, "small packets arrive, but full-sized packets do not")
+	X(PROBE, 17, "small packets arrive, but full-sized packets do not")                              \
+	X(LOSSY, 18, "the accepting node has lost too many packets on this link")
 
 enum rp_link_refusal {
 #define X(name, number, text) RP_LINK_REFUSAL_##name = number,
@@ -197,6 +199,7 @@ struct rp_link_msg {
 		uint8_t owners[RP_SHARDS_MAX]; /**< the owner of each link */
 		struct rp_link_path_report paths[RP_LINK_PATHS_MAX];
 		struct rp_link_damage damage;
+		uint8_t loss_percent;
 	};
 };
 
@@ -239,6 +242,10 @@ struct rp_links_ops {
 	 * is held down. Called on the lead. NULL means false.
 	 */
 	bool (*has_fallback)(void *ctx, uint64_t node);
+	/**
+	 * Returns true if that fallback loses many packets. Called on the lead. NULL means false.
+	 */
+	bool (*is_fallback_lossy)(void *ctx, uint64_t node);
 };
 
 /**
@@ -535,6 +542,7 @@ struct rp_link_info {
 	uint32_t flaps;		/**< recent failures if the bundle is flapping, and otherwise 0 */
 	uint64_t flap_ns;	/**< the time of the last of those failures */
 	uint64_t held_until_ns; /**< the end of the current hold-down, or 0 */
+	uint8_t loss_percent;	/**< the loss on the way to the peer if it is notable, or 0 */
 	uint32_t damages;	/**< how often damaged bytes have recently arrived */
 	struct rp_link_damage last_damage;
 	uint32_t black_hole_mtu; /**< a link's packet size if its path drops larger packets, or 0 */

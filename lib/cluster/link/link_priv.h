@@ -15,6 +15,7 @@
  *   owner.c      a shard's reports to the lead, and its handling of the lead's commands
  *   handshake.c  the transport's callbacks and the handshake state machine
  *   line.c       frames and heartbeats on an established link
+ *   loss.c       the packets that a link loses
  *   path.c       the states of the paths to a peer, and the choice among them
  *   peer.c       the table of peers and their lines
  *   conn.c       the pool of connections
@@ -61,6 +62,8 @@
 #define LINK_HOLD_NS_MAX (60 * RP_NS_PER_S)
 /* The interval at which the lead checks that a bundle that is held down still has a fallback. */
 #define LINK_HOLD_CHECK_NS (100 * RP_NS_PER_MS)
+/* A link that may be losing packets sends this many times as many PINGs, to get samples. */
+#define LINK_LOSS_PING_FACTOR 5
 /* Damaged bytes are reported for this long, which is far longer than a hold-down. */
 #define LINK_DAMAGE_REPORT_NS (600 * RP_NS_PER_S)
 /* The monitor of path i is the link with the index LINK_MONITOR_FIRST + i. */
@@ -120,12 +123,16 @@ enum link_msg {
 	LINK_MSG_STRANDED,
 	/* Owner to lead: a link or a monitor has received damaged bytes. Fields: boot, damage. */
 	LINK_MSG_DAMAGED,
+	/* Owner to lead, repeatedly: a link loses packets. Fields: bundle, loss_percent, flags. */
+	LINK_MSG_LOSSY,
 };
 
 /** A flag of LINK_MSG_OPEN: request ECN, but allow the connection without ECN. */
 #define LINK_MSG_ECN_ASK 1
 /** A flag of LINK_MSG_DOWN and LINK_MSG_UP: the bundle is moving, or has moved, to a new path. */
 #define LINK_MSG_MOVING 2
+/** A flag of LINK_MSG_LOSSY: the loss is so high that a sound fallback is better. */
+#define LINK_MSG_SEVERE 4
 
 /** The state of a connection. Acceptor and dialer take different paths to LINK_PROBING. */
 enum link_state {
@@ -182,6 +189,16 @@ static inline bool link_conn_established(const struct link_conn *c)
 	return c->state >= LINK_PROBING && c->state <= LINK_UP;
 }
 
+/** What loss.c knows about the current connection of a line. */
+struct link_loss {
+	struct rp_conn_sent sent; /* the transport's totals at the last sample */
+	uint64_t sampled_ns;
+	float notice_score, severe_score;
+	/* Decaying sums of the transport's counts, since notice_score was last 0. */
+	float packets, lost, openers, openers_lost;
+	bool is_noticed;
+};
+
 struct link_line {
 	struct link_peer *peer;
 	uint8_t link;
@@ -203,6 +220,7 @@ struct link_line {
 	uint64_t heard_ns; /**< When the latest complete frame arrived. */
 	bool ping_due, pong_due, pinged;
 	uint64_t pong_value;
+	struct link_loss loss;
 
 	/* Counters of the current connection. */
 	uint64_t frames_sent, frames_received, bytes_sent, bytes_received;
@@ -227,6 +245,7 @@ struct link_path {
 	uint32_t packets, gaps[2];
 	uint32_t gap_totals[2]; /* the transports' counts at the latest response */
 	uint32_t clean_tests;	/* consecutive tests without a gap */
+	bool is_lossy_inbound;	/* the acceptor's verdict in the latest response */
 };
 
 enum link_lead_state {
@@ -252,7 +271,12 @@ struct link_lead {
 	uint32_t flaps;		 /* failures in close succession */
 	uint64_t flap_ns;	 /* the time of the last of those failures */
 	uint64_t flaps_until_ns; /* when `flaps` is forgotten; 0 if `flaps` is 0 */
-	uint64_t held_until_ns;	 /* this node does not dial before this time; 0 if not held down */
+	uint64_t
+		/* no bundle is dialed or admitted before this time; 0 if not held down */
+		held_until_ns;
+	uint64_t hold_ns;	/* the length of that hold-down */
+	uint8_t loss_percent;	/* the latest LINK_MSG_LOSSY, or 0 */
+	uint64_t loss_until_ns; /* when that report is forgotten, unless the bundle is held down */
 	uint32_t black_holes, black_hole_mtu; /* a bitmap of links, and their packet size */
 	uint8_t per_peer;		      /* the number of links in the latest bundle */
 	uint8_t path;			      /* the path of the latest bundle */
@@ -463,6 +487,9 @@ void link_owner_proven(struct link_conn *c, uint64_t now_ns);
 /** Notifies the lead if the transport has found a black hole on a link, or no longer sees one. */
 void link_owner_check_path(struct link_conn *c, uint64_t now_ns);
 
+/** Notifies the lead if a link loses packets. The lead may close the link during the call. */
+void link_owner_check_loss(struct link_conn *c, uint64_t now_ns);
+
 /** Asks the lead whether an authenticated inbound link may join a bundle. */
 void link_owner_request_admission(struct link_conn *c, uint64_t now_ns);
 
@@ -481,12 +508,40 @@ void link_handshake_fail(struct link_conn *c, enum rp_link_refusal why, uint64_t
  */
 bool link_handshake_verdict(struct link_conn *c, enum rp_link_refusal refusal, uint64_t now_ns);
 
+/* loss.c */
+/**
+ * Samples the loss of a link that is up. Returns the loss in percent, or 0 if the loss is not worth
+ * a report or no sample is due.
+ */
+uint8_t link_loss_review(struct link_line *line, uint64_t now_ns);
+
+/** Returns true if a link has lost so many packets for seconds that a sound fallback is better. */
+bool link_loss_is_severe(const struct link_line *line);
+
+/** Returns true if a monitor loses so few packets that a bundle could use its path. */
+bool link_loss_is_low(const struct link_line *line);
+
 /* path.c */
+/** Returns true if the transport to a peer reports its losses, which kernel sockets do not. */
+static inline bool link_paths_measured(const struct link_peer *p)
+{
+	return p->path_count > 0 && p->paths[0].route.transport->ops->sent;
+}
+
 /** Returns true if this shard keeps monitors on the paths to a peer. */
 static inline bool link_paths_monitored(const struct link_peer *p)
 {
-	return p->path_count > 1 && link_is_lead(p->links) && link_lead_dials(p);
+	bool awaits_clean_path = p->lead.held_until_ns != 0 && link_paths_measured(p);
+
+	return (p->path_count > 1 || awaits_clean_path) && link_is_lead(p->links) &&
+	       link_lead_dials(p);
 }
+
+/** Returns true if the monitors know of a path, other than the bundle's, that loses little. */
+bool link_paths_have_spare(const struct link_peer *p);
+
+/** Returns true if a monitor of the dialer works, and loses little in both directions. */
+bool link_paths_have_clean(const struct link_peer *p, uint64_t now_ns);
 
 /** Returns the best path for a peer's bundle. Among equally faulty paths, the bundle stays. */
 uint8_t link_paths_choose(const struct link_peer *p);

@@ -3,11 +3,12 @@
 /*
  * The monitors that test the paths to a peer. See "Paths" in docs/internals/wire-protocol.md.
  *
- * If a peer has several paths, the dialing node's lead keeps a monitor on each path. A monitor is
- * an authenticated link that belongs to no bundle. In each heartbeat interval, the dialer sends a
- * test of several full-sized packets, and the acceptor responds with as many. Each end counts the
- * gaps in the TCP sequence that it receives. A pause of either node causes retransmissions but no
- * gaps, so a pause is not mistaken for loss.
+ * If a peer has several paths, the dialing node's lead keeps a monitor on each path. A single path
+ * has a monitor while its bundle is held down. A monitor is an authenticated link that belongs to
+ * no bundle. In each heartbeat interval, the dialer sends a test of several full-sized packets, and
+ * the acceptor responds with as many. Each end counts the gaps in the TCP sequence that it
+ * receives. A pause of either node causes retransmissions but no gaps, so a pause is not mistaken
+ * for loss.
  *
  * Each test also carries the dialer's view of all paths to the acceptor.
  */
@@ -136,6 +137,7 @@ static void on_test(struct link_conn *c, const struct rp_frame_test *f, uint64_t
 		struct rp_frame_tested response = {.time_ns = f->time_ns, .gaps = gaps_of(c)};
 
 		response.has_black_hole = has_black_hole(c, now_ns);
+		response.is_lossy = !link_loss_is_low(c->line);
 		send_message(
 			c, RP_FRAME_TESTED, &response, sizeof(response), /* is_padded= */ true);
 	}
@@ -151,6 +153,7 @@ static void on_response(struct link_conn *c, const struct rp_frame_tested *f, ui
 
 	if (path->asked_ns == 0 || f->time_ns != path->asked_ns)
 		return;
+	path->is_lossy_inbound = f->is_lossy;
 	link_path_on_response(
 		p, path, totals, has_black_hole(c, now_ns) || f->has_black_hole, now_ns);
 }
@@ -260,8 +263,13 @@ bool link_monitors_poll(struct link_peer *p, uint64_t now_ns)
 	struct link_lead *lead = &p->lead;
 	bool due = now_ns >= lead->test_at_ns, respond = false;
 
-	if (!link_paths_monitored(p))
+	if (!link_paths_monitored(p)) {
+		if (link_lead_dials(p) && monitor_of(p, 0)) {
+			link_monitors_close(p, now_ns);
+			lead->heard_ns = 0;
+		}
 		return false;
+	}
 	if (lead->announce)
 		announce(p, now_ns);
 	if (due) {

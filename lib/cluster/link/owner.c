@@ -164,6 +164,17 @@ void link_owner_check_path(struct link_conn *c, uint64_t now_ns)
 		post_to_lead(c->links, &m, now_ns);
 }
 
+void link_owner_check_loss(struct link_conn *c, uint64_t now_ns)
+{
+	struct rp_link_msg m = {
+		.type = LINK_MSG_LOSSY, .node = c->line->peer->node, .bundle = c->bundle};
+
+	m.loss_percent = link_loss_review(c->line, now_ns);
+	m.flags = link_loss_is_severe(c->line) ? LINK_MSG_SEVERE : 0;
+	if (m.loss_percent > 0 && !link_is_monitor(c->line->link))
+		post_to_lead(c->links, &m, now_ns);
+}
+
 /* Identifies a connection in an ADMIT message: 20 bits of index and 12 bits of generation. */
 static uint32_t token_of(const struct link_conn *c)
 {
@@ -465,6 +476,7 @@ void link_owner_on_msg(struct rp_links *l, const struct rp_link_msg *m, uint64_t
 	case LINK_MSG_BLACK_HOLE:
 	case LINK_MSG_DAMAGED:
 	case LINK_MSG_PATHS:
+	case LINK_MSG_LOSSY:
 		break;
 	}
 	RP_ASSERT(!"only the lead handles this message type");
@@ -481,6 +493,7 @@ void rp_links_on_msg(
 	case LINK_MSG_BLACK_HOLE:
 	case LINK_MSG_DAMAGED:
 	case LINK_MSG_PATHS:
+	case LINK_MSG_LOSSY:
 		link_lead_on_msg(l, from, m, now_ns);
 		return;
 	case LINK_MSG_OPEN:

@@ -25,6 +25,8 @@
 #define RECOVERY_HEARTBEATS 20
 #define RECOVERY_DOUBLINGS_MAX 5
 #define FORGIVE_HEARTBEATS 600
+/* A path with this share of gaps loses about a tenth of its packets. */
+#define USELESS_PERCENT 9
 
 static uint8_t loss_percent(const struct link_path *path)
 {
@@ -157,6 +159,37 @@ uint8_t link_paths_report(const struct link_peer *p, struct rp_link_path_report 
 			.loss_percent = loss_percent(path)};
 	}
 	return p->path_count;
+}
+
+bool link_paths_have_spare(const struct link_peer *p)
+{
+	struct rp_link_path_report own[RP_LINK_PATHS_MAX];
+	bool dials = link_lead_dials(p);
+	const struct rp_link_path_report *paths = dials ? own : p->lead.report;
+	uint8_t count = dials ? link_paths_report(p, own) : p->lead.report_count;
+	uint8_t active = dials ? p->lead.path : p->lead.report_path;
+
+	for (uint8_t i = 0; i < count; i++) {
+		if (i != active && paths[i].state != RP_LINK_PATH_DOWN &&
+			paths[i].loss_percent < USELESS_PERCENT)
+			return true;
+	}
+	return false;
+}
+
+bool link_paths_have_clean(const struct link_peer *p, uint64_t now_ns)
+{
+	if (!link_paths_alive(p, now_ns))
+		return false;
+	for (unsigned i = 0; i < p->path_count; i++) {
+		const struct link_line *monitor = p->lines[LINK_MONITOR_FIRST + i];
+
+		if (!monitor || !monitor->conn || monitor->conn->state != LINK_UP)
+			continue;
+		if (link_loss_is_low(monitor) && !p->paths[i].is_lossy_inbound)
+			return true;
+	}
+	return false;
 }
 
 void link_paths_announce(struct link_peer *p, uint64_t now_ns)

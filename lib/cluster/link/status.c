@@ -41,16 +41,17 @@ static uint8_t paths_info(const struct link_peer *p, struct rp_link_path_info *o
 	for (unsigned i = 0; i < p->path_count; i++) {
 		const struct rp_link_path *route = &p->paths[i].route;
 		/* Without monitors, only the bundle tells anything about the paths. */
-		uint8_t state = !p->up		    ? RP_LINK_PATH_DOWN
-				: p->path_count > 1 ? RP_LINK_PATH_TESTING
-				: lead->black_holes ? RP_LINK_PATH_BLACK_HOLE
-						    : RP_LINK_PATH_UP;
+		uint8_t state = !p->up		     ? RP_LINK_PATH_DOWN
+				: p->path_count > 1  ? RP_LINK_PATH_TESTING
+				: lead->loss_percent ? RP_LINK_PATH_LOSSY
+				: lead->black_holes  ? RP_LINK_PATH_BLACK_HOLE
+						     : RP_LINK_PATH_UP;
 
 		out[i] = (struct rp_link_path_info){.peer = route->endpoint,
 			.port = route->port,
 			.peer_port = route->peer_port,
 			.state = monitored ? own[i].state : state,
-			.loss_percent = own[i].loss_percent,
+			.loss_percent = monitored ? own[i].loss_percent : lead->loss_percent,
 			.active = p->up && (monitored ? i == lead->path : p->path_count == 1),
 			.kernel = route->transport->single_shard};
 	}
@@ -88,6 +89,7 @@ int rp_links_info(const struct rp_links *l, uint64_t node, struct rp_link_info *
 		.flaps = p->lead.flaps >= LINK_FLAPS_MIN ? p->lead.flaps : 0,
 		.flap_ns = p->lead.flap_ns,
 		.held_until_ns = p->lead.held_until_ns,
+		.loss_percent = p->lead.loss_percent,
 		.damages = p->lead.damages,
 		.last_damage = p->lead.last_damage,
 		.black_hole_mtu = p->up && p->lead.black_holes != 0 ? p->lead.black_hole_mtu : 0,
@@ -221,6 +223,7 @@ const char *link_refusal_remedy(enum rp_link_refusal why)
 		[RP_LINK_REFUSAL_WRONG_NODE] =
 			"; check the link address that the dialed node advertises",
 		[RP_LINK_REFUSAL_NAME] = "; add the link address to the certificate",
+		[RP_LINK_REFUSAL_LOSSY] = "; check the cables and switches between the nodes",
 		[RP_LINK_REFUSAL_PROBE] =
 			"; raise the MTU of the switches on the path, or lower links.mtu on both nodes",
 	};

@@ -183,6 +183,12 @@ struct rp_ring_set_fallback {
 	bool up;
 };
 
+/** FALLBACK_LOSS reports whether the gRPC fallback to a peer loses many packets. */
+struct rp_ring_fallback_loss {
+	uint64_t node;
+	bool is_lossy;
+};
+
 /** SET_LOCATION names the dispatcher of any shard's queue, while a path is broken. bytes: name. */
 struct rp_ring_set_location {
 	uint64_t node; /**< 0 if the queue's record has been deleted. */
@@ -467,6 +473,7 @@ enum rp_ring_send_flags {
 	X(SET_NODE,          RP_RING_NORMAL)                    /* set_node */                     \
 	X(SET_PEER,          RP_RING_NORMAL)                    /* set_peer, bytes */              \
 	X(SET_FALLBACK,      RP_RING_NORMAL)                    /* set_fallback */                 \
+	X(FALLBACK_LOSS,     RP_RING_NORMAL)                    /* fallback_loss */                \
 	/* Replaces the table of model/broken_path.h. bytes: struct rp_broken_path. */             \
 	X(SET_BROKEN_PATHS,  RP_RING_NORMAL)                                                       \
 	X(SET_LOCATION,      RP_RING_NORMAL)                    /* set_location */                 \
@@ -590,6 +597,7 @@ struct rp_ring_msg {
 		struct rp_ring_set_node set_node;
 		struct rp_ring_set_peer set_peer;
 		struct rp_ring_set_fallback set_fallback;
+		struct rp_ring_fallback_loss fallback_loss;
 		struct rp_ring_set_location set_location;
 		/** The shard borrows the rules until its response to the next SET_ZONE_RULES. */
 		const struct rp_zone_rules *zone_rules;

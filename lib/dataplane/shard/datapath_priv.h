@@ -21,6 +21,7 @@ struct datapath_peer {
 	uint32_t bundle; /**< The id of the bundle that is up, or 0. */
 	bool moving;	 /**< The bundle has ended, and the streams wait for one on another path. */
 	bool unary;	 /**< A gRPC connection to the node is up. */
+	bool is_unary_lossy; /**< That connection loses many packets. */
 };
 
 /** The number by which the datapath's tables know the control thread. Shards use their index. */
@@ -148,6 +149,9 @@ void datapath_peer_set_moving(struct rp_datapath *dp, uint64_t node);
 
 /** Ends the wait for a peer's next bundle, because the peer itself has turned to the fallback. */
 void datapath_peer_follow_fallback(struct rp_datapath *dp, uint64_t node, uint64_t now_ns);
+
+/** Handles FALLBACK_LOSS. */
+void datapath_on_fallback_loss(struct rp_datapath *dp, const struct rp_ring_msg *m);
 
 /** Handles SET_FALLBACK, which reports whether a gRPC connection to a node is up. */
 void datapath_on_set_fallback(struct rp_datapath *dp, const struct rp_ring_msg *m, uint64_t now_ns);

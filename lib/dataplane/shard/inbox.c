@@ -183,6 +183,9 @@ void rp_datapath_on_message(
 	case RP_RING_MSG_SET_PEER:
 		datapath_on_set_peer(dp, m, now_ns);
 		return;
+	case RP_RING_MSG_FALLBACK_LOSS:
+		datapath_on_fallback_loss(dp, m);
+		return;
 	case RP_RING_MSG_SET_FALLBACK:
 		datapath_on_set_fallback(dp, m, now_ns);
 		return;

@@ -104,6 +104,13 @@ static bool links_has_fallback(void *ctx, uint64_t node)
 	return p && p->unary && !dp->fallback_disabled;
 }
 
+static bool links_is_fallback_lossy(void *ctx, uint64_t node)
+{
+	const struct datapath_peer *p = datapath_peer_get(ctx, node);
+
+	return p && p->is_unary_lossy;
+}
+
 const struct rp_links_ops datapath_links_ops = {
 	.post = links_post,
 	.random = links_random,
@@ -112,6 +119,7 @@ const struct rp_links_ops datapath_links_ops = {
 	.on_moving = links_on_moving,
 	.on_frames = links_on_frames,
 	.has_fallback = links_has_fallback,
+	.is_fallback_lossy = links_is_fallback_lossy,
 };
 
 /* ---- frames from the streams and from other shards ---- */

@@ -103,6 +103,14 @@ void datapath_on_set_fallback(struct rp_datapath *dp, const struct rp_ring_msg *
 	update_path(dp, p, now_ns);
 }
 
+void datapath_on_fallback_loss(struct rp_datapath *dp, const struct rp_ring_msg *m)
+{
+	struct datapath_peer *p = datapath_peer_get(dp, m->fallback_loss.node);
+
+	if (p)
+		p->is_unary_lossy = m->fallback_loss.is_lossy;
+}
+
 void datapath_streams_set_limits(
 	struct rp_datapath *dp, bool fallback_enabled, uint32_t value_bytes_max, uint64_t now_ns)
 {

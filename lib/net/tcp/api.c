@@ -118,6 +118,17 @@ static uint32_t api_receive_gaps(const struct rp_conn *conn)
 	return tcp_conn_of(conn)->stat_gaps;
 }
 
+static struct rp_conn_sent api_sent(const struct rp_conn *conn)
+{
+	const struct tcp_conn *c = tcp_conn_of(conn);
+
+	return (struct rp_conn_sent){.bytes = c->stat_sent,
+		.packets = c->stat_packets + (uint32_t)c->stat_rtx,
+		.losses = c->stat_losses,
+		.openers = c->stat_openers,
+		.opener_losses = c->stat_opener_losses};
+}
+
 bool tcp_send_fits(const struct tcp_conn *c, uint32_t bytes)
 {
 	uint32_t queued = tcp_queued(c), unsent = c->queue_end - c->snd_nxt;
@@ -241,6 +252,7 @@ static const struct rp_transport_ops api_ops = {
 	.black_hole_mtu = api_black_hole_mtu,
 	.forget_black_hole = api_forget_black_hole,
 	.receive_gaps = api_receive_gaps,
+	.sent = api_sent,
 	.endpoints = api_endpoints,
 	.consume = api_consume,
 	.close = api_close,

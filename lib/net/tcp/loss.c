@@ -324,6 +324,7 @@ static void dsack_received(struct tcp_conn *c, const struct tcp_range *block, ui
 	uint32_t bytes = block->end - block->start;
 
 	tcp_stack_of(c)->counters->dsack_rx++;
+	c->stat_losses--;
 	if (c->flags & TCPF_TLP_OUT && c->flags & TCPF_TLP_RTX && block->end == c->tlp_end) {
 		c->flags &= ~(TCPF_TLP_OUT | TCPF_TLP_RTX); /* the probe was not needed */
 		return;

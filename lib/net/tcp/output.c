@@ -188,6 +188,10 @@ static uint8_t out_flags(const struct tcp_conn *c, const struct tseg *t)
 static inline void out_account_new(
 	struct tcp_conn *c, struct tseg *next, uint32_t span, uint32_t bytes)
 {
+	if (c->snd_una == c->snd_nxt) {
+		c->stat_openers++;
+		c->opener_seq = c->snd_nxt;
+	}
 	c->snd_nxt += span;
 	c->pipe += span;
 	c->next_unsent = next;
@@ -216,6 +220,10 @@ static void out_account_again(struct tcp_conn *c, struct tseg *t, uint64_t now_n
 	if (t->retransmits == 1)
 		tcp_watch(c, t, now_ns);
 	c->stat_rtx++;
+	c->stat_opener_losses += t->seq == c->opener_seq;
+	c->stat_losses += t->seq != c->lost_burst_end;
+	if (t->length > c->mss / 2)
+		c->lost_burst_end = tseg_end(t);
 	n->rtx_segments++;
 	n->rtx_bytes += t->length;
 }
@@ -239,6 +247,8 @@ static inline void out_account(struct tcp_conn *c, struct tseg *t, uint32_t span
 		c->snd_nxt = t->seq;
 		c->tlp_start_ns = now_ns;
 		out_account_new(c, next, span, t->length);
+		c->stat_packets +=
+			likely(t->length <= c->mss) ? 1 : (t->length + c->mss - 1) / c->mss;
 	} else {
 		out_account_again(c, t, now_ns);
 	}
@@ -454,6 +464,7 @@ static bool out_run_send(struct tcp_conn *c, const struct out_run *run, struct t
 	} while (n + 1 < most && out_continues_run(c, t));
 	/* The first segment of the run has already updated the connection's timers. */
 	out_account_new(c, t, n * mss, n * mss);
+	c->stat_packets += n;
 	if (unlikely(c->ca_state == TCP_CA_RECOVERY))
 		c->prr_out += n * mss;
 	s->counters->tx_segments += n;

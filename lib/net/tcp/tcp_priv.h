@@ -276,6 +276,8 @@ struct tcp_conn {
 	/* With TCPF_CWND_LIMITED: snd_nxt and pipe at the time when cwnd was the limit. */
 	uint32_t limited_end, limited_flight;
 	uint32_t refill_bytes; /* with TCPF_STALLED: bytes that may be sent before the next ACK */
+	uint32_t stat_packets; /* the packets with new data */
+	uint32_t stat_openers, opener_seq; /* see rp_conn_sent.openers; the start of the last one */
 	union {
 		struct tcp_reno reno;
 		struct tcp_cubic cubic;
@@ -351,7 +353,9 @@ struct tcp_conn {
 	struct tcp_bucket pmtu_bucket;
 	uint64_t opened_ns;
 	uint64_t stat_rtx, stat_rto, stat_tlp, stat_undo;
-	uint32_t stat_gaps; /* see rp_transport_ops.receive_gaps */
+	uint32_t stat_losses, stat_opener_losses; /* see struct rp_conn_sent */
+	uint32_t lost_burst_end; /* the end of the last large segment that was retransmitted */
+	uint32_t stat_gaps;	 /* see rp_transport_ops.receive_gaps */
 	enum rp_close_reason close_reason;
 	bool half_closed; /* set by tests that emulate shutdown(): FIN-WAIT-2 has no timeout */
 	uint32_t next_free;

@@ -188,7 +188,8 @@ static void link_fill(struct rp_admin *admin, struct link_item *x, uint32_t shar
 	x->l.placement = (char *)admin->config.placement;
 	admin->ops->link_mismatch(admin->ctx, v->node, x->obstacle, sizeof(x->obstacle));
 	if (v->info.held_until_ns > now_ns)
-		snprintf(x->obstacle, sizeof(x->obstacle), "flapping; held down for another %u s",
+		snprintf(x->obstacle, sizeof(x->obstacle),
+			"flapping or lossy; held down for at least %u s",
 			(unsigned)((v->info.held_until_ns - now_ns) / RP_NS_PER_S + 1));
 	x->l.obstacle = x->obstacle;
 	link_sum(admin, x, &answered_ns);

@@ -262,6 +262,7 @@ static const char *const down_reasons[] = {
 	[RP_LINK_DOWN_REVOKED] = "certificate_revoked",
 	[RP_LINK_DOWN_MOVED] = "moved",
 	[RP_LINK_DOWN_INCOMPLETE] = "incomplete",
+	[RP_LINK_DOWN_LOSSY] = "packet_loss",
 };
 _Static_assert(RP_ARRAY_SIZE(down_reasons) == RP_LINK_DOWN_COUNT, "each reason needs a label");
 
@@ -284,6 +285,7 @@ static const char *const refusal_reasons[] = {
 	[RP_LINK_REFUSAL_TLS] = "tls_failed",
 	[RP_LINK_REFUSAL_NAME] = "certificate_name",
 	[RP_LINK_REFUSAL_PROBE] = "mtu_black_hole",
+	[RP_LINK_REFUSAL_LOSSY] = "packet_loss",
 };
 _Static_assert(
 	RP_ARRAY_SIZE(refusal_reasons) == RP_LINK_REFUSAL_COUNT, "each reason needs a label");

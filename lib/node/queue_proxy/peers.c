@@ -139,6 +139,17 @@ static void set_fallback(struct rp_queue_proxy *proxy, uint64_t node, bool up)
 		queue_proxy_send(proxy, s, &m);
 }
 
+void rp_queue_proxy_set_fallback_lossy(struct rp_queue_proxy *proxy, uint64_t node, bool is_lossy)
+{
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_FALLBACK_LOSS,
+		.fallback_loss = {.node = node, .is_lossy = is_lossy},
+	};
+
+	for (uint32_t s = 0; s < proxy->shards; s++)
+		queue_proxy_send(proxy, s, &m);
+}
+
 int rp_queue_proxy_peer_connected(struct rp_queue_proxy *proxy, rp_repl_peer_id peer, uint64_t node,
 	const uint8_t cluster_uuid[RP_UUID_BYTES], struct rp_repl_now now)
 {

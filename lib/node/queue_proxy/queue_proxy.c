@@ -237,6 +237,7 @@ void rp_queue_proxy_on_message(struct rp_queue_proxy *proxy, unsigned shard,
 	case RP_RING_MSG_SET_NODE:
 	case RP_RING_MSG_SET_PEER:
 	case RP_RING_MSG_SET_FALLBACK:
+	case RP_RING_MSG_FALLBACK_LOSS:
 	case RP_RING_MSG_SET_BROKEN_PATHS:
 	case RP_RING_MSG_SET_LOCATION:
 	case RP_RING_MSG_SET_LIMITS:

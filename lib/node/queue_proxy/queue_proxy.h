@@ -365,6 +365,11 @@ void rp_queue_proxy_peer_reached(struct rp_queue_proxy *proxy, rp_repl_peer_id p
 void rp_queue_proxy_peer_failed(
 	struct rp_queue_proxy *proxy, rp_repl_peer_id peer, bool absent, struct rp_repl_now now);
 
+/**
+ * Reports whether the channel to a node loses so many packets that no link should give way to it.
+ */
+void rp_queue_proxy_set_fallback_lossy(struct rp_queue_proxy *proxy, uint64_t node, bool is_lossy);
+
 /** Completes the ops->peer_call() with this token. `answer` is borrowed for the call. */
 void rp_queue_proxy_peer_result(struct rp_queue_proxy *proxy, uint64_t token, bool failed,
 	struct rp_span answer, struct rp_repl_now now);

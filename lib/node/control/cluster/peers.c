@@ -511,6 +511,7 @@ static void on_peer_task(void *ctx)
 		}
 		if (p->want_dial && !p->channel) {
 			p->want_dial = false;
+			p->loss.packet_total = p->loss.repeat_total = 0;
 			dial_now(p);
 		}
 	}

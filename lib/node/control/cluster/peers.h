@@ -107,6 +107,9 @@ bool control_peer_get(
 void control_peers_review_reach(
 	struct control_peers *peers, const struct rp_datapath_snapshot *snapshot);
 
+/** Tells the shards which connections lose many packets. Call this function once a second. */
+void control_peers_review_loss(struct control_peers *peers);
+
 /** Gives the connections new certificates; see rp_grpc_channel_set_tls(). */
 void control_peers_set_tls(struct control_peers *peers, struct rp_tls_config *tls);
 

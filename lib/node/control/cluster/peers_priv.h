@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The state that peers.c, unreached.c and zone.c share. */
+/* The state that peers.c, fallback_loss.c, unreached.c and zone.c share. */
 
 #include <api/http/known_host.h>
 #include <node/control/cluster/peers.h>
@@ -16,6 +16,13 @@ enum control_peer_state {
 	CONTROL_PEER_CONNECTED,
 };
 
+/** The packets of the connections to one peer. */
+struct control_fallback_loss {
+	uint32_t packet_total, repeat_total; /**< the kernel's counts for the present connection */
+	float packets, repeats;		     /**< decaying sums, which outlast a connection */
+	bool is_lossy;
+};
+
 /** The connection to one peer. `id` is the peer's id in the queue proxy's replication module. */
 struct control_peer {
 	struct control_peers *owner;
@@ -24,6 +31,7 @@ struct control_peer {
 	char address[280];
 	struct http_known_host host; /**< the addresses of the host name in `address` */
 	struct rp_grpc_channel *channel;
+	struct control_fallback_loss loss;
 	uint64_t node, boot;
 	enum control_dial_result dial_result;
 	char dial_error[160]; /**< the cause, unless dial_result is CONTROL_DIAL_OK */

@@ -19,6 +19,7 @@ static void on_second(void *ctx)
 
 	rp_clock_publish(h->env->config.clock);
 	control_tls_check(h->env->tls);
+	control_peers_review_loss(h->env->peers);
 	control_health_check(h->env->health);
 	control_broadcast_warn(h->env->members);
 	control_policy_check_zones(h->env->policy);

@@ -187,10 +187,17 @@ static void check_addresses(struct control_health *h)
 	}
 }
 
-/* Reports a link that fails repeatedly, or whose path drops large packets. */
+/* Reports a link that loses packets, that fails repeatedly, or whose path drops large packets. */
 static void check_link_quality(struct control_health *h, const struct control_peer_info *p,
 	const struct rp_link_info *bundle)
 {
+	if (bundle->loss_percent > 0)
+		report(h, CONTROL_CONDITION_path_degraded, p->id,
+			"the link to node %s loses %u %% of its packets%s; check the cables, transceivers and switch ports of both nodes for errors, and the switches for congestion",
+			RP_NODE_TEXT(p->node), bundle->loss_percent,
+			bundle->held_until_ns != 0
+				? ", so messages use the gRPC fallback until the link is clean"
+				: "");
 	/* Two nodes with one id replace each other's links, which is no fault of the network. */
 	if (bundle->flaps > 0 && bundle->flap_ns > h->duplicate_ns)
 		report(h, CONTROL_CONDITION_link_flapping, p->id,

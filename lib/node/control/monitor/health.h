@@ -40,7 +40,7 @@ struct rp_metrics;
 	X(peer_unreachable,  false, "a peer is unreachable") \
 	X(dns_failing,       false, "the lookup of a peer's host name hangs or fails") \
 	X(peer_without_link, false, "a peer is online but has no link, so messages use the gRPC fallback") \
-	X(path_degraded,     false, "one of several paths to a peer is down or loses packets") \
+	X(path_degraded,     false, "a path to a peer loses packets, or one of several paths is down") \
 	X(link_flapping,     false, "the link to a peer fails repeatedly") \
 	X(link_damage,       false, "damaged bytes have arrived from a peer") \
 	X(mtu_black_hole,    false, "the path to a peer drops full-sized packets") \
