@@ -1,13 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Measures what the loss of one of three nodes does to streaming jobs, to a full pool and to a large fleet of clients."""
+"""Measures what the loss of one of three nodes does to streaming jobs, to a full pool and to a large fleet of clients.
+
+A full pool also meets a dead worker's host, a lossy cable and a dispatcher that stutters.
+"""
 import contextlib
 import json
 import shutil
 from pathlib import Path
 
+from harness import faults
 from harness.certificates import Authority
 from harness.common import wait_until, write_private
-from harness.namespaces import NamespaceCluster, PartitionedCluster
+from harness.namespaces import HostCluster, NamespaceCluster, PartitionedCluster
 
 from . import common, results, systems
 from .tables import LOWER, Contest, Row, Table
@@ -18,11 +22,13 @@ POOL_VICTIMS = {'dispatcher': 'the dispatcher', 'other': 'another node'}
 DURABILITIES = {'memory': 'memory queue', 'disk': 'disk queue'}
 POOL_FAULTS = {f'{fault}_{victim}': f'{fault_text} of {victim_text}'
                for fault, fault_text in FAULTS.items() for victim, victim_text in POOL_VICTIMS.items()}
+SICK_PARTS = {'worker': "a worker's host dies", 'cable': 'a cable loses 30 %', 'stutter': 'the dispatcher stutters'}
 PARTS = [*(f'{fault}-{system}' for fault in FAULTS for system in ('ringpost', 'nats')),
-         *(f'{fault}-{durability}' for fault in ('healthy', *POOL_FAULTS) for durability in DURABILITIES),
+         *(f'{fault}-{durability}' for fault in ('healthy', *POOL_FAULTS, *SICK_PARTS) for durability in DURABILITIES),
          *(f'fleet-{fault}' for fault in FAULTS)]
 FLEET_CLIENTS, SMOKE_CLIENTS = 4000, 60
 PASSWORD = 'bench'
+DOOMED_HOST = '10.98.0.101'
 FIGURES = {
     'running': 'failed jobs, of those that had run for a second',
     'idempotent': 'failed idempotent jobs, waiting and new ones included',
@@ -57,6 +63,14 @@ Every third response has 1 MiB, every second job is idempotent, and the deadline
 After 10 s one node is lost, and the callers go on for another 20 s. All timers have their defaults, and no client dies.
 A job that is not idempotent fails if it was waiting in the lost node's memory queue, or for a caller at that node."""
 POOL_FIGURES = {'slowest': 'slowest successful job, s', 'idempotent': 'failed idempotent jobs', 'failed': 'failed jobs'}
+SICK_METHOD = """The pool is that of the previous table, but the fault lasts, and the callers go on for 40 s.
+The rate is that of the last 10 s, as a share of what the slots of the remaining workers allow.
+
+* The host of one of the three workers stops answering. The jobs that ran there fail unless they are idempotent.
+* The nodes have their links on DPDK ports, and the cable of the dispatcher's port loses 30 % of the packets in each direction.
+  The clients and the gRPC fallback use another network, which stays healthy.
+* The dispatcher's process runs for only 0.1 s of each 0.8 s."""
+SICK_FIGURES = {'rate': 'rate after 30 s, %', 'idempotent': 'failed idempotent jobs', 'failed': 'failed jobs'}
 FLEET_METHOD = f"""{FLEET_CLIENTS:,} Go clients connect to three nodes with TLS and a login, and each runs one job and waits for one.
 Half of the jobs stream a chunk each second, and the others are idempotent and silent.
 The dispatcher is then lost, so a third of the clients must connect again, and all jobs must be rejoined.
@@ -73,6 +87,9 @@ TABLES = [
           [Row(f'no fault: {POOL_FIGURES["slowest"]}', 'healthy', 'slowest', digits=3),
            *(Row(f'{fault_text}: {text}', fault, figure, digits=3) for fault, fault_text in POOL_FAULTS.items()
              for figure, text in POOL_FIGURES.items())]),
+    Table('A full pool has a sick part', SICK_METHOD, DURABILITIES,
+          [Row(f'{fault_text}: {text}', fault, figure, digits=3) for fault, fault_text in SICK_PARTS.items()
+           for figure, text in SICK_FIGURES.items()]),
     Table('A fleet loses a node', FLEET_METHOD, FAULTS, [Row(text, 'fleet', figure) for figure, text in FLEET_FIGURES.items()]),
 ]
 
@@ -88,8 +105,8 @@ def secure(cluster):
     return [f'--ca={authority.cert}', f'--password={PASSWORD}']
 
 
-def new_cluster():
-    cluster = PartitionedCluster(config={'election_timeout': 1000, 'heartbeat_interval': 100})
+def new_cluster(kind=PartitionedCluster):
+    cluster = kind(config={'election_timeout': 1000, 'heartbeat_interval': 100})
     cluster.resume_ms = None
     for node in cluster.nodes:
         node.extra['nats'] = {'listen': f'{node.host}:4222'}
@@ -171,6 +188,25 @@ def measure_pool(args, fault, durability):
         return run_load(args, cluster, ['--load=pool'], lambda: fault == 'healthy' or lose_node(cluster, *fault.split('_')))
 
 
+def measure_sick_pool(args, fault, durability):
+    options = ['--load=pool', '--periods-after=4']
+    cluster = new_cluster(HostCluster if fault == 'cable' else PartitionedCluster)
+    with running(cluster), contextlib.ExitStack() as lasting:
+        def begin_fault():
+            if fault == 'worker':
+                cluster.hub.ip('addr', 'del', f'{DOOMED_HOST}/32', 'dev', 'hub')
+            elif fault == 'cable':
+                cluster.lose_packets(dispatcher(cluster).index, 30)
+            else:
+                lasting.enter_context(faults.stuttering(dispatcher(cluster).process))
+
+        cluster.nodes[0].run_ctl('queue', 'set', 'bench', f'durability={durability}')
+        if fault == 'worker':
+            cluster.hub.ip('addr', 'add', f'{DOOMED_HOST}/32', 'dev', 'hub')
+            options.append(f'--doomed-host={DOOMED_HOST}')
+        return run_load(args, cluster, options, begin_fault)
+
+
 def measure_fleet(args, fault):
     cluster = new_cluster()
     options = ['--load=fleet', f'--clients={SMOKE_CLIENTS if args.smoke else args.clients}', *secure(cluster)]
@@ -192,6 +228,8 @@ def measure(args, found):
         row, column = name.split('-')
         if row == 'fleet':
             found.add(name, measure_fleet(args, column))
+        elif row in SICK_PARTS:
+            found.add(name, measure_sick_pool(args, row, column))
         elif column in DURABILITIES:
             found.add(name, measure_pool(args, row, column))
         else:

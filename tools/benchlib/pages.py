@@ -44,7 +44,7 @@ PAGES = {
     'jobs.md': Page(
         'Jobs',
         'How does Ringpost compare with request/reply on nats-server, also when a node is lost? '
-        'No measurement on this page uses DPDK.',
+        'Only the measurement of a lossy cable uses DPDK.',
         ('jobs', 'failover'),
         ('One node [carries](#rates-and-cpu-time) {jobs small-sdk rate} small jobs a second for the Go SDK, '
          'and {jobs small-shm rate} through shared memory.',

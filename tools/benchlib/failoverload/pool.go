@@ -8,11 +8,13 @@ import (
 	"flag"
 	"log"
 	"maps"
+	"net"
 	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"ringpost"
 )
 
@@ -25,6 +27,11 @@ const (
 	poolTimeout       = 30 * time.Second
 	// Every largeInterval-th response has largePieces chunks of pieceBytes, which is more than a job's credit.
 	largeInterval, largePieces, pieceBytes = 3, 16, 64 << 10
+)
+
+var (
+	periodsAfter = flag.Int("periods-after", 2, "for the load pool, the time after the fault, as a multiple of the duration")
+	doomedHost   = flag.String("doomed-host", "", "for the load pool, the local address of the last worker, which the fault removes")
 )
 
 // A tally counts the runs and the outcomes of jobs. Jobs with even numbers are idempotent.
@@ -83,7 +90,7 @@ func (t *tally) end(number int, latency time.Duration, err error) {
 func (t *tally) servePool(_ context.Context, job *ringpost.Job) ([]byte, error) {
 	number := t.start(job)
 	// Like most model servers, the handler does not stop for a cancellation.
-	time.Sleep(time.Duration(1+number/2%runSteps) * runStep)
+	time.Sleep(runTime(number))
 	if number%largeInterval != 0 {
 		return job.Data, nil
 	}
@@ -96,21 +103,35 @@ func (t *tally) servePool(_ context.Context, job *ringpost.Job) ([]byte, error) 
 	return nil, nil
 }
 
+func (t *tally) startWorker(server string, isDoomed bool) {
+	var options []ringpost.ConnectOption
+	if isDoomed {
+		options = append(options, nats.Dialer(&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(*doomedHost)}}))
+	}
+	worker := mustConnect(server, options...)
+	go func() {
+		err := worker.Work(context.Background(), queue, t.servePool, ringpost.WithSlots(slotsPerWorker))
+		if !isDoomed {
+			check("work", err)
+		}
+	}()
+}
+
+func runTime(number int) time.Duration { return time.Duration(1+number/2%runSteps) * runStep }
+
 func runPool() map[string]float64 {
 	t := newTally()
 	var requesters []*ringpost.Client
-	for _, server := range flag.Args() {
-		worker := mustConnect(server)
-		go func() {
-			check("work", worker.Work(context.Background(), queue, t.servePool, ringpost.WithSlots(slotsPerWorker)))
-		}()
+	for i, server := range flag.Args() {
+		t.startWorker(server, *doomedHost != "" && i == flag.NArg()-1)
 		requesters = append(requesters, mustConnect(server))
 		time.Sleep(time.Second) // The first worker's node becomes the dispatcher.
 	}
 
 	slots := slotsPerWorker * len(requesters)
-	end := time.Now().Add(3 * *duration)
-	var lastNumber atomic.Int64
+	end := time.Now().Add(time.Duration(1+*periodsAfter) * *duration)
+	// lastWork is the run time of the jobs that have succeeded in the last period.
+	var lastNumber, lastWork atomic.Int64
 	var callers sync.WaitGroup
 	for caller := range slots + slots*int(backlog/time.Millisecond)/int(meanRunTime/time.Millisecond) {
 		callers.Go(func() {
@@ -120,13 +141,21 @@ func runPool() map[string]float64 {
 				_, err := requesters[caller%len(requesters)].Call(ctx, queue, []byte(strconv.Itoa(number)), optionsOf(number)...)
 				cancel()
 				t.end(number, time.Since(began), err)
+				if left := time.Until(end); err == nil && left > 0 && left <= *duration {
+					lastWork.Add(int64(runTime(number)))
+				}
 			}
 		})
 	}
 	time.Sleep(*duration)
 	requestFault()
 	callers.Wait()
-	return t.snapshot()
+	if *doomedHost != "" {
+		slots -= slotsPerWorker
+	}
+	figures := t.snapshot()
+	figures["rate"] = 100 * float64(lastWork.Load()) / float64(slots) / float64(*duration)
+	return figures
 }
 
 // snapshot returns the figures so far, while abandoned handlers may still run.
