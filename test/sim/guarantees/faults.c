@@ -32,6 +32,7 @@ static struct faults {
 		unsigned node;
 	} active[ACTIVE_MAX];
 	unsigned active_count;
+	uint64_t stalls_ns[NODES_MAX]; /* The length of the stalls of a node that stutters, or 0. */
 } faults;
 
 static void await_next_fault(void);
@@ -393,6 +394,35 @@ static bool freeze(unsigned node)
 	return true;
 }
 
+static void stall_again(void *slot)
+{
+	const uint64_t *stall_ns = slot;
+	unsigned node = (unsigned)(stall_ns - faults.stalls_ns);
+
+	if (*stall_ns == 0)
+		return;
+	checker_on_failure();
+	if (is_running(node))
+		world_freeze(node, *stall_ns);
+	after(*stall_ns + 100 * MS, stall_again, slot);
+}
+
+/* The node runs only in short bursts, and often for long enough to step aside. */
+static bool stutter(unsigned node)
+{
+	if (faults.stalls_ns[node] != 0)
+		return false;
+	faults.stalls_ns[node] = 200 * MS + random_below(one_in(3) ? 2 * SEC : 600 * MS);
+	stall_again(&faults.stalls_ns[node]);
+	run_for(random_below(20 * SEC));
+	return true;
+}
+
+static void end_stutter(unsigned node)
+{
+	faults.stalls_ns[node] = 0;
+}
+
 static bool stall_raft(unsigned node)
 {
 	struct member *n = &harness.nodes[node];
@@ -435,6 +465,21 @@ static bool reset_links(unsigned node)
 		return false;
 	sim_reset_links(scenario.sim, node, other);
 	return true;
+}
+
+static bool spoil_cable(unsigned node)
+{
+	double fraction = (double)(5 + random_below(45)) / 100;
+
+	checker_on_failure();
+	sim_port_loss(scenario.sim, node, 0, one_in(4) ? 0 : fraction, one_in(4) ? 0 : fraction);
+	run_for(random_below(10 * SEC));
+	return true;
+}
+
+static void replace_cable(unsigned node)
+{
+	sim_port_loss(scenario.sim, node, 0, 0, 0);
 }
 
 static void cut_path(unsigned from, unsigned to, bool frames, bool calls)
@@ -680,6 +725,8 @@ static const struct kind kinds[] = {
 		start_all},
 	{"nodes that never return", LEVEL_CRASHES, NO_RAFT, 2, lose_node},
 	{"freezes", LEVEL_ALL, ANY, 4, freeze},
+	{"nodes that stutter", LEVEL_ALL, ANY, 2, stutter, end_stutter},
+	{"lossy cables", LEVEL_ALL, ANY, 2, spoil_cable, replace_cable},
 	{"partitions", LEVEL_ALL, ANY, 9, cut_network, heal_network},
 	{"link resets", LEVEL_ALL, ANY, 1, reset_links},
 	{"skewed clocks", LEVEL_ALL, NO_RAFT, 2, skew_clock, set_clock},

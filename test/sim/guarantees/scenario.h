@@ -187,6 +187,7 @@ extern struct scenario {
 	X(deleted_logs, "deleted message logs")                                 \
 	X(drains_approved, "drains that the stop guard approved")               \
 	X(drains_refused, "drains that the stop guard refused")                 \
+	X(steps_aside, "members that stepped aside because they stuttered")     \
 	X(stops_unsafe, "stops that were unsafe when the wait ended")           \
 	X(members_added, "members added")                                       \
 	X(self_joins, "nodes that added themselves")                            \

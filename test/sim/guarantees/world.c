@@ -27,6 +27,7 @@ enum drain { DRAIN_OFF, DRAIN_ASKING, DRAIN_ASKING_FORCED, DRAIN_ON };
 struct process {
 	enum drain drain;
 	bool is_avoided;
+	bool is_aside;	      /* The member stutters, and sheds its work as in a drain. */
 	uint64_t stop_by_ns;  /* After SIGTERM, the end of the wait for a safe stop; otherwise 0. */
 	bool is_handing_over; /* The node is a Raft leader that looks for a successor. */
 	/* The operator's `ringpostctl recover` for each queue. `done` is NULL unless it is open. */
@@ -55,12 +56,28 @@ static struct world {
 
 static void wake_members(uint64_t at_ns);
 
+static void follow_member(unsigned node)
+{
+	const struct rp_raft *raft = harness.nodes[node].raft;
+	bool is_aside = raft && rp_raft_status(raft)->behind == RP_RAFT_BEHIND_STUTTER;
+	struct process *p = &world.processes[node];
+
+	if (is_aside == p->is_aside || !world_is_up(node) || sim_is_frozen(scenario.sim, node))
+		return;
+	NOTE("node %u %s", node, is_aside ? "steps aside" : "returns");
+	p->is_aside = is_aside;
+	counts.steps_aside += is_aside;
+	sim_drain(scenario.sim, node, is_aside || p->drain == DRAIN_ON);
+}
+
 static void run_members(void *unused)
 {
 	if (now_ns() != world.members_wake_ns)
 		return;
 	world.members_wake_ns = RP_NEVER;
 	wake_members(persist_run_members());
+	for (unsigned node = 0; node < scenario.options.nodes; node++)
+		follow_member(node);
 }
 
 static void wake_members(uint64_t at_ns)
@@ -377,7 +394,7 @@ void world_cancel_drain(unsigned node)
 	struct process *p = &world.processes[node];
 
 	if (p->drain == DRAIN_ON)
-		sim_drain(scenario.sim, node, false);
+		sim_drain(scenario.sim, node, p->is_aside);
 	if (p->drain != DRAIN_OFF)
 		stops_intend(node, RP_STOP_NONE, false);
 	p->drain = DRAIN_OFF;
