@@ -56,7 +56,7 @@ groups:
         expr: ringpost_health_condition{condition="behind"} > 0
         for: 30s
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} is behind the Raft leader and refuses clients; ringpostctl doctor names the cause"}
+        annotations: {summary: "{{ $labels.instance }} is behind the Raft leader or stutters, and refuses clients; ringpostctl doctor names the cause"}
       - alert: RingpostStuttering
         expr: ringpost_health_condition{condition="stuttering"} > 0
         for: 30s
