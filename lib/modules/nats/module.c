@@ -64,6 +64,7 @@ struct nats_shard {
 	struct nats_module *owner;
 	uint32_t index;
 	struct rp_latest next_settings, next_tls; /* From the control thread to the shard. */
+	_Atomic uint32_t dealt;			  /* This shard's part of nats_module.dealt. */
 	struct rp_datapath *datapath;
 	struct rp_nats *nats;
 	struct rp_nats_tcp *tcp; /* One for each DPDK port. */
@@ -143,6 +144,7 @@ static bool shard_receive(void *ctx, uint64_t now_ns)
 	for (unsigned i = 0; i < GREETINGS_MAX && s->greeted != s->arrived; i++) {
 		rp_nats_socket_add(
 			s->nats, &s->sockets, s->arrivals[s->greeted++ % CONTROL_NATS_DEALT_MAX]);
+		atomic_fetch_sub(&s->dealt, 1);
 		atomic_fetch_sub(&s->owner->dealt, 1);
 	}
 	rp_nats_socket_poll(&s->sockets, now_ns);
@@ -725,14 +727,28 @@ static void acceptors_pause(struct nats_module *n)
 	rp_loop_timer_in(n->env->loop, &n->accept_timer, ACCEPT_PAUSE_NS);
 }
 
+/* The shards take turns. One that greets nobody must not use up the sockets that may be dealt. */
+static struct nats_shard *choose_shard(struct nats_module *n)
+{
+	struct nats_shard *s = NULL;
+
+	for (uint32_t i = 0; i < n->serving_count; i++) {
+		s = &n->shards[n->serving[n->next_serving]];
+		n->next_serving = (n->next_serving + 1) % n->serving_count;
+		if (s->dealt < CONTROL_NATS_DEALT_MAX / 2)
+			break;
+	}
+	return s;
+}
+
 static void on_acceptable(void *ctx, uint32_t events)
 {
 	struct nats_acceptor *a = ctx;
 	struct nats_module *n = a->owner;
 
 	for (unsigned i = 0; i < ACCEPTS_MAX; i++) {
-		struct nats_shard *s = &n->shards[n->serving[n->next_serving]];
 		bool shards_are_behind = n->dealt >= CONTROL_NATS_DEALT_MAX;
+		struct nats_shard *s;
 		int fd;
 
 		if (shards_are_behind) {
@@ -748,7 +764,8 @@ static void on_acceptable(void *ctx, uint32_t events)
 			acceptors_pause(n);
 			return;
 		}
-		n->next_serving = (n->next_serving + 1) % n->serving_count;
+		s = choose_shard(n);
+		atomic_fetch_add(&s->dealt, 1);
 		atomic_fetch_add(&n->dealt, 1);
 		send_to_shard(s, &(struct rp_ring_msg){
 					 .type = RP_RING_MSG_NATS_SOCKET, .nats_socket.fd = fd});

@@ -31,6 +31,7 @@ pytestmark = pytest.mark.unsanitized
 FREE, HELD = 0, 1
 # The budgets are far below GROWTH_MAX, so that only memory which no budget counts can exceed that limit.
 BUDGET_BYTES, GROWTH_MAX = 32 * MIB, 128 * MIB
+QUOTA = {"queues": 1000, "memory_bytes": BUDGET_BYTES // 4}
 # A round has tens of thousands of small commands, or some tens of large ones. The growth has ended when a round adds less
 # than a few bytes for each.
 ROUND_BYTES = {"small": 2 * MIB, "large": 24 * MIB}
@@ -43,7 +44,7 @@ STALL_S = 0.1
 REGRESSIONS = {"session_pause-small-steady", "session_cancel-small-steady", "alternating_pauses-small-steady",
                "closed_requesters-large-steady", "closed_resumes-large-steady", "closed_workers-large-steady",
                "session_chunks-large-reconnecting", "nats_publish-large-reconnecting", "shm_PUBLISH-large-reconnecting",
-               "etcd_consumers-small-steady", "grpc_Admin_Clear-small-reconnecting"}
+               "etcd_consumers-small-steady", "grpc_Admin_Clear-small-reconnecting", "grpc_Admin_Copies-small-reconnecting"}
 
 
 def shard_of(name):
@@ -74,7 +75,7 @@ class Scene:
         self.root.add_user("eve", readwrite=["/q/eve-"])
         self.root.add_user("bob", readwrite=["/q/bob-"])
         for prefix in "eve-", "bob-":
-            assert not self.root.put(f"/ringpost/quotas/{prefix}", json.dumps({"memory_bytes": BUDGET_BYTES // 4})).error
+            assert not self.root.put(f"/ringpost/quotas/{prefix}", json.dumps(QUOTA)).error
         self.eve, self.bob = Tenant([self.node]), User(self.node, "bob")
         self.eve.node = self.node
         self.eve.token()
@@ -275,3 +276,10 @@ def test_a_disconnect_behind_a_waiting_command_is_noticed(enter):
         assert ".job." in worker.take("events").subject
         c.close()
         assert ".revoked." in worker.take("events").subject
+
+
+def test_new_connections_reach_the_free_shard(enter):
+    scene = Scene(enter)
+    with scene.held_shard():
+        for _ in range(300):
+            scene.nats().close()

@@ -13,6 +13,8 @@
 #include <node/control/durable/durable_priv.h>
 
 #define MOVES_MAX 1000u
+/* The calls that may wait for the shards, including those that have been cancelled. */
+#define REQUESTS_MAX 1024
 #define COPY_VIEWS_MAX (2 * RP_DURABLE_COPIES_MAX + 1)
 
 /* A call that waits for the shards. */
@@ -30,6 +32,16 @@ static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *
 		r->call = NULL;
 }
 
+/* Fails a call if too many others wait. Returns true in that case. */
+static bool reject_if_busy(const struct control_durable *d, struct rp_grpc_call *call)
+{
+	if (d->request_count < REQUESTS_MAX)
+		return false;
+	rp_grpc_call_finish(call, RP_GRPC_RESOURCE_EXHAUSTED,
+		"ringpost: too many calls about the copies are waiting for a shard; try again");
+	return true;
+}
+
 static struct request *request_new(struct control_durable *d, struct rp_grpc_call *call,
 	enum rp_raft_adapter_query_type type, const char *name)
 {
@@ -40,7 +52,14 @@ static struct request *request_new(struct control_durable *d, struct rp_grpc_cal
 	r->query.type = type;
 	snprintf(r->query.name, sizeof(r->query.name), "%s", name);
 	rp_grpc_call_set_user(call, r);
+	d->request_count++;
 	return r;
+}
+
+static void request_free(struct request *r)
+{
+	r->component->request_count--;
+	free(r);
 }
 
 /* Runs the query. A node without durable queues has no results to add to the query. */
@@ -130,14 +149,17 @@ static void on_listed(struct rp_raft_adapter_query *query)
 	if (r->call)
 		reply_with_copies(r);
 	free(query->listing.rows);
-	free(r);
+	request_free(r);
 }
 
 static void on_copies(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	Ringpost__V1__ListRequest *q = ringpost__v1__list_request__unpack(NULL, length, data);
+	Ringpost__V1__ListRequest *q;
 	struct request *r;
 
+	if (reject_if_busy(ctx, call))
+		return;
+	q = ringpost__v1__list_request__unpack(NULL, length, data);
 	if (admin_reject_malformed(call, q))
 		return;
 	r = request_new(ctx, call, RP_RAFT_ADAPTER_LIST, q->queue);
@@ -216,13 +238,16 @@ static void on_loss_answered(struct rp_raft_adapter_query *query)
 
 	if (r->call)
 		reply_to_recovery(r);
-	free(r);
+	request_free(r);
 }
 
 static void on_recover(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	Ringpost__V1__RecoverRequest *q = ringpost__v1__recover_request__unpack(NULL, length, data);
+	Ringpost__V1__RecoverRequest *q;
 
+	if (reject_if_busy(ctx, call))
+		return;
+	q = ringpost__v1__recover_request__unpack(NULL, length, data);
 	if (admin_reject_malformed(call, q))
 		return;
 	if (q->accept_loss || q->dry_run) {

@@ -25,6 +25,7 @@ struct control_durable {
 	struct rp_raft_adapter raft_adapter;
 	struct durable_shard shards[RP_SHARDS_MAX];
 	uint32_t shard_count;
+	uint32_t request_count; /**< The calls of durable_admin.c that wait for the shards. */
 	struct rp_durable_files *files;
 	uint64_t refill_clock_ns; /**< The shards share this variable. */
 	struct rp_loop_task task;
