@@ -240,8 +240,8 @@ struct rp_response {
 	/** NULL, or the buffer of `batch`; see rp_queue_request.buffer. */
 	struct rp_buffer *buffer;
 	/**
-	 * For rp_service_respond(): the user who gets backpressure while too many chunks wait for their
-	 * results. NULL if the protocol bounds its chunks even after their client has left.
+	 * For rp_service_respond(): the user who gets backpressure while too many chunks wait for
+	 * their results. NULL if the protocol bounds its chunks even after their client has left.
 	 */
 	const char *user;
 };

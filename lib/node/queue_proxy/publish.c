@@ -19,9 +19,6 @@
 #include <model/key.h>
 #include <node/queue_proxy/queue_proxy_priv.h>
 
-/* Clients write no further record for a shard that has yet to get this many. */
-#define DELAYED_KEYS_MAX 65536
-
 /** A key whose current value must be sent to the shards. */
 struct unpublished_key {
 	struct rp_list node;
@@ -232,11 +229,6 @@ void queue_proxy_publish_registry(struct rp_queue_proxy *proxy)
 			at = page[n - 1].key;
 		after = true;
 	} while (n == RP_ARRAY_SIZE(page));
-}
-
-bool queue_proxy_publish_is_behind(const struct rp_queue_proxy *proxy, struct rp_span name)
-{
-	return proxy->delayed[shard_of(proxy, name)].count >= DELAYED_KEYS_MAX;
 }
 
 /* Publishes the delayed keys of a shard, until its ring is full again. */

@@ -158,8 +158,6 @@ void queue_proxy_publish_node(struct rp_queue_proxy *proxy, uint64_t node);
 void queue_proxy_publish_dispatcher(struct rp_queue_proxy *proxy, struct rp_span name);
 /** Queues the records of all queues and consumers for publishing. */
 void queue_proxy_publish_registry(struct rp_queue_proxy *proxy);
-/** Returns true if so many records wait for a queue's shard that clients may write no more. */
-bool queue_proxy_publish_is_behind(const struct rp_queue_proxy *proxy, struct rp_span name);
 /** Sends the queued records as far as the rings allow. Returns true if some still wait. */
 bool queue_proxy_publish_flush(struct rp_queue_proxy *proxy);
 /** Discards the records that are queued for publishing. */

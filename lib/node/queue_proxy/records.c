@@ -24,6 +24,9 @@
 #include <model/key.h>
 #include <node/queue_proxy/queue_proxy_priv.h>
 
+/* Clients write no further record for a shard that has yet to get this many. */
+#define DELAYED_KEYS_MAX 65536
+
 /* ---- Reading ---- */
 
 struct rp_span queue_proxy_key_value(struct rp_queue_proxy *proxy, struct rp_span key)
@@ -439,6 +442,14 @@ static int merge_consumer(struct rp_queue_proxy *proxy, struct rp_span old, stru
 	return rc ? rc : rp_route_consumer_format(&merged, text, RP_RECORD_BYTES_MAX);
 }
 
+/* Returns true if so many records wait for a queue's shard that clients may write no more. */
+static bool shard_is_behind(const struct rp_queue_proxy *proxy, struct rp_span name)
+{
+	unsigned shard = rp_hash_pick(rp_queue_hash(name.data, name.length), proxy->shards);
+
+	return proxy->delayed[shard].count >= DELAYED_KEYS_MAX;
+}
+
 int rp_queue_proxy_record_prepare(struct rp_queue_proxy *proxy, const struct rp_route_key *key,
 	struct rp_span value, int64_t lease, bool prev_kv, struct rp_record_write *out,
 	const char **message)
@@ -457,7 +468,7 @@ int rp_queue_proxy_record_prepare(struct rp_queue_proxy *proxy, const struct rp_
 		*message = "dispatcher record: a lease is for consumer records only";
 		return -EINVAL;
 	}
-	if (value.data && queue_proxy_publish_is_behind(proxy, key->name)) {
+	if (value.data && shard_is_behind(proxy, key->name)) {
 		*message =
 			"queue record: the queue's shard does not keep up with the changes; try again later";
 		return -ENOSPC;

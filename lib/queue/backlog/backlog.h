@@ -60,7 +60,7 @@ enum entry_state {
 
 /**
  * The side entry of a message that needs more state than a descriptor has. queue/ready writes
- * `list`. queue/dispatch writes `cancelled` and `is_fault`.
+ * `list` and `is_resubmitted`. queue/dispatch writes `cancelled` and `is_fault`.
  */
 struct entry {
 	union {

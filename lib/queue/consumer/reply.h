@@ -86,7 +86,7 @@ struct departure {
 	uint8_t key[RP_MESSAGE_KEY_BYTES_MAX + 1];
 };
 
-/** queue/dispatch writes `all`, `running_count`, `departures` and `routing`. */
+/** queue/dispatch writes `by_key`, `all`, `running_count`, `departures` and `routing`. */
 struct reply_streams {
 	struct rp_list all;
 	struct rp_hmap by_key;

@@ -9,7 +9,9 @@
 
 /* The work of a call of nats_submit_deferred(). */
 #define DEFERRED_BUDGET (256 << 10)
-/* Waiting commands may exceed the shard's memory by this part, while connections are being closed. */
+/*
+ * Waiting commands may exceed the shard's memory by this part, while connections are being closed.
+ */
 #define OVERDRAFT_DIVISOR 4
 
 /* Counts an open command, which keeps the connection from being freed. */
