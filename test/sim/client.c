@@ -1258,7 +1258,7 @@ static void connection_run(struct sim_node *n, struct sim_connection *c)
 
 	if (s->state == SOCKET_OPENING) {
 		struct sim_inbox *r = c->requester;
-		bool resumes = !rp_list_empty(&c->jobs);
+		bool resumes = !rp_list_empty(&c->jobs) || r->is_late;
 
 		for (unsigned i = 0; i < RP_UUID_BYTES && !resumes; i++)
 			r->uuid[i] = (uint8_t)rp_rand_u64(&n->sim->rand);
@@ -1268,6 +1268,9 @@ static void connection_run(struct sim_node *n, struct sim_connection *c)
 			    (struct rp_span){r->name, resumes ? sizeof(r->name) : 0},
 			    r->uuid) == 0) {
 			memcpy(r->name, c->inbox.name, sizeof(r->name));
+			/* The NATS listener confirms nothing before the client answers a mark. */
+			if (r->is_late)
+				c->inbox.subscriber.awaited_event = 1;
 		} else {
 			s->state = SOCKET_OPENING;
 			wake(n, n->sim->now_ns + RING_NS);

@@ -138,6 +138,7 @@ struct sim_inbox {
 	struct rp_list jobs;
 	bool deaf;     /**< The connection is breaking, so the requester misses its events. */
 	bool recovers; /**< The requester may rejoin its jobs from a new inbox. */
+	bool is_late;  /**< The connection carries a resume that the requester has given up. */
 
 	/* The simulator maintains the fields below. */
 	struct sim_connection *connection; /**< NULL while the requester is disconnected. */

@@ -66,6 +66,8 @@ struct rp_tls_session;
 #define RP_NATS_LOADS (1u << 18)
 /** The records that wait are counted by a hash of their user, in this many counters. */
 #define RP_NATS_SENDERS 1024
+/** The recent replacements of job sessions are counted in this many places. */
+#define RP_NATS_REPLACEMENTS 1024
 /** The most parts in one call of rp_nats_io.write_parts(). */
 #define RP_NATS_PARTS_MAX 16
 
@@ -111,6 +113,11 @@ struct rp_nats_node {
 	struct rp_nats_parked {
 		_Atomic uint64_t bytes, by_user[RP_NATS_SENDERS];
 	} parked[RP_SHARDS_MAX];
+	/** How often the sessions with one token have been replaced in close succession. */
+	struct rp_nats_replacements {
+		_Atomic uint64_t identity, count;
+		_Atomic uint64_t until_ns; /**< The place is free from this time on. */
+	} replacements[RP_NATS_REPLACEMENTS];
 	_Atomic uint64_t api_requests, api_errors;
 	/** The owner updates the sizes of the node's message memory and message logs. */
 	_Atomic uint64_t memory_bytes, storage_bytes;

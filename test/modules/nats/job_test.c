@@ -592,6 +592,85 @@ static void a_resume_of_an_inbox_that_is_gone_starts_no_job(void **state)
 	expect_nothing(w.client);
 }
 
+/* ---- Late resumes ---- */
+
+static void a_late_resume_lets_the_live_worker_resume_again(void **state)
+{
+	struct session r = open_requester();
+	struct session live = open_worker();
+	struct session late;
+	const char *id;
+
+	submit(&r, 1);
+	id = expect_job(&live, "1");
+	late = open_worker_as(live.token, /* revision= */ 1);
+	hang_up(late.client);
+	expect_event(&live, "closed.retry.0", "*perhaps late*");
+	pass_ms(100);
+	assert_true(is_closed(live.client));
+
+	live = open_worker_as(live.token, live.revision);
+	command(&live, text("final.%s.0.1", id), "done");
+	expect_event(&r, "final.1.0.1", "done");
+}
+
+static void a_late_resume_leaves_the_responses_of_newer_jobs_in_the_inbox(void **state)
+{
+	struct session live = open_requester();
+	struct session late = live;
+	struct session w = open_worker();
+	const char *id;
+
+	submit(&live, 1);
+	expect_job(&w, "1");
+	submit(&live, 2);
+	id = expect_job(&w, "2");
+	resume_requester(&late, "[[1,0]]");
+	expect_event(&live, "closed.retry.2", "*");
+	command(&w, text("final.%s.0.1", id), "newer");
+	pass_ms(LINGER_MS);
+	hang_up(late.client);
+
+	resume_requester(&live, "[[1,0],[2,0]]");
+	expect_event(&live, "final.2.0.1", "newer");
+}
+
+static void a_replacement_on_the_same_connection_is_final(void **state)
+{
+	struct session w = open_worker();
+
+	publish(w.client, "$RP.C.2.open",
+		text("{'token':'%s','role':'worker','queue':'q','revision':1}", w.token));
+	assert_matches(take(w.client, "e")->subject, "$RP.E.2.open");
+	expect_event(&w, "closed.REPLACED.0", "*");
+	pass_ms(100);
+	assert_false(is_closed(w.client));
+}
+
+/* Opens the worker's token on a new connection, and checks how the earlier session ends. */
+static void replace_worker(struct session *w, const char *event)
+{
+	struct session earlier = *w;
+
+	*w = open_worker_as(w->token, /* revision= */ 1);
+	expect_event(&earlier, event, "*");
+}
+
+static void repeated_replacements_are_final_until_they_cease(void **state)
+{
+	struct session w = open_worker();
+	struct session other = open_worker();
+
+	for (unsigned i = 0; i < 4; i++) {
+		replace_worker(&w, "closed.retry.0");
+		pass_ms(20000);
+	}
+	replace_worker(&w, "closed.REPLACED.0");
+	replace_worker(&other, "closed.retry.0");
+	pass_ms(31000);
+	replace_worker(&w, "closed.retry.0");
+}
+
 /* ---- Exact slots ---- */
 
 static struct session open_exact_worker(unsigned slots)
@@ -1014,6 +1093,64 @@ static void run_job(struct session *r, struct session *w, unsigned number, size_
 	command(w, text("final.%s.0.1", id), .raw_payload = random_bytes(bytes));
 }
 
+/* Opens more inboxes of 9 KiB than a user can have on a node with 8 MiB. */
+static void fill_share_of_user(void)
+{
+	struct client *hog = connect_client();
+
+	say(hog, "SUB $RP.E.> e\r\n");
+	for (unsigned i = 1; i <= 500; i++)
+		publish(hog, text("$RP.C.%u.open", i),
+			text("{'token':'%s','role':'requester'}", new_token()));
+}
+
+/* Checks that a requester with further members in `open` is refused, and whether it must move. */
+static void expect_refusal(const char *members, const char *event, bool must_move)
+{
+	struct session r = send_open(new_token(), text("'role':'requester'%s", members));
+
+	expect_event(&r, "open", "*");
+	expect_event(&r, event, "*memory*");
+	pass_ms(100);
+	assert_int_equal(is_closed(r.client), must_move);
+}
+
+static void a_node_without_memory_sends_on_only_a_requester_with_earlier_jobs(void **state)
+{
+	/* The inbox was at another node, and its user has not logged in. */
+	const char *resume = ",'inbox':'inbox:0123456789abcdef0000000000000001'";
+
+	node_options.queue_memory_bytes = 8 * MIB;
+	restart();
+	fill_share_of_user();
+	expect_refusal("", "closed.OVERLOADED.0", /* must_move= */ false);
+	expect_refusal(",'recovering':false", "closed.OVERLOADED.0", /* must_move= */ false);
+	expect_refusal(text("%s,'jobs':[]", resume), "closed.OVERLOADED.0", /* must_move= */ false);
+	expect_refusal(
+		text("%s,'jobs':[[7,1]]", resume), "closed.retry.7.refused", /* must_move= */ true);
+	expect_refusal(",'recovering':true", "closed.retry.0.refused", /* must_move= */ true);
+}
+
+static void a_node_without_memory_for_a_rejoin_sends_the_requester_on(void **state)
+{
+	struct session r;
+
+	node_options.queue_memory_bytes = 8 * MIB;
+	node_options.settings.alone = false;
+	restart();
+	r = send_open(new_token(), "'role':'requester','abilities':['recovery']");
+	expect_event(&r, "open", "*");
+	fill_share_of_user();
+
+	submit(&r, 1);
+	expect_event(&r, "error.1.refused", "OVERLOADED*");
+	pass_ms(100);
+	expect_nothing(r.client);
+	command(&r, "rejoin.2.1.1.0.0.60000.q", text("%s %064d", r.token, 0));
+	expect_event(&r, "error.2.refused", "OVERLOADED*");
+	expect_event(&r, "closed.retry.2", "*memory*");
+}
+
 /* The large responses leave less of the inbox's window than the bytes that cause a mark. */
 static void no_response_waits_for_a_lingering_mark(void **state)
 {
@@ -1115,6 +1252,10 @@ int main(void)
 		DIALOGUE(the_disconnect_of_a_requester_revokes_its_request),
 		DIALOGUE(a_resent_submission_starts_no_second_job_after_a_resume),
 		DIALOGUE(a_resume_of_an_inbox_that_is_gone_starts_no_job),
+		DIALOGUE(a_late_resume_lets_the_live_worker_resume_again),
+		DIALOGUE(a_late_resume_leaves_the_responses_of_newer_jobs_in_the_inbox),
+		DIALOGUE(a_replacement_on_the_same_connection_is_final),
+		DIALOGUE(repeated_replacements_are_final_until_they_cease),
 		DIALOGUE(a_job_event_has_the_waiting_time_and_the_id_of_the_job),
 		DIALOGUE(a_cancelled_job_keeps_its_slot_until_the_report),
 		DIALOGUE(no_answer_to_a_return_concerns_the_next_delivery),
@@ -1133,6 +1274,8 @@ int main(void)
 		DIALOGUE(an_unread_final_chunk_holds_no_slot),
 		DIALOGUE(tokens_share_a_mark),
 		DIALOGUE(a_node_that_is_short_of_memory_asks_for_a_mark_at_once),
+		DIALOGUE(a_node_without_memory_sends_on_only_a_requester_with_earlier_jobs),
+		DIALOGUE(a_node_without_memory_for_a_rejoin_sends_the_requester_on),
 		DIALOGUE(no_response_waits_for_a_lingering_mark),
 		DIALOGUE(small_responses_share_a_confirmation_and_a_large_one_does_not_wait),
 		DIALOGUE(numbers_of_every_length_are_read_and_written),

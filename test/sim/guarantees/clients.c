@@ -27,6 +27,8 @@
 #define LONG_JOBS 8
 /* A busy worker stays away for this long after a drain, which no other eviction allows. */
 #define BUSY_NS (12 * SEC)
+/* Without a failure, a late resume reaches its dispatcher within this time. */
+#define LATE_RESUME_NS (5 * SEC)
 
 /* A client that consumes from one queue. The client resumes whenever the connection ends. */
 struct consumer {
@@ -41,6 +43,13 @@ struct consumer {
 	int64_t revision;	/* The revision to resume from, or 0 to start afresh. */
 	uint64_t closed_ns;	/* When the connection broke, or 0 once the client has resumed. */
 	uint64_t away_until_ns; /* The client does not connect before this time. */
+	/* The connection of a late resume, whose handle is 0 if there is none. */
+	struct {
+		unsigned node;
+		uint64_t handle;
+		int64_t revision;  /* The revision of the client's last resume. */
+		uint64_t until_ns; /* The late resume can end the live connection until then. */
+	} late;
 };
 
 /*
@@ -363,6 +372,7 @@ static void connect_consumer(void *ctx)
 	sdk_workers_on_connected(k->number, k->node, k->handle);
 	/* A consumer resumes even before the first event has arrived. */
 	k->revision = RP_MAX(k->revision, 1);
+	k->late.revision = k->revision;
 }
 
 static void consumer_add(const struct queue *q, const char *settings)
@@ -499,6 +509,31 @@ static void crash_consumer(struct consumer *k)
 	break_connection(k);
 }
 
+static void close_late_resume(void *ctx)
+{
+	struct consumer *k = ctx;
+
+	sim_consumer_close(scenario.sim, k->late.node, k->late.handle);
+	k->late.handle = 0;
+}
+
+/* The node cannot tell this resume from a newer one. Nobody reads the events that it attracts. */
+static void resume_late(struct consumer *k)
+{
+	int node = world_serving_node(world_random_node());
+
+	if (node < 0 || k->late.handle != 0)
+		return;
+	NOTE("a late resume of consumer %u reaches node %d, from revision %" PRId64, k->number,
+		node, k->late.revision);
+	k->late.node = (unsigned)node;
+	k->late.handle = ++clients.last_handle * CONSUMERS_MAX + k->number;
+	k->late.until_ns = now_ns() + LATE_RESUME_NS;
+	sim_consumer_resume(scenario.sim, k->late.node, k->queue->name, k->uuid, k->late.handle,
+		k->late.revision, settings_of(k));
+	after(random_below(20 * MS), close_late_resume, k);
+}
+
 void clients_disturb(enum client_fault fault)
 {
 	struct consumer *k = &clients.consumers[random_below(clients.consumer_count)];
@@ -511,6 +546,8 @@ void clients_disturb(enum client_fault fault)
 		return;
 	if (fault == CLIENT_STALLS)
 		stall_consumer(k->number, now_ns() + random_below(8 * SEC));
+	else if (fault == CLIENT_RESUMES_LATE)
+		resume_late(k);
 	else if (fault == CLIENT_CRASHES && k->queue != scenario.replies)
 		crash_consumer(k);
 	else
@@ -596,7 +633,16 @@ static void on_ended(void *ctx, unsigned node, uint64_t handle, enum sim_end rea
 
 	if (k->handle != handle)
 		return;
-	checker_on_consumer_ended(k->number, reason);
+	if (reason == SIM_END_OTHER && now_ns() < k->late.until_ns) {
+		NOTE("consumer %u is replaced", k->number);
+		counts.live_replaced++;
+		/* The late resume's connection ends as the client's own would. */
+		k->closed_ns = now_ns();
+		if (!checker_is_calm_since(now_ns()))
+			checker_on_consumer_lost(k->number);
+	} else {
+		checker_on_consumer_ended(k->number, reason);
+	}
 	if (is_sdk(k) && reason == SIM_END_DRAINING && one_in(3)) {
 		counts.late_resumes++;
 		k->away_until_ns = now_ns() + BUSY_NS;

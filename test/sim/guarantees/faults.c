@@ -88,6 +88,12 @@ static bool stall_client(unsigned node)
 	return true;
 }
 
+static bool deliver_late_resume(unsigned node)
+{
+	clients_disturb(CLIENT_RESUMES_LATE);
+	return true;
+}
+
 static bool stop_worker(unsigned node)
 {
 	return clients_stop_worker();
@@ -712,6 +718,7 @@ static const struct kind kinds[] = {
 	{"reconnects of a client", LEVEL_NO_FAILURES, ANY, 3, reconnect_client},
 	{"crashes of a client", LEVEL_NO_FAILURES, ANY, 1, crash_client},
 	{"clients that stop reading", LEVEL_NO_FAILURES, ANY, 1, stall_client},
+	{"late resumes", LEVEL_NO_FAILURES, ANY, 3, deliver_late_resume},
 	{"workers that stop", LEVEL_NO_FAILURES, ANY, 3, stop_worker, restart_workers},
 	{"drains", LEVEL_NO_FAILURES, ANY, 3, drain, world_cancel_drain},
 	{"stops", LEVEL_NO_FAILURES, ANY, 2, stop, world_start},

@@ -20,6 +20,7 @@
 
 static struct requester {
 	struct sim_inbox inbox;
+	struct sim_inbox late; /* The connection of a late resume. */
 	unsigned node;
 	bool crashing;
 	unsigned crashes;
@@ -99,6 +100,8 @@ static void on_inbox_ended(void *ctx, struct sim_inbox *inbox)
 {
 	struct requester *r = RP_CONTAINER_OF(inbox, struct requester, inbox);
 
+	if (inbox->is_late)
+		return;
 	NOTE("requester %td is disconnected", r - requesters);
 	if (world_is_draining(r->node) || sim_is_stopping(scenario.sim, r->node))
 		checker_on_requester_drained();
@@ -307,12 +310,40 @@ void requesters_cancel_endless(uint64_t within_ns)
 	}
 }
 
+static void close_late_resume(void *ctx)
+{
+	struct sim_inbox *late = ctx;
+
+	if (late->connection)
+		sim_inbox_close(late);
+}
+
+/* The jobs that this resume has listed have ended, and the present ones are newer. */
+static void resume_late(struct requester *r)
+{
+	int node = world_serving_node(world_random_node());
+
+	if (node < 0 || r->late.connection || r->inbox.name[0] == '\0')
+		return;
+	NOTE("a late resume of requester %td reaches node %d", r - requesters, node);
+	r->late = r->inbox;
+	r->late.is_late = true;
+	r->late.deaf = true;
+	rp_list_init(&r->late.jobs);
+	sim_inbox_connect(scenario.sim, (unsigned)node, &r->late);
+	after(random_below(20 * MS), close_late_resume, &r->late);
+}
+
 void requesters_disturb(enum client_fault fault)
 {
 	struct requester *r = &requesters[random_below(REQUESTERS)];
 
 	if (!is_connected(r))
 		return;
+	if (fault == CLIENT_RESUMES_LATE) {
+		resume_late(r);
+		return;
+	}
 	if (fault == CLIENT_STALLS) {
 		NOTE("requester %td stops reading", r - requesters);
 		sim_inbox_stall(&r->inbox, now_ns() + random_below(8 * SEC));

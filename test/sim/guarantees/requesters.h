@@ -14,6 +14,8 @@ enum client_fault {
 	CLIENT_RECONNECTS, /**< The client loses the events in its socket, and resumes. */
 	CLIENT_CRASHES,	   /**< The client forgets its work, and starts afresh. */
 	CLIENT_STALLS,	   /**< The client does not read for some time. */
+	/** A resume that the client has given up arrives now, and its connection soon ends. */
+	CLIENT_RESUMES_LATE,
 };
 
 /** Forgets the previous seed, and adds the hooks of the requesters. */

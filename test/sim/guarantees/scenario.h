@@ -147,6 +147,7 @@ extern struct scenario {
 	X(runs_abandoned, "runs that a resubmission replaced")                  \
 	X(jobs_survived, "jobs that had to survive the loss of a node")         \
 	X(full_pools, "checks of a pool that was still full after a loss")      \
+	X(live_replaced, "live consumers that a late resume replaced")          \
 	X(late_resumes, "workers that resumed long after a drain")              \
 	X(jobs_shed, "jobs that failed with OVERLOADED")                        \
 	X(jobs_returned, "jobs that a worker without a free slot returned")     \

@@ -36,6 +36,7 @@ enum open_member {
 	OPEN_NAME,
 	OPEN_ABILITIES,
 	OPEN_BUSY,
+	OPEN_RECOVERING,
 	OPEN_MEMBER_COUNT,
 };
 
@@ -46,7 +47,8 @@ static bool open_read(const struct rp_nats_conn *conn, struct rp_span payload,
 	struct job_open *open, struct rp_span *role)
 {
 	static const char *const names[OPEN_MEMBER_COUNT] = {"role", "token", "inbox", "jobs",
-		"queue", "slots", "capabilities", "revision", "name", "abilities", "busy"};
+		"queue", "slots", "capabilities", "revision", "name", "abilities", "busy",
+		"recovering"};
 	struct rp_span values[OPEN_MEMBER_COUNT];
 	uint8_t text[JOB_TOKEN_BYTES + 1];
 	struct rp_json_summary summary;
@@ -57,6 +59,7 @@ static bool open_read(const struct rp_nats_conn *conn, struct rp_span payload,
 	*role = values[OPEN_ROLE];
 	open->inbox = values[OPEN_INBOX];
 	open->jobs = values[OPEN_JOBS];
+	open->recovering = values[OPEN_RECOVERING];
 	open->queue = values[OPEN_QUEUE];
 	open->slots = values[OPEN_SLOTS];
 	open->capabilities = values[OPEN_CAPABILITIES];
@@ -122,7 +125,7 @@ static bool execute_open(struct rp_nats_conn *conn, uint64_t number, const struc
 		return false;
 	}
 	if (rc == -EINVAL)
-		job_send_closed(conn, number, 0, &error);
+		job_send_closed(conn, number, 0, &error, /* cause= */ SPAN(""));
 	return true;
 }
 

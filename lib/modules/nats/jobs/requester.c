@@ -31,6 +31,8 @@
 
 #define TEXT_BAD_RESUME \
 	"open: a resume needs the earlier inbox, and a list of up to 65536 distinct [job, chunks] pairs"
+#define TEXT_NO_MEMORY \
+	"the node has no memory for the user's responses (limits.queue_memory_bytes); resume at another node"
 
 /* Why a job has failed. Only the node sets the cause, whereas a handler can choose any code. */
 enum cause {
@@ -63,6 +65,8 @@ struct requester {
 	uint32_t unchecked_count; /* The first jobs of the inbox, which new rights may forbid. */
 	bool recovers;		  /* The client has the ability JOB_RECOVERY. */
 	bool has_resumed_jobs;
+	bool has_earlier_jobs;	  /* The client has resumed jobs, or is about to recover some. */
+	bool is_submitting;	  /* A refusal during submit() comes from this node. */
 	bool has_lost_permission; /* The user has lost a write permission since the resume. */
 	/* The event `mark` asks the client to confirm the chunks so far, which frees them. */
 	uint64_t taken_event;  /* The queue's event of the last chunk that has been sent. */
@@ -360,10 +364,15 @@ static uint32_t on_basic_chunks(struct rp_job *job, const struct rp_queue_delive
 static void on_lost(struct rp_job *job, enum rp_qstatus status)
 {
 	struct submitted *j = submitted_of(job);
+	struct requester *r = requester_of(job);
+	bool lacks_memory_here = r->is_submitting && status == RP_Q_QUEUE_BUFFERS;
 	struct job_error error;
 
 	job_fail_by_status(&error, queue_of(j), status);
 	send_error(j, &error, status == RP_Q_UNREACHABLE ? CAUSE_LOST : CAUSE_REFUSED);
+	/* The job is running, and another node may have the memory for its next rejoin. */
+	if (j->is_open_rejoin && lacks_memory_here && !r->session.conn->nats->settings.alone)
+		job_session_send_on(&r->session, TEXT_NO_MEMORY);
 }
 
 static void on_released(struct rp_job *job)
@@ -373,7 +382,17 @@ static void on_released(struct rp_job *job)
 
 static void on_ended(struct rp_inbox *inbox, enum rp_queue_end reason)
 {
-	job_session_on_ended(&RP_CONTAINER_OF(inbox, struct requester, inbox)->session, reason);
+	struct requester *r = RP_CONTAINER_OF(inbox, struct requester, inbox);
+
+	if (job_session_is_ending(&r->session))
+		return;
+	/* A final refusal would fail running jobs, although another node may have the memory. */
+	if (reason == RP_QUEUE_END_LIMIT && r->has_earlier_jobs) {
+		r->session.is_refused = true;
+		job_session_send_on(&r->session, TEXT_NO_MEMORY);
+	} else {
+		job_session_on_ended(&r->session, reason);
+	}
 }
 
 /* ---- Changes of the rights ---- */
@@ -470,12 +489,17 @@ static void on_close(struct job_session *s, enum rp_queue_close how)
 	rp_inbox_close(&((struct requester *)s)->inbox, close_kind(s, how));
 }
 
+static struct job_session *session_of_requester(struct rp_subscriber *sub)
+{
+	return &RP_CONTAINER_OF(sub, struct requester, inbox.subscriber)->session;
+}
+
 /* Returns a requester whose inbox is not open yet, or NULL with an error. */
 static struct requester *requester_new(
 	struct rp_nats_conn *conn, uint64_t key, struct job_error *error)
 {
 	static const struct job_role role = {
-		on_tick, has_jobs, on_close, false, on_shrink, on_recheck};
+		on_tick, has_jobs, on_close, false, on_shrink, on_recheck, session_of_requester};
 	static const struct rp_inbox_ops basic = {on_basic_chunks, on_lost, on_released, NULL};
 	static const struct rp_inbox_ops full = {
 		on_chunks, on_lost, on_released, on_ended, on_ticket};
@@ -554,6 +578,18 @@ static int adopt_jobs(struct requester *r, struct rp_span payload)
 	return 0;
 }
 
+/*
+ * Confirms nothing until the client has answered a mark. The service skips the chunks of the jobs
+ * that a resume has not listed, and a late resume lacks the jobs that its client has begun since.
+ */
+static void await_sign_of_life(struct requester *r)
+{
+	/* The number 1 lies before every event. */
+	r->taken_event = RP_MAX(r->taken_event, (uint64_t)1);
+	r->inbox.subscriber.awaited_event = r->taken_event;
+	job_session_tick_in(&r->session, JOB_LINGER_NS);
+}
+
 bool job_requester_resume(struct job_session *s, struct rp_span payload)
 {
 	struct requester *r = (struct requester *)s;
@@ -565,6 +601,7 @@ bool job_requester_resume(struct job_session *s, struct rp_span payload)
 		return false;
 	if (rc == 0) {
 		job_send_open(s, SPAN_OF(r->inbox.name));
+		await_sign_of_life(r);
 		/* The rights may have changed while the jobs were being adopted. */
 		if (r->has_lost_permission)
 			on_recheck(s, s->conn->client.rights);
@@ -576,6 +613,12 @@ bool job_requester_resume(struct job_session *s, struct rp_span payload)
 	return true;
 }
 
+/* Returns true if the member `jobs` of `open`, which is absent or a list, has an item. */
+static bool lists_jobs(struct rp_span jobs)
+{
+	return jobs.length > 0 && rp_json_next(&jobs).length > 0;
+}
+
 /* Returns true if the members of `open` fit together. `inbox` is the name of the earlier inbox. */
 static bool is_valid_open(struct rp_span inbox, struct rp_span jobs)
 {
@@ -584,7 +627,7 @@ static bool is_valid_open(struct rp_span inbox, struct rp_span jobs)
 	if (inbox.length > 0)
 		return rp_inbox_home(inbox) != 0;
 	/* The responses to earlier jobs go to the earlier inbox. */
-	return jobs.length == 0 || rp_json_next(&jobs).length == 0;
+	return !lists_jobs(jobs);
 }
 
 /* Begins to resume the earlier inbox `name`. Returns 0, or -EAGAIN if the command has to wait. */
@@ -624,6 +667,7 @@ int job_requester_open(
 	if (!r)
 		return -EINVAL;
 	r->recovers = job_open_has_ability(open, JOB_RECOVERY);
+	r->has_earlier_jobs = lists_jobs(open->jobs) || rp_span_is(open->recovering, "true");
 	/* The UUID survives a resume, so a job's number yields the same id at every node. */
 	memcpy(&r->id_key, open->uuid, RP_UUID_BYTES);
 	if (name.length > 0)
@@ -689,7 +733,9 @@ static int submit(
 	int rc;
 
 	set_open_rejoin(r, j, is_rejoin);
+	r->is_submitting = true;
 	rc = rp_inbox_submit(&r->inbox, &j->job, request);
+	r->is_submitting = false;
 	if (rc != 0) {
 		submitted_free(r, j);
 		return rc;

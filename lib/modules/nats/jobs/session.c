@@ -13,6 +13,17 @@
 #define TEXT_TOO_MANY \
 	"the node has its maximum of requesters and workers, and this user has the most; close some"
 
+/*
+ * A node takes this many replacements of a token's sessions for late resumes, if each follows the
+ * previous one within REPLACEMENT_GAP_NS. The number is even, so that the earlier of two clients
+ * with one token is the first to exceed it.
+ */
+#define LATE_RESUMES_MAX 4
+#define REPLACEMENT_GAP_NS (30 * RP_NS_PER_S)
+
+#define TEXT_LATE_RESUME \
+	"a session with the same token has opened on another connection, perhaps late; resume again"
+
 /* The space for an event's subject and sid, without the key. */
 #define EVENT_ADDRESS_BYTES 256
 
@@ -94,9 +105,9 @@ void job_send_open(const struct job_session *s, struct rp_span inbox)
 }
 
 void job_send_closed(struct rp_nats_conn *conn, uint64_t session, uint64_t last_job,
-	const struct job_error *error)
+	const struct job_error *error, struct rp_span cause)
 {
-	struct job_event e = {.count = 1, .numbers = {last_job}};
+	struct job_event e = {.count = 1, .numbers = {last_job}, .key = cause};
 	char verb[48];
 	uint8_t *p;
 
@@ -124,7 +135,8 @@ static void finish(struct job_session *s)
 	if (!job_session_is_basic(s))
 		job_send_closed(s->conn, s->by_key.key, s->last_job,
 			&(struct job_error){
-				.code = nats_span(s->end_code), .reason = nats_span(s->reason)});
+				.code = nats_span(s->end_code), .reason = nats_span(s->reason)},
+			nats_span(s->is_refused ? "refused" : ""));
 	job_session_free(s, s->how);
 }
 
@@ -244,32 +256,97 @@ void job_session_end(
 	job_session_tick_in(s, 0);
 }
 
+void job_session_send_on(struct job_session *s, const char *reason)
+{
+	if (job_session_is_ending(s))
+		return;
+	s->conn->jobs.must_move = true;
+	nats_conn_check_in(s->conn, 0);
+	job_session_end(s, "retry", reason, RP_QUEUE_CLOSE_EVICTED);
+}
+
+/* Returns true if the session that has replaced `s` is on the same connection. */
+static bool is_replaced_on_own_connection(const struct job_session *s)
+{
+	const struct rp_subscriber *own = s->subscriber;
+	struct rp_subscriber *newer =
+		rp_subscriber_find(s->conn->nats->config.service, own->name, own->uuid);
+
+	return newer && newer->ops == own->ops && s->role->session_of(newer)->conn == s->conn;
+}
+
+/*
+ * Counts the replacement of a session, and returns the length of its token's series on this node. A
+ * race between two shards can only lose a count.
+ */
+static uint64_t count_replacement(const struct job_session *s)
+{
+	const struct rp_subscriber *sub = s->subscriber;
+	struct rp_nats *nats = s->conn->nats;
+	struct rp_nats_node *node = nats->config.node;
+	uint64_t identity = rp_hash(&node->hash_key, sub->uuid, RP_UUID_BYTES) ^ sub->hash;
+	struct rp_nats_replacements *series = &node->replacements[identity % RP_NATS_REPLACEMENTS];
+
+	if (nats->now_ns >= series->until_ns) {
+		series->identity = identity;
+		series->count = 0;
+	}
+	/* Two tokens that took the place from each other would never reach the limit. */
+	if (series->identity != identity)
+		return 1;
+	series->until_ns = nats->now_ns + REPLACEMENT_GAP_NS;
+	series->count++;
+	return series->count;
+}
+
+/*
+ * Ends a session whose token another session has taken. That other session may be an earlier
+ * attempt of the same client, which a slow link has delayed. Only the client knows which of its
+ * connections is alive, so the client may resume once more.
+ */
+static void on_replaced(struct job_session *s)
+{
+	bool may_be_late = !job_session_is_ending(s) && !is_replaced_on_own_connection(s);
+
+	if (may_be_late) {
+		/* Two live clients with one token must not displace each other for ever. */
+		uint64_t count = count_replacement(s);
+
+		may_be_late = count <= LATE_RESUMES_MAX;
+	}
+	if (may_be_late)
+		job_session_send_on(s, TEXT_LATE_RESUME);
+	else
+		job_session_end(s, "REPLACED", rp_queue_end_text(RP_QUEUE_END_REPLACED),
+			RP_QUEUE_CLOSE_EVICTED);
+}
+
 void job_session_on_ended(struct job_session *s, enum rp_queue_end reason)
 {
-	/* The word in the event `closed`. After "retry", the client resumes at another node. */
-	static const char *const codes[] = {
-		[RP_QUEUE_END_REPLACED] = "REPLACED",
-		[RP_QUEUE_END_REMOVED] = "REMOVED",
-		[RP_QUEUE_END_LIMIT] = "OVERLOADED",
-		[RP_QUEUE_END_QUOTA] = "OVERLOADED",
-		[RP_QUEUE_END_OUTPUTS_LOST] = "lost",
-		[RP_QUEUE_END_DRAINING] = "retry",
-		[RP_QUEUE_END_UNAVAILABLE] = "retry",
-	};
+	const char *text = rp_queue_end_text(reason);
 
-	/* Chunks are missing, so there is nothing to resume. */
-	if (reason == RP_QUEUE_END_OUTPUTS_LOST) {
-		job_session_end(s, codes[reason],
+	switch (reason) {
+	case RP_QUEUE_END_REPLACED:
+		on_replaced(s);
+		break;
+	case RP_QUEUE_END_REMOVED:
+		job_session_end(s, "REMOVED", text, RP_QUEUE_CLOSE_EVICTED);
+		break;
+	case RP_QUEUE_END_LIMIT:
+	case RP_QUEUE_END_QUOTA:
+		job_session_end(s, "OVERLOADED", text, RP_QUEUE_CLOSE_EVICTED);
+		break;
+	case RP_QUEUE_END_OUTPUTS_LOST:
+		/* Chunks are missing, so there is nothing to resume. */
+		job_session_end(s, "lost",
 			"the requester's inbox was lost with its node, or has expired",
 			s->role->is_worker ? RP_QUEUE_CLOSE_LEFT : RP_QUEUE_CLOSE_REJOINING);
-		return;
+		break;
+	case RP_QUEUE_END_DRAINING:
+	case RP_QUEUE_END_UNAVAILABLE:
+		job_session_send_on(s, text);
+		break;
 	}
-	/* This node cannot serve the session, so the connection starts to leave. */
-	if (reason >= RP_QUEUE_END_DRAINING && !job_session_is_ending(s)) {
-		s->conn->jobs.must_move = true;
-		nats_conn_check_in(s->conn, 0);
-	}
-	job_session_end(s, codes[reason], rp_queue_end_text(reason), RP_QUEUE_CLOSE_EVICTED);
 }
 
 /* ---- Backpressure ---- */

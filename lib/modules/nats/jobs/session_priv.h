@@ -37,7 +37,7 @@ struct job_open {
 	uint64_t session;
 	uint8_t uuid[RP_UUID_BYTES];
 	struct rp_span payload; /**< Contains the values. */
-	struct rp_span inbox, jobs;
+	struct rp_span inbox, jobs, recovering;
 	struct rp_span queue, slots, capabilities, revision, name, abilities, busy;
 };
 
@@ -83,6 +83,8 @@ struct job_role {
 	 * @param earlier The rights before the change.
 	 */
 	void (*recheck)(struct job_session *s, const struct rp_rights *earlier);
+	/** Returns the session of a subscriber. NULL for a role that has no subscription. */
+	struct job_session *(*session_of)(struct rp_subscriber *sub);
 };
 
 /** The start of a requester or a worker. */
@@ -103,6 +105,7 @@ struct job_session {
 	const char *end_code; /**< The word in the subject of the event `closed`. */
 	const char *reason;
 	enum rp_queue_close how;
+	bool is_refused; /**< The event `closed` has the further word "refused". */
 };
 
 /** Returns true for a session that serves plain requests or a queue group. */
@@ -144,6 +147,12 @@ void job_session_yield(struct rp_nats_conn *conn);
 void job_session_end(
 	struct job_session *s, const char *code, const char *reason, enum rp_queue_close how);
 
+/**
+ * Ends a session with the word "retry", and makes its connection leave the node, so that the client
+ * resumes elsewhere. `reason` must be static.
+ */
+void job_session_send_on(struct job_session *s, const char *reason);
+
 /** Ends a session whose subscription has ended. */
 void job_session_on_ended(struct job_session *s, enum rp_queue_end reason);
 
@@ -180,7 +189,8 @@ void job_event_send(const struct job_session *s, const struct job_event *e, stru
 void job_send_open(const struct job_session *s, struct rp_span inbox);
 
 /**
- * Sends the event `closed` for a session that need not exist. `error` has the word and the reason.
+ * Sends the event `closed` for a session that need not exist. `error` has the word and the reason,
+ * and `cause` is a further word or empty.
  */
 void job_send_closed(struct rp_nats_conn *conn, uint64_t session, uint64_t last_job,
-	const struct job_error *error);
+	const struct job_error *error, struct rp_span cause);

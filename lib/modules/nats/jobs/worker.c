@@ -1051,11 +1051,17 @@ static void on_recheck(struct job_session *s, const struct rp_rights *earlier)
 	job_session_end(s, "PERMISSION_DENIED", why, RP_QUEUE_CLOSE_CRASHED);
 }
 
+static struct job_session *session_of_worker(struct rp_subscriber *sub)
+{
+	return &worker_of(sub)->session;
+}
+
 /* Returns a worker without a subscription, or NULL with an error. The caller writes the address. */
 static struct worker *worker_new(struct rp_nats_conn *conn, uint64_t key, struct rp_span queue,
 	const uint8_t uuid[RP_UUID_BYTES], size_t address_bytes, struct job_error *error)
 {
-	static const struct job_role role = {on_tick, has_jobs, on_close, true, NULL, on_recheck};
+	static const struct job_role role = {
+		on_tick, has_jobs, on_close, true, NULL, on_recheck, session_of_worker};
 	struct worker *w;
 
 	if (!job_check_worker(conn, queue, error))
