@@ -4,6 +4,7 @@
 
 #include <queue/backlog/backlog.h>
 #include <queue/backlog/trace.h>
+#include <queue/base/admission.h>
 #include <queue/base/stats.h>
 #include <queue/consumer/consumer.h>
 #include <queue/consumer/rate.h>
@@ -467,10 +468,12 @@ void rp_queues_list_users(struct rp_queues *qs, struct rp_queue_users *users)
 	users->count = tenants_largest_users(&qs->tenants, largest, RP_QUEUE_USERS_MAX);
 	users->omitted = (uint32_t)qs->tenants.users_by_key.count - users->count;
 	for (uint32_t i = 0; i < users->count; i++) {
+		const struct memory account = {&qs->allocator, &largest[i]->sum};
 		struct rp_queue_user *row = &users->rows[i];
 
 		memcpy(row->name, largest[i]->user, sizeof(row->name));
 		row->inboxes = largest[i]->queue_count;
+		row->is_full = !memory_fits_own(&account, /* bytes= */ 0, MEMORY_NEW_WORK);
 		row->memory_bytes = tenant_used_bytes(largest[i]);
 	}
 }

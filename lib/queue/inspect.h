@@ -56,6 +56,7 @@ struct rp_queue_user {
 	/** The name from rp_client_user(). Empty if only other nodes have the requesters. */
 	char name[RP_CLIENT_USER_BYTES];
 	uint32_t inboxes;
+	bool is_full; /**< The user's inboxes on all shards have exceeded the user's limit. */
 	uint64_t memory_bytes;
 };
 

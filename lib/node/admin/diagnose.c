@@ -31,7 +31,9 @@
 #define STUCK_DEFAULT_NS (30 * RP_NS_PER_S)
 /** The most queues to report, and separately the most consumers. */
 #define ROWS_MAX 20
-#define FINDINGS_MAX 248
+/** The most users to report. The node's memory holds no more users at their limit. */
+#define FULL_USERS_MAX 4
+#define FINDINGS_MAX 252
 /** A resource is reported when this share of its limit is in use. */
 #define USED_PERCENT 80
 #define DAY_S 86400
@@ -987,6 +989,52 @@ static void report_consumer(
 		name_consumer(x, &who);
 }
 
+/* ---- the users ---- */
+
+/* A node knows a user's name only from a requester that has connected to that node. */
+static void report_user(struct findings *all, const char *name)
+{
+	bool has_name = name[0] != '\0';
+	struct finding *x = report(all, false, "user_memory_full",
+		"the jobs and unread responses of %s%s fill that user's share of "
+		"limits.queue_memory_bytes, so the node refuses the user's jobs or delays their responses",
+		has_name ? "the user " : "a user at other nodes", ESCAPED(name));
+
+	REMEDY(x,
+		"find the user's callers that read slowly, give such callers a user of their own, or "
+		"raise limits.queue_memory_bytes; `ringpostctl quotas` shows the memory of each user");
+}
+
+static bool is_among(const char *name, const char *const *names, uint32_t count)
+{
+	for (uint32_t i = 0; i < count; i++) {
+		if (strcmp(names[i], name) == 0)
+			return true;
+	}
+	return false;
+}
+
+/* Reports each user at the limit once, although several shards may list that user. */
+static void check_users(
+	struct rp_admin *admin, struct findings *all, const struct rp_queue_users *shards)
+{
+	const char *reported[FULL_USERS_MAX];
+	uint32_t count = 0;
+
+	for (const struct rp_queue_users *s = shards; s < shards + admin->config.self.shards; s++) {
+		for (uint32_t i = 0; i < s->count && count < FULL_USERS_MAX; i++) {
+			const struct rp_queue_user *user = &s->rows[i];
+
+			if (!user->is_full || is_among(user->name, reported, count))
+				continue;
+			report_user(all, user->name);
+			reported[count++] = user->name;
+		}
+	}
+}
+
+/* ---- the response ---- */
+
 /* Adds the facts from which `ringpostctl doctor` derives what the cluster can lose. */
 static void describe_vote(struct rp_admin *admin, Ringpost__V1__DiagnoseReply *r)
 {
@@ -1014,6 +1062,7 @@ static void diagnose_reply(
 	RP_ASSERT(all != NULL);
 	all->count = 0;
 	check_resources(admin, all);
+	check_users(admin, all, admin_scan_users(scan));
 	check_upgrade(admin, all);
 	check_restore(admin, all);
 	check_definitions(admin, all);
@@ -1056,6 +1105,7 @@ static void begin_scan(struct rp_grpc_call *call, uint64_t stuck_ns, void *ctx)
 
 	memset(&request, 0, sizeof(request));
 	request.query_count = 2;
+	request.lists_users = true;
 	request.respond = diagnose_reply;
 	for (uint32_t i = 0; i < request.query_count; i++) {
 		request.queries[i].consumers = i == 1;

@@ -22,8 +22,9 @@ struct admin_scan {
 	struct rp_list link;
 	struct rp_grpc_call *call; /**< NULL if the caller has gone while the scan runs */
 	struct admin_scan_request request;
-	struct rp_ranking *rankings; /**< NULL until the scan starts */
-	uint32_t query, shard;	     /**< the position of the next step */
+	struct rp_ranking *rankings;  /**< NULL until the scan starts */
+	struct rp_queue_users *users; /**< one for each shard, or NULL */
+	uint32_t query, shard;	      /**< the position of the next step */
 	uint64_t keep_ns;
 };
 
@@ -54,6 +55,7 @@ static void scan_free(struct admin_scans *s, struct admin_scan *scan)
 	rp_list_unlink(&scan->link);
 	s->waiting_count--;
 	free(scan->rankings);
+	free(scan->users);
 	free(scan);
 }
 
@@ -69,6 +71,11 @@ static bool reply_kept(
 		}
 	}
 	return false;
+}
+
+const struct rp_queue_users *admin_scan_users(const struct admin_scan *scan)
+{
+	return scan->users;
 }
 
 void admin_scan_reply(
@@ -114,12 +121,17 @@ static bool scan_advance(struct rp_admin *admin, struct admin_scan *scan)
 		RP_ASSERT(scan->rankings != NULL);
 		for (uint32_t i = 0; i < scan->request.query_count; i++)
 			scan->rankings[i].query = scan->request.queries[i];
+		if (scan->request.lists_users)
+			scan->users = rp_zalloc(admin->config.self.shards * sizeof(*scan->users));
 	}
 	if (scan->query == scan->request.query_count) {
 		scan->request.respond(admin, scan, scan->rankings);
 		return false;
 	}
 	s->snapshot.ranking = &scan->rankings[scan->query];
+	s->snapshot.queue_users = NULL;
+	if (scan->users && scan->query == 0 && s->snapshot.ranking->cursor == 0)
+		s->snapshot.queue_users = &scan->users[scan->shard];
 	s->lent = rp_queue_proxy_snapshot(
 			  admin->queue_proxy, scan->shard, &s->snapshot, on_step_done, admin) == 0;
 	admin_kick(admin);

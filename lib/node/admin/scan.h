@@ -34,6 +34,7 @@ typedef void (*admin_scan_fn)(
 struct admin_scan_request {
 	struct rp_ranking_query queries[ADMIN_SCAN_RANKINGS_MAX];
 	uint32_t query_count;
+	bool lists_users; /**< the scan also collects the result of admin_scan_users() */
 	admin_scan_fn respond;
 };
 
@@ -51,6 +52,9 @@ void admin_scan_fini(struct rp_admin *admin);
  */
 void admin_scan_begin(struct rp_admin *admin, struct rp_grpc_call *call,
 	const struct admin_scan_request *request);
+
+/** Returns the largest users of each shard, for a finished scan with `lists_users`. */
+const struct rp_queue_users *admin_scan_users(const struct admin_scan *scan);
 
 /** Sends the response of a scan. The caller keeps ownership of `message`. */
 void admin_scan_reply(
