@@ -34,10 +34,22 @@ type connection struct {
 	// These channels get a signal when the node begins to drain, and when the connection ends.
 	draining, lost chan struct{}
 	usesRaft       bool
+	pingInterval   time.Duration
+	pingsMax       int
+	// peers has what the node has announced. Asking nats.go takes its lock, which a blocked write may hold.
+	peers atomic.Pointer[peers]
 	// isLeaderless is true while the node reports that it has no leader. leaderLost gets a signal with each such report.
 	isLeaderless atomic.Bool
 	leaderLost   chan struct{}
 }
+
+// peers has the URLs of the other nodes, and whether the node that has announced them requires TLS.
+type peers struct {
+	servers     []string
+	requiresTLS bool
+}
+
+func peersOf(conn *nats.Conn) *peers { return &peers{conn.DiscoveredServers(), conn.TLSRequired()} }
 
 // An attempt is the dialer that nats.go uses for one connection.
 type attempt struct {
@@ -57,10 +69,11 @@ type socket struct {
 	// detach keeps the socket open beyond the attempt's context, and reports whether the socket is still open.
 	detach    func() bool
 	isGreeted bool
-	greeting  []byte      // the input until the end of its first line
-	failure   error       // why the login has failed, as far as the plain bytes show
-	hasInput  atomic.Bool // A read has ended since the last check of the silence.
-	isReading atomic.Bool // nats.go waits for input, and not for its own blocked write.
+	greeting  []byte                             // the input until the end of its first line
+	failure   error                              // why the login has failed, as far as the plain bytes show
+	hasInput  atomic.Bool                        // Input has arrived since the last check of the silence.
+	isReading atomic.Bool                        // nats.go waits for input, and not for its own blocked write.
+	onInput   atomic.Pointer[context.CancelFunc] // ends the search for a successor
 	spool     spool
 }
 
@@ -70,10 +83,17 @@ func (a *attempt) connect(n node) (*connection, error) {
 		leaderLost: make(chan struct{}, 1)}
 	options := *a.options
 	options.Url, options.CustomDialer = n.url.String(), a
-	options.MaxPingsOut = math.MaxInt // watchSilence applies the limit.
+	options.MaxPingsOut = math.MaxInt // awaitSilence applies the limit.
 	options.SkipHostLookup = true     // dialHost looks the name up.
 	if n.tlsName != "" {
 		options.TLSConfig = withServerName(options.TLSConfig, n.tlsName)
+	}
+	onDiscovery := options.DiscoveredServersCB
+	options.DiscoveredServersCB = func(conn *nats.Conn) {
+		c.peers.Store(peersOf(conn))
+		if onDiscovery != nil {
+			onDiscovery(conn)
+		}
 	}
 	options.LameDuckModeHandler = func(*nats.Conn) { signal(c.draining) }
 	options.DisconnectedErrCB = func(*nats.Conn, error) { signal(c.lost) }
@@ -94,10 +114,9 @@ func (a *attempt) connect(n node) (*connection, error) {
 		return nil, a.ctx.Err()
 	}
 	c.Conn, c.socket = conn, a.socket
+	c.pingInterval, c.pingsMax = conn.Opts.PingInterval, cmp.Or(a.options.MaxPingsOut, nats.DefaultMaxPingOut)
+	c.peers.CompareAndSwap(nil, peersOf(conn))
 	if a.socket != nil {
-		if interval := conn.Opts.PingInterval; interval > 0 {
-			c.watchSilence(interval, cmp.Or(a.options.MaxPingsOut, nats.DefaultMaxPingOut), 0)
-		}
 		hasLeader, usesRaft := leaderIn(a.socket.greeting)
 		c.usesRaft = usesRaft
 		c.setLeader(hasLeader || !usesRaft)
@@ -155,7 +174,9 @@ func (s *socket) Read(buffer []byte) (int, error) {
 	s.isReading.Store(true)
 	n, err := s.Conn.Read(buffer)
 	s.isReading.Store(false)
-	s.hasInput.Store(true)
+	if n > 0 {
+		s.noteInput()
+	}
 	if s.attempt.isOver.Load() {
 		return n, err
 	}

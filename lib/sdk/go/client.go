@@ -60,6 +60,7 @@ type Client struct {
 	changed    chan struct{} // closed and replaced by endPauses
 
 	reconnectedAt time.Time // when a connection has last replaced an earlier one, or zero
+	silentSince   time.Time // when the search beside a silent connection has begun, or zero
 }
 
 type connectionState int
@@ -95,12 +96,12 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// IsConnected reports whether the client is logged in at a node. A client that is not connected keeps trying until it is
-// closed, and its calls wait meanwhile.
+// IsConnected reports whether the client is logged in at a node that has not fallen silent. A client that is not connected
+// keeps trying until it is closed, and its calls wait meanwhile.
 func (c *Client) IsConnected() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.state == online || c.state == draining
+	return (c.state == online || c.state == draining) && !c.isSilent()
 }
 
 // MaxBytes returns the size limit of a job or a message, including its headers, at the node of the latest connection.
@@ -156,29 +157,23 @@ func (c *Client) adopt(conn *connection) {
 func (c *Client) stayConnected(ctx context.Context, d *dialer, conn *connection) {
 	// A node that accepts connections and closes them at once must not make the client spin.
 	var flapping backoff
+	stableAt := time.Now()
 	for {
 		connectedAt := time.Now()
-		better := c.use(ctx, *d, conn)
-		d.learn(conn)
-		conn.Close()
-		if better != nil {
-			conn = better
-			c.adopt(conn)
-			continue
-		}
+		successor := c.useUntilReplaced(ctx, d, conn)
 		if time.Since(connectedAt) > resumePauseMax {
-			flapping = backoff{}
-		} else {
-			sleep(ctx, flapping.next(0))
+			flapping, stableAt = backoff{}, time.Now()
+		} else if successor == nil {
+			sleep(ctx, flapping.next(time.Since(stableAt)))
 		}
-		successor, err := d.dial(ctx, func(err error, _ bool) bool {
-			if handler := d.options.ReconnectErrCB; handler != nil {
-				handler(conn.Conn, err)
-			}
-			c.onDialError(err)
-			return true
-		})
-		if err != nil {
+		if successor == nil {
+			successor, _ = c.redial(ctx, d, conn) // The search fails only when ctx ends.
+		}
+		if successor == nil {
+			return
+		}
+		if ctx.Err() != nil {
+			successor.Close()
 			return
 		}
 		conn = successor
@@ -186,11 +181,42 @@ func (c *Client) stayConnected(ctx context.Context, d *dialer, conn *connection)
 	}
 }
 
-// use follows the state of a connection, until the connection ends or the client is closed. If the client leaves a node
-// without a leader, the result is the connection to the next node.
+// useUntilReplaced uses a connection and closes it. The result is a successor that was sought beforehand, or nil.
+func (c *Client) useUntilReplaced(ctx context.Context, d *dialer, conn *connection) *connection {
+	search, endSearch := context.WithCancel(ctx)
+	defer endSearch()
+	inUse, endUse := context.WithCancel(ctx)
+	standby := make(chan *connection, 1)
+	go func(d dialer) { standby <- c.dialIfSilent(search, inUse, d, conn) }(*d)
+
+	better := c.use(inUse, *d, conn)
+	endUse()
+	conn.Close()
+	d.learn(conn)
+	if better == nil {
+		return <-standby
+	}
+	endSearch()
+	if spare := <-standby; spare != nil {
+		spare.Close()
+	}
+	return better
+}
+
+// redial searches for the successor of a connection, until ctx ends.
+func (c *Client) redial(ctx context.Context, d *dialer, previous *connection) (*connection, error) {
+	return d.dial(ctx, func(err error, _ bool) bool {
+		if handler := d.options.ReconnectErrCB; handler != nil {
+			handler(previous.Conn, err)
+		}
+		c.onDialError(err)
+		return true
+	})
+}
+
+// use follows the state of a connection, until the connection or ctx ends. If the client leaves a node without a leader,
+// the result is the connection to the next node. The caller must then end ctx.
 func (c *Client) use(ctx context.Context, d dialer, conn *connection) *connection {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	go c.followLimit(ctx, conn)
 	offers := make(chan *connection)
 	go func() {
@@ -287,7 +313,7 @@ func (c *Client) setState(state connectionState) {
 	}
 	switch state {
 	case online:
-		c.outage = outage{}
+		c.silentSince, c.outage = time.Time{}, outage{}
 		for _, s := range slices.Collect(maps.Values(c.sessions)) {
 			s.start()
 		}

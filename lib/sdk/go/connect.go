@@ -181,7 +181,8 @@ func settingsOf(options []ConnectOption) (*nats.Options, error) {
 		nats.MaxReconnects(-1), nats.ReconnectWait(0),
 		// These options detect a node that is frozen or cut off.
 		nats.PingInterval(time.Second), nats.MaxPingsOutstanding(3),
-		nats.FlusherTimeout(10 * time.Second), nats.ReconnectOnFlusherError(),
+		// A write that is blocked does not end the connection either.
+		nats.FlusherTimeout(0), nats.ReconnectOnFlusherError(),
 		// The default handler prints the errors of a connection that is about to be replaced.
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}),
 	}
@@ -243,7 +244,7 @@ func isMisconfiguration(err error) bool {
 // isPermanent reports whether an attempt has failed for a cause that waiting does not remove.
 func isPermanent(err error) bool { return isRefusal(err) || isMisconfiguration(err) }
 
-// An outage is what the client knows about the time since its last connection.
+// An outage is what the client knows about the time since it last heard from a node.
 type outage struct {
 	isLogged bool
 	// These fields span the latest series of refused logins.

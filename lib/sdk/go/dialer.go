@@ -56,20 +56,27 @@ func newDialer(configured []node, options *nats.Options) *dialer {
 
 // learn takes over what a connection has found out about the cluster.
 func (d *dialer) learn(conn *connection) {
+	// nats.go reports only the nodes that are added, and not those that are removed.
+	conn.peers.Store(peersOf(conn.Conn))
+	d.recall(conn)
+}
+
+// recall works as learn, but does not wait for a write that is blocked, and may keep nodes that have been removed.
+func (d *dialer) recall(conn *connection) {
 	d.previous = conn.node.url.Host
 	// The application expects this callback only for the first connection. An aborted attempt may still read the options.
 	options := *d.options
 	options.ConnectedCB = nil
 	d.options = &options
 
-	servers := conn.DiscoveredServers()
+	known := conn.peers.Load()
 	// The connection may have ended before the node has announced its peers.
-	if len(servers) == 0 {
+	if len(known.servers) == 0 {
 		return
 	}
 	d.announced = []node{conn.node}
-	hasTLS := d.options.Secure || conn.TLSRequired()
-	for _, server := range servers {
+	hasTLS := d.options.Secure || known.requiresTLS
+	for _, server := range known.servers {
 		if address, err := url.Parse(server); err == nil {
 			d.announced = append(d.announced, conn.node.peerAt(address, hasTLS))
 		}

@@ -60,7 +60,7 @@ func (c *Client) repeat(ctx context.Context, try func() (r reply, isFinal bool))
 // changed, so that waiting calls cost nothing during an outage.
 func (c *Client) pause(ctx context.Context, duration time.Duration) {
 	c.mu.Lock()
-	isUsable := c.state == online || c.state == closed || c.outage.err != nil
+	isUsable := c.takesQueries() || c.state == closed || c.outage.err != nil
 	changed := c.changed
 	c.mu.Unlock()
 	var timer <-chan time.Time
@@ -73,6 +73,10 @@ func (c *Client) pause(ctx context.Context, duration time.Duration) {
 	case <-ctx.Done():
 	}
 }
+
+// takesQueries reports whether a query may be sent now. A draining node gets none, because the reply could be lost when the
+// node closes the connection.
+func (c *Client) takesQueries() bool { return c.state == online && !c.holdsNewWork() }
 
 // endPauses wakes the queries that wait for a connection. The caller has the lock.
 func (c *Client) endPauses() {
@@ -93,8 +97,7 @@ func (c *Client) ask(ctx context.Context, q query) reply {
 		c.failQuery(number, errClosed())
 	case c.outage.err != nil:
 		c.failQuery(number, c.outage.err)
-	case c.state != online:
-		// A draining node gets no query, because the reply could be lost when the node closes the connection.
+	case !c.takesQueries():
 		c.failQuery(number, errNoNode())
 	default:
 		m := c.outbox.subject(q.prefix).name(q.queue).send(q.data)

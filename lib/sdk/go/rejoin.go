@@ -177,6 +177,16 @@ func (r *requester) outlastsRefusal(job *request, code string) bool {
 	}
 }
 
+// outlastsRefusals lets the requester look for a node with memory for as long as its jobs could be rejoined.
+func (r *requester) outlastsRefusals() bool {
+	now := time.Now()
+	if now.Sub(r.lastRefusal) > RecoveryTime {
+		r.firstRefusal = now
+	}
+	r.lastRefusal = now
+	return now.Sub(r.firstRefusal) <= RecoveryTime
+}
+
 // patience returns how long the job's legs may fail, if the latest has failed with a code.
 func (job *request) patience(code string) time.Duration {
 	if code == CodeNoWorker || code == CodeOverloaded && job.kind != legRejoin {

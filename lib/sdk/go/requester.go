@@ -201,6 +201,8 @@ type requester struct {
 	jobs  map[uint64]*request
 	// hasResumed tells that the inbox is from an earlier session, and may have moved between nodes.
 	hasResumed bool
+	// These times span the latest series of sessions for which the nodes had no memory. A job's progress ends the series.
+	firstRefusal, lastRefusal time.Time
 }
 
 func (c *Client) add(job *request) (*requester, error) {
@@ -226,8 +228,11 @@ func (c *Client) add(job *request) (*requester, error) {
 	return r, nil
 }
 
-// schedule makes the writer call submit.
+// schedule makes the writer call submit, unless the job has to wait for heard.
 func (r *requester) schedule(job *request) {
+	if job.sentIn == 0 && r.client.holdsNewWork() {
+		return
+	}
 	job.isScheduled = true
 	r.client.outbox.requests.push(job)
 	signal(r.client.outbox.wake)
@@ -299,13 +304,16 @@ func (r *requester) finish(job *request, err error) {
 
 func (r *requester) hello() map[string]any {
 	var sent [][2]uint64
+	isRecovering := false
 	for _, number := range slices.Sorted(maps.Keys(r.jobs)) {
-		if job := r.jobs[number]; job.sentIn != 0 {
+		job := r.jobs[number]
+		if job.sentIn != 0 {
 			sent = append(sent, [2]uint64{number, job.received})
 		}
+		isRecovering = isRecovering || job.kind != legFirst
 	}
 	r.hasResumed = sent != nil
-	hello := map[string]any{"role": "requester", "abilities": []string{recoveryAbility}}
+	hello := map[string]any{"role": "requester", "abilities": []string{recoveryAbility}, "recovering": isRecovering}
 	if sent == nil {
 		r.token = newToken()
 	} else {
@@ -332,6 +340,16 @@ func (r *requester) opened(inbox string) {
 	}
 }
 
+func (r *requester) heard() {
+	for _, number := range slices.Sorted(maps.Keys(r.jobs)) {
+		job := r.jobs[number]
+		job.waited = 0
+		if job.sentIn == 0 && !job.isScheduled && !job.isParked {
+			r.schedule(job)
+		}
+	}
+}
+
 func (r *requester) event(verb string, args tokens, m *nats.Msg) {
 	number := args.number()
 	if verb == "mark" {
@@ -341,6 +359,9 @@ func (r *requester) event(verb string, args tokens, m *nats.Msg) {
 	job := r.jobs[number]
 	if job == nil {
 		return
+	}
+	if verb != "error" {
+		r.lastRefusal = time.Time{}
 	}
 	switch verb {
 	case "error":
@@ -409,6 +430,9 @@ func (r *requester) waiting() {
 		case !job.mayHaveRun():
 			r.finish(job, errNoNode())
 		default:
+			if r.state == open {
+				r.command("cancel").number(job.number).send() // The silent node may wake up.
+			}
 			r.finish(job, errorf(CodeOutcomeUnknown, "the client has found no node for %v", patience))
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// watchInterval is the period of the timer that runs while a session is not open.
+// watchInterval is the period of the timer that runs while a session is not open, or its node is silent.
 const watchInterval = 250 * time.Millisecond
 
 // atMostOnce is the ability that stands for [WithAtMostOnce].
@@ -35,10 +35,14 @@ type role interface {
 	opened(inbox string)
 	// event handles any event except `open` and `closed`.
 	event(verb string, args tokens, m *nats.Msg)
-	// interrupted reports that the node has closed the session, and that another session will follow.
+	// interrupted reports that the node has closed the session, and which jobs the node has taken.
 	interrupted(isLost bool, reason string, lastJob uint64)
-	// waiting reports that the session has not been open for another watchInterval.
+	// outlastsRefusals reports that a node lacks the memory for the session, and returns whether to try another one.
+	outlastsRefusals() bool
+	// waiting reports that the session has not been open, or its node has been silent, for another watchInterval.
 	waiting()
+	// heard reports that the silence of an open session's node has ended.
+	heard()
 	// fail ends the role's work for good.
 	fail(err error)
 }
@@ -139,7 +143,7 @@ func (s *session) leave() {
 func (s *session) watch() {
 	s.client.mu.Lock()
 	defer s.client.mu.Unlock()
-	if s.state >= open {
+	if s.state > open || s.state == open && !s.client.isSilent() {
 		return
 	}
 	if err := s.client.outage.err; err != nil {
@@ -151,10 +155,15 @@ func (s *session) watch() {
 	s.role.waiting()
 	if s.state == suspended {
 		s.start()
-	} else if s.state == opening && s.messageBytes == 0 && time.Since(s.openedAt) > patience {
+	} else if s.isUnanswered() {
 		s.role.fail(errorf(CodeUnavailable, "the server does not answer; check that the server is a Ringpost node"))
 		s.leave()
 	}
+}
+
+// isUnanswered reports whether a server that answers pings has ignored the first `open` for too long.
+func (s *session) isUnanswered() bool {
+	return s.state == opening && s.messageBytes == 0 && !s.client.isSilent() && time.Since(s.openedAt) > patience
 }
 
 // command starts a message to the node.
@@ -170,7 +179,7 @@ func (c *Client) onEvent(m *nats.Msg) {
 	switch s := c.sessions[number]; {
 	case s == nil:
 	case verb == "closed":
-		s.onClosed(args.word(), string(m.Data), args.number())
+		s.onClosed(args.word(), string(m.Data), args.number(), args.word() == "refused")
 	case verb == "open" && s.state == opening:
 		var reply struct {
 			Inbox        string   `json:"inbox"`
@@ -191,7 +200,10 @@ func (c *Client) onEvent(m *nats.Msg) {
 	}
 }
 
-func (s *session) onClosed(why, reason string, lastJob uint64) {
+func (s *session) onClosed(why, reason string, lastJob uint64, isRefusal bool) {
+	if why == "retry" && isRefusal && !s.role.outlastsRefusals() {
+		why = CodeOverloaded
+	}
 	switch {
 	case s.state == leaving:
 		s.setState(ended)
@@ -203,6 +215,9 @@ func (s *session) onClosed(why, reason string, lastJob uint64) {
 		s.token = newToken()
 		s.start()
 	default:
+		if why == CodeOverloaded {
+			s.role.interrupted(false, reason, lastJob)
+		}
 		s.role.fail(clientError(why, reason))
 		s.setState(ended)
 	}

@@ -352,6 +352,10 @@ func (w *worker) patience() time.Duration {
 	return stopPatience
 }
 
+func (w *worker) outlastsRefusals() bool { return true }
+
+func (w *worker) heard() { w.waited = 0 }
+
 func (w *worker) waiting() {
 	if w.phase != stopping || w.busy > 0 {
 		return

@@ -28,8 +28,14 @@ class Proxy:
         self.trap = None
         self.seen = {UP: bytearray(), DOWN: bytearray()}
         self.held = set()
+        self.stalled = set()
+        # The connections that clients have begun, and whether the proxy closes the further ones at once.
+        self.attempts = 0
+        self.refuses = False
+        # The clients' sockets, from the moment at which their clients have closed them.
+        self.ended = set()
         self.bytes_per_s = None
-        # A word that neither side receives, because the proxy turns it into upper case.
+        # A word that neither side receives, because the proxy changes its case and its underscores. Go's JSON ignores case.
         self.hidden = b""
         threading.Thread(target=self._accept, daemon=True).start()
 
@@ -59,6 +65,12 @@ class Proxy:
         yield
         self.held.remove(direction)
 
+    def stall(self):
+        """Forwards nothing more on the present connections, and returns the sockets of their clients."""
+        with self.lock:
+            self.stalled = set(self.sockets)
+            return set(self.sockets[::2])
+
     def cut_after(self, budgets):
         """Cuts the connections once for each number, after that many further bytes in either direction."""
         with self.lock:
@@ -78,6 +90,10 @@ class Proxy:
         with contextlib.suppress(OSError):
             while True:
                 client = self.listener.accept()[0]
+                self.attempts += 1
+                if self.refuses:
+                    client.close()
+                    continue
                 try:
                     node = socket.create_connection(self.target, CONNECT_S)
                 except (ConnectionError, TimeoutError):
@@ -94,7 +110,7 @@ class Proxy:
         """Records the pieces of the input as they arrive, and yields them while their direction is not held."""
         backlog = collections.deque()
         while True:
-            if backlog and direction not in self.held:
+            if backlog and direction not in self.held and source not in self.stalled:
                 yield backlog.popleft()
             elif not backlog or select.select([source], [], [], POLL_S)[0]:
                 data = source.recv(65536)
@@ -119,7 +135,9 @@ class Proxy:
                         self.budgets[0] -= len(data)
                 if self.bytes_per_s:
                     time.sleep(len(data) / self.bytes_per_s)
-                sink.sendall(data.replace(self.hidden, self.hidden.upper()))
+                sink.sendall(data.replace(self.hidden, self.hidden.upper().replace(b"_", b"-")))
                 tail = data[-3:]
+        if direction == UP:
+            self.ended.add(source)
         with contextlib.suppress(OSError):
             sink.shutdown(socket.SHUT_RDWR)

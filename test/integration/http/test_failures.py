@@ -6,10 +6,12 @@ import http.client
 import itertools
 import socket
 import threading
+import types
 
 import pytest
 
 from clients.programs import DOWNLOADS
+from clients.sdk.proxy import DOWN, UP, Proxy
 from clients.sdk.test_restart import restart, wait_announced
 from harness.cluster import Cluster
 from harness.common import WAIT_S, wait_until
@@ -201,6 +203,25 @@ def test_a_request_at_a_frozen_relay_gets_no_503(rig, freeze):
         wait_until("the relay has the job", lambda: rig.wait_jobs(1)[0]["state"] == "unacked")
         assert fetch(door, "/q/q/waiting").error == (503, "NO_WORKER")
         assert taken.reply().status == 502
+
+
+def test_both_commands_keep_a_silent_connection_and_are_not_ready_meanwhile(rig):
+    proxy = rig.enter(Proxy(rig.node.nats))
+    proxy.hidden = b"connect_urls"
+    path = types.SimpleNamespace(nats=proxy.url.removeprefix("nats://"))
+    server, door, script = rig.server(node=path), rig.door(node=path), streaming(GATE)
+    running = Call(door, "/q/q/running", script.fields)
+    server.wait_request("/running")
+
+    proxy.refuses = True
+    with proxy.holding(DOWN):
+        for command in (door, server.relay):
+            wait_until("the command is not ready", lambda: command.probe("/readyz")[0] == 503)
+        script.open()
+    assert running.reply().result == STREAMED
+    for command in (door, server.relay):
+        wait_until("the command is ready", lambda: command.probe("/readyz")[0] == 200)
+    assert proxy.seen[UP].count(b"CONNECT {") == 2
 
 
 def check_a_lost_connection_repeats_no_request(server, door):

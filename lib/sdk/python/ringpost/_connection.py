@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Keeps a connection to some node, and carries the commands and events of sessions."""
+"""Keeps a connection to some node, and carries the commands and events of sessions.
+
+Silence proves nothing, because the node, the network or this process may only be busy, and the node takes a closed
+connection for a crash of the client. So the client keeps a silent connection until another one has logged in.
+"""
 import abc
 import asyncio
 import collections
@@ -30,6 +34,9 @@ _MOVE_S = 1
 _REFUSED_S = 10
 # How long a server may take to answer the first `open` of a session.
 _UNANSWERED_S = 30
+# How long a silent connection still gets new jobs and requests. They would pile up without a limit, and their outcome is
+# unknown if the node turns out to be dead.
+_NEW_WORK_S = 6
 # Not every event loop accepts an infinite delay.
 _TIMER_MAX_S = 3600
 _HEADER_FRAME_BYTES = len(b"NATS/1.0\r\n\r\n")
@@ -51,6 +58,21 @@ class Session(abc.ABC):
         self.asked_at = 0.0
         # The size limit of a job or a chunk, or 0 until a node has answered.
         self.message_bytes = 0
+
+    def is_reachable(self) -> bool:
+        """Returns true if the session is open, and its node is not silent."""
+        return self.unreachable_since() == math.inf
+
+    def unreachable_since(self) -> float:
+        """Returns since when the session has been closed or its node silent, on the monotonic clock, or else infinity."""
+        return self.connection.silent_since if self.is_open else self.closed_at
+
+    def on_heard(self) -> None:
+        """Sends what has waited for the end of the node's silence."""
+
+    def outlasts_refusals(self) -> bool:
+        """Notes that a node lacks the memory for the session, and returns whether to try another one."""
+        return True
 
     def command(self, verb: str, payload: bytes = b"", headers: dict[str, str] | None = None) -> None:
         """Sends a command, given with its arguments. The command is dropped unless the session is open."""
@@ -97,6 +119,8 @@ class Connection:
         self._wire: Wire | None = None
         # The connection to a better node, while the client leaves a node without a leader.
         self._successor: Socket | None = None
+        # The search for the next connection, which may run beside a silent one.
+        self._search: asyncio.Task[Socket | None] | None = None
         self._sessions: list[Session] = []
         self._numbered: dict[str, Session] = {}
         self._last_number = 0
@@ -111,7 +135,9 @@ class Connection:
         self.is_closed = False
         # When a connection has last replaced an earlier one, on the monotonic clock.
         self.reconnected_at = -math.inf
-        # The code and the reason with which all work fails until the next connection, if waiting is futile.
+        # When the search beside a silent connection has begun, on that clock, or infinity.
+        self.silent_since = math.inf
+        # The code and the reason with which all work fails until a node answers again, if waiting is futile.
         self._failure: tuple[str, str] | None = None
         # Why the latest connection, or the latest attempt to connect, has failed.
         self._outage = "no node has answered yet"
@@ -158,9 +184,13 @@ class Connection:
         return client_error(codes.TOO_LARGE, f"the message has {size} bytes, and the node accepts {self.max_payload}; "
                             "send less data or raise limits.message_bytes")
 
+    def holds_new_work(self) -> bool:
+        """Returns true if new jobs and requests wait as if the client had no connection."""
+        return self.silent_since < math.inf and time.monotonic() - self.silent_since > _NEW_WORK_S
+
     async def wait_for_node(self, deadline: float) -> bool:
         """Waits for a connection to a node that is not draining. Returns false if the wait is futile or too long."""
-        while not self._socket or self._socket.draining or self.is_closed:
+        while not self._socket or self._socket.draining or self.holds_new_work() or self.is_closed:
             left_s = deadline - time.monotonic()
             if self._failure or self.is_closed or left_s <= 0:
                 return False
@@ -190,10 +220,11 @@ class Connection:
         return f"the node at {host}:{port} {'is draining' if self._socket.draining else 'has not answered'}"
 
     async def exchange(self, subject: str, data: bytes, headers: dict[str, str], deadline: float,
-                       due_s: float | None = None) -> Message | None:
+                       due_s: float | None = None, grace_s: float = 0) -> Message | None:
         """Sends a request on the current connection. Returns None if that connection or the time ends before the reply.
 
         With `due_s`, the result is also None if the reply is still missing after that time, and turns out to be lost.
+        A node that is not silent has `grace_s` beyond the deadline.
         """
         self._last_number += 1
         inbox = f"{self._inbox}{self._last_number}"
@@ -202,7 +233,7 @@ class Connection:
         self.send(subject, data, inbox, headers or None)
         timers = []
         if deadline < math.inf:
-            timers.append(self.loop.call_later(deadline - time.monotonic(), self._resolve, inbox, None))
+            timers.append(self.loop.call_later(deadline - time.monotonic(), self._expire, inbox, deadline + grace_s))
         if due_s is not None:
             timers.append(self.loop.call_later(due_s, self._on_overdue, inbox))
         try:
@@ -238,6 +269,7 @@ class Connection:
         finally:
             self._task.cancel()
             await asyncio.wait([self._task])
+            self._end_search()
             await asyncio.gather(*self._ending, return_exceptions=True)
             if self._successor:
                 await self._successor.discard()
@@ -251,7 +283,7 @@ class Connection:
 
     async def _run(self, first: Socket | None) -> None:
         # A node that accepts connections and closes them at once must not make the client spin.
-        flapping = Backoff()
+        flapping, stable_at = Backoff(), time.monotonic()
         socket = first or await self._redial()
         while socket:
             connected_at = time.monotonic()
@@ -261,12 +293,67 @@ class Connection:
             log.info("the connection to %s:%d has ended; reconnecting", *socket.address)
             self._dialer.learn(socket)
             if time.monotonic() - connected_at > RESUME_PAUSE_MAX_S:
-                flapping = Backoff()
+                flapping, stable_at = Backoff(), time.monotonic()
             else:
-                await asyncio.sleep(flapping.next(0))
-            socket = self._successor or await self._redial()
-            self._successor = None
+                await asyncio.sleep(flapping.next(time.monotonic() - stable_at))
+            socket = await self._take_successor()
             self.reconnected_at = time.monotonic()
+
+    async def _take_successor(self) -> Socket | None:
+        """Returns the next connection, or None after close(). A search that is under way continues, and wastes no login."""
+        if successor := self._successor:
+            self._successor = None
+            self._end_search()
+            return successor
+        self._search = self._search or self.loop.create_task(self._redial())
+        await asyncio.wait([self._search])
+        socket, self._search = self._search.result(), None
+        return socket
+
+    async def _watch_silence(self, socket: Socket) -> None:
+        """Searches for a successor while a connection is silent, and ends the connection if a successor logs in first."""
+        while True:
+            await socket.silent.wait()
+            log.info("the node at %s:%d is silent; trying the nodes beside it", *socket.address)
+            self.silent_since = time.monotonic()
+            self._dialer.learn(socket)
+            self._search = self.loop.create_task(self._redial())
+            heard = self.loop.create_task(socket.heard.wait())
+            try:
+                await asyncio.wait([self._search, heard], return_when=asyncio.FIRST_COMPLETED)
+            finally:
+                heard.cancel()
+            if socket.silent.is_set():
+                socket.failure = ConnectionError("the node has not answered the pings")
+                socket.abandon()
+                return
+            self._end_search()
+            self._end_silence()
+
+    def _end_silence(self) -> None:
+        self.silent_since = math.inf
+        self._failure = None
+        self._wake_waiters()
+        for session in list(self._sessions):
+            session.asked_at = time.monotonic()
+            if session.is_open:
+                session.on_heard()
+
+    def _end_search(self) -> None:
+        """Stops any search, and closes the connection that it may have found."""
+        async def discard_result(search: asyncio.Task[Socket | None]) -> None:
+            await asyncio.wait([search])
+            if not search.cancelled() and (socket := search.result()):
+                await socket.discard()
+
+        if search := self._search:
+            self._search = None
+            search.cancel()
+            self._await_at_close(self.loop.create_task(discard_result(search)))
+
+    def _await_at_close(self, task: asyncio.Task[None]) -> None:
+        self._ending.add(task)
+        task.add_done_callback(self._ending.discard)
 
     async def _redial(self) -> Socket | None:
         """Returns the next connection, or None after close(). A final failure does not end the attempts."""
@@ -282,7 +369,7 @@ class Connection:
             now = time.monotonic()
             refused_since = min(refused_since, now) if error.is_refusal else math.inf
             if now - refused_since >= _REFUSED_S:
-                self._failure = (codes.PERMISSION_DENIED, f"the login has been refused for {_REFUSED_S} s: {error}")
+                self._fail_work(codes.PERMISSION_DENIED, f"the login has been refused for {_REFUSED_S} s: {error}")
             return math.inf
 
         while not self.is_closed:
@@ -294,9 +381,14 @@ class Connection:
             except Exception as error:
                 log.log(level, "the client cannot reconnect", exc_info=error)
                 level = logging.DEBUG
-                self._failure = (codes.INTERNAL, f"the client cannot reconnect: {error!r}")
+                self._fail_work(codes.INTERNAL, f"the client cannot reconnect: {error!r}")
                 await asyncio.sleep(PAUSE_MAX_S)
         return None
+
+    def _fail_work(self, code: str, reason: str) -> None:
+        # A search that is being stopped may still report its last attempt.
+        if self._socket is None or self._socket.silent.is_set():
+            self._failure = (code, reason)
 
     async def _serve(self, socket: Socket) -> None:
         """Uses one connection until the connection ends."""
@@ -311,6 +403,7 @@ class Connection:
         self._wake_waiters()
         mover = self.loop.create_task(self._move(socket))
         watcher = self.loop.create_task(self._overdue.watch())
+        listener = self.loop.create_task(self._watch_silence(socket))
         try:
             await asyncio.wait([socket.lost])
         finally:
@@ -321,14 +414,15 @@ class Connection:
             self._overdue = None
             for session in self._sessions:
                 self._give_up(session)
+            self.silent_since = math.inf
             for inbox in list(self._requests):
                 self._resolve(inbox, None)
             mover.cancel()
             watcher.cancel()
+            listener.cancel()
             # Closing can take a second, which must not delay the next connection.
-            for task in mover, watcher, self.loop.create_task(socket.discard()):
-                self._ending.add(task)
-                task.add_done_callback(self._ending.discard)
+            for task in mover, watcher, listener, self.loop.create_task(socket.discard()):
+                self._await_at_close(task)
 
     async def _move(self, socket: Socket) -> None:
         """Ends a connection whose node has no leader, as soon as the client has logged in at a node with a leader."""
@@ -376,6 +470,13 @@ class Connection:
             self._overdue.note_reply(message.subject)
         self._resolve(message.subject, message)
 
+    def _expire(self, inbox: str, grace_end: float) -> None:
+        left_s = grace_end - time.monotonic()
+        if left_s <= 0 or self.silent_since < math.inf:
+            self._resolve(inbox, None)
+        elif inbox in self._requests:
+            self.loop.call_later(min(left_s, TICK_S), self._expire, inbox, grace_end)
+
     def _on_overdue(self, inbox: str) -> None:
         if self._overdue:
             self._overdue.add(inbox)
@@ -395,7 +496,10 @@ class Connection:
             if words[4] == "retry" and self._socket:
                 self._socket.draining = True
                 self.loop.call_later(_MOVE_S, self._leave, self._socket)
-            session.on_closed(words[4], int(words[5]), message.data.decode(errors="replace"))
+            why = words[4]
+            if words[6:7] == ["refused"] and not session.outlasts_refusals():
+                why = codes.OVERLOADED
+            session.on_closed(why, int(words[5]), message.data.decode(errors="replace"))
         else:
             session.on_event(words, message)
 
@@ -417,7 +521,7 @@ class Connection:
     def _give_up(self, session: Session) -> None:
         self._numbered.pop(session.number, None)
         if session.is_open:
-            session.closed_at = time.monotonic()
+            session.closed_at = min(time.monotonic(), self.silent_since)
         session.number = ""
         session.is_open = False
 
@@ -431,7 +535,7 @@ class Connection:
             if self._failure:
                 code, reason = self._failure
                 session.on_closed(code, 0, reason)
-            elif is_unanswered:
+            elif is_unanswered and self.silent_since == math.inf:
                 session.on_closed(codes.UNAVAILABLE, 0, "the server does not answer; check that the server is a Ringpost node")
             else:
                 session.tick(now)

@@ -301,21 +301,29 @@ class _Race:
 
         self._turns[0].set()
         tasks = {asyncio.create_task(in_turn(index)) for index in range(len(self._turns) - 1)}
+        winner = None
         try:
-            while tasks:
+            while tasks and not winner:
                 done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
                 task = done.pop()
                 tasks.remove(task)
-                if socket := task.result():
-                    return socket
-            return None
+                winner = task.result()
         finally:
-            self.is_over = True
-            for task in tasks:
-                task.cancel()
-            for result in await asyncio.gather(*tasks, return_exceptions=True):
+            await self._end(tasks, winner)
+        return winner
+
+    async def _end(self, losers: set[asyncio.Task[Socket | None]], winner: Socket | None) -> None:
+        self.is_over = True
+        for task in losers:
+            task.cancel()
+        try:
+            for result in await asyncio.gather(*losers, return_exceptions=True):
                 if isinstance(result, Socket):
                     await result.discard()
+        except asyncio.CancelledError:
+            if winner:
+                await winner.discard()
+            raise
 
     def pass_turn(self, index: int) -> None:
         """Starts the competitor after this one."""

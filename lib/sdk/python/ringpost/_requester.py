@@ -226,6 +226,8 @@ class Requester(Session):
         self._has_recovery = False
         # The number of the latest session, which remains after that session has closed.
         self._session = ""
+        # These times span the latest series of sessions for which the nodes had no memory. A job's progress ends the series.
+        self._first_refusal_at = self._last_refusal_at = -math.inf
         # The jobs in the order of their numbers. A withdrawn job stays until the node has ended it.
         self._calls: dict[int, Call] = {}
 
@@ -256,7 +258,8 @@ class Requester(Session):
         if jobs:
             return {"role": "requester", "token": self.token, "abilities": [RECOVERY], "inbox": self._inbox, "jobs": jobs}
         self.token = secrets.token_hex(16)
-        return {"role": "requester", "token": self.token, "abilities": [RECOVERY]}
+        is_recovering = any(call.is_rejoin or call.resubmissions for call in self._calls.values())
+        return {"role": "requester", "token": self.token, "abilities": [RECOVERY], "recovering": is_recovering}
 
     def on_open(self, details: dict[str, object]) -> None:
         self._inbox = details["inbox"]
@@ -272,17 +275,31 @@ class Requester(Session):
             elif call.paused is not None:
                 self.command(f"{'pause' if call.paused else 'continue'}.{call.number}")
 
+    def on_heard(self) -> None:
+        for call in list(self._calls.values()):
+            if not call.first_session and not call.is_parked:
+                self._send(call)
+
+    def outlasts_refusals(self) -> bool:
+        now = time.monotonic()
+        if now - self._last_refusal_at > _RECOVERY_S:
+            self._first_refusal_at = now
+        self._last_refusal_at = now
+        return now - self._first_refusal_at <= _RECOVERY_S
+
     def on_event(self, words: list[str], message: Message) -> None:
         verb = words[3]
         if verb == "mark":
             self.command(f"mark.{words[4]}")
         elif verb == "final" or verb == "chunks":
             if call := self._calls.get(int(words[4])):
+                self._last_refusal_at = -math.inf
                 self._receive(call, int(words[5]), int(words[6]), message.data, verb == "final")
         elif verb == "error" and (call := self._calls.get(int(words[4]))):
             code, _, reason = message.data.decode(errors="replace").partition("\n")
             self._on_error(call, "".join(words[5:6]), client_error(code, reason))
         elif verb == "ticket" and (call := self._calls.get(int(words[4]))):
+            self._last_refusal_at = -math.inf
             if not call.is_rejoin:
                 # An empty ticket means that the job waits for another worker.
                 call.ticket = b"%s %s" % (self.token.encode(), message.data) if message.data else b""
@@ -291,9 +308,10 @@ class Requester(Session):
 
     def on_closed(self, why: str, last: int, reason: str) -> None:
         resumable = why in ("retry", "lost")
+        has_last = resumable or why == codes.OVERLOADED
         for call in list(self._calls.values()):
             # `last` says nothing about the submissions that an earlier session has carried.
-            if resumable and call.number > last and call.first_session == self._session:
+            if has_last and call.number > last and call.first_session == self._session:
                 call.first_session = ""
             if not resumable:
                 error = client_error(why, reason)
@@ -312,11 +330,11 @@ class Requester(Session):
         if self._has_resumed and not self._calls:
             self._has_resumed = False
             self.abort()
-        unreachable = not self.is_open and now - self.closed_at > _UNREACHABLE_S
+        unreachable = now - self.unreachable_since() > _UNREACHABLE_S
         for call in list(self._calls.values()):
             if call.overdue:
                 self.command(f"cancel.{call.number}")
-                cause = "" if self.is_open else f" while no node was reachable: {self.connection.outage()}"
+                cause = "" if self.is_reachable() else f" while no node was reachable: {self.connection.outage()}"
                 self._finish(call, client_error(codes.DEADLINE_EXCEEDED, f"the job's deadline passed{cause}"))
             # The next tick ends the job, so that the events which have already arrived come first.
             call.overdue = now >= call.deadline or (
@@ -329,6 +347,8 @@ class Requester(Session):
         self.connection.detach(self)
 
     def _send(self, call: Call) -> None:
+        if not call.first_session and self.connection.holds_new_work():
+            return  # on_heard() or on_open() follows.
         if call.is_rejoin:
             self._send_rejoin(call)
             return

@@ -23,7 +23,7 @@ _GREETING_S = 5
 _LOGIN_S = 12
 _CLOSE_S = 1
 _PING_S = 1
-# A connection ends after this many pings without any input.
+# A connection is silent after this many pings without any input.
 _PINGS_MAX = 3
 _OPTIONS = {"lang": "python3", "protocol": 1, "verbose": False, "pedantic": False, "headers": True, "no_responders": True}
 
@@ -45,6 +45,8 @@ class Socket:
         wire: The carrier of the connection's messages.
         lost: A future that tells that the connection has ended.
         failure: Why the connection has ended.
+        silent: An event that is set while the pings have had no answer for seconds.
+        heard: An event that is set whenever `silent` is not.
         draining: The client should send no new work to this node.
         is_lame_duck: The node has announced that it will answer the open requests, and then close the connection.
         leaderless: An event that is set while the node reports that it has no Raft leader.
@@ -59,6 +61,9 @@ class Socket:
         self.wire = Wire(self._on_line, self._fail)
         self.lost: asyncio.Future[None] = self._loop.create_future()
         self.failure: Exception = ConnectionError("the client has left the node")
+        self.silent = asyncio.Event()
+        self.heard = asyncio.Event()
+        self.heard.set()
         self.draining = False
         self.is_lame_duck = False
         self.leaderless = asyncio.Event()
@@ -148,10 +153,15 @@ class Socket:
         if self.wire.reads != earlier_reads:
             unanswered = 0
         if unanswered == _PINGS_MAX:
-            self._fail(ConnectionError(f"the node has not answered {_PINGS_MAX} pings"))
-            return
+            self.heard.clear()
+            self.silent.set()
+            self.wire.on_next_read = self._end_silence
         self._ping()
         self._pinger = self._loop.call_later(_PING_S, self._check_liveness, self.wire.reads, unanswered + 1)
+
+    def _end_silence(self) -> None:
+        self.silent.clear()
+        self.heard.set()
 
     def _on_line(self, line: bytes) -> None:
         if line == b"PING":

@@ -153,8 +153,8 @@ class Task:
         now = time.monotonic()
         wait_s = max(0, min(longest_s, deadline - now))
         headers = {"Ringpost-Timeout-Ms": str(math.ceil(wait_s * 1000))}
-        reply = await self._exchange(connection, "RESULT", self.id.encode(), headers, max(deadline, now) + _REPLY_S,
-                                     due_s=wait_s + _REPLY_S)
+        reply = await self._exchange(connection, "RESULT", self.id.encode(), headers, max(deadline, now),
+                                     due_s=wait_s + _REPLY_S, grace_s=_REPLY_S)
         error = reply_error(reply.headers)
         if error is None:
             return reply
@@ -200,10 +200,10 @@ class Task:
             raise self._refusal(connection.unreachable_error())
 
     async def _exchange(self, connection: Connection, verb: str, data: bytes, headers: dict[str, str],
-                        deadline: float, due_s: float | None = None) -> Message:
+                        deadline: float, due_s: float | None = None, grace_s: float = 0) -> Message:
         if error := connection.size_error(data, headers):
             raise self._refusal(error)
-        reply = await connection.exchange(f"$RP.TASK.{verb}.{escape(self.queue)}", data, headers, deadline, due_s)
+        reply = await connection.exchange(f"$RP.TASK.{verb}.{escape(self.queue)}", data, headers, deadline, due_s, grace_s)
         if reply is None:
             raise self._refusal(client_error(
                 codes.OUTCOME_UNKNOWN, f"the connection or the timeout ended before the node replied about task {self.id!r}"))

@@ -30,6 +30,8 @@ class Wire(asyncio.BufferedProtocol):
         """`on_line` gets each control line without its end, and `on_error` gets the cause of the connection's end."""
         # The number of reads that have brought data.
         self.reads = 0
+        # Is called once, before the next data is handled.
+        self.on_next_read: Callable[[], None] | None = None
         self._transport: asyncio.Transport | None = None
         self._closed = asyncio.Event()
         self._on_line = on_line
@@ -84,6 +86,9 @@ class Wire(asyncio.BufferedProtocol):
 
     def buffer_updated(self, nbytes: int) -> None:
         self.reads += 1
+        if callback := self.on_next_read:
+            self.on_next_read = None
+            callback()
         self._unparsed += self._buffer[:nbytes]
         try:
             self._on_messages(self._parse())

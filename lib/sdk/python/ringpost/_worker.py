@@ -628,7 +628,7 @@ class Worker(Session):
         if self._state is State.WORKING or any(not r.has_ended or r.lost_at for r in self._responses.values()):
             self._busy_at = now
         # A slow requester can delay a job's confirmation until the job's deadline.
-        elif not (self.is_open and any(r.chunks for r in self._responses.values())):
+        elif not (self.is_reachable() and any(r.chunks for r in self._responses.values())):
             self._leave_if_unconfirmed(now)
 
     def abort(self) -> None:
@@ -731,7 +731,7 @@ class Worker(Session):
     def _leave_if_unconfirmed(self, now: float) -> None:
         must_outlast = any((r.is_task or r.ticket) and not r.is_returned for r in self._responses.values())
         patience_s = _LEAVE_IN_FAILOVER_S if must_outlast else _LEAVE_S
-        waits_since = self._busy_at if self.is_open else max(self._busy_at, self.closed_at)
+        waits_since = self._busy_at if self.is_reachable() else max(self._busy_at, self.unreachable_since())
         if now - waits_since > patience_s:
             log.warning("the worker of queue %s stops without a node's confirmation", self._queue)
             self.abort()

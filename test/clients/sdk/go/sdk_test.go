@@ -654,16 +654,23 @@ func TestCloseEndsEverything(t *testing.T) {
 	}
 }
 
-// A deafConn dials one connection. Once goesDeaf is set, its reads and then its writes block until it is closed.
+// A deafConn dials one connection, and later ones only if it may have a successor.
+// Once goesDeaf is set, its reads and then its writes block until it is closed.
 type deafConn struct {
 	net.Conn
 	goesDeaf, isDeaf atomic.Bool
+	maySucceed       atomic.Bool
+	refusals         atomic.Int32
 	closed           context.Context
 	noteClosed       context.CancelFunc
 }
 
 func (c *deafConn) Dial(network, address string) (_ net.Conn, err error) {
+	if c.maySucceed.Load() {
+		return net.Dial(network, address)
+	}
 	if c.Conn != nil {
+		c.refusals.Add(1)
 		return nil, net.ErrClosed
 	}
 	c.Conn, err = net.Dial(network, address)
@@ -698,9 +705,21 @@ func TestABlockedWriteDoesNotHideASilentNode(t *testing.T) {
 	t.Cleanup(func() { client.Close() })
 
 	conn.goesDeaf.Store(true)
+	// The test's timeout reports a client that does not search.
+	for conn.refusals.Load() < 3 {
+		time.Sleep(10 * time.Millisecond)
+	}
+	if conn.closed.Err() != nil || client.IsConnected() {
+		t.Errorf("the silent connection has the error %v, and IsConnected is %v", conn.closed.Err(), client.IsConnected())
+	}
+	conn.maySucceed.Store(true)
 	select {
 	case <-conn.closed.Done():
 	case <-time.After(time.Minute):
 		t.Error("the client has kept its connection")
 	}
+	for !client.IsConnected() {
+		time.Sleep(10 * time.Millisecond)
+	}
+	must(t, client.Publish(t.Context(), t.Name(), nil))
 }
