@@ -41,6 +41,7 @@ from ringpost._exit import ExitRule
 from ringpost._processes import ProcessSettings
 from ringpost._service import ServiceOptions
 from ringpost.opentelemetry import TracingHook
+from typing_extensions import TypeAliasType
 
 WAIT_S = 60
 
@@ -664,18 +665,19 @@ def test_a_deployment_that_adds_a_function_fails_nothing(ringpost_node, worker, 
 
 
 class Batches:
-    """A batch function whose runs wait for a permit each, and which fails on the item "bad"."""
+    """A batch function whose runs wait for a permit each, and which fails on the item "bad" and refuses some others."""
 
     def __init__(self, app, node, is_async=False, **options):
         def upper(texts: list[str]) -> list[str]:
             self.seen.append(list(texts))
             assert self.permits.acquire(timeout=WAIT_S)
             assert "bad" not in texts
-            return [text.upper() for text in texts]
+            return [returned.get(text) or text.upper() for text in texts]
 
         async def awaited_upper(texts: list[str]) -> list[str]:
             return await asyncio.to_thread(upper, texts)
 
+        returned = {"fail": ringpost.Fail("EMPTY", "no text"), "error": KeyError("no text"), "exit": SystemExit(2)}
         self.seen, self.permits = [], threading.Semaphore(0)
         self.function = app.batch(size=3, attempts=1, **options)(awaited_upper if is_async else upper)
         self.barrier = app.function(name="barrier")(lambda: None)
@@ -700,6 +702,33 @@ def test_a_batch_takes_what_waits_and_one_bad_item_fails_alone(app, ringpost_nod
     with fails_with(codes.WORKER_ERROR, "AssertionError"):
         bad.result(WAIT_S)
     assert batches.seen == [["first"], ["a", "bad", "b"], ["a"], ["bad"], ["b"], ["c", "d"]]
+
+
+@pytest.mark.parametrize("is_async", [False, True], ids=["blocking", "async"])
+def test_a_returned_exception_fails_only_its_item_and_repeats_nothing(app, ringpost_node, is_async):
+    batches = Batches(app, ringpost_node, is_async)
+    fail, a, error, exit_, b = batches.queue_behind_a_first_batch("fail", "a", "error", "exit", "b")
+    batches.permits.release(10)
+    assert [task.result(WAIT_S) for task in (a, b)] == ["A", "B"]
+    for task, *failure in (fail, "EMPTY", "no text"), (error, codes.WORKER_ERROR, "KeyError"), (exit_, codes.WORKER_ERROR, "Exit"):
+        with fails_with(*failure):
+            task.result(WAIT_S)
+    assert batches.seen == [["first"], ["fail", "a", "error"], ["exit", "b"]]
+
+
+@pytest.mark.parametrize("hint, value, data", [
+    (int | ringpost.Fail, 7, b"7"), (bytes | Exception, b"raw", b"raw"), (int | None | KeyError | ringpost.Retry, None, b"null"),
+    (Annotated[bytes | ringpost.Fail, "note"], b"raw", b"raw"), (TypeAliasType("Checked", bytes | ringpost.Fail), b"raw", b"raw")])
+def test_the_exceptions_in_the_hint_of_a_batch_do_not_change_its_results(app, hint, value, data):
+    @app.batch(size=2)
+    def pick(wanted: list[bool]) -> list[hint]:
+        return [value if item else ringpost.Fail("UNWANTED") for item in wanted]
+
+    assert pick._definition.result_of(value) == data
+    with ringpost.testing.in_process(app):
+        assert pick.call(True) == value
+        with fails_with("UNWANTED"):
+            pick.call(False)
 
 
 @pytest.mark.parametrize("is_async", [False, True], ids=["blocking", "async"])
@@ -793,6 +822,42 @@ def test_a_stuck_batch_ends_its_worker_and_fails_only_the_guilty_item(ringpost_n
 def test_a_batch_with_the_wrong_number_of_results_fails(app):
     with ringpost.testing.in_process(app), fails_with(codes.WORKER_ERROR, "0 results for 1 items"):
         app.batch(size=2, name="lose")(lambda items: []).call(1)
+
+
+class Table:
+    """Yields the names of its columns, as a DataFrame does."""
+
+    columns = ["name"]
+
+    def __iter__(self):
+        return iter(self.columns)
+
+
+@pytest.mark.parametrize("result", [{1}, frozenset([1]), {1: 1}, {1: 1}.keys(), "a", b"a", bytearray(1), Table()])
+def test_a_batch_must_not_return_what_would_mix_up_its_results(app, result):
+    with ringpost.testing.in_process(app), fails_with(codes.WORKER_ERROR, f"must return a list, not {type(result).__name__}"):
+        app.batch(size=2, name="mix")(lambda items: result).call(1)
+
+
+@pytest.mark.parametrize("convert", [tuple, iter, numpy.array, lambda items: (item for item in items)])
+def test_a_batch_may_return_anything_that_has_the_order_of_its_items(app, convert):
+    with ringpost.testing.in_process(app):
+        assert app.batch(size=2, name="keep")(lambda items: convert(items)).call(7) == 7
+
+
+def test_the_stub_of_a_generator_streams(app, ringpost_node):
+    """The stub is that of docs/how-to/celery.md."""
+    @ringpost.App().function
+    def words(text: str) -> Iterator[str]:
+        raise NotImplementedError
+        yield
+
+    @app.function(name="words")
+    def split(text: str) -> Iterator[str]:
+        yield from text.split()
+
+    ringpost_node.serve(app)
+    assert list(words.stream("two pizzas")) == ["two", "pizzas"]
 
 
 def test_a_batch_function_refuses_at_most_once(app):

@@ -39,6 +39,16 @@ async def awaited_lengths(texts: list[str]) -> list[int]:
     return [len(text) for text in texts]
 
 
+@app.batch(size=16)
+def checked_lengths(texts: list[str]) -> list[int | ringpost.Fail]:
+    return [len(text) or ringpost.Fail("EMPTY") for text in texts]
+
+
+@app.batch(size=16)
+async def optional_words(texts: list[str]) -> list[str | None | Exception | ringpost.Retry]:
+    return [text or None for text in texts]
+
+
 async def right_calls() -> None:
     assert_type(blocking("a"), list[int])
     assert_type(blocking.call("a", pages=1), list[int])
@@ -54,6 +64,9 @@ async def right_calls() -> None:
     assert_type(lengths(["a"]), Sequence[int])
     assert_type(lengths.call("a"), int)
     assert_type(awaited_lengths.submit("a").result(), int)
+    assert_type(checked_lengths(["a"]), Sequence[int | ringpost.Fail])
+    assert_type(checked_lengths.call("a"), int)
+    assert_type(await optional_words.acall("a"), str | None)
 
 
 def wrong_calls() -> None:

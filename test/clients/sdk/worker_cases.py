@@ -197,6 +197,18 @@ def test_sys_exit_costs_one_attempt_and_one_child(worker):
     assert (process.poll(), len(lines("exits"))) == (None, 1)
 
 
+@pytest.mark.parametrize("how", ["crash", "exit", "kill", "leak"])
+def test_a_task_that_has_ended_a_child_returns_after_twice_the_start_time(worker, how):
+    """The usual backoff is at most a second, and the other child would take the task."""
+    worker("--processes", "2", "--max-memory", "200", "--ready-file", "ready", ON_START="time.sleep(0.6)")
+    wait_until(lambda: os.path.exists("ready"))
+    task = programs.end_child_once.submit(how)
+    task.result(4 * WAIT_S)
+    first, second = map(float, lines("attempts"))
+    assert second - first >= 1.2
+    assert task.status()[:2] == ("succeeded", 2)
+
+
 def test_children_reach_max_runs_one_after_the_other(worker):
     worker("--processes", "2", "--max-runs", "6", "--ready-file", "ready", ON_START="wait_for('model')")
     programs.note("model")
@@ -379,6 +391,20 @@ def test_an_invalid_item_does_not_disturb_its_batch(worker):
         invalid.result(WAIT_S)
     assert a.result(WAIT_S) == b.result(WAIT_S)
     assert lines("batches") == ["gate", "a b"]
+
+
+def test_a_child_that_returns_only_uncaught_exceptions_is_replaced(worker):
+    def fail(count, token, code):
+        for _ in range(count):
+            with fails_with(code):
+                programs.checked.call(token)
+
+    worker("--processes", "1", queue="checked")
+    first = programs.checked.call(1)
+    fail(10, -3, "BAD_TOKEN")
+    assert programs.checked.call(1) == first
+    fail(8, -1, codes.WORKER_ERROR)
+    assert programs.checked.call(1) != first
 
 
 def test_each_child_runs_a_batch_in_the_thread_of_its_start_hook(worker):

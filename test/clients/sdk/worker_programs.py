@@ -9,6 +9,7 @@ import multiprocessing
 import os
 import queue
 import resource
+import signal
 import subprocess
 import sys
 import threading
@@ -84,6 +85,21 @@ def crash_once() -> int:
     if ringpost.current_job().attempt == 1:
         ctypes.string_at(0)
     return ringpost.current_job().attempt
+
+
+@app.function
+def end_child_once(how: str) -> None:
+    note("attempts", time.monotonic())
+    if ringpost.current_job().attempt > 1:
+        return
+    if how == "crash":
+        ctypes.string_at(0)
+    elif how == "exit":
+        sys.exit(2)
+    elif how == "kill":
+        os.kill(os.getpid(), signal.SIGKILL)
+    leak(300)
+    raise MemoryError
 
 
 @app.function
@@ -190,6 +206,18 @@ def predict(token: int) -> int:
     if token == -3:
         raise ringpost.Fail("BAD_TOKEN")
     return os.getpid()
+
+
+@app.batch(size=4, queue="checked", attempts=1)
+def checked(tokens: list[int]) -> list[int | Exception]:
+    """Returns what predict() raises."""
+    def outcome(token):
+        try:
+            return predict(token)
+        except Exception as error:
+            return error
+
+    return list(map(outcome, tokens))
 
 
 def generate(tokens):

@@ -29,7 +29,11 @@ from ._tls import Path
 P = ParamSpec("P")
 T = TypeVar("T")
 R = TypeVar("R")
+Value = TypeVar("Value", covariant=True)
+Plain = TypeVar("Plain", covariant=True)
 Start = TypeVar("Start", bound=Callable[[], object])
+# What a batch function may return in an item's place. pyright removes only the classes that are named here.
+_ItemError = _protocol.Fail | _protocol.Reject | _protocol.JobError | _protocol.Retry | Exception | BaseException
 
 _apps: weakref.WeakSet["App"] = weakref.WeakSet()
 # The closed clients of this process's ancestors, whose finalizers would act on file descriptors that are shared.
@@ -56,14 +60,35 @@ class _FunctionDecorator(Protocol):
         ...
 
 
-class _BatchDecorator(Protocol):
+class _Batch(Protocol[T, Value, Plain]):
+    """Matches a batch function twice: for what a plain call returns, and for the value that a caller gets."""
+
     @overload
-    def __call__(self, function: Callable[[list[T]], Coroutine[Any, Any, Sequence[R]]],
-                 /) -> BatchFunction[T, R, Coroutine[Any, Any, Sequence[R]]]:
+    def __call__(self, items: list[T], /) -> Sequence[Value | _ItemError]:
         ...
 
     @overload
-    def __call__(self, function: Callable[[list[T]], Sequence[R]], /) -> BatchFunction[T, R, Sequence[R]]:
+    def __call__(self, items: list[T], /) -> Sequence[Plain]:  # type: ignore[overload-cannot-match]
+        ...
+
+
+class _AsyncBatch(Protocol[T, Value, Plain]):
+    @overload
+    def __call__(self, items: list[T], /) -> Coroutine[Any, Any, Sequence[Value | _ItemError]]:
+        ...
+
+    @overload
+    def __call__(self, items: list[T], /) -> Coroutine[Any, Any, Sequence[Plain]]:  # type: ignore[overload-cannot-match]
+        ...
+
+
+class _BatchDecorator(Protocol):
+    @overload
+    def __call__(self, function: _AsyncBatch[T, R, Plain], /) -> BatchFunction[T, R, Coroutine[Any, Any, Sequence[Plain]]]:
+        ...
+
+    @overload
+    def __call__(self, function: _Batch[T, R, Plain], /) -> BatchFunction[T, R, Sequence[Plain]]:
         ...
 
 
@@ -173,7 +198,7 @@ class App:
 
         Callers pass single items. A worker, or each of its child processes, runs one batch at a time, of the items that
         wait, and never waits for more. A batch that fails is repeated item by item, so the function must tolerate a
-        second run of an item.
+        second run of an item. To fail one item without that cost, return an exception in its place.
 
         Args:
             size: The largest number of items in a batch.

@@ -13,6 +13,8 @@ _FIRST_PROBE_PAUSE_S = 3
 _PROBE_PAUSE_S = 6
 _FIRST_RETRY_S = 1
 _RETRY_MAX_S = 60
+# The longest backoff that a node gives to a task.
+TASK_RETRY_MAX_S = 120
 
 # The processes of an application may share a seed, or the state that a fork has copied.
 _random = random.SystemRandom()
@@ -26,9 +28,9 @@ def probe_pauses() -> Iterator[float]:
         ceiling_s = _PROBE_PAUSE_S
 
 
-def retry_delay(attempt: int) -> float:
-    """Returns the seconds after a failed attempt of a plain message. Those that fail together return spread out."""
-    ceiling_s = min(_FIRST_RETRY_S << min(max(attempt - 1, 0), 16), _RETRY_MAX_S)
+def retry_delay(attempt: int, max_s: int = _RETRY_MAX_S) -> float:
+    """Returns the seconds after a failed attempt of a message. Those that fail together return spread out."""
+    ceiling_s = min(_FIRST_RETRY_S << min(max(attempt - 1, 0), 16), max_s)
     return _random.uniform(ceiling_s / 2, ceiling_s)
 
 

@@ -14,6 +14,7 @@ import json
 import math
 import re
 import sys
+import types
 import typing
 from collections.abc import Callable, Iterator, Mapping
 from typing import Annotated, Any
@@ -123,7 +124,7 @@ class Signature:
                 raise TypeError(f"{name}(): a batch function must have one parameter, which is the list of items")
             parameter, = self._python.parameters.values()
             hints = {ITEM: self._element(hints.get(parameter.name, Any), _LISTS, "the parameter must be a list")}
-            result = self._element(result, _LISTS, "a batch function must return a list")
+            result = _without_exceptions(self._element(result, _LISTS, "a batch function must return a list"))
             self._python = inspect.Signature([inspect.Parameter(ITEM, inspect.Parameter.POSITIONAL_OR_KEYWORD)])
         elif is_generator:
             result = self._element(result, _STREAMS, "a generator must return an Iterator or an AsyncIterator")
@@ -182,6 +183,28 @@ class Signature:
 
 def _without_annotations(hint: Any) -> Any:
     return typing.get_args(hint)[0] if typing.get_origin(hint) is Annotated else hint
+
+
+def _without_exceptions(hint: Any) -> Any:
+    """Returns T for a hint such as T | Fail. A hint without exceptions is returned as it is."""
+    origin, members = typing.get_origin(hint), typing.get_args(hint)
+    if origin in (typing.Union, types.UnionType):
+        kept = tuple(_without_exceptions(member) for member in members if not _is_exception(member))
+        return hint if kept == members else typing.Union[kept or (Any,)]
+    if origin is Annotated:
+        inner = _without_exceptions(members[0])
+        arguments = (inner, *members[1:])
+        return hint if inner is members[0] else Annotated[arguments]
+    # The statement `type` makes such an alias, and so does typing_extensions.
+    if type(hint).__name__ == "TypeAliasType":
+        value = _without_exceptions(hint.__value__)
+        return hint if value is hint.__value__ else value
+    return Any if _is_exception(hint) else hint
+
+
+def _is_exception(hint: Any) -> bool:
+    kind = typing.get_origin(hint) or hint
+    return isinstance(kind, type) and issubclass(kind, BaseException)
 
 
 def _failing_fast(schema: Any) -> Any:

@@ -4,7 +4,7 @@ import contextlib
 import functools
 import inspect
 import re
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence, Set
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from . import codes
@@ -93,7 +93,7 @@ class Definition:
         return functools.partial(self._acall if self.is_async else self._call, is_in_process)
 
     def run_batch(self, jobs: Sequence[Job], is_in_process: bool = False) -> Outcomes:
-        """Runs a blocking batch function. A job whose item or result does not fit its type hint fails alone."""
+        """Runs a blocking batch function. A job fails alone if its item or result does not fit, or its result is an exception."""
         items, outcomes = self._items_of(jobs)
         if items:
             with running(self.run_of(list(items), is_in_process), self.hooks):
@@ -151,12 +151,24 @@ class Definition:
         outcomes: dict[Job, bytes | Raised] = {}
         for job, value in zip(jobs, self._values_of(result, len(jobs))):
             try:
-                outcomes[job] = self.result_of(value)
+                outcomes[job] = self._outcome_of(value)
             except Exception as error:
                 outcomes[job] = Raised(error)
         return outcomes
 
+    def _outcome_of(self, value: object) -> bytes | Raised:
+        if isinstance(value, Exception):
+            return Raised(value)
+        # An exception such as SystemExit or CancelledError would act on more than its item.
+        if isinstance(value, BaseException):
+            return Raised(RuntimeError(f"{self.name}() has returned {value!r} for the item"))
+        return self.result_of(value)
+
     def _values_of(self, result: Any, count: int) -> list[object]:
+        # A set has no order, and the others would yield their keys, characters, bytes or the columns of a table.
+        if isinstance(result, (Set, Mapping, str, bytes, bytearray, memoryview)) or hasattr(result, "columns"):
+            raise BadResult(codes.WORKER_ERROR, f"{self.name}() must return a list, not {type(result).__name__}; "
+                                                "return one result for each item, in their order")
         try:
             values = iter(result)
         except TypeError:

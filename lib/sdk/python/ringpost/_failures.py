@@ -38,6 +38,9 @@ class BadCall(JobError):
 class Reported(Exception):
     """Stands for an uncaught exception or a crash in a child process. The text is complete, and is already in the log."""
 
+    # If the failure has cost a child: the least time until the next attempt, which may cost another one.
+    retry_after_s = 0.0
+
 
 class Exited(Reported):
     """Stands for a call of sys.exit() in a child process."""

@@ -28,7 +28,7 @@ from . import _channel
 from ._backoff import retry_delay
 from ._connection import TICK_S
 from ._definition import Definition
-from ._failures import Exited, NotBegun, Reported, TimeLimitExceeded
+from ._failures import Exited, NotBegun, Raised, Reported, TimeLimitExceeded
 from ._job import Handler, Job
 from ._log import log
 from ._signals import signals_blocked
@@ -251,6 +251,9 @@ class Child(asyncio.BufferedProtocol):
         # Each timer kills the child.
         self._timers: list[asyncio.TimerHandle] = []
         self._is_dismissed = False
+        self._created_at = time.monotonic()
+        # How long the child has taken to become ready.
+        self._start_s = 0.0
         self._start_failure = ""
         self._starting = contextlib.ExitStack()
 
@@ -433,6 +436,7 @@ class Child(asyncio.BufferedProtocol):
             return
         log.info("%s is ready, with the pid %d", self, self._process.pid)
         self._starting.close()
+        self._start_s = time.monotonic() - self._created_at
         self._pool.note_ready(self._index)
         self._set_state(_State.IDLE)
 
@@ -453,8 +457,10 @@ class Child(asyncio.BufferedProtocol):
         if self.state is _State.CANCELLED:
             self._become_idle()
             return
+        if isinstance(outcome, Reported) and (self._has_called_exit or self._memory_excess()):
+            self._delay_retry(outcome)
         # An invalid argument or a deliberate error tells nothing about the child.
-        if isinstance(outcome, Reported) or any(fault_marks):
+        if _is_uncaught(outcome) or any(fault_marks):
             self._faults += 1
         elif _has_result(outcome):
             self._faults = 0
@@ -478,7 +484,13 @@ class Child(asyncio.BufferedProtocol):
         else:
             reason = f"the function's process {ending}"
             log_failure(self._function, self._pool.queue, self._jobs, reason)
-            self._replies.put_nowait((_channel.ERROR, Reported(reason)))
+            crash = Reported(reason)
+            self._delay_retry(crash)
+            self._replies.put_nowait((_channel.ERROR, crash))
+
+    def _delay_retry(self, failure: Reported) -> None:
+        """Keeps an input that has ended this child from ending another one before the replacement has long been ready."""
+        failure.retry_after_s = 2 * self._start_s
 
     def _become_idle(self) -> None:
         """Frees the child for the next call, unless the child has to go."""
@@ -540,6 +552,13 @@ class Child(asyncio.BufferedProtocol):
 def _has_result(outcome: object) -> bool:
     """Returns true if a call, or any item of a batch, has succeeded."""
     return any(map(_has_result, outcome)) if isinstance(outcome, list) else isinstance(outcome, bytes)
+
+
+def _is_uncaught(outcome: object) -> bool:
+    """Returns true if a call has raised an ordinary exception, or a batch has returned such exceptions and no result."""
+    if isinstance(outcome, list):
+        return not _has_result(outcome) and any(isinstance(item, Raised) and _is_uncaught(item.error) for item in outcome)
+    return isinstance(outcome, Reported)
 
 
 def log_failure(function: str, queue: str, jobs: list[Job], reason: str, error: BaseException | None = None) -> None:

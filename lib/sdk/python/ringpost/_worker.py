@@ -20,7 +20,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple
 
 from . import _exit, codes
-from ._backoff import retry_delay
+from ._backoff import TASK_RETRY_MAX_S, retry_delay
 from ._connection import TICK_S, Connection, Session
 from ._exit import ExitRule
 from ._failures import (BadCall, BadResult, ChunkTooLarge, NotBegun, Raised, Reported, TimeLimitExceeded,
@@ -362,9 +362,11 @@ class Response:
         """Returns the DELAY_MS of the command `retry`."""
         if isinstance(error, Retry) and error.after is not None:
             return math.ceil(error.after * 1000)
-        if self.is_task:
+        least_s = error.retry_after_s if isinstance(error, Reported) else 0
+        if self.is_task and not least_s:
             return _BACKOFF
-        return math.ceil(retry_delay(self.job.attempt) * 1000)
+        backoff_s = retry_delay(self.job.attempt, TASK_RETRY_MAX_S) if self.is_task else retry_delay(self.job.attempt)
+        return math.ceil(max(backoff_s, least_s) * 1000)
 
     def _send_progress(self) -> None:
         if not (self.has_ended or self.job.cancelled):
