@@ -1131,6 +1131,23 @@ static void a_node_without_memory_sends_on_only_a_requester_with_earlier_jobs(vo
 	expect_refusal(",'recovering':true", "closed.retry.0.refused", /* must_move= */ true);
 }
 
+static void a_node_without_memory_sends_on_the_successor_of_a_lost_inbox(void **state)
+{
+	struct session r;
+
+	node_options.queue_memory_bytes = 8 * MIB;
+	restart();
+	r = open_requester();
+	command(&r, "close", "");
+	resume_requester(&r, "[[1,0]]");
+	expect_event(&r, "closed.lost.1", "*");
+	fill_share_of_user();
+
+	command(&r, "open", text("{'token':'%s','role':'requester'}", new_token()));
+	expect_event(&r, "open", "*");
+	expect_event(&r, "closed.retry.0.refused", "*memory*");
+}
+
 static void a_node_without_memory_for_a_rejoin_sends_the_requester_on(void **state)
 {
 	struct session r;
@@ -1275,6 +1292,7 @@ int main(void)
 		DIALOGUE(tokens_share_a_mark),
 		DIALOGUE(a_node_that_is_short_of_memory_asks_for_a_mark_at_once),
 		DIALOGUE(a_node_without_memory_sends_on_only_a_requester_with_earlier_jobs),
+		DIALOGUE(a_node_without_memory_sends_on_the_successor_of_a_lost_inbox),
 		DIALOGUE(a_node_without_memory_for_a_rejoin_sends_the_requester_on),
 		DIALOGUE(no_response_waits_for_a_lingering_mark),
 		DIALOGUE(small_responses_share_a_confirmation_and_a_large_one_does_not_wait),

@@ -386,6 +386,8 @@ static void on_ended(struct rp_inbox *inbox, enum rp_queue_end reason)
 
 	if (job_session_is_ending(&r->session))
 		return;
+	if (reason == RP_QUEUE_END_OUTPUTS_LOST && r->job_count > 0)
+		r->session.conn->jobs.has_lost_jobs = true;
 	/* A final refusal would fail running jobs, although another node may have the memory. */
 	if (reason == RP_QUEUE_END_LIMIT && r->has_earlier_jobs) {
 		r->session.is_refused = true;
@@ -668,6 +670,9 @@ int job_requester_open(
 		return -EINVAL;
 	r->recovers = job_open_has_ability(open, JOB_RECOVERY);
 	r->has_earlier_jobs = lists_jobs(open->jobs) || rp_span_is(open->recovering, "true");
+	/* The SDKs of release 0.8 do not say that they are about to rejoin. */
+	r->has_earlier_jobs |= conn->jobs.has_lost_jobs;
+	conn->jobs.has_lost_jobs = false;
 	/* The UUID survives a resume, so a job's number yields the same id at every node. */
 	memcpy(&r->id_key, open->uuid, RP_UUID_BYTES);
 	if (name.length > 0)

@@ -62,6 +62,7 @@ struct nats_conn_jobs {
 	bool is_silent;	       /**< The workers get no new jobs; see nats_jobs_set_silent(). */
 	bool is_resuming;      /**< The first command in the input is a partly executed `open`. */
 	bool must_move;	       /**< A session has to resume at another node. */
+	bool has_lost_jobs;    /**< The next requester follows one that has lost its inbox. */
 	bool wants_leader;     /**< The client has sent the command `leader`. */
 	bool subscribed;       /**< The client has the subscription for events. */
 	uint8_t sid_bytes; /**< The sid of that subscription, which the last events still need. */
