@@ -156,7 +156,7 @@ static const char *check_guest(const struct tcp_conn *c, struct tcp_guests *sums
 	for (const struct rp_list *l = c->segs.next; l != &c->segs; l = l->next) {
 		const struct tseg *t = tseg_of_link(l);
 
-		mbufs += t->payload ? t->payload->nb_segs : 0;
+		mbufs += tcp_guest_charge(c, t);
 	}
 	CHECK(mbufs == c->guest.send_mbufs);
 	CHECK(rp_list_empty(&c->guest.borrower) == (mbufs <= 1));

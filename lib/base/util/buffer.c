@@ -255,29 +255,45 @@ void rp_buffer_pool_stats(struct rp_buffer_pool *pool, struct rp_buffer_stats *s
 
 /* ---- Buffers ---- */
 
-struct rp_buffer *rp_buffer_new(struct rp_buffer_pool *pool, size_t bytes)
+/* Prepares the memory `b`, which comes from `pool` unless that is NULL, for `bytes` bytes. */
+static struct rp_buffer *buffer_init(struct rp_buffer *b, struct rp_buffer_pool *pool, size_t bytes)
 {
-	size_t size = sizeof(struct rp_buffer) + bytes;
-	struct rp_buffer *b;
-
-	RP_ASSERT(bytes <= INT32_MAX);
 	if (pool) {
-		collect(pool);
-		b = region_take(pool, size);
-		b = b ? b : heap_take(pool, size);
 		pool->stats.allocations++;
 		pool->stats.in_use++;
 		pool->stats.in_use_bytes += b->size;
 		ASAN_POISON_MEMORY_REGION(b->data, b->size - sizeof(*b));
 		ASAN_UNPOISON_MEMORY_REGION(b->data, bytes);
-	} else {
-		b = heap_new(size);
 	}
 	b->pool = pool;
 	atomic_init(&b->references, 1);
 	atomic_init(&b->checksum, 0);
 	atomic_init(&b->has_device_reader, false);
 	return b;
+}
+
+struct rp_buffer *rp_buffer_new_in_region(struct rp_buffer_pool *pool, size_t bytes)
+{
+	struct rp_buffer *b;
+
+	if (!pool)
+		return NULL;
+	collect(pool);
+	b = region_take(pool, sizeof(*b) + bytes);
+	return b ? buffer_init(b, pool, bytes) : NULL;
+}
+
+struct rp_buffer *rp_buffer_new(struct rp_buffer_pool *pool, size_t bytes)
+{
+	size_t size = sizeof(struct rp_buffer) + bytes;
+	struct rp_buffer *b;
+
+	RP_ASSERT(bytes <= INT32_MAX);
+	b = rp_buffer_new_in_region(pool, bytes);
+	if (b)
+		return b;
+	b = pool ? heap_take(pool, size) : heap_new(size);
+	return buffer_init(b, pool, bytes);
 }
 
 static uint64_t monotonic_ns(void)

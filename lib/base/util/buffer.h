@@ -99,6 +99,9 @@ void rp_buffer_pool_stats(struct rp_buffer_pool *pool, struct rp_buffer_stats *s
  */
 struct rp_buffer *rp_buffer_new(struct rp_buffer_pool *pool, size_t bytes);
 
+/** Works as rp_buffer_new(), but returns NULL unless the region of `pool` has the space. */
+struct rp_buffer *rp_buffer_new_in_region(struct rp_buffer_pool *pool, size_t bytes);
+
 /**
  * Copies `bytes` into a new buffer, from `offset` of its data on. Only the thread that has
  * allocated the buffer may call this function.

@@ -12,6 +12,8 @@
 #include <net/tcp/guest.h>
 
 #define SEND_BYTES_MAX 65536
+/* With TSO, a copy of this size costs less in one buffer than in an mbuf for each segment. */
+#define LARGE_COPY_BYTES_MIN 8192
 /* A receive buffer grows to this part of the shard's memory for connections, within a limit. */
 #define RECEIVE_BUFFER_PART 64
 #define RECEIVE_BUFFER_BYTES_MAX (4u << 20)
@@ -113,9 +115,20 @@ static void mbuf_lend(struct rte_mbuf *m, struct rp_anchor *anchor, struct rp_sp
 	rp_anchor_attach(anchor, m, bytes, iova);
 }
 
+/* Returns how many full segments from the start of `bytes`, which lie in `lent`, fit one mbuf. */
+static uint32_t large_piece_segments(
+	struct rp_buffer *lent, struct rp_span bytes, struct rp_tcp_guest_space space)
+{
+	uint64_t iova;
+
+	bytes.length = RP_MIN(bytes.length, space.large_bytes);
+	rp_buffer_device_address(lent, &bytes, &iova);
+	return RP_MIN((uint32_t)bytes.length / space.segment_bytes, space.mbufs);
+}
+
 /*
- * Puts as much as `space` and the pool allow into mbufs, none of which crosses the end of a
- * segment. The mbufs refer to `lent`, which contains the data, or have a copy if `lent` is NULL.
+ * Puts as much as `space` and the pool allow into mbufs, none of which TCP has to cut at the end of
+ * a segment. The mbufs refer to `lent`, which contains the data, or have a copy if `lent` is NULL.
  * Returns NULL for none.
  */
 static struct rte_mbuf *chain_from(struct rte_mempool *pool, const uint8_t *data,
@@ -126,12 +139,19 @@ static struct rte_mbuf *chain_from(struct rte_mempool *pool, const uint8_t *data
 	struct rte_mbuf *first = NULL, *last = NULL;
 	struct rp_anchor *anchor = NULL;
 
-	for (uint32_t i = 0; i < space.mbufs && bytes.length > 0; i++) {
-		struct rp_span piece = {bytes.data, RP_MIN(bytes.length, segment_left)};
+	while (space.mbufs > 0 && bytes.length > 0) {
 		struct rte_mbuf *m = rte_pktmbuf_alloc(pool);
+		uint32_t segments = 1;
+		struct rp_span piece;
 
 		if (!m)
 			break;
+		if (lent && space.large_bytes > 0 && segment_left == space.segment_bytes) {
+			segments = RP_MAX(large_piece_segments(lent, bytes, space), 1u);
+			segment_left = segments * space.segment_bytes;
+		}
+		space.mbufs -= segments;
+		piece = (struct rp_span){bytes.data, RP_MIN(bytes.length, segment_left)};
 		/* The client's share of the pool has no mbuf for an anchor. */
 		if (lent && !anchor)
 			anchor = rp_anchor_new(/* home= */ NULL, lent);
@@ -162,32 +182,64 @@ static void settle_loans(struct tcp_client *client)
 		nats_tcp_loans_settle(&client->loans, client->conn, client->socket);
 }
 
+/* Passes as many bytes to TCP as `space` allows. See chain_from() for `lent`. */
+static ssize_t send_chain(struct tcp_client *client, const uint8_t *data, struct rp_buffer *lent,
+	struct rp_tcp_guest_space space)
+{
+	struct rte_mbuf *chain = chain_from(client->tcp->pool, data, lent, space);
+	uint32_t length;
+	int rc;
+
+	if (!chain)
+		return -ENOBUFS;
+	length = chain->pkt_len;
+	rc = client->socket->transport->ops->send(client->socket, chain, client->tcp->nats->now_ns);
+	if (rc == 0)
+		return length;
+	rte_pktmbuf_free(chain);
+	return rc;
+}
+
+/* Works as send_chain() for bytes that a device cannot read, and lends a copy of them. */
+static ssize_t send_large_copy(
+	struct tcp_client *client, const uint8_t *data, struct rp_tcp_guest_space space)
+{
+	struct rp_buffer_pool *pool = rp_service_buffers(client->tcp->nats->config.service);
+	struct rp_buffer *copy;
+	ssize_t n;
+
+	space.bytes = RP_MIN(space.bytes, space.mbufs * space.segment_bytes);
+	copy = rp_buffer_new_in_region(pool, space.bytes);
+	if (!copy)
+		return send_chain(client, data, /* lent= */ NULL, space);
+	rp_buffer_fill(copy, 0, (struct rp_span){data, space.bytes});
+	n = send_chain(client, copy->data, copy, space);
+	if (n > 0)
+		nats_tcp_loans_add(&client->loans, client->conn, client->socket, copy);
+	rp_buffer_put(copy);
+	return n;
+}
+
 /* Sends as many bytes as the client's share allows. See chain_from() for `lent`. */
 static ssize_t send_bytes(
 	struct tcp_client *client, const uint8_t *data, size_t length, struct rp_buffer *lent)
 {
-	uint64_t now_ns = client->tcp->nats->now_ns;
 	struct rp_tcp_guest_space space;
-	struct rte_mbuf *chain;
-	int rc;
 
 	if (!client->socket || length == 0)
 		return -EPIPE;
 	settle_loans(client);
 	space = rp_tcp_guest_space(client->socket, RP_MIN(length, SEND_BYTES_MAX));
 	if (space.bytes == 0) {
-		rp_tcp_guest_wait(client->socket, now_ns);
+		rp_tcp_guest_wait(client->socket, client->tcp->nats->now_ns);
 		return -EAGAIN;
 	}
-	chain = chain_from(client->tcp->pool, data, lent, space);
-	if (!chain)
-		return -ENOBUFS;
-	length = chain->pkt_len;
-	rc = client->socket->transport->ops->send(client->socket, chain, now_ns);
-	if (rc == 0)
-		return (ssize_t)length;
-	rte_pktmbuf_free(chain);
-	return rc;
+	/* A segment that two calls fill would need an mbuf from each. */
+	if (space.bytes == SEND_BYTES_MAX && length > SEND_BYTES_MAX)
+		space.bytes -= (space.bytes - space.first_segment_bytes) % space.segment_bytes;
+	if (!lent && space.large_bytes > 0 && space.bytes >= LARGE_COPY_BYTES_MIN)
+		return send_large_copy(client, data, space);
+	return send_chain(client, data, lent, space);
 }
 
 static ssize_t client_write(void *io, const uint8_t *data, size_t length)

@@ -7,7 +7,8 @@
  * Links share the stack, so clients must not be able to use up its buffers. Received data keeps
  * only a few of the port's buffers (tcp_input.h), and sent data comes from the stack's pool for
  * guests. Clients share that pool by the rules of net/tcp/guest.h. A large payload is sent by
- * reference (tcp_loans.h), and takes no more mbufs than a copy would.
+ * reference (tcp_loans.h), and takes no more mbufs than a copy would. With TSO, the device cuts
+ * the payload into segments, and other output of several segments is copied into one lent buffer.
  */
 
 #include <modules/nats/nats.h>

@@ -154,7 +154,7 @@ static inline uint32_t ack_take(struct tcp_conn *c, uint32_t ack, uint64_t *xmit
 		if (c->sack_hint == t)
 			c->sack_hint = NULL;
 		rp_list_remove(&t->xmit);
-		mbufs += t->payload->nb_segs;
+		mbufs += tcp_guest_charge(c, t);
 		ack_free(&freed, t->payload);
 		n++;
 	}

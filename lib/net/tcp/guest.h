@@ -9,7 +9,7 @@
  *   soon. A guest whose peer does not read therefore holds one mbuf, which probes the closed
  *   window.
  * - Each guest owns its first mbuf, and borrows the others from rp_tcp_config.guest_shared_mbufs. A
- *   guest may borrow as many as remain free.
+ *   guest may borrow as many as remain free. An mbuf with several segments counts once for each.
  * - The guests of a user leave as many mbufs free as these guests have borrowed together, up to an
  *   eighth.
  * - The last quarter of the shared mbufs is for guests that are getting ACKs.
@@ -34,6 +34,11 @@ struct rp_tcp_guest_space {
 	uint32_t mbufs;
 	/** An mbuf that crosses the end of a segment must be cut, which takes a further mbuf. */
 	uint32_t first_segment_bytes, segment_bytes;
+	/**
+	 * With TSO, an mbuf may have several full segments, up to this size, and each of them
+	 * counts against `mbufs`. Without TSO, the value is 0.
+	 */
+	uint32_t large_bytes;
 };
 
 /** Returns the space for a guest that has `wanted_bytes` to send, which must not be 0. */

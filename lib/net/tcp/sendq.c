@@ -117,11 +117,13 @@ static inline void sendq_fetch_headroom(const struct rte_mbuf *m)
 
 static void sendq_link(struct tcp_conn *c, struct tseg *t, struct rte_mbuf *m)
 {
+	uint32_t charge = tcp_guest_charge(c, t);
+
 	if (!t->payload && m->data_len > TCP_COPY_MAX)
 		sendq_fetch_headroom(m);
 	sendq_grow(c, t, m->data_len);
 	rp_mbuf_append(&t->payload, m);
-	sendq_count_mbufs(c, 1);
+	sendq_count_mbufs(c, tcp_guest_charge(c, t) - charge);
 	if (t->length >= c->mss)
 		sendq_sum_full(c, t);
 }
@@ -180,15 +182,16 @@ static inline void sendq_push_full(struct tcp_conn *c, struct rte_mbuf *m, bool 
 
 /*
  * Returns how many bytes of m a new segment takes. Splitting a large segment needs further records,
- * so large segments are made only while records are plentiful.
+ * so large segments are made only while records are plentiful. A guest has paid for its records.
  */
 static uint32_t sendq_new_bytes(const struct tcp_conn *c, const struct rte_mbuf *m)
 {
 	const struct rp_tcp_stack *s = tcp_stack_of(c);
 	uint32_t bytes = RP_MIN((uint32_t)m->data_len, (uint32_t)TCP_LARGE_BYTES_MAX);
 
-	if (!s->net_config.iface.tx_tso || bytes < 2u * c->mss ||
-		s->tseg_count > s->config.segments_max / 2)
+	if (!s->net_config.iface.tx_tso || bytes < 2u * c->mss)
+		return c->mss;
+	if (!c->is_guest && s->tseg_count > s->config.segments_max / 2)
 		return c->mss;
 	return bytes - bytes % c->mss;
 }
@@ -393,6 +396,7 @@ void tcp_sendq_flag(struct tcp_conn *c, uint8_t flag)
 bool tcp_sendq_split(struct tcp_conn *c, struct tseg *t, uint32_t length)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
+	uint32_t charge = tcp_guest_charge(c, t);
 	struct tseg *rest = tseg_new(s);
 
 	RP_ASSERT(length > 0 && length < t->length);
@@ -402,7 +406,6 @@ bool tcp_sendq_split(struct tcp_conn *c, struct tseg *t, uint32_t length)
 	}
 	rest->payload = t->payload;
 	tcp_mbuf_ref(t->payload);
-	sendq_count_mbufs(c, t->payload->nb_segs);
 	rest->xmit_ns = t->xmit_ns;
 	rest->seq = t->seq + length;
 	rest->length = t->length - length;
@@ -411,6 +414,7 @@ bool tcp_sendq_split(struct tcp_conn *c, struct tseg *t, uint32_t length)
 	rest->retransmits = t->retransmits;
 	t->length = length;
 	t->flags &= ~(TSEG_SUM | TSEG_FIN);
+	sendq_count_mbufs(c, tcp_guest_charge(c, t) + tcp_guest_charge(c, rest) - charge);
 	rp_list_push_front(&t->link, &rest->link);
 	if (!rp_list_empty(&t->xmit))
 		rp_list_push_front(&t->xmit, &rest->xmit);
@@ -451,12 +455,14 @@ void tcp_sendq_drop(struct tcp_conn *c, struct tseg *t)
 	rp_list_unlink(&t->link);
 	rp_list_unlink(&t->xmit);
 	if (c->is_guest && t->payload)
-		tcp_guest_released(c, t->payload->nb_segs);
+		tcp_guest_released(c, tcp_guest_charge(c, t));
 	tseg_free(tcp_stack_of(c), t);
 }
 
 void tcp_sendq_trim(struct tcp_conn *c, struct tseg *t, uint32_t bytes)
 {
+	uint32_t charge = tcp_guest_charge(c, t);
+
 	RP_ASSERT(bytes < tseg_span(t));
 	sendq_discount(c, t, bytes);
 	bytes = RP_MIN(bytes, t->length);
@@ -464,6 +470,8 @@ void tcp_sendq_trim(struct tcp_conn *c, struct tseg *t, uint32_t bytes)
 	t->offset += bytes;
 	t->length -= bytes;
 	t->flags &= ~TSEG_SUM;
+	if (tcp_guest_charge(c, t) < charge)
+		tcp_guest_released(c, charge - tcp_guest_charge(c, t));
 }
 
 void tcp_sendq_free(struct tcp_conn *c)

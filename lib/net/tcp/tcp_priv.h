@@ -175,7 +175,7 @@ struct tcp_listener {
 
 /** The buffers of a guest; see guest.h. */
 struct tcp_guest {
-	uint32_t send_mbufs; /* sum over the queued segments, so a shared mbuf counts repeatedly */
+	uint32_t send_mbufs; /* the sum of tcp_guest_charge() over the queued segments */
 	uint32_t owed_mbufs; /* those among them that were queued at loan_ns */
 	uint32_t user;	     /* an index in tcp_guests.user_mbufs */
 	uint64_t loan_ns;
@@ -597,6 +597,21 @@ static inline uint32_t tcp_send_space(const struct tcp_conn *c)
 static inline uint32_t tcp_guest_borrowed(const struct tcp_conn *c)
 {
 	return c->guest.send_mbufs > 0 ? c->guest.send_mbufs - 1 : 0;
+}
+
+/**
+ * Returns the mbufs for which a guest pays while a segment is queued. An mbuf that several segments
+ * share counts for each, and a large segment counts as the segments that it stands for. Other
+ * connections pay nothing.
+ */
+static inline uint32_t tcp_guest_charge(const struct tcp_conn *c, const struct tseg *t)
+{
+	if (!c->is_guest || !t->payload)
+		return 0;
+	if (likely(t->length <= c->mss_full))
+		return t->payload->nb_segs;
+	/* Unlike `mss`, this size is final once a guest has been accepted. */
+	return t->payload->nb_segs + (t->length - 1) / c->mss_full;
 }
 
 /** Counts mbufs that have joined the send queue of a guest. */

@@ -77,17 +77,14 @@ static uint64_t guest_pools_bytes(const struct rp_conf *conf, unsigned port, uns
 	return mbufs > 0 ? stacks * rp_pool_bytes(mbufs, RP_NATS_TCP_ROOM, 0) : 0;
 }
 
-/*
- * Returns the memory from which a port should send large payloads to NATS clients. With TLS, a
- * device reads the ciphertext and never a payload.
- */
+/* Returns the memory from which a port should send large payloads or ciphertext to NATS clients. */
 static uint64_t client_regions_bytes(const struct rp_conf *conf)
 {
 	unsigned port_addresses = 0;
 
 	for (unsigned i = 0; i < conf->ports_count; i++)
 		port_addresses += rp_conf_nats_addresses_on(conf, (int)i);
-	if (port_addresses == 0 || conf->nats.tls)
+	if (port_addresses == 0)
 		return 0;
 	return RP_MIN(conf->nats.memory_bytes / 8, CLIENT_REGIONS_BYTES);
 }

@@ -127,11 +127,13 @@ static unsigned open_count(void)
 	return count;
 }
 
+/* A test that has a state gets a device with TSO. */
 static int setup(void **state)
 {
 	const struct sim_config config = {.seed = 7,
 		.rtt_ns = 1000,
 		.tcp[0] = {.connections_max = 2 * PEERS_MAX,
+			.net.iface.tx_tso = *state != NULL,
 			.guest_shared_mbufs = SHARED_MBUFS,
 			.ooo_mbufs_total = OOO_MBUFS}};
 	struct rp_transport *t;
@@ -224,6 +226,32 @@ static void a_guest_at_its_own_limit_resets_nobody(void **state)
 	assert_non_null(silent->conn);
 }
 
+static void an_mbuf_counts_once_for_each_of_its_segments(void **state)
+{
+	static const uint8_t three_segments[3 * MSS];
+	struct rte_mbuf *m =
+		rp_mbuf_from(w->sim->host[0].payload_pool, three_segments, sizeof(three_segments));
+	struct peer *p = join(UINT16_MAX), *other = join(UINT16_MAX);
+	uint32_t mbufs = rp_tcp_guest_space(other->conn, 2 * MSS).mbufs;
+
+	assert_int_equal(m->nb_segs, 1);
+	assert_true(rp_tcp_guest_space(p->conn, m->pkt_len).large_bytes >= m->pkt_len);
+	assert_int_equal(p->conn->transport->ops->send(p->conn, m, w->sim->now_ns), 0);
+	sim_poll(w->sim, 0);
+	/*
+	 * The guest has borrowed two mbufs, and its user leaves as many free. Half of that was the
+	 * other guest's.
+	 */
+	assert_int_equal(rp_tcp_guest_space(other->conn, 2 * MSS).mbufs, mbufs - 2);
+
+	/* The ACKs end inside segments, so they both split and trim the queued one. */
+	for (uint32_t acked = 3 * MSS % 400; acked <= 3 * MSS; acked += 400) {
+		put(p, 0, 0, acked, UINT16_MAX);
+		assert_null(rp_tcp_check(w->sim->host[0].stack));
+	}
+	assert_int_equal(rp_tcp_guest_space(other->conn, 2 * MSS).mbufs, mbufs);
+}
+
 static void old_holes_give_way_to_a_new_one(void **state)
 {
 	const uint32_t segments = OOO_MBUFS / 4;
@@ -251,6 +279,8 @@ int main(void)
 			a_guest_at_its_own_limit_resets_nobody, setup, teardown),
 		cmocka_unit_test_setup_teardown(
 			the_guests_of_one_user_leave_mbufs_to_another, setup, teardown),
+		cmocka_unit_test_prestate_setup_teardown(
+			an_mbuf_counts_once_for_each_of_its_segments, setup, teardown, &w),
 		cmocka_unit_test_setup_teardown(old_holes_give_way_to_a_new_one, setup, teardown),
 	};
 
