@@ -2305,10 +2305,12 @@ void rp_queue_submit(struct rp_queues *qs, const struct rp_queue_request *reques
 	struct queue *q = directory_find(qs, request->name, request->hash);
 	struct rp_queue_result own;
 	struct rp_queue_result *result = request->result ? request->result : &own;
+	/* submit_chunks() would copy a response that could stay in its buffer. */
+	bool is_in_buffer = request->buffer && request->body_bytes >= RP_BUFFER_BYTES_MIN;
 	bool is_done;
 
 	qs->now_ns = now_ns;
-	if (request->type == RP_QUEUE_RESPOND && q && may_execute_at_once(qs, q))
+	if (request->type == RP_QUEUE_RESPOND && q && !is_in_buffer && may_execute_at_once(qs, q))
 		is_done = submit_chunks(qs, q, request, head, rest, result);
 	else if (request->body_bytes >= RP_BUFFER_BYTES_MIN)
 		is_done = submit_shared(qs, q, request, head, rest, result);

@@ -7,6 +7,11 @@
 
 /* A publisher gives a command up after twice dead_after_ns. A session lasts much longer. */
 #define SESSION_DEAD_AFTERS 10
+/*
+ * Smaller results are copied, because a frame that shares a buffer waits on its link behind the
+ * large messages of other queues. A job's response of this size waits there too.
+ */
+#define SHARED_RESULT_BYTES_MIN (2 * RP_BUFFER_BYTES_MIN)
 
 struct session *session_find(const struct state *s, uint64_t node)
 {
@@ -45,11 +50,7 @@ void session_free(struct state *s, struct session *session)
 const struct kept_result *session_keep(struct state *s, struct session *session,
 	const struct frame_result *result, struct rp_span data)
 {
-	/*
-	 * Smaller results are copied, because a frame that shares a buffer waits on its link behind
-	 * the large messages of other queues.
-	 */
-	const bool is_large = data.length > RP_BUFFER_COPY_BYTES_MAX;
+	const bool is_large = data.length >= SHARED_RESULT_BYTES_MIN;
 	struct kept_result *kept;
 
 	kept = memory_alloc(s->client_memory, sizeof(*kept) + (is_large ? 0 : data.length));
