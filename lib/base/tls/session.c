@@ -47,15 +47,24 @@ void tls_session_set_cn(struct rp_tls_session *s, const uint8_t *name, size_t le
 
 static bool buffers_send(void *session, const void *data, size_t length)
 {
-	return rp_bytebuf_try_append(
-		&((struct rp_tls_session *)session)->out, data, length, SIZE_MAX);
+	struct rp_tls_session *s = session;
+	bool is_bypassed = false;
+
+	if (s->bypass && s->bypass->send && rp_bytebuf_used(&s->out) == 0)
+		is_bypassed = s->bypass->send(s->bypass_ctx, data, length);
+	if (is_bypassed)
+		return true;
+	return rp_bytebuf_try_append(&s->out, data, length, SIZE_MAX);
 }
 
 static size_t buffers_receive(void *session, void *out, size_t size)
 {
-	struct rp_bytebuf *in = &((struct rp_tls_session *)session)->in;
+	struct rp_tls_session *s = session;
+	struct rp_bytebuf *in = &s->in;
 	size_t n = RP_MIN(size, rp_bytebuf_used(in));
 
+	if (n == 0 && s->bypass && s->bypass->receive)
+		return s->bypass->receive(s->bypass_ctx, out, size);
 	if (n > 0)
 		memcpy(out, in->data + in->consumed, n);
 	rp_bytebuf_consume(in, n);
@@ -141,6 +150,12 @@ void rp_tls_session_set_io(struct rp_tls_session *s, const struct rp_tls_io *io,
 	s->io_ctx = ctx;
 }
 
+void rp_tls_session_set_bypass(struct rp_tls_session *s, const struct rp_tls_io *io, void *ctx)
+{
+	s->bypass = io;
+	s->bypass_ctx = ctx;
+}
+
 void rp_tls_session_destroy(struct rp_tls_session *s)
 {
 	if (!s)
@@ -187,7 +202,7 @@ int rp_tls_handshake(struct rp_tls_session *s)
 
 bool rp_tls_needs_input(const struct rp_tls_session *s)
 {
-	if (s->state != TLS_OPEN || s->failure || s->io != &buffers_io)
+	if (s->state != TLS_OPEN || s->failure || s->io != &buffers_io || s->bypass)
 		return false;
 	return s->library_is_drained && rp_bytebuf_used(&s->in) == 0;
 }

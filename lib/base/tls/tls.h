@@ -134,6 +134,15 @@ struct rp_tls_io {
 void rp_tls_session_set_io(struct rp_tls_session *session, const struct rp_tls_io *io, void *ctx);
 
 /**
+ * Lets ciphertext bypass the session's own buffers while they are empty, which saves the copies of
+ * large records. The session calls `io->receive` when it has used all that rp_tls_feed() gave. It
+ * offers its records to `io->send` while nothing is pending, and a refused record becomes pending.
+ * @param io Borrowed until the next call. Either function may be NULL, and NULL ends the bypass.
+ */
+void rp_tls_session_set_bypass(
+	struct rp_tls_session *session, const struct rp_tls_io *io, void *ctx);
+
+/**
  * Frees a session and releases the session's reference to the configuration. Unsent output is
  * discarded, and no close_notify is sent. `session` may be NULL.
  */

@@ -58,6 +58,8 @@ struct rp_tls_session {
 	uint64_t key_records; /* The records written with the current key. */
 	const struct rp_tls_io *io;
 	void *io_ctx;
+	const struct rp_tls_io *bypass; /* See rp_tls_session_set_bypass(). */
+	void *bypass_ctx;
 	const char *address_alias; /* See rp_tls_session_set_address_alias(). */
 	struct rp_bytebuf in, out; /* Unused after rp_tls_session_set_io(). */
 	uint8_t address[16];

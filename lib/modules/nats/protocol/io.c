@@ -37,6 +37,10 @@
 #define HANDSHAKE_TURNS_MAX 8
 /* A TLS session fails if it owes the client this much, as after a flood of key updates. */
 #define TLS_PENDING_BYTES_MAX (4 * WRITE_BYTES_MAX)
+/* The plaintext that is encrypted at once into a buffer for a port, and the space for the rest. */
+#define SEALED_BYTES_MIN (RP_TLS_RECORD_BYTES / 2)
+#define SEALED_BYTES_MAX (4 * RP_TLS_RECORD_BYTES)
+#define SEALED_OVERHEAD_BYTES 512
 /* The withdrawal of this many subscriptions adds little to a stream. */
 #define FEW_SUBSCRIPTIONS 1024
 #define IPV4_BYTES 4
@@ -60,6 +64,8 @@ static void charge_tls(struct rp_nats_conn *conn)
 	if (!tls_is_here(conn))
 		return;
 	bytes = rp_tls_memory_bytes(conn->protocol.tls);
+	if (conn->protocol.sealed.buffer)
+		bytes += conn->protocol.sealed.buffer->size;
 	conn->protocol.tls_bytes = bytes;
 	nats_charge(conn, (int64_t)bytes - (int64_t)charged_bytes);
 	/* The connection's timer frees the buffers that have become idle. */
@@ -296,8 +302,9 @@ static int fail_tls(struct rp_nats_conn *conn)
 	conn->nats->counters.protocol_errors++;
 	NATS_WARN(conn->nats, "TLS with %s failed: %s", conn->client.address,
 		rp_tls_error(conn->protocol.tls));
-	/* The alert tells the client the cause. */
-	conn->protocol.ops->write(conn->protocol.io, alert.data, alert.length);
+	/* The alert tells the client the cause, but must not overtake earlier records. */
+	if (!conn->protocol.sealed.buffer)
+		conn->protocol.ops->write(conn->protocol.io, alert.data, alert.length);
 	return -EPROTO;
 }
 
@@ -374,6 +381,36 @@ static ssize_t feed_tls(struct rp_nats_conn *conn)
 	return n;
 }
 
+/* Implements rp_tls_io.receive(). A port repeats its end or its error for feed_tls(). */
+static size_t receive_from_port(void *ctx, void *out, size_t size)
+{
+	struct rp_nats_conn *conn = ctx;
+	ssize_t n = read_socket(conn, out, size);
+
+	if (n <= 0)
+		return 0;
+	conn->nats->budget -= n;
+	return (size_t)n;
+}
+
+/*
+ * Works as rp_tls_read(). The records of a large payload go straight from a port's mbufs to the
+ * library. A kernel socket would need two system calls for each record.
+ */
+static ssize_t decrypt(struct rp_nats_conn *conn, uint8_t *out, size_t size)
+{
+	static const struct rp_tls_io from_port = {.receive = receive_from_port};
+	struct rp_tls_session *tls = conn->protocol.tls;
+	ssize_t n;
+
+	if (!conn->protocol.expects_large || !conn->protocol.ops->is_on_port)
+		return rp_tls_read(tls, out, size);
+	rp_tls_session_set_bypass(tls, &from_port, conn);
+	n = rp_tls_read(tls, out, size);
+	rp_tls_session_set_bypass(tls, /* io= */ NULL, /* ctx= */ NULL);
+	return n;
+}
+
 /*
  * Reads decrypted bytes, and refills the TLS session from the socket at most once. Returns as
  * rp_nats_io.read() does, or -EINPROGRESS if there is no plaintext yet although the socket may have
@@ -382,7 +419,7 @@ static ssize_t feed_tls(struct rp_nats_conn *conn)
 static ssize_t read_tls(struct rp_nats_conn *conn, uint8_t *out, size_t size)
 {
 	struct rp_tls_session *tls = conn->protocol.tls;
-	ssize_t n = rp_tls_read(tls, out, size);
+	ssize_t n = decrypt(conn, out, size);
 	size_t pending_bytes;
 
 	if (n == -EAGAIN) {
@@ -651,6 +688,74 @@ void nats_conn_read(struct rp_nats_conn *conn)
 
 /* ---- Output ---- */
 
+/* Implements rp_tls_io.send() with the connection's `sealed` buffer. */
+static bool send_to_sealed(void *ctx, const void *data, size_t length)
+{
+	struct nats_conn_protocol *protocol = ctx;
+	struct rp_bytebuf *bytes = &protocol->sealed.bytes;
+
+	if (length > rp_bytebuf_spare(bytes))
+		return false;
+	rp_buffer_fill(protocol->sealed.buffer, bytes->length, (struct rp_span){data, length});
+	bytes->length += length;
+	return true;
+}
+
+/* Frees the connection's `sealed` buffer if that has no unsent ciphertext. */
+static void release_sealed(struct nats_conn_protocol *protocol)
+{
+	if (rp_bytebuf_used(&protocol->sealed.bytes) > 0)
+		return;
+	rp_buffer_put(protocol->sealed.buffer);
+	protocol->sealed.buffer = NULL;
+}
+
+/*
+ * Encrypts the start of `plain` into a buffer that a port can send by reference. Returns the number
+ * of bytes, which is 0 if no such buffer is free.
+ */
+static size_t encrypt_for_port(struct rp_nats_conn *conn, struct rp_span plain)
+{
+	static const struct rp_tls_io to_sealed = {.send = send_to_sealed};
+	struct nats_conn_protocol *protocol = &conn->protocol;
+	size_t bytes = RP_MIN(plain.length, SEALED_BYTES_MAX);
+	size_t capacity = bytes + SEALED_OVERHEAD_BYTES;
+	struct rp_buffer *buffer =
+		rp_buffer_new_in_region(rp_service_buffers(conn->nats->config.service), capacity);
+
+	if (!buffer)
+		return 0;
+	protocol->sealed.buffer = buffer;
+	protocol->sealed.bytes = (struct rp_bytebuf){.data = buffer->data, .capacity = capacity};
+	rp_tls_session_set_bypass(protocol->tls, &to_sealed, protocol);
+	rp_tls_write(protocol->tls, plain.data, bytes);
+	rp_tls_session_set_bypass(protocol->tls, /* io= */ NULL, /* ctx= */ NULL);
+	release_sealed(protocol);
+	return bytes;
+}
+
+/* Encrypts and removes the start of the output, which is `plain`. */
+static void encrypt_output(struct rp_nats_conn *conn, struct rp_span plain)
+{
+	size_t bytes = 0;
+
+	if (plain.length >= SEALED_BYTES_MIN && conn->protocol.ops->is_on_port)
+		bytes = encrypt_for_port(conn, plain);
+	if (bytes == 0) {
+		bytes = RP_MIN(plain.length, 2 * RP_TLS_RECORD_BYTES);
+		/* During the handshake, the only output is an error, which is dropped. */
+		rp_tls_write(conn->protocol.tls, plain.data, bytes);
+	}
+	nats_output_consume(conn, bytes);
+}
+
+static struct rp_span unsent_ciphertext(const struct nats_conn_protocol *protocol)
+{
+	if (protocol->sealed.buffer)
+		return rp_bytebuf_span(&protocol->sealed.bytes);
+	return rp_tls_pending(protocol->tls);
+}
+
 /* Returns the bytes that go to the socket next, and encrypts more output if necessary. */
 static struct rp_span next_bytes(struct rp_nats_conn *conn)
 {
@@ -668,13 +773,9 @@ static struct rp_span next_bytes(struct rp_nats_conn *conn)
 	if (!tls_is_here(conn))
 		return (struct rp_span){0};
 	/* More is encrypted only when the earlier ciphertext has been sent. */
-	if (rp_tls_pending(tls).length == 0 && plain.length > 0) {
-		plain.length = RP_MIN(plain.length, 2 * RP_TLS_RECORD_BYTES);
-		/* During the handshake, the only output is an error, which is dropped. */
-		rp_tls_write(tls, plain.data, plain.length);
-		nats_output_consume(conn, plain.length);
-	}
-	return rp_tls_pending(tls);
+	if (plain.length > 0 && unsent_ciphertext(&conn->protocol).length == 0)
+		encrypt_output(conn, plain);
+	return unsent_ciphertext(&conn->protocol);
 }
 
 /*
@@ -688,6 +789,10 @@ static ssize_t write_socket(struct rp_nats_conn *conn, struct rp_span bytes)
 	struct rp_nats_part parts[RP_NATS_PARTS_MAX];
 	unsigned count;
 
+	if (protocol->sealed.buffer) {
+		parts[0] = (struct rp_nats_part){bytes, protocol->sealed.buffer};
+		return protocol->ops->write_parts(protocol->io, parts, 1);
+	}
 	if (!has_parts || !protocol->ops->write_parts)
 		return protocol->ops->write(protocol->io, bytes.data, bytes.length);
 	count = nats_output_gather(conn, parts, WRITE_BYTES_MAX);
@@ -702,10 +807,14 @@ static void on_sent(struct rp_nats_conn *conn, size_t bytes)
 	conn->nats->budget -= rp_cost_copy(bytes);
 	conn->nats->counters.sent_bytes += bytes;
 	protocol->used_ns = conn->nats->now_ns;
-	if (protocol->tls && protocol->greeting_bytes == 0)
+	if (protocol->sealed.buffer) {
+		rp_bytebuf_consume(&protocol->sealed.bytes, bytes);
+		release_sealed(protocol);
+	} else if (protocol->tls && protocol->greeting_bytes == 0) {
 		rp_tls_sent(protocol->tls, bytes);
-	else
+	} else {
 		nats_output_consume(conn, bytes);
+	}
 	protocol->greeting_bytes -= RP_MIN(protocol->greeting_bytes, bytes);
 }
 

@@ -96,6 +96,8 @@ void nats_conn_release_tls(struct rp_nats_conn *conn)
 
 	nats->config.release(nats->config.ctx, protocol->tls);
 	protocol->tls = NULL;
+	rp_buffer_put(protocol->sealed.buffer);
+	protocol->sealed.buffer = NULL;
 	nats_charge(conn, -(int64_t)protocol->tls_bytes);
 }
 

@@ -82,8 +82,13 @@ struct nats_conn_protocol {
 	const struct rp_nats_io *ops;
 	void *io;
 	struct rp_tls_session *tls;
-	size_t tls_bytes;      /**< The memory that the connection is charged for `tls`. */
+	size_t tls_bytes;      /**< The memory that the connection pays for `tls` and `sealed`. */
 	size_t greeting_bytes; /**< The bytes at the start of the output that TLS does not cover. */
+	/** Ciphertext that a port sends by reference. It precedes what is pending in `tls`. */
+	struct {
+		struct rp_buffer *buffer; /**< NULL unless `bytes` has unsent ciphertext. */
+		struct rp_bytebuf bytes;  /**< Describes the data of `buffer`. */
+	} sealed;
 	struct rp_tls_waiter handshake;
 	bool is_lent; /**< Another thread uses `tls` for a step of the handshake. */
 	bool readable, writable, input_ended;
