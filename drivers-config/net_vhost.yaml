@@ -12,7 +12,7 @@ queues:
   max: 8
   devarg: queues
 wire:
-  mtu_max: 1500
+  mtu_max: 9000
   isolated: true
   own_mac: true
 offloads:

@@ -13,7 +13,7 @@ queues:
   max: 8
   devarg: queues
 wire:
-  mtu_max: 1500
+  mtu_max: 9000
   isolated: true
   mac_devarg: true
 offloads:
