@@ -11,3 +11,8 @@ test('modules/nats/route', executable('nats_route_test', 'route_test.c', depende
 test('modules/nats/tls',
 	executable('nats_tls_test', 'tls_test.c', link_with: test_certs, dependencies: [dep_nats, dep_tls, dep_grpc, dep_cmocka]),
 	kwargs: unit_test)
+# The sanitizers replace memcpy() too.
+if get_option('b_sanitize') == 'none'
+	test_programs += shared_module('body_counters', 'body_counters.c', dependencies: dep_dpdk,
+		c_args: ['-fno-builtin', '-U_FORTIFY_SOURCE'])
+endif

@@ -4,13 +4,17 @@ import random
 
 import pytest
 
+from harness import model_nic
+from harness.cluster import Cluster
 from harness.common import KIB, need, wait_until
 from harness.namespaces import sh
 from harness.nats_wire import Client, frame, make_cluster
-from harness.wiring import cable, play_host, wired_cluster
+from harness.wiring import cable, play_host, switch_drops, wired_cluster
+from integration.ringperf.programs import PATIENT, SHARED, result
 from modules.nats.job_clients import Worker, outcome, requester, worker
 
 MB = 1_000_000
+IMPAIRED = "drop=0.005,reorder=0.01,reorder_us=200"
 PORT_ADDRESS = "10.78.0.1"
 # Both sides of the smallest large payload, of one write to a port, and of one read.
 SIZES = [32 * KIB - 1, 32 * KIB, 5, 64 * KIB, 64 * KIB + 1, 40_000, 256 * KIB - 2, 256 * KIB + 1, 0, MB, 2000, MB]
@@ -33,25 +37,87 @@ def start_on_port(netns, start):
     return start_node
 
 
-def check_jobs_of_all_sizes(node):
+@pytest.fixture
+def start_on_nic(netns, start, ca):
+    """Returns a function that starts a node on a model NIC with TSO, and returns the node and its clients' options."""
+    def start_node(has_tls, **port):
+        cluster = model_nic.cluster([model_nic.port(0, "net_ice", **port)], model_nic.DRIVERS["net_ice"], tls=ca.server_options())
+        cable("hosts")
+        play_host("hosts", "10.91.0.1/24")
+        node, = cluster.nodes
+        node.nats = "10.91.0.11:4222"
+        node.extra["nats"] = {"listen": node.nats, "tls": has_tls}
+        start(cluster)
+        return node, {"tls": ca.context()} if has_tls else {}
+    return start_node
+
+
+def check_jobs_of_all_sizes(node, **options):
     """The jobs follow each other in one write, so a read can end anywhere."""
     bodies = [random.randbytes(size) for size in SIZES]
-    client, echo = Client(node.nats), Worker(node.nats, "q")
+    client, echo = Client(node.nats, **options), Worker(node.nats, "q", **options)
     echo.flush()
     sids = [client.start("$RP.JOB.q", body) for body in bodies]
     for _ in bodies:
         job = echo.job()
         echo.reply(job, job.data[::-1])
     assert all(outcome(client, sid) == body[::-1] for sid, body in zip(sids, bodies))
-    node.wait_stat("buffer_in_use", 0)
 
 
 def test_kernel_sockets(start):
-    check_jobs_of_all_sizes(start(make_cluster()).nodes[0])
+    node, = start(make_cluster()).nodes
+    check_jobs_of_all_sizes(node)
+    node.wait_stat("buffer_in_use", 0)
 
 
 def test_port_with_loss(start_on_port):
-    check_jobs_of_all_sizes(start_on_port(impair="drop=0.005,reorder=0.01,reorder_us=200"))
+    node = start_on_port(impair=IMPAIRED)
+    check_jobs_of_all_sizes(node)
+    node.wait_stat("buffer_in_use", 0)
+
+
+@pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])
+@pytest.mark.parametrize("tso, client_mtu", [("auto", 1500), ("auto", 700), ("off", 1500)])
+def test_nic_with_loss_in_both_directions(start_on_nic, has_tls, tso, client_mtu):
+    need("nft")
+    node, options = start_on_nic(has_tls, impair=IMPAIRED, tso=tso)
+    sh(f"ip link set hosts mtu {client_mtu}")
+    switch_drops("oifname to-hosts numgen random mod 200 == 0")
+    check_jobs_of_all_sizes(node, **options)
+    assert node.stat("tcp_rtx_segments") > 0
+    assert (node.stat("port_tx_tso") > 0) == (tso == "auto")
+
+
+@pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])
+def test_jobs_pass_frozen_readers_and_vanished_hosts(start_on_nic, has_tls):
+    """Half of the subscribers do not read, and the frames for the others are lost. One of the former then reads again."""
+    need("nft")
+    node, options = start_on_nic(has_tls)
+    publisher, subscribers, body = Client(node.nats, **options), [], random.randbytes(MB)
+    for _ in range(40):
+        subscribers.append(Client(node.nats, **options))
+        subscribers[-1].subscribe("news")
+    frozen, vanished = subscribers[:20], subscribers[20:]
+    # The congestion windows grow, so that TCP takes much of the next message at once.
+    publisher.send(frame("news", body))
+    assert all(subscriber.take("sub").data == body for subscriber in subscribers)
+    switch_drops(f"tcp dport {{ {', '.join(str(client.sock.getsockname()[1]) for client in vanished)} }}")
+    publisher.send(frame("news", body) * 8)
+    publisher.flush()
+
+    assert all(frozen[0].take("sub").data == body for _ in range(8))
+    check_jobs_of_all_sizes(node, **options)
+    assert node.stat("tcp_alloc_failed") == 0
+
+
+@pytest.mark.parametrize("node_mtu, client_mtu", [(9000, 9000), (9000, 1500), (1500, 9000)])
+def test_jumbo_frames_on_a_virtual_cable(start, node_mtu, client_mtu):
+    cluster = Cluster(nodes=1, port="vhost", config={"nats": {"listen": "10.77.0.1:4222"}})
+    cluster.nodes[0].port_options = {"mtu": node_mtu, "tso": "off"}
+    node, = start(cluster).nodes
+    result("fleet", "--peer", "10.77.0.1", "--port", 4222, "--device", cluster.device(1), "--ipv4", "10.77.0.2", "--mtu", client_mtu,
+           "--requesters", 2, "--size", MB, "--count", 16, *SHARED, *PATIENT)
+    assert (node.stat("port_tx_bytes") / node.stat("port_tx_packets") > 1514) == (node_mtu == client_mtu)
 
 
 def test_lent_body_outlives_its_job(start_on_port):
