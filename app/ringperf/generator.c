@@ -233,6 +233,25 @@ static bool may_send(const struct perf_run *r, unsigned stream)
 	       (r->rate > 0 || rp_port_link_up(ports->port[s->tx_port]));
 }
 
+/*
+ * Drops the rest of a stream's warm-up if the stream lags by more than the warm-up's length. Such a
+ * stream could otherwise spend the whole run on frames that are not measured.
+ */
+static void skip_late_warmup(
+	struct perf_run *r, const struct perf_lcore_run *l, unsigned stream, uint64_t now_ns)
+{
+	uint64_t next_ns = next_time(r, l, stream, now_ns);
+	unsigned step = r->worker->ports->stream_count;
+	uint64_t first, next;
+
+	if (next_ns >= now_ns || now_ns - next_ns <= l->pace.config.warmup_ns)
+		return;
+	first = perf_pace_first_measured(&l->pace);
+	next = next_number(r, stream);
+	if (next < first)
+		r->streams[stream].generated += (first - next + step - 1) / step;
+}
+
 static bool send_due(struct perf_run *r, struct perf_worker *w, unsigned stream)
 {
 	struct perf_lcore_run *l = &r->lcores[w->index];
@@ -284,8 +303,10 @@ bool perf_generator_poll(
 	if (atomic_load_explicit(&r->stop, memory_order_relaxed))
 		l->until_ns = RP_MIN(l->until_ns, now_ns);
 	for (unsigned s = w->first_stream; s < w->end_stream; s++) {
-		uint64_t next_ns = next_time(r, l, s, now_ns);
+		uint64_t next_ns;
 
+		skip_late_warmup(r, l, s, now_ns);
+		next_ns = next_time(r, l, s, now_ns);
 		if (next_ns <= now_ns && may_send(r, s))
 			sent |= send_due(r, w, s);
 		due_ns = RP_MIN(due_ns, next_ns);

@@ -126,6 +126,21 @@ static struct rp_span command_with(
 
 /* ---- Workers ---- */
 
+static uint32_t response_bytes(const struct perf_options *o)
+{
+	return o->response_size > 0 ? o->response_size : o->size;
+}
+
+/* Returns a job's data, which is cut or padded to the size of a response. */
+static void respond(struct client *c, struct rp_span subject, struct rp_span data)
+{
+	const struct perf_options *o = run_of(c)->options;
+	uint32_t bytes = o->response_size > 0 ? o->response_size : (uint32_t)data.length;
+
+	data.length = RP_MIN(data.length, (size_t)bytes);
+	perf_nats_publish(&c->conn, subject, NO_BYTES, data, bytes);
+}
+
 /* Runs a job, whose response goes to `subject`. */
 static void work(struct client *c, struct rp_span subject, struct rp_span data)
 {
@@ -137,7 +152,7 @@ static void work(struct client *c, struct rp_span subject, struct rp_span data)
 
 	memcpy(&head, data.data, RP_MIN(sizeof(head), data.length));
 	if (head.service_ns == 0) {
-		publish(c, subject, data);
+		respond(c, subject, data);
 		return;
 	}
 	response = rp_malloc(sizeof(*response) + subject.length + data.length);
@@ -165,7 +180,7 @@ static bool respond_due(struct fleet *f, uint64_t now_ns)
 		struct rp_wheel_node *timer = rp_wheel_pop(&f->wheel);
 		struct response *response = RP_CONTAINER_OF(timer, struct response, timer);
 
-		publish(response->worker, response->subject, response->data);
+		respond(response->worker, response->subject, response->data);
 		rp_list_remove(&response->link);
 		free(response);
 		worked = true;
@@ -246,7 +261,8 @@ static void on_response(struct client *c, struct rp_span data)
 
 	if (!had_job)
 		return;
-	if (data.length != r->options->size || memcmp(data.data, &c->job, sizeof(c->job)) != 0)
+	if (data.length != response_bytes(r->options) ||
+		memcmp(data.data, &c->job, sizeof(c->job)) != 0)
 		r->faults++;
 	perf_pace_done(&r->pace, c->planned_ns, c->begun_ns, 1, now_ns);
 	if (c->job.service_ns > 0 && perf_pace_in_window(&r->pace, c->planned_ns))
@@ -366,6 +382,7 @@ static void join(struct perf_run *r, uint32_t index, uint64_t now_ns)
 	c->conn.on_message = f->has_sessions ? on_event : on_plain_message;
 	c->conn.on_confirmed = on_confirmed;
 	c->is_worker = index < perf_fleet_workers(r->options);
+	c->conn.uses_worker_peer = c->is_worker && r->options->has_worker_peer;
 	c->queue = queue_of(f, index);
 	c->job.client = index;
 	rp_list_init(&c->link);
@@ -476,7 +493,8 @@ static void time_out(struct perf_run *r, const struct fleet *f)
 			f->open_jobs);
 	else if (f->phase == PHASE_JOINING && f->answered == 0)
 		perf_run_fail(r,
-			"the server does not answer; check --peer and --port, and give --protocol core for a nats-server");
+			"the server does not answer; check %s and --port, and give --protocol core for a nats-server",
+			r->options->has_worker_peer ? "--worker-peer" : "--peer");
 	else
 		perf_run_fail(r, "only %u of %u clients have %s in time; raise --connect-s",
 			f->answered, f->count, f->phase == PHASE_JOINING ? "connected" : "left");

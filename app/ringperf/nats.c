@@ -209,10 +209,17 @@ static int take_message(struct perf_nats_conn *c, struct rp_span line, struct rp
 	return (int)bytes + 2;
 }
 
+static const uint8_t *server_address(const struct perf_nats_conn *c)
+{
+	const struct perf_options *o = c->nats->run->options;
+
+	return c->uses_worker_peer ? o->worker_peer : o->peer;
+}
+
 static void start_tls(struct perf_nats_conn *c)
 {
 	const struct perf_options *o = c->nats->run->options;
-	struct rp_span address = {o->peer, o->server_name ? 0 : sizeof(o->peer)};
+	struct rp_span address = {server_address(c), o->server_name ? 0 : sizeof(o->peer)};
 
 	c->tls = rp_tls_session_new(c->nats->tls, o->server_name, address);
 	if (c->tls)
@@ -350,9 +357,12 @@ static void on_close(void *ctx, struct rp_conn *conn, enum rp_close_reason why, 
 	struct perf_nats_conn *c = ctx;
 
 	c->conn = NULL;
-	perf_run_fail(c->nats->run,
-		c->is_greeted ? "the NATS server closed the connection"
-			      : "cannot connect to the NATS server; check --peer and --port");
+	if (c->is_greeted)
+		perf_run_fail(c->nats->run, "the NATS server closed the connection");
+	else
+		perf_run_fail(c->nats->run,
+			"cannot connect to the NATS server; check %s and --port",
+			c->uses_worker_peer ? "--worker-peer" : "--peer");
 }
 
 bool perf_nats_connect(struct perf_nats_conn *c, const char *subject, uint64_t now_ns)
@@ -368,7 +378,7 @@ bool perf_nats_connect(struct perf_nats_conn *c, const char *subject, uint64_t n
 	struct rp_endpoint server = {.family = 4, .port = c->nats->run->options->tcp_port};
 	struct rp_transport *t = c->nats->run->worker->transport;
 
-	memcpy(server.addr, c->nats->run->options->peer, sizeof(c->nats->run->options->peer));
+	memcpy(server.addr, server_address(c), sizeof(c->nats->run->options->peer));
 	rp_list_init(&c->link);
 	c->conn = t->ops->dial(t, &server, &defaults, &events, c, now_ns);
 	if (!c->conn) {

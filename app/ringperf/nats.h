@@ -32,6 +32,9 @@ struct perf_nats_conn {
 	/** Reports that the server has processed a change of the subscription. */
 	void (*on_confirmed)(struct perf_nats_conn *c);
 
+	/** The owner may set this field. The workers of a fleet connect to --worker-peer. */
+	bool uses_worker_peer;
+
 	struct rp_conn *conn;
 	struct rp_tls_session *tls;
 	bool is_greeted;     /**< The server's first INFO has arrived, so the client may send. */
@@ -50,7 +53,8 @@ bool perf_nats_begin(struct perf_nats *nats, struct perf_run *run);
 void perf_nats_end(struct perf_nats *nats);
 
 /**
- * Starts to connect to --peer and --port. Call perf_nats_close() even after a failure.
+ * Starts to connect to --peer or --worker-peer, and --port. Call perf_nats_close() even after a
+ * failure.
  *
  * @param subject The subject to subscribe to. A space and a queue group may follow.
  * @return False if the run has failed.

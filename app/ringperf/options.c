@@ -149,6 +149,7 @@ static bool parse_address(
 	if (inet_pton(AF_INET, text, field_of(option, o)) != 1)
 		return false;
 	o->has_peer |= field_of(option, o) == o->peer;
+	o->has_worker_peer |= field_of(option, o) == o->worker_peer;
 	return true;
 }
 
@@ -310,13 +311,14 @@ static bool parse_impair(const struct perf_option *option, const char *text, str
 static const struct perf_option table[] = {
 	{"serve", NULL, TCP " rr job grpc ", "Be the mode's other end, until a signal arrives", FLAG(server)},
 	{"peer", "ADDRESS", STACK CALLS, "IPv4 address of the other process or of the server", parse_address, FIELD(peer)},
+	{"worker-peer", "ADDRESS", " fleet ", "IPv4 address of the workers' server (default: that of --peer)", parse_address, FIELD(worker_peer)},
 	{"port", "NUMBER", STACK CALLS, "TCP port (default 7117)", NUMBER(tcp_port, 1, 65535)},
 	{"socket", "PATH", LIBRARY, "The node's shm.socket (default $RINGPOST_SOCKET)", TEXT(socket)},
 	{"consumer-socket", "PATH", " deliver ", "Consume through the node with this shm.socket", TEXT(consumer_socket)},
 	{"endpoint", "unix:PATH|HOST:PORT", " deliver publish job ", "Report the shards and cycles of the node with this admin_socket or address", TEXT(endpoint)},
 	{"user", "NAME", LIBRARY NATS, "Log in, with the password in $RINGPOST_PASSWORD", TEXT(user)},
 	{"cacert", "FILE", NATS, "Use TLS, and verify the server's certificate with this CA", TEXT(cacert)},
-	{"server-name", "NAME", NATS, "Name that the certificate must have (default: the address of --peer)", TEXT(server_name)},
+	{"server-name", "NAME", NATS, "Name that the certificate must have (default: the server's address)", TEXT(server_name)},
 	{"protocol", "session|request|core", " fleet ", "Act as SDKs (default), as stock clients, or as a core NATS queue group", CHOICE(protocol)},
 	{"node-config", "FILE", QUEUES, "Embed a node with this configuration, and run on its shard", TEXT(node_config)},
 	{"queue", "NAME", LIBRARY " fleet ", "Name of the queue (default ringperf-messages)", TEXT(queue)},
@@ -324,6 +326,7 @@ static const struct perf_option table[] = {
 	{"count", "NUMBER", " deliver publish rr redeliver job fleet udp ", "Stop after this many operations, and measure all of them", NUMBER(count, 1, 1e12)},
 	{"connect-s", "NUMBER", ALL, "Timeout for connecting and for the last responses (default 10)", TIME(connect_ns, 1, 3600, RP_NS_PER_S)},
 	{"size", "BYTES", PACED, "Message size (default 64)", NUMBER(size, PERF_MESSAGE_MIN, PERF_MESSAGE_MAX)},
+	{"response-size", "BYTES", " fleet ", "Size of a job's response (default: that of --size)", NUMBER(response_size, PERF_MESSAGE_MIN, PERF_MESSAGE_MAX)},
 	{"rate", "NUMBER", PACED " udp txonly ", "Operations or frames per second (default 0: as fast as possible)", parse_rate, FIELD(rate), 0, 1e9},
 	{"window", "NUMBER", SENDS " jetstream nats " CALLS, "Operations in flight on each connection", NUMBER(window, 1, 16384)},
 	{"connections", "NUMBER", TCP CALLS, "Number of connections (default 1)", NUMBER(connections, 1, PERF_CONNECTIONS_MAX)},

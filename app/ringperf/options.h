@@ -78,6 +78,7 @@ struct perf_options {
 	/* The modes that speak NATS. */
 	const char *cacert, *server_name;
 	uint32_t requesters;
+	uint32_t response_size; /**< In bytes; 0 selects `size`. */
 	enum perf_protocol protocol;
 
 	/* The simulated workers of the modes job and fleet, and the loads of a sweep. */
@@ -89,8 +90,8 @@ struct perf_options {
 	uint8_t addr[4];       /**< The local IPv4 address. */
 	uint8_t prefix_length; /**< Prefix length of the local subnet. */
 	uint8_t gateway[4];
-	uint8_t peer[4];
-	bool has_addr, has_peer;
+	uint8_t peer[4], worker_peer[4];
+	bool has_addr, has_peer, has_worker_peer;
 	uint16_t tcp_port;
 
 	/* EAL, the lcores and the ports. */

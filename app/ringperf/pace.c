@@ -93,9 +93,14 @@ static uint64_t scheduled_before(const struct perf_pace *p, uint64_t at_ns)
 	return whole + ((double)whole < exact);
 }
 
+uint64_t perf_pace_first_measured(const struct perf_pace *p)
+{
+	return scheduled_before(p, from_ns(p));
+}
+
 uint64_t perf_pace_left_from(const struct perf_pace *p, uint64_t number, uint64_t until_ns)
 {
-	uint64_t first = scheduled_before(p, from_ns(p));
+	uint64_t first = perf_pace_first_measured(p);
 	uint64_t end = scheduled_before(p, RP_MIN(to_ns(p), until_ns));
 
 	if (p->config.count > 0 && (p->config.rate == 0 || p->config.count < end))

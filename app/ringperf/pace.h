@@ -93,6 +93,9 @@ uint64_t perf_pace_next_of(const struct perf_pace *p, uint64_t number, uint64_t 
 /** Counts the start of an operation whose time perf_pace_next_of() gave. */
 void perf_pace_started(struct perf_pace *p, uint64_t planned_ns);
 
+/** Returns the number of the first operation after the warm-up, or 0 in a closed loop. */
+uint64_t perf_pace_first_measured(const struct perf_pace *p);
+
 /**
  * Returns how many operations of the measured window have `number` or a higher number, and are
  * scheduled before `until_ns`. The result is 0 for a closed loop without a count.

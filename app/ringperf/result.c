@@ -163,8 +163,12 @@ static void forward_text(const struct perf_run *r)
 void perf_result_text(const struct perf_run *r)
 {
 	printf("%s%s", r->mode->name, r->options->server ? " server" : "");
-	if (r->mode->needs != PERF_NEEDS_FRAMES)
+	/* The other end chooses the sizes that a consumer or a server gets. */
+	if (r->mode->needs != PERF_NEEDS_FRAMES && r->mode != &perf_mode_consume &&
+		!r->options->server)
 		printf(", %u B", r->options->size);
+	if (r->options->response_size > 0)
+		printf(", responses of %u B", r->options->response_size);
 	if (r->mode->generates)
 		printf(", %u B, %u flows", perf_frame_bytes(r->options), r->options->flows);
 	if (measures(r))

@@ -189,6 +189,14 @@ static bool needs_link(const struct perf_options *o)
 	       (o->mode->generates && o->run_set);
 }
 
+static void report_no_link(const char *device)
+{
+	fprintf(stderr, "ringperf: device %s has no link; start the server first\n", device);
+	if (strncmp(device, "net_memif", strlen("net_memif")) == 0)
+		fputs("ringperf: if the other end is testpmd, add socket-abstract=no to its device, because its socket is abstract by default\n",
+			stderr);
+}
+
 int perf_runs(struct perf_host *h, struct perf_options *o)
 {
 	const struct perf_mode *m = o->mode;
@@ -207,9 +215,7 @@ int perf_runs(struct perf_host *h, struct perf_options *o)
 	} else if (!perf_host_watch(h, perf_now_ns() + o->connect_ns, link_is_up, h)) {
 		for (unsigned i = 0; i < h->ports.count; i++)
 			if (perf_port_forwards(o, i) && !rp_port_link_up(h->ports.port[i]))
-				fprintf(stderr,
-					"ringperf: device %s has no link; start the server first\n",
-					o->devices[i]);
+				report_no_link(o->devices[i]);
 		status = PERF_EXIT_FAILED;
 	} else {
 		status = measure(h);

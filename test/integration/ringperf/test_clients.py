@@ -67,6 +67,9 @@ def test_the_queue_modes(pair):
     assert value["good"]
     assert value["rate"]["done"] > 0
     assert total("queue_messages") < 500
+    pair[0].ctl("publish", "--create", "sized", "x")
+    heading = ringperf("consume", "--socket", b, "--queue", "sized", "--seconds", 0.1, *CLIENT, status=None).stdout.splitlines()[0]
+    assert heading.startswith("consume") and "64 B" not in heading
 
     with server("rr", "--serve", "--socket", b, "--queue", "requests", *CLIENT):
         assert result("rr", "--socket", a, "--queue", "requests", "--count", 100, *CLIENT)["rate"]["done"] == 100

@@ -32,6 +32,22 @@ def test_each_client_has_a_connection(node, protocol, counter, per_job):
     assert (node.stat("nats_accepts"), node.stat(f"nats_{counter}")) == (50, per_job * 500)
 
 
+@pytest.mark.parametrize("size, response_size", [(100_000, 64), (64, 100_000)])
+def test_workers_at_another_node_with_a_response_size(start, size, response_size):
+    cluster, port = Cluster(nodes=2), free_port()
+    for n in cluster.nodes:
+        n.extra["nats"] = {"listen": f"127.0.0.{n.index + 1}:{port}"}
+    near, far = start(cluster).nodes
+    words = [*fleet_at(f"127.0.0.1:{port}"), "--requesters", 3, "--workers", 2, "--size", size, "--response-size", response_size]
+
+    assert result(*words, "--worker-peer", "127.0.0.2", "--count", 20)["rate"]["done"] == 20
+
+    assert (near.stat("nats_accepts"), far.stat("nats_accepts")) == (3, 2)
+    assert 0 <= near.stat("nats_received_bytes") - 20 * size < 50_000
+    assert 0 <= far.stat("nats_received_bytes") - 20 * response_size < 50_000
+    assert "check --worker-peer" in ringperf(*words, "--worker-peer", "127.0.0.3", status=1).stderr
+
+
 def test_a_port_with_tls_and_a_login(start, ca, tmp_path):
     auth = {"required": True, "root_password_file": write_private(f"{tmp_path}/password", 'se"cret-pw'), "bcrypt_cost": 4}
     cluster = Cluster(nodes=1, port="vhost", config={"nats": {"listen": "10.77.0.1:4222", "tls": True}, "auth": auth,

@@ -10,7 +10,7 @@ import time
 import pytest
 
 from harness.common import WAIT_S, need, skip, wait_until
-from integration.ringperf.programs import CPUS, DEVICES, PATIENT, SHARED, Shell, command, report
+from integration.ringperf.programs import CPUS, DEVICES, PATIENT, SHARED, Shell, command, report, ringperf
 
 TWO_QUEUES = ["--rxq=2", "--txq=2", "--nb-cores=2"]
 NO_LOSS = ["--loss-timeout-ms", 60000]
@@ -37,6 +37,17 @@ def toeplitz(data):
         if data[bit // 8] & 0x80 >> bit % 8:
             value ^= RSS_KEY >> (320 - 32 - bit) & 0xffffffff
     return value
+
+
+def test_an_overloaded_run_measures_the_frames_that_it_sends():
+    """The frames of the warm-up alone would take longer than the whole run."""
+    value = udp("--device", "net_ring0", "--rate", 1e9, "--seconds", 0.2, "--loss-timeout-ms", 1000)
+    assert value["frames"]["received"] > 0 and value["frames"]["unsent"] > 0 and not value["good"]
+
+
+def test_a_memif_without_a_link_names_the_socket_of_testpmd(tmp_path):
+    r = ringperf("udp", "--device", DEVICES["memif"][1].format(tmp_path / "sock"), "--connect-s", 1, *SHARED, status=1)
+    assert "testpmd, add socket-abstract=no" in r.stderr
 
 
 def test_txonly_sends_the_segments_of_txpkts():
