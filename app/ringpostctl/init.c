@@ -1064,6 +1064,25 @@ static void host_steps_print(const struct plan *p, const struct host *h)
 			" && systemctl enable ringpost && systemctl restart --no-block ringpost");
 }
 
+/* The file env names the kernel's addresses, which every host can reach. */
+static void port_urls_print(const struct plan *p)
+{
+	for (unsigned i = 0; i < p->host_count; i++) {
+		if (!has_port(&p->hosts[i]))
+			return;
+	}
+	fputs("3. Give applications the ports' URLs, because those in env lead to kernel sockets. The applications' hosts need a route to the ports' addresses:\n"
+	      "  export RINGPOST_SERVERS='",
+		stdout);
+	for (unsigned i = 0; i < p->host_count; i++) {
+		const char *name = p->hosts[i].port.name;
+
+		fputs(i > 0 ? "," : "", stdout);
+		printf(is_ipv6_host(name) ? "tls://[%s]:4222" : "tls://%s:4222", name);
+	}
+	puts("'\n");
+}
+
 static void next_steps_print(const struct plan *p)
 {
 	printf("Wrote %s to %s. Keep that folder private, because it has the CA's key and root's password.\n\n"
@@ -1076,6 +1095,7 @@ static void next_steps_print(const struct plan *p)
 	fputs("\n2. Check the cluster:\n  . ", stdout);
 	shell_word_print(stdout, p->folder);
 	fputs("/env\n  ringpostctl doctor\n\n", stdout);
+	port_urls_print(p);
 }
 
 static void edge_steps_print(const struct plan *p)

@@ -277,6 +277,19 @@ def test_bad_ports(tmp_path, port, cause):
     assert not (tmp_path / "cluster").exists()
 
 
+def test_the_ports_urls_appear_once_every_member_has_a_port(tmp_path):
+    folder = tmp_path / "cluster"
+    assert "RINGPOST_SERVERS" not in init(folder, "a,10.91.0.1/24,device=00:10.0", "b").stdout
+    env = (folder / "env").read_text()
+    shutil.rmtree(folder / "hosts/b")
+
+    steps = init(folder, "b,fd91::2/64,device=00:10.0").stdout
+
+    assert "export RINGPOST_SERVERS='tls://10.91.0.1:4222,tls://[fd91::2]:4222'" in steps and "need a route" in steps
+    assert (folder / "env").read_text() == env
+    assert "='tls://fast:4222'" in init(tmp_path / "named", "a,fast=10.91.0.1/24,device=00:10.0").stdout
+
+
 @pytest.fixture
 def running(tmp_path):
     """Returns the folder of a cluster, and the configuration that has been fetched from its member `a`."""
