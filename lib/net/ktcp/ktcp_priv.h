@@ -20,6 +20,11 @@ struct rte_mbuf;
 #define KTCP_ACCEPTS 16
 /* Maximum bytes read from a socket in a poll. */
 #define KTCP_READ_BYTES (128u << 10)
+/*
+ * The sizes of one read. Each read allocates its mbufs first, so small messages get a small read.
+ */
+#define KTCP_SMALL_READ_BYTES 4096u
+#define KTCP_LARGE_READ_BYTES 65536u
 #define KTCP_BUFFER_BYTES (1u << 20)
 
 enum ktcp_state {
@@ -44,6 +49,7 @@ struct ktcp_conn {
 	bool want_writable, fin_received, fin_reported, fin_sent;
 	int error; /* errno that ended the socket; the next poll reports it */
 	uint32_t unconsumed;
+	bool expects_much; /* the last read returned at least KTCP_SMALL_READ_BYTES */
 	struct rte_mbuf *tx_first, *tx_last;
 	uint32_t tx_offset, tx_bytes;
 	struct rp_endpoint local, peer;

@@ -322,7 +322,8 @@ void ktcp_read(struct ktcp_conn *c, uint64_t now_ns)
 	while (total < KTCP_READ_BYTES && c->unconsumed < k->config.receive_bytes_max &&
 		!c->fin_received && c->error == 0) {
 		struct iovec iov[KTCP_IOVECS];
-		uint32_t want = RP_MIN(RP_MIN(65536u, KTCP_READ_BYTES - total),
+		uint32_t expected = c->expects_much ? KTCP_LARGE_READ_BYTES : KTCP_SMALL_READ_BYTES;
+		uint32_t want = RP_MIN(RP_MIN(expected, KTCP_READ_BYTES - total),
 			k->config.receive_bytes_max - c->unconsumed);
 		struct rte_mbuf *m;
 		ssize_t n;
@@ -333,7 +334,9 @@ void ktcp_read(struct ktcp_conn *c, uint64_t now_ns)
 			k->counters.no_buffers++;
 			return;
 		}
-		n = readv(c->fd, iov, count);
+		/* readv() would also pass the checks of the file layer. */
+		n = recvmsg(
+			c->fd, &(struct msghdr){.msg_iov = iov, .msg_iovlen = (size_t)count}, 0);
 		k->counters.reads++;
 		if (n <= 0) {
 			rx_free(m);
@@ -349,8 +352,12 @@ void ktcp_read(struct ktcp_conn *c, uint64_t now_ns)
 		k->counters.received_bytes += (uint64_t)n;
 		c->unconsumed += (uint32_t)n;
 		total += (uint32_t)n;
+		c->expects_much = (uint32_t)n >= KTCP_SMALL_READ_BYTES;
 		c->events->on_data(c->ctx, &c->conn, m, now_ns);
 		if (c->generation != generation)
+			return;
+		/* A small read has emptied the socket, or else epoll reports the rest. */
+		if (!c->expects_much)
 			return;
 	}
 }
