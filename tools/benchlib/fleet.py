@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Measures one core that dispatches small jobs for many clients: on a DPDK port, on kernel sockets, and with nats-server."""
+"""Measures one core that dispatches jobs for many clients: on a DPDK port, on kernel sockets, and with nats-server."""
 import concurrent.futures
 import contextlib
+import functools
 import itertools
 import json
 import os
@@ -21,13 +22,18 @@ from . import common, systems
 from .common import CLIENT_ADDRESS, SERVER_ADDRESS, Failed
 from .tables import HIGHER, LOWER, Contest, Row, Table
 
-SECONDS = 1
-RUNS = 5
+RUNS, SECONDS = 5, 5
+# The loads that are not in MAIN_LOADS run for at most this time.
+SIDE_SECONDS = 2
 NATS_PORT, QUEUE = 4222, 'fleet'
 LINK_ADDRESSES = ('10.78.0.1', '10.78.0.2')
+WORKERS_ADDRESS = '10.77.0.3'
 WARMUP_MS, PATIENCE_S, SAMPLE_S = 300, 60, 0.05
 SIZES, USUAL_SIZE, LIGHT_RATE = (32, 512, 4096), 512, 5000
 SPREAD_SIZE = 1024
+LARGE_CLIENTS, JUMBO_MTU = 32, 9000
+# {name: (text, bytes)}
+BODIES = {'64k': ('64 KiB', 65536), '1m': ('1 MB', 1_000_000)}
 IDLE = {'idle': 'adaptive', 'idle_spin_us': 0}
 
 
@@ -35,6 +41,12 @@ class Load(typing.NamedTuple):
     name: str
     clients: int = USUAL_SIZE
     rate: int = 0
+    job_bytes: int = 64
+    response_bytes: int = 64
+
+
+def large_loads(prefix=''):
+    return [Load(prefix + name, LARGE_CLIENTS, job_bytes=size, response_bytes=size) for name, (_, size) in BODIES.items()]
 
 
 class Part(typing.NamedTuple):
@@ -50,8 +62,10 @@ PARTS = {
     'steered': Part(('kernel', 'nats'), [Load('steered')]),
     'one-shard': Part(('port',), [Load('one-shard', SPREAD_SIZE)], shards=1),
     'four-shards': Part(('port',), [Load('four-shards', SPREAD_SIZE)], shards=4),
+    'large': Part(('port', 'jumbo', 'kernel', 'nats'), large_loads()),
+    'far': Part(('port', 'jumbo', 'kernel'), [*large_loads('far-'), Load('far-upload', LARGE_CLIENTS, job_bytes=1_000_000)]),
 }
-BASELINE = Part(('port',), [Load('baseline')])
+BASELINE = Part(('port',), [Load('baseline'), *large_loads('baseline-')])
 MAIN_LOADS = (str(USUAL_SIZE), 'baseline')
 
 SERVERS = {'port': 'DPDK port', 'kernel': 'kernel sockets', 'nats': 'nats-server'}
@@ -66,6 +80,7 @@ Each client has its own connection, without a login.
 The server has one CPU, and `ringperf fleet` polls on another.
 Ringpost's clients use the SDKs' sessions, and those of nats-server use request/reply with a queue group.
 With more cores, nats-server would spread that group over them, and Ringpost [its clients](#one-queue-on-several-shards).
+Only the closed loop of 512 clients runs for longer than two seconds.
 
 The CPU time is that of the whole server, whose shard sleeps as soon as it is idle.
 At the full rate, the latency is mostly the wait behind the other clients, so three rows have a light load in an open loop.
@@ -87,12 +102,36 @@ These rows have 1,024 clients and one queue, as above, and show how much work re
 
 **All shards share one CPU, so these are CPU times, and no rate on several cores was measured.**
 The virtual cable has one receive queue, so one further shard passes all frames to and from the others, which a NIC's RSS would save."""
+LARGE = """These rows have 32 clients as above, and a response has the size of its job.
+The port has TSO and LRO, and the veth pair of the sockets also passes 64 KiB at once.
+The MTU is 1500, except in the column of jumbo frames, where it is 9000."""
+FAR = """The 16 requesters are at one node, and the 16 workers and their queue at another, so each body crosses the link once.
+**All clients use kernel sockets here,** because the generator has a single cable, and only the link differs between the columns.
+The CPU time is that of both nodes, which share one CPU.
+With TLS, the clients' connections and the link are encrypted."""
+LARGE_COLUMNS = {'port': 'DPDK port', 'jumbo': 'DPDK port, jumbo frames', 'kernel': 'kernel sockets', 'nats': 'nats-server'}
+FAR_COLUMNS = {'port': 'DPDK link', 'jumbo': 'DPDK link, jumbo frames', 'kernel': 'kernel sockets'}
+
+
+def large_rows(loads, figure_text='CPU time for a job, µs'):
+    """Returns the rows without and with TLS for {the name of a load: its text}."""
+    return [Row(f'{text}{tls_text}, {figure_text}', name + tls, 'cpu', LOWER)
+            for tls, tls_text in (('', ''), ('-tls', ' with TLS')) for name, text in loads.items()]
+
+
 TABLES = [
     Table('A fleet of clients', METHOD, COLUMNS,
           [*(Row(f'{size:,} clients, {text}', str(size), figure, better) for text, figure, better in FIGURES for size in SIZES),
            *(Row(f'512 clients at {LIGHT_RATE:,} jobs a second, {text}', 'light', figure, better)
              for text, figure, better in FIGURES if figure != 'rate'),
            Row('512 clients, the queue on another node, CPU time of both nodes, µs', 'remote', 'cpu', LOWER)], CONTESTS),
+    Table('Large jobs', LARGE, LARGE_COLUMNS,
+          [*large_rows({name: text for name, (text, _) in BODIES.items()}),
+           *large_rows({f'baseline-{name}': text for name, (text, _) in BODIES.items()}, 'the build of `--baseline`, µs')],
+          CONTESTS[:1]),
+    Table('Large jobs across a link', FAR, FAR_COLUMNS,
+          large_rows({**{f'far-{name}': text for name, (text, _) in BODIES.items()}, 'far-upload': '1 MB with a response of 64 bytes'}),
+          [Contest('DPDK against kernel sockets', 'port', ('kernel',))]),
     Table('One queue on several shards', SPREAD, {column: COLUMNS[column] for column in ('port', 'tls-port')},
           [Row("one shard: CPU time for a job, µs", 'one-shard', 'all-shards'),
            Row("four shards: CPU time of the queue's shard for a job, µs", 'four-shards', 'queue-shard'),
@@ -136,14 +175,16 @@ def virtual_cable(folder, number):
 
 def configure(args, part, tls):
     """Returns a cluster whose first node serves the clients, and whose last node will have the queue."""
-    cluster = systems.configure(2 if part == 'remote' else 1, None, {'shards': IDLE})
+    cluster = systems.configure(2 if part in ('remote', 'far') else 1, None, {'shards': IDLE})
     cluster.nodes[0].extra['nats'] = {'listen': f'{SERVER_ADDRESS}:{NATS_PORT}', 'tls': tls}
+    if part == 'far':
+        cluster.nodes[1].extra['nats'] = {'listen': f'{WORKERS_ADDRESS}:{NATS_PORT}', 'tls': tls}
     shards = PARTS.get(part, BASELINE).shards
     if shards > 1:
         # A node on a NIC has one link for each shard by default, which gives every shard a TCP stack.
         cluster.nodes[0].extra['shards'] = {**IDLE, 'cpus': ','.join([str(args.server_cpu)] * shards)}
         cluster.nodes[0].extra['links'] = {'per_peer': shards}
-    if tls and part == 'remote':
+    if tls and len(cluster.nodes) > 1:
         secure_links(cluster, args.ca)
     elif tls:
         cluster.nodes[0].extra['tls'] = args.ca.server_options()
@@ -168,26 +209,39 @@ def running(cluster, generator):
             node.kill()
 
 
-def on_port(args, part, tls):
+def link_by_ports(cluster, mtu):
+    for node, device in zip(cluster.nodes, virtual_cable(cluster.dir, 1)):
+        node.extra['ports'] = [{'device': device, 'ipv4': f'{LINK_ADDRESSES[node.index]}/24', 'mtu': mtu}]
+
+
+def on_port(args, part, tls, mtu=1500):
+    if part == 'far':
+        return on_kernel(args, part, tls, link_mtu=mtu)
     cluster = configure(args, part, tls)
     server_end, client_end = virtual_cable(cluster.dir, 0)
     if part == 'copying':
         server_end, client_end = client_end, server_end
     if part == 'remote':
-        for node, device in zip(cluster.nodes, virtual_cable(cluster.dir, 1)):
-            node.extra['ports'] = [{'device': device, 'ipv4': f'{LINK_ADDRESSES[node.index]}/24'}]
+        link_by_ports(cluster, mtu)
     # The generator reads one ring.
-    cluster.nodes[0].extra.setdefault('ports', []).append({'device': server_end, 'ipv4': f'{SERVER_ADDRESS}/24', 'rings': 1})
-    return running(cluster, [args.ringperf, 'fleet', '--device', client_end, '--ipv4', CLIENT_ADDRESS])
+    cluster.nodes[0].extra.setdefault('ports', []).append({'device': server_end, 'ipv4': f'{SERVER_ADDRESS}/24', 'rings': 1, 'mtu': mtu})
+    return running(cluster, [args.ringperf, 'fleet', '--device', client_end, '--ipv4', CLIENT_ADDRESS, '--mtu', mtu])
 
 
 @contextlib.contextmanager
-def on_kernel(args, part, tls):
+def on_kernel(args, part, tls, link_mtu=None):
+    """Serves the clients on kernel sockets. With `link_mtu`, the nodes link over DPDK."""
     with veth(args, part == 'steered') as (space, clients):
         cluster = configure(args, part, tls)
         for node in cluster.nodes:
             node.prefix = space.prefix
-        with running(cluster, [*clients.prefix, args.ringperf, 'fleet']) as server:
+        generator = [*clients.prefix, args.ringperf, 'fleet']
+        if part == 'far':
+            space.ip('address', 'add', f'{WORKERS_ADDRESS}/24', 'dev', 'cable')
+            generator += ['--worker-peer', WORKERS_ADDRESS]
+        if link_mtu:
+            link_by_ports(cluster, link_mtu)
+        with running(cluster, generator) as server:
             yield server
 
 
@@ -202,7 +256,7 @@ def nats_server(args, part, tls):
         yield Server([process.pid], [*clients.prefix, args.ringperf, 'fleet', '--protocol', 'core'])
 
 
-STARTS = {'port': on_port, 'kernel': on_kernel, 'nats': nats_server}
+STARTS = {'port': on_port, 'jumbo': functools.partial(on_port, mtu=JUMBO_MTU), 'kernel': on_kernel, 'nats': nats_server}
 
 
 def run_sampling(words, pids, threads):
@@ -240,21 +294,22 @@ def shard_figures(node, job_us):
 
 
 def one_run(args, server, load, tls, has_shard_figures):
+    seconds = args.seconds if load.name in MAIN_LOADS else min(args.seconds, SIDE_SECONDS)
     words = [*server.generator, '--peer', SERVER_ADDRESS, '--port', NATS_PORT, '--queue', QUEUE, '--cpu', args.client_cpu,
-             '--requesters', load.clients // 2, '--rate', load.rate, '--seconds', args.seconds, '--warmup-ms', WARMUP_MS,
+             '--requesters', load.clients // 2, '--rate', load.rate, '--seconds', seconds, '--warmup-ms', WARMUP_MS,
+             '--size', load.job_bytes, '--response-size', load.response_bytes,
              '--connect-s', PATIENCE_S, '--json', *(['--cacert', args.ca.cert] if tls else [])]
     report, samples = run_sampling(words, server.pids, shard_threads(server.nodes[0]) if has_shard_figures else [])
     if len(server.nodes) > 1 and server.nodes[0].stat('queue_puts_forwarded') < report['rate']['done']:
         raise Failed('the jobs have not crossed the link')
     began, rate, latency = report['fleet']['window_begin_s'], report['rate']['achieved'], report['latency_us']['corrected']
-    cpu_us, *shard_us = (1e6 * (after - before) / (rate * args.seconds)
-                         for before, after in zip(interpolate(samples, began), interpolate(samples, began + args.seconds)))
+    cpu_us, *shard_us = (1e6 * (after - before) / (rate * seconds)
+                         for before, after in zip(interpolate(samples, began), interpolate(samples, began + seconds)))
     return {'cpu': cpu_us, 'rate': rate, 'p50': latency['p50'], 'p99': latency.get('p99', latency['max']),
             'busy': 100 * report['fleet']['busy_ratio'], **(shard_figures(server.nodes[0], shard_us) if shard_us else {})}
 
 
 def add_arguments(parser):
-    parser.set_defaults(runs=RUNS)
     parser.add_argument('--side-runs', type=common.bounded(int, 1, 10000), metavar='RUNS',
                         help='fewer runs for all but the closed loop of 512 clients at one node')
     parser.add_argument('--baseline', type=Path, metavar='DIR', help="also measure the port of this build folder's node")
@@ -275,7 +330,7 @@ def measure(args, found):
     setups = [(name, kind, tls) for tls in (False, True) for name, part in parts.items() for kind in part.servers]
     with tempfile.TemporaryDirectory(prefix='rpbench-') as folder:
         args.ca = Authority(folder)
-        args.ca.issue('node', names=f'{NODE_NAMES},IP:{LINK_ADDRESSES[0]},IP:{LINK_ADDRESSES[1]}')
+        args.ca.issue('node', names=f'{NODE_NAMES},IP:{LINK_ADDRESSES[0]},IP:{LINK_ADDRESSES[1]},IP:{WORKERS_ADDRESS}')
         for run, (name, kind, tls) in itertools.product(range(args.runs), setups):
             loads = [load for load in parts[name].loads if load.name in MAIN_LOADS or run < (args.side_runs or args.runs)]
             if not loads:

@@ -3,7 +3,7 @@
 from . import common, embedded, results, stalls, systems
 from .tables import HIGHER, LOWER, Contest, Row, Table
 
-SECONDS = 2
+RUNS, SECONDS = 5, 5
 STALLS_S = 0.5
 IDLE_JOBS_PER_S = 2000
 WINDOW = 256

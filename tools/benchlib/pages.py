@@ -101,13 +101,16 @@ PAGES = {
 }
 BENCHMARKS = [name for page in PAGES.values() for name in page.benchmarks]
 README_TABLE = '''\
-| one core for each node, over a **virtual cable** | Ringpost on DPDK | kernel sockets | nats-server |
+| one core for each node, over a **virtual cable** | Ringpost on DPDK | kernel sockets | others |
 |---|---|---|---|
 | TCP: round trip of 64 bytes, µs | **{tcp tcp-dpdk p50}** | {tcp tcp-kernel p50} | - |
 | TCP: one connection, Gbit/s | **{tcp tcp-dpdk gbit}** | {tcp tcp-kernel gbit} | - |
 | Deliver streams: messages of 64 KiB without offloads, Gbit/s per core | **{throughput 64k-plain gbit}** | - | - |
-| a job across a link between polling nodes, µs | **{latency polling-dpdk p50}** | {latency polling-kernel p50} | - |
-| a fleet of 512 clients, jobs a second | **{fleet 512-port rate}** | {fleet 512-kernel rate} | {fleet 512-nats rate} |
+| a job across a link, with clients inside polling nodes, µs | **{latency polling-dpdk p50}** | {latency polling-kernel p50} | - |
+| jobs a second of 512 clients, without / with TLS | **{fleet 512-port rate} / {fleet 512-tls-port rate}** \
+| {fleet 512-kernel rate} / {fleet 512-tls-kernel rate} | nats-server: {fleet 512-nats rate} / {fleet 512-tls-nats rate} |
+| a pool behind four front ends: median ms / CPU µs a request | - | **{http pool-ringpost p50}** / {http pool-ringpost cpu} \
+| four HAProxies: {http pool-divided p50} / {http pool-divided cpu} |
 '''
 
 

@@ -86,7 +86,7 @@ def add_arguments(parser, benchmark):
         return text.split(',')
 
     parts = list(getattr(benchmark, 'PARTS', ()))
-    parser.set_defaults(runs=RUNS, seconds=benchmark.SECONDS, parts=parts)
+    parser.set_defaults(runs=getattr(benchmark, 'RUNS', RUNS), seconds=benchmark.SECONDS, parts=parts)
     parser.add_argument('--runs', type=common.bounded(int, 1, 10000), help='runs of each measurement (default %(default)s)')
     if benchmark.SECONDS:
         parser.add_argument('--seconds', type=common.bounded(float, 0.1, 600), help='duration of a run (default %(default)s)')

@@ -11,7 +11,7 @@ from .common import Failed
 from .embedded import PATIENCE_S
 from .tables import HIGHER, Row, Table
 
-SECONDS = 2
+RUNS, SECONDS = 5, 5
 KIB, MIB = 1 << 10, 1 << 20
 QUEUE = 'bench'
 IN_FLIGHT_BYTES = 4 * MIB
