@@ -267,7 +267,15 @@ static bool restore_marked(struct state *s, const struct log_ref *r, bool has_ha
 		backlog_restore(s, r, /* until_ns= */ 0);
 		return true;
 	}
-	needs_entry = !has_handover && (is_delivery || retry_needs_entry(s, r, wait));
+	needs_entry = is_delivery || retry_needs_entry(s, r, wait);
+	/*
+	 * The handover has the entry of such a retry, unless the retry is due by the clock of the
+	 * earlier dispatcher. A delay without an entry would let later messages pass.
+	 */
+	if (needs_entry && has_handover) {
+		backlog_restore(s, r, /* until_ns= */ 0);
+		return true;
+	}
 	if (needs_entry && !state_fetch_summary(s, r, FETCH_ONE))
 		return false;
 	backlog_restore(s, r, RP_MAX(until_ns, s->qs->now_ns + 1));
