@@ -196,14 +196,17 @@ static void review_hold(struct link_peer *p, uint64_t now_ns)
 	link_arm_timer(p->links, now_ns);
 }
 
-/* Ends the records of old failures and of old losses. */
+/*
+ * Ends the records of old failures and of old losses. A loss stays on record until the next bundle,
+ * because the acceptor cannot see for how long the dialer prolongs a hold-down.
+ */
 static void expire_flaps(struct link_peer *p, uint64_t now_ns)
 {
 	struct link_lead *lead = &p->lead;
 
 	if (lead->loss_until_ns > now_ns)
 		link_arm_timer(p->links, lead->loss_until_ns);
-	else if (lead->held_until_ns == 0)
+	else if (lead->state == LINK_LEAD_UP)
 		lead->loss_percent = 0;
 	if (lead->flaps_until_ns > now_ns)
 		link_arm_timer(p->links, lead->flaps_until_ns);
@@ -394,7 +397,7 @@ static enum rp_link_refusal admit(
 	lead = &p->lead;
 	same_boot = lead->boot == m->boot;
 	if (same_boot && lead->held_until_ns != 0)
-		return RP_LINK_REFUSAL_LOSSY;
+		return p->links->may_have_old_peers ? RP_LINK_REFUSAL_GONE : RP_LINK_REFUSAL_LOSSY;
 	if (same_boot &&
 		(m->epoch < lead->epoch ||
 			(m->epoch == lead->epoch && (lead->state != LINK_LEAD_FORMING ||

@@ -62,6 +62,8 @@
 #define LINK_HOLD_NS_MAX (60 * RP_NS_PER_S)
 /* The interval at which the lead checks that a bundle that is held down still has a fallback. */
 #define LINK_HOLD_CHECK_NS (100 * RP_NS_PER_MS)
+/* The first cluster version at which every peer knows RP_LINK_REFUSAL_LOSSY. */
+#define LINK_LOSSY_VERSION 9
 /* A link that may be losing packets sends this many times as many PINGs, to get samples. */
 #define LINK_LOSS_PING_FACTOR 5
 /* Damaged bytes are reported for this long, which is far longer than a hold-down. */
@@ -276,7 +278,7 @@ struct link_lead {
 		held_until_ns;
 	uint64_t hold_ns;	/* the length of that hold-down */
 	uint8_t loss_percent;	/* the latest LINK_MSG_LOSSY, or 0 */
-	uint64_t loss_until_ns; /* when that report is forgotten, unless the bundle is held down */
+	uint64_t loss_until_ns; /* when that report is forgotten, unless the bundle is down */
 	uint32_t black_holes, black_hole_mtu; /* a bitmap of links, and their packet size */
 	uint8_t per_peer;		      /* the number of links in the latest bundle */
 	uint8_t path;			      /* the path of the latest bundle */
@@ -345,6 +347,7 @@ struct rp_links {
 	uint32_t handshake_count, up_count, bundle_last;
 	uint64_t deadline_ns;
 	bool stopping;
+	bool may_have_old_peers; /* A peer may not know RP_LINK_REFUSAL_LOSSY. */
 	struct rp_link_counters counters;
 	struct rp_log_limit refusal_log; /* Anyone who reaches the link port can cause a refusal. */
 	/* The inbound TLS handshakes that wait for a step. Those of the peers go first. */

@@ -97,6 +97,8 @@ def test_link_returns_only_when_it_is_clean(wired):
     wait_until("the idle link is held down", lambda: total(cluster, "link_hold_downs") > 0)
     time.sleep(2 * WATCH_S)
     assert total(cluster, "link_bundles_up") == 0
+    # No end forgets the cause while the link is down.
+    assert "path_degraded ended" not in "".join(node.log_text() for node in cluster.nodes)
     lose(0)
     cluster.join()
     exchange_on_link(cluster, "q", SIZES)
