@@ -1405,7 +1405,8 @@ static bool stores_are_equal(char *why, size_t size)
 
 void checker_check_idle(void)
 {
-	uint64_t bytes;
+	uint64_t bytes, began_ns;
+	bool is_quiet;
 	char why[400];
 
 	run_for(12 * SEC);
@@ -1417,14 +1418,18 @@ void checker_check_idle(void)
 		run_for(ANTI_ENTROPY_NS);
 	EXPECT(stores_are_equal(why, sizeof(why)), "the stores differ: %s", why);
 	bytes = sent_bytes();
+	began_ns = now_ns();
 	run_for(4 * SEC);
-	/* The cluster was not idle yet if it was still seeking a lost job. */
-	if (now_ns() <= checker.last_chunk_ns + 4 * SEC) {
+	/* The copies of a durable queue exchange heartbeats. */
+	is_quiet = has_raft() || sent_bytes() == bytes;
+	/* The cluster was not idle yet if it was still seeking a lost job, which then ends soon. */
+	if (!is_quiet)
+		run_for(12 * SEC);
+	if (checker.last_chunk_ns >= began_ns) {
 		checker_check_idle();
 		return;
 	}
-	/* The copies of a durable queue exchange heartbeats. */
-	EXPECT(has_raft() || sent_bytes() == bytes, "the nodes of an idle cluster exchange frames");
+	EXPECT(is_quiet, "the nodes of an idle cluster exchange frames");
 }
 
 /* Returns the sum of the counter dispatchers_lost over all nodes but one. */

@@ -700,6 +700,9 @@ static int node_for_request(const struct consumer *k)
 {
 	int node = world_serving_node(one_in(4) ? world_random_node() : k->node);
 
+	/* Only sessions resume late, and a session sends its requests on its live connection. */
+	if (now_ns() < k->late.until_ns)
+		node = world_serving_node(k->node);
 	if (!clients.divided || (k->queue->durability != RP_QUEUE_MEMORY && !k->queue->changing))
 		return node;
 	/* A client sends requests only to the cluster in which the client consumes. */
@@ -1046,6 +1049,9 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct s
 		on_late_result(a, result);
 		return;
 	}
+	if (a->step == ACTION_REQUEUE)
+		NOTE("message %u: giving it up returns %s", a->message->number,
+			sim_status_name(status));
 	if (a->step == ACTION_REQUEUE && status == RP_Q_OK)
 		checker_on_requeued(a->message);
 	if (a->step == ACTION_REQUEUE && status == RP_Q_OK && a->retry_ns)
