@@ -447,8 +447,19 @@ void checker_on_removal_barrier(void)
 
 static bool has_returned(const struct message *m, unsigned node, const struct sim_delivery *d)
 {
-	return m->removed_ns &&
-	       d->arrived_ns >= (node == m->remover ? m->removed_ns + IN_FLIGHT_NS : m->gone_ns);
+	bool is_converted;
+
+	if (!m->removed_ns)
+		return false;
+	/*
+	 * A node that was cut off may have made its memory queue durable. The record in Raft then
+	 * leads consumers to that node before the removal has reached it.
+	 */
+	is_converted =
+		m->queue->changing && !is_durable(m) && persist_record(m->queue->name)->version;
+	if (node == m->remover && !is_converted)
+		return d->arrived_ns >= m->removed_ns + IN_FLIGHT_NS;
+	return d->arrived_ns >= m->gone_ns;
 }
 
 /* ---- Failures ---- */
