@@ -185,7 +185,8 @@ static void on_result(struct rp_operation *op, const struct rp_queue_result *res
 	r->result = (struct sim_result){.status = result->status,
 		.deleted = whole && removes,
 		.count = result->count,
-		.message_id = whole ? result->first_id : 0};
+		.message_id = whole ? result->first_id : 0,
+		.node = result->node};
 	if (r->kind == REQUEST_TASK && r->task.type != RP_QUEUE_TASK_SUBMIT)
 		keep_report(r, *result);
 	rp_list_remove(&r->link);

@@ -91,6 +91,7 @@ struct sim_result {
 	/** For RP_Q_GAP, the number of chunks that the job has. For a known task's id, 1. */
 	uint32_t count;
 	uint64_t message_id; /**< The id of a message that a put has stored, or 0 if unknown. */
+	uint64_t node;	     /**< The dispatcher that has answered a request, or 0. */
 	struct rp_task_report report; /**< The answer about a task, valid during the hook. */
 };
 

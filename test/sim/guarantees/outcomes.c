@@ -146,13 +146,16 @@ void outcomes_on_submitted(struct message *m, const struct sim_result *result)
 {
 	struct task *t = task_of(m);
 	bool is_new = result->status == RP_Q_OK && result->count == 0;
+	/* A node whose waiting commands fill the quota refuses a submission without asking. */
+	bool is_unasked = result->status == RP_Q_QUOTA_MEMORY && result->node == 0;
+	bool is_refused = lacks_space(result->status) && !is_unasked;
 
 	counts.tasks_refused += lacks_space(result->status);
 	counts.tasks_over_quota += rp_qstatus_is_quota(result->status);
 	counts.tasks_known += result->status == RP_Q_OK && !is_new;
 	if (checker_is_remembered(m)) {
 		EXPECT(!is_new || !t->is_created, "G10: task %u was created twice", m->number);
-		EXPECT(!lacks_space(result->status) || !m->confirmed || !checker_is_undisturbed(m),
+		EXPECT(!is_refused || !m->confirmed || !checker_is_undisturbed(m),
 			"G10: the known task %u is refused for lack of space", m->number);
 	}
 	t->is_created |= is_new;
