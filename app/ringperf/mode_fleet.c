@@ -566,8 +566,7 @@ const struct perf_mode perf_mode_fleet = {
 	.name = "fleet",
 	.text = "Run jobs between many requesters and workers, with a connection each",
 	.details =
-		"The server is at --peer, and usually needs --port 4222. A nats-server needs --protocol "
-		"core. By default, there are as many workers as requesters.",
+		"The server is at --peer, and usually needs --port 4222. A nats-server needs --protocol core.",
 	.needs = PERF_NEEDS_TRANSPORT,
 	.measures = "round trip of a job",
 	.begin = fleet_begin,
