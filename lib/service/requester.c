@@ -14,9 +14,9 @@
  * The status RP_Q_UNREACHABLE means that the outcome of a command is unknown: the command may have
  * been executed.
  *
- * The publish and the commands for a running job ignore a full ring, so this file bounds them. A
- * job has at most one pause and one cancellation on their way, and the submissions count against
- * their user even after their inbox has closed.
+ * A full ring refuses neither a job's publish nor a command for a running job, so this file bounds
+ * both. At most one pause and one cancellation are in flight for each job. A submission counts
+ * against the user even after the inbox has closed.
  */
 
 #include <errno.h>
@@ -24,7 +24,7 @@
 #include <base/util/assert.h>
 #include <service/service_priv.h>
 
-/* A user with this much in submissions sends no further job to a shard whose ring is full. */
+/* A user with this many bytes of open submissions sends no job to a shard with a full ring. */
 #define USER_BYTES_FEW (256u << 10)
 
 /* A job that is being submitted. The step's command is the publish. */
@@ -40,7 +40,7 @@ struct submission {
 	uint8_t bytes[]; /* The names of the two queues, and the body of the publish. */
 };
 
-/* A pause, a continue or a cancellation that is on its way to the inbox of a job. */
+/* A pause, a continue or a cancellation that is in flight to the inbox of a job. */
 struct job_control {
 	struct step step;
 	struct rp_job *job; /* NULL once the job is released, or has a newer command. */

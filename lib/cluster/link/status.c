@@ -18,6 +18,18 @@ static struct rp_endpoint address_on(const struct link_peer *p, uint8_t peer_por
 	return (struct rp_endpoint){0};
 }
 
+/* Returns the state of a peer's paths if only the bundle, and no monitor, gives information. */
+static uint8_t unmonitored_state(const struct link_peer *p)
+{
+	if (!p->up)
+		return RP_LINK_PATH_DOWN;
+	if (p->path_count > 1)
+		return RP_LINK_PATH_TESTING;
+	if (p->lead.loss_percent > 0)
+		return RP_LINK_PATH_LOSSY;
+	return p->lead.black_holes ? RP_LINK_PATH_BLACK_HOLE : RP_LINK_PATH_UP;
+}
+
 /* Describes the paths to a peer on the lead, and returns their number. */
 static uint8_t paths_info(const struct link_peer *p, struct rp_link_path_info *out)
 {
@@ -40,17 +52,11 @@ static uint8_t paths_info(const struct link_peer *p, struct rp_link_path_info *o
 	link_paths_report(p, own);
 	for (unsigned i = 0; i < p->path_count; i++) {
 		const struct rp_link_path *route = &p->paths[i].route;
-		/* Without monitors, only the bundle tells anything about the paths. */
-		uint8_t state = !p->up		     ? RP_LINK_PATH_DOWN
-				: p->path_count > 1  ? RP_LINK_PATH_TESTING
-				: lead->loss_percent ? RP_LINK_PATH_LOSSY
-				: lead->black_holes  ? RP_LINK_PATH_BLACK_HOLE
-						     : RP_LINK_PATH_UP;
 
 		out[i] = (struct rp_link_path_info){.peer = route->endpoint,
 			.port = route->port,
 			.peer_port = route->peer_port,
-			.state = monitored ? own[i].state : state,
+			.state = monitored ? own[i].state : unmonitored_state(p),
 			.loss_percent = monitored ? own[i].loss_percent : lead->loss_percent,
 			.active = p->up && (monitored ? i == lead->path : p->path_count == 1),
 			.kernel = route->transport->single_shard};

@@ -1,18 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Chooses the one member that steps aside because it stutters. See "Members that stutter" in
+ * Chooses the one stuttering member that steps aside. See "Members that stutter" in
  * docs/internals/raft.md.
  *
- * Each member describes itself in the flags of its messages. The leader chooses, and repeats its
- * choice to all members, so the next leader begins with that choice.
+ * The flags of each message describe the sender's health. The leader chooses the member, and keeps
+ * sending the choice to all members, so the next leader begins with the same choice.
  */
 
 #include "raft_priv.h"
 
-/* The first cluster version at which every member reports its stalls. */
+/* The first cluster version at which all members report stalls. */
 #define ASIDE_VERSION 9
-/* A member that begins to stutter while another is aside keeps its work for this long. */
+/* A member that begins to stutter while another is aside stays in service for this long. */
 #define STAY_NS (600 * RP_NS_PER_S)
 
 /* Returns how long the leader must prefer another choice. A dead voter is noticed sooner. */
@@ -26,7 +26,7 @@ void rp_raft_set_stutter(struct rp_raft *r, enum rp_stutter_level level)
 	r->aside.level = level;
 }
 
-/* Returns WIRE_FLAG_UNSOUND and WIRE_FLAG_STUTTERS as they apply to this member. */
+/* Returns this member's values of WIRE_FLAG_UNSOUND and WIRE_FLAG_STUTTERS. */
 static uint8_t own_flags(const struct rp_raft *r)
 {
 	bool may_step_aside = r->status.ready && !r->edge.is_self;
@@ -75,7 +75,7 @@ static uint64_t preferred_member(struct rp_raft *r)
 	for (const struct raft_server *s = c->servers; s < c->servers + c->n; s++) {
 		uint8_t flags = is_heard(r, s->id, r->votes.lost_ns) ? raft_flags_of(r, s->id) : 0;
 
-		/* A member stays aside until it has fully recovered. */
+		/* The chosen member stays aside until the recovery is complete. */
 		if (s->id == r->aside.member && (flags & WIRE_FLAG_UNSOUND))
 			return s->id;
 		if (candidate == 0 && (flags & WIRE_FLAG_STUTTERS))
@@ -90,7 +90,7 @@ void raft_aside_set(struct rp_raft *r, uint64_t member)
 	r->aside.renewed_ns = r->behind.clock_ns;
 }
 
-/* Reviews the choice as the leader, and sends it to the other members. */
+/* Reviews the choice as the leader, and sends the result to the other members. */
 static void choose_member(struct rp_raft *r)
 {
 	const struct raft_configuration *c = &r->lib.configuration;
@@ -112,7 +112,7 @@ void raft_aside_review(struct rp_raft *r)
 {
 	bool is_other_aside = r->aside.member != 0 && r->aside.member != r->id;
 
-	/* The other member's work may be what makes this one stutter, and would do so anywhere. */
+	/* The work taken over from the other member may cause the stalls, and would on any node. */
 	if (r->aside.level == RP_STUTTER_NONE)
 		r->aside.stay_ns = is_other_aside ? r->now_ns + STAY_NS : 0;
 	r->aside.flags = own_flags(r);

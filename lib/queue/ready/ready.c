@@ -420,7 +420,7 @@ void ready_hold_group(struct state *s, struct message_group *g, uint64_t until_n
 	queue_wake_by(s->qs, s->queue, until_ns);
 }
 
-/* Ends the holds of single groups that are due, and asks for a step at the end of the next one. */
+/* Ends the expired holds of single groups, and asks for a step when the next hold expires. */
 static void review_group_holds(struct state *s)
 {
 	for (struct message_group *g = message_groups_first_held(s); g;
