@@ -60,11 +60,15 @@ static struct rp_buffer *buffer_of(const struct rp_list *n)
 
 /* ---- The region ---- */
 
-/* Takes the first free blocks that fit, which are the most likely to be in the CPU's cache. */
-static struct rp_buffer *region_take(struct rp_buffer_pool *pool, size_t size)
+/*
+ * Takes the first free blocks that fit, which are the most likely to be in the CPU's cache. The
+ * last `spared_bytes` of the region are not used.
+ */
+static struct rp_buffer *region_take(struct rp_buffer_pool *pool, size_t size, size_t spared_bytes)
 {
 	size_t count = (size + BLOCK_BYTES - 1) / BLOCK_BYTES;
-	uint8_t *at = pool->taken, *end = at + pool->blocks, *obstacle;
+	uint8_t *at = pool->taken, *obstacle;
+	uint8_t *end = at + pool->blocks - spared_bytes / BLOCK_BYTES;
 	struct rp_buffer *b;
 
 	if (count > pool->free_blocks)
@@ -279,7 +283,7 @@ struct rp_buffer *rp_buffer_new_in_region(struct rp_buffer_pool *pool, size_t by
 	if (!pool)
 		return NULL;
 	collect(pool);
-	b = region_take(pool, sizeof(*b) + bytes);
+	b = region_take(pool, sizeof(*b) + bytes, /* spared_bytes= */ 0);
 	return b ? buffer_init(b, pool, bytes) : NULL;
 }
 
@@ -289,10 +293,12 @@ struct rp_buffer *rp_buffer_new(struct rp_buffer_pool *pool, size_t bytes)
 	struct rp_buffer *b;
 
 	RP_ASSERT(bytes <= INT32_MAX);
-	b = rp_buffer_new_in_region(pool, bytes);
-	if (b)
-		return b;
-	b = pool ? heap_take(pool, size) : heap_new(size);
+	if (!pool)
+		return buffer_init(heap_new(size), pool, bytes);
+	collect(pool);
+	b = region_take(pool, size, pool->region.reserved_bytes);
+	if (!b)
+		b = heap_take(pool, size);
 	return buffer_init(b, pool, bytes);
 }
 

@@ -55,6 +55,8 @@ struct rp_buffer_region {
 	 * The first page may begin before `start`.
 	 */
 	const uint64_t *page_addresses;
+	/** The bytes at the end that only rp_buffer_new_in_region() takes. */
+	size_t reserved_bytes;
 	bool is_checksummed; /**< The CPU reads the bytes again before a device does. */
 };
 
@@ -99,7 +101,10 @@ void rp_buffer_pool_stats(struct rp_buffer_pool *pool, struct rp_buffer_stats *s
  */
 struct rp_buffer *rp_buffer_new(struct rp_buffer_pool *pool, size_t bytes);
 
-/** Works as rp_buffer_new(), but returns NULL unless the region of `pool` has the space. */
+/**
+ * Works as rp_buffer_new() for bytes that a device is about to send, and returns NULL unless the
+ * region of `pool` has the space. The region's reserve keeps a backlog from taking all that space.
+ */
 struct rp_buffer *rp_buffer_new_in_region(struct rp_buffer_pool *pool, size_t bytes);
 
 /**

@@ -357,6 +357,8 @@ static int create_pools(struct rp_node *n, const struct failure *f)
 				"shard %u: DPDK has no contiguous memory for large messages, so the "
 				"shard copies them once more; raise dpdk.memory_mib or use hugepages",
 				i);
+		if (n->regions[i].start)
+			n->regions[i].reserved_bytes = s.reserved_bytes;
 		n->regions[i].is_checksummed = n->conf->links.checksum;
 		n->buffers[i] = rp_buffer_pool_create(&n->regions[i]);
 	}

@@ -27,6 +27,8 @@ struct node_sizes {
 	uint32_t tap_blocks;	/**< for packet captures; 0 without ports */
 	/** each shard's memory for large messages that devices read; 0 if devices read none */
 	uint32_t region_bytes;
+	/** the part of that memory which is kept for what a port is sending to clients */
+	uint32_t reserved_bytes;
 	uint32_t record_mbufs; /**< for large TLS records, instead of the regions; 0 without TLS */
 };
 

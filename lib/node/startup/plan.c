@@ -143,6 +143,7 @@ struct node_sizes node_sizes(const struct rp_conf *conf, const struct rp_conf_pl
 	return (struct node_sizes){
 		.queue_mbufs = (uint32_t)(share / mbuf_bytes(QUEUE_ROOM)),
 		.region_bytes = (uint32_t)(region_bytes + client_bytes),
+		.reserved_bytes = (uint32_t)(client_bytes / 4),
 		.record_mbufs = (uint32_t)record_mbufs,
 		.frame_mbufs = frame_mbufs(conf, plan->shards_count),
 		.control_mbufs = outgoing_mbufs(conf, plan->shards_count),

@@ -103,6 +103,27 @@ static void a_region_is_contiguous_only_within_a_page(void **state)
 	free(memory);
 }
 
+static void a_backlog_leaves_the_reserve_of_a_region_for_sending(void **state)
+{
+	static const uint64_t addresses[2];
+	static _Alignas(64) uint8_t memory[256 * KIB];
+	struct rp_buffer_pool *pool = rp_buffer_pool_create(&(struct rp_buffer_region){
+		memory, sizeof(memory), addresses, .reserved_bytes = 64 * KIB});
+	struct rp_buffer *backlog[4], *sent;
+
+	for (unsigned i = 0; i < 4; i++) {
+		backlog[i] = rp_buffer_new(pool, 63 * KIB);
+		assert_int_equal(backlog[i]->in_region, i < 3);
+	}
+	sent = rp_buffer_new_in_region(pool, 63 * KIB);
+	assert_non_null(sent);
+	assert_null(rp_buffer_new_in_region(pool, KIB));
+	rp_buffer_put(sent);
+	for (unsigned i = 0; i < 4; i++)
+		rp_buffer_put(backlog[i]);
+	rp_buffer_pool_destroy(pool);
+}
+
 #define SHARED 64
 
 static void *check_and_put(void *arg)
@@ -221,6 +242,7 @@ int main(void)
 		cmocka_unit_test(unused_memory_leaves_in_bounded_steps),
 		cmocka_unit_test(a_small_part_does_not_pin_its_buffer),
 		cmocka_unit_test(a_region_is_contiguous_only_within_a_page),
+		cmocka_unit_test(a_backlog_leaves_the_reserve_of_a_region_for_sending),
 		cmocka_unit_test(a_fill_copies_every_length_to_every_offset),
 		cmocka_unit_test(buffers_return_from_other_threads_and_never_overlap),
 	};
