@@ -220,6 +220,14 @@ static ssize_t send_large_copy(
 	return n;
 }
 
+static bool should_lend_copy(const struct tcp_client *client, struct rp_tcp_guest_space space)
+{
+	/* A loan is charged to the connection's user, which the login still changes. */
+	if (client->conn->state < CONN_OPEN)
+		return false;
+	return space.large_bytes > 0 && space.bytes >= LARGE_COPY_BYTES_MIN;
+}
+
 /* Sends as many bytes as the client's share allows. See chain_from() for `lent`. */
 static ssize_t send_bytes(
 	struct tcp_client *client, const uint8_t *data, size_t length, struct rp_buffer *lent)
@@ -237,7 +245,7 @@ static ssize_t send_bytes(
 	/* A segment that two calls fill would need an mbuf from each. */
 	if (space.bytes == SEND_BYTES_MAX && length > SEND_BYTES_MAX)
 		space.bytes -= (space.bytes - space.first_segment_bytes) % space.segment_bytes;
-	if (!lent && space.large_bytes > 0 && space.bytes >= LARGE_COPY_BYTES_MIN)
+	if (!lent && should_lend_copy(client, space))
 		return send_large_copy(client, data, space);
 	return send_chain(client, data, lent, space);
 }

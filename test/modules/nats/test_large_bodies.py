@@ -5,6 +5,7 @@ import random
 import pytest
 
 from harness import model_nic
+from harness.certificates import NODE_NAMES
 from harness.cluster import Cluster
 from harness.common import KIB, need, wait_until
 from harness.namespaces import sh
@@ -88,6 +89,27 @@ def test_nic_with_loss_in_both_directions(start_on_nic, has_tls, tso, client_mtu
     assert (node.stat("port_tx_tso") > 0) == (tso == "auto")
 
 
+def test_a_large_handshake_lends_no_buffer(start_on_nic, ca):
+    """The login changes the user who pays for a loan, and a hostile host can withhold its ACK until then."""
+    ca.issue("node", names=NODE_NAMES + "".join(f",DNS:host-{i}.example.com" for i in range(500)))
+    node, options = start_on_nic(has_tls=True)
+    Client(node.nats, **options)
+    assert node.stat("buffer_allocations") == 0
+
+
+def test_a_backlog_leaves_buffers_for_ciphertext(start_on_nic):
+    """The waiting jobs are larger than the memory that the port can read. Each piece of ciphertext is one allocation."""
+    node, options = start_on_nic(has_tls=True)
+    client = Client(node.nats, **options)
+    for _ in range(2000):
+        client.start("$RP.JOB.q", bytes(40 * KIB))
+    client.subscribe("news")
+    before = node.stat("buffer_allocations")
+    client.send(frame("news", bytes(MB)))
+    client.take("sub")
+    assert node.stat("buffer_allocations") - before > MB // (128 * KIB)
+
+
 @pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])
 def test_jobs_pass_frozen_readers_and_vanished_hosts(start_on_nic, has_tls):
     """Half of the subscribers do not read, and the frames for the others are lost. One of the former then reads again."""
@@ -118,6 +140,20 @@ def test_jumbo_frames_on_a_virtual_cable(start, node_mtu, client_mtu):
     result("fleet", "--peer", "10.77.0.1", "--port", 4222, "--device", cluster.device(1), "--ipv4", "10.77.0.2", "--mtu", client_mtu,
            "--requesters", 2, "--size", MB, "--count", 16, *SHARED, *PATIENT)
     assert (node.stat("port_tx_bytes") / node.stat("port_tx_packets") > 1514) == (node_mtu == client_mtu)
+
+
+@pytest.mark.parametrize("tso", ["auto", pytest.param("off", marks=pytest.mark.long)])
+@pytest.mark.parametrize("node_mtu, client_mtu", [(9000, 9000), (9000, 1500), (1500, 9000)])
+def test_jumbo_frames_with_loss(start, ca, tso, node_mtu, client_mtu):
+    """ringperf checks only the start of a body, but TLS checks every byte."""
+    impairment = "drop=0.05,reorder=0.02,reorder_us=200"
+    cluster = Cluster(nodes=1, port="vhost", config={"nats": {"listen": "10.77.0.1:4222", "tls": True}, "tls": ca.server_options()})
+    cluster.nodes[0].port_options = {"mtu": node_mtu, "tso": tso, "impair": impairment}
+    node, = start(cluster).nodes
+    result("fleet", "--peer", "10.77.0.1", "--port", 4222, "--device", cluster.device(1), "--ipv4", "10.77.0.2", "--mtu", client_mtu,
+           "--impair", impairment, "--cacert", ca.cert, "--requesters", 2, "--size", MB, "--count", 16, *SHARED, *PATIENT)
+    assert node.stat("tcp_rtx_segments") > 0
+    assert (node.stat("port_tx_tso") > 0) == (tso == "auto")
 
 
 def test_lent_body_outlives_its_job(start_on_port):

@@ -420,22 +420,24 @@ static ssize_t read_tls(struct rp_nats_conn *conn, uint8_t *out, size_t size)
 {
 	struct rp_tls_session *tls = conn->protocol.tls;
 	ssize_t n = decrypt(conn, out, size);
+	ssize_t fed = 0;
 	size_t pending_bytes;
 
 	if (n == -EAGAIN) {
-		n = feed_tls(conn);
-		if (n <= 0)
-			return n;
-		n = rp_tls_read(tls, out, size);
+		fed = feed_tls(conn);
+		if (fed > 0)
+			n = rp_tls_read(tls, out, size);
+		else if (fed != -EAGAIN)
+			return fed;
 	}
-	/* Reading can make the session answer, for example a key update. */
+	/* Reading can make the session answer, for example a key update, even in decrypt(). */
 	pending_bytes = rp_tls_pending(tls).length;
 	if (pending_bytes > 0)
 		nats_wake_output(conn);
 	if (n >= 0)
 		return n;
 	if (n == -EAGAIN && pending_bytes <= TLS_PENDING_BYTES_MAX)
-		return -EINPROGRESS;
+		return fed > 0 ? -EINPROGRESS : -EAGAIN;
 	return fail_tls(conn);
 }
 
