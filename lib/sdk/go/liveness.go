@@ -111,6 +111,7 @@ func (c *Client) beginSilence() {
 	defer c.mu.Unlock()
 	c.silentSince = time.Now()
 	for _, s := range c.sessions {
+		s.role.fellSilent()
 		if s.state == open {
 			s.watchdog.Reset(watchInterval)
 		}

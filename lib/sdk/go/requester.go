@@ -277,7 +277,8 @@ func (r *requester) setFlow(job *request, verb string) {
 	}
 }
 
-// abandon stops using the application's data. A job whose deadline has passed needs no cancellation.
+// abandon stops using the application's data. A job whose deadline has passed needs no cancellation, unless the
+// node is silent: a frozen node counts the job's time only from when it reads the job.
 func (r *requester) abandon(job *request, cancel bool) {
 	r.client.mu.Lock()
 	defer r.client.mu.Unlock()
@@ -287,7 +288,7 @@ func (r *requester) abandon(job *request, cancel bool) {
 	job.state, job.data, job.unread = abandoned, nil, nil
 	if job.sentIn == 0 && !job.isWanted() {
 		r.finish(job, nil)
-	} else if cancel && r.state == open {
+	} else if (cancel || r.client.isSilent()) && r.state == open {
 		r.sendCancel(job)
 	}
 }
@@ -336,6 +337,15 @@ func (r *requester) opened(inbox string) {
 			r.client.after(patience, func() { r.finish(job, nil) })
 		case job.flow != "":
 			r.setFlow(job, job.flow)
+		}
+	}
+}
+
+// fellSilent cancels the jobs whose deadline has passed since the node last answered; see abandon.
+func (r *requester) fellSilent() {
+	for _, job := range r.jobs {
+		if job.state == abandoned && job.sentIn != 0 && r.state == open {
+			r.sendCancel(job)
 		}
 	}
 }

@@ -41,6 +41,8 @@ type role interface {
 	outlastsRefusals() bool
 	// waiting reports that the session has not been open, or its node has been silent, for another watchInterval.
 	waiting()
+	// fellSilent reports that the node has stopped answering. The session stays as it is.
+	fellSilent()
 	// heard reports that the silence of an open session's node has ended.
 	heard()
 	// fail ends the role's work for good.

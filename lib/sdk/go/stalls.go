@@ -2,10 +2,10 @@
 
 // This file decides which jobs may have ended while they waited in the socket of a stalled worker.
 //
-// A job's event has the time that was left when the node wrote the event. If the process was stopped, the job may be long
-// over, and its revocation may lie further back in the socket. After such a stall, a worker therefore asks the node about
-// each job before the handler starts. The first positive answer shows that the worker has read everything from the time
-// of the stall.
+// A job's event has the time that was left when the node wrote the event. If the process or the network has stalled, the
+// job may be long over, and its revocation may lie further back in the socket. After such a stall, a worker therefore asks
+// the node about each job before the handler starts. The first positive answer shows that the worker has read everything
+// from the time of the stall.
 
 package ringpost
 
@@ -45,6 +45,9 @@ func (s *stalls) noteAwake(now time.Time) {
 	}
 	s.awakeAt = now
 }
+
+// noteSilence records a silence of the node, during which jobs may wait in the network.
+func (s *stalls) noteSilence() { s.latest++ }
 
 // pending returns the number of the stall that may have delayed the current event, or 0.
 func (s *stalls) pending() uint64 {

@@ -354,6 +354,8 @@ func (w *worker) patience() time.Duration {
 
 func (w *worker) outlastsRefusals() bool { return true }
 
+func (w *worker) fellSilent() { w.stalls.noteSilence() }
+
 func (w *worker) heard() { w.waited = 0 }
 
 func (w *worker) waiting() {

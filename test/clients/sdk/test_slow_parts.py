@@ -74,6 +74,43 @@ def test_a_silent_connection_stays_in_use_and_ends_the_search_when_it_speaks(lon
     assert [worker.runs(name) for name in (own, observed, late)] == [1] * 3
 
 
+def test_a_job_that_has_expired_in_the_network_does_not_start(lone):
+    node, = lone.cluster.nodes
+    proxy = only_path(lone, node)
+    worker, requester = lone.worker(node, slots=1, url=proxy.url), lone.requester(node)
+
+    proxy.refuses = True
+    with proxy.holding(DOWN):
+        expired = requester.start("q", "chunks:1:16:0", "timeout=1000")
+        assert requester.wait("error", expired)[0] == "DEADLINE_EXCEEDED"
+        wait_search(proxy)
+        # The revocation arrives well after the job.
+        proxy.bytes_per_s = 500
+    requester.expect(requester.start("q", "chunks:1:16:0", TIMEOUT), chunks(16))
+    assert worker.runs(expired) == 0
+
+
+def test_the_jobs_that_expire_on_their_way_to_a_silent_node_are_cancelled(lone):
+    """The node counts a job's time from its arrival. One job expires before the silence is noticed, and one afterwards."""
+    node, = lone.cluster.nodes
+    proxy, gate = only_path(lone, node), Gate()
+    worker, requester = lone.worker(node, slots=1), lone.requester(node, url=proxy.url)
+    held = lone.hold(requester, gate)
+
+    proxy.refuses = True
+    with proxy.holding(UP):
+        expired = [requester.start("q", "chunks:1:16:0", "timeout=2000")]
+        wait_search(proxy)
+        expired.append(requester.start("q", "chunks:1:16:0", "timeout=2000"))
+        assert [requester.wait("error", name)[0] for name in expired] == ["DEADLINE_EXCEEDED"] * 2
+    requester.expect(requester.start("other", "", verb="publish"), [])
+    last = requester.start("q", "chunks:1:16:0", TIMEOUT)
+    gate.open()
+    requester.expect(held, HELD)
+    requester.expect(last, chunks(16))
+    assert [worker.runs(name) for name in expired] == [0, 0]
+
+
 def test_a_silent_connection_ends_only_when_its_successor_has_logged_in(lone):
     node, = lone.cluster.nodes
     proxy, gate = only_path(lone, node), Gate()

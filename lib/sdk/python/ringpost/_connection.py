@@ -67,6 +67,9 @@ class Session(abc.ABC):
         """Returns since when the session has been closed or its node silent, on the monotonic clock, or else infinity."""
         return self.connection.silent_since if self.is_open else self.closed_at
 
+    def on_silent(self) -> None:
+        """Notes that the node has stopped answering. The session stays as it is."""
+
     def on_heard(self) -> None:
         """Sends what has waited for the end of the node's silence."""
 
@@ -316,6 +319,8 @@ class Connection:
             await socket.silent.wait()
             log.info("the node at %s:%d is silent; trying the nodes beside it", *socket.address)
             self.silent_since = time.monotonic()
+            for session in self._sessions:
+                session.on_silent()
             self._dialer.learn(socket)
             self._search = self.loop.create_task(self._redial())
             heard = self.loop.create_task(socket.heard.wait())

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Decides which jobs may have ended while they waited in the socket of a stalled worker.
 
-A job's event has the time that was left when the node wrote the event. If the process was stopped or its event loop
-was blocked, the job may be long over, and its revocation may lie further back in the socket. After such a stall, a
+A job's event has the time that was left when the node wrote the event. If the process, its event loop or the network
+has stalled, the job may be long over, and its revocation may lie further back in the socket. After such a stall, a
 worker therefore asks the node about each job before the handler starts. The first positive answer shows that the
 worker has read everything from the time of the stall.
 """
@@ -28,6 +28,10 @@ class Stalls:
         if now - self._awake_at > _STALL_S:
             self._latest += 1
         self._awake_at = now
+
+    def note_silence(self) -> None:
+        """Records a silence of the node, during which jobs may wait in the network."""
+        self._latest += 1
 
     def pending(self) -> int:
         """Returns the number of the stall that may have delayed the current event, or 0."""

@@ -615,6 +615,9 @@ class Worker(Session):
                 self._error = client_error(why, reason)
             self.abort()
 
+    def on_silent(self) -> None:
+        self._stalls.note_silence()
+
     def tick(self, now: float) -> None:
         self._stalls.note_awake()
         self.excess_bytes = sum(max(0, r.memory_bytes - WINDOW_BYTES) for r in self._responses.values() if r.ticket)
