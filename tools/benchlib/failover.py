@@ -3,7 +3,9 @@
 
 A full pool also meets a dead worker's host, a lossy cable and a dispatcher that stutters.
 """
+import concurrent.futures
 import contextlib
+import functools
 import json
 import shutil
 from pathlib import Path
@@ -26,6 +28,7 @@ SICK_PARTS = {'worker': "a worker's host dies", 'cable': 'a cable loses 30 %', '
 PARTS = [*(f'{fault}-{system}' for fault in FAULTS for system in ('ringpost', 'nats')),
          *(f'{fault}-{durability}' for fault in ('healthy', *POOL_FAULTS, *SICK_PARTS) for durability in DURABILITIES),
          *(f'fleet-{fault}' for fault in FAULTS)]
+POOLS_AT_ONCE = 4
 FLEET_CLIENTS, SMOKE_CLIENTS = 4000, 60
 PASSWORD = 'bench'
 DOOMED_HOST = '10.98.0.101'
@@ -57,11 +60,12 @@ nats-server carries core request/reply with a queue group, which promises no del
 Its servers and clients ping each second instead of every two minutes, and so notice a silent loss about as soon as Ringpost.
 Its requesters repeat an idempotent job after 2 s without a first chunk, up to three times.
 JetStream could keep the chunks by replicating each of them, and was not measured."""
-POOL_METHOD = """Three nodes each have a worker with four slots, and 40 callers that each submit one job after another.
+POOL_METHOD = f"""Three nodes each have a worker with four slots, and 40 callers that each submit one job after another.
 A job takes 0.1 to 1 s, so about 5 s of work is waiting at all times.
 Every third response has 1 MiB, every second job is idempotent, and the deadline is 30 s.
 After 10 s one node is lost, and the callers go on for another 20 s. All timers have their defaults, and no client dies.
-A job that is not idempotent fails if it was waiting in the lost node's memory queue, or for a caller at that node."""
+A job that is not idempotent fails if it was waiting in the lost node's memory queue, or for a caller at that node.
+The workers only sleep, so up to {POOLS_AT_ONCE} such pools share the machine, each with its own nodes and network."""
 POOL_FIGURES = {'slowest': 'slowest successful job, s', 'idempotent': 'failed idempotent jobs', 'failed': 'failed jobs'}
 SICK_METHOD = """The pool is that of the previous table, but the fault lasts, and the callers go on for 40 s.
 The rate is that of the last 10 s, as a share of what the slots of the remaining workers allow.
@@ -219,18 +223,31 @@ def add_arguments(parser):
                         help='the size of the fleet (default %(default)s)')
 
 
+def measure_part(args, name):
+    row, column = name.split('-')
+    if row == 'fleet':
+        return measure_fleet(args, column)
+    if row in SICK_PARTS:
+        return measure_sick_pool(args, row, column)
+    if column in DURABILITIES:
+        return measure_pool(args, row, column)
+    return measure_streams(args, row, column)
+
+
+def groups(parts):
+    """Returns lists of the parts that run at the same time."""
+    pools = [name for name in parts if name.split('-')[1] in DURABILITIES]
+    return [*([name] for name in parts if name not in pools),
+            *(pools[first:first + POOLS_AT_ONCE] for first in range(0, len(pools), POOLS_AT_ONCE))]
+
+
 def measure(args, found):
     common.require_root()
     found.add_peer('nats-server', args.nats_server, '--version')
     args.load = common.build_go('failoverload', args.build)
-    for name in args.parts * args.runs:
+    for group in groups(args.parts) * args.runs:
         found.wait_until_quiet()
-        row, column = name.split('-')
-        if row == 'fleet':
-            found.add(name, measure_fleet(args, column))
-        elif row in SICK_PARTS:
-            found.add(name, measure_sick_pool(args, row, column))
-        elif column in DURABILITIES:
-            found.add(name, measure_pool(args, row, column))
-        else:
-            found.add(name, measure_streams(args, row, column))
+        # Each part needs a process, because the namespaces are named after the process.
+        with concurrent.futures.ProcessPoolExecutor(len(group)) as processes:
+            for name, figures in zip(group, processes.map(functools.partial(measure_part, args), group)):
+                found.add(name, figures)

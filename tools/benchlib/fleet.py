@@ -58,7 +58,7 @@ class Part(typing.NamedTuple):
 PARTS = {
     'sizes': Part(('port', 'kernel', 'nats'), [*(Load(str(size), size) for size in SIZES), Load('light', rate=LIGHT_RATE)]),
     'remote': Part(('port', 'kernel'), [Load('remote')]),
-    'copying': Part(('port',), [Load('copying')]),
+    'copying': Part(('port',), [Load('copying'), *large_loads('copying-')]),
     'steered': Part(('kernel', 'nats'), [Load('steered')]),
     'one-shard': Part(('port',), [Load('one-shard', SPREAD_SIZE)], shards=1),
     'four-shards': Part(('port',), [Load('four-shards', SPREAD_SIZE)], shards=4),
@@ -66,7 +66,7 @@ PARTS = {
     'far': Part(('port', 'jumbo', 'kernel'), [*large_loads('far-'), Load('far-upload', LARGE_CLIENTS, job_bytes=1_000_000)]),
 }
 BASELINE = Part(('port',), [Load('baseline'), *large_loads('baseline-')])
-MAIN_LOADS = (str(USUAL_SIZE), 'baseline')
+MAIN_LOADS = (str(USUAL_SIZE), *(load.name for load in (*PARTS['large'].loads, *BASELINE.loads)))
 
 SERVERS = {'port': 'DPDK port', 'kernel': 'kernel sockets', 'nats': 'nats-server'}
 COLUMNS = {**SERVERS, **{f'tls-{server}': f'{heading}, TLS' for server, heading in SERVERS.items()}}
@@ -80,7 +80,7 @@ Each client has its own connection, without a login.
 The server has one CPU, and `ringperf fleet` polls on another.
 Ringpost's clients use the SDKs' sessions, and those of nats-server use request/reply with a queue group.
 With more cores, nats-server would spread that group over them, and Ringpost [its clients](#one-queue-on-several-shards).
-Only the closed loop of 512 clients runs for longer than two seconds.
+Only the closed loop of 512 clients and the large jobs at one node run for longer than two seconds.
 
 The CPU time is that of the whole server, whose shard sleeps as soon as it is idle.
 At the full rate, the latency is mostly the wait behind the other clients, so three rows have a light load in an open loop.
@@ -104,7 +104,9 @@ These rows have 1,024 clients and one queue, as above, and show how much work re
 The virtual cable has one receive queue, so one further shard passes all frames to and from the others, which a NIC's RSS would save."""
 LARGE = """These rows have 32 clients as above, and a response has the size of its job.
 The port has TSO and LRO, and the veth pair of the sockets also passes 64 KiB at once.
-The MTU is 1500, except in the column of jumbo frames, where it is 9000."""
+The MTU is 1500, except in the column of jumbo frames, where it is 9000.
+**In the port's columns, the generator copies the frames, as a NIC's DMA would,** whereas the sockets pay for their copies.
+The last rows show the port if the server has to make those copies too."""
 FAR = """The 16 requesters are at one node, and the 16 workers and their queue at another, so each body crosses the link once.
 **All clients use kernel sockets here,** because the generator has a single cable, and only the link differs between the columns.
 The CPU time is that of both nodes, which share one CPU.
@@ -127,6 +129,7 @@ TABLES = [
            Row('512 clients, the queue on another node, CPU time of both nodes, µs', 'remote', 'cpu', LOWER)], CONTESTS),
     Table('Large jobs', LARGE, LARGE_COLUMNS,
           [*large_rows({name: text for name, (text, _) in BODIES.items()}),
+           *large_rows({f'copying-{name}': text for name, (text, _) in BODIES.items()}, 'if the server copies the frames, µs'),
            *large_rows({f'baseline-{name}': text for name, (text, _) in BODIES.items()}, 'the build of `--baseline`, µs')],
           CONTESTS[:1]),
     Table('Large jobs across a link', FAR, FAR_COLUMNS,
@@ -311,7 +314,7 @@ def one_run(args, server, load, tls, has_shard_figures):
 
 def add_arguments(parser):
     parser.add_argument('--side-runs', type=common.bounded(int, 1, 10000), metavar='RUNS',
-                        help='fewer runs for all but the closed loop of 512 clients at one node')
+                        help='fewer runs for all but the closed loop of 512 clients and the large jobs at one node')
     parser.add_argument('--baseline', type=Path, metavar='DIR', help="also measure the port of this build folder's node")
 
 

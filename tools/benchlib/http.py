@@ -13,7 +13,7 @@ from harness.ports import free_port
 from . import ROOT, common, results, systems
 from .tables import LOWER, Contest, Row, Table
 
-SECONDS = 40
+RUNS, SECONDS = 5, 40
 SERVERS, FRONTS = 16, 4
 SERVICE_S, UTILIZATION = 0.1, 0.8
 QUEUE = 'pool'
