@@ -55,14 +55,17 @@ class Part(typing.NamedTuple):
     shards: int = 0    # if not 0, the node has so many shards, and the CPU time of each is measured
 
 
+SMALL_LOADS = [Load(str(size), size) for size in SIZES]
 PARTS = {
-    'sizes': Part(('port', 'kernel', 'nats'), [*(Load(str(size), size) for size in SIZES), Load('light', rate=LIGHT_RATE)]),
+    # The largest fleet comes last, because a virtual machine can stall while it hands freed memory back to its host.
+    'sizes': Part(('port', 'kernel', 'nats'), [*SMALL_LOADS[:-1], Load('light', rate=LIGHT_RATE), SMALL_LOADS[-1]]),
     'remote': Part(('port', 'kernel'), [Load('remote')]),
     'copying': Part(('port',), [Load('copying'), *large_loads('copying-')]),
     'steered': Part(('kernel', 'nats'), [Load('steered')]),
     'one-shard': Part(('port',), [Load('one-shard', SPREAD_SIZE)], shards=1),
     'four-shards': Part(('port',), [Load('four-shards', SPREAD_SIZE)], shards=4),
     'large': Part(('port', 'jumbo', 'kernel', 'nats'), large_loads()),
+    'single-frames': Part(('port', 'jumbo'), large_loads('single-frames-')),
     'far': Part(('port', 'jumbo', 'kernel'), [*large_loads('far-'), Load('far-upload', LARGE_CLIENTS, job_bytes=1_000_000)]),
 }
 BASELINE = Part(('port',), [Load('baseline'), *large_loads('baseline-')])
@@ -80,7 +83,7 @@ Each client has its own connection, without a login.
 The server has one CPU, and `ringperf fleet` polls on another.
 Ringpost's clients use the SDKs' sessions, and those of nats-server use request/reply with a queue group.
 With more cores, nats-server would spread that group over them, and Ringpost [its clients](#one-queue-on-several-shards).
-Only the closed loop of 512 clients and the large jobs at one node run for longer than two seconds.
+A run lasts two seconds, except in the closed loop of 512 clients.
 
 The CPU time is that of the whole server, whose shard sleeps as soon as it is idle.
 At the full rate, the latency is mostly the wait behind the other clients, so three rows have a light load in an open loop.
@@ -103,16 +106,24 @@ These rows have 1,024 clients and one queue, as above, and show how much work re
 **All shards share one CPU, so these are CPU times, and no rate on several cores was measured.**
 The virtual cable has one receive queue, so one further shard passes all frames to and from the others, which a NIC's RSS would save."""
 LARGE = """These rows have 32 clients as above, and a response has the size of its job.
-The port has TSO and LRO, and the veth pair of the sockets also passes 64 KiB at once.
+The runs of the first four rows have the full length, and the others last two seconds.
+Unless a row says otherwise, the port has TSO and LRO, and the veth pair of the sockets also passes 64 KiB at once.
 The MTU is 1500, except in the column of jumbo frames, where it is 9000.
+With those offloads, the cable carries 64 KiB whole whatever the MTU, so jumbo frames mainly help a NIC that lacks them.
 **In the port's columns, the generator copies the frames, as a NIC's DMA would,** whereas the sockets pay for their copies.
 The last rows show the port if the server has to make those copies too."""
 FAR = """The 16 requesters are at one node, and the 16 workers and their queue at another, so each body crosses the link once.
 **All clients use kernel sockets here,** because the generator has a single cable, and only the link differs between the columns.
 The CPU time is that of both nodes, which share one CPU.
-With TLS, the clients' connections and the link are encrypted."""
+With TLS, the clients' connections and the link are encrypted.
+The clients' sockets take most of the time, so the kind of link matters little."""
 LARGE_COLUMNS = {'port': 'DPDK port', 'jumbo': 'DPDK port, jumbo frames', 'kernel': 'kernel sockets', 'nats': 'nats-server'}
 FAR_COLUMNS = {'port': 'DPDK link', 'jumbo': 'DPDK link, jumbo frames', 'kernel': 'kernel sockets'}
+
+
+def bodies(prefix=''):
+    """Returns {the name of a load: its text} for large_loads(prefix)."""
+    return {prefix + name: text for name, (text, _) in BODIES.items()}
 
 
 def large_rows(loads, figure_text='CPU time for a job, µs'):
@@ -128,12 +139,13 @@ TABLES = [
              for text, figure, better in FIGURES if figure != 'rate'),
            Row('512 clients, the queue on another node, CPU time of both nodes, µs', 'remote', 'cpu', LOWER)], CONTESTS),
     Table('Large jobs', LARGE, LARGE_COLUMNS,
-          [*large_rows({name: text for name, (text, _) in BODIES.items()}),
-           *large_rows({f'copying-{name}': text for name, (text, _) in BODIES.items()}, 'if the server copies the frames, µs'),
-           *large_rows({f'baseline-{name}': text for name, (text, _) in BODIES.items()}, 'the build of `--baseline`, µs')],
+          [*large_rows(bodies()),
+           *large_rows(bodies('single-frames-'), 'without TSO and LRO, µs'),
+           *large_rows(bodies('copying-'), 'if the server copies the frames, µs'),
+           *large_rows(bodies('baseline-'), 'the build of `--baseline`, µs')],
           CONTESTS[:1]),
     Table('Large jobs across a link', FAR, FAR_COLUMNS,
-          large_rows({**{f'far-{name}': text for name, (text, _) in BODIES.items()}, 'far-upload': '1 MB with a response of 64 bytes'}),
+          large_rows({**bodies('far-'), 'far-upload': '1 MB with a response of 64 bytes'}),
           [Contest('DPDK against kernel sockets', 'port', ('kernel',))]),
     Table('One queue on several shards', SPREAD, {column: COLUMNS[column] for column in ('port', 'tls-port')},
           [Row("one shard: CPU time for a job, µs", 'one-shard', 'all-shards'),
@@ -227,8 +239,13 @@ def on_port(args, part, tls, mtu=1500):
     if part == 'remote':
         link_by_ports(cluster, mtu)
     # The generator reads one ring.
-    cluster.nodes[0].extra.setdefault('ports', []).append({'device': server_end, 'ipv4': f'{SERVER_ADDRESS}/24', 'rings': 1, 'mtu': mtu})
-    return running(cluster, [args.ringperf, 'fleet', '--device', client_end, '--ipv4', CLIENT_ADDRESS, '--mtu', mtu])
+    port = {'device': server_end, 'ipv4': f'{SERVER_ADDRESS}/24', 'rings': 1, 'mtu': mtu}
+    generator = [args.ringperf, 'fleet', '--device', client_end, '--ipv4', CLIENT_ADDRESS, '--mtu', mtu]
+    if part == 'single-frames':
+        port.update(tso='off', lro='off')
+        generator += ['--tso', 'off', '--lro', 'off']
+    cluster.nodes[0].extra.setdefault('ports', []).append(port)
+    return running(cluster, generator)
 
 
 @contextlib.contextmanager
@@ -314,7 +331,7 @@ def one_run(args, server, load, tls, has_shard_figures):
 
 def add_arguments(parser):
     parser.add_argument('--side-runs', type=common.bounded(int, 1, 10000), metavar='RUNS',
-                        help='fewer runs for all but the closed loop of 512 clients and the large jobs at one node')
+                        help='fewer runs for all but the closed loop of 512 clients and the part `large`')
     parser.add_argument('--baseline', type=Path, metavar='DIR', help="also measure the port of this build folder's node")
 
 
