@@ -366,7 +366,7 @@ static RP_INLINE void ack_only(struct tcp_conn *c, struct tseg *t, uint64_t now_
 	rp_list_push_front(&s->tseg_free, &t->link);
 	s->tseg_count--;
 	if (c->is_guest)
-		tcp_guest_released(c, t->payload->nb_segs);
+		tcp_guest_released(c, tcp_guest_charge(c, t));
 	c->sack_hint = NULL;
 	c->pipe = 0;
 	tcp_rack_newest(c, c->snd_nxt, t->xmit_ns, now_ns - t->xmit_ns);

@@ -5,6 +5,7 @@
 #include <cmocka.h>
 
 #include <base/util/mbuf.h>
+#include <base/util/rand.h>
 #include <net/tcp/guest.h>
 
 #include "wire.h"
@@ -78,13 +79,18 @@ static void put(struct peer *p, uint32_t offset, uint32_t length, uint32_t acked
 
 static struct peer *join(uint16_t window)
 {
+	/* Only a connection with SACK takes the fast paths for ACKs. */
+	static const uint8_t sack_permitted[] = {1, 1, 4, 2};
 	struct peer *p = &peers[peer_count];
 
 	*p = (struct peer){.port = (uint16_t)(PEER_PORT_FIRST + peer_count)};
 	peer_count++;
 	w->out_count = w->out_next = 0;
 	w->remote_port = p->port;
-	wire_send(w, &(struct wire_segment){.flags = SYN, .window = window});
+	wire_send(w, &(struct wire_segment){.flags = SYN,
+			     .window = window,
+			     .options = sack_permitted,
+			     .options_length = sizeof(sack_permitted)});
 	p->irs = wire_take(w)->seq;
 	put(p, 0, 0, 0, window);
 	assert_non_null(p->conn);
@@ -252,6 +258,41 @@ static void an_mbuf_counts_once_for_each_of_its_segments(void **state)
 	assert_int_equal(rp_tcp_guest_space(other->conn, 2 * MSS).mbufs, mbufs);
 }
 
+static void the_charge_stays_exact_through_any_acks_and_timeouts(void **state)
+{
+	static const uint8_t piece[3 * MSS];
+	struct peer *p = join(UINT16_MAX);
+	struct rp_rand rand = {1};
+	uint32_t sent = 0, acked = 0;
+
+	for (unsigned round = 0; round < 2000; round++) {
+		for (unsigned pieces = 1 + rp_rand_below(&rand, 3); pieces > 0; pieces--) {
+			uint32_t wanted = (1 + rp_rand_below(&rand, 6)) * MSS / 2;
+			uint32_t bytes = rp_tcp_guest_space(p->conn, wanted).bytes;
+			struct rte_mbuf *m;
+
+			if (bytes == 0)
+				break;
+			m = rp_mbuf_from(w->sim->host[0].payload_pool, piece, bytes);
+			assert_int_equal(
+				p->conn->transport->ops->send(p->conn, m, w->sim->now_ns), 0);
+			p->queued_bytes += bytes;
+		}
+		sim_poll(w->sim, 0);
+		if (rp_rand_below(&rand, 100) == 0)
+			wire_wait(w, 300 * RP_NS_PER_MS);
+		for (unsigned i = 0; i < w->out_count; i++)
+			sent = RP_MAX(sent, w->out[i].seq - (p->irs + 1) + w->out[i].length);
+		if (rp_rand_below(&rand, 4) == 0)
+			acked += rp_rand_below(&rand, sent - acked + 1);
+		else
+			acked = sent;
+		put(p, 0, 0, acked, UINT16_MAX);
+		assert_null(rp_tcp_check(w->sim->host[0].stack));
+	}
+	assert_true(acked > 1000 * MSS);
+}
+
 static void old_holes_give_way_to_a_new_one(void **state)
 {
 	const uint32_t segments = OOO_MBUFS / 4;
@@ -281,6 +322,8 @@ int main(void)
 			the_guests_of_one_user_leave_mbufs_to_another, setup, teardown),
 		cmocka_unit_test_prestate_setup_teardown(
 			an_mbuf_counts_once_for_each_of_its_segments, setup, teardown, &w),
+		cmocka_unit_test_prestate_setup_teardown(
+			the_charge_stays_exact_through_any_acks_and_timeouts, setup, teardown, &w),
 		cmocka_unit_test_setup_teardown(old_holes_give_way_to_a_new_one, setup, teardown),
 	};
 
