@@ -154,6 +154,8 @@ static void input_unacceptable(struct tcp_conn *c, const struct tcp_segment_in *
 		tcp_challenge_ack(c, now_ns); /* for any sequence number (RFC 5961 section 4.2) */
 		return;
 	}
+	if (in->length == 0)
+		tcp_count_late_dsack(c, in);
 	if (in->length > 0 || in->flags & TCP_FIN) {
 		/* This is probably a retransmission after a lost ACK. */
 		if (old)
@@ -320,6 +322,7 @@ static void input_conn(struct tcp_conn *c, struct tcp_segment_in *in, uint64_t n
 			 * to prevent an ACK loop.
 			 */
 			if (in->length == 0) {
+				tcp_count_late_dsack(c, in);
 				tcp_challenge_ack(c, now_ns);
 				return;
 			}

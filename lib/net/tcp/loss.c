@@ -406,6 +406,29 @@ static void sack_block(
 	}
 }
 
+/* The first block is a D-SACK if it lies below the ACK number or inside the second (RFC 2883). */
+static bool has_dsack(const struct tcp_conn *c, const struct tcp_segment_in *in)
+{
+	const struct tcp_range *b = in->opt.sack;
+
+	if (in->opt.sack_count == 0 || !rp_seq_lt(b[0].start, b[0].end) ||
+		b[0].end - b[0].start > c->snd_wnd_max)
+		return false;
+	if (rp_seq_leq(b[0].end, in->ack))
+		return true;
+	return in->opt.sack_count > 1 && rp_seq_geq(b[0].start, b[1].start) &&
+	       rp_seq_leq(b[0].end, b[1].end);
+}
+
+void tcp_count_late_dsack(struct tcp_conn *c, const struct tcp_segment_in *in)
+{
+	bool is_plausible =
+		rp_seq_leq(in->ack, c->snd_nxt) && rp_seq_geq(in->ack, c->snd_una - c->snd_wnd_max);
+
+	if (is_plausible && has_dsack(c, in))
+		c->stat_losses--;
+}
+
 void tcp_sack_input(struct tcp_conn *c, const struct tcp_segment_in *in, struct tcp_ack_result *r,
 	uint64_t now_ns)
 {
@@ -415,14 +438,7 @@ void tcp_sack_input(struct tcp_conn *c, const struct tcp_segment_in *in, struct 
 
 	if (!(c->flags & TCPF_SACK) || in->opt.sack_count == 0)
 		return;
-	/*
-	 * The first block is a D-SACK if it lies below the ACK number or inside the second block
-	 * (RFC 2883).
-	 */
-	if (rp_seq_lt(b[0].start, b[0].end) && b[0].end - b[0].start <= c->snd_wnd_max &&
-		(rp_seq_leq(b[0].end, in->ack) ||
-			(in->opt.sack_count > 1 && rp_seq_geq(b[0].start, b[1].start) &&
-				rp_seq_leq(b[0].end, b[1].end)))) {
+	if (has_dsack(c, in)) {
 		r->dsack = dsack_is_new(c, in);
 		if (r->dsack)
 			dsack_received(c, &b[0], now_ns);

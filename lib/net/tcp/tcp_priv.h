@@ -1058,6 +1058,12 @@ void tcp_rack_delivered(
 	struct tcp_conn *c, const struct tseg *t, struct tcp_ack_result *r, uint64_t now_ns);
 
 /**
+ * Corrects the count of losses by the D-SACK of a pure ACK that later segments have overtaken. TCP
+ * discards such an ACK, so reordering would otherwise look like loss.
+ */
+void tcp_count_late_dsack(struct tcp_conn *c, const struct tcp_segment_in *in);
+
+/**
  * Applies the SACK blocks of a segment to the send queue, handles a D-SACK block, and adds the
  * results to *r.
  */
