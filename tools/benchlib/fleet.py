@@ -88,6 +88,7 @@ A run lasts two seconds, except in the closed loop of 512 clients.
 The CPU time is that of the whole server, whose shard sleeps as soon as it is idle.
 At the full rate, the latency is mostly the wait behind the other clients, so three rows have a light load in an open loop.
 Each of those jobs wakes the server, which then costs more than the job itself.
+A virtual machine's CPU can stop for 0.1 s, even for a real-time thread, which then sets the p99 of that run.
 In the last row, the clients' node passes each job over a link of the column's kind, and both nodes share the CPU."""
 BIAS = """Neither virtual cable divides the work as a NIC does, so these rows show how much that matters with 512 clients.
 
