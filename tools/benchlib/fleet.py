@@ -57,7 +57,7 @@ class Part(typing.NamedTuple):
 
 SMALL_LOADS = [Load(str(size), size) for size in SIZES]
 PARTS = {
-    # The largest fleet comes last, because a virtual machine can stall while it hands freed memory back to its host.
+    # The largest fleet comes last, because a virtual machine's CPU has often stalled in the seconds after that load.
     'sizes': Part(('port', 'kernel', 'nats'), [*SMALL_LOADS[:-1], Load('light', rate=LIGHT_RATE), SMALL_LOADS[-1]]),
     'remote': Part(('port', 'kernel'), [Load('remote')]),
     'copying': Part(('port',), [Load('copying'), *large_loads('copying-')]),
@@ -107,7 +107,7 @@ These rows have 1,024 clients and one queue, as above, and show how much work re
 **All shards share one CPU, so these are CPU times, and no rate on several cores was measured.**
 The virtual cable has one receive queue, so one further shard passes all frames to and from the others, which a NIC's RSS would save."""
 LARGE = """These rows have 32 clients as above, and a response has the size of its job.
-The runs of the first four rows have the full length, and the others last two seconds.
+A run of the first four rows lasts as long as `--seconds` says, and any other run lasts two seconds.
 Unless a row says otherwise, the port has TSO and LRO, and the veth pair of the sockets also passes 64 KiB at once.
 The MTU is 1500, except in the column of jumbo frames, where it is 9000.
 With those offloads, the cable carries 64 KiB whole whatever the MTU, so jumbo frames mainly help a NIC that lacks them.
