@@ -161,7 +161,8 @@ struct rp_conn_sent {
 	 */
 	uint32_t losses;
 	/**
-	 * The *openers*, which are the packets that end an idle time, and their retransmissions.
+	 * The *openers*, which are the small packets that end an idle time, and their
+	 * retransmissions, except those that the peer reports as duplicates.
 	 */
 	uint32_t openers, opener_losses;
 };

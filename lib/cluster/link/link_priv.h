@@ -64,8 +64,11 @@
 #define LINK_HOLD_CHECK_NS (100 * RP_NS_PER_MS)
 /* The first cluster version at which every peer knows RP_LINK_REFUSAL_LOSSY. */
 #define LINK_LOSSY_VERSION 9
-/* A link that may be losing packets sends this many times as many PINGs, to get samples. */
-#define LINK_LOSS_PING_FACTOR 5
+/*
+ * A link that may be losing packets sends this many times as many PINGs, to get samples. Their
+ * interval is not a round number, so they do not keep step with the bursts of a user's timer.
+ */
+#define LINK_LOSS_PING_FACTOR 7
 /* Damaged bytes are reported for this long, which is far longer than a hold-down. */
 #define LINK_DAMAGE_REPORT_NS (600 * RP_NS_PER_S)
 /* The monitor of path i is the link with the index LINK_MONITOR_FIRST + i. */

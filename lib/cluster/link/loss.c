@@ -45,7 +45,7 @@ static bool is_congested(const struct link_loss *loss, uint64_t bytes, uint64_t 
 	/* A bad cable stalls TCP, or shows in the quieter direction of the link. */
 	if (bytes >= BUSY_BYTES_PER_S * elapsed_ns / RP_NS_PER_S)
 		return true;
-	/* A burst that overflows a buffer keeps its first packet. A cable spares no packet. */
+	/* A buffer drops the packets of bursts. A cable also drops those between the bursts. */
 	return loss->openers >= OPENERS_MIN &&
 	       loss->openers_lost < OPENERS_LOST_SHARE * loss->openers;
 }
@@ -58,6 +58,7 @@ static void loss_sample(struct link_line *line, struct rp_conn_sent sent, uint64
 	uint64_t elapsed_ns = now_ns - loss->sampled_ns;
 	float packets = (float)(sent.packets - before.packets);
 	float lost = (float)(int32_t)(sent.losses - before.losses);
+	float openers_lost = (float)(int32_t)(sent.opener_losses - before.opener_losses);
 	float decay = loss->notice_score > 0 ? SUM_DECAY : 0;
 
 	loss->sent = sent;
@@ -68,8 +69,7 @@ static void loss_sample(struct link_line *line, struct rp_conn_sent sent, uint64
 	loss->packets = loss->packets * decay + packets;
 	loss->lost = loss->lost * decay + lost;
 	loss->openers = loss->openers * decay + (float)(sent.openers - before.openers);
-	loss->openers_lost =
-		loss->openers_lost * decay + (float)(sent.opener_losses - before.opener_losses);
+	loss->openers_lost = loss->openers_lost * decay + openers_lost;
 	loss->notice_score = score_add(
 		loss->notice_score, lost - NOTICE_SHARE * packets, NOTICE_STEP, NOTICE_SCORE_MAX);
 	if (loss->notice_score == 0 || loss->notice_score >= NOTICE_SCORE)

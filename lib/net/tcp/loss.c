@@ -325,6 +325,7 @@ static void dsack_received(struct tcp_conn *c, const struct tcp_range *block, ui
 
 	tcp_stack_of(c)->counters->dsack_rx++;
 	c->stat_losses--;
+	c->stat_opener_losses -= block->start == c->opener_seq;
 	if (c->flags & TCPF_TLP_OUT && c->flags & TCPF_TLP_RTX && block->end == c->tlp_end) {
 		c->flags &= ~(TCPF_TLP_OUT | TCPF_TLP_RTX); /* the probe was not needed */
 		return;

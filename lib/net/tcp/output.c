@@ -188,7 +188,7 @@ static uint8_t out_flags(const struct tcp_conn *c, const struct tseg *t)
 static inline void out_account_new(
 	struct tcp_conn *c, struct tseg *next, uint32_t span, uint32_t bytes)
 {
-	if (c->snd_una == c->snd_nxt) {
+	if (c->snd_una == c->snd_nxt && bytes <= c->mss / 2U) {
 		c->stat_openers++;
 		c->opener_seq = c->snd_nxt;
 	}

@@ -144,7 +144,7 @@ def test_full_rate_stays(wired):
 @pytest.mark.long
 @pytest.mark.parametrize("load", [BURSTS, BULK], ids=["bursts", "bulk"])
 @pytest.mark.parametrize("senders", [1, 3], ids=["one_sender", "incast"])
-@pytest.mark.parametrize("buffer_kib", [8, 20])
+@pytest.mark.parametrize("buffer_kib", [4, 8, 20])
 def test_overflowing_buffer_stays(wired, buffer_kib, senders, load):
     need("tc")
     cluster = wired(1 + senders)
