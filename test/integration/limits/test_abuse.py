@@ -153,6 +153,7 @@ def test_floods(start, seconds):
     assert attacks.memory(node, "VmHWM") - before <= BUDGET + NATS_BUDGET or build.is_sanitized()
     for n, offset in zip(c.nodes, offsets):
         # Replication and the links log every change of a peer's state. The links also name the source of the flood.
-        lines = [line for line in n.log_text()[offset:].splitlines() if "many handshakes fail" not in line]
+        lines = [line for line in n.log_text()[offset:].splitlines()
+                 if "many handshakes fail" not in line and "failed link handshakes were not logged" not in line]
         assert not [line for line in lines if "[repl]" in line or ("[link]" in line and "refused" not in line)]
         assert n.stat("repl_peers_online") == n.stat("link_bundles_up") == 1
