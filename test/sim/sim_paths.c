@@ -111,13 +111,16 @@ static void on_timer(void *ctx, uint64_t id)
 
 /* ---- observations ---- */
 
+static struct rp_links *lead_of(unsigned node)
+{
+	return rp_datapath_links(sim_datapath(run.sim, node, sim_shards(run.sim, node) > 1));
+}
+
 static struct rp_link_info bundle_of(unsigned node)
 {
-	unsigned lead = sim_shards(run.sim, node) > 1;
 	struct rp_link_info info = {0};
 
-	rp_links_info(
-		rp_datapath_links(sim_datapath(run.sim, node, lead)), sim_node_id(1 - node), &info);
+	rp_links_info(lead_of(node), sim_node_id(1 - node), &info);
 	return info;
 }
 
@@ -281,11 +284,17 @@ static void standby_fails(void)
 /* A lossy path is still better than the fallback. */
 static void only_a_lossy_path_is_left(void)
 {
+	uint64_t start_ns, failed_dials;
+
 	begin(__func__, (struct sim_options){0});
 	switch_loses(1, 0.05);
 	run_ms(10000);
 	switch_loses(0, 1);
-	CHECK(moves_within(1, 3000));
+	start_ns = sim_now(run.sim);
+	CHECK(moves_within(1, 10000));
+	/* A dial that loses a SYN fails, which costs up to a second. */
+	failed_dials = rp_links_counters(lead_of(0))->incomplete;
+	CHECK(sim_now(run.sim) - start_ns <= (2 + failed_dials) * RP_NS_PER_S);
 	end(false);
 }
 
