@@ -153,6 +153,16 @@ static inline bool state_has_leavers(const struct state *s)
 	       !rp_list_empty(&s->replies.returned);
 }
 
+/**
+ * Returns true if the state has work left that a transfer or a handover would forget. The delivery
+ * state has no place for a departed consumer's messages, or for the jobs that are yet to be
+ * doubted.
+ */
+static inline bool state_is_unsettled(const struct state *s)
+{
+	return state_has_leavers(s) || rp_list_walk_has_next(&s->backlog.review);
+}
+
 /** Returns a hash of a message key or a uuid that clients cannot predict. */
 static inline uint64_t state_hash(const struct state *s, struct rp_span key)
 {

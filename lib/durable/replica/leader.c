@@ -402,8 +402,7 @@ static void quiesce(struct durable_queue *dq)
 	if (s->phase == PHASE_SERVING)
 		leader->quiesce_ns = now_of(dq) + QUIESCE_NS;
 	state_set_phase(s, PHASE_QUIESCING);
-	/* The delivery state has no place for the messages of a closed consumer. */
-	if (state_has_leavers(s))
+	if (state_is_unsettled(s))
 		return;
 	/* The freeze would record the recent deliveries regardless of the work budget. */
 	marks_step(s);

@@ -1132,9 +1132,9 @@ static void copy_step(struct rp_queues *qs, struct transfer *t)
 		send_signal(qs, queue_hash(q), t->to.node, FRAME_SYNC, t->to.id);
 		return;
 	}
-	/* The delivery state has no place for open calls, or for a closed consumer's messages. */
+	/* The delivery state has no place for open calls. */
 	if (t->stage == TRANSFER_SYNCED && t->state->call_count == 0 &&
-		!state_has_leavers(t->state))
+		!state_is_unsettled(t->state))
 		stop_and_grant(qs, t);
 }
 
