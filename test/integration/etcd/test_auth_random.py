@@ -132,6 +132,8 @@ class Run:
             self.call(pb.AuthUserGrantRoleRequest(user="root", role="root"))
         if self.call(pb.AuthEnableRequest(), self.root()):
             self.enabled = True
+            # Until a connection has had a user, Ringpost refuses a stranger's txn without checking its form, unlike etcd.
+            self.call(pb.AuthUserListRequest(), self.root())
 
     def step(self):
         what = self.r.random()
