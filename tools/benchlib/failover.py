@@ -79,8 +79,7 @@ FLEET_METHOD = f"""{FLEET_CLIENTS:,} Go clients connect to three nodes with TLS 
 Half of the jobs stream a chunk each second, and the others are idempotent and silent.
 The dispatcher is then lost, so a third of the clients must connect again, and all jobs must be rejoined.
 The clients run in one process, and share the machine's CPUs with the nodes.
-On two CPUs, that process stalls for seconds and drops healthy connections too, which probably causes the failures.
-[The sizing guide](../how-to/sizing.md#three-or-five-appliances) gives the largest fleet that lost no job."""
+[The sizing guide](../how-to/sizing.md#three-or-five-appliances) has advice for larger fleets."""
 FLEET_FIGURES = {'failed': 'failed jobs', 'repeated': 'repeated runs of idempotent jobs', 'pause': 'longest pause of a stream, s'}
 TABLES = [
     Table('The loss of a node', METHOD, {'ringpost': 'Ringpost', 'nats': 'nats-server'},
