@@ -11,7 +11,7 @@ import pytest
 from clients.programs import DOWNLOADS
 from clients.sdk.drivers import DRIVERS, Gate, Requester, Worker, chunks
 from clients.sdk.proxy import UP, Proxy
-from harness import toolchains
+from harness import faults, toolchains
 from harness.certificates import Authority
 from harness.cluster import Cluster
 from harness.common import WAIT_S, need_root, run, wait_until
@@ -226,7 +226,10 @@ def test_a_crowd_returns_after_a_restart(enter, start, ca):
 
     node.kill()
     print(file=crowd.stdin, flush=True)
-    node.start()
+    # A node that is not ready yet refuses a login after the handshake, so the whole crowd arrives afterwards.
+    with faults.frozen(crowd):
+        node.start()
+        wait_until("the node is ready", lambda: node.log_text().count("ready: caught up") == 2)
     assert int(crowd.stdout.readline()) == clients
     assert node.stat("nats_handshakes") <= 1.5 * clients
     assert node.stat("auth_hashes") <= 3 * users
