@@ -82,7 +82,7 @@ def test_memory_stays_flat_while_connections_open_and_close(node, first, then):
 
 
 @pytest.mark.timing
-@pytest.mark.parametrize("size", ["s", "m", "l"])
+@pytest.mark.parametrize("size", ["s", "m"])
 def test_etcdctl_check_perf_passes_wherever_etcd_passes(node, enter, size):
     def passes(endpoint):
         r = run("etcdctl", "--endpoints", endpoint, "check", "perf", "--load", size, status=None, timeout=300)
@@ -90,3 +90,17 @@ def test_etcdctl_check_perf_passes_wherever_etcd_passes(node, enter, size):
         return re.findall(r"PASS|FAIL", r.stdout + r.stderr)[-1:] == ["PASS"]
 
     assert passes(node.client) or not passes(enter(Etcd()).client)
+
+
+@pytest.mark.timing
+def test_a_node_carries_the_large_load_of_check_perf_wherever_etcd_does(node, enter):
+    """etcdctl often sends too slowly to pass its own load `l` (etcd's issue 13455), so this test offers the next load."""
+    writes_per_s_of_l = 0.9 * 8000
+
+    def carries(endpoint):
+        r = run("etcdctl", "--endpoints", endpoint, "check", "perf", "--load", "xl", status=None, timeout=300)
+        report = r.stdout + r.stderr
+        is_prompt = "PASS: Slowest" in report and "PASS: Stddev" in report and "too many errors" not in report
+        return is_prompt and int(re.search(r"(\d+) writes/s", report)[1]) > writes_per_s_of_l
+
+    assert carries(node.client) or not carries(enter(Etcd()).client)
