@@ -154,9 +154,8 @@ static inline bool state_has_leavers(const struct state *s)
 }
 
 /**
- * Returns true if the state has work left that a transfer or a handover would forget. The delivery
- * state has no place for a departed consumer's messages, or for the jobs that are yet to be
- * doubted.
+ * Returns true if the state has work left that a transfer or a handover would forget: the messages
+ * of a departed consumer, or a review of the backlog, such as that of backlog_doubt_jobs().
  */
 static inline bool state_is_unsettled(const struct state *s)
 {

@@ -226,7 +226,7 @@ def test_a_crowd_returns_after_a_restart(enter, start, ca):
 
     node.kill()
     print(file=crowd.stdin, flush=True)
-    # A node that is not ready yet refuses a login after the handshake, so the whole crowd arrives afterwards.
+    # Hold the crowd until the node is ready, because an earlier login is refused and costs a second handshake.
     with faults.frozen(crowd):
         node.start()
         wait_until("the node is ready", lambda: node.log_text().count("ready: caught up") == 2)
