@@ -9,7 +9,7 @@
 /** The oldest cluster version at which this release can run. */
 #define RP_CLUSTER_VERSION_MIN 5
 /** The version of this release's own formats. */
-#define RP_CLUSTER_VERSION_MAX 9
+#define RP_CLUSTER_VERSION_MAX 10
 /** The version of every new cluster, until all its founders have published theirs. */
 #define RP_CLUSTER_VERSION_FIRST 5
 /** The oldest release whose clusters this release can read. */
