@@ -658,6 +658,10 @@ void rp_catalog_resolve(
 	if (own && own->key.kind == RP_DEFINITION_QUEUE) {
 		merge_definition(out, own);
 		out->policy.is_stream = own->subjects != NULL;
+		/*
+		 * A JetStream client always chooses the storage, and only memory leaves no field.
+		 */
+		out->policy.sets_durability = own->has_stream_options;
 		out->policy.is_being_removed = own->is_being_removed;
 	}
 	/* A pattern such as "*" must not make a temporary queue durable. Only a quota applies. */

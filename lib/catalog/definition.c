@@ -265,6 +265,7 @@ static bool parse_member(struct rp_definition *d, struct rp_queue_policy *p, con
 			error, "%s: a pattern cannot be a NATS stream; name one queue", name);
 	if (strcmp(name, "subjects") == 0)
 		return parse_subjects(d, value, at, error);
+	d->has_stream_options = true;
 	return json_is_object(value) ||
 	       rp_definition_fail(
 		       error, "stream: expected an object with options of a NATS stream");

@@ -61,7 +61,9 @@ struct rp_definition {
 	/** An object with the settings of `value` that have no effect in this version, or NULL. */
 	struct json_t *ignored;
 	uint32_t subject_count; /**< The number of `filters`, or else of `subjects`. */
-	bool is_being_removed;	/**< The value has RP_DEFINITION_REMOVING. */
+	/** The value has `stream`, which the JetStream API always writes. */
+	bool has_stream_options;
+	bool is_being_removed; /**< The value has RP_DEFINITION_REMOVING. */
 	/**
 	 * The values of the fields in `set`, in their order, and then the strings. Most definitions
 	 * set few fields, and a whole struct rp_queue_policy would double their size.

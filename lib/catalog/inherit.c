@@ -249,6 +249,9 @@ static void inherit(
 	visit_sources(&s, queue);
 	if (s.work_left < 0)
 		raise_storage(&out->policy, &on_disk);
+	/* Without the inheritance, the queue would be on disk too. */
+	if (out->policy.durability == RP_QUEUE_REPLICATED && rp_queue_policy_is_automatic(&own))
+		out->policy.durability = RP_QUEUE_DISK;
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(fields); i++) {
 		const struct rp_queue_field *f = &rp_queue_fields[fields[i]];
 

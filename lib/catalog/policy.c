@@ -148,6 +148,15 @@ bool rp_queue_field_check(const struct rp_queue_field *f, const struct rp_queue_
 	return true;
 }
 
+struct rp_queue_policy rp_queue_policy_with_storage(const struct rp_queue_policy *p)
+{
+	struct rp_queue_policy stored = *p;
+
+	if (rp_queue_policy_is_automatic(p))
+		stored.durability = RP_QUEUE_DISK;
+	return stored;
+}
+
 unsigned rp_queue_policy_copies(const struct rp_queue_policy *p, unsigned nodes)
 {
 	unsigned copies = RP_MAX(p->copies, p->min_copies);

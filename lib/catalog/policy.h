@@ -115,6 +115,20 @@ bool rp_queue_field_check(const struct rp_queue_field *f, const struct rp_queue_
 	char error[RP_FIELD_ERROR_BYTES]);
 
 /**
+ * Returns true if no source of the settings chooses the durability. In Raft mode, a queue with such
+ * a policy is *automatic*: the queue goes to disk with its first message or task.
+ */
+static inline bool rp_queue_policy_is_automatic(const struct rp_queue_policy *p)
+{
+	return p->durability == RP_QUEUE_MEMORY && !p->sets_durability;
+}
+
+/**
+ * Returns a policy with the storage that a message gets in Raft mode, even in an automatic queue.
+ */
+struct rp_queue_policy rp_queue_policy_with_storage(const struct rp_queue_policy *p);
+
+/**
  * Returns the number of copies that a policy asks for, which is 1 for a memory queue.
  *
  * @param nodes The number of voting nodes, on which the default number depends.

@@ -40,6 +40,7 @@ struct rp_durable *rp_durable_create(struct rp_queues *qs, const struct rp_durab
 
 	RP_ASSERT(d != NULL);
 	d->qs = qs;
+	d->crowded_ns = RP_NEVER;
 	rp_list_init(&d->queues);
 	store_init(&d->store, qs, config, ops, ctx);
 	qs->journal = &durable_journal_ops;
@@ -116,6 +117,21 @@ static void review_sizes(struct rp_durable *d)
 	}
 }
 
+/* Gives the empty automatic queues a step, in which they can end early. */
+static void review_queue_limit(struct rp_durable *d)
+{
+	struct rp_list *node;
+
+	if (!is_at_queue_limit(d))
+		return;
+	rp_list_foreach (node, &d->queues) {
+		const struct durable_queue *dq = durable_queue_of(node);
+
+		if (dq->leader && copy_message_count(dq->copy) == 0 && has_automatic_policy(dq))
+			wake_now(dq);
+	}
+}
+
 struct rp_durable_vitals rp_durable_vitals(struct rp_durable *d, uint64_t now_ns)
 {
 	struct store *store = &d->store;
@@ -132,6 +148,7 @@ struct rp_durable_vitals rp_durable_vitals(struct rp_durable *d, uint64_t now_ns
 	vitals.total_memory_bytes = space.total.memory_bytes;
 	vitals.free = space.free;
 	review_sizes(d);
+	review_queue_limit(d);
 	return vitals;
 }
 

@@ -19,11 +19,8 @@
 
 /* A tenant's outcomes may always take this fraction of the disk's overdraft. */
 #define SPARE_DIVISOR 16
-
-static bool is_at_queue_limit(const struct rp_durable *d)
-{
-	return d->queue_count >= d->settings.queues_max;
-}
+/* A put that waits for a place among the durable queues tries again after this time. */
+#define CROWDED_RETRY_NS (50 * RP_NS_PER_MS)
 
 static bool has_epoch_ended(const struct durable_queue *dq)
 {
@@ -96,34 +93,97 @@ static enum route route(struct rp_queues *qs, struct queue *q, enum claim need, 
 	return route_by_record(q->durable, node, refusal);
 }
 
-/*
- * Implements journal_ops.on_policy, which reacts to the policy of a queue that this node
- * dispatches. A leader notes the storage that the policy now asks for. A memory queue starts its
- * conversion, unless the shard has reached its limit on durable queues.
- */
-static void on_policy(struct state *s)
+/* Starts the conversion of a memory queue, unless the shard has reached its limit on queues. */
+static void start_conversion(struct state *s)
 {
 	struct rp_durable *d = s->qs->durable;
-	struct queue *q = s->queue;
 
-	if (q->durable) {
-		if (q->durable->leader)
-			q->durable->leader->wanted = record_wanted(q->durable);
-		return;
-	}
-	if (q->ownership != OWNERSHIP_LOCAL)
+	if (s->queue->ownership != OWNERSHIP_LOCAL)
 		return;
 	/* Until the shard is ready, it does not know its limit. */
 	if (!d->ready || !is_at_queue_limit(d))
-		lifecycle_adopt(d, q);
+		lifecycle_adopt(d, s->queue);
+}
+
+/*
+ * Implements journal_ops.on_policy, which reacts to the policy of a queue that this node
+ * dispatches. A leader notes the storage that the policy now asks for. A memory queue starts its
+ * conversion, for which an automatic queue needs a message or a task.
+ */
+static void on_policy(struct state *s)
+{
+	struct durable_queue *dq = s->queue->durable;
+
+	if (dq && dq->leader)
+		dq->leader->wanted = record_wanted(dq);
+	else if (!dq && (!s->is_automatic || s->backlog.log.live > s->backlog.job_count))
+		start_conversion(s);
+}
+
+/* Returns true if enough nodes have a disk that can take an automatic queue's first message. */
+static bool has_enough_disks(const struct state *s, uint64_t bytes)
+{
+	const struct rp_durable *d = s->qs->durable;
+	const struct rp_queue_policy policy = rp_queue_policy_with_storage(s->policy);
+	unsigned copies = rp_queue_policy_copies(&policy, d->settings.node_count);
+	unsigned needed = policy.min_copies ?: copies / 2 + 1;
+	unsigned full = 0;
+
+	for (uint32_t i = 0; i < d->settings.node_count; i++) {
+		uint64_t node = d->settings.nodes[i];
+
+		if (node == s->qs->config.node)
+			full += d->store.disk.failed || disk_is_full(&d->store, bytes);
+		else
+			full += place_has(d, node, RP_PLACE_FULL);
+	}
+	return full == 0 || d->settings.node_count - full >= needed;
+}
+
+/* Makes a put wait while empty automatic queues end. Returns RP_Q_STALL, or a refusal at last. */
+static enum rp_qstatus await_place(const struct state *s)
+{
+	struct rp_durable *d = s->qs->durable;
+
+	d->crowded_ns = RP_MIN(d->crowded_ns, s->qs->now_ns);
+	if (s->qs->now_ns >= d->crowded_ns + s->qs->config.dead_after_ns)
+		return RP_Q_DURABLE_LIMIT;
+	queue_wake_by(s->qs, s->queue, s->qs->now_ns + CROWDED_RETRY_NS);
+	return RP_Q_STALL;
+}
+
+/*
+ * Returns RP_Q_OK if a put may convert an automatic queue now. A conversion that is bound to end in
+ * a refusal does not start, so the queue's jobs stay independent of Raft and of the disks.
+ */
+static enum rp_qstatus check_conversion(const struct state *s, uint64_t bytes, enum memory_use use)
+{
+	const struct rp_durable *d = s->qs->durable;
+	const struct rp_quota *quota = s->policy->quota;
+
+	if (use == MEMORY_NEW_WORK && quota &&
+		rp_quota_refuses(quota, RP_QUOTA_disk_bytes, (int64_t)bytes))
+		return RP_Q_QUOTA_DISK;
+	/* Until the shard is ready, it knows neither the disks nor its limit. */
+	if (!d->ready)
+		return RP_Q_OK;
+	if (!has_enough_disks(s, bytes))
+		return RP_Q_DISK_FULL;
+	return is_at_queue_limit(d) ? await_place(s) : RP_Q_OK;
 }
 
 static enum rp_qstatus admit(
 	struct state *s, uint64_t bytes, uint64_t memory_bytes, enum memory_use use)
 {
-	/* The limit on durable queues may have prevented the conversion so far. */
-	if (!s->queue->durable)
-		on_policy(s);
+	/* The queue is automatic, or the limit on durable queues has prevented the conversion. */
+	if (!s->queue->durable) {
+		enum rp_qstatus status =
+			s->is_automatic ? check_conversion(s, bytes, use) : RP_Q_OK;
+
+		if (status != RP_Q_OK)
+			return status;
+		start_conversion(s);
+	}
 	return serve_admit(s, bytes, memory_bytes, use);
 }
 

@@ -5,7 +5,7 @@ lib_durable = static_library('rp_durable',
 	'store/store.c', 'store/window.c', 'replica/backpressure.c',
 	'replica/commit.c', 'replica/copy_set.c', 'replica/election.c', 'replica/follower.c', 'replica/frames.c', 'replica/handover.c',
 	'replica/inbox.c', 'replica/leader.c', 'replica/lifecycle.c', 'replica/load.c', 'replica/loss.c', 'replica/place.c', 'replica/record.c',
-	'replica/refill.c', 'replica/remote.c', 'replica/repair.c', 'replica/serve.c', 'replica/space.c',
+	'replica/refill.c', 'replica/remote.c', 'replica/repair.c', 'replica/serve.c', 'replica/space.c', 'replica/transient.c',
 	'placement/intent.c', 'placement/placement.c', 'placement/plan.c', 'placement/registry.c', 'placement/safety.c',
 	'describe.c', 'durable.c', 'files.c', 'hooks.c', 'survey.c',
 	# The checksums use the CRC32 instruction, which DPDK requires anyway.

@@ -388,7 +388,6 @@ static void describe_state(struct state *s, struct rp_queue_info *info)
 		info->refuses_tasks = !outcome_space_admits_tasks(s);
 		info->outcomes_nearly_full = outcome_space_is_low(s);
 	}
-	info->risks_tasks = rp_queue_has_tasks(info) && task_storage_is_unchosen(s);
 	if (info->refuses_tasks)
 		info->waits_for = lacks_space;
 }

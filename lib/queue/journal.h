@@ -101,6 +101,42 @@ struct journal_ops {
 	void (*key_drop)(struct state *s, const struct dedup_key *k);
 };
 
+/** The cluster version from which the jobs of a converted automatic queue are transient. */
+#define TRANSIENT_JOBS_VERSION 10
+
+/** Returns true if a queue with this policy is automatic. */
+static inline bool queue_is_automatic(
+	const struct rp_queues *qs, const struct queue *q, const struct rp_queue_policy *policy)
+{
+	if (q->is_temporary || !qs->journal || !qs->catalog->has_raft)
+		return false;
+	if (!rp_queue_policy_is_automatic(policy))
+		return false;
+	return !qs->ops->is_confined || !qs->ops->is_confined(qs->ctx, queue_name(q));
+}
+
+/**
+ * Returns true if a message is a job with a reply queue. Nobody would learn of the loss of any
+ * other job, which is therefore stored like a message.
+ *
+ * @param fields The fields of the message, which are read only if the message is a job.
+ */
+static inline bool job_has_requester(const struct rp_message *m, const struct rp_fields *fields)
+{
+	return (m->flags & RP_MESSAGE_JOB) && fields->meta.reply_to.length > 0;
+}
+
+/**
+ * Returns true if a job with a requester is transient in this state. lib/durable then neither
+ * admits nor stores the job.
+ */
+static inline bool state_has_transient_jobs(const struct state *s)
+{
+	if (!s->is_automatic)
+		return false;
+	return !s->journal || rp_catalog_has_version(s->qs->catalog, TRANSIENT_JOBS_VERSION);
+}
+
 /**
  * Returns true if a message is in memory. Otherwise the message is read, and the queue gets a step
  * afterwards. The message stays in memory at least until the end of that step.

@@ -1536,7 +1536,8 @@ void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalo
 {
 	const struct rp_catalog *old = qs->catalog;
 	bool quotas_change = old->counts[RP_CATALOG_QUOTAS] != catalog->counts[RP_CATALOG_QUOTAS];
-	bool policies_change = old->policies != catalog->policies;
+	bool policies_change =
+		old->policies != catalog->policies || old->has_raft != catalog->has_raft;
 	uint32_t patterns = 0;
 
 	qs->catalog = catalog;
@@ -1590,6 +1591,9 @@ void rp_queues_set_zones(struct rp_queues *qs, bool any, uint64_t now_ns)
 	if (qs->zones && qs->split_left_ns != RP_NEVER)
 		split_start_countdown(qs);
 	qs->zones = any;
+	/* The prefixes decide which queues are automatic. */
+	if (qs->journal)
+		renew_all_policies(qs, queue_on_policy);
 	if (any) {
 		rp_list_foreach (n, &qs->active)
 			queue_apply_zones(qs, queue_of(n));

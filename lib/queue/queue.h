@@ -69,6 +69,11 @@ struct rp_queue_budget {
 	uint64_t disk_bytes;  /**< The disk space of all copies. */
 	uint64_t promised_disk_bytes; /**< The disk space that the open refills have yet to fill. */
 	struct rp_queue_outcome_usage outcomes[RP_MEDIUM_COUNT];
+	/**
+	 * The last time at which an automatic queue on disk has changed its dispatcher, and may
+	 * have lost its jobs. The reply queues of those jobs can be on any shard.
+	 */
+	uint64_t takeover_ns;
 };
 
 /** The limits of a queue that has none. The numbers can be multiplied by 10 in 64 bits. */
@@ -79,10 +84,10 @@ struct rp_queue_budget {
 struct rp_queue_limits {
 	uint32_t value_bytes_max; /**< The size of the largest value. */
 	uint32_t depth_max;	  /**< The number of messages in one queue. */
-	uint64_t bytes_max;	  /**< The encoded size of the messages of a queue in memory. */
-	uint64_t replay_bytes;	  /**< The size of the written outputs that the shard can resend. */
-	uint64_t resume_ns;	  /**< How long a disconnected consumer keeps its messages. */
-	uint64_t idle_ns;	  /**< An empty queue without consumers ends after this time. */
+	uint64_t bytes_max;    /**< The encoded size of one queue, unless its policy says disk. */
+	uint64_t replay_bytes; /**< The size of the written outputs that the shard can resend. */
+	uint64_t resume_ns;    /**< How long a disconnected consumer keeps its messages. */
+	uint64_t idle_ns;      /**< An empty queue without consumers ends after this time. */
 };
 
 struct rp_queues_config {
@@ -314,6 +319,8 @@ struct rp_queue_ops {
 	bool (*isolated)(void *ctx, struct rp_span name, uint64_t node);
 	/** Returns true for a queue under local_prefix. May be NULL, except on an edge node. */
 	bool (*is_node_local)(void *ctx, struct rp_span name);
+	/** Returns true for a queue under local_prefix or zone_prefix. May be NULL. */
+	bool (*is_confined)(void *ctx, struct rp_span name);
 	/**
 	 * Passes on the contents of a FRAME_NATS, which lie in `buffer` unless that is NULL.
 	 * Returns false to reset the stream. May be NULL.
@@ -326,8 +333,6 @@ struct rp_queue_ops {
 	 */
 	void (*exhausted)(void *ctx, struct rp_span name, struct rp_span group, uint64_t id,
 		uint32_t deliveries);
-	/** Reports that rp_queue_info.risks_tasks applies to a queue's first task. May be NULL. */
-	void (*tasks_at_risk)(void *ctx, struct rp_span name);
 
 	/** Completes the request with this token. */
 	void (*result)(void *ctx, uint64_t token, const struct rp_queue_result *result);
@@ -673,15 +678,13 @@ struct rp_queue_info {
 	const char *waits_for;
 	bool refuses_tasks;	   /**< Outcomes take too much of the quota or of the node. */
 	bool outcomes_nearly_full; /**< Outcomes will soon cause `refuses_tasks`, or already do. */
-	/** The queue has tasks, and could be on disk, but is in memory by default. */
-	bool risks_tasks;
-	uint64_t silent_ns;  /**< The largest rp_queue_consumer_info.silent_ns. */
-	uint32_t slots_free; /**< The messages or jobs that the consumers could take now. */
-	bool saturated;	     /**< A ready message has waited for a second, and lacks a free slot. */
-	bool unmatched;	     /**< No consumer accepts the oldest ready message. */
-	bool has_jobs;	     /**< The queue has had a job on this node. */
-	bool failing;	     /**< At least three of the recent jobs, and a tenth, have failed. */
-	bool tasks_failing;  /**< At least three of the recent attempts, and half, have failed. */
+	uint64_t silent_ns;	   /**< The largest rp_queue_consumer_info.silent_ns. */
+	uint32_t slots_free;	   /**< The messages or jobs that the consumers could take now. */
+	bool saturated;	    /**< A ready message has waited for a second, and lacks a free slot. */
+	bool unmatched;	    /**< No consumer accepts the oldest ready message. */
+	bool has_jobs;	    /**< The queue has had a job on this node. */
+	bool failing;	    /**< At least three of the recent jobs, and a tenth, have failed. */
+	bool tasks_failing; /**< At least three of the recent attempts, and half, have failed. */
 	bool is_pool;	    /**< The queue has had a job or a task, so its consumers are workers. */
 	bool is_unanswered; /**< Several recent jobs were cancelled, and no other job has ended. */
 	bool lacks_worker; /**< A pool's message has waited for a second, and no worker is ready. */

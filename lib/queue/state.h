@@ -11,6 +11,8 @@
  * Terms of the whole engine, in which `s` is a state, `q` a queue and `qs` the shard:
  * - account, tenant: the payer of an allocation, and the owner of a set of accounts that add up;
  *   see base/memory.h.
+ * - automatic queue: a queue that goes to disk with its first message or task, because no setting
+ *   names its durability. Its jobs are *transient*: they stay in the dispatcher's memory.
  * - call: a request that this queue sends to another queue. A token identifies the result.
  * - census: the count of the queues that a lost peer has dispatched.
  * - deduplication window: the recent message keys, by which a repeated publish is recognised.
@@ -90,9 +92,10 @@ struct state {
 	/** The delivery state is on its way, so nothing may expire. */
 	bool is_being_sent;
 	/**
-	 * The queue is durable, or its policy asks for that, so lib/durable admits new messages.
+	 * The queue is durable, automatic or about to be converted, so lib/durable admits messages.
 	 */
 	bool asks_journal;
+	bool is_automatic;     /**< The result of queue_is_automatic(). */
 	uint8_t special_flags; /**< A publish with one of these flags takes the slow path. */
 	uint32_t traced;       /**< The number of messages that trace.c follows. */
 	uint64_t last_id;      /**< At a follower, the id of the last message received. */

@@ -95,7 +95,6 @@ struct rp_datapath {
 	/** The components that receive messages on this shard. */
 	struct rp_ring_handlers handlers;
 	/** The warnings that queue_ops.c has logged about tasks in memory. */
-	uint32_t tasks_at_risk_lines;
 };
 
 /* ---- outbox.c ---- */

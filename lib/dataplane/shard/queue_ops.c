@@ -16,9 +16,6 @@
 #include <base/util/log.h>
 #include <dataplane/shard/datapath_priv.h>
 
-/* The most warnings of one shard about tasks in memory. */
-#define TASKS_AT_RISK_LINES_MAX 100
-
 static bool queue_is_node_local(void *ctx, struct rp_span name)
 {
 	const struct rp_datapath *dp = ctx;
@@ -27,19 +24,12 @@ static bool queue_is_node_local(void *ctx, struct rp_span name)
 	       !rp_policy_queue_may_leave(dp->rules->policy, name, /* same_zone= */ true);
 }
 
-/* A client can create any number of queues, so only the first are logged. `doctor` knows all. */
-static void queue_tasks_at_risk(void *ctx, struct rp_span name)
+static bool queue_is_confined(void *ctx, struct rp_span name)
 {
-	struct rp_datapath *dp = ctx;
-	char text[RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX)];
+	const struct rp_datapath *dp = ctx;
 
-	if (dp->tasks_at_risk_lines == TASKS_AT_RISK_LINES_MAX)
-		return;
-	dp->tasks_at_risk_lines++;
-	rp_escape(text, sizeof(text), name.data, name.length);
-	RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
-		"queue \"%s\" has tasks, but is in memory by default, so a restart can lose them; run `ringpostctl queue set %s durability=disk`, or accept the risk with durability=memory",
-		text, rp_shell_word(text, "QUEUE"));
+	return dp->rules &&
+	       !rp_policy_queue_may_leave(dp->rules->policy, name, /* same_zone= */ false);
 }
 
 static bool queue_isolated(void *ctx, struct rp_span name, uint64_t node)
@@ -127,9 +117,9 @@ const struct rp_queue_ops datapath_queue_ops = {
 	.bulk_ns = datapath_stream_bulk_ns,
 	.isolated = queue_isolated,
 	.is_node_local = queue_is_node_local,
+	.is_confined = queue_is_confined,
 	.nats_frame = datapath_nats_frame,
 	.exhausted = datapath_nats_exhausted,
-	.tasks_at_risk = queue_tasks_at_risk,
 	.result = datapath_client_result,
 	.deliver = datapath_client_deliver,
 	.notify = datapath_client_notify,

@@ -126,7 +126,7 @@ static enum rp_queue_problem problem_of_results(const struct rp_queue_info *q)
 		return RP_QUEUE_PROBLEM_OUTCOMES_NEARLY_FULL;
 	if (q->tasks[RP_TASK_FAILED] > 0)
 		return RP_QUEUE_PROBLEM_FAILED_TASKS;
-	return q->risks_tasks ? RP_QUEUE_PROBLEM_TASKS_IN_MEMORY : RP_QUEUE_PROBLEM_NONE;
+	return RP_QUEUE_PROBLEM_NONE;
 }
 
 static uint64_t queue_score(const struct step *s, const struct rp_queue_info *q)

@@ -40,8 +40,6 @@ enum rp_ranking_order {
 /** The problems of a queue, from the least to the most urgent. A queue reports its most urgent. */
 enum rp_queue_problem {
 	RP_QUEUE_PROBLEM_NONE,
-	/** See rp_queue_info.risks_tasks. As the next problem, it must not hide another. */
-	RP_QUEUE_PROBLEM_TASKS_IN_MEMORY,
 	/** The queue keeps failed tasks. They stay for long, and must not hide another problem. */
 	RP_QUEUE_PROBLEM_FAILED_TASKS,
 	/** See rp_queue_info.outcomes_nearly_full. This problem hides no other either. */

@@ -17,6 +17,8 @@ static void check_counters(struct check *c, const struct copy *copy)
 		for (uint32_t i = 0; i < log->count; i++) {
 			const struct segment *segment = log->segments[i];
 
+			if (segment->is_transient)
+				continue;
 			if (segment->block)
 				block_count++;
 			if (!segment->block || segment->block->state == BLOCK_WRITING)
@@ -30,12 +32,27 @@ static void check_counters(struct check *c, const struct copy *copy)
 	CHECK_EQUAL(c, counted, copy->account.file_bytes, file_bytes);
 }
 
+static void check_transient_bytes(struct check *c, const struct copy *copy)
+{
+	const struct log *log = copy->logs[SPACE_MESSAGES];
+	uint64_t bytes = 0;
+
+	for (uint32_t i = 0; i < log->count; i++) {
+		if (log->segments[i]->is_transient)
+			bytes += log->segments[i]->live_bytes;
+	}
+	CHECK_EQUAL(c, "a copy counts its transient jobs", copy->transient_bytes, bytes);
+	CHECK(c, bytes == 0 || copy_is_borrowed(copy, SPACE_MESSAGES),
+		"only a dispatcher has transient jobs");
+}
+
 /* Checks the account of a live copy, and adds the charges to the memory of the copy's owner. */
 static void check_account(struct check *c, const struct copy *copy)
 {
 	const struct copy_account *account = &copy->account;
 
 	check_counters(c, copy);
+	check_transient_bytes(c, copy);
 	CHECK(c, account->filling_bytes == 0 || !rp_list_empty(&copy->dirty),
 		"a copy pays for the next write of the log only if it takes part");
 	CHECK(c, account->writing_bytes == 0 || !rp_list_empty(&copy->syncing),

@@ -81,7 +81,7 @@ static void check_items(struct check *c, const struct copy *copy, struct store_s
 			CHECK(c, segment->data,
 				"an item is in memory or has a block: segment %" PRIu64,
 				segment->first_id);
-			if (copy->on_disk)
+			if (copy->on_disk && !segment->is_transient)
 				sums->unstored_bytes += segment->live_bytes;
 		}
 	}
@@ -109,6 +109,8 @@ static void check_place(struct check *c, const struct copy *copy, enum space spa
 	const struct block *block = segment->block;
 	bool is_indexed = block && segment_end_id(segment) <= copy->indexed_end_id[space];
 
+	if (segment->is_transient)
+		return;
 	CHECK(c, is_indexed || will_be_visited(copy, space, segment),
 		"an item is in the index, or a checkpoint will store the item: segment %" PRIu64,
 		segment->first_id);

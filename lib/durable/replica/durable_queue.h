@@ -15,6 +15,7 @@
  *   remote.c     keeps the leader's sessions with its followers
  *   backpressure.c
  *                admits new messages, makes them wait, or refuses them
+ *   transient.c  keeps the jobs of an automatic queue out of the files and the replication
  *   serve.c      collects the engine's changes, and holds its frames until the commit
  *   handover.c   passes the delivery state to the next dispatcher
  *   load.c       builds the engine's state from a copy
@@ -72,6 +73,7 @@
 #include <durable/replica/follower.h>
 #include <durable/replica/handover.h>
 #include <durable/store/copy.h>
+#include <queue/journal.h>
 
 /** The limit of rp_durable.kept_bytes. */
 #define KEPT_BYTES_MAX (512u << 20)
@@ -86,6 +88,8 @@ struct rp_durable {
 	uint64_t ready_ns;
 	struct rp_list queues;
 	uint32_t queue_count;
+	/** The time since which puts wait for a place among the queues, or RP_NEVER. */
+	uint64_t crowded_ns;
 	struct vector changes;	  /**< Scratch space. */
 	struct change_list items; /**< Scratch space, which is empty between two uses. */
 	uint64_t kept_bytes; /**< The size of the deferred frames and of the followers' parts. */
@@ -145,6 +149,17 @@ struct durable_queue {
 static inline struct durable_queue *durable_queue_of(const struct rp_list *node)
 {
 	return rp_list_entry(node, struct durable_queue, link);
+}
+
+static inline bool is_at_queue_limit(const struct rp_durable *d)
+{
+	return d->queue_count >= d->settings.queues_max;
+}
+
+/** Works as queue_is_automatic(). */
+static inline bool has_automatic_policy(const struct durable_queue *dq)
+{
+	return queue_is_automatic(dq->d->qs, dq->q, queue_policy(dq->d->qs, dq->q));
 }
 
 static inline struct store *store_of(const struct durable_queue *dq)
@@ -262,6 +277,18 @@ static inline bool has_memory_state(const struct queue *q)
 	if (queue_is_durable(q))
 		return false;
 	return q->ownership == OWNERSHIP_LOCAL && q->roles->state;
+}
+
+/**
+ * Returns true if an automatic queue's state, which may be NULL, has only transient jobs.
+ * The queue can then start with an empty copy set, as a new queue does.
+ */
+static inline bool has_nothing_to_store(const struct state *s)
+{
+	if (!s || !s->is_automatic || s->backlog.log.live > s->backlog.job_count)
+		return false;
+	return s->backlog.log.live == 0 ||
+	       rp_catalog_has_version(s->qs->catalog, TRANSIENT_JOBS_VERSION);
 }
 
 /** Creates and stores an empty copy for the record of a queue that has no copy. */

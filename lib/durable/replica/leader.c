@@ -20,6 +20,10 @@
 /* A handover waits for the open commands for at most this long. */
 #define QUIESCE_NS RP_NS_PER_S
 #define TAKEOVER_ASK_NS (500 * RP_NS_PER_MS)
+/*
+ * At the limit on queues, an automatic queue ends after this fraction of the time that puts wait.
+ */
+#define EARLY_END_DIVISOR 4
 /* A dispatcher that cannot commit gives up before its held frames exceed this size. */
 #define HELD_BYTES_MAX (512u << 20)
 
@@ -317,8 +321,13 @@ static uint64_t ends_at(const struct durable_queue *dq)
 	/* Without the record, a returning node would delete a copy that must be set aside. */
 	if (dq->record.loss_epoch != 0)
 		return RP_NEVER;
-	/* Otherwise only an idle queue without keys and consumers ends. */
-	if (leader->state->dedup.oldest || !rp_list_empty(&leader->state->consumers.all))
+	if (leader->state->dedup.oldest)
+		return RP_NEVER;
+	/* An automatic queue makes way for others, whose first puts wait for that. */
+	if (leader->state->is_automatic && is_at_queue_limit(dq->d))
+		return leader->used_ns + dead_after_of(dq) / EARLY_END_DIVISOR;
+	/* Otherwise only an idle queue without consumers ends. */
+	if (!rp_list_empty(&leader->state->consumers.all))
 		return RP_NEVER;
 	return leader->used_ns + dq->d->qs->config.limits.idle_ns;
 }
@@ -399,10 +408,12 @@ static void quiesce(struct durable_queue *dq)
 	bool is_busy;
 
 	/* The first call starts the time limit for the open commands. */
-	if (s->phase == PHASE_SERVING)
+	if (s->phase == PHASE_SERVING) {
 		leader->quiesce_ns = now_of(dq) + QUIESCE_NS;
+		leader->transient_id = 0;
+	}
 	state_set_phase(s, PHASE_QUIESCING);
-	if (state_is_unsettled(s))
+	if (!serve_store_jobs(dq) || state_is_unsettled(s))
 		return;
 	/* The freeze would record the recent deliveries regardless of the work budget. */
 	marks_step(s);

@@ -26,6 +26,7 @@ struct durable_queue *lifecycle_adopt(struct rp_durable *d, struct queue *q)
 	rp_list_init(&dq->deferred);
 	rp_list_push_back(&d->queues, &dq->link);
 	d->queue_count++;
+	d->crowded_ns = RP_NEVER;
 	q->durable = dq;
 	/* The engine goes on treating the queue as a memory queue until the record exists. */
 	q->roles->awaits_record = true;
@@ -108,8 +109,13 @@ static bool has_won_conversion(const struct durable_queue *dq)
 {
 	if (!dq->q->roles->awaits_record || dq->q->ownership != OWNERSHIP_LOCAL)
 		return false;
+	if (dq->claim == 0)
+		return false;
+	/* Since the proposal, the policy may have let messages in, or the disk may have failed. */
+	if (dq->record.count == 0 && dq->record.claim == dq->claim)
+		return has_nothing_to_store(dq->q->roles->state) && !store_of(dq)->disk.failed;
 	/* The proposal has named the state with the claim as its incarnation. */
-	return dq->claim != 0 && record_has(&dq->record, self_of(dq), dq->claim);
+	return record_has(&dq->record, self_of(dq), dq->claim);
 }
 
 /* Makes the state of the memory queue the first copy of the durable queue, and starts to lead. */
@@ -117,7 +123,8 @@ static void convert_memory_queue(struct durable_queue *dq)
 {
 	dq->q->roles->awaits_record = false;
 	create_own_copy(dq);
-	dq->copy->incarnation = dq->claim;
+	if (dq->record.count > 0)
+		dq->copy->incarnation = dq->claim;
 	election_restart(dq);
 	leader_start(dq);
 }
@@ -402,6 +409,10 @@ static void enter_epoch(struct durable_queue *dq, const struct rp_durable_record
 		dq->copy->foreign = false;
 	if (record->version == 0 && old->dispatcher == self_of(dq))
 		qs->ops->released(qs->ctx, queue_name(dq->q), dq->q->epoch);
+	/* A dispatcher can lose the queue, and so its transient jobs, although all nodes stay. */
+	if (record->version != 0 && record->dispatcher != old->dispatcher && old->version != 0 &&
+		has_automatic_policy(dq))
+		__atomic_store_n(&qs->config.budget->takeover_ns, now_of(dq), __ATOMIC_RELAXED);
 
 	dq->follower.session = 0;
 	dq->election.claim_after_ns = 0;

@@ -4,6 +4,7 @@
 
 #include <durable/replica/load.h>
 #include <durable/replica/serve.h>
+#include <durable/replica/transient.h>
 #include <queue/dispatch/dispatcher.h>
 #include <queue/dispatch/job.h>
 #include <queue/log/dedup.h>
@@ -152,6 +153,9 @@ static void start_serving(struct durable_queue *dq)
 		COUNT(s->qs, dq->q, transfers_in, 1);
 	} else {
 		state_inherit_unknown_jobs(s);
+		/* No copy knows the groups of the transient jobs that are running. */
+		if (state_has_transient_jobs(s))
+			ready_hold_groups(s, now_of(dq) + consumer_resume_ns(s));
 		/* The earlier dispatcher's node may have had inboxes too. */
 		backlog_doubt_jobs(s);
 	}
@@ -245,7 +249,10 @@ void load_memory_state(struct durable_queue *dq)
 	leader->next_key_id = q->next_id;
 	/* The state's log becomes the copy's log, and counts as borrowed from now on. */
 	backlog_give_log(s, dq->copy->logs[SPACE_MESSAGES]);
+	s->backlog.log.pager = dq->copy->logs[SPACE_MESSAGES]->pager;
 	dq->copy->logs[SPACE_MESSAGES] = &s->backlog.log;
+	if (dq->record.count == 0)
+		transient_adopt(dq);
 	leader->is_marking = true;
 	load_marks(dq);
 	attach_journal(dq);

@@ -4,6 +4,7 @@
 
 #include <durable/replica/backpressure.h>
 #include <durable/replica/serve.h>
+#include <durable/replica/transient.h>
 #include <queue/dispatch/dispatcher.h>
 #include <queue/backlog/backlog.h>
 #include <queue/consumer/consumer.h>
@@ -210,6 +211,8 @@ void serve_append(struct state *s, uint64_t first_id, struct rp_span batch, uint
 {
 	struct durable_queue *dq = s->queue->durable;
 
+	if (transient_append(dq, batch))
+		return;
 	if (rp_buffer_contains(s->qs->allocator.input, batch))
 		add_shared(dq, first_id, batch, wall_ns(store_of(dq), born_ns));
 	else
@@ -221,6 +224,10 @@ void serve_settle(struct state *s, const struct log_ref *ref, uint32_t count)
 {
 	struct durable_queue *dq = s->queue->durable;
 
+	if (ref->segment->is_transient) {
+		dq->copy->transient_bytes -= log_size(ref, count);
+		return;
+	}
 	add_removal(dq, (struct id_range){log_id(ref), count, /* deliveries= */ 0});
 	blocks_on_settle(dq->copy, ref, count);
 }
@@ -228,7 +235,19 @@ void serve_settle(struct state *s, const struct log_ref *ref, uint32_t count)
 void serve_mark(struct state *s, const struct log_ref *ref, uint32_t mark)
 {
 	log_mark(ref, mark);
-	add_mark(s->queue->durable, ref, (struct mark){.word = mark});
+	if (!ref->segment->is_transient)
+		add_mark(s->queue->durable, ref, (struct mark){.word = mark});
+}
+
+bool serve_store_jobs(struct durable_queue *dq)
+{
+	struct change_list *jobs = &dq->d->items;
+	bool is_done = transient_take(dq, jobs);
+
+	if (changes_size(jobs) > 0)
+		changes_add_list(transit_memory_of(dq), open_pending(dq, PENDING_MESSAGES), jobs);
+	changes_clear(jobs);
+	return is_done;
 }
 
 void serve_record(struct state *s, const struct log_ref *ref)
@@ -514,6 +533,7 @@ static void free_state(struct durable_queue *dq)
 
 	if (!s)
 		return;
+	transient_end(dq);
 	s->journal = NULL;
 	transfer_dismantle(s);
 	dq->copy->logs[SPACE_MESSAGES] = &dq->copy->own_logs[SPACE_MESSAGES];

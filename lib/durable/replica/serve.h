@@ -47,6 +47,9 @@ bool serve_has_unstored_keys(const struct durable_queue *dq);
 /** Returns true if a leader's record and copy have less durability or fewer copies than wanted. */
 bool serve_is_converting(const struct durable_queue *dq);
 
+/** Adds the transient jobs to the pending changes. Returns false if that needs a further step. */
+bool serve_store_jobs(struct durable_queue *dq);
+
 /** Moves the pending changes to `out`. Only the large changes have checksums. */
 void serve_take_changes(struct durable_queue *dq, struct change_list *out);
 

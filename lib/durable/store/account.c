@@ -88,8 +88,8 @@ struct copy_size account_size(const struct copy *copy)
 {
 	uint64_t bytes = item_memory_bytes(copy);
 
-	/* The next checkpoint frees the unstored items. */
-	bytes -= RP_MIN(bytes, copy->account.unstored_bytes);
+	/* The next checkpoint frees the unstored items, and no other copy gets transient jobs. */
+	bytes -= RP_MIN(bytes, copy->account.unstored_bytes + copy->transient_bytes);
 	bytes += memory_block_bytes(sizeof(*copy)) + copy->account.takeover_bytes;
 	return (struct copy_size){bytes, disk_bytes(copy)};
 }

@@ -5,8 +5,9 @@
  * The places of a copy's segments in the copy's files.
  *
  * A segment of a copy on disk has no block until a checkpoint has stored the segment. Each live
- * item counts exactly once: in store.unstored_bytes if its segment has no block, in copy.missing if
- * the block is damaged, and otherwise in the live bytes of the block's file.
+ * item counts exactly once: in copy.transient_bytes if its segment is transient, in
+ * store.unstored_bytes if its segment has no block, in copy.missing if the block is damaged, and
+ * otherwise in the live bytes of the block's file.
  */
 
 #include <durable/store/disk.h>

@@ -434,6 +434,10 @@ static void visit_segment(struct checkpoint *checkpoint, const struct log_ref *r
 	struct segment *segment = ref->segment;
 	unsigned space = checkpoint->space;
 
+	if (segment->is_transient) {
+		checkpoint->id[space] = segment_end_id(segment);
+		return;
+	}
 	if (segment->block) {
 		checkpoint->id[space] = segment_end_id(segment);
 		/*

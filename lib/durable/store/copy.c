@@ -73,7 +73,7 @@ void copy_clear_origin(struct copy *copy)
 void copy_move_to_disk(struct copy *copy)
 {
 	struct store *store = copy->store;
-	uint64_t bytes = copy->logs[SPACE_MESSAGES]->bytes + copy->logs[SPACE_KEYS]->bytes;
+	uint64_t bytes = copy_message_bytes(copy) + copy->logs[SPACE_KEYS]->bytes;
 
 	if (copy->on_disk)
 		return;
@@ -83,10 +83,10 @@ void copy_move_to_disk(struct copy *copy)
 	copy_set_move(copy, MOVE_WAITING);
 	copy->unmoved_bytes = bytes;
 	/* All items count as new, so the checkpoint that starts now stores them. */
-	for (unsigned space = 0; space < SPACE_COUNT; space++) {
+	for (unsigned space = 0; space < SPACE_COUNT; space++)
 		copy->logs[space]->pager = &store->cache.pager;
-		blocks_on_insert(copy, space, /* id= */ 0, copy->logs[space]->bytes);
-	}
+	blocks_on_insert(copy, SPACE_MESSAGES, /* id= */ 0, copy_message_bytes(copy));
+	blocks_on_insert(copy, SPACE_KEYS, /* id= */ 0, copy->logs[SPACE_KEYS]->bytes);
 	store->checkpoint.due_ns = store->qs->now_ns;
 	copy_describe(copy);
 }
@@ -332,7 +332,9 @@ uint64_t copy_list(struct copy *copy, enum space space, uint64_t id, struct vect
 		if (work_left <= 0)
 			return log_id(&ref);
 		work_left -= RP_COST_STEP;
-		if (segment_is_dense(segment) && !segment->is_marked) {
+		if (segment->is_transient) {
+			ref.index = segment->count - 1;
+		} else if (segment_is_dense(segment) && !segment->is_marked) {
 			/* One range describes the rest of the segment. */
 			mark_ranges_add(memory, ranges,
 				(struct mark_range){log_id(&ref), segment->count - ref.index});

@@ -85,7 +85,8 @@ struct copy {
 	 * Before MOVE_COMMITTING, a change counts as stored at once, and a restart loses the copy.
 	 */
 	enum move move;
-	uint64_t unmoved_bytes; /**< An estimate of the items that the move has yet to write. */
+	uint64_t transient_bytes; /**< The jobs that only this dispatcher has; see transient.h. */
+	uint64_t unmoved_bytes;	  /**< An estimate of the items that the move has yet to write. */
 	/** The copy was read from disk, and has not been in sync with a dispatcher since. */
 	bool recovered;
 	bool foreign;		/**< The copy comes from another cluster, whose records are gone. */
@@ -223,10 +224,10 @@ static inline uint64_t copy_message_count(const struct copy *copy)
 	return copy ? copy->logs[SPACE_MESSAGES]->live : 0;
 }
 
-/** Returns the size of the messages in a copy, which may be NULL. */
+/** Returns the size of the messages in a copy, which may be NULL, without transient jobs. */
 static inline uint64_t copy_message_bytes(const struct copy *copy)
 {
-	return copy ? copy->logs[SPACE_MESSAGES]->bytes : 0;
+	return copy ? copy->logs[SPACE_MESSAGES]->bytes - copy->transient_bytes : 0;
 }
 
 /** Returns the size of a copy's messages, without those that have yet to move to disk. */

@@ -719,20 +719,6 @@ static void report_outcomes_nearly_full(struct findings *all, struct rp_datapath
 	x->f.queue = row->name;
 }
 
-static void report_tasks_in_memory(struct findings *all, struct rp_datapath_view_row *row)
-{
-	struct finding *x = report(all, false, "tasks_in_memory",
-		"queue \"%s\" has tasks, but is in memory by default, so a crash of its node or a "
-		"restart of all nodes loses the tasks and their results",
-		ESCAPED(row->name));
-
-	REMEDY(x,
-		"put the queue on disk with `ringpostctl queue set %s durability=disk`, which also "
-		"slows the queue's jobs, or accept the risk with durability=memory",
-		shell_word(row->name));
-	x->f.queue = row->name;
-}
-
 static void report_queue(struct findings *all, struct rp_ranking_row *row)
 {
 	const char *name = ESCAPED(row->row.name), *word = shell_word(row->row.name);
@@ -1083,8 +1069,6 @@ static void diagnose_reply(
 			report_failed_tasks(all, &row->row);
 		if (row->row.queue.outcomes_nearly_full && !row->row.queue.refuses_tasks)
 			report_outcomes_nearly_full(all, &row->row);
-		if (row->row.queue.risks_tasks)
-			report_tasks_in_memory(all, &row->row);
 	}
 	for (uint32_t i = 0; i < consumers->count; i++)
 		report_consumer(admin, all, consumers->sorted[i], consumers->query.stuck_ns);

@@ -10,6 +10,7 @@
 #include <base/util/arena.h>
 #include <cluster/raft/raft.h>
 #include <node/admin/admin_priv.h>
+#include <node/conf/prefixes.h>
 
 struct setting {
 	Ringpost__V1__QueueSetting view;
@@ -39,6 +40,19 @@ static void setting_fill(struct setting *s, const struct rp_queue_field *f,
 							      : s->number);
 }
 
+static bool may_be_durable(const struct rp_admin *admin, struct rp_span queue)
+{
+	struct rp_policy *prefixes;
+	bool may_leave;
+
+	if (!admin->config.catalog->has_raft || rp_queue_is_temporary(queue))
+		return false;
+	prefixes = rp_conf_prefix_policy(admin->config.conf);
+	may_leave = rp_policy_queue_may_leave(prefixes, queue, /* same_zone= */ false);
+	rp_policy_destroy(prefixes);
+	return may_leave;
+}
+
 static void settings_reply(struct rp_admin *admin, struct rp_grpc_call *call, struct rp_span queue)
 {
 	const struct rp_catalog *catalog = admin->config.catalog;
@@ -48,8 +62,12 @@ static void settings_reply(struct rp_admin *admin, struct rp_grpc_call *call, st
 	Ringpost__V1__QueueSetting *list[RP_FIELD_COUNT + 1];
 	struct setting items[RP_FIELD_COUNT];
 	struct rp_catalog_settings s;
+	bool is_automatic;
 
 	rp_settings_resolve(catalog, queue, &s);
+	is_automatic = may_be_durable(admin, queue) && rp_queue_policy_is_automatic(&s.policy);
+	if (is_automatic)
+		s.policy = rp_queue_policy_with_storage(&s.policy);
 	/* The default number of copies can exceed the number that another source has chosen. */
 	if (s.policy.copies && s.policy.default_copies) {
 		const struct rp_raft_status *raft = admin->ops->node_state(admin->ctx).raft;
@@ -66,6 +84,8 @@ static void settings_reply(struct rp_admin *admin, struct rp_grpc_call *call, st
 			items[r.n_settings].view.source = (char *)"inherited";
 		list[r.n_settings] = &items[r.n_settings].view;
 	}
+	if (is_automatic)
+		items[RP_FIELD_durability].view.source = (char *)"default";
 	if (own && own->subjects) {
 		subjects.name = (char *)"subjects";
 		subjects.help = (char *)"The NATS subjects that the queue captures";

@@ -40,6 +40,8 @@ static void check_segment(
 	uint32_t live = 0, live_bytes = 0, kept = 0;
 
 	CHECK(c, s->live > 0 || is_last, "only the last segment is empty: segment %u", position);
+	CHECK(c, !s->is_transient || !s->block, "no file has a transient segment: segment %u",
+		position);
 	CHECK(c, is_last || log_first_ids(log)[position] == s->first_id,
 		"a search sees the first id of a segment: segment %u", position);
 	for (struct log_ref r = {s, position, 0}; r.index < s->count; r.index++) {

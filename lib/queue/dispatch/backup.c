@@ -92,7 +92,7 @@ static bool export_page(struct state *s, struct rp_queue_exported *page)
 			return true;
 		visited++;
 		work_spend(s->qs, RP_COST_STEP);
-		if (log_desc(&r)->state == DESC_SETTLED)
+		if (log_desc(&r)->state == DESC_SETTLED || r.segment->is_transient)
 			continue;
 		if (page->count > 0 && s->qs->found.length + log_size(&r, 1) > PAGE_BYTES_MAX)
 			return true;

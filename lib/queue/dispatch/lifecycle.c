@@ -48,7 +48,9 @@ void state_set_phase(struct state *s, enum phase phase)
 void state_set_policy(struct state *s)
 {
 	s->policy = queue_policy(s->qs, s->queue);
-	s->asks_journal = s->qs->journal && (s->journal || s->policy->durability);
+	s->is_automatic = queue_is_automatic(s->qs, s->queue, s->policy);
+	s->asks_journal =
+		s->is_automatic || s->journal || (s->qs->journal && s->policy->durability);
 	s->special_flags = RP_QUEUE_PUBLISH_PARKED;
 	/* A publish to a NATS stream needs a closer look only if the stream may be gone. */
 	if (!s->policy->is_stream || s->policy->is_being_removed)
@@ -69,8 +71,10 @@ uint64_t state_bytes_limit(const struct state *s)
 {
 	if (s->policy->bytes_max)
 		return s->policy->bytes_max;
-	/* The node's default limit protects its memory, and does not apply to a queue on disk. */
-	return s->backlog.log.pager ? RP_QUEUE_BYTES_UNLIMITED : s->qs->config.limits.bytes_max;
+	/* Only a queue that somebody has put on disk may fill that disk. */
+	if (s->backlog.log.pager && !s->is_automatic)
+		return RP_QUEUE_BYTES_UNLIMITED;
+	return s->qs->config.limits.bytes_max;
 }
 
 struct state *state_new(struct rp_queues *qs, struct queue *q, enum phase phase)

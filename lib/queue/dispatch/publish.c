@@ -45,8 +45,26 @@ struct admission {
 	bool may_interrupt;	/* The work budget may interrupt the dropping of old messages. */
 	bool is_task;		/* No old message is dropped for a task. */
 	bool is_charged;	/* The memory quota on this node already pays for the messages. */
+	bool is_transient;	/* No disk and no other node will get the messages. */
 	uint64_t dropped_bytes; /* The memory that the command has freed before an interruption. */
 };
+
+/* The result of admit_each(). */
+struct batch_contents {
+	/*
+	 * The messages that will enter the log, which are those other than chunks and duplicates.
+	 */
+	uint32_t new_count;
+	/* Every message is a chunk or a job whose requester would learn of a loss. */
+	bool has_only_requests;
+	struct rp_fields job; /* The fields of the last job. */
+};
+
+/* Returns true if new messages will need memory only until a checkpoint has stored them. */
+static bool will_be_paged_out(const struct state *s, const struct admission *a)
+{
+	return s->backlog.log.pager && !a->is_transient;
+}
 
 /* Returns all the memory that new messages need at first, even in a queue on disk. */
 static uint64_t admission_memory_bytes(const struct admission *a)
@@ -103,7 +121,7 @@ static bool drop_can_help(const struct state *s, const struct admission *a, enum
 	if (refusal != RP_Q_QUEUE_BUFFERS)
 		return true;
 	/* A message on disk has hardly any memory to give back. */
-	if (s->backlog.log.pager)
+	if (will_be_paged_out(s, a))
 		return false;
 	/* Dropped messages give their memory back only when their whole segment is free. */
 	return a->dropped_bytes <= needed_bytes + MEMORY_SEGMENT_BYTES;
@@ -157,7 +175,9 @@ static enum rp_qstatus admit_near_limit(struct state *s, struct admission a)
 	if (a.dropped_bytes >= needed_bytes)
 		a.use = MEMORY_PROGRESS;
 	status = memory_admit_own(s->memory, needed_bytes, a.use);
-	return status == RP_Q_OK ? quota_admit(s, a.bytes) : status;
+	if (status != RP_Q_OK || a.is_transient)
+		return status;
+	return quota_admit(s, a.bytes);
 }
 
 /* Returns true if new messages fit a queue without a quota, and nothing has to be dropped. */
@@ -342,17 +362,14 @@ static bool nats_stream_is_deleted(const struct state *s)
 	return !s->policy->is_stream && removal_age_ns(s->qs, queue_name(s->queue)) != RP_NEVER;
 }
 
-/*
- * Checks each message of a batch. `new_count` receives the number of messages that will enter the
- * log, which are those other than chunks and known duplicates. `job` receives the fields of the
- * last job.
- */
+/* Checks each message of a batch, and describes the batch in `contents`. */
 static enum rp_qstatus admit_each(struct state *s, struct rp_span batch, uint8_t flags,
-	uint64_t age_ns, uint32_t *new_count, struct rp_fields *job)
+	uint64_t age_ns, struct batch_contents *contents)
 {
 	if ((flags & RP_QUEUE_PUBLISH_STREAM) && nats_stream_is_deleted(s))
 		return RP_Q_NO_DISPATCHER;
-	*new_count = 0;
+	contents->new_count = 0;
+	contents->has_only_requests = true;
 	while (batch.length > 0) {
 		struct rp_message m = rp_batch_take(&batch);
 		struct reply_stream *reply = reply_of(s, &m, flags);
@@ -368,11 +385,13 @@ static enum rp_qstatus admit_each(struct state *s, struct rp_span batch, uint8_t
 			bool is_duplicate = is_deduplicated(s, &m, flags) && dedup_find(s, m.key);
 
 			if (!is_duplicate)
-				(*new_count)++;
-			status = check_new_message(s, &m, flags, age_ns, job);
+				contents->new_count++;
+			status = check_new_message(s, &m, flags, age_ns, &contents->job);
 		}
 		if (status != RP_Q_OK)
 			return status;
+		if (!reply && !job_has_requester(&m, &contents->job))
+			contents->has_only_requests = false;
 	}
 	return RP_Q_OK;
 }
@@ -404,7 +423,7 @@ static enum rp_qstatus check_headroom(const struct state *s, const struct admiss
 	if (!s->policy->bytes_max)
 		a.bytes += group_bytes / GROUP_HEADROOM_DIVISOR;
 	status = check_queue_limits(s, &a);
-	if (status != RP_Q_OK || s->policy->bytes_max || s->backlog.log.pager)
+	if (status != RP_Q_OK || s->policy->bytes_max || will_be_paged_out(s, batch))
 		return status;
 	/* The memory of a small or busy node ends before the queue's limit. */
 	if (!memory_fits_node(s->memory, a.bytes, MEMORY_NEW_WORK))
@@ -652,7 +671,7 @@ static uint64_t state_bytes_of(const struct state *s, const struct rp_batch_summ
 	return bytes;
 }
 
-/* Returns true if a checked batch is one rejoin. `job` is as for admit_each(). */
+/* Returns true if a checked batch is one rejoin. `job` has the fields of the last job. */
 static bool is_rejoin(const struct rp_queue_publish *head, const struct rp_batch_summary *summary,
 	const struct rp_fields *job)
 {
@@ -666,7 +685,7 @@ static enum rp_qstatus admit_rejoin(struct state *s, struct rp_span batch)
 	enum rp_qstatus status =
 		memory_admit(s->memory, batch.length + sizeof(struct entry), a.use);
 
-	if (status != RP_Q_OK || !s->asks_journal)
+	if (status != RP_Q_OK || !s->asks_journal || state_has_transient_jobs(s))
 		return status;
 	return journal_reserve(s, batch, &a);
 }
@@ -674,14 +693,15 @@ static enum rp_qstatus admit_rejoin(struct state *s, struct rp_span batch)
 /*
  * Decides whether the queue takes a valid batch. RP_Q_STALL means an interrupted command. `is_slow`
  * is the result of needs_slow_path(). `dropped_bytes` is the memory that the command has freed
- * before an interruption. `job` is as for admit_each().
+ * before an interruption. `contents` is as for admit_each(), and is complete only if `is_slow`.
  */
 static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publish *head,
 	struct rp_span batch, const struct rp_batch_summary *summary, bool is_slow, uint64_t age_ns,
-	uint64_t dropped_bytes, struct rp_fields *job)
+	uint64_t dropped_bytes, struct batch_contents *contents)
 {
 	bool is_dead_letter = head->flags & RP_QUEUE_PUBLISH_DEAD_LETTER;
 	uint32_t new_count = head->count;
+	bool is_transient = false;
 	struct admission admission;
 	enum rp_qstatus status;
 
@@ -691,13 +711,15 @@ static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publis
 				s, &(struct command_progress){.dropped_bytes = dropped_bytes});
 			return RP_Q_STALL;
 		}
-		status = admit_each(s, batch, head->flags, age_ns, &new_count, job);
+		status = admit_each(s, batch, head->flags, age_ns, contents);
 		if (status != RP_Q_OK)
 			return status;
+		new_count = contents->new_count;
+		is_transient = state_has_transient_jobs(s) && contents->has_only_requests;
 	}
 	if (has_oversized_value(s, head, summary))
 		return RP_Q_TOO_LARGE;
-	if (is_rejoin(head, summary, job))
+	if (is_rejoin(head, summary, &contents->job))
 		return admit_rejoin(s, batch);
 	/* A dead letter is progress, because the dead letter frees the original message. */
 	admission = (struct admission){.count = new_count,
@@ -705,6 +727,7 @@ static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publis
 		.state_bytes = is_slow ? state_bytes_of(s, summary, new_count, batch.length) : 0,
 		.use = is_dead_letter ? MEMORY_PROGRESS : MEMORY_NEW_WORK,
 		.may_interrupt = true,
+		.is_transient = is_transient,
 		.dropped_bytes = dropped_bytes};
 	/* This check comes before any drop, so a full group never displaces other groups. */
 	if (is_slow && (summary->flags & RP_MESSAGE_ATTRIBUTES) &&
@@ -714,7 +737,7 @@ static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publis
 			return status;
 	}
 	/* A queue that is durable, or about to be, also needs the consent of lib/durable. */
-	if (s->asks_journal) {
+	if (s->asks_journal && !is_transient) {
 		status = journal_reserve(s, batch, &admission);
 		if (status != RP_Q_OK)
 			return status;
@@ -800,14 +823,15 @@ enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_qu
 	enum rp_qstatus status = RP_Q_INVALID;
 	bool is_slow, is_job, is_delivered = false;
 	uint64_t dropped_bytes = 0;
-	struct rp_fields job;
+	struct batch_contents contents;
+	const struct rp_fields *job = &contents.job;
 
 	if (s->progress)
 		dropped_bytes = progress_resume(s).dropped_bytes;
 	if (head->count > 0 && rp_batch_check(batch, head->count, &summary)) {
 		is_slow = needs_slow_path(s, head, &summary);
-		status =
-			admit_batch(s, head, batch, &summary, is_slow, age_ns, dropped_bytes, &job);
+		status = admit_batch(
+			s, head, batch, &summary, is_slow, age_ns, dropped_bytes, &contents);
 	}
 	if (status != RP_Q_OK) {
 		/* The admission may have dropped messages. The end of a read wakes the queue. */
@@ -818,7 +842,7 @@ enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_qu
 
 	result->first_id = s->queue->next_id;
 	result->flags = head->flags & RP_QUEUE_PUBLISH_WANT_IDS ? FRAME_RESULT_IDS : 0;
-	is_job = is_slow && is_simple_job(s, head, batch) && !job.meta.rejoin;
+	is_job = is_slow && is_simple_job(s, head, batch) && !job->meta.rejoin;
 	if (is_slow && !is_job) {
 		enqueue_each(s, batch, head->flags, born_ns, result);
 		work_spend(s->qs, (uint64_t)head->count * RP_COST_ITEM);
@@ -831,9 +855,9 @@ enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_qu
 		trace_enqueued(s, result->first_id, node);
 
 	if (is_job)
-		is_delivered = start_job(s, rp_message_read(batch.data).key, &job);
-	else if (is_rejoin(head, &summary, &job))
-		start_rejoin(s, job.meta.rejoin);
+		is_delivered = start_job(s, rp_message_read(batch.data).key, job);
+	else if (is_rejoin(head, &summary, job))
+		start_rejoin(s, job->meta.rejoin);
 	else if (head->count == 1 && !prefers_step(s, node))
 		is_delivered = consumers_deliver_new(s, /* job= */ NULL);
 	if (head->flags & RP_QUEUE_PUBLISH_RESUBMITTED)
@@ -947,8 +971,6 @@ enum rp_qstatus publish_task(struct state *s, uint64_t node,
 	if (status != RP_Q_OK)
 		return refuse(s, status);
 
-	if (!s->tasks && s->qs->ops->tasks_at_risk && task_storage_is_unchosen(s))
-		s->qs->ops->tasks_at_risk(s->qs->ctx, queue_name(s->queue));
 	result->first_id = s->queue->next_id;
 	enqueue_message(s, &m, body, /* flags= */ 0, s->qs->now_ns - age_ns);
 	if (s->queue->roles->trace_count > 0)
@@ -1029,7 +1051,7 @@ enum rp_qstatus publish_merge(struct state *s, uint64_t node, const struct rp_qu
 	records = span_take(&body, (uint64_t)head->count * sizeof(*records));
 	if (!records || !is_plain_batch(body, head->count))
 		return RP_Q_INVALID;
-	if (s->journal)
+	if (s->journal || s->is_automatic)
 		status = s->qs->journal->admit(s, body.length, body.length, MEMORY_PROGRESS);
 	if (status == RP_Q_OK)
 		status = admit(s, (struct admission){.count = head->count,

@@ -675,6 +675,8 @@ static bool reply_is_in_doubt(const struct reply_stream *reply)
 {
 	const struct rp_queues *qs = reply->owner->qs;
 
+	if (__atomic_load_n(&qs->config.budget->takeover_ns, __ATOMIC_RELAXED) >= reply->sought_ns)
+		return true;
 	if (reply->recovery == RECOVERY_NONE)
 		return qs->split_left_ns > 0;
 	if (reply->recovery == RECOVERY_CANCELLING || qs->peers_changed_ns >= reply->sought_ns)

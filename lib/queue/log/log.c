@@ -25,7 +25,7 @@
 /* A segment is compacted if its live messages need at most this share of the segment. */
 #define COMPACT_SHARE 4
 /* The value of segment.swept that equals no `data_bytes`. */
-#define NEVER_SWEPT INT32_MAX
+#define NEVER_SWEPT ((1u << 30) - 1)
 
 _Static_assert(sizeof(struct log_desc) == 24, "every waiting message has a descriptor");
 
@@ -152,6 +152,12 @@ static void segment_free(struct log *log, struct memory *m, struct segment *s)
 static bool segment_is_open(const struct segment *s)
 {
 	return s->data == s->bytes && !s->block;
+}
+
+/* Returns true if the log's next messages may be added to a segment. */
+static bool segment_takes_new(const struct log *log, const struct segment *s)
+{
+	return segment_is_open(s) && s->is_transient == log->adds_transient;
 }
 
 /* Adds a descriptor for a message of `bytes` bytes. The caller places the message. */
@@ -298,6 +304,7 @@ static void segment_remove(struct log *log, struct memory *m, uint32_t position)
 static void segment_replace(struct log *log, struct memory *m, uint32_t position, struct segment *s)
 {
 	s->block = log->segments[position]->block;
+	s->is_transient = log->segments[position]->is_transient;
 	segment_free(log, m, log->segments[position]);
 	place_set(log, position, s);
 }
@@ -381,10 +388,11 @@ static uint32_t log_extend(
 {
 	const struct segment *previous = position > 0 ? log->segments[position - 1] : NULL;
 	uint64_t wanted = size_for(1, 0) + 2 * batch_bytes;
+	struct segment *added;
 
 	if (!log->pager) {
 		wanted = RP_MAX(wanted, 2 * (log->bytes + log->live * sizeof(struct log_desc)));
-	} else if (previous && segment_is_open(previous)) {
+	} else if (previous && segment_takes_new(log, previous)) {
 		bool can_grow = previous->size <= MEMORY_SEGMENT_BYTES / 2 &&
 				id - previous->first_id <= ID_DELTA_MAX;
 
@@ -394,7 +402,9 @@ static uint32_t log_extend(
 			return position;
 		}
 	}
-	segment_insert(log, m, position, segment_new(log, m, size_class(wanted), id));
+	added = segment_new(log, m, size_class(wanted), id);
+	added->is_transient = log->adds_transient;
+	segment_insert(log, m, position, added);
 	return position + 1;
 }
 
@@ -419,6 +429,7 @@ static void log_add_large(struct log *log, struct memory *m, uint32_t position, 
 		rp_buffer_share(m->allocator->pool, m->allocator->input, &message);
 	struct segment *s = segment_new_shared(log, m, id, buffer, message.data);
 
+	s->is_transient = log->adds_transient;
 	segment_add(s, (struct log_desc){.born_ns = born_ns}, id, (uint32_t)message.length);
 	segment_insert(log, m, position, s);
 	log->live++;
@@ -436,7 +447,7 @@ static void log_add(struct log *log, struct memory *m, uint32_t position, uint64
 		struct rp_span first = {batch.data, rp_message_bytes(batch.data)};
 		uint64_t first_id = id;
 
-		if (previous && segment_is_open(previous))
+		if (previous && segment_takes_new(log, previous))
 			log_fill(log, previous, &id, &batch, born_ns);
 		if (id != first_id)
 			continue;
@@ -464,10 +475,20 @@ void log_append(struct log *log, struct memory *m, uint64_t first_id, struct rp_
 
 	log->bytes += batch.length;
 	/* Most batches fit the last segment. */
-	if (last && segment_is_open(last))
+	if (last && segment_takes_new(log, last))
 		log_fill(log, last, &first_id, &batch, born_ns);
 	if (batch.length > 0)
 		log_add(log, m, log->count, first_id, batch, born_ns);
+}
+
+void log_set_adds_transient(struct log *log, struct memory *m, bool adds_transient)
+{
+	if (log->adds_transient == adds_transient)
+		return;
+	log->adds_transient = adds_transient;
+	/* The segment before an empty one may have space for the other kind of message. */
+	if (log->count > 0 && log->segments[log->count - 1]->count == 0)
+		segment_remove(log, m, log->count - 1);
 }
 
 void log_insert(struct log *log, struct memory *m, uint64_t first_id, struct rp_span batch,

@@ -18,6 +18,9 @@
  * small beside the values. A message with attributes whose summary is not kept keeps its schedule
  * (fields.h) instead.
  *
+ * A *transient* segment has only jobs that no file and no other node gets; see
+ * lib/durable/replica/transient.h. Such a segment is never paged out.
+ *
  * Invariants, which check/log.c verifies:
  * - The ids ascend through the whole log, with or without gaps.
  * - Every segment but the last has a live message.
@@ -105,7 +108,8 @@ struct segment {
 	uint32_t data_bytes; /**< The size of the encoded messages. */
 	uint32_t live_bytes; /**< The size of the messages that are not settled. */
 	uint32_t live;	     /**< The number of those messages. */
-	uint32_t swept : 31; /**< `data_bytes` at the last log_compact(). */
+	uint32_t swept : 30; /**< `data_bytes` at the last log_compact(). */
+	uint32_t is_transient : 1;
 	uint32_t is_marked : 1; /**< A descriptor may have a mark. */
 	uint32_t cached_bytes;	/**< The memory for which no account pays; see log_cache(). */
 	uint32_t kept;		/**< The live messages in state DESC_KEPT. */
@@ -129,8 +133,9 @@ struct log {
 	uint64_t memory_bytes;	 /**< The bytes that the log's account pays for the segments. */
 	struct log_pager *pager; /**< NULL unless the queue is on disk. */
 	uint32_t front;		 /**< The unused places before `segments`. */
-	uint32_t compacted : 31; /**< The segments that the pass of log_compact() has visited. */
-	uint32_t shrinkable : 1; /**< That pass has found a segment for the next pass. */
+	uint32_t compacted : 30; /**< The segments that the pass of log_compact() has visited. */
+	uint32_t adds_transient : 1; /**< New messages go to transient segments. */
+	uint32_t shrinkable : 1;     /**< That pass has found a segment for the next pass. */
 	/**
 	 * Set while descriptors with `has_wait` still refer to the state of a dispatcher that has
 	 * ended. Points to that state's pointer to this log, which log_free() clears. Meanwhile the
@@ -289,6 +294,9 @@ static inline void log_mark(const struct log_ref *r, uint32_t mark)
  */
 void log_append(struct log *log, struct memory *m, uint64_t first_id, struct rp_span batch,
 	uint64_t born_ns);
+
+/** Chooses whether the next messages of a log go to transient segments. */
+void log_set_adds_transient(struct log *log, struct memory *m, bool adds_transient);
 
 /** Works as log_append() for any ids that lie before, between or after the segments. */
 void log_insert(struct log *log, struct memory *m, uint64_t first_id, struct rp_span batch,

@@ -20,18 +20,6 @@ struct rp_task_fields task_fields(const struct log_ref *r)
 	return fields.task;
 }
 
-bool task_storage_is_unchosen(const struct state *s)
-{
-	const struct rp_queues *qs = s->qs;
-
-	if (!qs->catalog->has_raft || s->journal)
-		return false;
-	if (s->policy->durability != RP_QUEUE_MEMORY || s->policy->sets_durability)
-		return false;
-	/* A queue under local_prefix cannot be durable. */
-	return !qs->ops->is_node_local || !qs->ops->is_node_local(qs->ctx, queue_name(s->queue));
-}
-
 void task_count_attempt(struct state *s, bool has_failed)
 {
 	recent_results_add(&s->tasks->attempts, has_failed, s->qs->now_ns);

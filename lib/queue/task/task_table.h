@@ -92,12 +92,6 @@ static inline bool task_is_visible(const struct log_ref *r, const struct rp_task
 	return caller->reads_all || task_fields(r).submitter == caller->user;
 }
 
-/**
- * Returns true if a queue could be durable, and is in memory only because no setting names its
- * durability. Such a queue's tasks do not survive a restart, which their submitters rarely expect.
- */
-bool task_storage_is_unchosen(const struct state *s);
-
 /** Counts the end of an attempt in the statistics of a queue that has tasks. */
 void task_count_attempt(struct state *s, bool has_failed);
 

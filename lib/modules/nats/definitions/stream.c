@@ -124,8 +124,10 @@ static bool has_size_limit(const struct rp_queue_policy *policy)
 
 /* Overwrites the options of a stream with the queue's settings that are in force. */
 static void report_policy(
-	json_t *config, const struct rp_queue_policy *policy, unsigned replicas_max)
+	json_t *config, const struct rp_queue_policy *in_force, unsigned replicas_max)
 {
+	const struct rp_queue_policy stored = rp_queue_policy_with_storage(in_force);
+	const struct rp_queue_policy *policy = replicas_max > 0 ? &stored : in_force;
 	bool is_on_disk = policy->durability == RP_QUEUE_DISK;
 
 	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {

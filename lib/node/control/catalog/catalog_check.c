@@ -587,6 +587,8 @@ static bool check_copies(
 	if (policy.durability || (r->env->raft->kv && d->key.kind == RP_DEFINITION_PATTERN))
 		return true;
 	resolve(r, d->key.name, &s);
+	if (r->env->raft->kv && rp_queue_policy_is_automatic(&s.policy))
+		return true;
 	return s.policy.durability ||
 	       rp_definition_fail(r->error,
 		       "%s: a memory queue has no copies; also set durability to \"replicated\" or \"disk\"",
