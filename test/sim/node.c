@@ -538,7 +538,8 @@ void sim_node_new(struct sim *s, unsigned index)
 	n->control = rp_queue_proxy_create(&c, &control_ops, n);
 	RP_ASSERT(n->control != NULL);
 	rp_catalog_set_policies(&n->catalog, n->options.policies, n->options.policy_count);
-	rp_catalog_set_cluster_version(&n->catalog, RP_CLUSTER_VERSION_MAX, /* has_raft= */ false);
+	rp_catalog_set_cluster_version(
+		&n->catalog, RP_CLUSTER_VERSION_MAX, n->options.has_automatic_queues);
 	if (n->options.quota_key)
 		add_quota(n);
 	rp_catalog_feed_init(&n->feed, &(struct rp_catalog_feed_config){.queue_proxy = n->control,

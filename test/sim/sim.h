@@ -72,6 +72,7 @@ struct sim_options {
 	uint32_t work_max;			/**< See rp_queues_config.work_max. */
 	const struct rp_queue_policy *policies; /**< Borrowed. */
 	uint32_t policy_count;
+	bool has_automatic_queues; /**< As in Raft mode. The scenario must supply the journal. */
 	const char *quota_key, *quota_value; /**< A quota that each node starts with, or NULL. */
 	/** A client connects to the shard that is this far behind the shard of its queue. */
 	unsigned client_shard_offset;

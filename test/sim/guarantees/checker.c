@@ -9,6 +9,7 @@
 #include <queue/inspect.h>
 
 #include "checker.h"
+#include "neighbours.h"
 #include "tasks.h"
 #include "world.h"
 
@@ -205,6 +206,7 @@ static void check_all_copies(void)
 {
 	FOR_MESSAGES (m)
 		check_copies(m);
+	neighbours_check_copies();
 }
 
 uint64_t checker_waiting_id(const struct queue *q)
@@ -239,8 +241,12 @@ static uint32_t looser(uint32_t a, uint32_t b)
 
 static void limit_promise(struct message *m, struct rp_queue_policy policy)
 {
-	unsigned majority = rp_queue_policy_copies(&policy, scenario.founders) / 2 + 1;
+	unsigned majority;
 
+	/* An automatic queue promises the disk to everything but its jobs. */
+	if (is_automatic_under(m->queue, &policy) && !is_job(m))
+		policy = rp_queue_policy_with_storage(&policy);
+	majority = rp_queue_policy_copies(&policy, scenario.founders) / 2 + 1;
 	m->deliveries_max = looser(m->deliveries_max, policy.deliveries_max);
 	if (m->confirmed)
 		return;
@@ -256,6 +262,8 @@ static void promise(struct message *m)
 	const struct queue *q = m->queue;
 
 	m->promised = (struct rp_queue_storage){q->durability};
+	if (q->is_automatic && is_job(m))
+		m->promised.durability = RP_QUEUE_MEMORY;
 	if (!q->changing)
 		return;
 	m->promised.min_copies = UINT8_MAX;
@@ -315,6 +323,8 @@ static void on_converted(const char *queue, enum rp_queue_durability durability)
 		if (strcmp(m->queue->name, queue) != 0 || !m->confirmed ||
 			m->promised.durability >= durability)
 			continue;
+		if (is_job(m) && m->queue->is_automatic)
+			continue;
 		/* A task leaves an outcome, which is converted too. */
 		if (m->may_leave && !is_task(m))
 			continue;
@@ -348,6 +358,9 @@ void checker_on_record_changed(const char *queue, const struct rp_durable_record
 	for (unsigned i = 0; i < r->count; i++)
 		NOTE("  copy %" PRIu64 "/%04x", r->copy_set[i].node,
 			(uint16_t)r->copy_set[i].incarnation);
+	if (scenario.jobs && scenario.jobs->is_automatic && !scenario.has_changes)
+		EXPECT(strcmp(queue, scenario.jobs->name) != 0 || neighbours_have_begun(),
+			"automatic: a job has put %s on disk", queue);
 	counts.conversions_lost += !r->version && old->version && !world_durability(old);
 	counts.downgrades += !r->version && world_durability(old);
 	for (unsigned i = 0; old->version && r->uid != old->uid && i < scenario.queue_count; i++) {
@@ -661,6 +674,14 @@ void checker_on_put(struct message *m, unsigned node)
 	m->put_open = true;
 }
 
+/* Checks that a disk does not refuse a transient job. */
+static void check_refusal(const struct message *m, enum rp_qstatus status)
+{
+	if (is_job(m) && m->queue->is_automatic && !m->queue->changing)
+		EXPECT(status != RP_Q_DISK_FULL && status != RP_Q_QUOTA_DISK,
+			"automatic: a disk has refused job %u", m->number);
+}
+
 void checker_on_put_result(struct message *m, const struct sim_result *result)
 {
 	enum rp_qstatus status = result->status;
@@ -683,6 +704,7 @@ void checker_on_put_result(struct message *m, const struct sim_result *result)
 	EXPECT(status != RP_Q_UNREACHABLE || !is_strict(m) ||
 			checker.reset_ns + IN_FLIGHT_NS > m->put_ns,
 		"G3: the put of message %u has an unknown outcome without a failure", m->number);
+	check_refusal(m, status);
 	EXPECT(status != RP_Q_DURABLE_LIMIT, "a put is refused with a wrong reason");
 	EXPECT(status != RP_Q_OK || !is_durable(m) || m->may_leave || is_job(m) || !is_strict(m) ||
 			persist_record(m->queue->name)->count >= m->promised.min_copies,
@@ -1207,6 +1229,7 @@ void checker_on_job_lost(struct message *m, enum rp_qstatus status)
 	NOTE("message %u: the inbox reports %s", m->number, sim_status_name(status));
 	counts.jobs_lost++;
 	check_survival(m);
+	check_refusal(m, status);
 	EXPECT(m->job.state == JOB_OPEN, "G7: job %u has an event after its end", m->number);
 	m->job.state = JOB_FAILED;
 	m->job.failed_ns = now_ns();
@@ -1355,7 +1378,7 @@ uint64_t checker_work_left(void)
 
 		sum += stored - RP_MIN(stored, q == scenario.jobs ? excused : 0);
 		/* An empty queue must give up a durability that the policy no longer has. */
-		sum += q->changing && q->content == CONTENT_MESSAGES &&
+		sum += q->changing && q->content == CONTENT_MESSAGES && !is_automatic_now(q) &&
 		       persist_record(q->name)->storage.durability > q->changing->durability;
 	}
 	FOR_MESSAGES (m)

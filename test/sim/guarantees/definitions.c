@@ -167,7 +167,7 @@ static void write_definitions(const struct queue *q)
 		ADD_FIELD(&keys[strong], ",\"durability\":\"%s\",\"copies\":%u",
 			durabilities[p->durability], p->copies);
 	/* The strongest durability applies, whichever source has that durability. */
-	if (one_in(4))
+	if (q->is_automatic ? p->sets_durability : one_in(4))
 		ADD_FIELD(&keys[!strong], ",\"durability\":\"memory\"");
 	write_limit(keys, "depth_max", p->depth_max);
 	write_limit(keys, "bytes_max", p->bytes_max);
@@ -204,6 +204,9 @@ static void draw_storage(const struct queue *q)
 	if (scenario.is_mixed && one_in(2))
 		p->durability = q->durability;
 	if (p->durability == RP_QUEUE_REPLICATED && scenario.founders == 1)
+		p->durability = RP_QUEUE_MEMORY;
+	p->sets_durability = q->is_automatic && one_in(3);
+	if (q->is_automatic && !p->sets_durability && one_in(2))
 		p->durability = RP_QUEUE_MEMORY;
 	if (!p->durability || scenario.founders == 1 || one_in(2))
 		p->copies = p->durability == RP_QUEUE_DISK && scenario.copies == 1;
@@ -255,6 +258,8 @@ void definitions_init(void)
 			RP_DEFINITION_PREFIX "q%u-*", i + 1);
 		if (!scenario.aims_at_changes)
 			draw_storage(q);
+		else
+			q->changing->sets_durability = q->is_automatic && one_in(2);
 		write_definitions(q);
 	}
 }

@@ -202,7 +202,8 @@ static void interrupt_conversion(const struct queue *q)
 
 	for (unsigned i = 0; i < 4000 && !r->version; i++)
 		run_for(250 * RP_NS_PER_US);
-	if (r->version && world_durability(r) == RP_QUEUE_MEMORY)
+	if (r->version &&
+		(world_durability(r) == RP_QUEUE_MEMORY || (q->is_automatic && r->count == 0)))
 		aim_crash(persist_dispatcher(q->name));
 }
 
@@ -221,7 +222,8 @@ static void change_queue(void)
 		clients_remove_queue(q);
 	} else {
 		definitions_change(q);
-		if (may_aim(q) && q->changing->durability && !persist_record(q->name)->version)
+		if (may_aim(q) && (q->changing->durability || is_automatic_now(q)) &&
+			!persist_record(q->name)->version)
 			interrupt_conversion(q);
 	}
 	if (one_in(3))
@@ -920,7 +922,7 @@ void faults_run_round(void)
 	faults.in_round = true;
 	faults.losses_left =
 		!has_raft() ? 0
-		: scenario.has_changes
+		: scenario.has_changes || scenario.options.has_automatic_queues
 			? scenario.founders > 1 && scenario.copies != 1
 			: persist_record(scenario.queues[0].name)->storage.min_copies - 1u;
 	harness.shrinking = false;

@@ -3,11 +3,12 @@
 /*
  * Checks the guarantees of docs/reference/guarantees.md on simulated clusters with random faults.
  *
- *	sim_guarantees FIRST_SEED COUNT [--corrupt | --digests | --mixed | --recovery]
+ *	sim_guarantees FIRST_SEED COUNT [--automatic | --corrupt | --digests | --mixed | --recovery]
  *
  * With a COUNT of 1, the program prints the history of the seed. With --corrupt, random bits of the
  * frames between nodes are flipped, and the nodes only have to survive. With --mixed, the clients
- * are those of mixed.h. With --recovery, only the seeds whose clients rejoin their jobs are run.
+ * are those of mixed.h. With --recovery, only the seeds whose clients rejoin their jobs are run,
+ * and with --automatic only those with automatic queues.
  * Each file uses only the files above it:
  *
  *   scenario.c    draws the cluster and the queues of a seed
@@ -16,6 +17,7 @@
  *   checker.c     keeps the history, and checks the guarantees
  *   outcomes.c    does the same for the outcomes of tasks
  *   tasks.c       plays the submitters and the readers of tasks
+ *   neighbours.c  puts tasks between the jobs of an automatic queue
  *   definitions.c changes the definitions, and passes them to the nodes
  *   holdings.c    reads what a dispatcher has assigned to a worker
  *   sdk_workers.c plays the workers that issue tickets
@@ -44,6 +46,7 @@
 #include "definitions.h"
 #include "faults.h"
 #include "mixed.h"
+#include "neighbours.h"
 #include "node_loss.h"
 #include "outcomes.h"
 #include "sdk_workers.h"
@@ -72,7 +75,7 @@
 /* Without any other fault, a sick pool runs for up to this time before each round. */
 #define SICK_NS (20 * SEC)
 
-static bool is_mixed, is_recovery_only;
+static bool is_mixed, is_recovery_only, is_automatic_only;
 static bool invariant_is_violated;
 static unsigned missing_events;
 
@@ -214,6 +217,7 @@ static void run_phases(void)
 	if (!await_health())
 		return;
 	clients_set_load(true);
+	neighbours_set_load(true);
 	for (unsigned i = 0; i < scenario.rounds; i++) {
 		run_for(random_below(scenario.has_sick_workers ? SICK_NS : SEC / 2));
 		faults_run_round();
@@ -232,6 +236,7 @@ static void run_phases(void)
 	}
 	tasks_fill_quota();
 	clients_set_load(false);
+	neighbours_set_load(false);
 	if (await_quiet() && await_health()) {
 		/* A surplus copy counts against the quota, which could then refuse the probes. */
 		if (scenario.quota_bytes && has_surplus_copy())
@@ -319,10 +324,13 @@ static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest
 
 	scenario_draw(seed, verbose, corrupt, is_mixed);
 	*digest = 0;
+	if (is_automatic_only && !scenario.options.has_automatic_queues)
+		return true;
 	if (is_recovery_only && !scenario.has_recovery)
 		return true;
 	if (is_mixed)
 		mixed_init(&hooks);
+	neighbours_init(&hooks);
 	checker_init();
 	outcomes_init();
 	definitions_init();
@@ -337,6 +345,8 @@ static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest
 	NOTE("%u nodes, %u shards, durability %d, copies %u, fault level %d, fallback %d",
 		scenario.founders, scenario.options.shards, scenario.durability, scenario.copies,
 		scenario.level, scenario.options.grpc_fallback);
+	if (scenario.options.has_automatic_queues)
+		NOTE("the queues on disk are automatic");
 	if (is_mixed)
 		run_mixed_phases();
 	else
@@ -396,6 +406,8 @@ static bool lacks_events(uint64_t count)
 	if (is_mixed)
 		return count >= MIXED_COVERING_SEEDS &&
 		       !(counts.jobs_succeeded && counts.tasks_succeeded && counts.removals);
+	if (is_automatic_only)
+		return count >= COVERING_SEEDS && !counts.neighbours;
 	if (is_recovery_only)
 		return count >= COVERING_SEEDS &&
 		       !(counts.rejoins_memory && counts.rejoins_durable);
@@ -418,9 +430,11 @@ int main(int argc, char **argv)
 
 	is_mixed = strcmp(option, "--mixed") == 0;
 	is_recovery_only = strcmp(option, "--recovery") == 0;
-	if (argc != 3 + (corrupt || is_mixed || is_recovery_only || prints_digests)) {
+	is_automatic_only = strcmp(option, "--automatic") == 0;
+	if (argc != 3 + (corrupt || is_mixed || is_automatic_only || is_recovery_only ||
+				prints_digests)) {
 		fprintf(stderr,
-			"usage: sim_guarantees FIRST_SEED COUNT [--corrupt | --digests | --mixed | --recovery]\n");
+			"usage: sim_guarantees FIRST_SEED COUNT [--automatic | --corrupt | --digests | --mixed | --recovery]\n");
 		return 2;
 	}
 	first = strtoull(argv[1], NULL, 0);

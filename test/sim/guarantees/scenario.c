@@ -46,6 +46,8 @@ static void draw_cluster(struct scenario *s)
 		.call_delay_ns = 200 * RP_NS_PER_US,
 		.message_bytes_max = 1 << 16,
 		.policies = s->policies};
+	o->has_automatic_queues =
+		s->durability == RP_QUEUE_DISK && s->copies == 0 && s->seed % 13 < 6;
 	o->seed = rp_rand_u64(&s->rand);
 	o->vacant = o->nodes - s->founders;
 	o->shards = one_in(16) ? 4 : one_in(3) ? 2 : 1;
@@ -90,6 +92,10 @@ static const struct queue *add_queue(struct scenario *s, enum content content)
 	snprintf(q->name, sizeof(q->name), "q%u-%u", s->queue_count, (unsigned)random_below(100));
 	q->content = content;
 	q->durability = s->queue_count == 1 || one_in(2) ? s->durability : RP_QUEUE_MEMORY;
+	/* The jobs of an automatic queue have code of their own, which must run often. */
+	if (content == CONTENT_JOBS && s->options.has_automatic_queues && !one_in(4))
+		q->durability = RP_QUEUE_DISK;
+	q->is_automatic = s->options.has_automatic_queues && q->durability == RP_QUEUE_DISK;
 	q->consumers = content == CONTENT_REPLIES ? 1 : 1 + (unsigned)random_below(3);
 	q->has_attributes = content != CONTENT_REPLIES && s->seed % 5 < 2;
 	q->group_limit = q->has_attributes ? group_limits[s->seed / 5 % 4] : 0;
@@ -100,10 +106,12 @@ static const struct queue *add_queue(struct scenario *s, enum content content)
 			.dedup_ns = content == CONTENT_MESSAGES ? 100 * SEC : 0,
 			.group_limit = q->group_limit,
 			.affinity_wait_ns = affinity_wait_ns,
-			.durability = s->has_changes ? RP_QUEUE_MEMORY : q->durability,
+			.durability =
+				s->has_changes || q->is_automatic ? RP_QUEUE_MEMORY : q->durability,
 			.copies = s->has_changes ? 0 : (uint8_t)s->copies};
-	else if (q->group_limit || affinity_wait_ns)
+	else if (q->group_limit || affinity_wait_ns || s->options.has_automatic_queues)
 		s->policies[s->options.policy_count++] = (struct rp_queue_policy){.match = q->name,
+			.sets_durability = true,
 			.group_limit = q->group_limit,
 			.affinity_wait_ns = affinity_wait_ns};
 	if (s->has_changes)
@@ -214,5 +222,6 @@ void scenario_draw(uint64_t seed, bool verbose, bool corrupt, bool is_mixed)
 	counts.seeds_five += s->founders == 5;
 	counts.seeds_memory += s->durability == RP_QUEUE_MEMORY;
 	counts.seeds_replicated += s->durability == RP_QUEUE_REPLICATED;
+	counts.seeds_automatic += s->options.has_automatic_queues;
 	counts.seeds_disk += s->durability == RP_QUEUE_DISK;
 }

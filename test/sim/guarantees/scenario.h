@@ -36,7 +36,9 @@ struct queue {
 	char name[16];
 	enum content content;
 	enum rp_queue_durability durability; /**< The highest durability that the queue may have. */
-	struct rp_queue_policy *changing;    /**< What the definitions say, or NULL without any. */
+	/** No setting names the durability, except while `changing` does. `durability` is disk. */
+	bool is_automatic;
+	struct rp_queue_policy *changing; /**< What the definitions say, or NULL without any. */
 	unsigned consumers;
 	bool has_attributes;  /**< Most messages have a group, and some have other attributes. */
 	uint32_t group_limit; /**< Only with attributes. */
@@ -99,6 +101,8 @@ extern struct scenario {
 	X(seeds_memory, "seeds without Raft")                                   \
 	X(seeds_replicated, "seeds with replicated queues")                     \
 	X(seeds_disk, "seeds with queues on disk")                              \
+	X(seeds_automatic, "seeds with automatic queues")                       \
+	X(neighbours, "tasks between transient jobs")                           \
 	X(puts, "confirmed puts")                                               \
 	X(puts_strict, "messages whose delivery followed no failure")           \
 	X(puts_unknown, "puts with an unknown outcome")                         \
@@ -246,6 +250,18 @@ static inline bool one_in(uint64_t n)
 static inline bool has_raft(void)
 {
 	return scenario.durability != RP_QUEUE_MEMORY;
+}
+
+/** Returns true if a queue is automatic under one of its policies. */
+static inline bool is_automatic_under(const struct queue *q, const struct rp_queue_policy *policy)
+{
+	return q->is_automatic && rp_queue_policy_is_automatic(policy);
+}
+
+/** Returns true if a queue is automatic at present. */
+static inline bool is_automatic_now(const struct queue *q)
+{
+	return q->changing ? is_automatic_under(q, q->changing) : q->is_automatic;
 }
 
 static inline struct rp_span span_of(const char *s)

@@ -761,6 +761,9 @@ static bool queue_is_healthy(const struct queue *q)
 {
 	enum rp_queue_durability wanted = q->changing ? q->changing->durability : q->durability;
 
+	/* An automatic queue needs no record until it has a message. */
+	if (is_automatic_now(q))
+		wanted = persist_record(q->name)->version ? RP_QUEUE_DISK : RP_QUEUE_MEMORY;
 	if (wanted == RP_QUEUE_MEMORY && !persist_record(q->name)->version)
 		return true;
 	return persist_is_healthy(q->name) && world_durability(persist_record(q->name)) >= wanted;
