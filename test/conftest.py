@@ -209,7 +209,7 @@ def freeze(sandbox):
 
 @pytest.fixture
 def ringpostd(enter):
-    """A ringpostd with the default options and no configuration file."""
+    """A ringpostd in memory, with otherwise default options and no configuration file."""
     return enter(Ringpostd())
 
 

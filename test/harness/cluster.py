@@ -101,6 +101,8 @@ class Node:
         lines = [
             f"node: {self.uuid}",
             f"name: n{self.index}",
+            # members.py has the nodes with a data directory.
+            'data_dir: ""',
             f"listen_client_urls: http://{self.client}",
             f"admin_socket: {self.admin}",
             f"shards: {{idle: adaptive, cpus: '{build.shard_cpus()}'}}",

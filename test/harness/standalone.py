@@ -98,14 +98,15 @@ class ApiServer(Server):
 
 
 class Ringpostd(ApiServer):
-    """A ringpostd without a configuration file. Its revisions start at 1, as those of etcd do."""
+    """A ringpostd in memory, without a configuration file. Its revisions start at 1, as those of etcd do."""
 
     program = "ringpostd"
     # The node loses whatever the test has left in the queues.
     clean_statuses = (0, EXIT_MESSAGES_LOST)
 
     def command(self):
-        return [build.program("ringpostd"), "--listen-client-urls", self.url, "--kv-initial-revision", "1", *self.flags]
+        return [build.program("ringpostd"), "--listen-client-urls", self.url, "--kv-initial-revision", "1",
+                "--default-data-dir=", *self.flags]
 
 
 class Etcd(ApiServer):

@@ -17,9 +17,8 @@
 ## The name of this node in member lists.
 #name: host-a
 
-## Keys, leases and users are stored here and replicated by Raft. Queued messages stay in memory,
-## unless their queue has the policy `durability: disk`.
-## Without this option, the node uses broadcast mode; see /usr/share/doc/ringpost/how-to/broadcast-mode.md.
+## Keys, users and queues are stored here. With "", the node keeps everything in memory.
+## Remove this option for broadcast mode; see /usr/share/doc/ringpost/how-to/broadcast-mode.md.
 data_dir: /var/lib/ringpost
 
 ## The address for clients. It belongs to a NIC of the kernel.

@@ -50,7 +50,7 @@ static bool failed(const struct rp_storage *s, const char *action, int status, c
 {
 	snprintf(error, RP_STORAGE_ERROR_BYTES,
 		"data_dir %s: cannot %s: %s. The directory must be writable for the daemon's user, "
-		"on a local disk with free space",
+		"on a local disk with free space; choose another one with --data-dir",
 		s->path, action, mdb_strerror(status));
 	return false;
 }
@@ -102,7 +102,7 @@ static int lock_take(struct rp_storage *s, int operation, char *error)
 	if (status == EWOULDBLOCK)
 		snprintf(error, RP_STORAGE_ERROR_BYTES,
 			"data_dir %s is in use by another process. Stop that process, or give each "
-			"node its own directory",
+			"node its own directory with --data-dir",
 			s->path);
 	else if (status != 0)
 		failed(s, "lock the directory", status, error);

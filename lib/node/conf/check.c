@@ -652,15 +652,21 @@ bool rp_conf_has_https_client_url(const struct rp_conf *conf)
 	return false;
 }
 
-static bool has_tcp_client_url(const struct rp_conf *conf)
+/* Returns the port of the first client URL that is not a unix socket, or 0. */
+static uint16_t first_client_port(const struct rp_conf *conf)
 {
 	const struct rp_conf_list *urls = &conf->listen_client_urls;
 	struct rp_conf_endpoint e;
 
 	for (unsigned i = 0; i < urls->count; i++)
 		if (rp_conf_endpoint_parse(urls->items[i], 2379, &e) == 0 && !e.is_unix)
-			return true;
-	return false;
+			return e.port;
+	return 0;
+}
+
+bool rp_conf_data_dir_is_default(const struct rp_conf *conf)
+{
+	return conf_origin(conf, at_option("", "data_dir"))->kind == CONF_FROM_DEFAULT;
 }
 
 bool rp_conf_nats_is_default(const struct rp_conf *conf)
@@ -695,12 +701,36 @@ static void derive_ecn(struct rp_conf *conf)
 	}
 }
 
+/* Returns the data directory of a node whose file and flags name none. */
+static const char *default_data_dir(struct rp_conf *conf, bool embedded)
+{
+	uint16_t port = first_client_port(conf);
+	char name[32];
+
+	/* A cluster UUID selects broadcast mode, which --default-data-dir must not override. */
+	if (conf->cluster[0] != '\0')
+		return "";
+	if (conf_origin(conf, at_option("", "data_dir"))->has_default_flag)
+		return conf->data_dir;
+	/* Only broadcast mode lists the URLs of other nodes in this option. */
+	if (embedded || conf->initial_advertise_peer_urls.count > 1)
+		return "";
+	/*
+	 * A member that starts in another folder would forget its votes, so a check refuses this.
+	 */
+	if (conf->initial_cluster.count > 0)
+		return "";
+	if (port == 0)
+		return "ringpost.data";
+	/* The port keeps the nodes of one folder apart. */
+	snprintf(name, sizeof(name), "ringpost-%u.data", port);
+	return conf_text_copy(conf->memory, name, strlen(name));
+}
+
 void conf_derive_defaults(struct rp_conf *conf, bool embedded)
 {
-	/* A cluster UUID selects broadcast mode, which --default-data-dir must not override. */
-	if (conf->cluster[0] != '\0' &&
-		conf_origin(conf, at_option("", "data_dir"))->kind == CONF_FROM_DEFAULT)
-		conf->data_dir = "";
+	if (rp_conf_data_dir_is_default(conf))
+		conf->data_dir = default_data_dir(conf, embedded);
 	if (conf->edge && conf_origin(conf, at_option("", "name"))->kind == CONF_FROM_DEFAULT) {
 		char host[128] = "";
 
@@ -711,7 +741,7 @@ void conf_derive_defaults(struct rp_conf *conf, bool embedded)
 	 * A node that is guarded by the permissions of its socket files must not open a TCP port.
 	 */
 	if (conf_origin(conf, at_option("nats", "listen"))->kind == CONF_FROM_DEFAULT &&
-		(embedded || !has_tcp_client_url(conf)))
+		(embedded || first_client_port(conf) == 0))
 		conf->nats.listen = "";
 	if (conf_origin(conf, at_option("nats", "tls"))->kind == CONF_FROM_DEFAULT)
 		conf->nats.tls = conf->nats.listen[0] != '\0' && rp_conf_has_https_client_url(conf);

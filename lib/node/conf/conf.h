@@ -408,6 +408,9 @@ uint64_t rp_conf_nats_clients_in_memory(const struct rp_conf *conf);
 void rp_conf_check_modules(const struct rp_conf *conf, bool (*has_module)(const char *name),
 	struct rp_conf_report *report);
 
+/** Returns true if neither the file nor a flag has set data_dir. */
+bool rp_conf_data_dir_is_default(const struct rp_conf *conf);
+
 /** Returns true if neither the file nor a flag has set nats.listen. */
 bool rp_conf_nats_is_default(const struct rp_conf *conf);
 

@@ -153,6 +153,8 @@ enum conf_origin_kind { CONF_FROM_DEFAULT, CONF_FROM_FILE, CONF_FROM_FLAG };
 /** Where the value of an option came from. */
 struct conf_origin {
 	enum conf_origin_kind kind;
+	/** A --default-* flag has replaced the built-in default. */
+	bool has_default_flag;
 	/** The value was `auto`, and rp_conf_resolve() replaced it. */
 	bool resolved;
 	/** The default was replaced by a value that follows the cgroup's memory limit. */

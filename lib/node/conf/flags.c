@@ -422,6 +422,7 @@ static void apply(struct conf_loader *l, struct flag *f, struct seen *seen)
 		}
 	}
 	conf_set(l, f->at, f->value ? f->value : "true", at_flag);
+	conf_origin(l->conf, f->at)->has_default_flag |= f->is_default;
 	if (l->report->errors != errors)
 		l->report->exit_code = RP_EXIT_USAGE;
 }

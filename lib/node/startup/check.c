@@ -67,8 +67,11 @@ static const char *sign_of_running(const struct rp_conf *conf, bool is_data_dir_
 {
 	char address[300];
 
-	if (conf->data_dir[0] != '\0')
-		return is_data_dir_locked ? "data_dir" : NULL;
+	if (is_data_dir_locked)
+		return "data_dir";
+	/* The default directory proves nothing, since the node may run in another folder. */
+	if (conf->data_dir[0] != '\0' && !rp_conf_data_dir_is_default(conf))
+		return NULL;
 	if (conf->admin_socket[0] != '\0') {
 		snprintf(address, sizeof(address), "unix://%s", conf->admin_socket);
 		return node_address_is_served(address) ? "admin_socket" : NULL;

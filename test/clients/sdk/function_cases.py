@@ -569,7 +569,7 @@ def test_callers_and_workers_wait_for_their_first_node(worker, monkeypatch, tmp_
     assert stopped.wait(WAIT_S) == 0
 
     command = [os.environ["RINGPOSTD"], "--nats-listen", address, "--listen-client-urls", f"unix://{tmp_path}/etcd"]
-    with subprocess.Popen(command) as node, contextlib.closing(programs.app):
+    with subprocess.Popen(command, cwd=tmp_path) as node, contextlib.closing(programs.app):
         try:
             assert programs.double.options(timeout=WAIT_S).submit(2).result(WAIT_S) == 4
         finally:

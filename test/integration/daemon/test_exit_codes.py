@@ -35,7 +35,9 @@ def exits(what, status, texts, *flags, config=None):
     for text in texts:
         assert text in result.stdout + result.stderr, what
     assert not runtime_dir(node).exists(), what
-    assert {path.name for path in folder.iterdir()} <= {"config.yml"}, what
+    left = {path.name for path in folder.iterdir()} - {"config.yml"}
+    # A start locks its data directory before it opens a port or a listener.
+    assert not left or ("--check-config" not in flags and status >= 10 and left.pop().endswith(".data") and not left), what
 
 
 def refused(what, status, texts, *flags, config=None):

@@ -44,6 +44,7 @@ def test_start_without_a_file(enter, tmp_path):
     assert node.etcdctl("del", key).stdout == "1\n"
     assert node.etcdctl("get", key).stdout == ""
     w.stop()
+    node.etcdctl("put", "/ringpost/queues/left", '{"durability":"memory"}')
     node.etcdctl("put", "/q/left/producer/job-2", "nobody is there to take it")
     assert node.stop() == EXIT_MESSAGES_LOST
     assert "1 messages are lost" in node.log_text()

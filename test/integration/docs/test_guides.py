@@ -29,7 +29,8 @@ echo 127.0.0.1 localhost >/etc/hosts
 echo booted; exec cat
 """
 SERVICE = ("setpriv --reuid ringpost --regid ringpost --clear-groups ringpostd --config /etc/ringpost/ringpost.yml "
-           "--admin-socket /run/ringpost/admin.sock --dpdk-hugepages off --shards-idle adaptive")
+           "--admin-socket /run/ringpost/admin.sock --default-data-dir /var/lib/ringpost --dpdk-hugepages off "
+           "--shards-idle adaptive")
 
 
 class Host:

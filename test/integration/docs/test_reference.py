@@ -68,4 +68,4 @@ def test_durable_queues(start, follow):
 def test_configuration(tmp_path):
     example = re.search(r"```yaml\n(.*?)```", page("reference/configuration.md"), re.S)[1]
     (tmp_path / "config.yml").write_text(example.replace("/var/lib/ringpost", str(tmp_path / "data")))
-    assert "tasks*" in run(build.program("ringpostd"), "--dump-config", cwd=tmp_path).stdout
+    assert "previews*" in run(build.program("ringpostd"), "--dump-config", cwd=tmp_path).stdout

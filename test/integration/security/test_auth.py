@@ -37,7 +37,7 @@ def single_node(start):
 def start_fails(text, *flags):
     """Checks that a node refuses to start and prints `text`. Returns its output."""
     r = run(build.program("ringpostd"), "--dpdk-hugepages=off", "--dpdk-memory-mib=224", f"--links-listen={free_port()}",
-            f"--listen-client-urls=http://127.0.0.1:{free_port()}", *flags, status=None)
+            f"--listen-client-urls=http://127.0.0.1:{free_port()}", "--data-dir=", *flags, status=None)
     assert r.returncode != 0 and text in r.stderr
     return r.stdout + r.stderr
 

@@ -9,7 +9,9 @@
 #include <endian.h>
 #include <errno.h>
 #include <inttypes.h>
+#include <limits.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <sys/random.h>
 
 #include <mbedtls/md.h>
@@ -283,11 +285,22 @@ static bool directory_load(struct rp_control_data *d, const struct rp_conf *conf
 	       rp_conf_uuid_id(fresh.node) == rp_conf_uuid_id(known->node);
 }
 
+/* A node that starts in the wrong folder or without its volume finds no data, and must say so. */
+static void log_directory(const struct rp_control_data *d, const struct rp_conf *conf)
+{
+	char path[PATH_MAX];
+
+	RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "keeping data in the %s directory %s",
+		rp_control_data_is_new(d) ? "new" : "existing",
+		realpath(conf->data_dir, path) ?: conf->data_dir);
+}
+
 static bool directory_open(struct rp_control_data *d, const struct rp_conf *conf, char *error)
 {
 	d->storage = rp_storage_open(conf->data_dir, error);
 	if (!d->storage)
 		return false;
+	log_directory(d, conf);
 	if (rp_storage_identity(d->storage))
 		return directory_load(d, conf, error);
 	if (!new_directory_prepare(d, conf, error))

@@ -67,7 +67,8 @@ class Node:
     """A ringpostd on free ports of localhost, for a `with` block. The pytest fixture `ringpost_node` is such a node.
 
     Within the block, every App of the process uses this node, whatever its settings, so a test cannot reach a real
-    cluster. RINGPOST_SERVERS names the node for the programs that the test starts. The node keeps its queues in memory.
+    cluster. RINGPOST_SERVERS names the node for the programs that the test starts. The node keeps everything in memory and
+    leaves no files, unless the flags or their configuration file name a data directory.
 
     Args:
         flags: Further flags of ringpostd.
@@ -90,7 +91,8 @@ class Node:
                                     "ringpostd")
         # ringpostd would otherwise read the file config.yml of the tests' directory.
         has_config = any(flag.startswith("--config") for flag in flags)
-        self._command = [found, *flags] if has_config else [found, "--config", os.devnull, *flags]
+        no_file = [] if has_config else ["--config", os.devnull]
+        self._command = [found, "--default-data-dir=", *no_file, *flags]
         self._cleanup = contextlib.ExitStack()
         self.url = ""
         self.endpoint = ""

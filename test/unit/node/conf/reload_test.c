@@ -337,15 +337,17 @@ static void say_report(const char *path, const char *file)
 /* Checks that a reload treats an option as LIVE or FIXED according to options.def. */
 static void follows_the_table(struct conf_at at, const char *before, const char *after)
 {
+	/* Raft mode would refuse some of the sample values. */
+	char *in_memory[] = {(char *)"ringpostd", (char *)"--default-data-dir=", NULL};
 	const struct rp_conf_change *c;
 	char path[128];
 	bool equal;
 
 	conf_path(at, path, sizeof(path));
-	if (!start_is(before, no_flags))
+	if (!start_is(before, in_memory))
 		fail_msg("%s: not taken at the start:\n%s", path, before);
 	file_is(after);
-	if (reload(no_flags) != 0)
+	if (reload(in_memory) != 0)
 		say_report(path, after);
 	c = change_of(path);
 	equal = conf_value_equal(at.entry, conf_field(&running, at), conf_field(&next, at));

@@ -239,6 +239,8 @@ static void test_random_round_trip(void **state)
 		struct rp_conf_report ra, rb;
 		char *text;
 
+		/* Raft mode would refuse some of the random values. */
+		args_add(&a, "--data-dir", "");
 		for (unsigned i = 0; i < conf_entries_count; i++) {
 			const struct conf_entry *e = &conf_entries[i];
 			char flag[200], value[200];

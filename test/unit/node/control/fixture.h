@@ -84,13 +84,13 @@ static inline const char *write_file(const char *name, const char *text)
 	return path;
 }
 
-/** Writes the configuration file: the two listeners, followed by `options`. */
+/** Writes the configuration file: the two listeners of a node in memory, and `options`. */
 static inline void write_conf(const char *options)
 {
 	char text[2048];
 
 	snprintf(text, sizeof(text),
-		"listen_client_urls: ['unix://%s/client']\nadmin_socket: %s/admin\n%s",
+		"listen_client_urls: ['unix://%s/client']\nadmin_socket: %s/admin\ndata_dir: ''\n%s",
 		fixture.directory, fixture.directory, options);
 	snprintf(fixture.conf_path, sizeof(fixture.conf_path), "%.95s",
 		write_file("conf.yml", text));

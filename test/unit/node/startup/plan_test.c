@@ -543,8 +543,8 @@ static void refuses_budgets_beyond_the_limit(void **state)
 {
 	machine(1, 4, 1);
 	limit_memory("1073741824");
-	assert_int_equal(resolve("limits: {queue_memory_bytes: 512MiB}"), 0);
-	assert_int_equal(conf.limits.queue_memory_bytes, 512 << 20);
+	assert_int_equal(resolve("limits: {queue_memory_bytes: 384MiB}"), 0);
+	assert_int_equal(conf.limits.queue_memory_bytes, 384 << 20);
 	assert_int_not_equal(resolve("limits: {queue_memory_bytes: 1GiB}"), 0);
 	assert_true(reported("limits.queue_memory_bytes", "its cgroup is 1024 MiB"));
 	assert_int_equal(report.exit_code, RP_EXIT_HOST);

@@ -149,6 +149,8 @@ func (s *Server) flags() []string {
 	}
 	if o.JetStream {
 		flags = append(flags, "--data-dir="+filepath.Join(o.StoreDir, "data"), "--queues-disk-reserve-bytes=1048576")
+	} else {
+		flags = append(flags, "--data-dir=")
 	}
 	return append(flags, o.clusterFlags()...)
 }
