@@ -468,6 +468,18 @@ const struct rp_queue_policy *rp_catalog_policy(const struct rp_catalog *c, stru
 	return NULL;
 }
 
+const struct rp_queue_policy *rp_catalog_storage_policy(
+	const struct rp_catalog *c, struct rp_span queue)
+{
+	for (uint32_t i = 0; i < c->policy_count; i++) {
+		const struct rp_queue_policy *p = &c->policies[i];
+
+		if ((p->durability || p->sets_durability) && rp_glob_match(p->match, queue.data, queue.length))
+			return p;
+	}
+	return NULL;
+}
+
 /* ---- The cluster version ---- */
 
 void rp_catalog_set_cluster_version(struct rp_catalog *c, uint8_t version, bool has_raft)
@@ -646,6 +658,30 @@ static void merge_patterns(
 	}
 }
 
+/*
+ * Merges the first matching policy. If that policy names no durability, a later one supplies the
+ * storage, but nothing else: an inherited TTL, for example, could delete messages.
+ */
+static void merge_configured(
+	struct rp_catalog_settings *out, const struct rp_catalog *c, struct rp_span queue)
+{
+	const struct rp_queue_policy *storage = rp_catalog_storage_policy(c, queue);
+	struct rp_queue_policy p = *out->configured;
+	bool is_combined = storage && storage != out->configured;
+
+	if (is_combined) {
+		p.durability = storage->durability;
+		p.copies = p.copies ?: storage->copies;
+		p.min_copies = p.min_copies ?: storage->min_copies;
+	}
+	if (out->is_defined)
+		merge(out, NULL, &p);
+	else
+		out->policy = p;
+	out->policy.sets_durability |= storage != NULL;
+	out->is_defined |= is_combined;
+}
+
 void rp_catalog_resolve(
 	const struct rp_catalog *c, struct rp_span queue, struct rp_catalog_settings *out)
 {
@@ -667,11 +703,9 @@ void rp_catalog_resolve(
 	/* A pattern such as "*" must not make a temporary queue durable. Only a quota applies. */
 	if (!is_temporary)
 		merge_patterns(out, c->roots[RP_CATALOG_PATTERNS], queue);
-	if (configured && out->is_defined)
-		merge(out, NULL, configured);
-	else if (configured)
-		out->policy = *configured;
-	if (out->sources[RP_FIELD_durability] || (configured && configured->sets_durability))
+	if (configured)
+		merge_configured(out, c, queue);
+	if (out->sources[RP_FIELD_durability])
 		out->policy.sets_durability = true;
 	out->policy.quota = rp_catalog_quota(c, queue);
 	out->is_defined |= out->policy.quota != NULL;

@@ -89,6 +89,10 @@ void rp_catalog_set_policies(
 /** Returns the policy that applies to a queue, or NULL. */
 const struct rp_queue_policy *rp_catalog_policy(const struct rp_catalog *c, struct rp_span queue);
 
+/** Returns the first policy that matches a queue and names a durability, or NULL. */
+const struct rp_queue_policy *rp_catalog_storage_policy(
+	const struct rp_catalog *c, struct rp_span queue);
+
 /** Returns a catalog with the same contents and no changes. Release it with rp_catalog_fini(). */
 struct rp_catalog rp_catalog_copy(struct rp_catalog *c);
 
@@ -167,7 +171,7 @@ const struct rp_definition *rp_catalog_next_source(
 /** The settings of one queue, and their origins. The pointers borrow from the catalog. */
 struct rp_catalog_settings {
 	struct rp_queue_policy policy;
-	bool is_defined; /**< A definition, a pattern or a quota applies to the queue. */
+	bool is_defined; /**< A definition, a pattern, a quota or a second policy applies. */
 	/** The policy that matches the queue, or NULL. Unless `is_defined`, it equals `policy`. */
 	const struct rp_queue_policy *configured;
 	/**

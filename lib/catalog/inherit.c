@@ -186,11 +186,18 @@ static void visit_pattern(struct search *s, const char *pattern, struct rp_span 
 }
 
 /*
- * Works as visit_pattern() for a policy. A queue has only one policy, so the others are left out.
+ * Works as visit_pattern() for a policy. Of the other policies, only a later one can supply the
+ * storage, and only if `p` names no durability.
  */
 static void visit_policy(struct search *s, const struct rp_queue_policy *p, struct rp_span target)
 {
+	const struct rp_queue_policy *end = s->catalog->policies + s->catalog->policy_count;
+
 	raise_storage(s->storage, p);
+	for (const struct rp_queue_policy *later = p + 1; !p->durability && !p->sets_durability && later < end; later++) {
+		if (may_overlap(p->match, later->match))
+			raise_storage(s->storage, later);
+	}
 	visit_durable_definitions(s, p->match, target);
 	visit_dead_letter_queues(s, p->match, target);
 }

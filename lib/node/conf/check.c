@@ -13,6 +13,7 @@
 #include <unistd.h>
 
 #include <base/util/assert.h>
+#include <base/util/glob.h>
 #include <catalog/inherit.h>
 #include <model/inbox.h>
 #include <node/conf/policies.h>
@@ -355,7 +356,9 @@ static void check_storage(const struct checker *c, const struct rp_catalog *cata
 	char name[RP_NAME_BYTES_MAX + 1];
 
 	if (p->durability == RP_QUEUE_MEMORY) {
-		if (p->copies || p->min_copies)
+		bool stays_in_memory = p->sets_durability || c->conf->data_dir[0] == '\0';
+
+		if (stays_in_memory && (p->copies || p->min_copies))
 			report_option(c, RP_CONF_ERROR,
 				at_item("queues", "policies", i,
 					p->copies ? "copies" : "min_copies"),
@@ -365,8 +368,47 @@ static void check_storage(const struct checker *c, const struct rp_catalog *cata
 			"a durable queue needs Raft mode; set data_dir, or set this option to memory");
 	} else if (rp_conf_policy_has_local_queue(c->conf, catalog, i, name)) {
 		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "durability"),
-			"the policy applies to the queue \"%.64s\" under local_prefix, but a durable queue belongs to the whole cluster; change local_prefix, or put a memory policy for the local queues before this policy",
+			"the policy applies to the queue \"%.64s\" under local_prefix, but a durable queue belongs to the whole cluster; change local_prefix, or put a policy with durability: memory for the local queues before this policy",
 			name);
+	}
+}
+
+/* Returns true if `outer` certainly matches every name that the pattern `inner` matches. */
+static bool pattern_covers(const char *outer, const char *inner)
+{
+	/* A '?' would match the character '*', which stands for any number of characters. */
+	if (strchr(outer, '?') && strchr(inner, '*'))
+		return strcmp(outer, inner) == 0;
+	return rp_glob_match(outer, inner, strlen(inner));
+}
+
+static bool sets_only_storage(const struct rp_queue_policy *p)
+{
+	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
+		bool is_storage = i == RP_FIELD_durability || i == RP_FIELD_copies || i == RP_FIELD_min_copies;
+
+		if (!is_storage && rp_queue_field_is_set(&rp_queue_fields[i], p))
+			return false;
+	}
+	return true;
+}
+
+/* Warns about a policy whose settings never apply, because an earlier one matches all its queues. */
+static void check_hidden(const struct checker *c, const struct rp_catalog *catalog, unsigned i)
+{
+	const struct rp_queue_policy *p = &catalog->policies[i];
+
+	for (const struct rp_queue_policy *earlier = catalog->policies; earlier < p; earlier++) {
+		bool supplies_storage = p->sets_durability && !earlier->sets_durability;
+
+		if (!pattern_covers(earlier->match, p->match))
+			continue;
+		if (supplies_storage && sets_only_storage(p))
+			continue;
+		report_option(c, RP_CONF_WARNING, at_item("queues", "policies", i, "match"),
+			"this entry never applies%s, because the earlier entry \"%.64s\" matches all its queues; move this entry before that one",
+			supplies_storage ? " beyond its durability and copies" : "", earlier->match);
+		return;
 	}
 }
 
@@ -378,6 +420,8 @@ static void check_policy(const struct checker *c, const struct rp_catalog *catal
 	if (p->match[0] == '\0')
 		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "match"),
 			"missing, expected a pattern of queue names such as jobs-*");
+	else
+		check_hidden(c, catalog, i);
 	for (unsigned field = 0; field < RP_FIELD_COUNT; field++) {
 		const struct rp_queue_field *f = &rp_queue_fields[field];
 

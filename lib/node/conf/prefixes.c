@@ -30,7 +30,7 @@ struct rp_policy *rp_conf_prefix_policy(const struct rp_conf *c)
 	return policy;
 }
 
-/* The queues that match a pattern. For a policy, only those to which no earlier policy applies. */
+/* The queues that match a pattern. For a policy, only those whose durability it sets. */
 struct selection {
 	const char *pattern;
 	const struct rp_catalog *catalog; /* NULL unless the pattern is that of `policy`. */
@@ -40,7 +40,7 @@ struct selection {
 static bool selects(const struct selection *selection, struct rp_span queue)
 {
 	if (selection->catalog)
-		return rp_catalog_policy(selection->catalog, queue) == selection->policy;
+		return rp_catalog_storage_policy(selection->catalog, queue) == selection->policy;
 	return rp_glob_match(selection->pattern, queue.data, queue.length);
 }
 

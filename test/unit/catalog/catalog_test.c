@@ -179,6 +179,43 @@ static void test_the_strongest_storage_applies(void **state)
 	assert_int_equal(rp_queue_policy_copies(&s.policy, 1), 2);
 }
 
+static void test_a_later_policy_supplies_only_the_storage(void **state)
+{
+	const struct rp_queue_policy policies[] = {
+		{.match = "a-fast", .sets_durability = true},
+		{.match = "a-mail", .priority = 1, .dead_letter = "dead"},
+		{.match = "a-wide", .copies = 5},
+		{.match = "a-*", .priority = 2},
+		{.match = "a*", .durability = RP_QUEUE_REPLICATED, .sets_durability = true, .copies = 4, .min_copies = 3, .ttl_ns = 1},
+		{.match = "b-1", .priority = 1},
+		{.match = "b*", .sets_durability = true},
+	};
+	struct rp_catalog_settings s;
+
+	rp_catalog_set_policies(&catalog, policies, RP_ARRAY_SIZE(policies));
+	rp_catalog_resolve(&catalog, rp_span_of("a-mail"), &s);
+	assert_true(s.is_defined);
+	assert_int_equal(s.policy.durability, RP_QUEUE_REPLICATED);
+	assert_int_equal(s.policy.copies, 4);
+	assert_int_equal(s.policy.min_copies, 3);
+	assert_int_equal(s.policy.priority, 1);
+	assert_int_equal(s.policy.ttl_ns, 0);
+	rp_catalog_resolve(&catalog, rp_span_of("a-wide"), &s);
+	assert_int_equal(s.policy.copies, 5);
+	rp_catalog_resolve(&catalog, rp_span_of("a-fast"), &s);
+	assert_int_equal(s.policy.durability, RP_QUEUE_MEMORY);
+	rp_catalog_resolve(&catalog, rp_span_of("b-1"), &s);
+	assert_true(s.policy.sets_durability);
+
+	/* The storage also applies beside a definition, and to the queue's dead letters. */
+	put("a-mail", "{\"prefetch\":1}");
+	rp_catalog_resolve(&catalog, rp_span_of("a-mail"), &s);
+	assert_int_equal(s.policy.durability, RP_QUEUE_REPLICATED);
+	rp_settings_resolve(&catalog, rp_span_of("dead"), &s);
+	assert_int_not_equal(s.policy.durability, RP_QUEUE_MEMORY);
+	assert_int_equal(s.policy.copies, 4);
+}
+
 static void test_dead_letter_queues_are_indexed(void **state)
 {
 	put("a", "{\"dead_letter\":\"x\"}");
@@ -490,6 +527,7 @@ int main(void)
 		cmocka_unit_test_teardown(test_each_field_has_its_own_source, teardown),
 		cmocka_unit_test_teardown(test_a_snapshot_keeps_its_policies, teardown),
 		cmocka_unit_test_teardown(test_the_strongest_storage_applies, teardown),
+		cmocka_unit_test_teardown(test_a_later_policy_supplies_only_the_storage, teardown),
 		cmocka_unit_test_teardown(test_dead_letter_queues_are_indexed, teardown),
 		cmocka_unit_test_teardown(test_no_queue_is_its_own_dead_letter_queue, teardown),
 		cmocka_unit_test_teardown(test_each_tenant_has_a_part_of_the_subjects, teardown),
