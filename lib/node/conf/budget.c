@@ -33,6 +33,9 @@
 #define SHM_CONNECTIONS_MIN 4
 /* The defaults of the budgets that the shards divide are meant for up to this many shards. */
 #define DEFAULT_SHARDS_MAX 4
+/* Without a cgroup's limit, the messages may take this part of the host's memory, up to a maximum. */
+#define HOST_QUEUE_MEMORY_DIVISOR 4
+#define HOST_QUEUE_MEMORY_BYTES_MAX (4096 * MIB)
 
 enum budget_id {
 	BUDGET_QUEUES,
@@ -441,6 +444,19 @@ static void grow_divided_budgets(struct rp_conf *conf)
 	grow_with_shards(conf, "shm", "backlog_bytes", &conf->shm.backlog_bytes);
 }
 
+/* Raises the default memory for messages on a large host. Kept outcomes of tasks need that space. */
+static void grow_with_host(struct rp_conf *conf)
+{
+	const struct conf_at option = {.entry = conf_find("limits", "queue_memory_bytes")};
+	const struct conf_origin *origin = conf_origin(conf, option);
+	uint64_t bytes = conf->memory->fit.host_bytes / HOST_QUEUE_MEMORY_DIVISOR / MIB * MIB;
+
+	if (origin->kind != CONF_FROM_DEFAULT || origin->has_default_flag)
+		return;
+	bytes = RP_MIN(bytes, HOST_QUEUE_MEMORY_BYTES_MAX);
+	conf->limits.queue_memory_bytes = RP_MAX(conf->limits.queue_memory_bytes, bytes);
+}
+
 bool rp_conf_budgets_fit(struct rp_conf *conf, const struct rp_conf_host *host,
 	const struct rp_conf_plan *plan, struct rp_conf_report *report)
 {
@@ -449,12 +465,14 @@ bool rp_conf_budgets_fit(struct rp_conf *conf, const struct rp_conf_host *host,
 
 	*fit = (struct conf_fit){
 		.limit_bytes = host->memory_limit_bytes,
+		.host_bytes = host->memory_total_bytes,
 		.fixed_bytes = fixed_bytes_of(conf, plan),
 		.shards = plan->shards_count,
 	};
 	require_message_bytes(conf, report);
 	list_budgets(conf, all);
 	if (fit->limit_bytes == 0) {
+		grow_with_host(conf);
 		grow_divided_budgets(conf);
 		conf_derive_message_bytes(conf);
 		check_host(conf, all, host->memory_total_bytes, report);
@@ -470,10 +488,13 @@ void rp_conf_budgets_refit(
 	const struct rp_conf *running, struct rp_conf *next, struct rp_conf_report *report)
 {
 	struct budget all[BUDGET_COUNT];
-	uint64_t queue_memory_bytes = next->limits.queue_memory_bytes;
+	uint64_t queue_memory_bytes;
 	bool has_limit = running->memory->fit.limit_bytes > 0;
 
 	next->memory->fit = running->memory->fit;
+	if (!has_limit)
+		grow_with_host(next);
+	queue_memory_bytes = next->limits.queue_memory_bytes;
 	require_message_bytes(next, report);
 	list_budgets(next, all);
 	/* The message memory cannot change before a restart, so the running value counts. */

@@ -58,9 +58,10 @@ class Sizes:
 
 
 # Only the quota for the disk is lower than in the guide, because its three copies must fit on the test's disk.
+# The memory for messages is the default of a small host.
 DEFAULT = Sizes(memory_bytes=512 * MIB, connections=10000, crowd=100, subscriptions=200000, lease_s=600, settle_ns=3000 * MS,
                 patience_s=20 * WAIT_S, quota={**QUOTA, "disk_bytes": 256 * MIB},
-                config={"dpdk": {"hugepages": "off"}, "auth": {"bcrypt_cost": 10}})
+                config={"dpdk": {"hugepages": "off"}, "auth": {"bcrypt_cost": 10}, "limits": {"queue_memory_bytes": 512 * MIB}})
 SMALL = Sizes(memory_bytes=16 * MIB, connections=200, crowd=12, subscriptions=10000, lease_s=60, settle_ns=100 * MS,
               patience_s=2 * WAIT_S,
               quota={"queues": 20, "consumers": 100, "consumer_records": 100, "memory_bytes": 4 * MIB, "disk_bytes": 8 * MIB},
@@ -254,7 +255,8 @@ def test_reader_with_default_limits(enter):
 
     The limit allows for that. A control thread that converts whole values needs over 700 ms.
     """
-    sizes = dataclasses.replace(DEFAULT, settle_ns=SMALL.settle_ns, config={"dpdk": {"hugepages": "off"}})
+    sizes = dataclasses.replace(DEFAULT, settle_ns=SMALL.settle_ns,
+                                config={"dpdk": {"hugepages": "off"}, "limits": DEFAULT.config["limits"]})
     Scene(enter, sizes, has_role=True, seed=SEED, limit_ns=5 * LIMIT_NS).play(READS, faults=())
 
 

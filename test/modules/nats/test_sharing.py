@@ -104,9 +104,9 @@ def test_a_user_without_permissions_cannot_take_all_sessions(start):
     assert requester(node.nats, login=login("bob"))
 
 
-def test_a_users_requesters_stop_at_their_share_of_the_default_memory(start):
-    """The reference promises about 19,000 idle requesters, and a refusal of both new and resuming ones after that."""
-    node = start_node(start)
+def test_a_users_requesters_stop_at_their_share_of_the_memory(start):
+    """The reference promises about 19,000 idle requesters in 512 MiB, and then refuses both new and resuming ones."""
+    node = start_node(start, limits={"queue_memory_bytes": 512 * MIB})
     User(node, "root").add_user("eve", readwrite=["/q/eve-"])
     hogs = [nats_login(node, "eve") for _ in range(2)]
 

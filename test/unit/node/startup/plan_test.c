@@ -539,6 +539,27 @@ static void default_budgets_fill_the_limit(void **state)
 	}
 }
 
+static void message_memory_follows_the_host(void **state)
+{
+	static const struct {
+		const char *meminfo;
+		uint64_t mib;
+	} hosts[] = {
+		{"MemTotal: 1048576 kB\nMemAvailable: 1048576 kB", 512},
+		{"MemTotal: 8388608 kB\nMemAvailable: 1048576 kB", 2048},
+		{"MemTotal: 67108864 kB\nMemAvailable: 1048576 kB", 4096},
+	};
+
+	machine(1, 4, 1);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(hosts); i++) {
+		put(hosts[i].meminfo, "proc/meminfo");
+		assert_int_equal(resolve(""), 0);
+		assert_int_equal(conf.limits.queue_memory_bytes, hosts[i].mib << 20);
+	}
+	assert_int_equal(resolve("limits: {queue_memory_bytes: 512MiB}"), 0);
+	assert_int_equal(conf.limits.queue_memory_bytes, 512 << 20);
+}
+
 static void refuses_budgets_beyond_the_limit(void **state)
 {
 	machine(1, 4, 1);
@@ -593,6 +614,7 @@ int main(void)
 		cmocka_unit_test(reload_keeps_resolved_values),
 		cmocka_unit_test(finds_the_lowest_limit_of_the_cgroups),
 		cmocka_unit_test(default_budgets_fill_the_limit),
+		cmocka_unit_test(message_memory_follows_the_host),
 		cmocka_unit_test(refuses_budgets_beyond_the_limit),
 		cmocka_unit_test(reading_the_real_host_keeps_the_affinity),
 	};
