@@ -194,7 +194,8 @@ static void visit_policy(struct search *s, const struct rp_queue_policy *p, stru
 	const struct rp_queue_policy *end = s->catalog->policies + s->catalog->policy_count;
 
 	raise_storage(s->storage, p);
-	for (const struct rp_queue_policy *later = p + 1; !p->durability && !p->sets_durability && later < end; later++) {
+	for (const struct rp_queue_policy *later = p + 1;
+		!p->durability && !p->sets_durability && later < end; later++) {
 		if (may_overlap(p->match, later->match))
 			raise_storage(s->storage, later);
 	}

@@ -22,18 +22,18 @@ services:
       dockerfile: tools/packaging/Containerfile
       args:
         BASE: ${RP_BASE_IMAGE:-docker.io/library/debian:trixie-slim}
-    command: [--name=node1, *members]
+    command: [--name=node1, --auth-allow-unauthenticated, *members]
     volumes: ["node1:/var/lib/ringpost"]
     ports: ["127.0.0.1:2379:2379", "127.0.0.1:4222:4222"]
 
   node2:
     <<: *service
-    command: [--name=node2, *members]
+    command: [--name=node2, --auth-allow-unauthenticated, *members]
     volumes: ["node2:/var/lib/ringpost"]
 
   node3:
     <<: *service
-    command: [--name=node3, *members]
+    command: [--name=node3, --auth-allow-unauthenticated, *members]
     volumes: ["node3:/var/lib/ringpost"]
 
   worker:

@@ -46,6 +46,11 @@ static const struct rp_rpc_method methods[] = {
 		true, RP_RPC_ACCESS_ROOT},
 };
 
+void rp_auth_keep_enabled(struct rp_auth *auth)
+{
+	auth->keeps_enabled = true;
+}
+
 struct rp_rpc_service rp_auth_methods(struct rp_auth *auth)
 {
 	return (struct rp_rpc_service){

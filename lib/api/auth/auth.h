@@ -72,6 +72,9 @@ bool rp_auth_is_enabled(const struct rp_auth *auth);
  */
 int rp_auth_enforce(struct rp_auth *auth, const char *root_password);
 
+/** Refuses the requests of this node's clients to turn authentication off. */
+void rp_auth_keep_enabled(struct rp_auth *auth);
+
 /** Logs a warning for each stored user who has the role root, and for a stored user root. */
 void rp_auth_warn_about_administrators(const struct rp_auth *auth);
 

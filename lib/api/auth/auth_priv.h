@@ -112,6 +112,7 @@ struct rp_auth {
 	/** Receives every commit of the store. */
 	struct rp_kv_hook hook;
 	bool enabled;
+	bool keeps_enabled; /**< See rp_auth_keep_enabled(). */
 	/** The bcrypt hash from rp_auth_enforce(). NULL if clients may turn authentication off. */
 	char *root_hash;
 	bool recheck_due;    /**< The state has changed since the open streams were checked. */

@@ -65,8 +65,8 @@ AUTH_HANDLER(disable, AuthDisableRequest, auth_disable_request, true)
 {
 	struct auth_change d;
 
-	if (auth->root_hash) {
-		auth_refuse(c, AUTH_TEXT_REQUIRED);
+	if (auth->root_hash || auth->keeps_enabled) {
+		auth_refuse(c, auth->root_hash ? AUTH_TEXT_REQUIRED : AUTH_TEXT_KEPT);
 		return;
 	}
 	if (!auth->enabled) {

@@ -35,6 +35,8 @@
 	"ringpost: auth cannot be enabled at run time in a cluster, because a restarted node would " \
 	"have it off; set auth.required and auth.root_password_file on every node"
 #define AUTH_TEXT_REQUIRED "ringpost: auth cannot be disabled, because auth.required is set"
+#define AUTH_TEXT_KEPT \
+	"ringpost: auth cannot be disabled, because auth.allow_unauthenticated is false; restart every node with --auth-allow-unauthenticated first"
 #define AUTH_TEXT_ROOT_PASSWORD                                                                    \
 	"ringpost: root's password comes from auth.root_password_file; change that file on every " \
 	"node and reload"

@@ -33,7 +33,9 @@
 #define SHM_CONNECTIONS_MIN 4
 /* The defaults of the budgets that the shards divide are meant for up to this many shards. */
 #define DEFAULT_SHARDS_MAX 4
-/* Without a cgroup's limit, the messages may take this part of the host's memory, up to a maximum. */
+/*
+ * Without a cgroup's limit, the messages may take this part of the host's memory, up to a maximum.
+ */
 #define HOST_QUEUE_MEMORY_DIVISOR 4
 #define HOST_QUEUE_MEMORY_BYTES_MAX (4096 * MIB)
 
@@ -444,7 +446,9 @@ static void grow_divided_budgets(struct rp_conf *conf)
 	grow_with_shards(conf, "shm", "backlog_bytes", &conf->shm.backlog_bytes);
 }
 
-/* Raises the default memory for messages on a large host. Kept outcomes of tasks need that space. */
+/*
+ * Raises the default memory for messages on a large host. Kept outcomes of tasks need that space.
+ */
 static void grow_with_host(struct rp_conf *conf)
 {
 	const struct conf_at option = {.entry = conf_find("limits", "queue_memory_bytes")};

@@ -385,7 +385,8 @@ static bool pattern_covers(const char *outer, const char *inner)
 static bool sets_only_storage(const struct rp_queue_policy *p)
 {
 	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
-		bool is_storage = i == RP_FIELD_durability || i == RP_FIELD_copies || i == RP_FIELD_min_copies;
+		bool is_storage = i == RP_FIELD_durability || i == RP_FIELD_copies ||
+				  i == RP_FIELD_min_copies;
 
 		if (!is_storage && rp_queue_field_is_set(&rp_queue_fields[i], p))
 			return false;
@@ -393,7 +394,9 @@ static bool sets_only_storage(const struct rp_queue_policy *p)
 	return true;
 }
 
-/* Warns about a policy whose settings never apply, because an earlier one matches all its queues. */
+/*
+ * Warns about a policy whose settings never apply, because an earlier one matches all its queues.
+ */
 static void check_hidden(const struct checker *c, const struct rp_catalog *catalog, unsigned i)
 {
 	const struct rp_queue_policy *p = &catalog->policies[i];
@@ -407,7 +410,8 @@ static void check_hidden(const struct checker *c, const struct rp_catalog *catal
 			continue;
 		report_option(c, RP_CONF_WARNING, at_item("queues", "policies", i, "match"),
 			"this entry never applies%s, because the earlier entry \"%.64s\" matches all its queues; move this entry before that one",
-			supplies_storage ? " beyond its durability and copies" : "", earlier->match);
+			supplies_storage ? " beyond its durability and copies" : "",
+			earlier->match);
 		return;
 	}
 }
@@ -541,11 +545,19 @@ static void check_peer_tls(
 		warn_of_plaintext_links(c);
 }
 
+bool rp_conf_needs_stored_auth(const struct rp_conf *conf)
+{
+	return !conf->auth.required && !conf->auth.allow_unauthenticated;
+}
+
 static void check_auth(const struct checker *c)
 {
 	const struct rp_conf *conf = c->conf;
 	bool has_password = conf->auth.root_password_file[0] != '\0';
 
+	if (rp_conf_needs_stored_auth(conf) && conf->data_dir[0] == '\0')
+		report_option(c, RP_CONF_ERROR, at_option("auth", "allow_unauthenticated"),
+			RP_CONF_TEXT_OPEN);
 	if (conf->auth.required && !has_password && !conf->edge)
 		report_option(c, RP_CONF_ERROR, at_option("auth", "required"),
 			"nobody could log in; set auth.root_password_file");

@@ -408,6 +408,13 @@ uint64_t rp_conf_nats_clients_in_memory(const struct rp_conf *conf);
 void rp_conf_check_modules(const struct rp_conf *conf, bool (*has_module)(const char *name),
 	struct rp_conf_report *report);
 
+/** The error of a node whose authentication is off although auth.allow_unauthenticated is false. */
+#define RP_CONF_TEXT_OPEN \
+	"authentication is off, so everybody who reaches this node could use all its keys and queues; set auth.required and auth.root_password_file, or pass --auth-allow-unauthenticated for an open node"
+
+/** Returns true if the node may serve only if its data has authentication enabled. */
+bool rp_conf_needs_stored_auth(const struct rp_conf *conf);
+
 /** Returns true if neither the file nor a flag has set data_dir. */
 bool rp_conf_data_dir_is_default(const struct rp_conf *conf);
 

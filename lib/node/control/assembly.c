@@ -158,6 +158,11 @@ static void on_raft_term(void *ctx, uint64_t term)
 	rp_api_set_term(control_api(env_of(ctx)->services), term);
 }
 
+static bool on_raft_has_auth(void *ctx)
+{
+	return rp_auth_is_enabled(rp_api_auth(control_api(env_of(ctx)->services)));
+}
+
 static void on_raft_progressed(void *ctx)
 {
 	struct rp_control *ctl = ctx;
@@ -205,6 +210,7 @@ static bool on_raft_is_share_half_used(void *ctx)
 
 static const struct control_raft_events raft_events = {
 	.term = on_raft_term,
+	.has_auth = on_raft_has_auth,
 	.progressed = on_raft_progressed,
 	.caught_up = on_raft_caught_up,
 	.behind_changed = on_raft_behind_changed,

@@ -60,6 +60,14 @@ def template(values):
     return find(render(values), "StatefulSet")["spec"]["template"]
 
 
+def test_a_node_is_open_only_on_request():
+    def auth(values):
+        return yaml.safe_load(template(values)["metadata"]["annotations"]["ringpost/node.yml"])["auth"]
+
+    assert auth({}) == {"allow_unauthenticated": True}
+    assert auth(SECURE)["required"] and "allow_unauthenticated" not in auth(SECURE)
+
+
 def test_new_members_restart_no_pod():
     assert template({}) == template({"replicas": 5, "joining": [3, 4]})
     assert template(DEVICE) == template({**DEVICE, "replicas": 2})

@@ -4,14 +4,18 @@ import json
 import os
 import pathlib
 import re
+import subprocess
 import tempfile
 
 import pytest
 import yaml
 
 from harness import build
-from harness.common import need, run, wait_until
+from harness.common import need, run, wait_until, write_private
+from harness.members import EXIT_START
 from harness.podman import Podman
+from harness.ports import free_port
+from harness.standalone import Ringpostd
 from integration.package import roots
 
 CONTAINERFILE = build.ROOT / "tools/packaging/Containerfile"
@@ -19,6 +23,7 @@ COMPOSE_FILE = build.ROOT / "tools/packaging/compose.yaml"
 IMAGE = "localhost/ringpost"
 DEFAULTS = {"data": "/var/lib/ringpost", "admin": "/run/ringpost/admin.sock", "etcd": ["http://0.0.0.0:2379"],
             "nats": "0.0.0.0:4222"}
+OPEN = "--auth-allow-unauthenticated"
 TASKS_ON_DISK = [("tasks", "disk"), ("tasks-*", "disk")]
 
 
@@ -51,7 +56,7 @@ def test_defaults(tmp_path, file_name, config, flags, changes):
     if file_name == "own.yml":
         (tmp_path / "ringpost.yml").write_text("admin_socket: /unread")
         words.append(f"--config={tmp_path / file_name}")
-    result = run(*words, *flags, "--dump-config", env={**os.environ, "ETCD_DATA_DIR": "/variable"})
+    result = run(*words, *flags, OPEN, "--dump-config", env={**os.environ, "ETCD_DATA_DIR": "/variable"})
     dump = yaml.safe_load(result.stdout)
     assert {"data": dump["data_dir"], "admin": dump["admin_socket"], "etcd": dump["listen_client_urls"],
             "nats": dump["nats"]["listen"]} == DEFAULTS | changes
@@ -63,6 +68,89 @@ def test_own_policies_precede_those_for_tasks(tmp_path):
     (tmp_path / "ringpost.yml").write_text("queues: {policies: [{match: tasks-fast, priority: 1}]}")
     dump = yaml.safe_load(run(*entrypoint_of(tmp_path), "--queues-policies-1-match=other", "--dump-config").stdout)
     assert policies_of(dump) == [("tasks-fast", "memory"), ("other", "memory"), *TASKS_ON_DISK]
+
+
+class ImageNode(Ringpostd):
+    """The image's command, with the addresses and the files of a test."""
+
+    def command(self):
+        return [*entrypoint_of(self.dir), f"--listen-client-urls={self.url}", "--nats-listen=", f"--data-dir={self.dir}/data",
+                f"--admin-socket={self.dir}/admin", "--auth-bcrypt-cost=4", *self.flags]
+
+    def answers(self):
+        return self.ask("GET", "/readyz")[0] == 200
+
+
+def check_refused(node, *flags, status=EXIT_START):
+    log = run(*node.command(), *flags, status=status).stderr
+    assert "auth.required" in log and OPEN in log
+    assert "ready" not in log
+
+
+def check_needs_login(node):
+    assert "user name is empty" in node.etcdctl("put", "key", "stranger", status=1).stderr
+    node.etcdctl("--user=root:secret", "put", "key", "root")
+
+
+def test_no_start_without_authentication(enter):
+    node = ImageNode()
+    check_refused(node, "--check-config")
+    check_refused(node, "--data-dir=", status=11)
+    check_refused(node)
+
+    # The refused start has founded nothing.
+    node.flags = [OPEN]
+    enter(node)
+    assert "the new directory" in node.log_text()
+
+
+def test_start_with_required_authentication(enter, tmp_path):
+    password = write_private(tmp_path / "password", "secret")
+    check_needs_login(enter(ImageNode("--auth-required", f"--auth-root-password-file={password}")))
+
+
+def test_start_of_an_open_node_needs_the_flag_each_time(enter):
+    node = enter(ImageNode(OPEN))
+    node.etcdctl("put", "key", "kept")
+    node.kill()
+    node.flags = []
+    check_refused(node)
+    node.flags = [OPEN]
+    node.start()
+    assert "kept" in node.etcdctl("get", "key").stdout
+
+
+def test_start_with_authentication_in_the_data(enter):
+    node = enter(ImageNode(OPEN))
+    node.etcdctl("user", "add", "root:secret")
+    node.etcdctl("user", "grant-role", "root", "root")
+    node.etcdctl("auth", "enable")
+    node.kill()
+    node.flags = []
+    node.start()
+    assert OPEN in node.etcdctl("--user=root:secret", "auth", "disable", status=1).stderr
+    check_needs_login(node)
+
+
+def test_no_new_cluster_without_authentication(tmp_path):
+    """A new member learns only from its cluster whether authentication is on."""
+    nodes = [ImageNode() for _ in range(3)]
+    members = ",".join(f"n{i}=http://127.0.0.1:{free_port()}" for i in range(3))
+
+    def start(i):
+        return subprocess.Popen([*nodes[i].command(), f"--name=n{i}", f"--initial-cluster={members}",
+                                 f"--links-listen={free_port()}"], stderr=subprocess.PIPE, text=True)
+
+    for process in [start(i) for i in range(3)]:
+        log = process.communicate()[1]
+        assert process.returncode == EXIT_START and OPEN in log and "ready" not in log
+
+
+def test_the_nodes_of_compose_are_open_on_purpose(tmp_path):
+    services = yaml.safe_load(COMPOSE_FILE.read_text())["services"]
+    for name in ("node1", "node2", "node3"):
+        dump = yaml.safe_load(run(*entrypoint_of(tmp_path), *services[name]["command"], "--dump-config").stdout)
+        assert dump["auth"]["allow_unauthenticated"]
 
 
 def test_published_ports():
@@ -115,7 +203,7 @@ def test_one_node(podman, user):
     """A container with a flag and without privileges keeps its data on the volume."""
     def start_node():
         podman("run", "--detach", "--name=node", f"--user={user}", "--passwd=false", "--cap-drop=all",
-               "--volume=data:/var/lib/ringpost", "--publish=127.0.0.1:2379:2379", IMAGE, "--name=flagged")
+               "--volume=data:/var/lib/ringpost", "--publish=127.0.0.1:2379:2379", IMAGE, "--name=flagged", OPEN)
         wait_until("the node is ready", lambda: curl("127.0.0.1:2379/readyz"))
 
     start_node()

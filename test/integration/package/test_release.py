@@ -95,6 +95,8 @@ def test_images(release):
     assert run(*program, "--version").stdout == f"ringpost-http {build.VERSION}\n"
 
     command = [*node.config["Entrypoint"], *(node.config.get("Cmd") or [])]
+    assert "--auth-allow-unauthenticated" in run(*node.prefix, *command, status=13).stderr
+    command.append("--auth-allow-unauthenticated")
     node_run = subprocess.Popen([*node.prefix, "sh", "-ec", SERVE + "echo served; wait", "sh", *command],
                                 stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
     assert "served\n" in node_run.stdout

@@ -186,7 +186,12 @@ static void test_a_later_policy_supplies_only_the_storage(void **state)
 		{.match = "a-mail", .priority = 1, .dead_letter = "dead"},
 		{.match = "a-wide", .copies = 5},
 		{.match = "a-*", .priority = 2},
-		{.match = "a*", .durability = RP_QUEUE_REPLICATED, .sets_durability = true, .copies = 4, .min_copies = 3, .ttl_ns = 1},
+		{.match = "a*",
+			.durability = RP_QUEUE_REPLICATED,
+			.sets_durability = true,
+			.copies = 4,
+			.min_copies = 3,
+			.ttl_ns = 1},
 		{.match = "b-1", .priority = 1},
 		{.match = "b*", .sets_durability = true},
 	};

@@ -270,6 +270,20 @@ static void end_handle(struct control_raft *h, enum rp_raft_end end)
 	h->events->ended(h->ctx);
 }
 
+/* Only the applied log shows whether authentication is on, so this check cannot be earlier. */
+static void serving_begin(struct control_raft *h)
+{
+	if (!rp_conf_needs_stored_auth(h->env->conf) || h->events->has_auth(h->ctx)) {
+		h->view.serving = true;
+		h->events->progressed(h->ctx);
+	} else if (!h->ended) {
+		RP_LOG(RP_LOG_NODE, RP_LOG_CRIT, RP_CONF_TEXT_OPEN);
+		h->ended = true;
+		h->view.exit_status = RP_EXIT_START;
+		h->events->ended(h->ctx);
+	}
+}
+
 static void on_handed_over(void *ctx, const struct rp_raft_result *result)
 {
 	((struct control_raft *)ctx)->view.handing_over = false;
@@ -308,10 +322,8 @@ static void on_run(void *ctx)
 			RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: caught up with the log");
 		}
 	}
-	if (!h->view.serving && (h->view.ready || h->view.status->restored)) {
-		h->view.serving = true;
-		h->events->progressed(h->ctx);
-	}
+	if (!h->view.serving && (h->view.ready || h->view.status->restored))
+		serving_begin(h);
 	if (h->view.ready && !was_ready)
 		h->events->caught_up(h->ctx);
 	end_handle(h, h->view.status->end);

@@ -25,6 +25,8 @@ struct rp_metrics;
 struct control_raft_events {
 	/** Reports the term that responses must carry, after every run of the member. */
 	void (*term)(void *ctx, uint64_t term);
+	/** Returns true if authentication is on. */
+	bool (*has_auth)(void *ctx);
 	/** The member has begun to serve, or has caught up while serving. */
 	void (*progressed)(void *ctx);
 	/** The member has caught up with the log for the first time. Follows `progressed`. */

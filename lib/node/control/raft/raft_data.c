@@ -195,6 +195,8 @@ static bool new_directory_prepare(
 		why = "initial_cluster_state: cannot join the existing cluster: initial_cluster names no other member; list the members there";
 	else if (d->members.count > 1 && conf->force_new_cluster)
 		why = "--force-new-cluster is given, although data_dir is empty; remove that flag";
+	else if (d->members.count == 1 && d->import.length == 0 && rp_conf_needs_stored_auth(conf))
+		why = RP_CONF_TEXT_OPEN;
 	if (why)
 		snprintf(error, RP_STORAGE_ERROR_BYTES, "%s", why);
 	return why == NULL;

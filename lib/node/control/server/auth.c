@@ -62,6 +62,8 @@ static int auth_init(void *ctx, struct control_error *error)
 	char path[PATH_MAX];
 	int rc;
 
+	if (!auth->env->conf->auth.allow_unauthenticated)
+		rp_auth_keep_enabled(rp_api_auth(control_api(auth->env->services)));
 	if (!auth->env->conf->auth.required) {
 		if (auth->env->conf->data_dir[0] != '\0')
 			unlink(warned_path(auth, path));

@@ -95,7 +95,9 @@ $(PCIDEVICE_{{ .resourceName | upper | replace "." "_" | replace "/" "_" }})
 {{- fail "secrets.rootPassword turns authentication on, which contradicts allowUnauthenticated; remove one of the two values" -}}
 {{- else if $values.secrets.rootPassword -}}
 {{- $_ := set $own "auth" (dict "required" true "root_password_file" "/etc/ringpost/root-password/password") -}}
-{{- else if not $values.allowUnauthenticated -}}
+{{- else if $values.allowUnauthenticated -}}
+{{- $_ := set $own "auth" (dict "allow_unauthenticated" true) -}}
+{{- else -}}
 {{- fail "secrets.rootPassword is missing; set it to the name of a Secret with the key `password`, or set allowUnauthenticated=true to let every pod use every queue" -}}
 {{- end -}}
 {{- if $values.secrets.clientTLS -}}
