@@ -24,8 +24,9 @@ PARTS = [*RATES, 'failover-ringpost']
 
 METHOD = """The same program uses a JetStream work queue on both systems, through nats.go.
 It publishes messages of 1 KiB asynchronously with 256 in flight, and a pull consumer acknowledges each message.
-Ringpost syncs a message to disk before it confirms the message.
-JetStream does so only with `sync_interval: always`, and otherwise syncs in the background.
+In the first row, both systems keep three copies in memory.
+On disk, Ringpost syncs a message before it confirms the message, as it does by default.
+JetStream has the same durability only with `sync_interval: always`, and otherwise syncs in the background.
 The failover is that of a queue with three copies, and was not measured for JetStream.
 A killed process closes its connections, so a host that falls silent takes longer to replace."""
 TABLES = [

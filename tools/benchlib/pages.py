@@ -61,10 +61,13 @@ PAGES = {
         'No measurement on this page uses DPDK.',
         ('tasks', 'durable', 'messages'),
         ('In a burst, Python functions run {tasks tasks-functions blocking_rate} [tasks](#tasks) a second, '
-         'against {tasks tasks-celery blocking_rate} with Celery.',
+         'against {tasks tasks-celery blocking_rate} with Celery, and both sync each task to disk.',
+         'With the defaults, a node [sustains](../how-to/sizing.md#how-many-tasks-a-second-can-a-node-sustain) about 3,500 '
+         'if its host has 16 GiB, and 435 with 2 GiB.',
          'One task takes {tasks tasks-functions ms} ms from submission to result, against {tasks tasks-celery ms} ms.',
          'A queue [on disk](#durable-queues) carries {durable disk-ringpost rate} messages a second, '
-         'against {durable disk-jetstream rate} with JetStream.',
+         'against {durable disk-always rate} with JetStream if that also syncs before it confirms, '
+         'and {durable disk-jetstream rate} if not.',
          'A queue with three copies in memory carries {durable replicated-ringpost rate} messages a second, '
          'against {durable replicated-jetstream rate}.',
          'Through a queue [in memory](#messages-in-memory), a message of nats.go takes {messages messages-ringpost p50} µs, '
@@ -82,8 +85,8 @@ PAGES = {
          'against {latency polling-kernel p50} µs over kernel sockets.',
          'Between sleeping nodes, with clients on kernel sockets, that job takes {latency sleeping-dpdk p50} µs, '
          'against {latency sleeping-kernel p50} µs.',
-         'One core moves {throughput 64k-plain gbit} Gbit/s of [64 KiB messages](#throughput-by-message-size) through a queue, '
-         'or {throughput 64k-tls gbit} Gbit/s with TLS, both without TSO and LRO.',
+         'One core moves {throughput 64k-plain gbit} Gbit/s of [64 KiB messages](#throughput-by-message-size) through a queue '
+         'in memory, or {throughput 64k-tls gbit} Gbit/s with TLS, both without TSO and LRO.',
          'For [a fleet of 512 clients](#a-fleet-of-clients), one core dispatches {fleet 512-port rate} jobs a second, '
          'against {fleet 512-kernel rate} on kernel sockets and {fleet 512-nats rate} with nats-server.',
          'With TLS, that core dispatches {fleet 512-tls-port rate} jobs a second, '
@@ -105,7 +108,7 @@ README_TABLE = '''\
 |---|---|---|---|
 | TCP: round trip of 64 bytes, µs | **{tcp tcp-dpdk p50}** | {tcp tcp-kernel p50} | - |
 | TCP: one connection, Gbit/s | **{tcp tcp-dpdk gbit}** | {tcp tcp-kernel gbit} | - |
-| Deliver streams: messages of 64 KiB without offloads, Gbit/s per core | **{throughput 64k-plain gbit}** | - | - |
+| Deliver streams: messages of 64 KiB in memory, no offloads, Gbit/s per core | **{throughput 64k-plain gbit}** | - | - |
 | a job across a link, with clients inside polling nodes, µs | **{latency polling-dpdk p50}** | {latency polling-kernel p50} | - |
 | jobs a second of 512 clients, without / with TLS | **{fleet 512-port rate} / {fleet 512-tls-port rate}** \
 | {fleet 512-kernel rate} / {fleet 512-tls-kernel rate} | nats-server: {fleet 512-nats rate} / {fleet 512-tls-nats rate} |

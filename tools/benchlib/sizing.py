@@ -25,6 +25,7 @@ Each node has one sleeping shard, kernel sockets without TLS, and the default ti
 Every node links to every other, so the traffic grows with the square of their number.
 The runs are consecutive intervals in one cluster."""
 MEMORY = """A cluster of three members gets 1,000 idle workers, or 1,000 queues with one message each.
+The queues have `durability=memory` or `durability=disk`.
 The figure is the growth of the resident memory of all members together, and is measured once."""
 TABLES = [
     Table('Idle nodes', NODES, {name: f'{size} nodes' for name, size in SIZES.items()},
@@ -59,7 +60,8 @@ def idle_usage(c, seconds):
 
 def make_cluster():
     """Returns the permanent members, with the daemon's defaults in place of the tests' timers and memory."""
-    c = SmallCluster(PERMANENT, election_timeout=1000, heartbeat_interval=100, dpdk={'hugepages': 'off'})
+    c = SmallCluster(PERMANENT, election_timeout=1000, heartbeat_interval=100, dpdk={'hugepages': 'off'},
+                     queues={'policies': [{'match': 'q*', 'durability': 'memory'}]})
     c.resume_ms = None
     return c
 

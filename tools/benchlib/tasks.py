@@ -34,11 +34,10 @@ speed.
 Celery's guide advises a large prefetch for short tasks, so its workers have no limit: `{' '.join(tasks_load.CELERY_WORKER)}`.
 
 These are the rates of a burst.
-A node [keeps each result](../reference/tasks.md) for an hour by default, so its memory limits the sustained rate to about 435
-tasks a second.
-A shorter `keep` or more memory [raises that rate](../how-to/sizing.md#how-many-tasks-a-second-can-a-node-sustain)."""
+A node [keeps each result](../reference/tasks.md) for an hour by default, so its memory
+[limits the sustained rate](../how-to/sizing.md#how-many-tasks-a-second-can-a-node-sustain)."""
 POOLS = {'threads': 'Ringpost, threads', 'processes': 'Ringpost, processes', 'prefork': 'Celery, prefork'}
-POOLS_METHOD = f"""The servers are those of the previous table, and one worker has {tasks_load.POOL_SIZE} threads or child
+POOLS_METHOD = f"""The servers sync every write to disk, as in the previous table, and one worker has {tasks_load.POOL_SIZE} threads or child
 processes.
 Four clients submit the same empty tasks, and the CPU time is that of the worker with its children.
 In a separate part, one client submits tasks that add {tasks_load.COMPUTE_STEPS:,} squares in Python.

@@ -25,12 +25,14 @@ SIZES_KIB = (1, 4, 64)
 LINKS = {'tso': ('plain, with TSO and LRO', False, {}), 'plain': ('plain, without', False, SINGLE_FRAMES),
          'tls-tso': ('TLS, with TSO and LRO', True, {}), 'tls': ('TLS, without', True, SINGLE_FRAMES)}
 
-SIZES = """A producer at one node sends batches of messages through a queue to a consumer at another node.
+SIZES = """A producer at one node sends batches of messages through a queue in memory to a consumer at another node.
+A default queue is on disk, so it needs `durability=memory` for these rates.
 Each node polls on one core, **which also runs the node's client**, and the figures count the bodies that reach the consumer.
 With TSO and LRO, the virtual cable passes frames of up to 64 KiB whole.
 Many NICs have no LRO, so plan with the columns without those offloads, in which the MTU is 1500.
 The cores of each node are extrapolated from one core, and assume enough queues to load all cores evenly."""
-CPU = """Two sleeping nodes carry messages of 64 KiB between libringpost clients, with TSO and LRO and without TLS.
+CPU = """Two sleeping nodes carry messages of 64 KiB through a queue in memory, between libringpost clients,
+with TSO and LRO and without TLS.
 The CPU time is that of both nodes together, without their clients."""
 TABLES = [
     Table('Throughput by message size', SIZES, {link: heading for link, (heading, _, _) in LINKS.items()},
