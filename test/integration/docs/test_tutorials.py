@@ -44,6 +44,61 @@ def test_readme(tmp_path):
     follow_page(tmp_path, (build.ROOT / "README.md").read_text(), functions_python())
 
 
+# The README's application gets a function for tasks, because a generator serves only jobs.
+ADD_FUNCTION = """
+@app.function
+def total(a: int, b: int) -> int:
+    return a + b
+"""
+CRASH = """
+```console
+$ python -c 'from worker import total; print(total.options(id="sum-1").submit(40, 2).id)'
+sum-1
+$ etcdctl put /q/orders/producer/order-2 'two pizzas'
+OK
+$ etcdctl put colour blue
+OK
+$ kill -9 $node; wait $node    # exits with status 137
+$ {start}
+$ ringpostctl nodes
+NODE ... online, this node ...
+$ ringpostctl backup saved >/dev/null
+```
+"""
+RESTORE = """
+```console
+$ kill -9 $(jobs -p); wait; rm -r ringpost-2379.data
+$ {start}
+$ ringpostctl nodes
+NODE ... online, this node ...
+$ ringpostctl restore saved >/dev/null
+```
+"""
+NOTHING_IS_LOST = """
+```console
+$ etcdctl get colour --print-value-only
+blue
+$ ringpostctl consume orders -n 1
+two pizzas
+$ ringpost worker worker:app 2>worker.log &
+$ ringpostctl task result gpu sum-1
+42
+```
+"""
+
+
+@pytest.mark.downloads
+@pytest.mark.timeout(1800)
+def test_the_readmes_node_keeps_what_it_has_confirmed(tmp_path):
+    """A task, a message and a key are there after kill -9, and again after the restore of a backup."""
+    readme = (build.ROOT / "README.md").read_text()
+    start = re.search(r"^\$ (ringpostd .*)", readme, re.M)[1] + " node=$!"
+    worker = re.search(r"```python\n# worker.py\n.*?```\n", readme, re.S)[0].removesuffix("```\n") + ADD_FUNCTION + "```\n"
+    first_start = f"\n```console\n$ {start}\n$ ringpostctl nodes\nNODE ... online, this node ...\n```\n"
+    steps = (CRASH + NOTHING_IS_LOST + RESTORE + NOTHING_IS_LOST).format(start=start)
+    follow_page(tmp_path, worker + first_start + steps, functions_python())
+
+
 @pytest.mark.downloads
 @pytest.mark.timeout(1800)
 def test_programmer_path(tmp_path):
