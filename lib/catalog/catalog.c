@@ -474,7 +474,7 @@ const struct rp_queue_policy *rp_catalog_storage_policy(
 	for (uint32_t i = 0; i < c->policy_count; i++) {
 		const struct rp_queue_policy *p = &c->policies[i];
 
-		if ((p->durability || p->sets_durability) &&
+		if (!rp_queue_policy_is_automatic(p) &&
 			rp_glob_match(p->match, queue.data, queue.length))
 			return p;
 	}

@@ -195,7 +195,7 @@ static void visit_policy(struct search *s, const struct rp_queue_policy *p, stru
 
 	raise_storage(s->storage, p);
 	for (const struct rp_queue_policy *later = p + 1;
-		!p->durability && !p->sets_durability && later < end; later++) {
+		rp_queue_policy_is_automatic(p) && later < end; later++) {
 		if (may_overlap(p->match, later->match))
 			raise_storage(s->storage, later);
 	}

@@ -237,6 +237,12 @@ const void *conf_field_to_read(const struct rp_conf *conf, struct conf_at at);
 /** Returns the record of where a value came from. */
 struct conf_origin *conf_origin(const struct rp_conf *conf, struct conf_at at);
 
+/**
+ * Returns true for the durability of a policy that names none. The field then says `memory`, but a
+ * named `memory` means something else.
+ */
+bool conf_is_unnamed_durability(const struct rp_conf *conf, struct conf_at at);
+
 /** Formats the path of a value, such as "links.per_peer" or "ports[0].mtu". */
 void conf_path(struct conf_at at, char *text, size_t size);
 

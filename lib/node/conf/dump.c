@@ -52,6 +52,8 @@ static void print_value(const struct dump *d, struct conf_at at, const char *ind
 	fprintf(d->out, "%s%s: ", indent, at.entry->name);
 	if (d->hides && at.entry->type == CONF_T_SECRET && (*(const char *const *)field)[0])
 		fputs("\"(hidden)\"", d->out);
+	else if (conf_is_unnamed_durability(d->conf, at))
+		fputs("null", d->out);
 	else
 		conf_value_print(at.entry, field, d->out);
 	print_origin(d->conf, at, d->out);

@@ -422,7 +422,8 @@ static void apply(struct conf_loader *l, struct flag *f, struct seen *seen)
 		}
 	}
 	conf_set(l, f->at, f->value ? f->value : "true", at_flag);
-	conf_origin(l->conf, f->at)->has_default_flag |= f->is_default;
+	if (f->is_default && f->at.entry->kind != CONF_RETIRED)
+		conf_origin(l->conf, f->at)->has_default_flag = true;
 	if (l->report->errors != errors)
 		l->report->exit_code = RP_EXIT_USAGE;
 }

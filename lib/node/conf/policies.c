@@ -23,13 +23,20 @@ static void withhold_newer_fields(struct rp_queue_policy *policy, const struct r
 	}
 }
 
+bool conf_is_unnamed_durability(const struct rp_conf *conf, struct conf_at at)
+{
+	const struct conf_origin *origin = conf_origin(conf, at);
+
+	return at.entry->type == CONF_T_E_DURABILITY && origin->kind == CONF_FROM_DEFAULT && !origin->has_default_flag;
+}
+
 /* Returns true if the file or a flag names the durability of a policy. */
 static bool policy_sets_durability(const struct rp_conf *conf, unsigned index)
 {
 	const struct conf_entry *list = conf_find("queues", "policies");
 	const struct conf_entry *option = conf_item_find(list->item, "durability");
 
-	return conf_origin(conf, conf_at_item(list, index, option))->kind != CONF_FROM_DEFAULT;
+	return !conf_is_unnamed_durability(conf, conf_at_item(list, index, option));
 }
 
 void rp_conf_set_policies(const struct rp_conf *conf, struct rp_catalog *catalog)

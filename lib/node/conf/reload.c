@@ -28,14 +28,18 @@ struct compare {
 	unsigned seen[LISTS_MAX], list_count;
 };
 
-static char *value_text(const struct conf_entry *e, const void *field)
+static char *value_text(const struct rp_conf *conf, struct conf_at at)
 {
+	const struct conf_entry *e = at.entry;
+	const void *field = conf_field_to_read(conf, at);
 	char *text = NULL;
 	size_t size;
 	FILE *f;
 
 	if (e->type == CONF_T_SECRET && (*(const char *const *)field)[0] != '\0')
 		return strdup(HIDDEN);
+	if (conf_is_unnamed_durability(conf, at))
+		return strdup("null");
 	f = open_memstream(&text, &size);
 	if (!f)
 		return NULL;
@@ -121,12 +125,13 @@ static void compare_one(struct rp_conf *next, struct conf_at at, void *arg)
 	if (conf_origin(k->running, at)->withdrawn && origin->kind == CONF_FROM_DEFAULT)
 		set_back(k, next, at);
 	if (conf_value_equal(
-		    at.entry, conf_field_to_read(k->running, at), conf_field_to_read(next, at))) {
+		    at.entry, conf_field_to_read(k->running, at), conf_field_to_read(next, at)) &&
+		conf_is_unnamed_durability(k->running, at) == conf_is_unnamed_durability(next, at)) {
 		same(k);
 		return;
 	}
-	was = value_text(at.entry, conf_field_to_read(k->running, at));
-	is = value_text(at.entry, conf_field_to_read(next, at));
+	was = value_text(k->running, at);
+	is = value_text(next, at);
 	/*
 	 * An `auto` that was resolved at startup is unchanged if the new configuration also says
 	 * `auto`.

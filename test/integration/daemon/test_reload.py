@@ -119,6 +119,7 @@ ELSEWHERE = {
         "data_dir", "listen_peer_urls", "initial_cluster", "initial_cluster_state", "initial_cluster_token",
         "edge", "force_new_cluster", "restore_accept_loss", "heartbeat_interval", "snapshot_count")},
     "links.tls": "unit/node/conf/reload: it wants certificates", "auth.token": "unit/node/conf/reload: it wants keys",
+    "auth.allow_unauthenticated": "integration/package: this node has no authentication",
     "auth.required": "unit/node/conf/reload", "auth.root_password_file": "integration/security",
     "nats.tls": "modules/nats", "nats.advertise": "it needs nats.listen", "nats.port_advertise": "it needs a DPDK port",
     **{n: "unit/node/conf/reload: each needs the other" for n in ("store.url", "store.twin")},
