@@ -741,12 +741,7 @@ static void cluster_options_print(FILE *out, const struct plan *p)
 		id);
 	for (const struct host *m = p->hosts; m < p->hosts + p->host_count; m++)
 		fprintf(out, "  - \"%s=https://%s:2380\"\n", m->name, m->url_host);
-	fputs("# Tasks in these queues survive a restart. Other queues are in memory by default.\n"
-	      "queues:\n"
-	      "  policies:\n"
-	      "    - {match: \"tasks\", durability: disk}\n"
-	      "    - {match: \"tasks-*\", durability: disk}\n"
-	      "links:\n"
+	fputs("links:\n"
 	      "  secret_file: /etc/ringpost/cluster-secret\n"
 	      "  tls: true\n"
 	      "tls:\n"

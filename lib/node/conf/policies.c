@@ -27,7 +27,8 @@ bool conf_is_unnamed_durability(const struct rp_conf *conf, struct conf_at at)
 {
 	const struct conf_origin *origin = conf_origin(conf, at);
 
-	return at.entry->type == CONF_T_E_DURABILITY && origin->kind == CONF_FROM_DEFAULT && !origin->has_default_flag;
+	return at.entry->type == CONF_T_E_DURABILITY && origin->kind == CONF_FROM_DEFAULT &&
+	       !origin->has_default_flag;
 }
 
 /* Returns true if the file or a flag names the durability of a policy. */

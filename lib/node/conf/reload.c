@@ -126,7 +126,8 @@ static void compare_one(struct rp_conf *next, struct conf_at at, void *arg)
 		set_back(k, next, at);
 	if (conf_value_equal(
 		    at.entry, conf_field_to_read(k->running, at), conf_field_to_read(next, at)) &&
-		conf_is_unnamed_durability(k->running, at) == conf_is_unnamed_durability(next, at)) {
+		conf_is_unnamed_durability(k->running, at) ==
+			conf_is_unnamed_durability(next, at)) {
 		same(k);
 		return;
 	}

@@ -24,7 +24,6 @@ IMAGE = "localhost/ringpost"
 DEFAULTS = {"data": "/var/lib/ringpost", "admin": "/run/ringpost/admin.sock", "etcd": ["http://0.0.0.0:2379"],
             "nats": "0.0.0.0:4222"}
 OPEN = "--auth-allow-unauthenticated"
-TASKS_ON_DISK = [("tasks", "disk"), ("tasks-*", "disk")]
 
 
 def entrypoint_of(config_folder):
@@ -61,13 +60,14 @@ def test_defaults(tmp_path, file_name, config, flags, changes):
     assert {"data": dump["data_dir"], "admin": dump["admin_socket"], "etcd": dump["listen_client_urls"],
             "nats": dump["nats"]["listen"]} == DEFAULTS | changes
     assert "ETCD_DATA_DIR: ignored" in result.stderr
-    assert policies_of(dump) == (TASKS_ON_DISK if dump["data_dir"] else [])
+    assert policies_of(dump) == []
 
 
-def test_own_policies_precede_those_for_tasks(tmp_path):
-    (tmp_path / "ringpost.yml").write_text("queues: {policies: [{match: tasks-fast, priority: 1}]}")
-    dump = yaml.safe_load(run(*entrypoint_of(tmp_path), "--queues-policies-1-match=other", "--dump-config").stdout)
-    assert policies_of(dump) == [("tasks-fast", "memory"), ("other", "memory"), *TASKS_ON_DISK]
+def test_own_policies_precede_those_of_a_derived_image(tmp_path):
+    (tmp_path / "ringpost.yml").write_text("queues: {policies: [{match: fast, priority: 1}]}")
+    defaults = ["--default-queues-policies-match=*", "--default-queues-policies-durability=memory"]
+    dump = yaml.safe_load(run(*entrypoint_of(tmp_path), *defaults, "--queues-policies-1-match=other", "--dump-config").stdout)
+    assert policies_of(dump) == [("fast", None), ("other", None), ("*", "memory")]
 
 
 class ImageNode(Ringpostd):

@@ -52,7 +52,6 @@ requireClientCertificates: false
 
 # Further options of ringpostd, as in its configuration file. The chart refuses the options that it sets itself.
 # These options become an annotation of the pods, so the chart also refuses a URL with a password.
-# The image puts the queues `tasks` and `tasks-*` on disk, unless an entry of queues.policies here matches them.
 config: {}
 
 # Each pod has one volume for the Raft log and the queues on disk.
