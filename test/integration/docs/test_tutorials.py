@@ -81,7 +81,7 @@ blue
 $ ringpostctl consume orders -n 1
 two pizzas
 $ ringpost worker worker:app 2>worker.log &
-$ ringpostctl task result gpu sum-1
+$ ringpostctl task result gpu total:sum-1
 42
 ```
 """

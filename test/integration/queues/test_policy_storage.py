@@ -9,7 +9,7 @@ pytestmark = pytest.mark.core
 
 
 def storage_of(node, queue):
-    return next(line.split()[1] for line in node.ctl("queue", "get", queue).splitlines() if line.startswith("durability"))
+    return next(line.split()[1] for line in node.ctl("queue", "show", queue).splitlines() if line.startswith("durability "))
 
 
 def test_the_next_entry_supplies_the_durability(start):

@@ -378,6 +378,9 @@ static void test_each_option(void **state)
 		/* A file cannot set this option. */
 		if (strcmp(e->name, "force_new_cluster") == 0)
 			continue;
+		/* A node in memory can clear this option only together with auth.required. */
+		if (strcmp(e->name, "allow_unauthenticated") == 0)
+			continue;
 		files_for(e, before, after, sizeof(after));
 		follows_the_table((struct conf_at){.entry = e}, before, after);
 		live += e->change == CONF_LIVE;

@@ -478,6 +478,7 @@ static void reload_keeps_resolved_values(void **state)
 	machine(1, 4, 1);
 	assert_int_equal(resolve(""), 0);
 	rp_conf_load_text("t", "", 0, 1, argv, &again, &r);
+	rp_conf_budgets_refit(&conf, &again, &r);
 	assert_int_equal(rp_conf_keep_fixed(&conf, &again, NULL), 0);
 	assert_int_equal(again.dpdk.memory_mib, conf.dpdk.memory_mib);
 	assert_string_equal(again.shards.cpus, conf.shards.cpus);
