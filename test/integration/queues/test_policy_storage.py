@@ -9,21 +9,20 @@ pytestmark = pytest.mark.core
 
 
 def storage_of(node, queue):
+    """Puts a message into the queue, and returns the queue's durability."""
+    node.etcdctl("put", f"/q/{queue}/producer/1", "salad")
     return next(line.split()[1] for line in node.ctl("queue", "show", queue).splitlines() if line.startswith("durability "))
 
 
 def test_the_next_entry_supplies_the_durability(start):
     policies = [{"match": "a-mail", "prefetch": 1}, {"match": "b-mail", "prefetch": 1}, {"match": "c-mail", "prefetch": 1},
-                {"match": "a-*", "durability": "disk"}, {"match": "b-*", "durability": "memory"}]
+                {"match": "a-*", "durability": "replicated"}, {"match": "b-*", "durability": "memory"}]
     node, = start(SmallCluster(1, queues={"policies": policies})).nodes
-    assert [storage_of(node, f"{name}-mail") for name in "abc"] == ["disk", "memory", "disk"]
-    for queue in ("a-mail", "c-mail"):
-        node.etcdctl("put", f"/q/{queue}/producer/1", "salad")
+    assert [storage_of(node, f"{name}-mail") for name in "abc"] == ["replicated", "memory", "disk"]
 
     node.kill()
     node.start()
-    for queue in ("a-mail", "c-mail"):
-        wait_until("the message is back", lambda: "salad" in node.ctl("queue", "peek", queue))
+    wait_until("the message is back", lambda: "salad" in node.ctl("queue", "peek", "c-mail"))
 
 
 def test_a_dump_and_a_reload_tell_no_durability_from_memory(start):

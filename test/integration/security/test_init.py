@@ -75,7 +75,7 @@ def test_cluster_of_the_files(netns, tmp_path):
 
     wait_until("the cluster is healthy", lambda: "4 of 4 nodes: 0 errors" in as_root("doctor", status=None))
     for queue in ("tasks", "videos"):
-        as_root(f"task submit --create {queue} x")
+        as_root(f"task submit {queue} x")
         assert " disk " in as_root(f"copies {queue}")
     as_root("queue set orders durability=disk")
     as_root("publish orders pizza")

@@ -173,8 +173,8 @@ static bool crossed(const struct conf_entry *e)
 		"queue_bytes", "max_request_bytes", "tombstone_s", "gateway", "ipv4", "ipv6",
 		"device", "match", "dead_letter", "node", "peers", "mtu", "neighbours", "tls",
 		"advertise", "port_advertise", "data_dir", "initial_cluster", "durability",
-		"required", "allow_unauthenticated", "root_password_file", "timeout_s", "idle_s", "force_new_cluster",
-		"edge", "clickhouse_url_file", "url_file"};
+		"required", "allow_unauthenticated", "root_password_file", "timeout_s", "idle_s",
+		"force_new_cluster", "edge", "clickhouse_url_file", "url_file"};
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(names); i++) {
 		if (strcmp(e->name, names[i]) == 0)
