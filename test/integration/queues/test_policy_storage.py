@@ -16,9 +16,9 @@ def storage_of(node, queue):
 
 def test_the_next_entry_supplies_the_durability(start):
     policies = [{"match": "a-mail", "prefetch": 1}, {"match": "b-mail", "prefetch": 1}, {"match": "c-mail", "prefetch": 1},
-                {"match": "a-*", "durability": "replicated"}, {"match": "b-*", "durability": "memory"}]
+                {"match": "a-*", "durability": "disk"}, {"match": "b-*", "durability": "memory"}]
     node, = start(SmallCluster(1, queues={"policies": policies})).nodes
-    assert [storage_of(node, f"{name}-mail") for name in "abc"] == ["replicated", "memory", "disk"]
+    assert [storage_of(node, f"{name}-mail") for name in "abc"] == ["disk", "memory", "disk"]
 
     node.kill()
     node.start()
