@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs private Redis, ClickHouse and PostgreSQL servers for the tests.
+"""Runs private Redis, ClickHouse, PostgreSQL and PgBouncer servers for the tests.
 
 Each server has its own folder and its own port or socket. The test is skipped if a server is not installed.
 
@@ -21,7 +21,7 @@ import urllib.request
 
 from harness.common import run, skip, wait_until
 from harness.ports import free_port
-from harness.toolchains import locked_cache
+from harness.toolchains import locked_cache, virtualenv
 
 
 class Server:
@@ -62,10 +62,9 @@ class Server:
                 self.as_user(self.command()), cwd=self.dir, stdin=subprocess.DEVNULL, stdout=out, stderr=out,
                 start_new_session=True)
 
-        def up():
-            assert self.process.poll() is None, "the server has exited"
-            return self.answers()
-        wait_until(f"{self.program} is up", up)
+        wait_until(f"{self.program} is up", lambda: self.process.poll() is not None or self.answers())
+        with open(self.log, encoding="utf-8", errors="replace") as f:
+            assert self.process.poll() is None, f"{self.program} has exited: {f.read()[-3000:]}"
 
     def send(self, signo):
         self.process.send_signal(signo)
@@ -182,10 +181,29 @@ class ClickHouse(Server):
             raise RuntimeError(e.read().decode()) from e
 
 
-class Postgres(Server):
-    program = "postgres"
+class CurrentClickHouse(ClickHouse):
+    """A current engine, which Debian lacks, behind clickhouse_engine.py. The test needs the marker `downloads`."""
+
+    program = "chDB"
 
     def __init__(self):
+        # The dependencies serve only data frames.
+        self.python = virtualenv("chdb", "--no-deps", "chdb-core==26.12.0", third_party=True)
+        Server.__init__(self)
+        self.port = free_port()
+        self.url = f"http://127.0.0.1:{self.port}"
+
+    def command(self):
+        return [self.python, "-I", os.path.join(os.path.dirname(__file__), "clickhouse_engine.py"), f"{self.dir}/data",
+                str(self.port)]
+
+
+class Postgres(Server):
+    """A server, which is a streaming standby if `primary` is another server."""
+
+    program = "postgres"
+
+    def __init__(self, primary=None):
         found = shutil.which("initdb")
         if not found:
             base = "/usr/lib/postgresql"
@@ -200,9 +218,14 @@ class Postgres(Server):
         self.data = os.path.join(self.dir, "data")
         if self.user():
             shutil.chown(self.dir, self.user())
-        self.create_data()
+        if primary:
+            run(*self.as_user([f"{self.bin}/pg_basebackup", "-d", primary.url, "-D", self.data, "-R", "-c", "fast", "-N"]),
+                cwd=self.dir)
+        else:
+            self.create_data()
         # A loopback address of its own lets the server keep the default port.
-        self.host_number = 0x7f400000 + os.getpid()
+        self.host_number = (0x7f800000 if primary else 0x7f400000) + os.getpid()
+        self.host = str(ipaddress.ip_address(self.host_number))
         self.url = f"host={self.dir} port=5432 user=postgres dbname=postgres connect_timeout=5"
 
     def create_data(self):
@@ -228,34 +251,75 @@ class Postgres(Server):
         return None
 
     def command(self):
-        return [f"{self.bin}/postgres", "-D", self.data, "-k", self.dir, "-h", str(ipaddress.ip_address(self.host_number)),
+        return [f"{self.bin}/postgres", "-D", self.data, "-k", self.dir, "-h", self.host,
                 "-c", "fsync=off", "-c", "shared_buffers=32MB"]
 
     def answers(self):
         return self.query("select 1") == "1"
 
-    def query(self, sql):
-        r = subprocess.run([f"{self.bin}/psql", "-XqAt", "-v", "ON_ERROR_STOP=1", "-h", self.dir, "-U", "postgres",
+    def query(self, sql, url=None):
+        r = subprocess.run([f"{self.bin}/psql", "-XqAt", "-v", "ON_ERROR_STOP=1", "-d", url or self.url,
                             "-c", sql], capture_output=True, text=True, timeout=60, check=False)
         if r.returncode != 0:
             raise RuntimeError(r.stderr)
         return r.stdout.strip()
 
 
+class PgBouncer(Server):
+    """A pooler in transaction mode, whose clients share `sessions` sessions of a PostgreSQL server."""
+
+    program = "pgbouncer"
+
+    def __init__(self, postgres, sessions=4):
+        self.found = shutil.which(self.program, path=os.environ.get("PATH", "") + ":/usr/sbin")
+        if not self.found:
+            skip("pgbouncer is not installed")
+        super().__init__()
+        self.postgres = postgres
+        self.port = free_port()
+        self.url = f"host=127.0.0.1 port={self.port} user=postgres dbname=postgres"
+        config = (f"[databases]\npostgres = host={postgres.host}\n"
+                  f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {self.port}\nunix_socket_dir =\n"
+                  f"auth_type = trust\nauth_file = users\npool_mode = transaction\ndefault_pool_size = {sessions}\n")
+        for name, text in (("pgbouncer.ini", config), ("users", '"postgres" ""\n')):
+            with open(os.path.join(self.dir, name), "w", encoding="utf-8") as f:
+                f.write(text)
+                os.fchmod(f.fileno(), 0o644)
+
+    def user(self):
+        return self.postgres.user()
+
+    def command(self):
+        return [self.found, "pgbouncer.ini"]
+
+    def answers(self):
+        return self.query("select 1") == "1"
+
+    def query(self, sql):
+        return self.postgres.query(sql, self.url)
+
+
 class Proxy:
-    """A TCP proxy that can lose responses.
+    """A TCP proxy that can lose responses and delay requests.
 
     While `lose` is positive, the proxy closes the connection instead of forwarding the response to a request that
     contains `match`. The server has executed that request by then.
+
+    After delay(), the next request with `match` waits until `released` is set, even if its client has gone by then.
     """
 
-    def __init__(self, port, match=b""):
-        self.target, self.match = port, match
+    def __init__(self, port, match=b"", host="127.0.0.1"):
+        self.target, self.match = (host, port), match
+        self.delays = threading.Semaphore(0)
+        self.delaying, self.released = threading.Event(), threading.Event()
         self.lose = 0
         self.lost = 0
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.port = self.listener.getsockname()[1]
         threading.Thread(target=self.accept, daemon=True).start()
+
+    def delay(self):
+        self.delays.release()
 
     def accept(self):
         while True:
@@ -268,7 +332,7 @@ class Proxy:
     def serve(self, client):
         asked = bytearray()
         try:
-            server = socket.create_connection(("127.0.0.1", self.target))
+            server = socket.create_connection(self.target)
         except OSError:
             client.close()
             return
@@ -278,6 +342,9 @@ class Proxy:
                 while data := client.recv(65536):
                     if self.match and len(asked) < 1 << 20:
                         asked.extend(data)
+                    if self.match in data and self.delays.acquire(blocking=False):
+                        self.delaying.set()
+                        self.released.wait()
                     server.sendall(data)
             except OSError:
                 pass

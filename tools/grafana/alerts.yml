@@ -258,6 +258,11 @@ groups:
         expr: max by (queue) (ringpost_by_queue_task_space_low) > 0
         labels: {severity: warning}
         annotations: {summary: "Kept outcomes are about to stop the tasks of {{ $labels.queue }}, or have stopped them; lower the queue's keep_success_ms, or raise its quota or limits.queue_memory_bytes"}
+      - alert: RingpostSinkFailing
+        expr: ringpost_clickhouse_failures > 0 or ringpost_postgres_failures > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "A sink of {{ $labels.instance }} cannot write {{ or $labels.queue $labels.event }}; ringpostctl doctor names the table and the database's error"}
       - alert: RingpostCertificateExpires
         expr: ringpost_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         labels: {severity: warning}

@@ -14,6 +14,7 @@
  */
 
 #include <modules/sinks/host.h>
+#include <node/admin/sinks.h>
 #include <node/metrics/metrics.h>
 
 /** The size of a label from sink_label(). */
@@ -48,6 +49,8 @@ struct sink_driver {
 	void (*pause)(void *sink, bool on);
 	bool (*is_busy)(void *sink);
 	void (*add_metrics)(void *sink, struct rp_metrics *m);
+	/** Shows each queue and key prefix of the sink to `ringpostctl doctor`. */
+	void (*describe)(void *sink, struct rp_admin_sink_visitor *visitor);
 };
 
 extern const struct sink_driver sink_clickhouse_driver;

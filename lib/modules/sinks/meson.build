@@ -6,7 +6,8 @@ sinks_module_deps = [dep_sink, dep_control]
 
 if dep_curl.found()
 	lib_clickhouse = static_library('rp_clickhouse',
-		'clickhouse/batch.c', 'clickhouse/clickhouse.c', 'clickhouse/http.c', 'clickhouse/protocol.c', 'clickhouse/row.c',
+		'clickhouse/batch.c', 'clickhouse/clickhouse.c', 'clickhouse/http.c', 'clickhouse/outcome.c',
+		'clickhouse/protocol.c', 'clickhouse/row.c',
 		dependencies: [dep_sink, dep_curl],
 		c_args: control_plane_args,
 		override_options: unity_options,
@@ -18,8 +19,8 @@ endif
 
 if dep_pq.found()
 	lib_postgres = static_library('rp_postgres',
-		'postgres/connection.c', 'postgres/dead_letter.c', 'postgres/lookup.c', 'postgres/postgres.c', 'postgres/spec.c',
-		'postgres/statement.c', 'postgres/value.c',
+		'postgres/connection.c', 'postgres/dead_letter.c', 'postgres/hosts.c', 'postgres/postgres.c', 'postgres/spec.c',
+		'postgres/sqlstate.c', 'postgres/statement.c', 'postgres/transaction.c', 'postgres/value.c',
 		dependencies: [dep_model, dep_http, dep_sink, dep_jansson, dep_pq],
 		c_args: control_plane_args,
 		override_options: unity_options,

@@ -14,6 +14,7 @@
 
 #include <modules/sinks/driver.h>
 #include <node/control/core/module.h>
+#include <node/control/lifecycle/admin_backend.h>
 
 #define SCAN_NS RP_NS_PER_S
 
@@ -141,6 +142,14 @@ static void *sinks_create(struct control_env *env)
 	return s;
 }
 
+static void sinks_describe(void *ctx, struct rp_admin_sink_visitor *visitor)
+{
+	struct sinks_module *s = ctx;
+
+	foreach_sink (i, s)
+		drivers[i]->describe(s->sinks[i], visitor);
+}
+
 static int sinks_init(void *ctx, struct control_error *error)
 {
 	struct sinks_module *s = ctx;
@@ -155,6 +164,8 @@ static int sinks_init(void *ctx, struct control_error *error)
 	for (size_t i = 0; drivers[i]; i++)
 		s->sinks[i] = drivers[i]->create(&s->context);
 	sinks_reload(s, conf);
+	rp_admin_set_sinks(control_admin(s->context.env->admin_backend), sink_consumer_uuid,
+		sinks_describe, s);
 	return 0;
 }
 

@@ -102,7 +102,24 @@ struct rp_sink_host {
 };
 
 /**
- * Returns the delay before the next retry: 1 s, doubling with each failure up to 60 s.
+ * What a sink knows about a message after an error that either the message or the database may have
+ * caused, such as the exception of a trigger.
+ *
+ * When the oldest message fails alone, the sink *probes*: it tries the later messages one at a
+ * time. If a probe succeeds and the earlier message then fails again, the sink refuses that
+ * message. A failure of the whole table therefore refuses nothing.
+ */
+enum rp_sink_suspicion {
+	RP_SINK_UNSUSPECTED,
+	RP_SINK_SUSPECTED, /**< The message has failed alone, so the probes skip it. */
+	RP_SINK_ACCUSED,   /**< A probe has succeeded since, so another failure refuses it. */
+};
+
+/** The most probes between two backoffs. The next round continues with the following message. */
+#define RP_SINK_PROBES_MAX 64
+
+/**
+ * Returns the delay before the next retry: 1 s, doubling with each failure up to 8 s.
  *
  * @param failures The number of consecutive failures.
  */

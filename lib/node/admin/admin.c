@@ -92,6 +92,14 @@ void rp_admin_set_nats(struct rp_admin *admin, rp_admin_nats_fn fn, void *ctx)
 	admin->nats_ctx = ctx;
 }
 
+void rp_admin_set_sinks(
+	struct rp_admin *admin, const uint8_t *uuid, rp_admin_sinks_fn fn, void *ctx)
+{
+	admin->sink_uuid = uuid;
+	admin->list_sinks = fn;
+	admin->sinks_ctx = ctx;
+}
+
 void rp_admin_trust_listener(struct rp_admin *admin, int listener)
 {
 	admin->trusted_listener = listener;

@@ -9,6 +9,7 @@
 #include <node/admin/admin.h>
 #include <node/admin/endpoint_filter.h>
 #include <node/admin/method.h>
+#include <node/admin/sinks.h>
 
 #define ADMIN_METHODS_MAX 48
 
@@ -51,6 +52,9 @@ struct rp_admin {
 	void *list_users_ctx;
 	rp_admin_nats_fn nats_state; /**< NULL without a NATS listener */
 	void *nats_ctx;
+	rp_admin_sinks_fn list_sinks; /**< NULL without the module of the sinks */
+	void *sinks_ctx;
+	const uint8_t *sink_uuid;
 
 	struct admin_capture *capture;	 /**< private to capture.c */
 	struct admin_impair *impair;	 /**< private to impair.c */

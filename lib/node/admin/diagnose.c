@@ -29,11 +29,11 @@
 #include <node/admin/scan.h>
 
 #define STUCK_DEFAULT_NS (30 * RP_NS_PER_S)
-/** The most queues to report, and separately the most consumers. */
+/** The most queues to report, and separately the most consumers and sinks. */
 #define ROWS_MAX 20
 /** The most users to report. The node's memory holds no more users at their limit. */
 #define FULL_USERS_MAX 4
-#define FINDINGS_MAX 252
+#define FINDINGS_MAX 272
 /** A resource is reported when this share of its limit is in use. */
 #define USED_PERCENT 80
 #define DAY_S 86400
@@ -50,6 +50,7 @@
 struct finding {
 	Ringpost__V1__Finding f;
 	char message[1536], remedy[1536], uuid[RP_UUID_TEXT_BYTES + 1];
+	char queue[RP_NAME_BYTES_MAX + 1];
 };
 
 struct findings {
@@ -958,6 +959,77 @@ static struct finding *report_ailment(
 	return NULL;
 }
 
+/* ---- the sinks ---- */
+
+/** A visit of the sinks. */
+struct sink_check {
+	struct findings *all;
+	uint32_t failing;
+	const struct suspect *who; /**< The consumer of a sink that has not acked for a while. */
+};
+
+static void on_failing_sink(void *ctx, const struct rp_admin_sink *sink)
+{
+	struct sink_check *check = ctx;
+	char source[RP_NAME_BYTES_MAX + 1];
+	struct finding *x;
+
+	check->failing += sink->failures > 0;
+	if (sink->failures == 0 || check->failing > ROWS_MAX)
+		return;
+	snprintf(source, sizeof(source), "%.*s", (int)sink->source.length, sink->source.data);
+	x = report(check->all, true, "sink_failing",
+		"the %s sink cannot write %s \"%s\" to the table %s, and has failed %u time%s in a "
+		"row; the last error is: %s",
+		sink->database, sink->is_prefix ? "the key prefix" : "queue", ESCAPED(source),
+		ESCAPED(sink->table), sink->failures, sink->failures == 1 ? "" : "s",
+		ESCAPED(sink->error));
+	REMEDY(x, "%s; the sink then continues by itself", sink->remedy);
+	if (sink->is_prefix)
+		return;
+	x->f.queue = strcpy(x->queue, source);
+	if (sink->may_blame_message)
+		remedy_append(x,
+			"; if the oldest message is wrong, find it with `ringpostctl queue peek %s`, and "
+			"discard it with `ringpostctl queue remove %s ID`",
+			shell_word(source), shell_word(source));
+}
+
+/* Returns the number of the failing sinks that are not reported. */
+static uint32_t check_sinks(struct rp_admin *admin, struct findings *all)
+{
+	struct sink_check check = {.all = all};
+
+	if (admin->list_sinks)
+		admin->list_sinks(
+			admin->sinks_ctx, &(struct rp_admin_sink_visitor){on_failing_sink, &check});
+	return check.failing - RP_MIN(check.failing, (uint32_t)ROWS_MAX);
+}
+
+static void on_slow_sink(void *ctx, const struct rp_admin_sink *sink)
+{
+	const struct sink_check *check = ctx;
+	const struct suspect *who = check->who;
+	struct finding *x;
+
+	if (sink->failures > 0 || !rp_span_equal(sink->source, rp_span_of(who->row->row.name)))
+		return;
+	x = report(check->all, false, "sink_slow",
+		"the %s sink has waited for %" PRIu64
+		" s to write a message of queue \"%s\" to the table %s",
+		sink->database, (uint64_t)(who->info->silent_ns / RP_NS_PER_S),
+		ESCAPED(who->row->row.name), ESCAPED(sink->table));
+	REMEDY(x, "check the database's load, locks and running queries");
+	name_consumer(x, who);
+}
+
+/* A sink is no client that an operator could restart or remove. */
+static bool is_sink(const struct rp_admin *admin, const struct rp_queue_consumer_info *c)
+{
+	return admin->list_sinks && memcmp(c->uuid, admin->sink_uuid, RP_UUID_BYTES) == 0 &&
+	       (c->label[0] == '\0' || strcmp(c->label, "internal") == 0);
+}
+
 static void report_consumer(
 	struct rp_admin *admin, struct findings *all, struct rp_ranking_row *row, uint64_t stuck_ns)
 {
@@ -966,6 +1038,13 @@ static void report_consumer(
 	struct finding *x;
 
 	suspect_init(&who, admin, row);
+	if (is_sink(admin, who.info)) {
+		struct sink_check check = {.all = all, .who = &who};
+
+		admin->list_sinks(
+			admin->sinks_ctx, &(struct rp_admin_sink_visitor){on_slow_sink, &check});
+		return;
+	}
 	if (who.info->recalls >= RP_RANKING_RECALLS)
 		report_recalled(all, &who);
 	if (rp_ranking_has_stuck_slot(w, stuck_ns) && !rp_ranking_is_hung(w, stuck_ns))
@@ -1058,6 +1137,7 @@ static void diagnose_reply(
 	check_racks(admin, all);
 	check_broken_paths(admin, all);
 	check_network(admin, all);
+	r.omitted = check_sinks(admin, all);
 	for (uint32_t i = 0; i < queues->count; i++) {
 		struct rp_ranking_row *row = queues->sorted[i];
 
@@ -1078,7 +1158,7 @@ static void diagnose_reply(
 	describe_vote(admin, &r);
 	r.findings = all->list;
 	r.n_findings = all->count;
-	r.omitted = queues->matched - queues->count + consumers->matched - consumers->count;
+	r.omitted += queues->matched - queues->count + consumers->matched - consumers->count;
 	admin_scan_reply(admin, scan, &r.base);
 	free(all);
 }

@@ -221,3 +221,18 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: cable}
             exp_annotations: {summary: Links of cable failed 15 times in 15 minutes}
+
+  # A sink that follows a failover fails only for a moment.
+  - interval: 1m
+    input_series:
+      - {series: 'ringpost_clickhouse_failures{instance="a", queue="ch:events"}', values: 1+7x10}
+      - {series: 'ringpost_postgres_failures{instance="a", event="/config/"}', values: 1+7x10}
+      - {series: 'ringpost_postgres_failures{instance="a", event="jobs"}', values: 0x8 3 4}
+    alert_rule_test:
+      - alertname: RingpostSinkFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, queue: "ch:events"}
+            exp_annotations: {summary: "A sink of a cannot write ch:events; ringpostctl doctor names the table and the database's error"}
+          - exp_labels: {severity: warning, instance: a, event: /config/}
+            exp_annotations: {summary: "A sink of a cannot write /config/; ringpostctl doctor names the table and the database's error"}

@@ -127,9 +127,9 @@ def names_exist(samples):
     # These nodes have no data_dir. raft/test_members.py looks for the dashboard's metrics of Raft mode.
     # The nodes also run no jobs. test_pools.py looks for the metrics of jobs.
     # The nodes have no TLS either. security/test_restart_check.py looks for the metric of certificates.
-    # lint/test_metrics.py checks the metrics of ringpost-http.
+    # lint/test_metrics.py checks the metrics of ringpost-http, and modules/sinks those of the sinks.
     elsewhere = ("ringpost_raft_", "ringpost_durable_", "etcd_disk_", "ringpost_by_queue_", "ringpost_certificate_",
-                 "ringpost_http_")
+                 "ringpost_http_", "ringpost_clickhouse_", "ringpost_postgres_")
     missing = sorted(n for n in used - set(samples) if not n.startswith(elsewhere))
     assert len(missing) < 6, f"not in the output: {missing}"
 

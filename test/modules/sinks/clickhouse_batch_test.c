@@ -51,18 +51,33 @@ static void tables(void **state)
 
 static void urls(void **state)
 {
-	struct rp_clickhouse c = {.has_parallel = true};
+	const struct ch_http_response login_page = {.status = 200, .body = "<html>"};
+	const struct ch_http_response settings = {.status = 200,
+		.body = "insert_deduplication_token\ninput_format_parallel_parsing\nwait_for_async_insert\n"};
+	struct rp_clickhouse c = {0};
 	char *url;
 
 	assert_int_equal(
 		ch_url_parse("http://u%40x:p%3Aq@127.0.0.1:8123", &c.url, &c.user, &c.password), 0);
 	assert_string_equal(c.user, "u@x");
 	assert_string_equal(c.password, "p:q");
+	assert_false(ch_settings_parse(&login_page, &c.settings));
+	assert_true(ch_settings_parse(&settings, &c.settings));
 	url = ch_insert_url(&c, "`d`.`t&x`", "tok");
 	assert_string_equal(url,
 		"http://127.0.0.1:8123/?query=INSERT+INTO+%60d%60.%60t%26x%60+FORMAT+JSONEachRow&"
 		"max_insert_block_size=100000000&input_format_parallel_parsing=0&"
-		"insert_deduplication_token=tok");
+		"input_format_skip_unknown_fields=0&input_format_allow_errors_num=0&"
+		"input_format_allow_errors_ratio=0&wait_for_async_insert=1&insert_deduplication_token=tok");
+	free(url);
+	free(c.url);
+	/* The configured URL may let the server skip fields, but not confirm an insert early. */
+	c.url = strdup("http://h/?wait_for_async_insert=0&input_format_skip_unknown_fields=1");
+	url = ch_insert_url(&c, "t", "tok");
+	assert_non_null(strstr(url, "/?input_format_skip_unknown_fields=1&query="));
+	assert_null(strstr(url, "input_format_skip_unknown_fields=0"));
+	assert_null(strstr(url, "wait_for_async_insert=0"));
+	assert_non_null(strstr(url, "wait_for_async_insert=1"));
 	free(url);
 	free(c.url);
 	free(c.user);
@@ -81,7 +96,14 @@ static void outcomes(void **state)
 		enum ch_outcome outcome;
 	} cases[] = {
 		{200, "", CH_OUTCOME_DONE},
-		{0, "", CH_OUTCOME_RETRY},
+		{0, "", CH_OUTCOME_UNKNOWN},
+		{200, "<html>Please log in</html>", CH_OUTCOME_UNKNOWN},
+		{408, "Code: 159. DB::Exception: Timeout exceeded", CH_OUTCOME_UNKNOWN},
+		{413, "too large", CH_OUTCOME_UNCLEAR},
+		{500, "Code: 252. DB::Exception: Too many parts (3001)", CH_OUTCOME_RETRY},
+		{500, "Code: 252. DB::Exception: Too many partitions for", CH_OUTCOME_UNCLEAR},
+		{500, "Code: 395. DB::Exception: Value passed to 'throwIf'", CH_OUTCOME_UNCLEAR},
+		{400, "Code: 6. DB::Exception: x: while pushing to view v", CH_OUTCOME_UNCLEAR},
 		{500, "Code: 27, e.displayText() = DB::Exception: Cannot parse input",
 			CH_OUTCOME_INVALID_ROW},
 		{400, "Code: 117. DB::Exception: Unknown field found", CH_OUTCOME_NO_COLUMN},
@@ -92,7 +114,7 @@ static void outcomes(void **state)
 			CH_OUTCOME_TOO_LARGE},
 		{200, "Code: 33, e.displayText() = DB::Exception: Cannot read all data",
 			CH_OUTCOME_INVALID_ROW},
-		{502, "bad gateway", CH_OUTCOME_RETRY},
+		{502, "bad gateway", CH_OUTCOME_UNKNOWN},
 	};
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(cases); i++) {

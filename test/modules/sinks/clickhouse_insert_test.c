@@ -31,6 +31,7 @@ enum reply {
 	REPLY_DONE,
 	REPLY_BAD_ROW,	 /**< Refuse a body that contains "bad", and accept any other. */
 	REPLY_NO_COLUMN, /**< Report an unknown field if the body contains "new". */
+	REPLY_UNCLEAR,	 /**< Report an error of unclear cause for every insert. */
 	REPLY_NEVER,
 };
 
@@ -116,6 +117,8 @@ static void on_insert(struct conn *k, const char *url, size_t url_length, const 
 		conn_answer(k, 500, "Code: 27, e.displayText() = DB::Exception: Cannot parse");
 	} else if (r->reply == REPLY_NO_COLUMN && strstr(body, "new")) {
 		conn_answer(k, 500, "Code: 117. DB::Exception: Unknown field found: new");
+	} else if (r->reply == REPLY_UNCLEAR) {
+		conn_answer(k, 500, "Code: 49. DB::Exception: Logical error");
 	} else {
 		conn_answer(k, 200, "");
 	}
@@ -550,6 +553,45 @@ static void rows_wait_behind_a_missing_column(void **state)
 	end(&r);
 }
 
+static void general_failure_refuses_nothing_and_ends_with_whole_batches(void **state)
+{
+	struct rig r = {.reply = REPLY_UNCLEAR};
+
+	begin(&r,
+		(struct rp_clickhouse_limits){
+			.batch_rows = 8, .batch_bytes = 1000, .batch_ms = 10, .in_flight = 1},
+		0);
+	for (uint64_t i = 1; i <= 8; i++)
+		message(&r, i, "{}");
+	/* Batches of eight, four and two messages fail, and then each message alone. */
+	wait_inserts(&r, 3 + 8, 10000);
+	r.reply = REPLY_DONE;
+	wait_count(&r, &r.acked, 8, 10000);
+	for (unsigned i = 0; i < 8; i++)
+		assert_int_equal(r.acks[i], i + 1);
+	assert_int_equal(r.rejected, 0);
+	assert_int_equal(rp_clickhouse_counters(r.c)->inserts, 2);
+	end(&r);
+}
+
+static void batch_with_an_unknown_outcome_stays_whole(void **state)
+{
+	struct rig r = {.lose = 2, .reply = REPLY_UNCLEAR};
+
+	begin(&r,
+		(struct rp_clickhouse_limits){
+			.batch_rows = 2, .batch_bytes = 1000, .batch_ms = 10, .in_flight = 1},
+		0);
+	message(&r, 1, "{}");
+	message(&r, 2, "{}");
+	wait_inserts(&r, 3, 10000);
+	r.reply = REPLY_DONE;
+	wait_count(&r, &r.acked, 2, 10000);
+	assert_int_equal(r.inserts, 4);
+	assert_string_equal(r.bodies[3], r.bodies[0]);
+	end(&r);
+}
+
 static void failed_acks_are_retried(void **state)
 {
 	struct rig r = {.refuse_acks = 1};
@@ -628,6 +670,8 @@ int main(void)
 		cmocka_unit_test(old_server_gets_no_token_and_timeout_is_a_failure),
 		cmocka_unit_test(invalid_row_is_isolated_and_others_are_written),
 		cmocka_unit_test(rows_wait_behind_a_missing_column),
+		cmocka_unit_test(general_failure_refuses_nothing_and_ends_with_whole_batches),
+		cmocka_unit_test(batch_with_an_unknown_outcome_stays_whole),
 		cmocka_unit_test(failed_acks_are_retried),
 		cmocka_unit_test(withdrawn_message_is_not_written),
 		cmocka_unit_test(closed_consumer_reopens_without_duplicates),

@@ -10,6 +10,7 @@
 #include <stdarg.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -49,7 +50,8 @@ static void invalid_entries(void **state)
 {
 	static const char *const bad[] = {"x", "a=t:id", "a=s.t", "=s.t:id", "a=s.t:", "a=.t:id",
 		"a=s.:id", "a=s.t:id,", "a/b=s.t:id", "dead=s.t:id", "/q/dead=s.t:id",
-		"ok=s.t:id;a=b"};
+		"ok=s.t:id;a=b", "a=s.t:id b=s.u:id", "a=s.t:id,b=s.u:id", "/a/=s.t:id, /b/=s.u:id",
+		"a=s.t:id;/q/a=s.u:id"};
 	char error[256];
 
 	assert_int_equal(rp_postgres_check("", "", error, sizeof(error)), 0);
@@ -58,83 +60,86 @@ static void invalid_entries(void **state)
 			fail_msg("%s was accepted", bad[i]);
 }
 
-static enum pg_shape statement(const char *value, char **sql, char **json)
+/** The statements of one value. */
+struct built {
+	unsigned count;
+	char sql[4][512], json[4][128];
+};
+
+static void on_statement(void *ctx, const char *sql, const char *json)
+{
+	struct built *b = ctx;
+
+	assert_true(b->count < RP_ARRAY_SIZE(b->sql));
+	snprintf(b->sql[b->count], sizeof(b->sql[0]), "%s", sql);
+	snprintf(b->json[b->count++], sizeof(b->json[0]), "%s", json);
+}
+
+static enum pg_shape build(const char *value, struct built *b)
 {
 	struct pg_entry e = {.spec = {.table = "\"s\".\"t\"", .key = {"id"}, .key_count = 1}};
+	struct pg_value v = {.e = &e, .value = (uint8_t *)value, .length = strlen(value)};
 	char error[PG_ERROR_SIZE] = "";
 	enum pg_shape shape;
 
-	*sql = *json = NULL;
-	shape = pg_statement(
-		&e, (struct rp_span){(const uint8_t *)value, strlen(value)}, sql, json, error);
-	assert_true((shape == PG_SHAPE_OK || shape == PG_SHAPE_EMPTY) == (error[0] == '\0'));
+	b->count = 0;
+	shape = pg_statements(&v, on_statement, b, error);
+	assert_true((shape == PG_SHAPE_BAD) == (error[0] != '\0'));
+	assert_true((shape == PG_SHAPE_OK) == (b->count > 0));
 	pg_statement_forget(&e);
 	return shape;
 }
 
 static void statements(void **state)
 {
-	char *sql, *json;
+	static const char *const bad[] = {
+		"{\"id\":1,\"\":2}", "{}", "5", "[1]", "x", "[{\"id\":1},{}]"};
+	struct built b;
 
-	assert_int_equal(statement("{\"id\":1,\"a\\\"b\":2}", &sql, &json), PG_SHAPE_OK);
-	assert_string_equal(sql,
+	assert_int_equal(build("{\"id\":1,\"a\\\"b\":2}", &b), PG_SHAPE_OK);
+	assert_string_equal(b.sql[0],
 		"insert into \"s\".\"t\" (\"id\",\"a\"\"b\") select \"id\",\"a\"\"b\" from "
 		"jsonb_populate_recordset(row((null::\"s\".\"t\").*)::\"s\".\"t\", $1::jsonb) on conflict "
 		"(\"id\") do update set \"a\"\"b\"=excluded.\"a\"\"b\"");
-	assert_string_equal(json, "[{\"id\":1,\"a\\\"b\":2}]");
-	free(sql);
-	free(json);
-	assert_int_equal(
-		statement("[{\"id\":12345678901234567890},{\"id\":2}]", &sql, &json), PG_SHAPE_OK);
-	assert_non_null(strstr(sql, "do nothing"));
-	assert_string_equal(json, "[{\"id\":12345678901234567890},{\"id\":2}]");
-	free(sql);
-	free(json);
-	assert_int_equal(statement("[]", &sql, &json), PG_SHAPE_EMPTY);
-	assert_int_equal(statement("{\"id\":1,\"\":2}", &sql, &json), PG_SHAPE_BAD);
-	assert_int_equal(statement("{}", &sql, &json), PG_SHAPE_BAD);
-	assert_int_equal(statement("5", &sql, &json), PG_SHAPE_BAD);
-	assert_int_equal(statement("[1]", &sql, &json), PG_SHAPE_BAD);
-	assert_int_equal(statement("x", &sql, &json), PG_SHAPE_BAD);
+	assert_string_equal(b.json[0], "[{\"id\":1,\"a\\\"b\":2}]");
+	assert_int_equal(build("[{\"id\":12345678901234567890},{\"id\":2}]", &b), PG_SHAPE_OK);
+	assert_non_null(strstr(b.sql[0], "do nothing"));
+	assert_string_equal(b.json[0], "[{\"id\":12345678901234567890},{\"id\":2}]");
+	assert_int_equal(build("[]", &b), PG_SHAPE_EMPTY);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(bad); i++)
+		assert_int_equal(build(bad[i], &b), PG_SHAPE_BAD);
 }
 
-/* The cached statement is reused only for values with the same fields. */
+/* Only neighbours with the same fields share a statement, and each gets its own text unchanged. */
 static void statements_follow_the_fields(void **state)
 {
-	static const struct {
-		const char *value, *columns;
-	} cases[] = {
-		{"{\"id\":1}", "(\"id\") select"},
-		{"{\"id\":2}", "(\"id\") select"},
-		{"{\"id\":1,\"a\\\"b\":2}", "(\"id\",\"a\"\"b\") select"},
-		{"{\"a\\\"b\":2,\"id\":1}", "(\"a\"\"b\",\"id\") select"},
-		{"{\"id\":3}", "(\"id\") select"},
-		{"[{\"id\":3},{\"a\\\"b\":1}]", "(\"id\",\"a\"\"b\") select"},
-	};
-	struct pg_entry e = {.spec = {.table = "\"s\".\"t\"", .key = {"id"}, .key_count = 1}};
-	char error[PG_ERROR_SIZE], *sql, *json;
+	struct built b;
 
-	for (size_t i = 0; i < RP_ARRAY_SIZE(cases); i++) {
-		struct rp_span value = {(const uint8_t *)cases[i].value, strlen(cases[i].value)};
-
-		assert_int_equal(pg_statement(&e, value, &sql, &json, error), PG_SHAPE_OK);
-		assert_non_null(strstr(sql, cases[i].columns));
-		free(sql);
-		free(json);
-	}
-	pg_statement_forget(&e);
+	build(" [{\"id\":1,\"a\":\"}{\"}, {\"a\":{\"x\":1},\"id\":2} ,\n"
+	      "{\"id\":3,\"b\":0.12345678901234567890},{\"id\":4}] ",
+		&b);
+	assert_int_equal(b.count, 3);
+	assert_non_null(strstr(b.sql[0], "(\"id\",\"a\") select"));
+	assert_string_equal(b.json[0], "[{\"id\":1,\"a\":\"}{\"}, {\"a\":{\"x\":1},\"id\":2}]");
+	assert_non_null(strstr(b.sql[1], "(\"id\",\"b\") select"));
+	assert_string_equal(b.json[1], "[{\"id\":3,\"b\":0.12345678901234567890}]");
+	assert_non_null(strstr(b.sql[2], "(\"id\") select"));
+	assert_string_equal(b.json[2], "[{\"id\":4}]");
 }
 
 static void errors(void **state)
 {
-	static const char *const final[] = {"22P02", "23505", "21000", "42804"};
-	static const char *const later[] = {"", "40001", "40P01", "08006", "57P01", "53300",
-		"42501", "55P03", "25006", "42703", "42P01", "3F000"};
+	static const char *const of_value[] = {"22P02", "23505", "21000", "42804", "44000"};
+	static const char *const of_server[] = {"", "40001", "40P01", "08006", "57P01", "53300",
+		"55P03", "25006", "42703", "42P01", "3F000", "2200H"};
+	static const char *const of_either[] = {"42501", "P0001", "XX000", "0A000", "U0001"};
 
-	for (size_t i = 0; i < RP_ARRAY_SIZE(final); i++)
-		assert_true(pg_error_is_permanent(final[i]));
-	for (size_t i = 0; i < RP_ARRAY_SIZE(later); i++)
-		assert_false(pg_error_is_permanent(later[i]));
+	for (size_t i = 0; i < RP_ARRAY_SIZE(of_value); i++)
+		assert_int_equal(pg_error_blame(of_value[i]), PG_BLAME_VALUE);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(of_server); i++)
+		assert_int_equal(pg_error_blame(of_server[i]), PG_BLAME_SERVER);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(of_either); i++)
+		assert_int_equal(pg_error_blame(of_either[i]), PG_BLAME_EITHER);
 }
 
 static void message_keys_of_etcd_keys(void **state)

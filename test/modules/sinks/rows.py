@@ -60,6 +60,16 @@ def dead_letters(node, queue):
     return json.dumps(node.ctl_json("dead-letters", "list", queue))
 
 
+def findings(node):
+    return json.loads(node.run_ctl("doctor", "-j", "--seconds", "1", status=None).stdout)["findings"]
+
+
+def wait_finding(node, check, text=""):
+    """Returns the finding of doctor whose message contains `text`, once there is one."""
+    found, = wait_until(f"doctor reports {check}", lambda: [f for f in findings(node) if f["check"] == check and text in f["message"]])
+    return found
+
+
 def check_outage(node, server, queue, table, seconds, rate):
     """A server outage under load neither loses nor duplicates rows, and the node's memory stays bounded."""
     process = psutil.Process(node.process.pid)

@@ -10,8 +10,8 @@ import pytest
 from harness.cluster import Cluster
 from harness.common import need_library, wait_until
 from harness.members import RaftCluster
-from modules.sinks.rows import (LIMITS, check_outage, dead_letters, depth, flood, outages, put, start_flood, wait_depth,
-                                wait_logged, wait_query)
+from modules.sinks.rows import (LIMITS, check_outage, dead_letters, depth, findings, flood, outages, put, start_flood,
+                                wait_depth, wait_finding, wait_logged, wait_query)
 
 TABLES = """
 create table items (id int primary key, text text, n int default 7, at timestamptz default now(),
@@ -97,6 +97,67 @@ def test_values_become_upserts(pg, node):
     assert (stats["postgres_values"], stats["postgres_values_empty"], stats["postgres_rows"]) == (5, 1, 6)
 
 
+def test_omitted_columns_keep_their_content(pg, node):
+    pg.query("create domain named as text not null; create table later (id int primary key, a text not null, b named, c text);"
+             "insert into later values (1, 'a1', 'b1', 'c1'), (2, 'a2', 'b2', 'c2')")
+    values = ['[{"id": 1, "a": "A1"}, {"id": 2, "b": "B2"}, {"id": 3, "a": "a3", "b": "b3"}]', '{"id": 1, "c": "C1"}',
+              '{"id": 4, "c": "no such row"}', '{"id": 2}', '{"id": 2, "a": null}', '{"id": 3, "c": "C3"}',
+              '[{"id": 2, "c": "all or nothing"}, {"id": 5, "c": "no such row"}]']
+    put(node, "later", enumerate(values))
+    wait_depth(node, "later", 0)
+    assert pg.query("select * from later order by id").split() == ["1|A1|b1|C1", "2|a2|B2|c2", "3|a3|b3|C3"]
+    wait_depth(node, "pg-dead", 3)
+
+
+def test_a_trigger_that_raises_refuses_only_its_values(pg, node):
+    pg.query("""create function judge() returns trigger language plpgsql as $$ begin
+        if new.value = 'bad' then raise exception 'a bad value'; end if; return new; end $$;
+        create trigger judge before insert on conf for each row execute function judge()""")
+    values = ["0", "bad", "1", "bad", "bad", "2", "3"]
+    with locked(pg, "conf"):
+        for value in values:
+            node.etcdctl("put", "/conf/k", json.dumps({"name": "k", "value": value}))
+    wait_depth(node, "pg-dead", 3)
+    # The probes were rolled back.
+    wait_query(pg, "select string_agg(value, ',' order by step) from trail", "0,1,2,3")
+
+
+def test_a_missing_permission_refuses_nothing_and_a_row_policy_does(pg, start):
+    pg.query("create role writer login; alter table items enable row level security;"
+             "create policy even on items using (true) with check (id % 2 = 0)")
+    config = {"url": f"{pg.url} user=writer", "upsert": "items=public.items:id", "dead_letter": "pg-dead"}
+    node, = start(Cluster(nodes=1, config={"postgres": json.dumps(config)})).nodes
+    put(node, "items", [(i, json.dumps({"id": i})) for i in range(11)])
+    wait_until("three rounds have failed", lambda: node.stat("postgres_failures") >= 3)
+    assert node.stat("postgres_refused") == 0
+    message = wait_finding(node, "sink_failing")["message"]
+    assert "PostgreSQL" in message and "permission denied for table items" in message and "public" in message
+    assert [f["check"] for f in findings(node) if "queue" in f] == ["sink_failing"]
+
+    pg.query("grant all on items to writer")
+    wait_depth(node, "items", 0)
+    assert pg.query("select string_agg(id::text, ',' order by id) from items") == "0,2,4,6,8,10"
+    assert node.stat("postgres_refused") == 5
+    assert node.stat("postgres_failures") == 0
+
+
+def test_the_remedy_of_doctor_removes_a_last_value_that_fails(pg, node):
+    pg.query("""create function refuse() returns trigger language plpgsql as $$ begin raise exception 'never'; end $$;
+        create trigger refuse before insert on items for each row execute function refuse()""")
+    put(node, "items", [("a", '{"id": 1}')])
+    assert "`ringpostctl queue remove items ID`" in wait_finding(node, "sink_failing", "P0001: never")["remedy"]
+    message, = node.ctl_json("queue", "peek", "items")["messages"]
+    node.ctl("queue", "remove", "items", str(message["id"]))
+    wait_until("the sink has recovered", lambda: node.stat("postgres_failures") == 0)
+
+
+def test_doctor_names_a_sink_that_waits_for_a_lock(pg, node):
+    with locked(pg, "items"):
+        put(node, "items", [("a", '{"id": 1}')])
+        found, = wait_until("doctor reports the queue", lambda: [f for f in findings(node) if f.get("queue") == "items"])
+        assert found["check"] in ("sink_slow", "sink_failing") and "PostgreSQL" in found["message"]
+
+
 def test_invalid_values_become_dead_letters(pg, node):
     put(node, "items", MIXED)
     wait_query(pg, "select count(*) from items", 2)
@@ -173,8 +234,8 @@ def test_retries_and_pipelines_keep_the_order(pg, node):
     assert pg.query(in_order) == "1,2"
     assert node.stat("postgres_retries") == 2
 
-    # Each pipelined value gets its own transaction, and fails independently.
-    pg.query("delete from flaky; alter sequence tries restart with 2; alter sequence steps restart")
+    # The values of one transaction fail independently.
+    pg.query("delete from flaky; alter sequence tries restart with 1; alter sequence steps restart")
     good = [(f"g{i}", json.dumps({"id": i, "text": f"text {i}"})) for i in range(1, 41)]
     bad = [("n1", '{"id": "x"}'), ("n2", '{"id": null, "text": "no key"}'),
            ("n3", '[{"id": 50, "text": ""}, {"id": 50, "text": ""}]'), ("n4", "{")]
@@ -182,9 +243,9 @@ def test_retries_and_pipelines_keep_the_order(pg, node):
     put_pipelined(pg, node, "flaky", good[:10] + bad[:1] + good[10:20] + flaky + bad[1:3] + good[20:30] + bad[3:] + good[30:])
     wait_depth(node, "flaky", 0)
     assert pg.query(in_order) == joined([*range(1, 21), 41, *range(21, 41)])
-    assert pg.query("select count(distinct xmin::text) from flaky") == "41"
     stats = node.stats("ringpost_postgres_")
-    assert (stats["postgres_values"], stats["postgres_refused"], stats["postgres_retries"]) == (2 + 41, 4, 2 + 1)
+    assert (stats["postgres_values"], stats["postgres_refused"]) == (2 + 41, 4)
+    assert stats["postgres_retries"] > 2
     wait_depth(node, "pg-dead", 4)
 
 

@@ -73,8 +73,17 @@ void ch_batch_halve(struct ch_batch *b)
 	b->withdrawn -= half->withdrawn;
 	b->count = first;
 	b->body.length = b->rows[first].offset;
+	b->state = CH_BATCH_READY;
 	b->sent = false;
+	b->repeats_left = 0;
 	rp_list_insert_between(&half->node, &b->node, b->node.next);
+}
+
+void ch_batch_join(struct ch_batch *b, struct ch_batch *next)
+{
+	RP_ASSERT(!b->sent && !next->sent);
+	copy_rows(b, next, 0);
+	ch_batch_free(next);
 }
 
 void ch_batch_remove_withdrawn(struct ch_batch *b)

@@ -7,6 +7,7 @@
  * - on_message() appends the value to the open batch of its queue.
  * - on_run() sends a batch that is full or old enough, as one INSERT.
  * - on_inserted() acks the batch, retries the batch, or halves the batch to find an invalid row.
+ *   enum rp_sink_suspicion describes what follows an error that may not be the row's.
  *
  * Callbacks mostly record what happened and schedule on_run(), which starts new work.
  */
@@ -30,6 +31,11 @@
 #define CONSUME_RETRY_NS RP_NS_PER_S
 #define ACK_RETRY_NS RP_NS_PER_S
 #define PREFETCH_MAX 1000000u
+#define INSERT_TIMEOUT_MS 600000
+/** The timeout of the query for the server's settings. */
+#define DETECTION_TIMEOUT_MS 20000
+/** See ch_batch.repeats_left. */
+#define REPEATS_IN_DOUBT 3
 
 /** A group of messages that ClickHouse has stored and whose ack has not completed. */
 struct ch_ack {
@@ -262,6 +268,7 @@ static void drop_idle_batches(struct ch_queue *q)
 {
 	struct rp_list *n, *t;
 
+	q->probes_left = 0;
 	rp_list_foreach_safe (n, t, &q->batches) {
 		struct ch_batch *b = rp_list_entry(n, struct ch_batch, node);
 
@@ -284,26 +291,81 @@ static void on_end(void *ctx, const char *reason)
 
 /* ---- Inserts ---- */
 
-/*
- * Starts the queue's backoff. `why` is libcurl's error; if that is empty, the response body is
- * reported.
- */
-static void queue_failed(struct ch_queue *q, const char *why, const char *body)
+/* Starts the queue's backoff. */
+static void queue_failed(struct ch_queue *q, const char *why, enum rp_clickhouse_obstacle obstacle)
 {
 	uint64_t wait_ns;
+	struct rp_list *n;
 
-	/* A probe that fails during a backoff does not extend the backoff. */
+	/* The success of a probe says nothing about a failure after the backoff. */
+	rp_list_foreach (n, &q->batches) {
+		struct ch_batch *b = rp_list_entry(n, struct ch_batch, node);
+
+		if (b->suspicion == RP_SINK_ACCUSED)
+			b->suspicion = RP_SINK_UNSUSPECTED;
+	}
+	q->probes_left = 0;
+	/* A feature detection that fails during a backoff does not extend the backoff. */
 	if (q->next_ns > now_ns(q->c))
 		return;
 	q->failures++;
 	wait_ns = rp_sink_backoff_ns(q->failures);
 	q->next_ns = now_ns(q->c) + wait_ns;
-	snprintf(q->error, sizeof(q->error), "%.*s", (int)strcspn(*why ? why : body, "\r\n"),
-		*why ? why : body);
+	q->obstacle = obstacle;
+	snprintf(q->error, sizeof(q->error), "%s", why);
 	RP_LOG(RP_LOG_QUEUE, q->failures == 1 ? RP_LOG_WARNING : RP_LOG_INFO,
 		"ClickHouse sink: queue %.*s: request failed: %s; retrying in %" PRIu64 " s",
 		(int)q->name_length, (const char *)q->name, q->error,
 		(uint64_t)(wait_ns / RP_NS_PER_S));
+}
+
+static void probes_failed(struct ch_queue *q)
+{
+	queue_failed(q, q->suspect_error, RP_CLICKHOUSE_OBSTACLE_UNCLEAR);
+}
+
+static void suspicions_clear(struct ch_queue *q)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &q->batches)
+		rp_list_entry(n, struct ch_batch, node)->suspicion = RP_SINK_UNSUSPECTED;
+}
+
+/* Joins the batches that probes have split, because each insert costs the server a part. */
+static void batches_join(struct ch_queue *q)
+{
+	const struct rp_clickhouse_limits *limits = &q->c->limits;
+	struct ch_batch *last = NULL;
+	struct rp_list *n, *t;
+
+	rp_list_foreach_safe (n, t, &q->batches) {
+		struct ch_batch *b = rp_list_entry(n, struct ch_batch, node);
+
+		if (b->sent)
+			last = NULL;
+		else if (last && last->count + b->count <= limits->batch_rows &&
+			 last->body.length + b->body.length <= limits->batch_bytes)
+			ch_batch_join(last, b);
+		else
+			last = b;
+	}
+}
+
+/* Draws the conclusions from a successful insert about the messages that have failed. */
+static void suspicions_update(struct ch_batch *done)
+{
+	struct ch_queue *q = done->q;
+
+	/* The failure was a general one, so it says nothing about the other messages. */
+	if (done->suspicion != RP_SINK_UNSUSPECTED) {
+		suspicions_clear(q);
+		batches_join(q);
+	}
+	/* Only a probe has batches before it. */
+	for (struct rp_list *n = q->batches.next; n != &done->node; n = n->next)
+		rp_list_entry(n, struct ch_batch, node)->suspicion = RP_SINK_ACCUSED;
+	q->probes_left = 0;
 }
 
 static void batch_done(struct ch_batch *b)
@@ -315,6 +377,7 @@ static void batch_done(struct ch_batch *b)
 	c->counters.inserts++;
 	c->counters.rows += b->count;
 	c->counters.bytes += b->body.length;
+	suspicions_update(b);
 	q->failures = 0;
 	if (q->refused == 0)
 		q->error[0] = '\0';
@@ -325,25 +388,68 @@ static void batch_done(struct ch_batch *b)
 	batch_end(b);
 }
 
-/*
- * Handles an invalid row: halves the batch, or rejects the message if the batch has only one row.
- */
-static void batch_refused(struct ch_batch *b, const char *body)
+/* Handles an insert that failed with one message, which the server has not stored. */
+static void message_failed(struct ch_batch *b, enum ch_outcome outcome, const char *why)
 {
 	struct ch_queue *q = b->q;
-	struct rp_clickhouse *c = q->c;
-	char why[200];
+	bool is_proven = outcome == CH_OUTCOME_UNCLEAR && b->suspicion == RP_SINK_ACCUSED;
 
-	c->counters.inserts_refused++;
-	if (b->count > 1) {
-		c->counters.batches_halved++;
-		ch_batch_halve(b);
+	if (outcome == CH_OUTCOME_INVALID_ROW || is_proven) {
+		if (!b->rows[0].withdrawn)
+			refuse(q, b->rows[0].message_id, why);
+		batch_end(b);
 		return;
 	}
-	snprintf(why, sizeof(why), "%.*s", (int)strcspn(body, "\r\n"), body);
-	if (q->consumer && b->generation == q->generation && !b->rows[0].withdrawn)
-		refuse(q, b->rows[0].message_id, why);
-	batch_end(b);
+	/* The retry may omit the message if the queue has withdrawn it by then. */
+	b->sent = false;
+	q->c->counters.inserts_failed++;
+	if (q->probes_left > 0) {
+		b->suspicion = RP_SINK_SUSPECTED;
+		q->probes_left--;
+		if (q->probes_left == 0)
+			probes_failed(q);
+	} else if (outcome == CH_OUTCOME_NO_COLUMN) {
+		queue_failed(q, why, RP_CLICKHOUSE_OBSTACLE_COLUMN);
+	} else {
+		b->suspicion = RP_SINK_SUSPECTED;
+		q->probes_left = RP_SINK_PROBES_MAX;
+		snprintf(q->suspect_error, sizeof(q->suspect_error), "%s", why);
+	}
+}
+
+/* Returns what the sink does about an outcome, given the batch's earlier attempts. */
+static enum ch_outcome outcome_in_context(struct ch_batch *b, enum ch_outcome outcome)
+{
+	bool would_split = outcome == CH_OUTCOME_UNCLEAR || outcome == CH_OUTCOME_TOO_LARGE;
+
+	if (outcome == CH_OUTCOME_UNKNOWN)
+		b->repeats_left = REPEATS_IN_DOUBT;
+	if (!would_split || b->repeats_left == 0)
+		return outcome;
+	b->repeats_left--;
+	return CH_OUTCOME_RETRY;
+}
+
+static void batch_failed(struct ch_batch *b, enum ch_outcome outcome, const char *why)
+{
+	struct rp_clickhouse *c = b->q->c;
+
+	c->counters.inserts_refused += outcome == CH_OUTCOME_INVALID_ROW;
+	if (outcome == CH_OUTCOME_RETRY || outcome == CH_OUTCOME_UNKNOWN ||
+		outcome == CH_OUTCOME_TOO_LARGE) {
+		c->counters.inserts_failed++;
+		queue_failed(b->q, why, RP_CLICKHOUSE_OBSTACLE_SERVER);
+		if (outcome == CH_OUTCOME_TOO_LARGE && b->count > 1)
+			ch_batch_halve(b);
+		else if (outcome != CH_OUTCOME_TOO_LARGE)
+			c->has_settings = false; /* the server may come back with another version */
+	} else if (b->count > 1) {
+		/* The rows before the offending row need not wait. */
+		c->counters.batches_halved++;
+		ch_batch_halve(b);
+	} else {
+		message_failed(b, outcome, why);
+	}
 }
 
 static void on_inserted(void *ctx, const struct ch_http_response *a)
@@ -351,35 +457,24 @@ static void on_inserted(void *ctx, const struct ch_http_response *a)
 	struct ch_batch *b = ctx;
 	struct ch_queue *q = b->q;
 	struct rp_clickhouse *c = q->c;
-	enum ch_outcome outcome = ch_outcome_of(a);
+	enum ch_outcome outcome = outcome_in_context(b, ch_outcome_of(a));
+	char why[CH_ERROR_SIZE];
 
 	b->request = NULL;
 	b->state = CH_BATCH_READY;
 	c->sending--;
 	q->sending = false;
-	/*
-	 * The queue redelivers the rows of a consumer that has ended. A retry here would duplicate
-	 * those rows.
-	 */
-	if (outcome != CH_OUTCOME_DONE && (!q->consumer || b->generation != q->generation)) {
-		batch_end(b);
-	} else if (outcome == CH_OUTCOME_DONE) {
+	if (outcome == CH_OUTCOME_DONE) {
 		batch_done(b);
-	} else if (outcome == CH_OUTCOME_INVALID_ROW) {
-		batch_refused(b, a->body);
-	} else if (outcome == CH_OUTCOME_NO_COLUMN && b->count > 1) {
-		/* The rows before the offending row need not wait. */
-		c->counters.batches_halved++;
-		ch_batch_halve(b);
+	} else if (!q->consumer || b->generation != q->generation) {
+		/*
+		 * The queue redelivers the rows of an ended consumer, so a retry would add
+		 * duplicates.
+		 */
+		batch_end(b);
 	} else {
-		/* The server stored nothing in this case, so the retry may omit a withdrawn row. */
-		b->sent = outcome != CH_OUTCOME_NO_COLUMN;
-		c->counters.inserts_failed++;
-		queue_failed(q, a->error, a->body);
-		if (a->status == 0)
-			c->probed = false; /* the server may come back with another version */
-		if (outcome == CH_OUTCOME_TOO_LARGE && b->count > 1)
-			ch_batch_halve(b);
+		ch_error_format(a, why);
+		batch_failed(b, outcome, why);
 	}
 	schedule_run(c);
 }
@@ -393,9 +488,8 @@ static void batch_send(struct ch_batch *b)
 	b->sent = true;
 	b->q->last_count = b->count;
 	b->q->last_length = b->body.length;
-	if (c->has_token)
-		ch_batch_token(b, token, sizeof(token));
-	url = ch_insert_url(c, b->q->table, c->has_token ? token : NULL);
+	ch_batch_token(b, token, sizeof(token));
+	url = ch_insert_url(c, b->q->table, token);
 	b->request = ch_http_post(c->http, url, c->user, c->password, rp_bytebuf_span(&b->body),
 		c->timeout_ns / RP_NS_PER_MS, on_inserted, b);
 	free(url);
@@ -423,34 +517,46 @@ static struct ch_batch *next_batch(struct ch_queue *q, uint64_t *next_ns)
 				continue;
 			}
 		}
-		if (b->state == CH_BATCH_READY || due_ns <= now_ns(q->c))
+		if (q->probes_left > 0 && b->suspicion != RP_SINK_UNSUSPECTED)
+			continue;
+		while (q->probes_left > 0 && b->count > 1)
+			ch_batch_halve(b);
+		if (q->probes_left > 0 || b->state == CH_BATCH_READY || due_ns <= now_ns(q->c))
 			return b;
 		*next_ns = RP_MIN(*next_ns, due_ns);
 		return NULL;
 	}
+	/* All messages have failed, so the next round of probes begins at the front again. */
+	if (q->probes_left > 0 && !rp_list_empty(&q->batches)) {
+		suspicions_clear(q);
+		rp_list_entry(q->batches.next, struct ch_batch, node)->suspicion =
+			RP_SINK_SUSPECTED;
+		probes_failed(q);
+	}
+	schedule_run(q->c);
 	return NULL;
 }
 
 /* ---- Feature detection ---- */
 
-static void on_probed(void *ctx, const struct ch_http_response *a)
+static void on_detected(void *ctx, const struct ch_http_response *a)
 {
 	struct rp_clickhouse *c = ctx;
+	char why[CH_ERROR_SIZE];
 	struct rp_list *n;
 
-	c->probe = NULL;
+	c->detection = NULL;
 	c->counters.probes++;
-	c->probed = a->status == 200;
-	if (c->probed) {
-		c->probe_failures = 0;
-		c->has_token = strstr(a->body, "insert_deduplication_token") != NULL;
-		c->has_parallel = strstr(a->body, "input_format_parallel_parsing") != NULL;
+	c->has_settings = ch_settings_parse(a, &c->settings);
+	if (c->has_settings) {
+		c->detection_failures = 0;
 	} else {
-		c->probe_at_ns = now_ns(c) + rp_sink_backoff_ns(++c->probe_failures);
+		c->detection_at_ns = now_ns(c) + rp_sink_backoff_ns(++c->detection_failures);
+		ch_error_format(a, why);
 		rp_list_foreach (n, &c->queues)
 			if (!rp_list_empty(&rp_list_entry(n, struct ch_queue, node)->batches))
-				queue_failed(
-					rp_list_entry(n, struct ch_queue, node), a->error, a->body);
+				queue_failed(rp_list_entry(n, struct ch_queue, node), why,
+					RP_CLICKHOUSE_OBSTACLE_SERVER);
 	}
 	schedule_run(c);
 }
@@ -459,23 +565,23 @@ static void on_probed(void *ctx, const struct ch_http_response *a)
  * Returns true if the server's optional settings are known. Otherwise starts the query for them,
  * subject to a backoff.
  */
-static bool probe(struct rp_clickhouse *c, uint64_t *next_ns)
+static bool detect(struct rp_clickhouse *c, uint64_t *next_ns)
 {
 	char *url;
 
-	if (c->probed)
+	if (c->has_settings)
 		return true;
-	if (c->probe)
+	if (c->detection)
 		return false;
-	if (now_ns(c) < c->probe_at_ns) {
-		*next_ns = RP_MIN(*next_ns, c->probe_at_ns);
+	if (now_ns(c) < c->detection_at_ns) {
+		*next_ns = RP_MIN(*next_ns, c->detection_at_ns);
 		return false;
 	}
-	url = ch_probe_url(c);
-	c->probe = ch_http_post(c->http, url, c->user, c->password, (struct rp_span){0},
-		c->timeout_ns / RP_NS_PER_MS, on_probed, c);
+	url = ch_detection_url(c);
+	c->detection = ch_http_post(c->http, url, c->user, c->password, (struct rp_span){0},
+		DETECTION_TIMEOUT_MS, on_detected, c);
 	free(url);
-	RP_ASSERT(c->probe != NULL);
+	RP_ASSERT(c->detection != NULL);
 	return false;
 }
 
@@ -540,6 +646,9 @@ static bool queue_run(struct ch_queue *q, bool may_send, uint64_t *next_ns)
 	struct rp_clickhouse *c = q->c;
 	struct ch_batch *b;
 
+	/* The messages that have failed were removed, or are now another node's. */
+	if (rp_list_empty(&q->batches))
+		q->failures = q->probes_left = 0;
 	if (!q->on || c->paused) {
 		if (!queue_busy(q) && q->consumer) {
 			queue_close(q);
@@ -558,7 +667,7 @@ static bool queue_run(struct ch_queue *q, bool may_send, uint64_t *next_ns)
 			*next_ns = RP_MIN(*next_ns, q->next_ns);
 	}
 	/* Concurrent inserts of one queue could be stored in either order. */
-	if (!may_send || q->sending || rp_list_empty(&q->batches) || !probe(c, next_ns))
+	if (!may_send || q->sending || rp_list_empty(&q->batches) || !detect(c, next_ns))
 		return false;
 	b = next_batch(q, next_ns);
 	if (!b)
@@ -653,7 +762,8 @@ struct rp_clickhouse *rp_clickhouse_create(const struct rp_clickhouse_config *co
 		strdup(config->database && config->database[0] ? config->database : "default");
 	RP_ASSERT(c->database != NULL);
 	c->node = config->node;
-	c->timeout_ns = (config->timeout_ms ? config->timeout_ms : 30000) * RP_NS_PER_MS;
+	c->timeout_ns =
+		(config->timeout_ms ? config->timeout_ms : INSERT_TIMEOUT_MS) * RP_NS_PER_MS;
 	c->limits = *limits_ok(&config->limits);
 	c->http = ch_http_new(config->loop);
 	rp_list_init(&c->queues);
@@ -686,10 +796,10 @@ void rp_clickhouse_set_url(struct rp_clickhouse *c, const char *url)
 
 	url_free(c->url, c->user, c->password);
 	RP_ASSERT(ch_url_parse(url, &c->url, &c->user, &c->password) == 0);
-	ch_http_cancel(c->probe);
-	c->probe = NULL;
-	c->probed = false;
-	c->probe_at_ns = c->probe_failures = 0;
+	ch_http_cancel(c->detection);
+	c->detection = NULL;
+	c->has_settings = false;
+	c->detection_at_ns = c->detection_failures = 0;
 	rp_list_foreach (n, &c->queues)
 		rp_list_entry(n, struct ch_queue, node)->next_ns = 0;
 	schedule_run(c);
@@ -755,6 +865,7 @@ void rp_clickhouse_each(struct rp_clickhouse *c,
 			.refused = q->refused,
 			.failures = q->failures,
 			.error = q->error,
+			.obstacle = q->obstacle,
 		};
 
 		fn(ctx, &state);

@@ -42,7 +42,7 @@ struct rp_clickhouse_config {
 	/** Database of tables that name none; "" means "default". */
 	const char *database;
 	uint64_t node;	     /**< This node's id, used in deduplication tokens. */
-	uint64_t timeout_ms; /**< Timeout of one request; 0 means 30 s. */
+	uint64_t timeout_ms; /**< Timeout of one insert; 0 means ten minutes. */
 	struct rp_clickhouse_limits limits;
 };
 
@@ -93,6 +93,13 @@ bool rp_clickhouse_busy(const struct rp_clickhouse *c);
 /** Returns the sink's counters, which are valid until the sink is destroyed. */
 const struct rp_clickhouse_counters *rp_clickhouse_counters(const struct rp_clickhouse *c);
 
+/** What a failing queue waits for. */
+enum rp_clickhouse_obstacle {
+	RP_CLICKHOUSE_OBSTACLE_SERVER,
+	RP_CLICKHOUSE_OBSTACLE_COLUMN,	/**< The oldest message has a field without a column. */
+	RP_CLICKHOUSE_OBSTACLE_UNCLEAR, /**< The oldest message or the server is at fault. */
+};
+
 /** The status of one queue, as reported by rp_clickhouse_each(). */
 struct rp_clickhouse_state {
 	struct rp_span queue;
@@ -102,6 +109,7 @@ struct rp_clickhouse_state {
 	uint64_t refused;  /**< Messages rejected since the consumer was opened. */
 	uint32_t failures; /**< Consecutive failures, which set the backoff. */
 	const char *error; /**< The last error, or "". */
+	enum rp_clickhouse_obstacle obstacle;
 };
 
 /** Calls `fn` with the status of each queue. The status is valid only during the call. */

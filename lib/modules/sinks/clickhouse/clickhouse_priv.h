@@ -13,6 +13,8 @@
 #include <modules/sinks/clickhouse/clickhouse.h>
 #include <modules/sinks/clickhouse/http_priv.h>
 
+#define CH_ERROR_SIZE 400
+
 struct ch_queue;
 
 /** One message of a batch. */
@@ -43,6 +45,12 @@ struct ch_batch {
 	struct rp_bytebuf body;
 	/** The batch was sent at least once, so retries must send the identical body. */
 	bool sent;
+	/**
+	 * Above 0 if the server may have stored the batch. Halves would not count as duplicates of
+	 * the whole, so the batch stays whole for this many further errors of unclear cause.
+	 */
+	uint32_t repeats_left;
+	enum rp_sink_suspicion suspicion; /**< Only a batch of one message is ever suspected. */
 	/** The HTTP request while the state is CH_BATCH_SENDING. */
 	struct ch_http_request *request;
 };
@@ -61,11 +69,15 @@ struct ch_queue {
 	struct rp_list ack_retries; /**< struct ch_ack that failed, ordered by retry time. */
 	size_t last_length; /**< Size of the last batch sent, used to preallocate the next batch. */
 	uint32_t last_count;
-	bool sending; /**< The oldest batch is being inserted. */
+	bool sending; /**< A batch is being inserted. */
 	uint64_t pending, pending_bytes, refused;
 	uint32_t failures;
 	uint64_t next_ns; /**< End of the backoff. */
-	char error[256];
+	/** While this is above 0, each insert is a probe; see enum rp_sink_suspicion. */
+	unsigned probes_left;
+	char suspect_error[CH_ERROR_SIZE]; /**< The error that has caused the probes. */
+	char error[CH_ERROR_SIZE];
+	enum rp_clickhouse_obstacle obstacle;
 	char *table; /**< Quoted `db`.`table`, or NULL if the queue's name has no table. */
 	size_t name_length;
 	uint8_t name[RP_NAME_BYTES_MAX];
@@ -82,14 +94,11 @@ struct rp_clickhouse {
 	struct rp_list queues;
 	uint32_t sending, acking;
 	bool paused;
-	/*
-	 * Feature detection: whether the probe has succeeded, and whether the server has the
-	 * settings insert_deduplication_token and input_format_parallel_parsing.
-	 */
-	bool probed, has_token, has_parallel;
-	struct ch_http_request *probe;
-	uint32_t probe_failures;
-	uint64_t probe_at_ns;
+	bool has_settings; /**< The query for the server's optional settings has succeeded. */
+	uint32_t settings; /**< The result of ch_settings_parse(). */
+	struct ch_http_request *detection;
+	uint32_t detection_failures;
+	uint64_t detection_at_ns;
 	struct rp_loop_timer timer;
 	struct rp_loop_task task;
 	struct rp_clickhouse_counters counters;
@@ -101,12 +110,18 @@ enum ch_outcome {
 	CH_OUTCOME_INVALID_ROW, /**< A row is invalid. */
 	CH_OUTCOME_NO_COLUMN,	/**< A row has a field that the table does not have yet. */
 	CH_OUTCOME_RETRY,	/**< A temporary failure; retry after a backoff. */
-	/** The batch is too large; halve the batch and retry after a backoff. */
+	CH_OUTCOME_UNKNOWN,	/**< The same, but the server may have stored the rows. */
+	/** The server lacks memory; halve the batch and retry after a backoff. */
 	CH_OUTCOME_TOO_LARGE,
+	/** A row, the batch's size or the server is the cause; halve the batch, and then probe. */
+	CH_OUTCOME_UNCLEAR,
 };
 
 /** Classifies the response to an insert by its HTTP status and ClickHouse error code. */
 enum ch_outcome ch_outcome_of(const struct ch_http_response *a);
+
+/** Describes a failed request in one line. */
+void ch_error_format(const struct ch_http_response *a, char text[CH_ERROR_SIZE]);
 
 /**
  * Derives the quoted `db`.`table` from a queue name.
@@ -128,7 +143,7 @@ int ch_url_parse(const char *text, char **url, char **user, char **password);
  * Builds the URL of an insert. The caller frees the result.
  *
  * @param table A result of ch_table_of().
- * @param token The deduplication token, or NULL for none.
+ * @param token The deduplication token, which only a server with that setting gets.
  */
 char *ch_insert_url(const struct rp_clickhouse *c, const char *table, const char *token);
 
@@ -136,7 +151,15 @@ char *ch_insert_url(const struct rp_clickhouse *c, const char *table, const char
  * Builds the URL of the query that detects the server's optional settings. The caller frees the
  * result.
  */
-char *ch_probe_url(const struct rp_clickhouse *c);
+char *ch_detection_url(const struct rp_clickhouse *c);
+
+/**
+ * Reads the response to the query of ch_detection_url().
+ *
+ * @param settings Receives a bit for each optional setting that the server has.
+ * @return False if the query has failed, or the response is not ClickHouse's.
+ */
+bool ch_settings_parse(const struct ch_http_response *a, uint32_t *settings);
 
 /**
  * Creates an empty, open batch for the queue's current consumer. The caller links the batch into a
@@ -158,6 +181,9 @@ void ch_batch_add(struct ch_batch *b, uint64_t message_id, struct rp_span value)
  * must have at least two rows.
  */
 void ch_batch_halve(struct ch_batch *b);
+
+/** Appends the rows of `next` to `b`, and frees `next`. Neither batch may have been sent. */
+void ch_batch_join(struct ch_batch *b, struct ch_batch *next);
 
 /** Removes the withdrawn rows and updates the queue's totals. The batch must not have been sent. */
 void ch_batch_remove_withdrawn(struct ch_batch *b);

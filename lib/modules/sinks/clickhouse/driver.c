@@ -174,6 +174,37 @@ static void add_metrics(void *sink, struct rp_metrics *m)
 	rp_clickhouse_each(s->clickhouse, add_queue_metrics, m);
 }
 
+static void describe_queue(void *ctx, const struct rp_clickhouse_state *state)
+{
+	const struct rp_admin_sink_visitor *visitor = ctx;
+	const char *remedy = "repair what the error names in the database, or correct "
+			     "clickhouse_url and run `ringpostctl reload`";
+
+	if (state->obstacle == RP_CLICKHOUSE_OBSTACLE_COLUMN)
+		remedy =
+			"add a column for the field with ALTER TABLE, or drop all unknown fields by "
+			"adding the parameter input_format_skip_unknown_fields=1 to clickhouse_url "
+			"and running `ringpostctl reload`";
+	visitor->visit(visitor->ctx,
+		&(struct rp_admin_sink){
+			.database = "ClickHouse",
+			.source = state->queue,
+			.table = state->table,
+			.failures = state->failures,
+			.error = state->error,
+			.remedy = remedy,
+			.may_blame_message = state->obstacle != RP_CLICKHOUSE_OBSTACLE_SERVER,
+		});
+}
+
+static void describe(void *sink, struct rp_admin_sink_visitor *visitor)
+{
+	struct clickhouse_sink *s = sink;
+
+	if (s->clickhouse)
+		rp_clickhouse_each(s->clickhouse, describe_queue, visitor);
+}
+
 static void *create(struct sink_context *context)
 {
 	struct clickhouse_sink *s = rp_zalloc(sizeof(*s));
@@ -202,4 +233,5 @@ const struct sink_driver sink_clickhouse_driver = {
 	.pause = set_paused,
 	.is_busy = is_busy,
 	.add_metrics = add_metrics,
+	.describe = describe,
 };

@@ -3,10 +3,16 @@
 /*
  * Runs libcurl's multi-socket interface on the event loop. libcurl says which sockets and timeouts
  * to watch, and this file reports their events back to libcurl.
+ *
+ * A request may take minutes, so its timeout cannot detect a dead server. The kernel detects a
+ * silent host, and a *liveness check* detects a frozen process: while a request waits, the client
+ * asks for the server's root page on another connection.
  */
 
 #include <modules/sinks/clickhouse/http_priv.h>
 
+#include <netinet/in.h>
+#include <netinet/tcp.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
@@ -18,6 +24,15 @@
 #include <base/util/ca_file.h>
 #include <base/util/list.h>
 
+#define CONNECT_TIMEOUT_S 10L
+#define KEEPALIVE_S 5L
+#define DNS_CACHE_S 5L
+/** The kernel ends a connection whose host has been silent for this long. */
+#define SILENCE_MS 20000
+/** The pause before each liveness check, and the time that the server has for its response. */
+#define CHECK_PAUSE_NS (15 * RP_NS_PER_S)
+#define CHECK_TIMEOUT_MS 60000
+
 struct ch_http_request {
 	struct rp_list node; /**< In ch_http.requests. */
 	struct ch_http *h;
@@ -25,6 +40,9 @@ struct ch_http_request {
 	struct curl_slist *headers;
 	ch_http_response_fn done;
 	void *ctx;
+	CURLU *root; /**< The URL of the liveness check. */
+	struct rp_loop_timer check_timer;
+	struct ch_http_request *check; /**< The liveness check in progress, or NULL. */
 	size_t length;
 	char body[CH_HTTP_BODY_MAX];
 	char error[CURL_ERROR_SIZE];
@@ -46,6 +64,9 @@ struct ch_http {
 
 static void request_free(struct ch_http_request *r)
 {
+	ch_http_cancel(r->check);
+	rp_loop_timer_cancel(&r->check_timer);
+	curl_url_cleanup(r->root);
 	rp_list_unlink(&r->node);
 	curl_multi_remove_handle(r->h->multi, r->easy);
 	curl_easy_cleanup(r->easy);
@@ -74,6 +95,7 @@ static void finish_all(struct ch_http *h)
 		a.error = "";
 		if (rc != CURLE_OK) {
 			a.status = 0;
+			a.has_timed_out = rc == CURLE_OPERATION_TIMEDOUT;
 			a.error = r->error[0] ? r->error : curl_easy_strerror(rc);
 		}
 		/*
@@ -172,9 +194,17 @@ static size_t on_body(char *data, size_t size, size_t count, void *ctx)
 
 /* ---- Requests ---- */
 
-struct ch_http_request *ch_http_post(struct ch_http *h, const char *url, const char *user,
-	const char *password, struct rp_span body, uint64_t timeout_ms, ch_http_response_fn done,
-	void *ctx)
+static int on_socket_opened(void *ctx, curl_socket_t fd, curlsocktype purpose)
+{
+	setsockopt(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &(int){SILENCE_MS}, sizeof(int));
+	return CURL_SOCKOPT_OK;
+}
+
+static void on_check_due(void *ctx);
+
+/* Creates a GET request, which request_start() then starts. */
+static struct ch_http_request *request_new(struct ch_http *h, const char *url, uint64_t timeout_ms,
+	ch_http_response_fn done, void *ctx)
 {
 	struct ch_http_request *r = rp_zalloc(sizeof(*r));
 	const char *ca_file = rp_system_ca_file();
@@ -183,39 +213,93 @@ struct ch_http_request *ch_http_post(struct ch_http *h, const char *url, const c
 	r->done = done;
 	r->ctx = ctx;
 	rp_list_init(&r->node);
+	rp_loop_timer_setup(&r->check_timer, on_check_due, r);
 	r->easy = curl_easy_init();
 	RP_ASSERT(r->easy != NULL);
-	/* Disable "Expect: 100-continue", which would add a round trip before the body. */
-	r->headers = curl_slist_append(NULL, "Expect:");
-	r->headers = curl_slist_append(r->headers, "Content-Type: application/x-ndjson");
 	curl_easy_setopt(r->easy, CURLOPT_URL, url);
 	curl_easy_setopt(r->easy, CURLOPT_PRIVATE, r);
 	curl_easy_setopt(r->easy, CURLOPT_NOSIGNAL, 1L);
-	/* Otherwise the end of a request blocks the event loop until its name lookup has ended. */
-	curl_easy_setopt(r->easy, CURLOPT_QUICK_EXIT, 1L);
 	curl_easy_setopt(r->easy, CURLOPT_ERRORBUFFER, r->error);
-	curl_easy_setopt(r->easy, CURLOPT_HTTPHEADER, r->headers);
-	curl_easy_setopt(r->easy, CURLOPT_POST, 1L);
-	curl_easy_setopt(r->easy, CURLOPT_POSTFIELDS, body.length ? (const char *)body.data : "");
-	curl_easy_setopt(r->easy, CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)body.length);
 	curl_easy_setopt(r->easy, CURLOPT_TIMEOUT_MS, (long)timeout_ms);
+	curl_easy_setopt(r->easy, CURLOPT_CONNECTTIMEOUT, CONNECT_TIMEOUT_S);
+	/* A failover may change the name's address, which libcurl would keep for a minute. */
+	curl_easy_setopt(r->easy, CURLOPT_DNS_CACHE_TIMEOUT, DNS_CACHE_S);
+	curl_easy_setopt(r->easy, CURLOPT_TCP_KEEPALIVE, 1L);
+	curl_easy_setopt(r->easy, CURLOPT_TCP_KEEPIDLE, KEEPALIVE_S);
+	curl_easy_setopt(r->easy, CURLOPT_TCP_KEEPINTVL, KEEPALIVE_S);
+	curl_easy_setopt(r->easy, CURLOPT_SOCKOPTFUNCTION, on_socket_opened);
 	curl_easy_setopt(r->easy, CURLOPT_WRITEFUNCTION, on_body);
 	curl_easy_setopt(r->easy, CURLOPT_WRITEDATA, r);
 	curl_easy_setopt(r->easy, CURLOPT_PROXY, "");
 	curl_easy_setopt(r->easy, CURLOPT_PROTOCOLS_STR, "http,https");
 	if (ca_file)
 		curl_easy_setopt(r->easy, CURLOPT_CAINFO, ca_file);
+	return r;
+}
+
+/* Returns the request, or frees it and returns NULL if libcurl refuses to start it. */
+static struct ch_http_request *request_start(struct ch_http_request *r)
+{
+	if (curl_multi_add_handle(r->h->multi, r->easy) != CURLM_OK) {
+		request_free(r);
+		return NULL;
+	}
+	rp_list_push_back(&r->h->requests, &r->node);
+	return r;
+}
+
+/* Any response is a sign of life. So is a refusal: a server that stops still ends its queries. */
+static void on_checked(void *ctx, const struct ch_http_response *a)
+{
+	struct ch_http_request *r = ctx;
+
+	r->check = NULL;
+	if (!a->has_timed_out) {
+		rp_loop_timer_in(r->h->loop, &r->check_timer, CHECK_PAUSE_NS);
+		return;
+	}
+	curl_multi_remove_handle(r->h->multi, r->easy);
+	r->done(r->ctx,
+		&(struct ch_http_response){.has_timed_out = true,
+			.error =
+				"the server responds neither to the request nor to a liveness check",
+			.body = ""});
+	request_free(r);
+}
+
+static void on_check_due(void *ctx)
+{
+	struct ch_http_request *r = ctx;
+	char *url = NULL;
+
+	curl_url_get(r->root, CURLUPART_URL, &url, 0);
+	r->check = request_start(request_new(r->h, url, CHECK_TIMEOUT_MS, on_checked, r));
+	curl_free(url);
+}
+
+struct ch_http_request *ch_http_post(struct ch_http *h, const char *url, const char *user,
+	const char *password, struct rp_span body, uint64_t timeout_ms, ch_http_response_fn done,
+	void *ctx)
+{
+	struct ch_http_request *r = request_new(h, url, timeout_ms, done, ctx);
+
+	/* Disable "Expect: 100-continue", which would add a round trip before the body. */
+	r->headers = curl_slist_append(NULL, "Expect:");
+	r->headers = curl_slist_append(r->headers, "Content-Type: application/x-ndjson");
+	curl_easy_setopt(r->easy, CURLOPT_HTTPHEADER, r->headers);
+	curl_easy_setopt(r->easy, CURLOPT_POST, 1L);
+	curl_easy_setopt(r->easy, CURLOPT_POSTFIELDS, body.length ? (const char *)body.data : "");
+	curl_easy_setopt(r->easy, CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)body.length);
 	if (user && user[0]) {
 		curl_easy_setopt(r->easy, CURLOPT_HTTPAUTH, (long)CURLAUTH_BASIC);
 		curl_easy_setopt(r->easy, CURLOPT_USERNAME, user);
 		curl_easy_setopt(r->easy, CURLOPT_PASSWORD, password ? password : "");
 	}
-	if (curl_multi_add_handle(h->multi, r->easy) != CURLM_OK) {
-		request_free(r);
-		return NULL;
-	}
-	rp_list_push_back(&h->requests, &r->node);
-	return r;
+	r->root = curl_url();
+	curl_url_set(r->root, CURLUPART_URL, url, 0);
+	curl_url_set(r->root, CURLUPART_QUERY, NULL, 0);
+	rp_loop_timer_in(h->loop, &r->check_timer, CHECK_PAUSE_NS);
+	return request_start(r);
 }
 
 void ch_http_cancel(struct ch_http_request *r)

@@ -20,6 +20,7 @@ struct ch_http_response {
 	long status;	   /**< HTTP status, or 0 if no complete response arrived. */
 	const char *error; /**< libcurl's error if the status is 0, otherwise "". */
 	const char *body;  /**< NUL-terminated, and possibly truncated. */
+	bool has_timed_out;
 };
 typedef void (*ch_http_response_fn)(void *ctx, const struct ch_http_response *a);
 
@@ -33,7 +34,8 @@ struct ch_http *ch_http_new(struct rp_loop *loop);
 void ch_http_free(struct ch_http *h);
 
 /**
- * Starts a POST request. The URL and the credentials are copied.
+ * Starts a POST request. The URL and the credentials are copied. The request fails before its
+ * timeout if the server is dead or frozen.
  *
  * @param user The user for Basic authentication, or NULL or "" for none.
  * @param body Must stay valid until the request completes or is cancelled.

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The text formats of ClickHouse's HTTP interface: quoted table names, request URLs and error
- * codes. This file does no I/O.
+ * The text formats of ClickHouse's HTTP interface: quoted table names, and request URLs with
+ * their settings. This file does no I/O.
  */
 
 #include <errno.h>
@@ -129,63 +129,128 @@ static char *url_end(CURLU *u)
 	return text;
 }
 
+/* ---- Settings ---- */
+
+#define SKIP_UNKNOWN_FIELDS "input_format_skip_unknown_fields"
+#define SKIP_UNKNOWN_KEYS "input_format_json_ignore_unknown_keys_in_named_tuple"
+
+/** The settings of an insert. A server refuses a setting that it does not know. */
+static const struct insert_setting {
+	const char *name;
+	const char *value; /**< NULL stands for the batch's token. */
+	bool is_optional;  /**< Only newer servers have the setting. */
+	bool is_default;   /**< A value in the configured URL takes precedence. */
+} insert_settings[] = {
+	/* The batch is a single block, so that a parse error stores no row. */
+	{"max_insert_block_size", "100000000"},
+	{"input_format_parallel_parsing", "0", .is_optional = true},
+	/* The server must not drop a field or a row in silence. */
+	{SKIP_UNKNOWN_FIELDS, "0", .is_default = true},
+	{SKIP_UNKNOWN_KEYS, "0", .is_optional = true, .is_default = true},
+	{"input_format_allow_errors_num", "0", .is_default = true},
+	{"input_format_allow_errors_ratio", "0", .is_default = true},
+	/* An asynchronous insert would otherwise be confirmed before it is parsed and stored. */
+	{"wait_for_async_insert", "1", .is_optional = true},
+	{"wait_for_async_insert_timeout", "600", .is_optional = true, .is_default = true},
+	/* A backlog can span any number of partitions, and halves would only create more parts. */
+	{"max_partitions_per_insert_block", "0", .is_optional = true, .is_default = true},
+	{"insert_deduplication_token", NULL, .is_optional = true},
+};
+
+/* Returns the start of the parameter `name` in the query of a URL, or NULL. */
+static char *parameter_find(char *query, const char *name)
+{
+	size_t length = strlen(name);
+
+	for (char *at = query; at && (at = strstr(at, name)); at += length)
+		if ((at == query || at[-1] == '&') && at[length] == '=')
+			return at;
+	return NULL;
+}
+
+/* Removes each occurrence of the parameter `name` from the query of a URL, which may be NULL. */
+static void parameter_remove(char *query, const char *name)
+{
+	char *at;
+
+	while ((at = parameter_find(query, name))) {
+		const char *rest = at + strcspn(at, "&");
+
+		rest += *rest == '&';
+		memmove(at, rest, strlen(rest) + 1);
+	}
+}
+
+/* Returns true if the configured URL decides about a setting. `query` may be NULL. */
+static bool is_chosen(char *query, const struct insert_setting *setting)
+{
+	const char *skips = parameter_find(query, SKIP_UNKNOWN_FIELDS);
+
+	/* A user who lets the server skip fields also means those of a tuple. */
+	if (strcmp(setting->name, SKIP_UNKNOWN_KEYS) == 0 && skips &&
+		!strchr("0fF", skips[strlen(SKIP_UNKNOWN_FIELDS "=")]))
+		return true;
+	return setting->is_default && parameter_find(query, setting->name);
+}
+
 char *ch_insert_url(const struct rp_clickhouse *c, const char *table, const char *token)
 {
 	CURLU *u = url_begin(c);
-	char *query;
+	char *given = url_part(u, CURLUPART_QUERY, 0);
+	char *insert = rp_format("INSERT INTO %s FORMAT JSONEachRow", table);
 
-	RP_ASSERT(asprintf(&query, "INSERT INTO %s FORMAT JSONEachRow", table) >= 0);
-	query_add(u, "query", query);
-	free(query);
-	/* Make the batch a single block, so that a parse error stores no row. */
-	query_add(u, "max_insert_block_size", "100000000");
-	if (c->has_parallel)
-		query_add(u, "input_format_parallel_parsing", "0");
-	if (token)
-		query_add(u, "insert_deduplication_token", token);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(insert_settings); i++)
+		if (!insert_settings[i].is_default)
+			parameter_remove(given, insert_settings[i].name);
+	curl_url_set(u, CURLUPART_QUERY, given && given[0] ? given : NULL, 0);
+	query_add(u, "query", insert);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(insert_settings); i++) {
+		const struct insert_setting *setting = &insert_settings[i];
+		bool is_known = !setting->is_optional || (c->settings & (1u << i));
+
+		if (is_known && !is_chosen(given, setting))
+			query_add(u, setting->name, setting->value ?: token);
+	}
+	free(insert);
+	free(given);
 	return url_end(u);
 }
 
-char *ch_probe_url(const struct rp_clickhouse *c)
+char *ch_detection_url(const struct rp_clickhouse *c)
 {
 	CURLU *u = url_begin(c);
+	char *query = NULL;
+	size_t length;
+	FILE *f = open_memstream(&query, &length);
 
-	query_add(u, "query",
-		"SELECT name FROM system.settings WHERE name IN ('insert_deduplication_token', "
-		"'input_format_parallel_parsing') FORMAT TabSeparated");
+	RP_ASSERT(f != NULL);
+	fputs("SELECT name FROM system.settings WHERE name IN (", f);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(insert_settings); i++)
+		fprintf(f, "%s'%s'", i > 0 ? ", " : "", insert_settings[i].name);
+	fputs(") FORMAT TabSeparated", f);
+	fclose(f);
+	query_add(u, "query", query);
+	free(query);
 	return url_end(u);
 }
 
-/*
- * Returns true for the codes in ClickHouse's ErrorCodes.cpp that blame a row: a parse error, or
- * a value that does not fit its column.
- */
-static bool is_row_code(unsigned long code)
+bool ch_settings_parse(const struct ch_http_response *a, uint32_t *settings)
 {
-	static const uint16_t codes[] = {6, 20, 25, 26, 27, 32, 33, 34, 38, 41, 53, 69, 70, 72, 117,
-		130, 131, 190, 321, 349, 376, 377, 407, 441, 467, 469, 675, 676, 691};
+	const char *line = a->body;
 
-	for (size_t i = 0; i < RP_ARRAY_SIZE(codes); i++)
-		if (codes[i] == code)
-			return true;
-	return false;
-}
+	if (a->status != 200 || line[strspn(line, "abcdefghijklmnopqrstuvwxyz_\n")] != '\0')
+		return false;
+	*settings = 0;
+	while (*line != '\0') {
+		size_t length = strcspn(line, "\n");
 
-enum ch_outcome ch_outcome_of(const struct ch_http_response *a)
-{
-	const char *code = a->status ? strstr(a->body, "Code: ") : NULL;
-	unsigned long number = code ? strtoul(code + 6, NULL, 10) : 0;
+		for (size_t i = 0; i < RP_ARRAY_SIZE(insert_settings); i++) {
+			const char *name = insert_settings[i].name;
 
-	if (a->status == 200 && !code)
-		return CH_OUTCOME_DONE;
-	/*
-	 * Code 241 is the server's memory limit, and 307 and 396 are its byte limits. Status 413
-	 * comes from a proxy.
-	 */
-	if (number == 241 || number == 307 || number == 396 || a->status == 413)
-		return CH_OUTCOME_TOO_LARGE;
-	/* Code 16 is a missing column. Code 117 also has other causes, so the text decides. */
-	if (number == 16 || (number == 117 && strstr(code, "DB::Exception: Unknown field found")))
-		return CH_OUTCOME_NO_COLUMN;
-	return is_row_code(number) ? CH_OUTCOME_INVALID_ROW : CH_OUTCOME_RETRY;
+			if (strlen(name) == length && memcmp(line, name, length) == 0)
+				*settings |= 1u << i;
+		}
+		line += length + (line[length] == '\n');
+	}
+	return true;
 }

@@ -13,7 +13,7 @@
 /** Initialises the socket watch and the timer of a new entry, without connecting. */
 void pg_conn_init(struct pg_entry *e);
 
-/** Closes the connection, if there is one, and returns the uncommitted values to the backlog. */
+/** Closes the connection, if there is one, and keeps the uncommitted values in the backlog. */
 void pg_conn_drop(struct pg_entry *e);
 
 /**

@@ -78,6 +78,11 @@ static bool leads(void *ctx)
 	return s->has_url && s->prefixes && sink_prefixes_leads(s->prefixes);
 }
 
+static void confirm(void *ctx, unsigned entry)
+{
+	sink_prefixes_confirm(((struct postgres_sink *)ctx)->prefixes, entry);
+}
+
 static struct rp_postgres *postgres_create(
 	struct postgres_sink *s, const struct rp_conf *c, char *error, size_t error_size)
 {
@@ -89,9 +94,10 @@ static struct rp_postgres *postgres_create(
 		.dead_letter = c->postgres.dead_letter,
 		.on_space = on_space,
 		.leads = leads,
+		.confirm = confirm,
 		.ctx = s,
 	};
-	char why[200];
+	char why[400];
 	struct rp_postgres *postgres = rp_postgres_create(&config, why, sizeof(why));
 
 	if (!postgres)
@@ -123,7 +129,7 @@ static int check_prefixes(const struct rp_conf *conf, char *error, size_t error_
 
 static int check_options(const struct rp_conf *conf, char *error, size_t error_size)
 {
-	char why[200];
+	char why[400];
 
 	if (!wants_postgres(conf))
 		return 0;
@@ -157,7 +163,7 @@ static void configure(void *sink, const struct rp_conf *conf)
 {
 	struct postgres_sink *s = sink;
 	const char *old_url = s->context->env->conf->postgres.url;
-	char error[256];
+	char error[512];
 
 	s->has_url = wants_postgres(conf);
 	if (s->has_url && !s->postgres)
@@ -204,6 +210,32 @@ static void add_metrics(void *sink, struct rp_metrics *m)
 	rp_postgres_each(s->postgres, add_entry_metrics, m);
 }
 
+static void describe_entry(void *ctx, const struct rp_postgres_state *state)
+{
+	const struct rp_admin_sink_visitor *visitor = ctx;
+
+	visitor->visit(visitor->ctx,
+		&(struct rp_admin_sink){
+			.database = "PostgreSQL",
+			.source = state->event,
+			.is_prefix = state->is_prefix,
+			.table = state->table,
+			.failures = state->failures,
+			.error = state->error,
+			.remedy = "repair what the error names in the database, or correct "
+				  "postgres.url and run `ringpostctl reload`",
+			.may_blame_message = state->may_blame_value,
+		});
+}
+
+static void describe(void *sink, struct rp_admin_sink_visitor *visitor)
+{
+	struct postgres_sink *s = sink;
+
+	if (s->postgres)
+		rp_postgres_each(s->postgres, describe_entry, visitor);
+}
+
 static void *create(struct sink_context *context)
 {
 	struct postgres_sink *s = rp_zalloc(sizeof(*s));
@@ -234,4 +266,5 @@ const struct sink_driver sink_postgres_driver = {
 	.pause = set_paused,
 	.is_busy = is_busy,
 	.add_metrics = add_metrics,
+	.describe = describe,
 };

@@ -38,9 +38,9 @@ static void on_message(void *ctx, const struct rp_sink_message *m)
 static void on_withdrawn(void *ctx, uint64_t message_id)
 {
 	struct pg_entry *e = ctx;
-	struct rp_list *lists[3] = {&e->values, &e->group, &e->settling}, *n;
+	struct rp_list *lists[2] = {&e->values, &e->settling}, *n;
 
-	for (unsigned i = 0; i < 3; i++)
+	for (unsigned i = 0; i < 2; i++)
 		rp_list_foreach (n, lists[i])
 			if (rp_list_entry(n, struct pg_value, node)->message_id == message_id)
 				rp_list_entry(n, struct pg_value, node)->withdrawn = true;
@@ -80,10 +80,10 @@ void rp_postgres_put(struct rp_postgres *p, unsigned entry, int64_t revision, st
 int64_t rp_postgres_oldest(const struct rp_postgres *p, unsigned entry)
 {
 	const struct pg_entry *e = &p->entries[entry];
-	const struct rp_list *lists[3] = {&e->values, &e->group, &e->settling};
+	const struct rp_list *lists[2] = {&e->values, &e->settling};
 	int64_t oldest = INT64_MAX;
 
-	for (unsigned i = 0; i < 3; i++)
+	for (unsigned i = 0; i < 2; i++)
 		for (struct rp_list *n = lists[i]->next; n != lists[i]; n = n->next)
 			oldest = RP_MIN(oldest,
 				(int64_t)rp_list_entry(n, struct pg_value, node)->message_id);
@@ -122,7 +122,7 @@ void rp_postgres_set_url(struct rp_postgres *p, const char *url)
 	for (struct pg_entry *e = p->entries; e < p->entries + p->entry_count; e++) {
 		e->outdated = true;
 		e->next_ns = 0;
-		if (e->state < PG_PREPARE)
+		if (e->state < PG_WRITING)
 			pg_conn_drop(e);
 	}
 	pg_schedule(p);
@@ -146,7 +146,7 @@ static void entry_open(struct pg_entry *e)
 
 static bool entry_busy(const struct pg_entry *e)
 {
-	return e->state >= PG_PREPARE || !rp_list_empty(&e->settling);
+	return e->state >= PG_WRITING || !rp_list_empty(&e->settling);
 }
 
 static void entry_close(struct pg_entry *e)
@@ -162,9 +162,14 @@ static uint64_t entry_run(struct pg_entry *e)
 	struct rp_postgres *p = e->p;
 	uint64_t next_ns = pg_entry_retry_settling(e);
 
+	/* The value that has failed was removed, or is now another node's. */
+	if (!pg_entry_next(e))
+		e->failures = 0;
 	if (!e->spec.is_prefix && (!e->on || p->paused)) {
-		if (e->consumer && !entry_busy(e))
+		if (e->consumer && !entry_busy(e)) {
 			entry_close(e);
+			pg_schedule(p);
+		}
 		return next_ns;
 	}
 	if (!pg_entry_may_write(e))
@@ -235,7 +240,6 @@ struct rp_postgres *rp_postgres_create(
 		e->index = (unsigned)i;
 		e->spec = specs[i];
 		rp_list_init(&e->values);
-		rp_list_init(&e->group);
 		rp_list_init(&e->settling);
 		pg_conn_init(e);
 	}
@@ -251,6 +255,7 @@ struct rp_postgres *rp_postgres_create(
 	p->dead_letter = rp_format("%s", config->dead_letter ? config->dead_letter : "");
 	p->on_space = config->on_space;
 	p->leads = config->leads;
+	p->confirm = config->confirm;
 	p->ctx = config->ctx;
 	rp_loop_timer_setup(&p->timer, on_run, p);
 	rp_loop_task_setup(&p->task, on_run, p);
@@ -317,6 +322,7 @@ void rp_postgres_each(struct rp_postgres *p,
 			.pending = e->value_count,
 			.failures = e->failures,
 			.error = e->error,
+			.may_blame_value = e->may_blame_value,
 		};
 
 		fn(ctx, &state);

@@ -2,8 +2,9 @@
 #pragma once
 
 /*
- * The PostgreSQL sink. The sink upserts values into tables, with one transaction for each value. A
- * value is a JSON object or an array of objects. docs/how-to/sinks.md describes the guarantees.
+ * The PostgreSQL sink. The sink upserts values into tables, with one transaction for a group of
+ * values. A value is a JSON object or an array of objects. docs/how-to/sinks.md describes the
+ * guarantees.
  *
  * The option postgres.upsert lists the entries, separated by semicolons or newlines:
  *
@@ -46,6 +47,12 @@ struct rp_postgres_config {
 	void (*on_space)(void *ctx, unsigned entry);
 	/** Returns true while this node may write the entries of rp_postgres_lead(). */
 	bool (*leads)(void *ctx);
+	/**
+	 * Asks a majority of the cluster who leads, so that `leads` is then true only if no
+	 * successor was elected before this call. The owner answers each call with
+	 * rp_postgres_confirmed(), in order, and may do so before the call returns.
+	 */
+	void (*confirm)(void *ctx, unsigned entry);
 	void *ctx;
 };
 
@@ -116,11 +123,14 @@ int64_t rp_postgres_oldest(const struct rp_postgres *p, unsigned entry);
 
 /**
  * Empties the backlog of a key-prefix entry and closes its connection, because this node has
- * become the only writer of the entry, or has ceased to be. From then on, each connection of the
- * entry first ends the session of the previous writer, so that no older value follows a newer one.
+ * become the only writer of the entry, or has ceased to be. From then on, each transaction of the
+ * entry excludes those of other writers, so that no older value follows a newer one.
  * Such an entry ignores rp_postgres_pause(), because the next writer repeats what is unfinished.
  */
 void rp_postgres_lead(struct rp_postgres *p, unsigned entry);
+
+/** Answers a call of rp_postgres_config.confirm. `error` is NULL if a majority has responded. */
+void rp_postgres_confirmed(struct rp_postgres *p, unsigned entry, const char *error);
 
 /** Counts a delete under the entry's key prefix. The sink does not apply deletes. */
 void rp_postgres_deleted(struct rp_postgres *p, unsigned entry);
@@ -153,6 +163,8 @@ struct rp_postgres_state {
 	uint64_t pending;  /**< Values that the sink has received and not finished. */
 	uint32_t failures; /**< Consecutive failures, which set the backoff. */
 	const char *error; /**< The last error, or "". */
+	/** The entry may be waiting only because of its oldest value, such as for a column. */
+	bool may_blame_value;
 };
 
 /** Calls `fn` with the status of each entry. The status is valid only during the call. */

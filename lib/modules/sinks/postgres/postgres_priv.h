@@ -16,9 +16,12 @@ struct pg_conn; /* libpq's PGconn */
 
 #define PG_COLUMNS_MAX 16 /* Maximum key columns of an entry. */
 #define PG_ERROR_SIZE 256
-/** Limits of one pipelined group. The last value may exceed the byte limit. */
-#define PG_GROUP_MAX 64
-#define PG_GROUP_BYTES (256u << 10)
+/** The size of an entry's error, which may have a part for each host. */
+#define PG_ENTRY_ERROR_SIZE 512
+/** Limits of the group of values in one transaction. The last value may exceed the byte limit. */
+#define PG_GROUP_MAX 128
+#define PG_GROUP_BYTES (1u << 20)
+#define PG_UPDATE_FIELD_SETS 64
 
 /** A parsed entry of the option postgres.upsert. */
 struct pg_spec {
@@ -31,17 +34,17 @@ struct pg_spec {
 
 /**
  * The state of a connection. The order matters: states from PG_READY on are connected, and states
- * from PG_PREPARE on have values in flight.
+ * from PG_WRITING on have an open transaction.
  */
 enum pg_state {
 	PG_IDLE, /**< Not connected. */
 	PG_CONNECTING,
-	PG_SETTING, /**< Setting the session options. */
+	PG_EVICTING, /**< Running the query of pg_txn_eviction(). */
 	PG_READY,
-	PG_PREPARE,  /**< Preparing the statement of a single value. */
-	PG_SENT,     /**< Executing a single value. */
-	PG_GROUP,    /**< Executing a pipeline of values. */
-	PG_ROLLBACK, /**< Rolling back a failed transaction of a pipeline. */
+	PG_WRITING,    /**< Running the pipeline of a transaction. */
+	PG_CONFIRMING, /**< Waiting for rp_postgres_confirmed(). */
+	PG_COMMITTING,
+	PG_ROLLING_BACK,
 };
 
 enum pg_value_state {
@@ -52,7 +55,7 @@ enum pg_value_state {
 
 /** A queue's message or a key's value that the sink has to write. */
 struct pg_value {
-	struct rp_list node; /**< In pg_entry.values, .group or .settling. */
+	struct rp_list node; /**< In pg_entry.values or .settling. */
 	struct pg_entry *e;
 	enum pg_value_state state;
 	/** Incremented for each consumer, to recognise the values of earlier consumers. */
@@ -61,7 +64,14 @@ struct pg_value {
 	bool in_progress;    /**< A callback from the host is outstanding. */
 	bool withdrawn;
 	bool is_confined; /**< See rp_postgres_put(). */
-	uint64_t rows;	  /**< Rows changed, kept until the commit in a group. */
+	bool is_sent;	  /**< The value is in the open transaction. */
+	bool ends_group;  /**< No later value may share the value's transaction. */
+	enum rp_sink_suspicion suspicion;
+	/* These fields describe the value's last attempt. */
+	bool updates_first;    /**< See pg_statements_update_first(). */
+	uint32_t field_hash;   /**< A hash of the field names; never 0. */
+	uint32_t commands_end; /**< The commands of the pipeline up to the value's last one. */
+	uint64_t rows;	       /**< Rows changed. */
 	uint32_t attempt;
 	char error[PG_ERROR_SIZE];
 	size_t name_length, length;
@@ -69,19 +79,12 @@ struct pg_value {
 	uint8_t name[]; /**< The message key, or the etcd key. */
 };
 
-enum pg_step_kind {
-	PG_STEP_PREPARE_BEGIN,
-	PG_STEP_PREPARE_COMMIT,
-	PG_STEP_PREPARE, /**< Prepares the upsert for the step's value. */
-	PG_STEP_BEGIN,
-	PG_STEP_VALUE,
-	PG_STEP_COMMIT,
-};
-
-/** A command in the pipeline of a group. */
-struct pg_step {
-	enum pg_step_kind kind;
-	struct pg_value *v; /**< The value that the command belongs to, or NULL. */
+/** The open transaction of an entry, or its last one. */
+struct pg_txn {
+	struct pg_value *values[PG_GROUP_MAX]; /**< They stay in the backlog, oldest first. */
+	unsigned count;
+	unsigned values_done, commands_done;	/**< Those that have succeeded. */
+	char sqlstate[6], error[PG_ERROR_SIZE]; /**< The first error, or "". */
 };
 
 /** One source and its table, with the backlog of values and the connection. */
@@ -95,33 +98,34 @@ struct pg_entry {
 	bool outdated;	/**< The connection was made with an earlier URL. */
 	void *consumer;
 	uint64_t generation;
-	struct rp_list values; /**< The backlog, oldest first. */
-	/** The single value in flight, at the head of the backlog, or NULL. */
-	struct pg_value *current;
-	struct rp_list group; /**< The values in the pipeline, oldest first. */
-	struct pg_step steps[2 + 4 * PG_GROUP_MAX];
-	unsigned step_count, step_at;
-	struct pg_value *failed; /**< The first value of the group that failed, or NULL. */
+	struct rp_list values;	 /**< The backlog, oldest first. */
 	struct rp_list settling; /**< Values that wait for their ack or dead letter. */
 	uint32_t value_count;
 	/** rp_postgres_has_space() returned false, and the owner waits for the callback. */
 	bool backpressured;
 	enum pg_state state;
-	struct pg_lookup *lookup; /**< Not NULL while PG_CONNECTING waits for the host names. */
+	struct pg_hosts *hosts;		       /**< NULL in PG_IDLE. */
+	char host_errors[PG_ENTRY_ERROR_SIZE]; /**< Why the earlier addresses were given up. */
 	struct pg_conn *conn;
 	struct rp_loop_fd watch;
 	struct rp_loop_timer watchdog;
-	char *prepared;		    /**< Text of the unnamed prepared statement, or NULL. */
-	bool has_begin, has_commit; /**< "begin" and "commit" are prepared. */
-	/* The last statement built, cached for values with the same fields. */
+	struct pg_txn txn;
+	unsigned confirmations; /**< The unanswered calls of rp_postgres_config.confirm. */
+	struct rp_loop_task confirmed;
+	/** While this is above 0, each transaction is a probe; see enum rp_sink_suspicion. */
+	unsigned probes_left;
+	char suspect_error[PG_ERROR_SIZE]; /**< The error that has caused the probes. */
+	/* The last statement built, cached for objects with the same fields. */
 	struct json_t *last_fields;
+	bool last_updates_first;
 	char *last_sql;
-	char sqlstate[6], failure[PG_ERROR_SIZE]; /**< First error of the current command. */
-	uint64_t changed;			  /**< Rows changed by the current command. */
+	/** The hashes of the values that update first, each at its remainder. */
+	uint32_t update_field_hashes[PG_UPDATE_FIELD_SETS];
 	uint32_t failures;
 	/** End of the backoff. */
 	uint64_t next_ns;
-	char error[PG_ERROR_SIZE];
+	char error[PG_ENTRY_ERROR_SIZE];
+	bool may_blame_value; /**< See rp_postgres_state. */
 };
 
 /** The sink. */
@@ -131,6 +135,7 @@ struct rp_postgres {
 	char *url, *dead_letter;
 	void (*on_space)(void *ctx, unsigned entry);
 	bool (*leads)(void *ctx);
+	void (*confirm)(void *ctx, unsigned entry);
 	void *ctx;
 	bool paused;
 	struct pg_entry entries[RP_POSTGRES_ENTRIES_MAX];
@@ -171,21 +176,46 @@ enum pg_shape {
 	PG_SHAPE_BAD,	/**< Not an object or an array of objects, or a field cannot be a column. */
 };
 
+/** Receives a statement and its parameter, a JSON array. Both are valid only during the call. */
+typedef void (*pg_statement_fn)(void *ctx, const char *sql, const char *json);
+
 /**
- * Builds the upsert for a value. The statement's columns are the fields of the value's objects.
+ * Builds the upserts for a value: one for each run of objects with the same fields, so that no
+ * statement names a column that an object omits.
  *
- * @param sql Receives the statement on PG_SHAPE_OK. The caller frees the string.
- * @param json Receives the parameter, a JSON array, on PG_SHAPE_OK. The caller frees the string.
+ * @param fn Called for each statement in order, and only if the result is PG_SHAPE_OK.
  * @param error Receives a message on PG_SHAPE_BAD.
  */
-enum pg_shape pg_statement(struct pg_entry *e, struct rp_span value, char **sql, char **json,
-	char error[PG_ERROR_SIZE]);
+enum pg_shape pg_statements(
+	struct pg_value *v, pg_statement_fn fn, void *ctx, char error[PG_ERROR_SIZE]);
+
+/**
+ * Chooses the statement for all values with the fields of `v`, which has been through
+ * pg_statements(). If `on`, each object updates its row, and is inserted only if no row matches.
+ */
+void pg_statements_update_first(const struct pg_value *v, bool on);
 
 /** Frees the cached text of the last statement. */
 void pg_statement_forget(struct pg_entry *e);
 
-/** Returns true if an SQLSTATE blames the value, so that a retry cannot succeed. */
-bool pg_error_is_permanent(const char *sqlstate);
+/** The cause that an SQLSTATE stands for. */
+enum pg_blame {
+	PG_BLAME_VALUE,	 /**< A retry cannot succeed, so the value is refused. */
+	PG_BLAME_SERVER, /**< The entry waits, and keeps the order. */
+	PG_BLAME_EITHER, /**< Probes decide; see enum rp_sink_suspicion. */
+};
+
+/** Classifies an SQLSTATE, which is "" for an error of libpq. */
+enum pg_blame pg_error_blame(const char *sqlstate);
+
+/** Returns true if a column that the value omits may have violated a constraint or a policy. */
+bool pg_error_may_be_omission(const char *sqlstate);
+
+/** Returns true if the server accepts no writes, as a standby does. */
+bool pg_error_is_read_only(const char *sqlstate);
+
+/** Returns true if the table lacks a column that the value names. */
+bool pg_error_is_missing_column(const char *sqlstate);
 
 /**
  * Formats a dead letter: one line of JSON that describes the error, followed by the value.

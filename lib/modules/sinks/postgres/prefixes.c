@@ -11,6 +11,7 @@
 #include <base/util/span.h>
 #include <kv/mvcc/watch.h>
 #include <node/conf/prefixes.h>
+#include <node/control/clients/raft_backend.h>
 #include <modules/sinks/postgres/prefixes.h>
 
 /** The start of the hidden key of a prefix. The prefix, a NUL and the table follow. */
@@ -239,6 +240,23 @@ static uint64_t term_as_leader(const struct sink_prefixes *s)
 bool sink_prefixes_leads(const struct sink_prefixes *s)
 {
 	return s->term != 0 && s->term == term_as_leader(s);
+}
+
+static void on_barrier(
+	void *ctx, int status, const char *message, const struct rp_kv_result *result)
+{
+	struct prefix *x = ctx;
+
+	rp_postgres_confirmed(x->owner->postgres, x->entry, status == 0 ? NULL : message);
+}
+
+/* A member that passes a read barrier has learned of every election before the barrier began. */
+void sink_prefixes_confirm(struct sink_prefixes *s, unsigned entry)
+{
+	const struct rp_api_consensus *raft = control_raft_consensus(s->env->raft_backend);
+
+	if (raft->barrier(raft->ctx, on_barrier, &s->at[entry]))
+		rp_postgres_confirmed(s->postgres, entry, NULL);
 }
 
 void sink_prefixes_run(struct sink_prefixes *s)

@@ -39,5 +39,8 @@ void sink_prefixes_run(struct sink_prefixes *s);
 /** Returns true if the leadership under which the sink has got its puts still lasts. */
 bool sink_prefixes_leads(const struct sink_prefixes *s);
 
+/** Implements rp_postgres_config.confirm. */
+void sink_prefixes_confirm(struct sink_prefixes *s, unsigned entry);
+
 /** Continues to feed an entry that has applied backpressure. */
 void sink_prefixes_resume(struct sink_prefixes *s, unsigned entry);

@@ -119,6 +119,29 @@ static int parking_add(struct pg_spec *specs, int count, const struct pg_spec *p
 	return count + 1;
 }
 
+/*
+ * Returns true if an event begins with a whole entry. The event of "a=s.t:id b=s.u:id" would be
+ * "a=s.t:id b", because a name may contain '='.
+ */
+static bool hides_entry(struct rp_span event)
+{
+	static const char *const marks[] = {"=", ".:", " \t\r,"};
+	size_t found = 0;
+
+	for (size_t i = 0; i < event.length && found < RP_ARRAY_SIZE(marks); i++)
+		found += strchr(marks[found], event.data[i]) != NULL;
+	return found == RP_ARRAY_SIZE(marks);
+}
+
+/* Two entries of one queue would each get a part of its messages. Returns NULL, or the error. */
+static const char *duplicate_check(const struct pg_spec *specs, int last)
+{
+	for (int i = 0; i < last && !specs[last].is_prefix; i++)
+		if (strcmp(specs[i].event, specs[last].event) == 0)
+			return "the queue already has an entry; a queue can feed only one table";
+	return NULL;
+}
+
 /* Parses one entry. Returns NULL, or the error message. */
 static const char *spec_parse(struct pg_spec *s, struct rp_span text, const char *dead_letter)
 {
@@ -128,6 +151,9 @@ static const char *spec_parse(struct pg_spec *s, struct rp_span text, const char
 
 	if (!equal || !colon || colon < equal)
 		return "expected <event>=<schema.table>:<column>[,<column>]";
+	if (hides_entry(trim(from, equal)))
+		return "this looks like several entries; separate them with semicolons, or write "
+		       "`upsert: |` in YAML and put each on a line";
 	problem = event_parse(s, trim(from, equal));
 	if (!problem)
 		problem = table_parse(s, trim(equal + 1, colon));
@@ -168,6 +194,8 @@ int pg_specs_parse(const char *text, const char *dead_letter,
 		} else {
 			specs[count] = (struct pg_spec){0};
 			problem = spec_parse(&specs[count], entry, dead_letter);
+			if (!problem)
+				problem = duplicate_check(specs, count);
 			count++;
 		}
 		if (!problem)

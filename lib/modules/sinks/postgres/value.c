@@ -2,7 +2,7 @@
 
 /*
  * The life of a value in the PostgreSQL sink. A value waits in its entry's backlog until
- * connection.c reports the outcome. The value then waits in the settling list until its dead
+ * transaction.c reports the outcome. The value then waits in the settling list until its dead
  * letter, if any, and its ack have succeeded.
  */
 
@@ -44,11 +44,14 @@ struct pg_value *pg_value_add(
 	return v;
 }
 
-/* Returns false if the value's message was withdrawn or its consumer has ended. */
-static bool is_ours(const struct pg_value *v)
+bool pg_value_has_source(const struct pg_value *v)
 {
-	return v->e->spec.is_prefix ||
-	       (v->e->consumer && v->generation == v->e->generation && !v->withdrawn);
+	return v->e->spec.is_prefix || (v->e->consumer && v->generation == v->e->generation);
+}
+
+bool pg_value_is_ours(const struct pg_value *v)
+{
+	return pg_value_has_source(v) && !v->withdrawn;
 }
 
 /* Resumes a key prefix under backpressure once half of its backlog is gone. */
@@ -67,7 +70,7 @@ static void on_acked(void *ctx, int status, const char *message, int64_t result)
 	struct pg_entry *e = v->e;
 
 	v->in_progress = false;
-	if (status == RP_SINK_STATUS_UNAVAILABLE && is_ours(v)) {
+	if (status == RP_SINK_STATUS_UNAVAILABLE && pg_value_is_ours(v)) {
 		v->retry_ns = pg_now_ns(e->p) + PG_RETRY_NS;
 	} else {
 		e->p->counters.acks_late += status != 0 || result == 0;
@@ -81,7 +84,7 @@ static void value_ack(struct pg_value *v)
 {
 	struct pg_entry *e = v->e;
 
-	if (!is_ours(v) || e->spec.is_prefix) {
+	if (!pg_value_is_ours(v) || e->spec.is_prefix) {
 		e->p->counters.acks_late += !e->spec.is_prefix;
 		pg_value_free(v);
 		notify_space(e);
@@ -102,7 +105,7 @@ static void value_keep(struct pg_value *v)
 	struct pg_entry *e = v->e;
 
 	e->p->counters.kept++;
-	if (!e->spec.is_prefix && is_ours(v))
+	if (!e->spec.is_prefix && pg_value_is_ours(v))
 		e->p->host->reject(e->consumer, v->message_id, v->error);
 	pg_value_free(v);
 	notify_space(e);
@@ -161,7 +164,8 @@ void pg_value_refuse(struct pg_value *v, const char *why)
 	RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
 		"PostgreSQL sink: %s: cannot write the value of %.*s and will not retry: %s",
 		e->spec.event, (int)v->name_length, (const char *)v->name, why);
-	if (!is_ours(v) || !(p->dead_letter[0] || (e->spec.is_prefix && !v->is_confined))) {
+	if (!pg_value_is_ours(v) ||
+		!(p->dead_letter[0] || (e->spec.is_prefix && !v->is_confined))) {
 		value_keep(v);
 		return;
 	}
@@ -188,10 +192,20 @@ void pg_value_empty(struct pg_value *v)
 	value_ack(v);
 }
 
-void pg_entry_failed(struct pg_entry *e, const char *why)
+void pg_entry_failed(struct pg_entry *e, const char *why, bool may_blame_value)
 {
 	uint64_t wait_ns;
+	struct rp_list *n;
 
+	/* The success of a probe says nothing about a failure after the backoff. */
+	rp_list_foreach (n, &e->values) {
+		struct pg_value *v = rp_list_entry(n, struct pg_value, node);
+
+		if (v->suspicion == RP_SINK_ACCUSED)
+			v->suspicion = RP_SINK_UNSUSPECTED;
+	}
+	e->probes_left = 0;
+	e->may_blame_value = may_blame_value;
 	e->failures++;
 	wait_ns = rp_sink_backoff_ns(e->failures);
 	e->next_ns = pg_now_ns(e->p) + wait_ns;
@@ -207,7 +221,7 @@ struct pg_value *pg_entry_next(struct pg_entry *e)
 	while (!rp_list_empty(&e->values)) {
 		struct pg_value *v = rp_list_entry(e->values.next, struct pg_value, node);
 
-		if (is_ours(v) || v == e->current)
+		if (pg_value_is_ours(v) || v->is_sent)
 			return v;
 		pg_value_free(v);
 	}
@@ -227,7 +241,7 @@ uint64_t pg_entry_retry_settling(struct pg_entry *e)
 		 */
 		if (v->in_progress || (e->spec.is_prefix && n != e->settling.next))
 			continue;
-		if (!is_ours(v)) {
+		if (!pg_value_is_ours(v)) {
 			pg_value_free(v);
 		} else if (v->retry_ns > pg_now_ns(e->p)) {
 			next_ns = RP_MIN(next_ns, v->retry_ns);

@@ -34,6 +34,10 @@ static inline uint64_t pg_now_ns(const struct rp_postgres *p)
  */
 struct pg_value *pg_value_add(
 	struct pg_entry *e, uint64_t message_id, struct rp_span name, struct rp_span value);
+/** Returns false if the consumer that has received the value has ended. */
+bool pg_value_has_source(const struct pg_value *v);
+/** Returns false if the value's consumer has ended, or its message was withdrawn. */
+bool pg_value_is_ours(const struct pg_value *v);
 /** Unlinks and frees a value without acking it. */
 void pg_value_free(struct pg_value *v);
 /**
@@ -66,5 +70,7 @@ void pg_value_refuse(struct pg_value *v, const char *why);
 /**
  * Logs a temporary error and starts the entry's backoff, which grows with the number of failures.
  * The first line of `why` is copied as the entry's last error.
+ *
+ * @param may_blame_value See rp_postgres_state.
  */
-void pg_entry_failed(struct pg_entry *e, const char *why);
+void pg_entry_failed(struct pg_entry *e, const char *why, bool may_blame_value);

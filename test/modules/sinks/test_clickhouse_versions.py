@@ -1,0 +1,142 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What the ClickHouse sink acknowledges and refuses, with a current engine and with Debian's old server."""
+import contextlib
+import datetime
+import json
+import time
+
+import pytest
+
+from harness.cluster import Cluster
+from harness.common import need_library, wait_until
+from harness.servers import ClickHouse, CurrentClickHouse, Proxy
+from modules.sinks.rows import depth, put, wait_depth, wait_finding, wait_query
+
+CURRENT = pytest.param(CurrentClickHouse, id="current", marks=pytest.mark.downloads)
+current = pytest.mark.parametrize("version", [CURRENT])
+both = pytest.mark.parametrize("version", [CURRENT, pytest.param(ClickHouse, id="old")])
+
+
+@pytest.fixture
+def ch(version, enter):
+    need_library("libcurl")
+    return enter(version())
+
+
+def start_node(start, url):
+    return start(Cluster(nodes=1, config={"clickhouse_url": f'"{url}"'})).nodes[0]
+
+
+def put_backlog(node, rows):
+    """Puts rows so that the sink gets them all at once."""
+    node.ctl("queue", "pause", "ch:t")
+    put(node, "ch:t", [(i, json.dumps(row)) for i, row in enumerate(rows)])
+    node.ctl("queue", "resume", "ch:t")
+
+
+@both
+def test_an_unknown_field_waits_for_its_column(ch, start):
+    ch.query("CREATE TABLE t (id UInt32) ENGINE = MergeTree ORDER BY id")
+    node = start_node(start, ch.url)
+    put_backlog(node, [{"id": 1}, {"id": 2, "price": 5}, {"id": 3}])
+    found = wait_finding(node, "sink_failing", "price")
+    assert "ClickHouse" in found["message"] and "`default`.`t`" in found["message"]
+    assert all(remedy in found["remedy"] for remedy in ("ALTER TABLE", "input_format_skip_unknown_fields=1", "queue remove"))
+    assert ch.query("SELECT id FROM t") == "1"
+    assert node.stat("clickhouse_failures") > 0
+    ch.query("ALTER TABLE t ADD COLUMN price UInt32")
+    wait_query(ch, "SELECT count(), sum(price) FROM t", "3\t5")
+
+
+@current
+def test_only_the_url_lets_the_server_drop_fields(ch, start):
+    ch.query("CREATE TABLE t (id UInt32, size Tuple(x UInt32)) ENGINE = MergeTree ORDER BY id")
+    node = start_node(start, ch.url)
+    put_backlog(node, [{"id": 1, "size": {"x": 1, "y": 2}}, {"id": 2, "price": 5}])
+    assert "ALTER TABLE" in wait_finding(node, "sink_failing")["remedy"]
+    assert ch.query("SELECT count() FROM t") == "0"
+    node.reload(clickhouse_url=f'"{ch.url}/?input_format_skip_unknown_fields=1"')
+    wait_query(ch, "SELECT count() FROM t", 2)
+
+
+@current
+def test_an_asynchronous_insert_is_awaited(ch, start):
+    ch.query("CREATE TABLE t (id UInt32) ENGINE = MergeTree ORDER BY id")
+    node = start_node(start, f"{ch.url}/?async_insert=1&wait_for_async_insert=0")
+    put_backlog(node, [{"id": 1}, {"id": "many"}, {"id": 3}])
+    wait_depth(node, "ch:t", 1)
+    assert ch.query("SELECT sum(id) FROM t") == "4"
+    assert node.stat("clickhouse_rows_refused") == 1
+
+
+@current
+def test_a_backlog_may_span_many_partitions(ch, start):
+    ch.query("CREATE TABLE t (day Date) ENGINE = MergeTree PARTITION BY day ORDER BY day")
+    node = start_node(start, ch.url)
+    put_backlog(node, [{"day": str(datetime.date(2026, 1, 1) + datetime.timedelta(i))} for i in range(120)])
+    wait_depth(node, "ch:t", 0)
+    assert ch.query("SELECT count() FROM t") == "120"
+
+
+@both
+def test_an_unknown_enum_value_is_refused(ch, start):
+    ch.query("CREATE TABLE t (id UInt32, level Enum8('info' = 1)) ENGINE = MergeTree ORDER BY id")
+    node = start_node(start, ch.url)
+    put_backlog(node, [{"id": i, "level": "warn" if i in (3, 19) else "info"} for i in range(20)])
+    wait_until("two messages are refused", lambda: node.stat("clickhouse_rows_refused") == 2)
+    assert ch.query("SELECT count() FROM t") == "18"
+
+
+@both
+def test_an_unclear_error_refuses_a_message_only_after_a_later_success(ch, start):
+    ch.query("CREATE TABLE t (id UInt32, checked UInt8 MATERIALIZED throwIf(id < 5)) ENGINE = MergeTree ORDER BY id")
+    node = start_node(start, ch.url)
+    put_backlog(node, [{"id": i} for i in range(5)])
+    wait_until("two rounds have failed", lambda: node.stat("clickhouse_failures") >= 2)
+    assert node.stat("clickhouse_rows_refused") == 0
+    put_backlog(node, [{"id": i} for i in range(5, 10)])
+    wait_query(ch, "SELECT count(), min(id) FROM t", "5\t5")
+    wait_until("five messages are refused", lambda: node.stat("clickhouse_rows_refused") == 5)
+
+
+@current
+def test_a_failing_view_loses_no_row_and_stops_no_queue(ch, start):
+    ch.query("CREATE TABLE t (id UInt32, text String) ENGINE = MergeTree ORDER BY id")
+    ch.query("CREATE MATERIALIZED VIEW v ENGINE = MergeTree ORDER BY id AS SELECT id, toUInt32(text) AS number FROM t")
+    node = start_node(start, ch.url)
+    put_backlog(node, [{"id": i, "text": "many" if i == 3 else "1"} for i in range(8)])
+    wait_depth(node, "ch:t", 1)
+    wait_until("the message is refused", lambda: node.stat("clickhouse_rows_refused") == 1)
+    assert ch.query("SELECT uniqExact(id) FROM t WHERE id != 3") == ch.query("SELECT count() FROM v") == "7"
+
+
+@pytest.mark.long
+@current
+def test_a_slow_insert_is_stored_once(ch, enter, start):
+    ch.query("CREATE TABLE t (id UInt32) ENGINE = MergeTree ORDER BY id")
+    proxy = enter(contextlib.closing(Proxy(ch.port, match=b"INSERT")))
+    node = start_node(start, f"http://127.0.0.1:{proxy.port}")
+    proxy.delay()
+    put_backlog(node, [{"id": 1}])
+    wait_finding(node, "sink_slow")
+    # This is longer than the sink waits for a frozen server.
+    time.sleep(90)
+    proxy.released.set()
+    wait_depth(node, "ch:t", 0)
+    assert ch.query("SELECT count() FROM t") == "1"
+    assert node.stat("clickhouse_inserts_failed") == 0
+
+
+@pytest.mark.long
+@current
+def test_a_frozen_server_is_noticed_before_the_timeout(ch, start, freeze):
+    ch.query("CREATE TABLE t (id UInt32) ENGINE = ReplacingMergeTree ORDER BY id")
+    node = start_node(start, ch.url)
+    put_backlog(node, [{"id": 1}])
+    wait_depth(node, "ch:t", 0)
+    with freeze(ch):
+        put_backlog(node, [{"id": 2}])
+        wait_until("the insert has failed", lambda: "liveness check" in node.log_text(), seconds=300)
+        assert depth(node, "ch:t") == 1
+    wait_depth(node, "ch:t", 0)
+    assert ch.query("SELECT count() FROM t FINAL") == "2"
