@@ -11,6 +11,7 @@ LARGE = {"depth_max": 1000000, "bytes_max": "1 GiB"}
 POLICIES = [{"match": "disk*", "durability": "disk", **LARGE},
             {"match": "once", "durability": "disk", "dedup_s": 3600, "prefetch": 16, **LARGE},
             {"match": "behind", "durability": "disk", "dedup_s": 3600, "prefetch": 16, **LARGE},
+            {"match": "automatic", "dedup_s": 3600, "prefetch": 16, **LARGE},
             {"match": "single", "durability": "disk", "copies": 1},
             {"match": "jobs", "durability": "disk", "envelope": "always"},
             {"match": "replicated", "durability": "replicated", **LARGE}]

@@ -74,7 +74,7 @@ class Load:
         while self.producing:
             if self.call(clients, "put", f"/q/{self.name}/p/{number}", self.value_of(number)):
                 self.confirmed.add(number)
-            elif self.name in ("once", "behind"):
+            elif self.name in ("once", "behind", "automatic"):
                 continue
             number += 1
             # The producer never stops, because a failover may fail all jobs of the window.
@@ -148,9 +148,11 @@ class IdleQueues:
     def put(self):
         self.number += 1
         put = RANDOM.choice(self.clients).kv.Put
+        # The new queue has default settings, so the power failure follows its conversion.
+        names = [*self.NAMES, f"automatic-{self.number}"]
         calls = [put.future(pb.PutRequest(key=f"/q/{name}/p/{self.number}".encode(), value=body(self.number, 600)), 10)
-                 for name in self.NAMES]
-        for name, call in zip(self.NAMES, calls):
+                 for name in names]
+        for name, call in zip(names, calls):
             if not call.exception():
                 self.confirmed[name].add(self.number)
 
@@ -165,7 +167,7 @@ class Outages:
 
     def __init__(self, c):
         self.c, self.idle, self.events = c, IdleQueues(c), collections.Counter()
-        self.loads = [Load(c, "behind", 16000, lag=20), Load(c, "once", 700), Load(c, "jobs")]
+        self.loads = [Load(c, "behind", 16000, lag=20), Load(c, "once", 700), Load(c, "jobs"), Load(c, "automatic", 700)]
 
     def progress(self, count):
         """Makes the producers hurry, and waits until each queue has confirmed and acked `count` more messages."""

@@ -7,12 +7,15 @@ import pytest
 from harness import build
 from harness.common import WAIT_S, run, wait_until
 from harness.members import SmallCluster
+from harness.nats_wire import connect
+from integration.durable.test_automatic import is_in_files, run_job, run_task
 from integration.security.test_init import Host, init
 from integration.upgrade import content, interfaces, previous_release
 from integration.upgrade.content import AS_ROOT
 from integration.upgrade.previous_release import VERSION
 from integration.upgrade.test_gates import check_mixed_cluster
 from integration.upgrade.test_version import EXIT_VERSION, wait_finish
+from modules.nats.job_clients import Worker
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.xdist_group("previous-release")]
 
@@ -91,6 +94,23 @@ def pair(start):
 @pytest.mark.parametrize("order", [list, reversed], ids=["old dispatcher", "new dispatcher"])
 def test_mixed_cluster(pair, order):
     check_mixed_cluster(*order(pair))
+
+
+def test_jobs_of_an_automatic_queue_are_stored_until_the_upgrade_is_finished(start):
+    """A node of 0.9 that takes the queue over must know each job that has started."""
+    with previous_release.in_use():
+        c = start(SmallCluster(1))
+        c.nodes[0].put("key", "stores the cluster version")
+    restart_all(c, is_previous=False)
+    node, = c.nodes
+    client, worker = connect(node.nats), Worker(node.nats, "q")
+    run_task(client, worker, "converts")
+    run_job(client, worker, b"a job before the raise")
+    wait_finish(node, "the cluster version is now", status=0)
+    run_job(client, worker, b"a job after the raise")
+    run_task(client, worker, "syncs")
+    assert is_in_files(c, b"a job before the raise")
+    assert not is_in_files(c, b"a job after the raise")
 
 
 def test_options(tmp_path):

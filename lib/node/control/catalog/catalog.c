@@ -9,6 +9,7 @@
 #include <dataplane/shard/shard.h>
 #include <node/conf/policies.h>
 #include <node/control/catalog/catalog.h>
+#include <node/control/durable/durable.h>
 #include <node/metrics/metrics.h>
 #include <node/queue_proxy/catalog_feed.h>
 
@@ -89,10 +90,12 @@ struct rp_queue_policy control_queue_policy(const struct control_catalog *c, str
 
 bool control_queue_is_durable(const struct control_catalog *c, struct rp_span queue)
 {
-	struct rp_catalog_settings settings;
+	struct rp_queue_policy policy = control_queue_policy(c, queue);
+	struct rp_durable_record record;
 
-	rp_settings_resolve(&c->current, queue, &settings);
-	return settings.policy.durability != RP_QUEUE_MEMORY;
+	if (rp_queue_policy_is_automatic(&policy))
+		return control_durable_find_record(c->env->durable, queue, &record);
+	return policy.durability != RP_QUEUE_MEMORY;
 }
 
 struct rp_span control_catalog_own_reply_to(struct control_catalog *c, struct rp_span queue)

@@ -557,7 +557,7 @@ void control_writer_record_write(struct control_writer *writer, const struct rp_
 		if (merged.pinned && control_queue_is_durable(writer->env->catalog, key->name)) {
 			done(done_ctx, RP_GRPC_INVALID_ARGUMENT,
 				"dispatcher record: a durable queue cannot be pinned, because the cluster places it; "
-				"omit pinned, and set queues.rebalance_s to 0 to keep dispatchers where they are",
+				"set durability=memory, or omit pinned and set queues.rebalance_s to 0 to keep dispatchers where they are",
 				NULL);
 			return;
 		}

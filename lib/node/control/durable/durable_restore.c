@@ -13,7 +13,6 @@
 #include <node/admin/method.h>
 #include <node/control/durable/durable_priv.h>
 
-#define PREFIX_BYTES (sizeof(RP_DURABLE_KEY_PREFIX) - 1)
 /* Keeps the random version of a record above 1. The version 0 means that no record exists. */
 #define VERSION_NONZERO_BIT 2
 
@@ -86,21 +85,6 @@ static void on_space(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 
 /* ---- Admin.Place ---- */
 
-static bool record_find(
-	const struct control_durable *d, struct rp_span name, struct rp_durable_record *record)
-{
-	uint8_t key[PREFIX_BYTES + RP_NAME_BYTES_MAX] = RP_DURABLE_KEY_PREFIX;
-	struct rp_kv_record stored;
-
-	if (!d->is_running || !rp_queue_name_is_valid(name))
-		return false;
-	rp_span_write(key + PREFIX_BYTES, name);
-	if (!rp_kv_record_get(
-		    d->env->raft->kv, (struct rp_span){key, PREFIX_BYTES + name.length}, &stored))
-		return false;
-	return !stored.deleted && rp_durable_record_read(stored.value, record);
-}
-
 /* Returns the next move from the copy set `present` towards `wanted`, or a zeroed move. */
 static struct rp_durable_move next_move(
 	uint64_t dispatcher, struct nodes present, struct nodes wanted)
@@ -159,7 +143,7 @@ static void on_place(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	name = (struct rp_span){q->queue.data, q->queue.len};
 	r.placed = true;
 	r.nodes = present;
-	if (record_find(ctx, name, &record)) {
+	if (control_durable_find_record(ctx, name, &record)) {
 		for (; r.n_nodes < record.count; r.n_nodes++)
 			present[r.n_nodes] = record.copy_set[r.n_nodes].node;
 		if (q->n_nodes > 0)

@@ -474,7 +474,7 @@ static void check_durable(struct control_health *h)
 			"the clock of this member is %lld s %s the clocks of a majority, so durable queues do without this member; correct the clock with NTP, and the member returns by itself",
 			llabs(d->clock_error_s), d->clock_error_s > 0 ? "ahead of" : "behind");
 	/* The reserve is for copies, of which an edge node has none. */
-	if (s->disk_full > 0 && s->queues > 0 && !h->env->conf->edge)
+	if (s->disk_full > 0 && !h->env->conf->edge)
 		report(h, CONTROL_CONDITION_disk_full, 0,
 			"the disk of data_dir %.200s has no free space beyond queues.disk_reserve_bytes, so queues on disk do without this node or refuse puts; consume messages or free space",
 			h->env->conf->data_dir);
