@@ -70,8 +70,8 @@ struct rp_queue_budget {
 	uint64_t promised_disk_bytes; /**< The disk space that the open refills have yet to fill. */
 	struct rp_queue_outcome_usage outcomes[RP_MEDIUM_COUNT];
 	/**
-	 * The last time at which an automatic queue on disk has changed its dispatcher, and may
-	 * have lost its jobs. The reply queues of those jobs can be on any shard.
+	 * The last time at which an automatic queue on disk has begun a new epoch, and may have lost
+	 * its jobs. The reply queues of those jobs can be on any shard.
 	 */
 	uint64_t takeover_ns;
 };

@@ -409,9 +409,8 @@ static void enter_epoch(struct durable_queue *dq, const struct rp_durable_record
 		dq->copy->foreign = false;
 	if (record->version == 0 && old->dispatcher == self_of(dq))
 		qs->ops->released(qs->ctx, queue_name(dq->q), dq->q->epoch);
-	/* A dispatcher can lose the queue, and so its transient jobs, although all nodes stay. */
-	if (record->version != 0 && record->dispatcher != old->dispatcher && old->version != 0 &&
-		has_automatic_policy(dq))
+	/* Transient jobs can end with their epoch although no node has seemed to be missing. */
+	if (record->version != 0 && old->version != 0 && has_automatic_policy(dq))
 		__atomic_store_n(&qs->config.budget->takeover_ns, now_of(dq), __ATOMIC_RELAXED);
 
 	dq->follower.session = 0;

@@ -210,7 +210,7 @@ def test_a_crash_fails_the_jobs_and_repeats_none(start):
     running = worker.job()
     wait_until("both jobs are in the queue", lambda: view(c, "q")["messages"] == 3)
     c.restart(home)
-    assert all(outcome(client, sid).startswith("WORKER_LOST") for sid in sids)
+    assert [outcome(client, sid).split(":")[0] for sid in sids] == ["WORKER_LOST"] * 2
     worker.reply(running)
     assert status(client, "task")["state"] == "delayed"
     run_job(client, worker, b"next")
