@@ -547,7 +547,7 @@ const replicas = {
 			["Minimum", "number", q => count(q.min_copies)],
 			["Messages", "number", q => q.fromDispatcher ? count(q.messages) : "?"],
 			["Largest lag", "number", q => q.fromDispatcher ? bytes(Math.max(0, ...q.copies.map(c => c.lag_bytes))) : "?"],
-		], rows.slice(0, DURABLE_QUEUES_SHOWN), "There are no durable queues. A durable queue needs data_dir, and a policy with durability: replicated or disk.")),
+		], rows.slice(0, DURABLE_QUEUES_SHOWN), "There are no durable queues. On a node with data_dir, a queue goes to disk with its first message or task.")),
 	],
 };
 
