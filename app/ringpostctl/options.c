@@ -33,11 +33,9 @@
 static const struct entry {
 	const char *words; /**< the command's name, or NULL for an option */
 	const char *arguments, *short_name, *long_name;
-	const char *help; /**< NULL for a retired flag */
 } table[] = {
-#define RP_COMMAND(words, arguments, function, help) {words, arguments, NULL, NULL, help},
-#define RP_OPTION(short_name, long_name, value, help) {NULL, value, short_name, long_name, help},
-#define RP_RETIRED_FLAG(long_name) {NULL, "", "", long_name, NULL},
+#define RP_COMMAND(words, arguments, function, help) {words, arguments, NULL, NULL},
+#define RP_OPTION(short_name, long_name, value, help) {NULL, value, short_name, long_name},
 #include "commands.def"
 };
 
@@ -254,8 +252,6 @@ static int option_store(struct options *o, const struct entry *e, char *value)
 		{"-w", NULL, &o->output},
 	};
 
-	if (!e->help)
-		return 0;
 	for (size_t i = 0; i < RP_ARRAY_SIZE(plain); i++) {
 		if (strcmp(name, plain[i].name) != 0)
 			continue;

@@ -34,10 +34,7 @@ bool rp_meta_add_needs(struct rp_meta *m, struct rp_span list)
 	return list.length == 0 && need_bytes(m) <= RP_PROCESS_NEED_BYTES_MAX;
 }
 
-/*
- * The two highest bits of max_bytes mark a recoverable job. A node of version 0.6 reads that as a
- * limit above any message's size, so a cluster without Raft can go back while such jobs run.
- */
+/* The two highest bits of max_bytes mark a recoverable job. */
 #define MARK_MASK 0xc0000000u
 #define MARK_RECOVERABLE 0x80000000u
 

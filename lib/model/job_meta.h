@@ -26,9 +26,6 @@
 #define RP_PROCESS_NEED_BYTES_MAX 255
 #define RP_PROCESS_PRIORITY_MAX 9
 
-/** The cluster version from which jobs can be recovered; see docs/internals/job-recovery.md. */
-#define RP_RECOVERY_VERSION 7
-
 /** What the loss of a node means for a job. Frames contain the numbers. */
 enum rp_job_mode {
 	RP_JOB_PLAIN,	    /**< The job fails. */

@@ -51,7 +51,7 @@ enum rp_queue_command {
 #define RP_QUEUE_PUBLISH_STREAM 0x20
 /**
  * The batch is one job that has been lost and is submitted again, and that precedes the other jobs
- * of its priority and message group. A dispatcher of release 0.8 ignores the flag.
+ * of its priority and message group.
  */
 #define RP_QUEUE_PUBLISH_RESUBMITTED 0x40
 

@@ -70,8 +70,8 @@ struct rp_queue_budget {
 	uint64_t promised_disk_bytes; /**< The disk space that the open refills have yet to fill. */
 	struct rp_queue_outcome_usage outcomes[RP_MEDIUM_COUNT];
 	/**
-	 * The last time at which an automatic queue on disk has begun a new epoch, and may have lost
-	 * its jobs. The reply queues of those jobs can be on any shard.
+	 * The last time at which an automatic queue on disk has begun a new epoch, and may have
+	 * lost its jobs. The reply queues of those jobs can be on any shard.
 	 */
 	uint64_t takeover_ns;
 };
@@ -255,7 +255,6 @@ enum rp_queue_close {
 	RP_QUEUE_CLOSE_EVICTED,
 	/** The client has died and cannot resume. Its messages are redelivered at once. */
 	RP_QUEUE_CLOSE_CRASHED,
-	/* A dispatcher of version 0.6 takes the two ways below for RP_QUEUE_CLOSE_EVICTED. */
 	/** A drain has ended the session of an SDK, which may be too busy to resume soon. */
 	RP_QUEUE_CLOSE_DRAINED,
 	/** The requester leaves its inbox for good, and may rejoin its jobs from another one. */

@@ -134,7 +134,7 @@ struct RP_PACKED rp_queue_task_list {
 	uint32_t rows_left;
 	uint8_t states;		/**< A bit for each enum rp_task_state to list. */
 	uint8_t wants_progress; /**< As RP_TASK_WANT_PROGRESS. */
-	uint32_t rows_to_skip;	/**< The tasks to pass over first. Release 0.6 passes over none. */
+	uint32_t rows_to_skip;	/**< The tasks to pass over first. */
 	RP_GROWN_FIELD;
 };
 

@@ -104,7 +104,7 @@ class Paths:
         body = self.body[:MIB]
         with contextlib.ExitStack() as stack:
             clients = [stack.enter_context(contextlib.closing(libringpost.Client(self.far.socket))) for _ in range(CROWD)]
-            self.far.ctl("queue", "pause", "crowd-*", "--create")
+            self.far.ctl("queue", "pause", "crowd-*")
             for i, client in enumerate(clients):
                 client.subscribe(self._claim(f"crowd-{i}"))
                 client.put(f"crowd-{i}", body)

@@ -216,7 +216,7 @@ def running(cluster, generator):
     with cluster:
         cluster.join(systems.START_S)
         # The node that first uses a queue becomes its dispatcher. Without the pin, the queue would follow its workers.
-        cluster.nodes[-1].run_ctl('publish', '--create', QUEUE, 'first')
+        cluster.nodes[-1].run_ctl('publish', QUEUE, 'first')
         cluster.nodes[-1].run_ctl('consume', QUEUE, '-n', 1)
         cluster.nodes[-1].etcdctl('put', f'/q/{QUEUE}', ';pinned')
         cluster.nodes[0].wait_dispatcher(QUEUE)

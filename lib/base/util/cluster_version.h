@@ -6,13 +6,16 @@
  * commands, settings and records on disk. Version N has the formats of release 0.N.
  */
 
-/** The oldest cluster version at which this release can run. */
-#define RP_CLUSTER_VERSION_MIN 5
+/**
+ * The oldest cluster version at which this release can run, and thus the oldest release that may
+ * be a peer. The limit does not apply to stored data, which takes this version when it is opened.
+ */
+#define RP_CLUSTER_VERSION_MIN 9
 /** The version of this release's own formats. */
 #define RP_CLUSTER_VERSION_MAX 10
 /** The version of every new cluster, until all its founders have published theirs. */
 #define RP_CLUSTER_VERSION_FIRST 5
-/** The oldest release whose clusters this release can read. */
+/** The oldest release whose data this release can read. The number never rises. */
 #define RP_FOUNDING_VERSION_MIN 6
 
 /** The key, in the bucket "meta" of a snapshot, of the version as a big-endian 64-bit number. */

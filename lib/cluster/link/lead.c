@@ -397,7 +397,7 @@ static enum rp_link_refusal admit(
 	lead = &p->lead;
 	same_boot = lead->boot == m->boot;
 	if (same_boot && lead->held_until_ns != 0)
-		return p->links->may_have_old_peers ? RP_LINK_REFUSAL_GONE : RP_LINK_REFUSAL_LOSSY;
+		return RP_LINK_REFUSAL_LOSSY;
 	if (same_boot &&
 		(m->epoch < lead->epoch ||
 			(m->epoch == lead->epoch && (lead->state != LINK_LEAD_FORMING ||

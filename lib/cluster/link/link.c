@@ -421,11 +421,6 @@ void rp_links_flush(struct rp_links *l, uint64_t now_ns)
 	}
 }
 
-void rp_links_set_cluster_version(struct rp_links *l, uint32_t version)
-{
-	l->may_have_old_peers = version < LINK_LOSSY_VERSION;
-}
-
 void rp_links_stop(struct rp_links *l, uint64_t now_ns)
 {
 	l->stopping = true;

@@ -508,9 +508,6 @@ void rp_links_poll(struct rp_links *l, uint64_t now_ns);
  */
 uint64_t rp_links_next_deadline(const struct rp_links *l);
 
-/** States the cluster version, so that no handshake gets a refusal which the peer cannot read. */
-void rp_links_set_cluster_version(struct rp_links *l, uint32_t version);
-
 /**
  * Starts a graceful shutdown; call this function on every shard. New links are refused, and each
  * bundle sends its queued frames and then closes with a FIN.

@@ -62,8 +62,6 @@
 #define LINK_HOLD_NS_MAX (60 * RP_NS_PER_S)
 /* The interval at which the lead checks that a bundle that is held down still has a fallback. */
 #define LINK_HOLD_CHECK_NS (100 * RP_NS_PER_MS)
-/* The first cluster version at which every peer knows RP_LINK_REFUSAL_LOSSY. */
-#define LINK_LOSSY_VERSION 9
 /*
  * A link that may be losing packets sends this many times as many PINGs, to get samples. Their
  * interval is not a round number, so they do not keep step with the bursts of a user's timer.
@@ -350,7 +348,6 @@ struct rp_links {
 	uint32_t handshake_count, up_count, bundle_last;
 	uint64_t deadline_ns;
 	bool stopping;
-	bool may_have_old_peers; /* A peer may not know RP_LINK_REFUSAL_LOSSY. */
 	struct rp_link_counters counters;
 	struct rp_log_limit refusal_log; /* Anyone who reaches the link port can cause a refusal. */
 	/* The inbound TLS handshakes that wait for a step. Those of the peers go first. */

@@ -10,8 +10,6 @@
 
 #include "raft_priv.h"
 
-/* The first cluster version at which all members report stalls. */
-#define ASIDE_VERSION 9
 /* A member that begins to stutter while another is aside stays in service for this long. */
 #define STAY_NS (600 * RP_NS_PER_S)
 
@@ -70,7 +68,7 @@ static uint64_t preferred_member(struct rp_raft *r)
 	const struct raft_configuration *c = &r->lib.configuration;
 	uint64_t candidate = 0;
 
-	if (r->status.cluster_version < ASIDE_VERSION || !has_sound_majority(r))
+	if (!has_sound_majority(r))
 		return 0;
 	for (const struct raft_server *s = c->servers; s < c->servers + c->n; s++) {
 		uint8_t flags = is_heard(r, s->id, r->votes.lost_ns) ? raft_flags_of(r, s->id) : 0;

@@ -2,8 +2,8 @@
 
 /*
  * The work that a member starts by itself. Every member publishes its name, its client URLs and
- * its newest version. The leader also expires leases and compacts the history. Each duty has at
- * most one open proposal.
+ * its newest version. The leader also expires leases, compacts the history and raises the version
+ * of old data. Each duty has at most one open proposal.
  */
 
 #include <kv/mvcc/lease.h>
@@ -34,6 +34,13 @@ static void on_published(void *ctx, const struct rp_raft_result *result)
 	struct rp_raft *r = ctx;
 
 	duty_end(r, &r->publish, result);
+}
+
+static void on_raised(void *ctx, const struct rp_raft_result *result)
+{
+	struct rp_raft *r = ctx;
+
+	duty_end(r, &r->raise, result);
 }
 
 static void on_expired(void *ctx, const struct rp_raft_result *result)
@@ -86,6 +93,23 @@ static void publish(struct rp_raft *r)
 				.urls = r->client_urls,
 				.bytes = {&newest_version, sizeof(newest_version)}},
 			on_published, r);
+}
+
+/* The members of a cluster with old data already act at this version, and later ones learn it. */
+static void raise_old_version(struct rp_raft *r)
+{
+	const struct rp_raft_machine *m = &r->machine;
+
+	if (m->version >= RP_CLUSTER_VERSION_MIN || !raft_leads_fully(r))
+		return;
+	for (uint32_t i = 0; i < m->member_count; i++)
+		if (rp_raft_member_blocks(&m->members[i], RP_CLUSTER_VERSION_MIN))
+			return;
+	if (duty_begin(r, &r->raise))
+		rp_raft_propose(r,
+			&(struct rp_raft_command){
+				RP_RAFT_VERSION_RAISE, .number = RP_CLUSTER_VERSION_MIN},
+			on_raised, r);
 }
 
 /* Returns true if a member that has found no leader can rely on the state from its disk. */
@@ -210,6 +234,7 @@ static void compact(struct rp_raft *r)
 uint64_t raft_duties_run(struct rp_raft *r)
 {
 	publish(r);
+	raise_old_version(r);
 	greet(r);
 	history_sample(r);
 	compact(r);

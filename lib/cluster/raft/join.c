@@ -136,7 +136,7 @@ struct rp_join_request rp_join_ask(const struct rp_join *j, uint64_t random, uin
 
 	if (j->self.is_edge)
 		request.member = j->self.founder;
-	if (!host || member_without_snapshot(j, now_ns))
+	if (!host || j->has_old_data || member_without_snapshot(j, now_ns))
 		return request;
 	/* The node does not choose between two clusters. */
 	if (!member_outside(j, host->answer.cluster, now_ns))
@@ -144,11 +144,31 @@ struct rp_join_request rp_join_ask(const struct rp_join *j, uint64_t random, uin
 	return request;
 }
 
+/*
+ * A running member refuses a node that is too new for its version. Silence proves nothing, because
+ * the silent peers may be a majority that goes on at the old version.
+ */
+static struct rp_join_decision decide_with_old_data(const struct rp_join *j, uint64_t now_ns)
+{
+	const struct rp_join_peer *refuser = peer_with(j, RP_JOIN_REFUSED, now_ns);
+	uint32_t upgraded = 1;
+
+	if (refuser)
+		return (struct rp_join_decision){RP_JOIN_GIVE_UP, .refuser = refuser->name};
+	for (const struct rp_join_peer *p = j->peers; p < j->peers + j->peer_count; p++)
+		upgraded += kind_of(p, now_ns) != RP_JOIN_SILENT;
+	if (upgraded > (j->peer_count + 1) / 2)
+		return (struct rp_join_decision){RP_JOIN_RESUME};
+	return (struct rp_join_decision){RP_JOIN_WAIT};
+}
+
 struct rp_join_decision rp_join_decide(const struct rp_join *j, uint64_t now_ns)
 {
 	const struct rp_join_peer *host = peer_with(j, RP_JOIN_RESERVED, now_ns);
 	struct rp_join_decision d = {RP_JOIN_FOUND, j->self.founder};
 
+	if (j->has_old_data)
+		return decide_with_old_data(j, now_ns);
 	if (member_without_snapshot(j, now_ns))
 		return (struct rp_join_decision){RP_JOIN_WAIT};
 	memcpy(d.cluster, j->self.cluster, RP_UUID_BYTES);
@@ -171,6 +191,9 @@ struct rp_join_answer rp_join_answer_empty(const struct rp_join *j)
 {
 	struct rp_join_answer answer = {RP_JOIN_EMPTY, .is_edge = j->self.is_edge};
 
+	/* A new node would take the answer "empty" for an agreement to found the cluster again. */
+	if (j->has_old_data)
+		answer.kind = RP_JOIN_NO_LEADER;
 	memcpy(answer.cluster, j->self.cluster, RP_UUID_BYTES);
 	return answer;
 }
@@ -277,6 +300,13 @@ void rp_join_explain(const struct rp_join *j, uint64_t now_ns, char text[RP_JOIN
 	const struct rp_join_peer *refuser = peer_with(j, RP_JOIN_REFUSED, now_ns);
 	const struct rp_join_peer *leaderless = peer_with(j, RP_JOIN_NO_LEADER, now_ns);
 
+	if (j->has_old_data) {
+		snprintf(text, RP_JOIN_TEXT_BYTES,
+			"this node has the data of a cluster version before " RP_CLUSTER_VERSION_FORMAT
+			", and waits for a majority of the members; start the other members with this release",
+			RP_CLUSTER_VERSION_MIN);
+		return;
+	}
 	snprintf(text, RP_JOIN_TEXT_BYTES, "this node is new and waits, because ");
 	if (foreign)
 		text_add(text,

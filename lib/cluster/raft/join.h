@@ -10,7 +10,10 @@
  * 2. Pass each answer to rp_join_hear().
  * 3. Call rp_join_decide(), and stop if the result is not RP_JOIN_WAIT.
  *
- * A peer that is new too answers with rp_join_answer_empty(), and a member answers with
+ * A member whose data is older than RP_CLUSTER_VERSION_MIN asks in the same way before it starts.
+ * It resumes if its cluster is upgraded as a whole, and gives up if a peer runs the old version.
+ *
+ * A peer that waits too answers with rp_join_answer_empty(), and a member answers with
  * rp_join_serve(). All functions run on one thread.
  */
 
@@ -75,6 +78,8 @@ struct rp_join {
 	bool may_found; /**< false if the configuration only allows the node to join */
 	/** the node has a restored snapshot, which another cluster would lack */
 	bool has_snapshot;
+	/** the node is a member with old data, and its peers are the other voters */
+	bool has_old_data;
 	uint32_t peer_count;
 	struct rp_join_peer {
 		const char *name; /**< borrowed; set by the caller */
@@ -92,12 +97,15 @@ struct rp_join {
 struct rp_join_decision {
 	enum rp_join_action {
 		RP_JOIN_WAIT,
-		RP_JOIN_FOUND, /**< start with the founders' first log entries */
-		RP_JOIN_ENTER, /**< start with an empty log */
+		RP_JOIN_FOUND,	 /**< start with the founders' first log entries */
+		RP_JOIN_ENTER,	 /**< start with an empty log */
+		RP_JOIN_RESUME,	 /**< start with the old data */
+		RP_JOIN_GIVE_UP, /**< leave the old data to the release that `refuser` runs */
 	} action;
-	/** Unless the node waits, the node's id and its cluster. */
+	/** The id and the cluster of a node that founds or enters. */
 	uint64_t member;
 	uint8_t cluster[RP_UUID_BYTES];
+	const char *refuser; /**< the name of a peer */
 };
 
 /**
@@ -124,7 +132,7 @@ bool rp_join_sees_leader(const struct rp_join *j, uint64_t now_ns);
 /** Writes why the node waits. The remedy follows the last semicolon. */
 void rp_join_explain(const struct rp_join *j, uint64_t now_ns, char text[RP_JOIN_TEXT_BYTES]);
 
-/** Returns the answer that the new node gives to another new node. */
+/** Returns the answer that the waiting node gives to another one. */
 struct rp_join_answer rp_join_answer_empty(const struct rp_join *j);
 
 /**

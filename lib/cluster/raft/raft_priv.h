@@ -260,7 +260,7 @@ struct rp_raft {
 	struct raft_duty {
 		bool open;
 		uint64_t retry_ns;
-	} publish, expire, compact;
+	} publish, raise, expire, compact;
 	bool checking, current; /**< the first barrier is open; that barrier has succeeded */
 	uint64_t lease_owner, lease_term, hello_ns, started_ns;
 	/** The newest comes first. The last is old enough to compact, or zero if that is done. */

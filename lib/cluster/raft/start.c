@@ -258,7 +258,8 @@ struct rp_raft *rp_raft_create(const struct rp_raft_config *config,
 	uint8_t version = rp_raft_stored_version(stored);
 
 	*why = NULL;
-	if (version != 0 && (version < RP_CLUSTER_VERSION_MIN || version > RP_CLUSTER_VERSION_MAX))
+	if (version != 0 &&
+		(version < RP_CLUSTER_VERSION_FIRST || version > RP_CLUSTER_VERSION_MAX))
 		*why = "the log has a cluster version that this release does not support";
 	else if (stored->state.length > 0 || stored->count > 0)
 		*why = log_load(r, stored, &committed);

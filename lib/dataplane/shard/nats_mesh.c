@@ -21,8 +21,6 @@ void rp_datapath_set_catalog(struct rp_datapath *dp, const struct rp_catalog *ca
 {
 	if (catalog->has_raft)
 		rp_deliver_set_cluster_version(dp->streams, catalog->cluster_version);
-	if (dp->links)
-		rp_links_set_cluster_version(dp->links, catalog->cluster_version);
 	rp_queues_set_catalog(dp->queues, catalog);
 	if (dp->nats)
 		dp->nats_ops->catalog(dp->nats, catalog);

@@ -437,40 +437,11 @@ static void check_policy(const struct checker *c, const struct rp_catalog *catal
 	check_dead_letter_cycle(c, catalog, i);
 }
 
-/*
- * Clears a policy's field that names a queue to which nobody can send, so that the node still
- * starts. A malformed name remains an error of check_policy().
- */
-static void ignore_unusable_queue(
-	const struct checker *c, unsigned policy, const char *field, const char **name)
-{
-	struct rp_span queue = rp_span_of(*name);
-	const char *fault;
-
-	if (queue.length == 0 || queue.length > RP_NAME_BYTES_MAX || strchr(*name, '/'))
-		return;
-	if (rp_inbox_home(queue))
-		fault = "is the private inbox of a requester";
-	else if (!rp_queue_name_is_valid(queue))
-		fault = "names no valid ClickHouse table";
-	else
-		return;
-	report_option(c, RP_CONF_WARNING, at_item("queues", "policies", policy, field),
-		"ignored, because \"%.64s\" %s; name another queue", *name, fault);
-	*name = "";
-}
-
 /* Checks the policies as the only layer of a catalog, because the definitions are not known yet. */
 static void check_policies(const struct checker *c)
 {
 	struct rp_catalog catalog = {0};
 
-	for (unsigned i = 0; i < c->conf->queues.policies_count; i++) {
-		struct rp_conf_policy *p = &c->conf->queues.policies[i];
-
-		ignore_unusable_queue(c, i, "dead_letter", &p->dead_letter);
-		ignore_unusable_queue(c, i, "reply_to", &p->reply_to);
-	}
 	rp_catalog_set_cluster_version(&catalog, RP_CLUSTER_VERSION_MAX, /* has_raft= */ false);
 	rp_conf_set_policies(c->conf, &catalog);
 	for (unsigned i = 0; i < catalog.policy_count; i++)

@@ -43,7 +43,7 @@ enum conf_change { CONF_FIXED, CONF_LIVE };
 /** Whether an option describes a deployment, or has a default that suits nearly everyone. */
 enum conf_use { CONF_OPERATOR, CONF_TUNING };
 
-enum conf_kind { CONF_OPTION, CONF_SECTION, CONF_LIST, CONF_RETIRED };
+enum conf_kind { CONF_OPTION, CONF_SECTION, CONF_LIST };
 
 /** A line of options.def: an option, a section or a list. */
 struct conf_entry {
@@ -75,21 +75,6 @@ extern const struct conf_entry conf_entries[];
 extern const unsigned conf_entries_count;
 extern const struct conf_entry conf_item_entries[];
 extern const unsigned conf_item_entries_count;
-
-/**
- * The options of earlier versions that now only cause a warning. Such an entry has no field, and
- * its `help` says what the node does instead.
- */
-extern const struct conf_entry conf_retired_entries[];
-extern const unsigned conf_retired_entries_count;
-
-/**
- * Finds a retired option by name. Hyphens and underscores are equivalent.
- *
- * @param section The section's name, or the type name of a list item.
- * @return The entry, or NULL.
- */
-const struct conf_entry *conf_retired_find(const char *section, const char *name);
 
 /** Returns the properties of an option type. */
 const struct conf_type_info *conf_type_info(enum conf_type type);

@@ -90,32 +90,10 @@ static bool name_is(const struct flag *f, const char *name)
 	return strlen(name) == f->name_length && memcmp(name, f->name, f->name_length) == 0;
 }
 
-/* Returns the retired option of a section or a list item that the rest of a flag names, or NULL. */
-static const struct conf_entry *find_retired(
-	const struct flag *f, const char *section, const char *rest)
-{
-	char name[128];
-
-	snprintf(name, sizeof(name), "%.*s", (int)(f->name + f->name_length - rest), rest);
-	return conf_retired_find(section, name);
-}
-
-/* Matches the flag of a retired option in a section, such as "repl-max-skew-s". */
-static bool find_retired_in_section(struct flag *f, const struct conf_entry *section)
-{
-	size_t length = strlen(section->name);
-
-	if (strncmp(f->name, section->name, length) != 0 || f->name[length] != '-')
-		return false;
-	f->at.entry = find_retired(f, section->name, f->name + length + 1);
-	return f->at.entry != NULL;
-}
-
 /* Matches a flag of a list item, with or without an index: "ports-mtu" or "ports-0-mtu". */
 static bool find_item(struct flag *f, const struct conf_entry *list)
 {
 	char name[128], head[64];
-	const struct conf_entry *retired;
 	const char *rest;
 	unsigned long index = 0;
 
@@ -145,10 +123,7 @@ static bool find_item(struct flag *f, const struct conf_entry *list)
 			return true;
 		}
 	}
-	retired = find_retired(f, list->item, rest);
-	if (retired)
-		f->at = conf_at_item(list, (unsigned)RP_MIN(index, 1000000ul), retired);
-	return retired != NULL;
+	return false;
 }
 
 /* Looks a flag up among Ringpost's options and then among the ignored etcd options. */
@@ -160,8 +135,6 @@ static bool find_option(struct flag *f)
 		const struct conf_entry *e = &conf_entries[i];
 
 		if (e->kind == CONF_LIST && find_item(f, e))
-			return true;
-		if (e->kind == CONF_SECTION && find_retired_in_section(f, e))
 			return true;
 		if (e->kind != CONF_OPTION)
 			continue;
@@ -422,7 +395,7 @@ static void apply(struct conf_loader *l, struct flag *f, struct seen *seen)
 		}
 	}
 	conf_set(l, f->at, f->value ? f->value : "true", at_flag);
-	if (f->is_default && f->at.entry->kind != CONF_RETIRED)
+	if (f->is_default)
 		conf_origin(l->conf, f->at)->has_default_flag = true;
 	if (l->report->errors != errors)
 		l->report->exit_code = RP_EXIT_USAGE;

@@ -248,7 +248,7 @@ static const char markdown_flags[] =
 	"## Flags\n\n"
 	"A flag overrides the file.\n"
 	"To set the entries of a list, repeat the flag or give the index, as in `--ports-1-device`.\n"
-	"Retired options, and etcd's options that have no effect here, cause a warning.\n\n"
+	"etcd's options that have no effect here cause a warning.\n\n"
 	"An image or a service can supply values that the file still overrides, with the prefix `default-`, as in `--default-nats-listen`.\n"
 	"Entries of `queues.policies` with that prefix follow all other entries, and apply only with `data_dir`.\n";
 

@@ -95,23 +95,10 @@ static void set_split(
 	free(copy);
 }
 
-static void report_retired(struct conf_loader *l, struct conf_at at, struct conf_place place)
-{
-	char path[128];
-
-	conf_path(at, path, sizeof(path));
-	conf_report_add(l->report, RP_CONF_WARNING, place, path,
-		"this option is retired and has no effect: %s; remove the option", at.entry->help);
-}
-
 void conf_set(struct conf_loader *l, struct conf_at at, const char *text, struct conf_place place)
 {
 	char why[160];
 
-	if (at.entry->kind == CONF_RETIRED) {
-		report_retired(l, at, place);
-		return;
-	}
 	if (conf_is_list(at.entry)) {
 		set_split(l, at, text, place);
 		return;

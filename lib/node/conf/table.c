@@ -56,24 +56,6 @@ const struct conf_entry conf_item_entries[] = {
 };
 const unsigned conf_item_entries_count = RP_ARRAY_SIZE(conf_item_entries);
 
-#define RETIRED(s, n, t, instead)                                                                \
-	{                                                                                        \
-		.kind = CONF_RETIRED, .section = #s, .name = #n, .unit = "", .type = CONF_T_##t, \
-		.help = instead                                                                  \
-	}
-
-const struct conf_entry conf_retired_entries[] = {
-	RETIRED(port, ttl, U32, "packets have a time to live of 64"),
-	RETIRED(links, ack_delay_us, U32,
-		"a TCP ACK waits at most 1 ms, unless tcp.routes sets another delay"),
-	RETIRED(route, ack_profile, STR, "the node acknowledges every second full-sized segment"),
-	RETIRED(tcp, pmtu_blackhole, BOOL, "the node always detects path MTU black holes"),
-	RETIRED(repl, tombstone_max_s, U32,
-		"a tombstone is kept for at most one day, or for repl.tombstone_s if that is longer"),
-	RETIRED(repl, max_skew_s, U32, "clocks may differ by one hour"),
-};
-const unsigned conf_retired_entries_count = RP_ARRAY_SIZE(conf_retired_entries);
-
 #define CHOICE(upper, text) text,
 #define RP_ENUM(type, tag, names) static const char *const tag##_choices[] = {names(CHOICE)};
 #include <node/conf/types.def>
@@ -125,17 +107,6 @@ const struct conf_entry *conf_item_find(const char *item, const char *name)
 		const struct conf_entry *e = &conf_item_entries[i];
 
 		if (strcmp(e->section, item) == 0 && conf_name_is(e->name, name))
-			return e;
-	}
-	return NULL;
-}
-
-const struct conf_entry *conf_retired_find(const char *section, const char *name)
-{
-	for (unsigned i = 0; i < conf_retired_entries_count; i++) {
-		const struct conf_entry *e = &conf_retired_entries[i];
-
-		if (strcmp(e->section, section) == 0 && conf_name_is(e->name, name))
 			return e;
 	}
 	return NULL;

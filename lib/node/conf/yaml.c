@@ -217,8 +217,6 @@ static void read_list_item(
 	while (next_pair(r, n, prefix, &pair, &key, &value)) {
 		const struct conf_entry *e = conf_item_find(list->item, scalar(key));
 
-		if (!e)
-			e = conf_retired_find(list->item, scalar(key));
 		if (e)
 			read_option(r, conf_at_item(list, index, e), value);
 		else
@@ -274,8 +272,6 @@ static void read_section(struct reader *r, const struct conf_entry *section, con
 	while (next_pair(r, n, section->name, &pair, &key, &value)) {
 		const struct conf_entry *e = conf_find(section->name, scalar(key));
 
-		if (!e)
-			e = conf_retired_find(section->name, scalar(key));
 		if (!e)
 			report_unknown_key(r, key, section->name, section->name, false);
 		else if (e->kind == CONF_LIST)

@@ -182,7 +182,7 @@ static void forget_secrets(struct rp_node *n)
 	n->secret = n->secret_previous = NULL;
 }
 
-/* Waits until the peers of a node with an empty data_dir have settled the node's identity. */
+/* Waits until the peers allow a node with an empty or an old data_dir to start. */
 static int wait_for_peers(struct rp_node *n, const struct failure *f)
 {
 	const struct rp_control_wait options = {.secret = {n->secret, n->secret_length},
@@ -203,6 +203,8 @@ static int wait_for_peers(struct rp_node *n, const struct failure *f)
 	pthread_sigmask(SIG_SETMASK, &blocked, NULL);
 	if (rc == -EINTR)
 		return fail(f, RP_EXIT_OK, NULL);
+	if (rc == -EPROTO)
+		return fail(f, RP_EXIT_VERSION, NULL);
 	if (rc != 0)
 		return fail(f, rc == -EADDRNOTAVAIL ? RP_EXIT_LISTEN : RP_EXIT_START, NULL);
 	return 0;
@@ -238,7 +240,7 @@ static int read_identity(struct rp_node *n, const struct failure *f)
 /* Chooses the node's id and incarnation. The ports are open, so a wait needs few privileges. */
 static int settle_identity(struct rp_node *n, const struct failure *f)
 {
-	if (n->data && rp_control_data_is_new(n->data) && wait_for_peers(n, f) != 0)
+	if (n->data && rp_control_data_must_wait(n->data, n->conf) && wait_for_peers(n, f) != 0)
 		return -1;
 	n->id = rp_conf_uuid_id(n->uuid);
 	random_bytes(&n->boot, sizeof(n->boot));

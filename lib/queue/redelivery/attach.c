@@ -84,8 +84,7 @@ static struct consumer *attach_afresh(struct consumer *c, uint64_t from)
 	if (has_foreign_events || s->queue->is_inbox)
 		consumer_greet(c);
 	/* A silent handler would never learn otherwise that no queue has its job. */
-	if (has_foreign_events && c->settings.recovers &&
-		rp_catalog_has_version(s->qs->catalog, RP_RECOVERY_VERSION))
+	if (has_foreign_events && c->settings.recovers)
 		run_new_notice(c, RP_NOTICE_LOSS, /* id= */ 0, (struct rp_span){0});
 	return c;
 }

@@ -39,7 +39,7 @@ def states(server, queue):
 
 
 def begin(server, worker, queue, id, data):
-    server.ctl("task", "submit", queue, str(data), "--id", id, "--create")
+    server.ctl("task", "submit", queue, str(data), "--id", id)
     wait_until(f"task {id} has begun", lambda: f"began {id}" in worker.lines())
 
 

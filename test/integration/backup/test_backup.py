@@ -723,7 +723,7 @@ def test_secure(ca):
     with secured() as (node, root):
         root.add_user("app", readwrite=["/"])
         as_user("app", "queue", "set", "q", "durability=disk")
-        as_user("app", "publish", "q", "payload", "--create")
+        as_user("app", "publish", "q", "payload")
         assert "permission denied" in as_user("app", "backup", "file", status=1)
         assert not glob.glob("file*")
         as_user("root", "backup", "file")

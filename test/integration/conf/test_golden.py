@@ -66,3 +66,9 @@ def test_bad_files_are_refused():
         result = load(path, "--check-config")
         assert result.returncode != 0
         compare(path, result)
+
+
+def test_the_variables_of_etcd_only_cause_warnings(tmp_path):
+    variables = ["ETCD_NAME", "ETCD_DATA_DIR", "ETCD_LISTEN_CLIENT_URLS"]
+    result = run("env", *(f"{name}=true" for name in variables), build.program("ringpostd"), "--dump-config", cwd=tmp_path)
+    assert re.findall(r"warning: (ETCD_\w+): ignored", result.stderr) == variables

@@ -66,7 +66,7 @@ def on_page(c, node, check, **request):
 
 def publish_at(c, node, queue, *words):
     """Creates a queue that `node` dispatches."""
-    c.run("publish", queue, "--create", *words, ETCDCTL_ENDPOINTS=node.client)
+    c.run("publish", queue, *words, ETCDCTL_ENDPOINTS=node.client)
     for n in c.nodes:
         n.wait_dispatcher(queue)
 
@@ -290,8 +290,8 @@ def check_messages(c):
     app = {"ETCDCTL_USER": f"app:{PASSWORD}"}
     fails(c, "permission denied", "queues", **app)
     fails(c, "permission denied", "--node", "n1", "config", **app)
-    fails(c, "permission denied", "publish", "other", "x", "--create", **app)
-    c.run("publish", "app-1", "--create", "-k", "first", data="two\nlines", **app)
+    fails(c, "permission denied", "publish", "other", "x", **app)
+    c.run("publish", "app-1", "-k", "first", data="two\nlines", **app)
     assert c.run("publish", "app-1", "v", "-n", "2", **app).stdout == "2 messages published\n"
     message = valid("consume", c.run("consume", "app-1", "-n", "1", "-j", **app).stdout)
     assert (message["key"], base64.b64decode(message["value"])) == ("first", b"two\nlines"), message

@@ -30,17 +30,15 @@ def wait_no_reply_queue(nodes):
 @pytest.mark.cluster(config={"queues": {"idle_s": 1}})
 def test_commands_use_a_queue_that_has_been_idle(node):
     sh = Shell(node.cluster)
-    sh.ctl("publish", "mail", "first", "--create")
+    sh.ctl("publish", "mail", "first")
     assert sh.ctl("consume", "mail", "-n", "1") == b"first\n"
     wait_until("the node has forgotten the queue", lambda: not queue_names(node))
     sh.ctl("publish", "mail", "second")
-    assert sh.ctl("consume", "mail", "-n", "1", "--create") == b"second\n"
+    assert sh.ctl("consume", "mail", "-n", "1") == b"second\n"
     sh.ctl("task", "submit", "reports", "x", "--id", "a")
     assert b"waiting" in sh.ctl("task", "status", "reports", "a")
     sh.ctl("consume", "unused", "--seconds", "0.1")
     assert "not in use" in node.run_ctl("queue", "pause", "mial").stderr
-    assert not node.run_ctl("queue", "pause", "reports", "--create").stderr
-    assert b"--create" not in sh.ctl("--help-all")
 
 
 def test_run_leaves_no_queue(cluster):

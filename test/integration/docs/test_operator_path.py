@@ -105,8 +105,8 @@ def check_edges(operator, first, second):
         wait_until(f"{host.name} has all links", lambda: linked_peers(host) == 4)
     local = ("ringpostctl --endpoints https://localhost:2379 --cacert /etc/ringpost/ca.pem "
              f"--user shop:{operator.password('shop-password')}")
-    first.run(f"{local} publish --create shop-edge hello")
-    assert "hello" in second.run(f"{local} consume --create shop-edge --count 1")
+    first.run(f"{local} publish shop-edge hello")
+    assert "hello" in second.run(f"{local} consume shop-edge --count 1")
 
 
 def test_edge_nodes(operator, tmp_path):

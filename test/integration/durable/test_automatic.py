@@ -185,7 +185,7 @@ def test_a_conversion_keeps_the_running_and_the_waiting_jobs(start):
 def test_a_drain_hands_over_the_jobs(start):
     c = start(make_cluster(3))
     home, away, _ = c.nodes
-    home.ctl("task", "submit", "q", "later", "--delay", "1h", "--create")
+    home.ctl("task", "submit", "q", "later", "--delay", "1h")
     assert dispatcher(c, "q") is home
     client, worker = connect(away.nats), Worker(away.nats, "q")
     values = [bytes([number]) * MIB for number in range(6)]
@@ -203,7 +203,7 @@ def test_a_drain_hands_over_the_jobs(start):
 def test_a_crash_fails_the_jobs_and_repeats_none(start):
     c = start(make_cluster(3))
     home, away, _ = c.nodes
-    home.ctl("task", "submit", "q", "later", "--delay", "1h", "--id", "task", "--create")
+    home.ctl("task", "submit", "q", "later", "--delay", "1h", "--id", "task")
     assert dispatcher(c, "q") is home
     client, worker = connect(away.nats), Worker(away.nats, "q")
     sids = [client.start("$RP.JOB.q", data) for data in (b"running", b"waiting")]

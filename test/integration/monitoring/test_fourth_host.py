@@ -46,7 +46,7 @@ def remedies(c, b, check):
 
 
 def full_queue(c, b):
-    c.run("publish", "small", "x", "-n", "5", "--create", ETCDCTL_ENDPOINTS=c.nodes[1].client)
+    c.run("publish", "small", "x", "-n", "5", ETCDCTL_ENDPOINTS=c.nodes[1].client)
     purge, = remedies(c, b, "queue_full")
     assert c.run(*purge).stdout == "5 messages removed\n"
 
@@ -64,7 +64,7 @@ def dead_link(c, b):
 
 def poison_message(c, b):
     worker = c.nodes[1]
-    c.run("publish", "mail", "poison", "-k", "bad-1", "--create")
+    c.run("publish", "mail", "poison", "-k", "bad-1")
     watch = worker.watch(consumer_key("mail"))
     for deliveries in range(1, 6):
         wait_until("the message is delivered", lambda d=deliveries: watch.lines().count("poison") >= d)
@@ -107,7 +107,7 @@ def test_five_incidents(enter):
     wait_until("the cluster is healthy", lambda: "3 of 3" in c.run("doctor").stdout)
     # A consumer is reported as stuck after 30 s, so that incident begins first.
     who = uuid.uuid4()
-    c.run("publish", "orders", "pizza", "-n", "3", "--create")
+    c.run("publish", "orders", "pizza", "-n", "3")
     c.nodes[2].etcdctl("put", f"/q/orders/c/{who}", ";prefetch=2")
     c.nodes[2].watch(f"/q/orders/c/{who}")
     b = enter(Browser(host=c.nodes[0].host))

@@ -112,7 +112,7 @@ def test_jetstream_consumer(single):
 
 def test_stuck_worker(single):
     w = worker(single.nats, "q", slots=1)
-    single.ctl("publish", "--create", "q", "x")
+    single.ctl("publish", "q", "x")
     w.event()
     assert "consumer remove" not in remedy(single, "consumer_stuck", "ack_timeout_ms")
     single.ctl("queue", "set", "q", "ack_timeout_ms=100", "paused=true")

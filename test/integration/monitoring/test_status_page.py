@@ -233,14 +233,14 @@ def test_browser(enter, start):
     who = str(uuid.uuid4())
     for node, queue, *words in ((1, "small", "x", "-n", "5"), (2, "orders", "pizza", "-k", "order-1"),
                                 (2, "mail", "x", "-k", "late-1"), (1, HOSTILE, "<script>hacked=1</script>", "-k", "<b>key")):
-        c.run("publish", "--create", queue, *words, ETCDCTL_ENDPOINTS=c.nodes[node].client)
+        c.run("publish", queue, *words, ETCDCTL_ENDPOINTS=c.nodes[node].client)
     c.nodes[2].etcdctl("put", f"/q/orders/c/{who}", ";prefetch=1")
     watch = c.nodes[2].watch(f"/q/orders/c/{who}")
     watch.wait("pizza")
     visit_login(c, b)
     # These queues soon count as lacking a consumer, and would push the other findings off the overview.
     for i in range(30):
-        c.run("publish", "--create", f"filler-{i:02}", "x", ETCDCTL_ENDPOINTS=c.nodes[i % 3].client)
+        c.run("publish", f"filler-{i:02}", "x", ETCDCTL_ENDPOINTS=c.nodes[i % 3].client)
     visit_queues(c, b)
     visit_consumers(c, b, who, watch)
     visit_nodes(c, b)

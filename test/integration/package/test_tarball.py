@@ -110,7 +110,7 @@ def test_disk_queue_and_job_across_a_dpdk_link(tmp_path, tarball, enter):
     worker.wait()
 
     root.ctl(first, "queue", "set", "orders", "durability=disk", "copies=1")
-    root.ctl(first, "publish", "--create", "orders", "survivor")
+    root.ctl(first, "publish", "orders", "survivor")
     cluster.restart()
     assert "survivor" in root.ctl(second, "consume", "orders", "--count=1")
     cluster.kill()

@@ -93,7 +93,7 @@ def test_strangers(enter, tmp_path):
         r = run(build.program("ringpostctl"), "--endpoints", node.client, command, status=None)
         answers.append(r.stdout + r.stderr)
     for answer in answers:
-        assert "belongs to no cluster yet" in answer and "n0" not in answer and "n1" not in answer
+        assert "waits for its peers" in answer and "n0" not in answer and "n1" not in answer
 
 
 def test_late_founder(enter):

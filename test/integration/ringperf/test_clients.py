@@ -67,7 +67,7 @@ def test_the_queue_modes(pair):
     assert value["good"]
     assert value["rate"]["done"] > 0
     assert total("queue_messages") < 500
-    pair[0].ctl("publish", "--create", "sized", "x")
+    pair[0].ctl("publish", "sized", "x")
     heading = ringperf("consume", "--socket", b, "--queue", "sized", "--seconds", 0.1, *CLIENT, status=None).stdout.splitlines()[0]
     assert heading.startswith("consume") and "64 B" not in heading
 

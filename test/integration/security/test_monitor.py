@@ -134,7 +134,7 @@ def test_monitor_in_a_cluster(start):
     """The role also serves for the figures of other nodes."""
     c = start(SecureCluster(nodes=2))
     add_monitor(c.nodes[0])
-    c.run("publish", "--create", "orders", "pizza", ETCDCTL_ENDPOINTS=c.nodes[1].client)
+    c.run("publish", "orders", "pizza", ETCDCTL_ENDPOINTS=c.nodes[1].client)
     as_monitor = {"ETCDCTL_USER": f"oncall:{PASSWORD}"}
     assert "checked 2 of 2 nodes" in c.run("doctor", status=None, **as_monitor).stdout
     assert "orders" in c.run("queues", **as_monitor).stdout
@@ -145,7 +145,7 @@ def test_monitor_in_a_cluster(start):
 def test_monitor_on_the_page(enter, node):
     b = enter(Browser())
     add_monitor(node)
-    node.ctl("publish", "--create", "orders", "pizza")
+    node.ctl("publish", "orders", "pizza")
     b.open(f"http://{node.client}/ui#/queue?name=orders")
     b.wait_text("needs a user")
     b.type("input[name=user]", "oncall")

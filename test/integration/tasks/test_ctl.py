@@ -29,7 +29,7 @@ def wait_file(path):
 @pytest.mark.core
 def test_results(node):
     sh = Shell(node.cluster)
-    assert task(sh, "submit", "cat", "early", "--id", "a", "--create")["created"]
+    assert task(sh, "submit", "cat", "early", "--id", "a")["created"]
     assert not task(sh, "submit", "cat", "repeated", "--id", "a")["created"]
     assert sh.ctl("task", "status", "cat", "a").split() == [b"state", b"waiting", b"attempt", b"0"]
     assert "still waiting" in sh.ctl("task", "result", "cat", "a", "-t", "50ms", status=4)
@@ -106,7 +106,7 @@ def fill_every_state(sh):
 
 def test_counts(node):
     sh = Shell(node.cluster)
-    sh.ctl("publish", "plain", "x", "--create")
+    sh.ctl("publish", "plain", "x")
     fill_every_state(sh)
 
     assert "tasks" not in schemas.ask(node, "queue_show", "queue", "show", "plain", "-d", "0")["queue"]
@@ -171,7 +171,7 @@ def test_the_doctor_reports_failed_tasks(node):
 def test_outcomes_are_no_backlog(cluster):
     """A queue that has only outcomes raises no finding, and moves away with its outcomes in a drain."""
     a, b = cluster.nodes
-    a.ctl("task", "submit", "sh", "x", "--id", "kept", "--create")
+    a.ctl("task", "submit", "sh", "x", "--id", "kept")
     a.ctl("task", "cancel", "sh", "kept")
 
     assert [a.stat(name) for name in ("queue_depth", "queue_ready", "queue_ready_oldest_seconds")] == [0, 0, 0]
@@ -186,7 +186,7 @@ def test_failover(raft_cluster):
     """The worker, a reader and a submitter all lose the queue's dispatcher, and the task still runs only once."""
     c = raft_cluster
     c.nodes[0].define("sh", **durable.DISK)
-    c.nodes[0].ctl("task", "submit", "sh", "true", "--create")
+    c.nodes[0].ctl("task", "submit", "sh", "true")
     lost = durable.dispatcher(c, "sh")
     sh = Shell(c)
     sh.options = ["--endpoints", ",".join(n.client for n in sorted(c.nodes, key=lambda n: n is not lost))]
@@ -210,7 +210,7 @@ def test_failover(raft_cluster):
 
 def test_a_stop_reports_the_lost_outcomes(node):
     sh = Shell(node.cluster)
-    sh.ctl("task", "submit", "reports", "x", "--id", "a", "--create")
+    sh.ctl("task", "submit", "reports", "x", "--id", "a")
     sh.ctl("task", "cancel", "reports", "a")
     node.stop()
     assert "1 outcomes of tasks are lost, including those of queue reports" in node.log_text()

@@ -19,7 +19,7 @@ def listed(sh, *options):
 
 
 def fail_task(sh, task_id, data):
-    sh.ctl("task", "submit", "q", "--id", task_id, "--create", data=data)
+    sh.ctl("task", "submit", "q", "--id", task_id, data=data)
     assert "no database" in sh.ctl("task", "result", "q", task_id, status=1)
 
 
@@ -93,7 +93,7 @@ def test_the_input_moves_with_the_queue(raft_cluster, on_disk):
     data = os.urandom(1 << 20)
     if on_disk:
         c.nodes[0].define("q", **durable.DISK)
-    c.nodes[0].ctl("task", "submit", "q", "x", "--create", "--delay", "1h")
+    c.nodes[0].ctl("task", "submit", "q", "x", "--delay", "1h")
     old = durable.dispatcher(c, "q") if on_disk else c.nodes[0]
     sh = Shell(c)
     sh.options = ["--endpoints", c.others(old)[0].client]

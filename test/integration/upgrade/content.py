@@ -5,12 +5,13 @@ check() must accept all recordings, so a check of a new kind of content depends 
 """
 import json
 import pathlib
+import shutil
 import tarfile
 import tempfile
 
 from clients.programs import Program
-from harness import bulk, nats_wire
-from harness.common import KIB, MIB, wait_until
+from harness import build, bulk, nats_wire
+from harness.common import KIB, MIB, run, wait_until
 from harness.members import SmallCluster
 from harness.queue_client import Consumer
 from harness.users import PASSWORD
@@ -25,6 +26,7 @@ HEADERS = {"Nats-Msg-Id": "once", "Colour": "blue"}
 TASKS = {"good": "succeeded", "bad": "failed", "unwanted": "cancelled", "later": "delayed", "next": "waiting"}
 # A checkpoint moves the first of these queues to files of its own, and the second stays in the write-ahead log.
 TASK_QUEUES = ("old-tasks", "new-tasks")
+INIT_HOSTS = ("a=127.0.0.2", "b=127.0.0.3", "c=127.0.0.4")
 
 
 def make_cluster(nodes):
@@ -174,3 +176,11 @@ def record(version):
         with tarfile.open(RECORDED / f"data-{version}.tar.xz", "w:xz") as archive:
             archive.add(node.data, "data")
             archive.add(f"{folder}/backup", "backup")
+
+
+def record_init(version):
+    """Keeps the configurations that `ringpostctl init` writes for a member and for an edge node."""
+    with tempfile.TemporaryDirectory() as folder:
+        run(build.program("ringpostctl"), "init", "--dir", f"{folder}/cluster", *INIT_HOSTS)
+        for role, files in (("member", "hosts/a"), ("edge", "edge")):
+            shutil.copy(f"{folder}/cluster/{files}/ringpost.yml", RECORDED / f"init-{version}-{role}.yml")

@@ -116,11 +116,6 @@ def has_grown(name, old, new):
     return False
 
 
-def is_retired_option(name):
-    retired = re.findall(r"^\tRETIRED\((\w*), (\w+)", (build.ROOT / "lib/node/conf/table.c").read_text(), re.M)
-    return any(re.fullmatch(rf"option (\w+\.)?{section}(s\[\])?\.?{option}(: .*)?", name) for section, option in retired)
-
-
 def fault_of_addition(name, value, recorded):
     """Returns why a new fact is incompatible, or None."""
     version = numbers(recorded["cluster versions"])[1]
@@ -136,8 +131,7 @@ def incompatibilities(recorded, facts):
     """Yields a sentence for each change that would break the recorded release or its users."""
     for name, old in recorded.items():
         if name not in facts:
-            if not is_retired_option(name):
-                yield f"{name} has been removed"
+            yield f"{name} has been removed"
         elif facts[name] != old and not has_grown(name, old, facts[name]):
             yield f"{name} has changed from `{old}` to `{facts[name]}`"
     for name in sorted(facts.keys() - recorded.keys()):

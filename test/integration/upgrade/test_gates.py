@@ -42,7 +42,7 @@ def worker(node, queue):
 
 
 def check_jobs_and_tasks(home, away):
-    home.ctl("task", "submit", "cat", "first", "--id", "a", "--create")
+    home.ctl("task", "submit", "cat", "first", "--id", "a")
     away.wait_dispatcher("cat")
     away.ctl("task", "submit", "cat", LARGE, "--id", "b")
     assert [task["id"] for task in away.ctl_json("task", "list", "cat")["tasks"]] == ["a", "b"]
@@ -83,7 +83,7 @@ def check_transfer(home, away):
     held = {}
     for queue in ("memory", "disk"):
         for value in ("held", "one", "two", LARGE):
-            home.ctl("publish", queue, value, "--create")
+            home.ctl("publish", queue, value)
         consumer = Consumer(queue, ";prefetch=1").start(away)
         held[consumer] = consumer.take()
     durable.wait_state(home.cluster, "disk", "ok")
@@ -113,7 +113,7 @@ def test_mixed_cluster(pair):
 
 
 def publish_across(home, away, queue):
-    home.ctl("publish", queue, "x", "--create")
+    home.ctl("publish", queue, "x")
     away.wait_dispatcher(queue)
     away.ctl("publish", queue, "x")
 

@@ -39,7 +39,6 @@ def test_only_growth_is_compatible():
                  "option c = 2–9 ms", "option c = 1–9 s", "frame FRAME NEW = version 5, number 9"):
         assert not is_compatible(line)
     assert len(list(interfaces.incompatibilities(recorded, {}))) == len(recorded)
-    assert not list(interfaces.incompatibilities({"option ports[].ttl": "1–255"}, {})), "that option is retired"
 
 
 def unpack(version, node, folder):

@@ -148,7 +148,7 @@ class Traffic:
             self.requesters[sender].wait("chunk", name)
         for queue, count in BACKLOGS.items():
             for value in BACKLOG_VALUES:
-                self.cluster.ctl("publish", queue, value, "--create", "-n", count)
+                self.cluster.ctl("publish", queue, value, "-n", count)
         for queue in [*SHARED_QUEUES, "tasks"]:
             self.cluster.ctl("task", "submit", queue, "kept echo", "--id", "kept")
 

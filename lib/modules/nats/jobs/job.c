@@ -155,7 +155,6 @@ static bool execute_command(struct job_session *s, struct rp_span verb, struct r
 		job_session_end(s, "left", "", RP_QUEUE_CLOSE_LEFT);
 		return true;
 	}
-	/* A node of 0.7 ends the session in the same way, because the verb is unknown there. */
 	if (rp_span_equal(verb, SPAN("abort"))) {
 		job_session_end(s, "left", "", RP_QUEUE_CLOSE_CRASHED);
 		return true;

@@ -849,9 +849,6 @@ static bool make_rejoin(const struct rp_nats_conn *conn, struct rp_job_request *
 {
 	struct rp_fields *f = &request->fields;
 
-	if (!job_recovery_is_enabled(conn->nats))
-		return job_fail_with(error, "UNAVAILABLE",
-			"the cluster's version does not allow rejoins; run `ringpostctl upgrade finish`");
 	if (conn->jobs.rejoin_count >= REJOINS_MAX)
 		return job_fail_with(error, "UNAVAILABLE",
 			"the connection has %d unanswered rejoins; try again later", REJOINS_MAX);
@@ -871,7 +868,7 @@ static bool leg_apply(const struct requester *r, const struct leg *leg,
 {
 	const struct rp_nats_conn *conn = r->session.conn;
 
-	if (r->recovers && job_recovery_is_enabled(conn->nats))
+	if (r->recovers)
 		request->fields.meta.mode = RP_JOB_RECOVERABLE;
 	if (leg->kind == LEG_FIRST)
 		return true;

@@ -54,12 +54,6 @@ static inline struct rp_span job_string_read(uint8_t *storage, size_t size, stru
 	return (struct rp_span){storage, length < size ? length : 0};
 }
 
-/** Returns true once every node of the cluster knows tickets and rejoins. */
-static inline bool job_recovery_is_enabled(const struct rp_nats *nats)
-{
-	return rp_catalog_has_version(nats->definitions.catalog, RP_RECOVERY_VERSION);
-}
-
 /** Returns true if the command `open` lists an ability. */
 bool job_open_has_ability(const struct job_open *open, const char *ability);
 

@@ -1663,9 +1663,6 @@ static int execute_ticket(struct worker *w, uint64_t id, struct rp_span secret)
 
 	if (!w->recovers || rp_uuid_parse(secret.data, secret.length, ticket.secret) != 0)
 		return -EINVAL;
-	/* An older node would take the ticket for a chunk. */
-	if (!job_recovery_is_enabled(nats))
-		return 0;
 	job_chunks_flush(nats);
 	memcpy(ticket.worker, w->subscriber.uuid, RP_UUID_BYTES);
 	response = rp_ticket_response(id, &ticket, batch);

@@ -58,7 +58,10 @@ void control_catalog_follow_version(struct control_catalog *c);
  */
 struct rp_queue_policy control_queue_policy(const struct control_catalog *c, struct rp_span queue);
 
-/** Returns true if a queue has or inherits a durability other than memory, or has gone to disk by itself. */
+/**
+ * Returns true if a queue has or inherits a durability other than memory, or has gone to disk by
+ * itself.
+ */
 bool control_queue_is_durable(const struct control_catalog *c, struct rp_span queue);
 
 /**

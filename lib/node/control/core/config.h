@@ -125,10 +125,14 @@ struct rp_control_data *rp_control_data_open(const struct rp_conf *conf,
 	uint8_t node[RP_UUID_BYTES], uint8_t cluster[RP_UUID_BYTES], char *error,
 	size_t error_size);
 
-/**
- * Returns true if the directory has no identity yet, so that rp_control_data_wait() must follow.
- */
+/** Returns true if the directory has no identity yet. */
 bool rp_control_data_is_new(const struct rp_control_data *data);
+
+/**
+ * Returns true if rp_control_data_wait() must follow, because the directory is new, or is older
+ * than any cluster that this release can join.
+ */
+bool rp_control_data_must_wait(const struct rp_control_data *data, const struct rp_conf *conf);
 
 /** The arguments of rp_control_data_wait(). */
 struct rp_control_wait {
@@ -139,12 +143,13 @@ struct rp_control_wait {
 };
 
 /**
- * Blocks until a new node may found or join a cluster, and gives the directory its identity. The
+ * Blocks until a new node may found or join a cluster, and gives the directory its identity. A node
+ * with old data blocks until a majority of its cluster runs a release that can be its peer. The
  * node's listeners report the reason for the wait. Call this function before rp_control_create().
  *
  * @param node,cluster Receive the UUIDs.
  * @return 0, or with a message in `error`: -EINTR if a signal has stopped the node, -EADDRNOTAVAIL
- *   if a listener cannot be opened, or -EINVAL.
+ *   if a listener cannot be opened, -EPROTO if a member runs an older version, or -EINVAL.
  */
 int rp_control_data_wait(struct rp_control_data *data, const struct rp_conf *conf,
 	const struct rp_control_wait *options, uint8_t node[RP_UUID_BYTES],

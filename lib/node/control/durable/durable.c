@@ -400,8 +400,8 @@ bool control_durable_find_record(
 	if (!d->is_running || !rp_queue_name_is_valid(name))
 		return false;
 	rp_span_write(key + KEY_PREFIX_BYTES, name);
-	if (!rp_kv_record_get(
-		    d->env->raft->kv, (struct rp_span){key, KEY_PREFIX_BYTES + name.length}, &stored))
+	if (!rp_kv_record_get(d->env->raft->kv,
+		    (struct rp_span){key, KEY_PREFIX_BYTES + name.length}, &stored))
 		return false;
 	return !stored.deleted && rp_durable_record_read(stored.value, record);
 }

@@ -21,7 +21,7 @@
 /* The name under which /readyz, `status` and `doctor` report the wait. */
 #define LOBBY_CONDITION "waiting_to_join"
 #define LOBBY_PUBLIC_REASON \
-	"this node is new, and belongs to no cluster yet; for the reason, read the node's log or run `ringpostctl doctor` at its admin_socket"
+	"this node waits for its peers; for the reason, read the node's log or run `ringpostctl doctor` at its admin_socket"
 #define LOBBY_ADMIN "/ringpost.v1.Admin/"
 
 struct lobby_method {
@@ -89,7 +89,7 @@ static void lobby_on_health(struct rp_http_request *request, void *ctx)
 {
 	lobby_reply_text(request, 503,
 		"{\"health\":\"false\",\"reason\":\"RAFT NO LEADER\",\"degraded\":{\"" LOBBY_CONDITION
-		"\":\"this node is new, and belongs to no cluster yet\"}}");
+		"\":\"this node waits for its peers\"}}");
 }
 
 /* ---- the calls ---- */

@@ -94,28 +94,20 @@ static bool refuse_early_cluster(struct rp_control_data *d, const struct rp_conf
 	return false;
 }
 
-/* Refuses data whose cluster version is outside this release's range. The version 0 is unknown. */
+/* Refuses data that this release cannot read. The version 0 is unknown. */
 static bool version_check(
 	struct rp_control_data *d, const struct rp_conf *conf, uint8_t version, char *error)
 {
 	if (version != 0 && version < RP_CLUSTER_VERSION_FIRST)
 		return refuse_early_cluster(d, conf, error);
-	if (version > RP_CLUSTER_VERSION_MAX)
-		snprintf(error, RP_STORAGE_ERROR_BYTES,
-			"data_dir %s: release " RP_VERSION
-			" is too old for the cluster version " RP_CLUSTER_VERSION_FORMAT
-			"; install release " RP_CLUSTER_VERSION_FORMAT
-			" on this node, and keep the directory, which is intact",
-			conf->data_dir, version, version);
-	else if (version != 0 && version < RP_CLUSTER_VERSION_MIN)
-		snprintf(error, RP_STORAGE_ERROR_BYTES,
-			"data_dir %s: release " RP_VERSION
-			" is too new for the cluster version " RP_CLUSTER_VERSION_FORMAT
-			"; first upgrade all nodes to release " RP_CLUSTER_VERSION_FORMAT
-			", and run `ringpostctl upgrade finish`",
-			conf->data_dir, version, version + 1u);
-	else
+	if (version <= RP_CLUSTER_VERSION_MAX)
 		return true;
+	snprintf(error, RP_STORAGE_ERROR_BYTES,
+		"data_dir %s: release " RP_VERSION
+		" is too old for the cluster version " RP_CLUSTER_VERSION_FORMAT
+		"; install release " RP_CLUSTER_VERSION_FORMAT
+		" on this node, and keep the directory, which is intact",
+		conf->data_dir, version, version);
 	d->has_wrong_version = true;
 	return false;
 }
@@ -210,19 +202,15 @@ static bool new_directory_init(
 	       rp_storage_load(d->storage, &d->stored, error);
 }
 
-static void join_prepare(
-	struct rp_join *j, const struct rp_control_data *d, const struct rp_conf *conf)
+static void join_prepare(struct rp_join *j, const struct rp_storage_identity *identity,
+	const struct rp_conf_members *m, const struct rp_conf *conf)
 {
-	const struct rp_conf_members *m = &d->members;
-
-	memcpy(j->self.cluster, d->as_founder.cluster, RP_UUID_BYTES);
+	memcpy(j->self.cluster, identity->cluster, RP_UUID_BYTES);
 	j->self.is_edge = conf->edge;
-	j->self.founder = conf->edge ? random_number() | 1 : rp_conf_uuid_id(d->as_founder.node);
+	j->self.founder = conf->edge ? random_number() | 1 : rp_conf_uuid_id(identity->node);
 	j->self.token = raft_join_token(conf);
 	strcpy(j->self.name, m->at[m->own].name);
 	strcpy(j->self.urls, m->at[m->own].urls);
-	j->may_found = may_found(d, conf);
-	j->has_snapshot = d->import.length > 0;
 	for (unsigned i = 0; i < m->count; i++)
 		if (i != m->own)
 			j->peers[j->peer_count++].name =
@@ -376,20 +364,28 @@ struct rp_raft *raft_data_member_create(struct rp_control_data *d, const struct 
 	return raft;
 }
 
+/* Creates a member that never runs, and so changes nothing. Returns NULL with an error. */
+static struct rp_raft *member_inspect(
+	struct rp_control_data *d, const struct rp_conf *conf, char *error)
+{
+	static const struct rp_raft_ops no_ops;
+	struct rp_raft_config config = {.client_urls = "",
+		.ops = &no_ops,
+		.node = rp_conf_uuid_id(rp_storage_identity(d->storage)->node)};
+
+	return raft_data_member_create(d, conf, &config, rp_loop_clock_ns(), error);
+}
+
 /* Runs the steps of a start that neither write a file nor contact another member. */
 static bool directory_check(struct rp_control_data *d, const struct rp_conf *conf, char *error)
 {
-	static const struct rp_raft_ops no_ops;
-	const struct rp_storage_identity *known = rp_storage_identity(d->storage);
-	struct rp_raft_config config = {.client_urls = "", .ops = &no_ops};
 	struct rp_raft *raft;
 
-	if (!known)
+	if (rp_control_data_is_new(d))
 		return new_directory_prepare(d, conf, error);
 	if (!directory_load(d, conf, error))
 		return false;
-	config.node = rp_conf_uuid_id(known->node);
-	raft = raft_data_member_create(d, conf, &config, rp_loop_clock_ns(), error);
+	raft = member_inspect(d, conf, error);
 	if (!raft)
 		return false;
 	rp_raft_destroy(raft);
@@ -428,19 +424,84 @@ bool rp_control_data_is_new(const struct rp_control_data *d)
 	return rp_storage_identity(d->storage) == NULL;
 }
 
+bool rp_control_data_must_wait(const struct rp_control_data *d, const struct rp_conf *conf)
+{
+	uint8_t version = rp_raft_stored_version(&d->stored);
+
+	if (rp_control_data_is_new(d))
+		return true;
+	return version != 0 && version < RP_CLUSTER_VERSION_MIN && !conf->force_new_cluster;
+}
+
+/* Lists the node and the other voters as the data has them, since initial_cluster may be stale. */
+static void voters_list(const struct rp_raft_machine *m, uint64_t self, struct rp_conf_members *out)
+{
+	for (const struct rp_raft_member *x = m->members; x < m->members + m->member_count; x++) {
+		if (x->id == self || x->learner || out->count == RP_ARRAY_SIZE(out->at))
+			continue;
+		snprintf(out->at[out->count].name, sizeof(out->at[0].name), "%s", x->name);
+		snprintf(out->at[out->count].urls, sizeof(out->at[0].urls), "%s", x->peer_urls);
+		out->count++;
+	}
+}
+
+/*
+ * Waits until the peers show that the whole cluster is being upgraded, before old data takes the
+ * version RP_CLUSTER_VERSION_MIN. The result is that of rp_control_data_wait().
+ */
+static int old_directory_wait(struct rp_control_data *d, const struct rp_conf *conf,
+	const struct rp_control_wait *options, char *error)
+{
+	const struct rp_storage_identity *identity = rp_storage_identity(d->storage);
+	struct rp_conf_members voters = {.count = 1, .at = {d->members.at[d->members.own]}};
+	struct rp_raft *raft = member_inspect(d, conf, error);
+	struct rp_join join = {.has_old_data = true};
+	struct rp_join_decision decision;
+	int rc;
+
+	if (!raft)
+		return d->has_wrong_version ? -EPROTO : -EINVAL;
+	voters_list(rp_raft_machine(raft), rp_conf_uuid_id(identity->node), &voters);
+	rp_raft_destroy(raft);
+	if (voters.count == 1)
+		return 0;
+	join_prepare(&join, identity, &voters, conf);
+	rc = raft_wait(conf, &voters, options, &join, &decision, error);
+	if (rc != 0 || decision.action == RP_JOIN_RESUME)
+		return rc;
+	snprintf(error, RP_STORAGE_ERROR_BYTES,
+		"data_dir %s: release " RP_VERSION
+		" cannot join the running member %.64s at the cluster version " RP_CLUSTER_VERSION_FORMAT
+		", and the directory is unchanged; stop all nodes and upgrade them at once, or first bring the cluster to version " RP_CLUSTER_VERSION_FORMAT
+		", one release at a time, each with `ringpostctl upgrade finish`",
+		conf->data_dir, decision.refuser, rp_raft_stored_version(&d->stored),
+		RP_CLUSTER_VERSION_MIN);
+	return -EPROTO;
+}
+
+static int new_directory_wait(struct rp_control_data *d, const struct rp_conf *conf,
+	const struct rp_control_wait *options, char *error)
+{
+	struct rp_join join = {
+		.may_found = may_found(d, conf), .has_snapshot = d->import.length > 0};
+	struct rp_join_decision decision;
+	int rc;
+
+	join_prepare(&join, &d->as_founder, &d->members, conf);
+	rc = raft_wait(conf, &d->members, options, &join, &decision, error);
+	if (rc != 0)
+		return rc;
+	return new_directory_settle(d, conf, &decision, error) ? 0 : -EINVAL;
+}
+
 int rp_control_data_wait(struct rp_control_data *d, const struct rp_conf *conf,
 	const struct rp_control_wait *options, uint8_t node[RP_UUID_BYTES],
 	uint8_t cluster[RP_UUID_BYTES], char *error, size_t error_size)
 {
 	char text[RP_STORAGE_ERROR_BYTES];
-	struct rp_join_decision decision;
-	struct rp_join join = {0};
-	int rc;
+	int rc = rp_control_data_is_new(d) ? new_directory_wait(d, conf, options, text)
+					   : old_directory_wait(d, conf, options, text);
 
-	join_prepare(&join, d, conf);
-	rc = raft_wait(conf, &d->members, options, &join, &decision, text);
-	if (rc == 0)
-		rc = new_directory_settle(d, conf, &decision, text) ? 0 : -EINVAL;
 	if (rc == 0)
 		identity_copy(d, node, cluster);
 	else
