@@ -249,7 +249,6 @@ void load_memory_state(struct durable_queue *dq)
 	leader->next_key_id = q->next_id;
 	/* The state's log becomes the copy's log, and counts as borrowed from now on. */
 	backlog_give_log(s, dq->copy->logs[SPACE_MESSAGES]);
-	s->backlog.log.pager = dq->copy->logs[SPACE_MESSAGES]->pager;
 	dq->copy->logs[SPACE_MESSAGES] = &s->backlog.log;
 	if (dq->record.count == 0)
 		transient_adopt(dq);

@@ -1889,6 +1889,7 @@ void backlog_give_log(struct state *s, struct log *lender)
 	/* The lender has no message that could refer to an earlier state. */
 	log_forget_owner(lender);
 	s->backlog.lender = lender;
+	s->backlog.log.pager = lender->pager;
 }
 
 bool backlog_visit_entries(struct state *s, uint64_t *id, void (*visit)(struct entry *e))

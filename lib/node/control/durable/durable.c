@@ -15,8 +15,6 @@
 #include <node/control/durable/durable_priv.h>
 #include <node/metrics/metrics.h>
 
-#define KEY_PREFIX_BYTES (sizeof(RP_DURABLE_KEY_PREFIX) - 1)
-
 #define SCRUB_NS (30 * RP_NS_PER_S)
 /* A write that takes this long makes the disk count as slow for SLOW_MEMORY_NS. */
 #define SLOW_WRITE_NS RP_NS_PER_S
@@ -389,19 +387,4 @@ void control_durable_metrics(struct control_durable *d, struct rp_metrics *m)
 	RP_DURABLE_GAUGES(X)
 #undef X
 	rp_metrics_add(m, RP_METRIC_durable_moves, "", d->raft_adapter.placement.moves_started);
-}
-
-bool control_durable_find_record(
-	const struct control_durable *d, struct rp_span name, struct rp_durable_record *record)
-{
-	uint8_t key[KEY_PREFIX_BYTES + RP_NAME_BYTES_MAX] = RP_DURABLE_KEY_PREFIX;
-	struct rp_kv_record stored;
-
-	if (!d->is_running || !rp_queue_name_is_valid(name))
-		return false;
-	rp_span_write(key + KEY_PREFIX_BYTES, name);
-	if (!rp_kv_record_get(d->env->raft->kv,
-		    (struct rp_span){key, KEY_PREFIX_BYTES + name.length}, &stored))
-		return false;
-	return !stored.deleted && rp_durable_record_read(stored.value, record);
 }

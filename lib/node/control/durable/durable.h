@@ -61,9 +61,5 @@ void control_durable_check_stopped(struct control_durable *d, struct rp_stop_che
  */
 struct rp_raft_adapter *control_durable_raft_adapter(struct control_durable *d);
 
-/** Reads the record of a durable queue from the Raft store. Returns false if the queue has none. */
-bool control_durable_find_record(
-	const struct control_durable *d, struct rp_span name, struct rp_durable_record *record);
-
 /** Returns the latest statistics of the shards and of the disk. */
 const struct control_durable_report *control_durable_report(const struct control_durable *d);

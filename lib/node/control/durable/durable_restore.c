@@ -11,6 +11,7 @@
 
 #include <base/util/rand.h>
 #include <node/admin/method.h>
+#include <node/control/catalog/catalog.h>
 #include <node/control/durable/durable_priv.h>
 
 /* Keeps the random version of a record above 1. The version 0 means that no record exists. */
@@ -132,6 +133,7 @@ static bool place(struct control_durable *d, struct rp_span name, struct rp_dura
 
 static void on_place(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
+	const struct control_durable *d = ctx;
 	Ringpost__V1__PlaceRequest *q = ringpost__v1__place_request__unpack(NULL, length, data);
 	Ringpost__V1__PlaceReply r = RINGPOST__V1__PLACE_REPLY__INIT;
 	uint64_t present[RP_DURABLE_COPIES_MAX];
@@ -143,7 +145,7 @@ static void on_place(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	name = (struct rp_span){q->queue.data, q->queue.len};
 	r.placed = true;
 	r.nodes = present;
-	if (control_durable_find_record(ctx, name, &record)) {
+	if (control_queue_find_record(d->env, name, &record)) {
 		for (; r.n_nodes < record.count; r.n_nodes++)
 			present[r.n_nodes] = record.copy_set[r.n_nodes].node;
 		if (q->n_nodes > 0)
