@@ -45,7 +45,7 @@ EDITS = [
 
     # The new frame precedes every other frame of the queues.
     ("lib/queue/frames.def", r"#undef COMMAND", f'FRAME(NEXT, 250, {NEXT}, none, none, none, 0, "Has no effect.")\n'),
-    ("lib/queue/queue.c", r"case FRAME_DURABLE:", "case FRAME_NEXT: return true;\n"),
+    ("lib/queue/receive.c", r"case FRAME_DURABLE:", "case FRAME_NEXT: return true;\n"),
     ("lib/queue/base/directory.c", r"out = qs->ops->send\(qs->ctx, node, hash, total\)", """
         if (type == FRAME_NEXT)
             NEXT_USED("frame");

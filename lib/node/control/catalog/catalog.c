@@ -99,7 +99,8 @@ bool control_queue_find_record(
 	if (!env->raft->kv || !rp_queue_name_is_valid(queue))
 		return false;
 	rp_span_write(key + prefix_bytes, queue);
-	if (!rp_kv_record_get(env->raft->kv, (struct rp_span){key, prefix_bytes + queue.length}, &stored))
+	if (!rp_kv_record_get(
+		    env->raft->kv, (struct rp_span){key, prefix_bytes + queue.length}, &stored))
 		return false;
 	return !stored.deleted && rp_durable_record_read(stored.value, record);
 }
