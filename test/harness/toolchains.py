@@ -138,6 +138,14 @@ def go_build(source, *arguments, name=None, **options):
     return str(program)
 
 
+def go_tool(program, source, *arguments):
+    """Downloads the modules of the folder `source`, and runs a program that uses Go there. Returns the result, whatever the status."""
+    go(source, "list")
+    go_root = run(GO, "env", "GOROOT").stdout.strip()
+    return run(program, *arguments, cwd=build.ROOT / source, timeout=BUILD_S, status=None,
+               env=_go_environment(PATH=f"{go_root}/bin:{os.environ['PATH']}"))
+
+
 def unoptimized(pattern):
     """Returns the flag with which Go compiles the packages of an import path pattern in about half the time."""
     return f"-gcflags={pattern}=-N -l -dwarf=false"
