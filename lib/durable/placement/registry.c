@@ -224,3 +224,17 @@ void rp_durable_registry_propose(struct rp_durable_registry *registry,
 
 	rp_durable_registry_write(registry, &op, done);
 }
+
+bool rp_durable_record_find(
+	const struct rp_kv *kv, struct rp_span queue, struct rp_durable_record *record)
+{
+	uint8_t key[PREFIX_BYTES + RP_NAME_BYTES_MAX] = RP_DURABLE_KEY_PREFIX;
+	struct rp_kv_record stored;
+
+	if (!rp_queue_name_is_valid(queue))
+		return false;
+	rp_span_write(key + PREFIX_BYTES, queue);
+	if (!rp_kv_record_get(kv, (struct rp_span){key, PREFIX_BYTES + queue.length}, &stored))
+		return false;
+	return !stored.deleted && rp_durable_record_read(stored.value, record);
+}

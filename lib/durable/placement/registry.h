@@ -100,3 +100,7 @@ void rp_durable_registry_write(struct rp_durable_registry *registry,
  */
 void rp_durable_registry_propose(struct rp_durable_registry *registry,
 	const struct rp_durable_mail *swap, rp_raft_done_fn done);
+
+/** Reads the record of a queue from a member's store. Returns false if the queue has none. */
+bool rp_durable_record_find(
+	const struct rp_kv *kv, struct rp_span queue, struct rp_durable_record *record);

@@ -7,7 +7,6 @@
 #include <api/peer/service.h>
 #include <base/util/log.h>
 #include <dataplane/shard/shard.h>
-#include <durable/durable.h>
 #include <durable/placement/registry.h>
 #include <node/conf/policies.h>
 #include <node/control/catalog/catalog.h>
@@ -89,29 +88,13 @@ struct rp_queue_policy control_queue_policy(const struct control_catalog *c, str
 	return settings.policy;
 }
 
-bool control_queue_find_record(
-	const struct control_env *env, struct rp_span queue, struct rp_durable_record *record)
-{
-	const size_t prefix_bytes = strlen(RP_DURABLE_KEY_PREFIX);
-	uint8_t key[sizeof(RP_DURABLE_KEY_PREFIX) + RP_NAME_BYTES_MAX] = RP_DURABLE_KEY_PREFIX;
-	struct rp_kv_record stored;
-
-	if (!env->raft->kv || !rp_queue_name_is_valid(queue))
-		return false;
-	rp_span_write(key + prefix_bytes, queue);
-	if (!rp_kv_record_get(
-		    env->raft->kv, (struct rp_span){key, prefix_bytes + queue.length}, &stored))
-		return false;
-	return !stored.deleted && rp_durable_record_read(stored.value, record);
-}
-
 bool control_queue_is_durable(const struct control_catalog *c, struct rp_span queue)
 {
 	struct rp_queue_policy policy = control_queue_policy(c, queue);
 	struct rp_durable_record record;
 
 	if (rp_queue_policy_is_automatic(&policy))
-		return control_queue_find_record(c->env, queue, &record);
+		return c->env->raft->kv && rp_durable_record_find(c->env->raft->kv, queue, &record);
 	return policy.durability != RP_QUEUE_MEMORY;
 }
 

@@ -58,12 +58,6 @@ void control_catalog_follow_version(struct control_catalog *c);
  */
 struct rp_queue_policy control_queue_policy(const struct control_catalog *c, struct rp_span queue);
 
-struct rp_durable_record;
-
-/** Reads the record of a durable queue from the Raft store. Returns false if the queue has none. */
-bool control_queue_find_record(
-	const struct control_env *env, struct rp_span queue, struct rp_durable_record *record);
-
 /**
  * Returns true if a queue has or inherits a durability other than memory, or has gone to disk by
  * itself.

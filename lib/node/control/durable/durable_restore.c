@@ -11,7 +11,6 @@
 
 #include <base/util/rand.h>
 #include <node/admin/method.h>
-#include <node/control/catalog/catalog.h>
 #include <node/control/durable/durable_priv.h>
 
 /* Keeps the random version of a record above 1. The version 0 means that no record exists. */
@@ -145,7 +144,7 @@ static void on_place(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	name = (struct rp_span){q->queue.data, q->queue.len};
 	r.placed = true;
 	r.nodes = present;
-	if (control_queue_find_record(d->env, name, &record)) {
+	if (d->is_running && rp_durable_record_find(d->env->raft->kv, name, &record)) {
 		for (; r.n_nodes < record.count; r.n_nodes++)
 			present[r.n_nodes] = record.copy_set[r.n_nodes].node;
 		if (q->n_nodes > 0)
