@@ -263,6 +263,37 @@ uint64_t kv_tree_count_live(const struct kv_tree *t, const struct kv_selector *s
 	return high > low ? high - low : 0;
 }
 
+/* Takes the later changes in the subtree of `k` out of `count`, while `work` lasts. */
+static bool subtree_rewind_count(const struct rp_kv_key *k, const struct kv_selector *s,
+	int64_t revision, int64_t *count, int64_t *work)
+{
+	for (; k && k->changed_below > revision; k = kv_key_of(k->node.right)) {
+		*work -= KV_COMPARED_FREE + kv_compare_cost(k->length);
+		if (*work < 0)
+			return false;
+		if (kv_bytes_compare(k->bytes, k->length, s->start.data, s->start.length) < 0)
+			continue;
+		if (!subtree_rewind_count(kv_key_of(k->node.left), s, revision, count, work))
+			return false;
+		if (!kv_selector_below_end(s, k))
+			break;
+		if (k->changed > revision)
+			*count += (kv_key_at(k, revision) != NULL) - k->live;
+	}
+	return true;
+}
+
+bool kv_index_count_at(
+	const struct rp_kv *kv, const struct kv_selector *s, int64_t revision, int64_t *count)
+{
+	int64_t found = (int64_t)kv_tree_count_live(&kv->index, s), work = KV_CONFINED_COMPARED;
+
+	if (!subtree_rewind_count(kv_key_of(kv->index.root), s, revision, &found, &work))
+		return false;
+	*count = found;
+	return true;
+}
+
 /* Appends a key's changes to `out`. Returns false if the list would be longer than `max`. */
 static bool key_changes(
 	const struct rp_kv_key *k, int64_t from, uint32_t max, struct kv_changes *out)

@@ -262,6 +262,15 @@ struct rp_kv_key *kv_tree_lower(const struct kv_tree *t, struct rp_span key, boo
 /** Counts the selected live keys in logarithmic time, from the subtree counts. */
 uint64_t kv_tree_count_live(const struct kv_tree *t, const struct kv_selector *s);
 
+/**
+ * Counts the selected keys that were live at a past revision. The function corrects the present
+ * count by the keys that have changed since, and so does not visit the others.
+ *
+ * @return False if so many keys have changed that only a scan in slices may count them.
+ */
+bool kv_index_count_at(
+	const struct rp_kv *kv, const struct kv_selector *s, int64_t revision, int64_t *count);
+
 /** The result of kv_index_changes(). */
 struct kv_changes {
 	uint32_t count;

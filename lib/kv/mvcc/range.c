@@ -315,10 +315,13 @@ enum rp_kv_error kv_range_at(struct rp_kv *kv, const struct rp_kv_range *r, int6
 	read = read_new(r, out);
 	/* Node records have no history, so every revision reads the current records. */
 	kv_scan_init(&read->scan, kv, tree, KV_SCAN_RANGE, &s, nodes ? INT64_MAX : revision);
-	/* The subtree counts give the total of the current revision. A past one needs the scan. */
+	/* The subtree counts give the total of the current revision. */
 	read->counted = revision == current || nodes;
 	if (read->counted)
 		out->count = (int64_t)kv_tree_count_live(tree, &s);
+	/* A txn counts by the scan, because every release must charge its budget alike. */
+	else if (mode == KV_RANGE_LATER && !s.single)
+		read->counted = kv_index_count_at(kv, &s, revision, &out->count);
 	if (mode == KV_RANGE_LATER && !nodes && !s.single) {
 		kv_scan_keep(&read->scan);
 	} else if (mode == KV_RANGE_SORT_LATER && range_sorts(r)) {

@@ -166,7 +166,7 @@ static void test_abandon(void **state)
 {
 	for (int round = 0; round < ROUNDS; round++) {
 		struct rp_kv *kv = filled();
-		struct rp_kv_range r = {.key = S("k"), .end = S_from(), .count_only = true};
+		struct rp_kv_range r = {.key = S("k"), .end = S_from()};
 		struct rp_kv_result result;
 		int64_t work;
 
@@ -181,12 +181,49 @@ static void test_abandon(void **state)
 	}
 }
 
+/*
+ * Returns the slices that the first page of `count` keys takes, after some keys have been deleted.
+ */
+static unsigned slices_of_page(unsigned count, unsigned deleted)
+{
+	struct rp_kv_range r = {.key = S("k"), .end = S("l"), .limit = 10};
+	struct rp_kv *kv = kv_new();
+	struct rp_kv_result result;
+	unsigned slices = 1;
+	char key[16];
+
+	for (unsigned i = 0; i < count; i++) {
+		snprintf(key, sizeof(key), "k%06u", i);
+		kv_put(kv, key, "v");
+	}
+	r.revision = rp_kv_revision(kv);
+	snprintf(key, sizeof(key), "k%06u", deleted);
+	kv_delete(kv, "k", key);
+	kv_put(kv, "kept-out", "v");
+	rp_kv_range_begin(kv, &r, 1 << 20, &result);
+	while (!rp_kv_result_step(&result, &(int64_t){100 * RP_COST_ITEM}))
+		slices++;
+	assert_int_equal(result.txn.ops[0].range.count, count);
+	assert_int_equal(result.txn.ops[0].range.item_count, r.limit);
+	rp_kv_result_clear(&result);
+	rp_kv_destroy(kv);
+	return slices;
+}
+
+static void test_page_at_a_past_revision_does_not_count_the_rest(void **state)
+{
+	assert_int_equal(slices_of_page(20000, 100), slices_of_page(200, 100));
+	/* So many changes are counted in slices again. */
+	assert_true(slices_of_page(40000, 40000) > slices_of_page(200, 100));
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(test_range),
 		cmocka_unit_test(test_hash_and_dump),
 		cmocka_unit_test(test_abandon),
+		cmocka_unit_test(test_page_at_a_past_revision_does_not_count_the_rest),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
