@@ -133,6 +133,26 @@ def test_the_sink_follows_a_switchover_and_skips_the_standby(pg, enter, start):
     assert standby.query("select count(*) from orders") == "3"
 
 
+def test_the_sink_leaves_a_pooler_whose_server_is_gone(pg, enter, start):
+    standby = enter(Postgres(primary=pg))
+    ports = ",".join(str(enter(PgBouncer(server)).port) for server in (standby, pg))
+    node = start_node(start, f"host=127.0.0.1,127.0.0.1 port={ports} user=postgres connect_timeout=2")
+    write(node, standby, 1)
+    pg.kill(signal.SIGQUIT)
+    standby.query("select pg_promote()")
+    put(node, "orders", [(2, '{"id": 2}')])
+    # A statement may take a minute, but the pooler has begun none.
+    wait_query(standby, "select count(*) from orders", 2, seconds=50)
+
+
+def test_a_slow_statement_outlasts_the_time_of_a_connection_attempt(pg, start):
+    pg.query("create function pause() returns trigger language plpgsql as 'begin perform pg_sleep(4); return new; end';"
+             "create trigger pause before insert on orders for each row execute function pause()")
+    node = start_node(start, f"{pg.url} connect_timeout=2")
+    put(node, "orders", [(1, json.dumps({"id": 1, "text": "x" * 900_000}))])
+    wait_query(pg, "select count(*) from orders", 1)
+
+
 @pytest.mark.long
 def test_the_sink_leaves_a_primary_whose_packets_vanish(netns, pg, enter, start):
     standby = enter(Postgres(primary=pg))

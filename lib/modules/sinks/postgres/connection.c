@@ -30,6 +30,7 @@
 #define RESPONSE_TIMEOUT_NS (60 * RP_NS_PER_S)
 
 static void connect_next(struct pg_entry *e);
+static void on_readable(struct pg_entry *e);
 
 static void watch(struct pg_entry *e, uint32_t events)
 {
@@ -133,6 +134,11 @@ static void on_watchdog(void *ctx)
 	struct pg_entry *e = ctx;
 	char why[PG_ERROR_SIZE];
 
+	/* libpq also reads while it sends, so a response can have come without an event. */
+	if (e->state == PG_WRITING && !PQisBusy(e->conn)) {
+		on_readable(e);
+		return;
+	}
 	snprintf(why, sizeof(why), "the server at %s, port %s, has not responded in time",
 		PQhost(e->conn), PQport(e->conn));
 	connection_failed(e, why);
@@ -140,15 +146,23 @@ static void on_watchdog(void *ctx)
 
 /* ---- Transactions ---- */
 
-/* Enters `state` to wait for a command's results. `sent` is the result of the PQsend call. */
+/*
+ * Enters `state` to wait for a command's results. `sent` is the result of the PQsend call.
+ *
+ * A pooler keeps its clients waiting while its server is gone. The first response of the eviction
+ * and of a transaction, which needs no work, therefore gets only the time of a connection attempt.
+ */
 static void command_begin(struct pg_entry *e, enum pg_state state, int sent)
 {
+	bool needs_session = state == PG_EVICTING || state == PG_WRITING;
+
 	e->state = state;
 	if (!sent) {
 		libpq_failed(e);
 		return;
 	}
-	rp_loop_timer_in(e->p->loop, &e->watchdog, RESPONSE_TIMEOUT_NS);
+	rp_loop_timer_in(e->p->loop, &e->watchdog,
+		needs_session ? pg_hosts_timeout_ns(e->hosts) : RESPONSE_TIMEOUT_NS);
 	watch(e, PQflush(e->conn) == 1 ? EPOLLIN | EPOLLOUT : EPOLLIN);
 }
 
@@ -302,9 +316,6 @@ static void connected(struct pg_entry *e)
 	sql = pg_txn_eviction(e);
 	command_begin(e, PG_EVICTING, PQsendQuery(e->conn, sql));
 	free(sql);
-	/* A pooler accepts connections although its server is gone. */
-	if (e->state == PG_EVICTING && pg_hosts_has_next(e->hosts))
-		rp_loop_timer_in(e->p->loop, &e->watchdog, pg_hosts_timeout_ns(e->hosts));
 }
 
 static void connect_step(struct pg_entry *e)

@@ -36,5 +36,5 @@ bool pg_hosts_has_next(const struct pg_hosts *hosts);
 /** Starts a connection to the next address, which must exist. The caller owns the result. */
 struct pg_conn *pg_hosts_connect(struct pg_hosts *hosts);
 
-/** Returns the time that one address may take to accept a connection. */
+/** Returns the time that one address may take to accept a connection, or to begin a transaction. */
 uint64_t pg_hosts_timeout_ns(const struct pg_hosts *hosts);

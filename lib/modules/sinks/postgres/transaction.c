@@ -85,6 +85,8 @@ static void pipeline_open(struct pipeline *p)
 
 	p->has_failed = !PQenterPipelineMode(p->e->conn);
 	pipeline_query(p, "begin");
+	/* The server would otherwise show no sign of life until the end of the pipeline. */
+	p->has_failed |= !PQsendFlushRequest(p->e->conn);
 	pipeline_query(p, setup);
 	free(setup);
 }
