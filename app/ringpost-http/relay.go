@@ -3,7 +3,7 @@
 // This file relays one job or task to the HTTP server, and streams or stores the response.
 //
 // A job is rejected, and so goes to another worker, only before it has a connection. From then on the request may have
-// reached the server, and every failure ends the job. ringpost.WithAtMostOnce extends that rule to a crash of this process.
+// reached the server, and every failure ends the job. So does a crash of this process, unless the job is idempotent.
 //
 // A task runs at least once instead. Any complete response is its result, and the queue retries a task that has got none.
 //

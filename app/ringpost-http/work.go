@@ -137,7 +137,7 @@ func (c *workCommand) run(ctx context.Context) error {
 	r := &relay{queue: c.queue, name: c.name, client: client, server: c.server, health: health, sheds: c.sheds, abortOnClose: c.abortOnClose}
 	defer r.attempts.Wait()
 	return client.Work(ctx, c.queue, r.handle,
-		ringpost.WithSlotsFrom(&health.slots), ringpost.WithName(c.name), ringpost.WithAtMostOnce())
+		ringpost.WithSlotsFrom(&health.slots), ringpost.WithName(c.name))
 }
 
 // unlessStopped drops the error of a start that a signal has interrupted.

@@ -234,6 +234,8 @@ static int option_store(struct options *o, const struct entry *e, char *value)
 		{"--local", &o->local},
 		{"--wait", &o->wait},
 		{"--fail-fast", &o->fail_fast},
+		{"--idempotent", &o->idempotent},
+		{"--no-at-most-once", &o->reruns_jobs},
 		{"--need", NULL, &o->need},
 		{"--capabilities", NULL, &o->capabilities},
 		{"--name", NULL, &o->worker_name},

@@ -47,7 +47,7 @@ struct options {
 	char *task_id, *task_state;
 	uint32_t attempts;
 	uint64_t keep_ns;
-	bool wait, fail_fast;
+	bool wait, fail_fast, idempotent, reruns_jobs;
 	char *need, *capabilities;
 	char *directory; /**< --dir */
 	char *from_file; /**< --from */

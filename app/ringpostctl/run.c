@@ -78,6 +78,8 @@ static int envelope_fill(json_t *envelope, const struct options *o)
 		json_object_set_new(envelope, "wait", json_true());
 	if (o->fail_fast)
 		json_object_set_new(envelope, "fail_fast", json_true());
+	if (o->idempotent)
+		json_object_set_new(envelope, "idempotent", json_true());
 	return 0;
 }
 

@@ -10,20 +10,29 @@
 /** A put that has no response after this time is repeated. */
 #define PUT_TIMEOUT_NS (5 * RP_NS_PER_S)
 
-static void settings_write(const struct slot_report *r, uint32_t slots, uint32_t busy)
+static void settings_write_at(
+	const struct slot_report *r, uint32_t slots, uint32_t busy, int64_t event)
 {
 	struct consumer *x = r->consumer;
 
 	snprintf(x->settings, sizeof(x->settings),
-		";prefetch=%u;cap=%s;name=%s;exact_slots;busy=%u;busy_event=%" PRId64, slots,
-		r->capabilities, r->name, busy, consumer_last_revision(x));
+		";prefetch=%u;cap=%s;name=%s;exact_slots;busy=%u;busy_event=%" PRId64 "%s", slots,
+		r->capabilities, r->name, busy, event, r->reruns_jobs ? ";at_most_once=false" : "");
+}
+
+static void settings_write(const struct slot_report *r, uint32_t slots, uint32_t busy)
+{
+	settings_write_at(r, slots, busy, consumer_last_revision(r->consumer));
 }
 
 void slot_report_init(struct slot_report *r, struct consumer *consumer, const char *name,
-	const char *capabilities, uint32_t slots)
+	const char *capabilities, bool reruns_jobs, uint32_t slots)
 {
-	*r = (struct slot_report){
-		.consumer = consumer, .name = name, .capabilities = capabilities, .slots = slots};
+	*r = (struct slot_report){.consumer = consumer,
+		.name = name,
+		.capabilities = capabilities,
+		.reruns_jobs = reruns_jobs,
+		.slots = slots};
 	settings_write(r, slots, 0);
 }
 
@@ -69,6 +78,13 @@ static void put_start(struct slot_report *r, uint64_t now_ns)
 	r->call = call_start(x->client, KV_PUT, &put.base, now_ns + PUT_TIMEOUT_NS, on_put, r);
 }
 
+static void put_cancel(struct slot_report *r)
+{
+	if (r->call)
+		rp_grpc_client_call_cancel(r->call);
+	r->call = NULL;
+}
+
 void slot_report_update(struct slot_report *r, uint32_t slots, uint32_t busy)
 {
 	enum consumer_state state = r->consumer->state;
@@ -82,16 +98,20 @@ void slot_report_update(struct slot_report *r, uint32_t slots, uint32_t busy)
 	r->busy = busy;
 	/* A put at the old node may still overwrite the settings of the resume. */
 	if (state == CONSUMER_DETACHED && r->call) {
-		slot_report_cancel(r);
+		put_cancel(r);
 		r->is_due = true;
 	}
 	if (r->is_due && !r->call && state == CONSUMER_WATCHING && now_ns >= r->next_ns)
 		put_start(r, now_ns);
 }
 
-void slot_report_cancel(struct slot_report *r)
+void slot_report_close(struct slot_report *r)
 {
-	if (r->call)
-		rp_grpc_client_call_cancel(r->call);
-	r->call = NULL;
+	/* The event 0 would say nothing about the jobs that the worker has received. */
+	int64_t event = RP_MAX(consumer_last_revision(r->consumer), (int64_t)1);
+
+	put_cancel(r);
+	settings_write_at(r, /* slots= */ 0, /* busy= */ 0, event);
+	if (r->consumer->state == CONSUMER_WATCHING)
+		consumer_put_settings(r->consumer);
 }

@@ -17,6 +17,7 @@
 struct slot_report {
 	struct consumer *consumer;
 	const char *name, *capabilities;
+	bool reruns_jobs; /**< The worker has turned at_most_once off. */
 	/** The dispatcher's view, once the put in progress has arrived. */
 	uint32_t slots, busy;
 	bool is_due; /**< A put must follow, because the dispatcher's view is wrong or unknown. */
@@ -31,7 +32,7 @@ struct slot_report {
  * @param name, capabilities Valid settings, which are borrowed.
  */
 void slot_report_init(struct slot_report *r, struct consumer *consumer, const char *name,
-	const char *capabilities, uint32_t slots);
+	const char *capabilities, bool reruns_jobs, uint32_t slots);
 
 /** Notes that the dispatcher has revoked a delivery, and keeps the slot of that delivery. */
 void slot_report_on_revocation(struct slot_report *r);
@@ -47,5 +48,9 @@ void slot_report_repeat(struct slot_report *r);
  */
 void slot_report_update(struct slot_report *r, uint32_t slots, uint32_t busy);
 
-/** Cancels the put in progress, if any. */
-void slot_report_cancel(struct slot_report *r);
+/**
+ * Cancels the put in progress, and reports that the worker stops. When the consumer then leaves,
+ * the jobs that are still on their way go to other workers, and only those that it has received
+ * fail.
+ */
+void slot_report_close(struct slot_report *r);

@@ -83,7 +83,7 @@ struct delivery {
 	int64_t attempt, revision;
 	uint64_t job_id, waited_ms;
 	enum delivery_kind kind;
-	bool has_reply_queue;
+	bool has_reply_queue, is_idempotent;
 	bool has_output;
 	uint64_t deadline_ns;
 	size_t chunk_bytes_max;
@@ -229,6 +229,7 @@ static void event_handle(struct worker *w, const Mvccpb__Event *event)
 	d->headers = rp_json_is(e.headers, '{')
 			     ? strndup((const char *)e.headers.data, e.headers.length)
 			     : strdup("{}");
+	d->is_idempotent = e.idempotent;
 	d->input = data_decode(e.data, value);
 	rp_list_push_back(&w->deliveries, &d->node);
 }
@@ -336,7 +337,7 @@ static void delivery_start(struct delivery *d, uint64_t now_ns)
 	const char *variables[] = {"RINGPOST_QUEUE", w->options->argv[0], "RINGPOST_MESSAGE_KEY",
 		message_key(d), "RINGPOST_ATTEMPT", attempt, "RINGPOST_TIMEOUT_MS", left_ms,
 		"RINGPOST_JOB_ID", job_id, "RINGPOST_WAITED_MS", waited_ms, "RINGPOST_HEADERS",
-		d->headers, NULL};
+		d->headers, "RINGPOST_IDEMPOTENT", d->is_idempotent ? "true" : "", NULL};
 	int rc;
 
 	snprintf(attempt, sizeof(attempt), "%" PRId64, d->attempt);
@@ -602,10 +603,11 @@ int work(struct client *c, const struct options *o)
 	rp_list_init(&w.deliveries);
 	w.rand = (struct rp_rand){rp_loop_clock_ns() ^ (uint64_t)getpid() << 32};
 	readiness_init(&w.readiness, c->loop, o->ready_check, o->slots ?: 1);
-	slot_report_init(&w.report, &w.consumer, name, o->capabilities ?: "", worker_slots(&w));
+	slot_report_init(&w.report, &w.consumer, name, o->capabilities ?: "", o->reruns_jobs,
+		worker_slots(&w));
 	consumer_open(&w.consumer, c, o->argv[0]);
 	rc = worker_run(&w);
-	slot_report_cancel(&w.report);
+	slot_report_close(&w.report);
 	readiness_close(&w.readiness);
 	return consumer_leave(&w.consumer) || rc;
 }

@@ -101,7 +101,7 @@ bool rp_consumer_settings_equal(
 	const struct rp_consumer_settings *a, const struct rp_consumer_settings *b)
 {
 	bool same_flags = a->stopped == b->stopped && a->fixed == b->fixed && a->pull == b->pull &&
-			  a->basic == b->basic && a->at_most_once == b->at_most_once &&
+			  a->basic == b->basic && a->reruns_jobs == b->reruns_jobs &&
 			  a->names_deliveries == b->names_deliveries && a->recovers == b->recovers;
 	bool same_limits = a->max_bytes == b->max_bytes && a->prefetch == b->prefetch &&
 			   a->deliveries_max == b->deliveries_max &&

@@ -42,6 +42,11 @@ struct rp_consumer_settings {
 	uint32_t busy;
 	/** The highest event number that the worker had received when it counted `busy`. */
 	uint64_t busy_event;
+	/**
+	 * The worker has turned at_most_once off. If the worker crashes or leaves, its jobs without
+	 * a chunk go to other workers, as idempotent jobs always do.
+	 */
+	bool reruns_jobs;
 
 	/* Only a subscription can have the settings below. A consumer's record cannot. */
 
@@ -52,8 +57,6 @@ struct rp_consumer_settings {
 	 * started on delivery, and keep their slots until its reply or their deadlines.
 	 */
 	bool basic;
-	/** The worker's jobs count as started on delivery, unless the worker gives them back. */
-	bool at_most_once;
 	/**
 	 * After a failover, the worker keeps only the deliveries that it names in a command. The
 	 * ack timeout does not extend its time to return. See queue/redelivery/orphan.h.
@@ -80,6 +83,20 @@ struct rp_consumer_settings {
 	 */
 	struct rp_span backoff;
 };
+
+/**
+ * Returns the last event whose job a worker may have begun, if its record is deleted now. A worker
+ * with exact slots reports that it stops before it deletes its own record, and begins no job that
+ * was still on its way. A worker with fixed settings never deletes its own record.
+ */
+static inline uint64_t rp_consumer_begun_event(const struct rp_consumer_settings *settings)
+{
+	bool has_reported_stop = settings->stopped && settings->exact_slots && !settings->fixed;
+
+	if (has_reported_stop && settings->busy_event > 0)
+		return settings->busy_event;
+	return UINT64_MAX;
+}
 
 /** Returns the number of timeouts in `backoff`. */
 static inline uint32_t rp_consumer_backoff_count(const struct rp_consumer_settings *settings)

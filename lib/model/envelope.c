@@ -19,6 +19,7 @@ enum member {
 	AFFINITY,
 	FAIL_FAST,
 	WAIT,
+	IDEMPOTENT,
 	NEED,
 	HEADERS,
 	DATA,
@@ -26,8 +27,8 @@ enum member {
 };
 
 static const char *const member_names[] = {"v", "ttl_ms", "reply_to", "max_bytes", "priority",
-	"delay_ms", "group", "affinity", "fail_fast", "wait", "need", "headers", "data",
-	"data_base64"};
+	"delay_ms", "group", "affinity", "fail_fast", "wait", "idempotent", "need", "headers",
+	"data", "data_base64"};
 
 static bool contains(struct rp_span value, const char *text)
 {
@@ -139,6 +140,8 @@ static const char *read_members(struct rp_envelope *e, const struct rp_span *m)
 		return "job envelope: fail_fast: expected true or false";
 	if (!read_boolean(m[WAIT], &e->wait))
 		return "job envelope: wait: expected true or false";
+	if (!read_boolean(m[IDEMPOTENT], &e->idempotent))
+		return "job envelope: idempotent: expected true or false";
 	e->attributes.delay_ms = (uint32_t)delay_ms;
 	e->attributes.priority = (uint8_t)priority;
 	e->attributes.has_priority = m[PRIORITY].length > 0;

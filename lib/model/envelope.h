@@ -33,6 +33,7 @@ struct rp_envelope {
 	struct rp_attributes attributes;
 	bool fail_fast;		 /**< The put fails if the queue has no worker. */
 	bool wait;		 /**< The put succeeds even if no worker has the capabilities. */
+	bool idempotent;	 /**< The job may run again if its worker crashes. */
 	bool has_reply_to;	 /**< Also set for an invalid envelope. */
 	struct rp_span reply_to; /**< The queue for the responses. Empty if not given. */
 	/** The capabilities that a worker must have to receive the job. */

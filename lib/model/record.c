@@ -151,7 +151,8 @@ static bool consumer_known(struct rp_span name)
 	return rp_span_is(name, "cap") || rp_span_is(name, "max_bytes") ||
 	       rp_span_is(name, "prefetch") || rp_span_is(name, "match") ||
 	       rp_span_is(name, "name") || rp_span_is(name, "exact_slots") ||
-	       rp_span_is(name, "busy") || rp_span_is(name, "busy_event");
+	       rp_span_is(name, "busy") || rp_span_is(name, "busy_event") ||
+	       rp_span_is(name, "at_most_once");
 }
 
 /* Parses a number of 32 bits into *out. Leaves *out unchanged if the text is not such a number. */
@@ -198,6 +199,8 @@ static void consumer_field(struct rp_consumer_settings *s, const struct record_f
 	} else if (rp_span_is(f->name, "busy_event")) {
 		if (f->value.length == 0 || record_u64(f->value, UINT64_MAX, &value) == 0)
 			s->busy_event = value;
+	} else if (rp_span_is(f->name, "at_most_once")) {
+		s->reruns_jobs = rp_span_is(f->value, "false");
 	}
 }
 
@@ -241,8 +244,6 @@ static void subscription_field(struct rp_decoded_settings *out, const struct rec
 		s->pull = true;
 	} else if (rp_span_is(f->name, "basic")) {
 		s->basic = true;
-	} else if (rp_span_is(f->name, "at_most_once")) {
-		s->at_most_once = true;
 	} else if (rp_span_is(f->name, "names_deliveries")) {
 		s->names_deliveries = true;
 	} else if (rp_span_is(f->name, "recovers")) {
@@ -272,7 +273,7 @@ void rp_consumer_settings_decode(struct rp_decoded_settings *out, struct rp_span
 	struct rp_span rest = record_text(text.data, text.length), before_fields;
 	struct record_field field;
 
-	out->settings = (struct rp_consumer_settings){0};
+	out->settings = (struct rp_consumer_settings){.reruns_jobs = true};
 	record_cut(&rest, ';', &before_fields);
 	while (record_next(&rest, &field))
 		subscription_field(out, &field);
@@ -308,13 +309,20 @@ static bool number_is_valid(struct rp_span text, uint64_t max)
 	return text.length == 0 || (record_u64(text, max, &value) == 0 && value > 0);
 }
 
+static bool flag_is_valid(struct rp_span text)
+{
+	return text.length == 0 || rp_span_is(text, "true") || rp_span_is(text, "false");
+}
+
 /* Returns why a client may not put this field of a consumer record, or NULL. */
 static const char *consumer_field_fault(const struct record_field *f)
 {
 	if (!consumer_known(f->name))
-		return "is unknown; the settings are cap, match, max_bytes, prefetch, name, exact_slots, busy and busy_event";
+		return "is unknown; the settings are cap, match, max_bytes, prefetch, name, exact_slots, busy, busy_event and at_most_once";
 	if (rp_span_is(f->name, "exact_slots"))
 		return f->value.length == 0 ? NULL : "must stand alone, or be empty to clear it";
+	if (rp_span_is(f->name, "at_most_once"))
+		return flag_is_valid(f->value) ? NULL : "must be true or false";
 	if (!f->has_value)
 		return "has no value; write name=value, or name= to clear it";
 	if (rp_span_is(f->name, "cap"))
@@ -505,8 +513,6 @@ static void write_settings(struct text_writer *w, const struct rp_consumer_setti
 		write_text(w, ";pull");
 	if (s->basic)
 		write_text(w, ";basic");
-	if (s->at_most_once)
-		write_text(w, ";at_most_once");
 	if (s->names_deliveries)
 		write_text(w, ";names_deliveries");
 	if (s->recovers)
@@ -528,11 +534,18 @@ static void write_settings(struct text_writer *w, const struct rp_consumer_setti
 	}
 }
 
+static void write_frame_settings(struct text_writer *w, const struct rp_consumer_settings *s)
+{
+	write_settings(w, s);
+	if (!s->reruns_jobs)
+		write_text(w, ";at_most_once");
+}
+
 size_t rp_consumer_settings_encoded_bytes(const struct rp_consumer_settings *settings)
 {
 	struct text_writer w = {0};
 
-	write_settings(&w, settings);
+	write_frame_settings(&w, settings);
 	return w.length;
 }
 
@@ -541,7 +554,7 @@ void rp_consumer_settings_encode(
 {
 	struct text_writer w = {.out = out, .size = bytes};
 
-	write_settings(&w, settings);
+	write_frame_settings(&w, settings);
 	RP_ASSERT(w.length == bytes);
 }
 
@@ -609,6 +622,8 @@ int rp_route_consumer_format(const struct rp_consumer_record *r, void *out, size
 
 	write_u64(&w, r->node);
 	write_settings(&w, &r->settings);
+	if (r->settings.reruns_jobs)
+		write_text(&w, ";at_most_once=false");
 	write_unknown(&w, r->texts, consumer_known);
 	return record_written(&w);
 }

@@ -9,12 +9,13 @@
  *
  *   dispatcher  <node>[;reply_to=<queue>][;pinned][;epoch=<n>]
  *   consumer    <node>[;cap=<a,b,...>][;max_bytes=<n>][;prefetch=<n>][;match=<key prefix>]
- *               [;name=<text>][;exact_slots][;busy=<n>][;busy_event=<n>]
+ *               [;name=<text>][;exact_slots][;busy=<n>][;busy_event=<n>][;at_most_once=false]
  *
  * To apply a client's put, parse the stored value, merge the put into the result, and format the
  * new value. Unknown fields survive these steps, so nodes of different versions can share a record.
  *
- * The frames between nodes carry a consumer's settings in the same format, without the node.
+ * The frames between nodes carry a consumer's settings in the same format, without the node. A
+ * frame has the field `at_most_once` unless that setting is off, which is what release 0.9 expects.
  *
  * The second half of this file covers epochs and the cost of a route
  * (docs/internals/queue-engine.md, "Ownership").

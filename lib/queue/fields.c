@@ -6,6 +6,24 @@
 #include <queue/fields.h>
 #include <queue/base/frame.h>
 
+/* The encoded header that marks an idempotent job. */
+static const struct RP_PACKED {
+	uint16_t name_bytes, value_bytes;
+	char text[sizeof(RP_IDEMPOTENT_HEADER "true") - 1];
+} idempotent_mark = {
+	sizeof(RP_IDEMPOTENT_HEADER) - 1, sizeof("true") - 1, RP_IDEMPOTENT_HEADER "true"};
+
+/* Removes the mark of an idempotent job from a list of headers. Returns false if there is none. */
+static bool idempotent_mark_take(struct rp_span *list)
+{
+	if (list->length < sizeof(idempotent_mark))
+		return false;
+	if (memcmp(list->data, &idempotent_mark, sizeof(idempotent_mark)) != 0)
+		return false;
+	span_take(list, sizeof(idempotent_mark));
+	return true;
+}
+
 /* Decodes a priority byte. Returns false if the byte is invalid. */
 static bool priority_read(struct rp_attributes *a, uint8_t priority)
 {
@@ -117,6 +135,8 @@ bool rp_fields_read(struct rp_fields *out, const struct rp_message *m)
 		return false;
 	if (!(m->flags & RP_MESSAGE_HEADERS))
 		return rest.length == 0;
+	if (m->flags & RP_MESSAGE_JOB)
+		out->is_idempotent = idempotent_mark_take(&rest);
 	out->headers = rest;
 	return true;
 }
@@ -188,6 +208,8 @@ size_t rp_fields_size(const struct rp_fields *f)
 		bytes += sizeof(struct rp_task_header) + f->task.code.length;
 	if (f->task.has_input)
 		bytes += sizeof(uint16_t) + f->task.reason.length;
+	if (f->is_idempotent)
+		bytes += sizeof(idempotent_mark);
 	return bytes;
 }
 
@@ -238,6 +260,10 @@ uint8_t rp_fields_write(uint8_t *out, const struct rp_fields *f)
 	if (rp_fields_have_task(f)) {
 		out = task_part_write(out, &f->task);
 		flags |= RP_MESSAGE_TASK;
+	}
+	if (f->is_idempotent) {
+		out = mempcpy(out, &idempotent_mark, sizeof(idempotent_mark));
+		flags |= RP_MESSAGE_HEADERS;
 	}
 	rp_span_write(out, f->headers);
 	return flags;

@@ -14,6 +14,10 @@
  *   RP_MESSAGE_HEADERS     for each header: the lengths of the name and of the value as 16-bit
  *                          integers, the name and the value
  *
+ * The headers of an idempotent job begin with RP_IDEMPOTENT_HEADER, which the decoded list omits.
+ * Release 0.9 stores and forwards that mark as any other header, so the mark needs no cluster
+ * version.
+ *
  * The functions are pure and may be called from any thread.
  */
 
@@ -25,6 +29,9 @@
 #define RP_FIELDS_BYTES_MAX UINT16_MAX
 /** The size limit of a job's encoded headers, which leaves room for the other fields. */
 #define RP_JOB_HEADERS_BYTES_MAX 60000
+
+/** The name of the header that marks an idempotent job. The value is "true". */
+#define RP_IDEMPOTENT_HEADER "Ringpost-Idempotent"
 
 /** The value of a priority byte that selects the queue's priority. */
 #define RP_PRIORITY_DEFAULT 0xff
@@ -108,6 +115,7 @@ struct rp_fields {
 	uint64_t job_id; /**< Differs from the id of every other live job. 0 for a plain message. */
 	uint64_t ttl_us; /**< The age at which the job fails. */
 	struct rp_attributes attributes;
+	bool is_idempotent; /**< Only for a job: a second run is harmless. */
 	struct rp_task_fields task;
 	struct rp_span headers; /**< A list for rp_headers_next(). */
 	struct rp_meta meta;	/**< The job's reply queue, needs and size limit for chunks. */

@@ -250,7 +250,7 @@ enum rp_queue_end {
 /** The ways in which a subscription's client goes away. */
 enum rp_queue_close {
 	RP_QUEUE_CLOSE_LOST, /**< The client disconnected, and may resume. */
-	RP_QUEUE_CLOSE_LEFT, /**< The client has left for good. */
+	RP_QUEUE_CLOSE_LEFT, /**< The client has left for good, and has begun none of its jobs. */
 	/** The server ended the subscription; the client may be alive. */
 	RP_QUEUE_CLOSE_EVICTED,
 	/** The client has died and cannot resume. Its messages are redelivered at once. */
@@ -259,13 +259,15 @@ enum rp_queue_close {
 	RP_QUEUE_CLOSE_DRAINED,
 	/** The requester leaves its inbox for good, and may rejoin its jobs from another one. */
 	RP_QUEUE_CLOSE_REJOINING,
+	/** As RP_QUEUE_CLOSE_LEFT, but jobs may have begun; see rp_consumer_begun_event(). */
+	RP_QUEUE_CLOSE_REMOVED,
 };
 
 /** Returns true if a client that goes away in this way never resumes. */
 static inline bool rp_queue_close_is_final(enum rp_queue_close how)
 {
 	return how == RP_QUEUE_CLOSE_LEFT || how == RP_QUEUE_CLOSE_CRASHED ||
-	       how == RP_QUEUE_CLOSE_REJOINING;
+	       how == RP_QUEUE_CLOSE_REJOINING || how == RP_QUEUE_CLOSE_REMOVED;
 }
 
 /** The changes that the engine requests for a consumer's record. */

@@ -10,7 +10,8 @@ from harness import build
 from harness.common import WAIT_S
 
 TYPES = "MESSAGE CONFIRMED SETTLED REVOKED ENDED JOB_OUTPUT JOB_DONE WRITABLE DISCONNECTED CONNECTED".split()
-Event = collections.namedtuple("Event", "type status id count consumer key value left_us reason code headers job_id waited_us")
+Event = collections.namedtuple("Event",
+                               "type status id count consumer key value left_us reason code headers job_id waited_us idempotent")
 
 
 def struct(*fields):
@@ -21,18 +22,18 @@ Options = struct(("path user password token main_queue", c.c_char_p), ("timeout_
 RawEvent = struct(("type status", c.c_int), ("id", c.c_uint64), ("count key_bytes", c.c_uint32),
                   ("consumer key value", c.c_void_p), ("value_bytes", c.c_size_t), ("left_us", c.c_uint64),
                   ("reason code", c.c_char_p), ("headers", c.c_void_p), ("headers_bytes", c.c_size_t),
-                  ("job_id waited_us", c.c_uint64))
+                  ("job_id waited_us", c.c_uint64), ("idempotent", c.c_bool))
 Header = struct(("name", c.c_char_p), ("name_bytes", c.c_size_t), ("value", c.c_char_p), ("value_bytes", c.c_size_t))
 RawHeader = struct(("name", c.c_void_p), ("name_bytes", c.c_size_t), ("value", c.c_void_p), ("value_bytes", c.c_size_t))
 Message = struct(("key", c.c_char_p), ("key_bytes", c.c_size_t), ("value", c.c_char_p), ("value_bytes", c.c_size_t),
                  ("headers", c.POINTER(Header)), ("header_count", c.c_size_t), ("has_priority", c.c_bool),
                  ("priority", c.c_uint8), ("delay_ms", c.c_uint32), ("group affinity", c.c_char_p))
 Subscription = struct(("prefetch", c.c_uint32), ("match capabilities uuid", c.c_char_p), ("ctx", c.c_void_p),
-                      ("exact_slots not_ready", c.c_bool), ("name", c.c_char_p))
+                      ("exact_slots not_ready", c.c_bool), ("name", c.c_char_p), ("reruns_jobs", c.c_bool))
 Job = struct(("queue data", c.c_char_p), ("data_bytes", c.c_size_t), ("ttl_ms", c.c_uint64), ("max_bytes", c.c_uint32),
              ("need", c.c_char_p), ("fail_fast has_priority", c.c_bool), ("priority", c.c_uint8), ("wait", c.c_bool),
              ("headers", c.POINTER(Header)), ("header_count", c.c_size_t), ("delay_ms", c.c_uint32),
-             ("group affinity", c.c_char_p))
+             ("group affinity", c.c_char_p), ("idempotent", c.c_bool))
 
 P, TEXT, SIZE, U64, I64 = c.c_void_p, c.c_char_p, c.c_size_t, c.c_uint64, c.c_int64
 # Python cannot load a library that has a sanitizer, so an instrumented build has a plain copy.
@@ -106,7 +107,7 @@ class Client:
         self.events += [Event(TYPES[e.type], api.status_name(e.status).decode(), e.id, e.count, e.consumer,
                               c.string_at(e.key, e.key_bytes) if e.key else None,
                               c.string_at(e.value, e.value_bytes) if e.value else None, e.left_us, e.reason.decode(),
-                              e.code.decode(), headers_of(e) if e.headers_bytes else [], e.job_id, e.waited_us)
+                              e.code.decode(), headers_of(e) if e.headers_bytes else [], e.job_id, e.waited_us, e.idempotent)
                         for e in self.array[:count]]
         return count
 

@@ -475,6 +475,7 @@ static struct rp_job_request *job_request(const struct sim_job *job, const char 
 			.headers = {headers, rp_header_size(&key)},
 			.meta.reply_to = text(reply_to)}};
 	request.fields.meta.mode = job->mode;
+	request.fields.is_idempotent = job->is_idempotent && job->mode != RP_JOB_REJOIN;
 	if (job->mode == RP_JOB_REJOIN) {
 		request.value = request.fields.headers = (struct rp_span){0};
 		request.fields.attributes.delay_ms = 0;
@@ -638,6 +639,7 @@ static void describe_job(struct sim_delivery *out, const struct rp_fields *job, 
 	out->job_id = job->job_id;
 	out->deadline_ns = out->arrived_ns + rp_job_left_us(job, age_ns) * RP_NS_PER_US;
 	out->mode = job->meta.mode;
+	out->is_idempotent = job->is_idempotent;
 	if (job->meta.rejoin)
 		out->rejoin = *job->meta.rejoin;
 }
@@ -874,6 +876,13 @@ static void consumer_free(struct consumer *k, enum sim_end reason, bool notify)
 		hooks->ended(hooks->ctx, n->index, handle, reason);
 }
 
+/* Decodes the settings of a client, which has at_most_once by default, unlike a frame. */
+static void settings_decode(struct rp_decoded_settings *out, const char *settings)
+{
+	rp_consumer_settings_decode(out, text(settings));
+	out->settings.reruns_jobs = strstr(settings, ";at_most_once=false") != NULL;
+}
+
 static void consumer_run(struct sim_node *n, struct consumer *k)
 {
 	struct socket *s = &k->socket;
@@ -882,7 +891,7 @@ static void consumer_run(struct sim_node *n, struct consumer *k)
 	if (s->state == SOCKET_OPENING) {
 		struct rp_queue_subscription request = {.unrecorded = k->settings[0] != '\0'};
 
-		rp_consumer_settings_decode(&decoded, text(k->settings));
+		settings_decode(&decoded, k->settings);
 		request.settings = decoded.settings;
 		k->subscriber.resends = decoded.settings.recovers;
 		s->state = SOCKET_OPEN;
@@ -893,7 +902,7 @@ static void consumer_run(struct sim_node *n, struct consumer *k)
 	}
 	if (s->state == SOCKET_OPEN && k->reconfigured) {
 		enter(n, s->shard);
-		rp_consumer_settings_decode(&decoded, text(k->settings));
+		settings_decode(&decoded, k->settings);
 		k->reconfigured = rp_subscriber_configure(&k->subscriber, &decoded.settings) != 0;
 		wake(n, n->sim->now_ns + RING_NS);
 	}

@@ -107,6 +107,7 @@ struct sim_delivery {
 	bool is_lost;	    /**< A node has lost the job of this final chunk or revocation. */
 
 	uint64_t job_id, deadline_ns;
+	bool is_idempotent;
 	enum rp_job_mode mode;
 	struct rp_rejoin rejoin; /**< For RP_JOB_REJOIN. */
 
@@ -124,7 +125,7 @@ struct sim_job {
 	struct rp_attributes attributes; /**< The spans must outlive the job. */
 	enum rp_job_mode mode;
 	struct rp_rejoin rejoin; /**< For RP_JOB_REJOIN. */
-	bool is_resubmitted;
+	bool is_idempotent, is_resubmitted;
 
 	/* The simulator maintains the fields below. */
 	struct rp_list link;

@@ -70,6 +70,7 @@ static const char jobs[] =
 	"The command work starts COMMAND without a shell, and sends its output as soon as COMMAND flushes it.\n"
 	"The environment has RINGPOST_QUEUE, RINGPOST_MESSAGE_KEY, RINGPOST_ATTEMPT (from 1) and RINGPOST_HEADERS (a JSON object).\n"
 	"A job or task also has RINGPOST_WAITED_MS, and a job has RINGPOST_JOB_ID and RINGPOST_TIMEOUT_MS (the time that is left).\n"
+	"RINGPOST_IDEMPOTENT is `true` for an idempotent job.\n"
 	"Neither COMMAND nor the check of --ready inherits a login of Ringpost's programs, etcdctl or nats, such as ETCDCTL_USER or NATS_PASSWORD.\n"
 	"After a cancellation or a deadline, the process group of COMMAND gets SIGTERM, and SIGKILL at most 2 s later.\n"
 	"If ringpostctl itself is killed, the process group of each running COMMAND gets SIGKILL.\n\n"

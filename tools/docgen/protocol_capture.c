@@ -161,7 +161,8 @@ static void show_queue_frame(struct rp_reader *stream)
 		[RP_QUEUE_ACK] = {"ACK",
 			COMMAND "16 consumer,1 flags,8 first message id,4 messages"},
 		[RP_QUEUE_ATTACH] = {"ATTACH", COMMAND
-			"16 consumer,8 attach id,8 start revision,1 attached before,1 drain state"},
+			"16 consumer,8 attach id,8 start revision,1 attached before,1 drain state,"
+			"13 settings"},
 		[FRAME_RESULT] = {"RESULT",
 			"8 session,8 sequence,8 dispatcher's queue id,8 first message id,4 count,"
 			"1 status,1 flags,2 head size,1 item size"},

@@ -216,7 +216,7 @@ void etcd_consumer_remove(struct rp_etcd_service *e, const struct rp_route_key *
 		return;
 	w = k->watch;
 	etcd_watch_end(w, rp_queue_end_text(RP_QUEUE_END_REMOVED), 0);
-	consumer_mark_ended(w, RP_QUEUE_CLOSE_LEFT);
+	consumer_mark_ended(w, RP_QUEUE_CLOSE_REMOVED);
 }
 
 static bool filters_puts(const Etcdserverpb__WatchCreateRequest *r)

@@ -363,6 +363,8 @@ static int64_t prepare_envelope(struct rp_value *v, const struct rp_fields *fiel
 			meta->need[i]);
 	if (meta->need_count > 0)
 		*at++ = ']';
+	if (fields->is_idempotent)
+		at = rp_span_write(at, LITERAL(",\"idempotent\":true"));
 	if (fields->attributes.has_priority)
 		at = write_number(at, ",\"priority\":", fields->attributes.priority);
 	if (fields->attributes.delay_ms > 0)

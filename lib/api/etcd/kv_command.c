@@ -242,6 +242,7 @@ static const char *fill_fields(
 
 	f->ttl_us = e->ttl_ms * 1000;
 	f->attributes = e->attributes;
+	f->is_idempotent = e->idempotent;
 	f->meta.max_bytes = (uint32_t)RP_MIN(e->max_bytes ?: UINT64_MAX, (uint64_t)message_bytes);
 	f->meta.reply_to = e->reply_to;
 	f->meta.need_count = e->need_count;

@@ -46,6 +46,8 @@ static bool offer_stripped(
 		.headers_bytes = (uint16_t)parts[2].length,
 		.key_bytes = (uint8_t)m.key.length,
 		.flags = SHM_MESSAGE_HEADERS};
+	if (event.job_id && fields.is_idempotent)
+		head.flags |= SHM_MESSAGE_IDEMPOTENT;
 	is_taken = shm_outbox_offer(
 		c->session, &c->waiter, event, parts, RP_ARRAY_SIZE(parts), d->buffer);
 	if (is_taken && event.job_id)

@@ -198,7 +198,16 @@ static int on_subscribe(struct shm_session *s, const struct shm_request *r, stru
 	if (rc != 0)
 		return rc;
 	record.settings.fixed = true;
+	record.settings.reruns_jobs = r->flags & SHM_REQUEST_RERUNS_JOBS;
 	shm_consumer_open(s, r->target, body.data, name, &record.settings);
+	return 0;
+}
+
+static int on_unsubscribe(struct shm_consumer *c, const struct shm_request *r)
+{
+	bool abandons_job = r->flags & SHM_REQUEST_ABANDONS_JOB;
+
+	shm_consumer_close(c, abandons_job ? RP_QUEUE_CLOSE_REMOVED : RP_QUEUE_CLOSE_LEFT);
 	return 0;
 }
 
@@ -377,9 +386,7 @@ static int execute(
 	case SHM_SUBSCRIBE:
 		return on_subscribe(s, r, body);
 	case SHM_UNSUBSCRIBE:
-		if (c)
-			shm_consumer_close(c, RP_QUEUE_CLOSE_LEFT);
-		return 0;
+		return c ? on_unsubscribe(c, r) : 0;
 	case SHM_SLOTS:
 		return c ? on_slots(c, r) : 0;
 	case SHM_BUSY:

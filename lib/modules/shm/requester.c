@@ -188,6 +188,7 @@ static const char *request_read(struct rp_job_request *r, struct rp_span body)
 		.publish_flags = (head->fail_fast ? RP_QUEUE_PUBLISH_FAIL_FAST : 0) |
 				 (head->wait ? RP_QUEUE_PUBLISH_WAIT : 0),
 		.fields = {.ttl_us = RP_MIN(ttl_ms, (uint64_t)RP_PROCESS_LEFT_US_MAX / 1000) * 1000,
+			.is_idempotent = head->flags & SHM_JOB_IDEMPOTENT,
 			.headers = {need + head->need_bytes, head->headers_bytes},
 			.meta.max_bytes = head->max_bytes}};
 	if ((head->flags & SHM_MESSAGE_ATTRIBUTES) &&

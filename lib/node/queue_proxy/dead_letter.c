@@ -254,6 +254,7 @@ static void make_plain(struct rp_message *m, uint8_t scratch[RP_FIELDS_BYTES_MAX
 	if (!rp_fields_read(&fields, m))
 		fields = (struct rp_fields){0};
 	fields.job_id = fields.attributes.delay_ms = 0;
+	fields.is_idempotent = false;
 	m->flags = rp_fields_write(scratch, &fields);
 	m->fields = (struct rp_span){scratch, rp_fields_size(&fields)};
 }

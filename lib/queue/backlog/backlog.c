@@ -91,6 +91,8 @@ static void count_outcome(
 	struct state *s, uint64_t first_id, uint32_t count, enum rp_queue_outcome outcome)
 {
 	STATE_COUNT(s, outcomes[outcome], count);
+	if (outcome == RP_QUEUE_ACKED)
+		s->backlog.acks++;
 	if (s->traced)
 		trace_end(s, first_id, count, outcome);
 }
@@ -542,7 +544,8 @@ static void entry_leave_state(struct entry *e)
 	}
 	/* The result of an open call no longer applies. */
 	e->call = 0;
-	e->unanswered_ms = 0;
+	if (e->kind == ENTRY_JOB)
+		e->unanswered_ms = 0;
 }
 
 /*
@@ -722,6 +725,7 @@ static void entry_set_job(struct entry *e, struct rp_span key, const struct rp_f
 	e->has_wait_max = fields->meta.wait_max_ms > 0;
 	e->has_reply = fields->meta.reply_to.length > 0;
 	e->mode = fields->meta.mode;
+	e->is_idempotent = fields->is_idempotent;
 	e->has_needs = fields->meta.need_count > 0;
 	job_link(e, key);
 	s->backlog.job_count++;

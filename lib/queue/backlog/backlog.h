@@ -57,6 +57,8 @@ enum entry_state {
 #define CRASHES_OF_SUSPECT 2u
 /** The limit of entry.crashes, at which a job fails unless deliveries_max sets another limit. */
 #define CRASHES_MAX 3u
+/** The width of the counters that share a word of an entry with its flags. */
+#define ENTRY_COUNTER_BITS 29
 
 /**
  * The side entry of a message that needs more state than a descriptor has. queue/ready writes
@@ -78,14 +80,22 @@ struct entry {
 	struct run *run;   /**< Set in the state ENTRY_ASSIGNED. */
 	uint32_t deliveries;
 	uint32_t failures; /**< The deliveries that count against deliveries_max. */
-	/**
-	 * For an assigned or fencing job: how long its reply queue will have been silent at the
-	 * next timer.
-	 */
-	uint32_t unanswered_ms : 31;
-	uint32_t is_resubmitted : 1; /**< See order/precedence.h. */
-	uint8_t state : 3;	     /**< An enum entry_state. */
-	/** How often every consumer has rejected the message, up to BACKOFFS_MAX. */
+	union {
+		struct {
+			/**
+			 * For an assigned or fencing job: how long its reply queue will have been
+			 * silent at the next timer.
+			 */
+			uint32_t unanswered_ms : ENTRY_COUNTER_BITS;
+			uint32_t is_resubmitted : 1; /**< See order/precedence.h. */
+			uint32_t is_idempotent : 1;  /**< The job may run again after a crash. */
+			uint32_t is_culprit : 1;     /**< See redelivery/poison.h. */
+		};
+		/** For a culprit: the low bits of backlog.acks at its first crash as one. */
+		uint32_t acks_at_crash : ENTRY_COUNTER_BITS;
+	};
+	uint8_t state : 3; /**< An enum entry_state. */
+	/** The backoffs after a rejection by all consumers or a crash, up to BACKOFFS_MAX. */
 	uint8_t backoffs : 3;
 	/** The crashes of consumers that had the message, up to CRASHES_MAX. See trial.h. */
 	uint8_t crashes : 2;
@@ -165,6 +175,7 @@ struct backlog {
 	struct rp_list seeking_group; /**< The delayed entries with `seeks_group`. */
 	struct rp_hmap jobs_by_key;
 	uint32_t job_count;
+	uint32_t acks; /**< Rises with each ack of plain messages or of a task, and may wrap. */
 	/** While a follower exists, messages below `copied_id` are listed here when they settle. */
 	struct vector settled;
 	uint64_t copied_id;

@@ -42,11 +42,7 @@ void entry_count_crash(struct entry *e, uint32_t limit, bool counts)
 		entry_count_task_crash(e, limit);
 		return;
 	}
-	/* Without a limit, there is no use in finding the message to blame. */
-	if (is_job || limit > 0)
-		e->crashes = RP_MIN(e->crashes + 1u, CRASHES_MAX);
-	else
-		e->crashes = 0;
+	e->crashes = RP_MIN(e->crashes + 1u, CRASHES_MAX);
 	/* The message has probably also caused the crashes in which it was not alone. */
 	if (counts)
 		e->failures = RP_MAX(e->failures + 1, (uint32_t)e->crashes);
@@ -61,8 +57,28 @@ void entry_count_refusal(struct entry *e)
 {
 	e->failures++;
 	/* A worker may reject a job without running it, which proves nothing about the job. */
-	if (e->kind == ENTRY_PLAIN)
+	if (e->kind == ENTRY_PLAIN) {
 		e->crashes = 0;
+		e->is_culprit = false;
+	}
+}
+
+static uint32_t low_bits_of_acks(uint32_t acks)
+{
+	return acks & ((1u << ENTRY_COUNTER_BITS) - 1);
+}
+
+void entry_blame(struct entry *e, uint32_t acks)
+{
+	e->is_culprit = true;
+	e->acks_at_crash = low_bits_of_acks(acks);
+}
+
+enum blame entry_blame_at(const struct entry *e, uint32_t acks)
+{
+	if (!e->is_culprit)
+		return BLAME_NONE;
+	return e->acks_at_crash == low_bits_of_acks(acks) ? BLAME_UNPROVEN : BLAME_OTHERS_SUCCEED;
 }
 
 void entry_acquit(struct entry *e)
@@ -111,6 +127,11 @@ void entry_restore_history(struct entry *e, const struct frame_entry *in, struct
 	e->backoffs = RP_MIN(in->backoffs, BACKOFFS_MAX);
 	e->outcome = in->outcome;
 	e->crashes = RP_MIN(in->crashes, CRASHES_MAX);
+	if (in->blame != BLAME_NONE && e->kind == ENTRY_PLAIN) {
+		uint32_t acks = e->owner->backlog.acks;
+
+		entry_blame(e, in->blame == BLAME_OTHERS_SUCCEED ? acks - 1 : acks);
+	}
 	e->rejectors.length = 0;
 	if (rejectors.length > 0)
 		rp_span_write(vector_append(memory, &e->rejectors, rejectors.length), rejectors);

@@ -10,6 +10,13 @@
 
 #include <queue/backlog/backlog.h>
 
+/** What is known against a plain message; see redelivery/poison.h. Frames contain the numbers. */
+enum blame {
+	BLAME_NONE,
+	BLAME_UNPROVEN,	      /**< The message is a culprit, but the workers may be at fault. */
+	BLAME_OTHERS_SUCCEED, /**< Another message has been acked since the culprit's crash. */
+};
+
 /** Counts a delivery that begins now. */
 void entry_count_delivery(struct entry *e);
 
@@ -34,6 +41,12 @@ void entry_count_crash(struct entry *e, uint32_t limit, bool counts);
 /** Notes that a consumer has survived a message, but has not accepted the message. */
 void entry_count_refusal(struct entry *e);
 
+/** Makes a plain message a culprit. `acks` is the value of backlog.acks at the crash. */
+void entry_blame(struct entry *e, uint32_t acks);
+
+/** Returns what was known against a message when backlog.acks had the value `acks`. */
+enum blame entry_blame_at(const struct entry *e, uint32_t acks);
+
 /** Makes a suspect an ordinary message until its next crash. */
 void entry_acquit(struct entry *e);
 
@@ -43,7 +56,7 @@ void entry_add_rejector(struct entry *e, const uint8_t uuid[RP_UUID_BYTES]);
 /** Lets all consumers have a message again. */
 void entry_forget_rejectors(struct entry *e);
 
-/** Counts a round in which every consumer has rejected a message. */
+/** Counts a backoff, which makes the next one longer. */
 void entry_count_backoff(struct entry *e);
 
 /** Keeps the reason that a client has given for a failure, cut to RP_QUEUE_REASON_BYTES_MAX. */

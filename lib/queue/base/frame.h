@@ -153,7 +153,9 @@ struct RP_PACKED rp_queue_detach {
 	uint64_t attach_id;
 	uint64_t written_event;
 	uint64_t unseen_event; /**< The client cannot have got this event or a later one. */
-	uint8_t how;	       /**< An enum rp_queue_close. */
+	uint8_t how;	       /**< An enum rp_queue_close other than RP_QUEUE_CLOSE_REMOVED. */
+	/** With RP_QUEUE_CLOSE_LEFT: the client may have begun the jobs up to this event. */
+	uint64_t begun_event;
 	RP_GROWN_FIELD;
 };
 
@@ -323,6 +325,7 @@ struct RP_PACKED frame_entry {
 	uint8_t state, outcome, crashes, group_bytes;
 	uint8_t folded; /**< The sender has the state in the descriptor, and no entry. */
 	uint64_t wait;	/**< The union mark_wait of an orphan, or 0. */
+	uint8_t blame;	/**< An enum blame. */
 	RP_GROWN_FIELD;
 };
 

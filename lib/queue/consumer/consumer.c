@@ -421,6 +421,7 @@ void consumer_detach(struct consumer *c, enum consumer_state state, uint64_t wai
 
 	RP_ASSERT(state == CONSUMER_SUSPECT || state == CONSUMER_DETACHED);
 	consumer_set_state(c, state);
+	c->acks_at_loss = c->owner->backlog.acks;
 	queue_timer_set(qs, &c->timer, qs->now_ns + wait_ns);
 }
 

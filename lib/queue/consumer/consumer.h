@@ -72,7 +72,7 @@ enum consumer_pause {
 /**
  * queue/redelivery writes `attach_event`, `unseen_event`, `grace_until_ns`, `timeout_ns`,
  * `failure`, `had_one_message`, `recalls` and `recalled_ns`. queue/ready writes `pool`.
- * queue/schedule writes `end_event`. queue/dispatch writes `leaves_orphans`.
+ * queue/schedule writes `end_event`. queue/dispatch writes `leaves_orphans` and `begun_event`.
  */
 struct consumer {
 	struct rp_list link; /**< A place on consumers.all. */
@@ -114,6 +114,8 @@ struct consumer {
 	bool leaves_orphans;   /**< A closed consumer's client may still be at work elsewhere. */
 	uint64_t last_node;    /**< The node that a closed consumer was on. */
 	enum failure failure;  /**< Why a closed consumer loses its messages. */
+	uint32_t acks_at_loss; /**< The value of backlog.acks when the client went missing. */
+	uint64_t begun_event;  /**< A client that has left may have begun the jobs up to here. */
 	uint64_t next_event;
 	uint64_t end_event;  /**< The credit of a consumer that pulls; see struct rp_queue_pull. */
 	uint64_t lost_event; /**< The last chunk that can no longer be resent, or 0. */

@@ -21,6 +21,7 @@
 #include <queue/redelivery/attach.h>
 #include <queue/redelivery/marks.h>
 #include <queue/redelivery/orphan.h>
+#include <queue/redelivery/poison.h>
 #include <queue/redelivery/requeue.h>
 #include <queue/relay/removal.h>
 #include <queue/schedule/deliver.h>
@@ -65,6 +66,13 @@ static void close_consumer(struct consumer *c, enum failure why)
 	consumer_close(c, why);
 	if (rp_list_empty(&pool->members))
 		replies_on_departure(s, match, is_gone_for_good, why == FAILURE_NODE_LOST);
+}
+
+/* Closes a consumer that has left on purpose, and may have begun its jobs up to `begun_event`. */
+static void close_leaver(struct consumer *c, uint64_t begun_event)
+{
+	c->begun_event = begun_event;
+	close_consumer(c, FAILURE_LEFT);
 }
 
 /*
@@ -141,7 +149,7 @@ static enum rp_qstatus execute_detach(
 	consumer_note_unseen(c, in->unseen_event);
 	/* Only a client that may come back keeps its messages for a while. */
 	if (in->how == RP_QUEUE_CLOSE_LEFT)
-		close_consumer(c, FAILURE_LEFT);
+		close_leaver(c, in->begun_event);
 	else if (in->how == RP_QUEUE_CLOSE_CRASHED)
 		close_consumer(c, FAILURE_CRASHED);
 	else if (in->how == RP_QUEUE_CLOSE_LOST)
@@ -220,7 +228,7 @@ void dispatcher_on_consumer_removed(struct state *s, const uint8_t uuid[RP_UUID_
 	struct consumer *c = consumer_find(s, uuid);
 
 	if (c && c->state == CONSUMER_DETACHED)
-		close_consumer(c, FAILURE_LEFT);
+		close_leaver(c, rp_consumer_begun_event(&c->settings));
 }
 
 /*
@@ -936,6 +944,8 @@ void dispatcher_on_entry_timer(struct entry *e)
 		queue_timer_set(s->qs, &e->timer, entry_expiry(e));
 	} else if (entry_is_orphan(e)) {
 		orphan_on_timer(e);
+	} else if (poison_must_yield(e)) {
+		entry_ready_at(e, now_ns + POISON_POLL_NS);
 	} else if (e->state == ENTRY_DELAYED || e->state == ENTRY_READY) {
 		consumers_requeue(e);
 	} else {

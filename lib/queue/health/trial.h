@@ -8,6 +8,7 @@
  * messages are redelivered as usual. A message that has been in a second crash is a *suspect*. Each
  * further delivery of a suspect is a *trial*: the consumer has no other message, so that a crash
  * can be blamed on the suspect. requeue.c counts the crashes, and this module finds the consumers.
+ * redelivery/poison.h says what follows for a plain message without a limit on its deliveries.
  * A task is a suspect only for a last attempt that follows a crash.
  *
  * Suspects have ready lists of their own. When such a list has its turn, the list moves to

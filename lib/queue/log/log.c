@@ -832,16 +832,21 @@ static void summary_append(
 	struct memory *m, struct vector *out, struct rp_message summary, uint32_t message_bytes)
 {
 	uint32_t body_bytes = (uint32_t)rp_message_body(&summary).length;
+	uint8_t dropped_flags = RP_MESSAGE_HEADERS | RP_MESSAGE_ENCODED;
 	struct rp_message_header *header;
 	struct rp_fields f;
 
 	/* The headers end the fields. Without a job or attributes, the fields have nothing else. */
 	if ((summary.flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES)) &&
-		rp_fields_read(&f, &summary))
+		rp_fields_read(&f, &summary)) {
 		summary.fields.length -= f.headers.length;
-	else
+		/* The mark of an idempotent job stays, as the only header. */
+		if (f.is_idempotent)
+			dropped_flags = RP_MESSAGE_ENCODED;
+	} else {
 		summary.fields.length = 0;
-	summary.flags &= ~(RP_MESSAGE_HEADERS | RP_MESSAGE_ENCODED);
+	}
+	summary.flags &= ~dropped_flags;
 	summary.value.length = 0;
 	header = vector_append(m, out, rp_message_size(&summary));
 	rp_message_write((uint8_t *)header, &summary);

@@ -464,6 +464,26 @@ bool pools_accept(struct state *s, const struct rp_message *m, const struct rp_m
 	return pools_search(s, m, needs, has_willing_member, &search);
 }
 
+/* A pool_visitor for pools_have_idle_consumer(). */
+static bool has_idle_member(struct state *s, struct pool *p, void *unused)
+{
+	const struct rp_list *n;
+
+	rp_list_foreach (n, &p->members) {
+		const struct consumer *c = rp_list_entry(n, struct consumer, in_pool);
+
+		work_spend(s->qs, RP_COST_STEP);
+		if (c->unacked == 0 && c->credit != CREDIT_NONE)
+			return true;
+	}
+	return false;
+}
+
+bool pools_have_idle_consumer(struct state *s, const struct rp_message *m)
+{
+	return pools_search(s, m, /* needs= */ NULL, has_idle_member, NULL);
+}
+
 /*
  * Stores a pool's best candidate for a requester in the pointer at `ctx`, and ends the search
  * unless that consumer is detached. A pool keeps its attached members first.

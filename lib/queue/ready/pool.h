@@ -176,6 +176,9 @@ bool consumer_is_among(const struct consumer *c, struct rp_span rejectors);
 bool pools_accept(struct state *s, const struct rp_message *m, const struct rp_meta *needs,
 	struct rp_span rejectors);
 
+/** Returns true if a consumer that accepts a plain message has credit, and has no message. */
+bool pools_have_idle_consumer(struct state *s, const struct rp_message *m);
+
 /**
  * Finds the consumer for the chunks of the job with a key.
  *

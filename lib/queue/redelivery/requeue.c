@@ -12,12 +12,13 @@
 #include <queue/journal.h>
 #include <queue/ready/group.h>
 #include <queue/ready/ready.h>
+#include <queue/redelivery/poison.h>
 #include <queue/redelivery/requeue.h>
 #include <queue/state.h>
 
-/* The backoff of a message that every consumer has rejected. */
-#define REJECTED_NS_MIN RP_NS_PER_S
-#define REJECTED_NS_MAX (60 * RP_NS_PER_S)
+/* The backoff of a message that every consumer has rejected, or that is a culprit (poison.h). */
+#define MESSAGE_BACKOFF_NS_MIN RP_NS_PER_S
+#define MESSAGE_BACKOFF_NS_MAX (60 * RP_NS_PER_S)
 /* The backoff of a task, before the jitter. */
 #define TASK_BACKOFF_NS_MIN RP_NS_PER_S
 #define TASK_BACKOFF_NS_MAX (120 * RP_NS_PER_S)
@@ -47,18 +48,24 @@ static void entry_discard(struct entry *e, enum rp_queue_outcome outcome)
 	backlog_discard(e->owner, &r, outcome);
 }
 
+/*
+ * Counts a backoff of a plain message, and returns its end. Each one is twice as long as the last.
+ */
+static uint64_t begin_backoff(struct entry *e)
+{
+	uint64_t backoff_ns;
+
+	entry_count_backoff(e);
+	backoff_ns = RP_MIN(MESSAGE_BACKOFF_NS_MIN << (e->backoffs - 1), MESSAGE_BACKOFF_NS_MAX);
+	return e->owner->qs->now_ns + backoff_ns;
+}
+
 /* Offers a message that every consumer has rejected to all of them again, after a backoff. */
 static void requeue_with_backoff(struct entry *e)
 {
-	struct state *s = e->owner;
-	uint64_t backoff_ns;
-
-	STATE_COUNT(s, rejected_by_all, 1);
+	STATE_COUNT(e->owner, rejected_by_all, 1);
 	entry_forget_rejectors(e);
-	/* The backoff doubles with each round of rejections. */
-	entry_count_backoff(e);
-	backoff_ns = RP_MIN(REJECTED_NS_MIN << (e->backoffs - 1), REJECTED_NS_MAX);
-	entry_ready_at(e, s->qs->now_ns + backoff_ns);
+	entry_ready_at(e, begin_backoff(e));
 	/* A review rejects a message that no consumer has had just now. */
 	entry_record(e);
 }
@@ -211,19 +218,19 @@ static bool has_reached_limit(const struct consumer *c, const struct entry *e, e
 
 	if (limit > 0)
 		return e->failures >= limit;
-	/* By default, only crashes are limited, and record_crash() counts only those of jobs. */
+	/* By default, only crashes are limited. Those of a plain message never get here. */
 	return failure_is_crash(why) && e->crashes == CRASHES_MAX;
 }
 
 /*
- * Returns true if a job may have had effects at a worker that has crashed, and must not run again.
+ * Returns true if an entry is a job that must not run again once the worker `c` may have begun it.
  */
-static bool job_may_have_run(const struct consumer *c, enum failure why)
+static bool runs_at_most_once(const struct consumer *c, const struct entry *e)
 {
-	if (why != FAILURE_CRASHED)
+	if (e->kind != ENTRY_JOB || e->is_idempotent)
 		return false;
-	/* The absence of chunks proves nothing about the jobs of these workers. */
-	return c->settings.basic || c->settings.at_most_once;
+	/* A basic worker has no way to turn the rule off. */
+	return c->settings.basic || !c->settings.reruns_jobs;
 }
 
 /*
@@ -283,7 +290,7 @@ static void decide_after_failure(
 
 	if (is_job && failure_is_loss(why)) {
 		entry_discard(e, entry_loss_outcome(e, RP_QUEUE_WORKER_LOST));
-	} else if (is_job && job_may_have_run(c, why)) {
+	} else if (why == FAILURE_CRASHED && runs_at_most_once(c, e)) {
 		entry_discard(e, RP_QUEUE_WORKER_LOST);
 	} else if (why == FAILURE_DISCARD) {
 		entry_discard(e, RP_QUEUE_REJECTED);
@@ -298,6 +305,28 @@ static void decide_after_failure(
 		/* Only the reply queue knows whether the worker has already sent a chunk. */
 		entry_set_state(e, ENTRY_FENCING);
 	} else {
+		consumers_requeue(e);
+	}
+}
+
+/* Works as requeue_failed() for a crash with a plain message that has no limit on its failures. */
+static void requeue_unlimited(
+	const struct consumer *c, struct entry *e, enum failure why, bool was_only_message)
+{
+	/* The loss of a node says nothing about the message. */
+	if (why == FAILURE_NODE_LOST) {
+		consumers_requeue(e);
+		return;
+	}
+	entry_count_crash(e, /* limit= */ 0, was_only_message);
+	if (!was_only_message || !entry_is_suspect(e)) {
+		consumers_requeue(e);
+	} else if (poison_is_proven(c, e)) {
+		entry_keep_reason(e, rp_span_of("the message seems to crash its workers"));
+		entry_exhaust(c, e);
+	} else {
+		entry_blame(e, c->acks_at_loss);
+		entry_hold_until(e, begin_backoff(e));
 		consumers_requeue(e);
 	}
 }
@@ -337,6 +366,10 @@ static void requeue_failed(
 	}
 	if (is_undone) {
 		consumers_requeue(e);
+		return;
+	}
+	if (failure_is_crash(why) && e->kind == ENTRY_PLAIN && failure_limit(c, e) == 0) {
+		requeue_unlimited(c, e, why, was_only_message);
 		return;
 	}
 	if (failure_is_crash(why))
@@ -658,6 +691,8 @@ static void consumer_note_failure(struct consumer *c, enum failure why)
 {
 	c->failure = why;
 	c->had_one_message = c->unacked == 1;
+	if (consumer_is_attached(c))
+		c->acks_at_loss = c->owner->backlog.acks;
 }
 
 /* Returns why a consumer that is losing all its runs loses this one. */
@@ -666,6 +701,10 @@ static enum failure failure_of_run(const struct consumer *c, const struct run *r
 	/* The delivery was still on its way when the client went, so no handler has begun it. */
 	if (run->first_event >= c->unseen_event)
 		return FAILURE_UNDELIVERED;
+	/* To leave in the middle of such a job is as bad as a crash. */
+	if (run->first_event <= c->begun_event && run->kind == RUN_ENTRY &&
+		runs_at_most_once(c, run_entry(run)))
+		return FAILURE_CRASHED;
 	return c->failure;
 }
 

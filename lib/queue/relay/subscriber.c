@@ -178,6 +178,10 @@ static void send_detach(struct rp_queues *qs, struct subscription *sub, enum rp_
 		.how = (uint8_t)how,
 		.unseen_event = sub->dropped_event ? sub->dropped_event : sub->next_event};
 	memcpy(out->consumer, sub->uuid, RP_UUID_BYTES);
+	if (how == RP_QUEUE_CLOSE_REMOVED) {
+		out->how = RP_QUEUE_CLOSE_LEFT;
+		out->begun_event = rp_consumer_begun_event(&sub->settings);
+	}
 }
 
 /* Asks the owner to update the consumer's record, if the consumer has one. */
@@ -269,7 +273,7 @@ static void subscription_end(struct rp_queues *qs, struct subscription *sub, enu
 {
 	qs->ops->ended(qs->ctx, sub->by_handle.key, why);
 	if (why == RP_QUEUE_END_REMOVED)
-		subscription_close(qs, sub, RP_QUEUE_CLOSE_LEFT);
+		subscription_close(qs, sub, RP_QUEUE_CLOSE_REMOVED);
 	else if (why == RP_QUEUE_END_DRAINING && is_sdk_session(sub))
 		subscription_close(qs, sub, RP_QUEUE_CLOSE_DRAINED);
 	else
@@ -707,7 +711,7 @@ static void on_consumer_record_deleted(struct rp_queues *qs, struct subscription
 	 * detach releases the consumer's messages.
 	 */
 	if (sub->disconnected) {
-		send_detach(qs, sub, RP_QUEUE_CLOSE_LEFT);
+		send_detach(qs, sub, RP_QUEUE_CLOSE_REMOVED);
 		subscription_free(qs, sub);
 	}
 }

@@ -273,6 +273,7 @@ static void send_entry(struct state *s, const struct replica *to, const struct e
 		.crashes = e->crashes,
 		.group_bytes = (uint8_t)group.length,
 		.wait = entry_is_orphan(e) ? e->wait.bits : 0,
+		.blame = entry_blame_at(e, s->backlog.acks),
 	};
 	rest = rp_span_write((uint8_t *)(out + 1), contents(&e->rejectors));
 	rest = rp_span_write(rest, group);

@@ -172,6 +172,7 @@ struct rp_client_event {
 	/** For a message that is a job, the id that `ringpostctl job list` shows. Otherwise 0. */
 	uint64_t job_id;
 	uint64_t waited_us; /**< For a job, the time from the submission to this delivery. */
+	bool idempotent;    /**< The message is a job that its requester has declared idempotent. */
 };
 
 /**
@@ -299,6 +300,12 @@ struct rp_client_subscription {
 	 * semicolon. The default is HOST:PID.
 	 */
 	const char *name;
+	/**
+	 * Turns at_most_once off: if this worker crashes or unsubscribes, its jobs that have had no
+	 * chunk run again at another worker. By default only idempotent jobs do, and the others
+	 * fail with RP_CLIENT_WORKER_LOST.
+	 */
+	bool reruns_jobs;
 };
 
 /** Implements rp_client_subscribe(). */
@@ -338,7 +345,8 @@ int rp_client_stop(struct rp_client_consumer *consumer);
 
 /**
  * Ends and frees a consumer, which may be NULL. Earlier acks count, and the other messages go to
- * other consumers. Events that the program already has may still point to the consumer.
+ * other consumers. If the program has got a job and has not ended it, the consumer's jobs end as
+ * after a crash. Events that the program already has may still point to the consumer.
  */
 void rp_client_unsubscribe(struct rp_client_consumer *consumer);
 
@@ -415,6 +423,10 @@ struct rp_client_job {
 	/** As in struct rp_client_message. `ttl_ms` includes the delay. */
 	uint32_t delay_ms;
 	const char *group, *affinity;
+	/**
+	 * A second run does no harm, so the job survives a worker's crash before its first chunk.
+	 */
+	bool idempotent;
 };
 
 /** Implements rp_client_submit(). */

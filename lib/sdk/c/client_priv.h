@@ -89,9 +89,10 @@ struct rp_client_consumer {
 	/** The lost deliveries, as of the event `busy_event`. */
 	uint32_t busy;
 	uint64_t busy_event;
-	bool has_slots, exact_slots;
+	bool has_slots, exact_slots, reruns_jobs;
 	bool slots_are_unsent, busy_is_unsent;
-	bool stopped; /**< The slots stay 0 for good. */
+	bool stopped;	   /**< The slots stay 0 for good. */
+	bool abandons_job; /**< The program has unsubscribed in the middle of a job. */
 	void *ctx;
 	uint32_t name_bytes, body_bytes;
 	uint8_t body[]; /**< The body of SHM_SUBSCRIBE, without the settings that can change. */

@@ -176,7 +176,8 @@ static unsigned read_messages(struct rp_client *c, struct rp_client_event *event
 			.headers = key + m.key_bytes,
 			.headers_bytes = m.flags & SHM_MESSAGE_HEADERS ? m.headers_bytes : 0,
 			.job_id = head.job_id,
-			.waited_us = head.waited_us};
+			.waited_us = head.waited_us,
+			.idempotent = m.flags & SHM_MESSAGE_IDEMPOTENT};
 		at = value + m.value_bytes;
 	}
 	cursor->at = at;

@@ -181,6 +181,9 @@ enum shm_request_type {
 };
 
 #define SHM_REQUEST_FAULT 0x01 /**< The worker marks an SHM_ACK or SHM_RETRY as its own fault. */
+#define SHM_REQUEST_RERUNS_JOBS 0x02 /**< An SHM_SUBSCRIBE turns at_most_once off. */
+/** At an SHM_UNSUBSCRIBE, the program has got a job and has not ended it. */
+#define SHM_REQUEST_ABANDONS_JOB 0x04
 
 struct shm_request {
 	uint32_t bytes; /**< The size of this header and the body, without padding. */
@@ -191,6 +194,7 @@ struct shm_request {
 };
 
 /* The flags of a message have the values of the queue engine's flags. */
+#define SHM_MESSAGE_IDEMPOTENT 0x01 /**< Only in an event: the message is an idempotent job. */
 #define SHM_MESSAGE_FINAL 0x02	    /**< The chunk ends its job. */
 #define SHM_MESSAGE_FAILED 0x04	    /**< The final chunk's key is a code, and its value a reason. */
 #define SHM_MESSAGE_RAW 0x08	    /**< Every chunk in a request has this flag. */
@@ -234,6 +238,7 @@ struct __attribute__((packed)) shm_range {
 };
 
 #define SHM_JOB_PRIORITY 0x01 /**< shm_job.priority is set. */
+#define SHM_JOB_IDEMPOTENT 0x02
 
 struct __attribute__((packed)) shm_job {
 	uint64_t ttl_ms;
@@ -241,7 +246,7 @@ struct __attribute__((packed)) shm_job {
 	uint16_t need_bytes; /**< The needs are separated by commas. */
 	uint16_t headers_bytes;
 	uint8_t queue_bytes, fail_fast, wait;
-	uint8_t flags; /**< SHM_JOB_PRIORITY and SHM_MESSAGE_ATTRIBUTES. */
+	uint8_t flags; /**< SHM_JOB_ flags and SHM_MESSAGE_ATTRIBUTES. */
 	uint8_t priority;
 };
 

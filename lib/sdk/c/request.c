@@ -470,8 +470,10 @@ static bool send_reports(struct rp_client_consumer *k)
 /* Writes the subscription with its present slots. Returns false if the ring has no room. */
 static bool send_subscription(struct rp_client_consumer *k)
 {
-	const struct shm_request request = {
-		.type = SHM_SUBSCRIBE, .target = k->id, .arg = k->name_bytes};
+	const struct shm_request request = {.type = SHM_SUBSCRIBE,
+		.flags = k->reruns_jobs ? SHM_REQUEST_RERUNS_JOBS : 0,
+		.target = k->id,
+		.arg = k->name_bytes};
 	char text[SLOTS_TEXT_BYTES];
 	size_t text_bytes = 0;
 	uint8_t *at;
@@ -492,6 +494,8 @@ static bool send_subscription(struct rp_client_consumer *k)
 /* Writes whatever a consumer has to send. Returns false if the ring has no room. */
 static bool consumer_flush(struct rp_client_consumer *k)
 {
+	const struct shm_request leave = {
+		.type = SHM_UNSUBSCRIBE, .flags = k->abandons_job ? SHM_REQUEST_ABANDONS_JOB : 0};
 	bool is_leaving = k->state == CONSUMER_LEAVING;
 
 	if (k->state == CONSUMER_UNSENT && !send_subscription(k))
@@ -499,7 +503,7 @@ static bool consumer_flush(struct rp_client_consumer *k)
 	/* The reports go first, because an ack lets the dispatcher use a slot again. */
 	if (!send_reports(k) || !send_acks(k))
 		return false;
-	if (is_leaving && !send_notice(k, (struct shm_request){.type = SHM_UNSUBSCRIBE}))
+	if (is_leaving && !send_notice(k, leave))
 		return false;
 	consumer_set_state(k, is_leaving ? CONSUMER_GONE : CONSUMER_ACTIVE);
 	return true;
@@ -593,6 +597,7 @@ struct rp_client_consumer *rp_client_subscribe_sized(struct rp_client *c, const 
 		.slots = s.not_ready ? 0 : s.prefetch,
 		.has_slots = s.not_ready || s.prefetch > 0,
 		.exact_slots = s.exact_slots,
+		.reruns_jobs = s.reruns_jobs,
 		.ctx = s.ctx,
 		.name_bytes = (uint32_t)queue.length,
 		.body_bytes = (uint32_t)body_bytes};
@@ -608,6 +613,7 @@ void rp_client_unsubscribe(struct rp_client_consumer *k)
 {
 	if (!k)
 		return;
+	k->abandons_job = k->jobs.count > 0;
 	consumer_set_state(k, k->state == CONSUMER_ACTIVE ? CONSUMER_LEAVING : CONSUMER_GONE);
 	consumers_flush(k->client);
 }
@@ -847,6 +853,7 @@ int64_t rp_client_submit_sized(
 		.fail_fast = job.fail_fast,
 		.wait = job.wait,
 		.flags = (job.has_priority ? SHM_JOB_PRIORITY : 0) |
+			 (job.idempotent ? SHM_JOB_IDEMPOTENT : 0) |
 			 (attributes_size(&a) ? SHM_MESSAGE_ATTRIBUTES : 0),
 		.priority = job.priority};
 	size_t bytes =

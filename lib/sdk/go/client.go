@@ -73,8 +73,8 @@ const (
 )
 
 // Close cancels the client's jobs and disconnects. The handlers of [Client.Work] are cancelled too, and their jobs return
-// to the queue, except with [WithAtMostOnce]. To stop a worker gracefully, cancel its context and wait for Work to return
-// before you call Close.
+// to the queue if they are idempotent, and otherwise fail. To stop a worker gracefully, cancel its context and wait for
+// Work to return before you call Close.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	if c.state == closed {

@@ -57,6 +57,8 @@ type Job struct {
 	ID uint64
 	// Waited is the time from the job's submission until this delivery. A task or a plain message has 0.
 	Waited time.Duration
+	// IsIdempotent is true for a job whose caller has declared that a second run does no harm; see [WithIdempotent].
+	IsIdempotent bool
 
 	recording recording
 

@@ -235,11 +235,20 @@ func WithExitGrace(grace time.Duration) WorkOption {
 	}
 }
 
-// WithAtMostOnce keeps a job from running again after a crash of this worker. The job fails with [CodeWorkerLost] instead,
-// even if it has had no chunk. [Reject] still passes a job on, and tasks and plain messages are still redelivered.
+// WithAtMostOnce states the default: if this worker crashes, its jobs fail with [CodeWorkerLost], unless their callers
+// have used [WithIdempotent]. [Reject] still passes a job on, and tasks and plain messages are still redelivered.
 func WithAtMostOnce() WorkOption {
 	return func(w *worker) error {
-		w.isAtMostOnce = true
+		w.rerunsJobs = false
+		return nil
+	}
+}
+
+// WithoutAtMostOnce lets other workers run this worker's jobs again if it crashes before their first chunks, even if the
+// jobs are not idempotent.
+func WithoutAtMostOnce() WorkOption {
+	return func(w *worker) error {
+		w.rerunsJobs = true
 		return nil
 	}
 }

@@ -8,6 +8,7 @@
 package ringpost
 
 import (
+	"maps"
 	"slices"
 	"time"
 )
@@ -30,12 +31,22 @@ type idempotence struct{ canRestart func() bool }
 
 func (idempotence) applyToJob(Header) error { return nil }
 
-// WithIdempotent declares that running the job more than once does no harm. If the loss of a node or of the worker's host
-// takes such a job before any of its response has reached the caller, and the job cannot be rejoined within seconds, the
-// client submits the job again, at most three times and within its deadline.
-// The runs may overlap, even with [WithAtMostOnce].
+// headerFor returns the header with which a job goes to the present node.
+func (r *requester) headerFor(job *request) Header {
+	if !job.isIdempotent || !r.takesIdempotent {
+		return job.header
+	}
+	header := Header{idempotentHeader: {"true"}}
+	maps.Copy(header, job.header)
+	return header
+}
+
+// WithIdempotent declares that running the job more than once does no harm. If its worker crashes before the first chunk,
+// another worker gets the job. If the loss of a node or of the worker's host takes the job before any of its response has
+// reached the caller, and the job cannot be rejoined within seconds, the client submits the job again, at most three times
+// and within its deadline. The runs may overlap.
 //
-// The option repeats neither a handler's error, nor an overload, nor a job whose worker has crashed.
+// The option repeats neither a handler's error nor an overload.
 func WithIdempotent() JobOption { return idempotence{} }
 
 // WithIdempotentWhile works as [WithIdempotent] for a caller of [Client.Stream] that can discard the first chunks. The job
@@ -84,13 +95,13 @@ type legs struct {
 }
 
 // sendLeg sends the present leg. A later leg has the job's age and its whole timeout, and so keeps the deadline.
-func (r *requester) sendLeg(job *request) {
+func (r *requester) sendLeg(job *request, header Header) {
 	now := time.Now()
 	if job.submittedAt.IsZero() {
 		job.submittedAt = now
 	}
 	if job.kind == legFirst || !r.hasRecovery {
-		r.command("submit").number(job.number).number(job.timeoutMs(now)).name(job.queue).send(job.data).header = job.header
+		r.command("submit").number(job.number).number(job.timeoutMs(now)).name(job.queue).send(job.data).header = header
 		return
 	}
 	var command *outbox
@@ -103,7 +114,7 @@ func (r *requester) sendLeg(job *request) {
 		payload = []byte(job.firstToken + " " + job.ticket)
 	}
 	ageMs := uint64(now.Sub(job.submittedAt).Milliseconds())
-	command.number(ageMs).number(job.timeoutMs(job.submittedAt)).name(job.queue).send(payload).header = job.header
+	command.number(ageMs).number(job.timeoutMs(job.submittedAt)).name(job.queue).send(payload).header = header
 }
 
 // timeoutMs returns the time from start until the deadline, or 0 if the queue's policy applies.

@@ -247,12 +247,13 @@ func (r *requester) submit(job *request) {
 		r.finish(job, errNotRejoined())
 		return
 	}
+	header := r.headerFor(job)
 	// The limit may have changed with the node.
-	if err := checkSize("the job", len(job.data)+headerBytes(job.header), r.client.maxPayload); err != nil {
+	if err := checkSize("the job", len(job.data)+headerBytes(header), r.client.maxPayload); err != nil {
 		r.finish(job, err)
 		return
 	}
-	r.sendLeg(job)
+	r.sendLeg(job, header)
 	if job.sentIn == 0 {
 		job.sentIn = r.number
 	}

@@ -21,6 +21,12 @@ const watchInterval = 250 * time.Millisecond
 // atMostOnce is the ability that stands for [WithAtMostOnce].
 const atMostOnce = "at_most_once"
 
+// idempotentAbility marks a node that takes idempotentHeader. A node of 0.9 would refuse the job.
+const (
+	idempotentAbility = "idempotent"
+	idempotentHeader  = attributePrefix + "Idempotent"
+)
+
 // tasksAbility stands for the event `task`, and for the commands `result`, `fail` and `progress`.
 const tasksAbility = "tasks"
 
@@ -70,6 +76,8 @@ type session struct {
 	messageBytes int // the size limit of a job or a chunk, or 0 until a node has answered
 	// hasRecovery tells that the node of the latest open session has the ability recoveryAbility.
 	hasRecovery bool
+	// takesIdempotent tells the same for idempotentAbility.
+	takesIdempotent bool
 	// mustVanish forbids `close`, which would pass on jobs that have begun and must not run again.
 	mustVanish bool
 	openedAt   time.Time
@@ -195,6 +203,7 @@ func (c *Client) onEvent(m *nats.Msg) {
 		}
 		s.messageBytes = min(reply.MessageBytes, c.maxPayload)
 		s.hasRecovery = slices.Contains(reply.Abilities, recoveryAbility)
+		s.takesIdempotent = slices.Contains(reply.Abilities, idempotentAbility)
 		s.setState(open)
 		s.role.opened(reply.Inbox)
 	case s.state == open:

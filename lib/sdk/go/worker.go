@@ -120,7 +120,7 @@ type worker struct {
 	waited   time.Duration   // how long a stopping worker has had no session
 	jobs     map[uint64]*Job // from their delivery until the node confirms or revokes them
 
-	isAtMostOnce bool
+	rerunsJobs bool // of WithoutAtMostOnce
 
 	stalls  stalls
 	tickets tickets
@@ -167,10 +167,20 @@ func (w *worker) fail(err error) {
 		return
 	}
 	w.phase, w.err = stopped, err
-	w.mustVanish = w.isAtMostOnce && len(w.jobs) > 0
+	w.mustVanish = !w.rerunsJobs && w.hasBegunJob()
 	w.forgetAll()
 	w.hasWork.Broadcast()
 	close(w.done)
+}
+
+// hasBegunJob reports whether a handler has begun an unconfirmed job that is not idempotent.
+func (w *worker) hasBegunJob() bool {
+	for _, job := range w.jobs {
+		if job.isJob() && job.hasBegun && !job.IsIdempotent {
+			return true
+		}
+	}
+	return false
 }
 
 // forget cancels a job's handler, and sends nothing more for the job.
@@ -202,7 +212,7 @@ func (w *worker) forgetAll() {
 func (w *worker) hello() map[string]any {
 	w.reported, w.hasUnreportedRevocation = slotReport{w.slots, w.orphans}, false
 	abilities := []string{exactSlots, tasksAbility, recoveryAbility}
-	if w.isAtMostOnce {
+	if !w.rerunsJobs {
 		abilities = append(abilities, atMostOnce)
 	}
 	hello := map[string]any{"role": "worker", "queue": w.queue, "name": w.name, "abilities": abilities,
@@ -282,6 +292,7 @@ func (w *worker) deliver(verb string, args tokens, m *nats.Msg) {
 		job.Waited = time.Duration(args.number()) * time.Millisecond
 		job.ID = args.number()
 		job.ticket.isOwed = args.word() == "1"
+		job.IsIdempotent = args.word() == "1"
 		w.stalls.noteJob(now)
 		job.stall = w.stalls.pending()
 	}

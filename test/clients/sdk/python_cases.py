@@ -375,7 +375,23 @@ async def test_a_chunk_leaves_before_the_generator_blocks(rp, queue):
         await asyncio.to_thread(read)
 
 
-async def test_a_cancelled_worker_returns_its_job(rp, queue):
+@pytest.mark.parametrize("idempotent, at_most_once", [(True, True), (False, False)])
+async def test_a_cancelled_worker_returns_a_job_that_may_run_again(rp, queue, idempotent, at_most_once):
+    started = asyncio.Event()
+
+    async def hang(_):
+        started.set()
+        await asyncio.Future()
+
+    first = asyncio.create_task(rp.work(queue, hang, at_most_once=at_most_once))
+    call = asyncio.create_task(rp.call(queue, idempotent=idempotent))
+    await started.wait()
+    first.cancel()
+    async with working(rp, queue, lambda job: b"%d %d" % (job.attempt, job.idempotent)):
+        assert await call == b"2 %d" % idempotent
+
+
+async def test_a_cancelled_worker_fails_its_job(rp, queue):
     started = asyncio.Event()
 
     async def hang(_):
@@ -383,21 +399,6 @@ async def test_a_cancelled_worker_returns_its_job(rp, queue):
         await asyncio.Future()
 
     first = asyncio.create_task(rp.work(queue, hang))
-    call = asyncio.create_task(rp.call(queue))
-    await started.wait()
-    first.cancel()
-    async with working(rp, queue, lambda job: b"%d" % job.attempt):
-        assert await call == b"2"
-
-
-async def test_a_cancelled_worker_with_at_most_once_fails_its_job(rp, queue):
-    started = asyncio.Event()
-
-    async def hang(_):
-        started.set()
-        await asyncio.Future()
-
-    first = asyncio.create_task(rp.work(queue, hang, at_most_once=True))
     call = asyncio.create_task(rp.call(queue))
     await started.wait()
     async with working(rp, queue, lambda job: b"again"):
@@ -1104,7 +1105,7 @@ def test_a_worker_without_threads_returns_its_job(blocking):
 
 
 def test_a_child_does_not_keep_the_connection_of_a_dead_worker(blocking):
-    stream = blocking.stream("leaving_a_child", timeout=WAIT_S)
+    stream = blocking.stream("leaving_a_child", timeout=WAIT_S, idempotent=True)
     with subprocess.Popen([sys.executable, PROGRAMS, "leaving_a_child"], stdin=subprocess.PIPE) as worker:
         worker.wait(WAIT_S)
         blocking.work("leaving_a_child", lambda _: blocking.stop() or b"served")

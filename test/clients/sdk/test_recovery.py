@@ -283,7 +283,22 @@ def test_an_idempotent_job_is_submitted_again_three_times(lone):
 
 
 @both_sdks
-def test_the_crash_of_a_worker_does_not_repeat_an_idempotent_job(lone):
+@pytest.mark.parametrize("options, ending, runs", [([], ["error", "WORKER_LOST"], 1), (["idempotent=1"], ["done"], 2)])
+def test_only_an_idempotent_job_outlives_its_worker(lone, options, ending, runs):
+    node, gate = lone.cluster.nodes[0], Gate()
+    first, requester = lone.worker(node, slots=1), lone.requester(node)
+    name = requester.start("q", gate.step, TIMEOUT, *options)
+    wait_until("the job runs", lambda: lone.runs(name) == 1)
+    lone.worker(node, slots=1)
+    first.process.kill()
+    first.process.wait()
+    gate.open()
+    requester.expect(name, [], *ending)
+    assert lone.runs(name) == runs
+
+
+@both_sdks
+def test_the_crash_of_a_worker_does_not_repeat_an_idempotent_job_that_has_a_chunk(lone):
     node = lone.cluster.nodes[0]
     first, requester = lone.worker(node, slots=1), lone.requester(node)
     name = requester.start("q", f"chunks:1:16:0 {Gate().step}", TIMEOUT, "idempotent=1", verb="call")
@@ -341,6 +356,8 @@ def test_a_returning_node_disturbs_nobody(enter, monkeypatch, sdk):
     cluster.join()
     pool, gate = Pool(enter, sdk, wait_recovery(cluster)), Gate()
     home = cluster.leader()
+    # Only a queue in memory takes a message without a majority.
+    home.etcdctl("put", "/ringpost/queues/q", '{"durability":"memory"}')
     near, away = cluster.others(home)
     pool.worker(home, slots=1)
     requester = pool.requester(near)

@@ -3,6 +3,7 @@
 import base64
 import json
 import os
+import random
 import signal
 import subprocess
 import time
@@ -13,6 +14,7 @@ from harness import build
 from harness.cluster import Cluster, consumer_key
 from harness.common import WAIT_S, run, wait_until
 from harness.faults import suspend
+from harness.queue_client import Client
 from harness.shell import Shell, wait_for_exit
 
 
@@ -329,3 +331,37 @@ def test_a_killed_worker_ends_the_processes_of_its_running_commands(sh):
         wait_for_exit(pid)
     (sh.folder / "asked").touch()
     wait_until("the process that a finished command has left answers", (sh.folder / "alive").exists)
+
+
+@pytest.mark.parametrize("job_options, worker_options, runs", [
+    ([], [], [""]), (["--idempotent"], [], ["true", "true"]), ([], ["--no-at-most-once"], ["", ""])])
+def test_a_job_runs_at_most_once_by_default(start, job_options, worker_options, runs):
+    sh = Shell(start(Cluster(1)))
+    first, log = sh.work("sh", *worker_options, "--", "sh"), sh.folder / "runs"
+    job = sh.start("run", "sh", "-t", "5m", *job_options, "echo $RINGPOST_IDEMPOTENT >>runs; [ $RINGPOST_ATTEMPT = 2 ] || sleep 600")
+    wait_until("the job runs", lambda: log.exists() and log.read_text())
+    sh.work("sh", "--", "sh")
+    first.kill()
+    assert job.wait(WAIT_S) == (0 if len(runs) == 2 else 1)
+    assert log.read_text().splitlines() == runs
+
+
+@pytest.mark.parametrize("sh", [2], indirect=True)
+def test_workers_that_stop_under_load_fail_no_job(sh):
+    """The jobs that are on their way to a worker that leaves go to the next one, although they are not idempotent."""
+    node = sh.cluster.nodes[0]
+    replies = node.watch(consumer_key("replies"))
+    node.wait_dispatcher("replies")
+    sh.work("q", "--", "true").terminate()
+    count = 200
+    client = Client(node)
+    for number in range(count):
+        client.put(f"/q/q/p/{number}", '{"v":1,"ttl_ms":600000,"reply_to":"replies"}')
+    for _ in range(20):
+        worker = sh.start("work", "q", "--", "true")
+        time.sleep(random.uniform(0.05, 0.1))
+        worker.terminate()
+        worker.wait(WAIT_S)
+    sh.start("work", "q", "--", "true")
+    wait_until("all jobs have ended", lambda: sum('"final":true' in line for line in replies.lines()) == count)
+    assert not [line for line in replies.lines() if "error" in line]

@@ -195,6 +195,18 @@ def test_killing_a_relay_repeats_no_request(rig):
     assert survivor.targets() == ["/later"]
 
 
+def test_an_idempotent_request_outlives_its_relay(rig):
+    victim, door = rig.server(), rig.door("--idempotent=q")
+    held = Script(GATE, whole())
+    call = Call(door, "/q/q/again", held.fields)
+    wait_requests([victim], ["/again"])
+    victim.relay.kill()
+    survivor = rig.server()
+    held.open()
+    assert call.reply().result == OK
+    assert survivor.targets() == ["/again"]
+
+
 def test_a_request_at_a_frozen_relay_gets_no_503(rig, freeze):
     """Nobody can tell whether the relay has sent the request before it froze."""
     server, door = rig.server(), rig.door("--wait=1s")

@@ -123,7 +123,7 @@ def deadline_in_the_queue(a):
 
 
 def another_worker(a, b, c):
-    """A job passes to another worker after a reject, and after the loss of a worker that has sent no chunk."""
+    """A job passes to another worker after a reject, and an idempotent job after the loss of a worker without a chunk."""
     one, r = Worker(b, "team", ";cap=paint,sing"), Requester(a)
     b.wait_consumer("team", one.uuid)
     r.submit("team", "rejected", need=["sing"])
@@ -133,7 +133,7 @@ def another_worker(a, b, c):
     one.client.put(job.key, "reject:hoarse")
     job = two.job("rejected")
     # The second worker is busy, so the first worker gets the next job.
-    r.submit("team", "lost", need=["sing"])
+    r.submit("team", "lost", need=["sing"], idempotent=True)
     one.job("lost")
     one.drop()
     two.respond(job)
@@ -152,6 +152,32 @@ def test_rules(cluster):
     deadline_in_the_queue(a)
     another_worker(a, b, c)
 
+
+@pytest.mark.parametrize("end", ["crash", "delete"])
+@pytest.mark.parametrize("settings", ["", ";at_most_once=false"])
+def test_a_job_runs_at_most_once_unless_either_side_allows_more(cluster, end, settings):
+    a, b, c = cluster.nodes
+    r, first = Requester(a), Worker(b, "cards", f";prefetch=2{settings}")
+    r.submit("cards", "charge")
+    r.submit("cards", "look-up", idempotent=True)
+    assert [json.loads(first.job(key).value).get("idempotent") for key in ("charge", "look-up")] == [None, True]
+    # A worker that has stopped may still be at work.
+    first.client.put(first.key, ";prefetch=0")
+    second = Worker(c, "cards")
+    if end == "crash":
+        first.drop()
+    else:
+        first.client.delete(first.key)
+    if settings:
+        again = [second.take(), None]
+        second.respond(again[0])
+        again[1] = second.take()
+        assert {message_key(job) for job in again} == {"charge", "look-up"}
+    else:
+        r.failed("charge", "WORKER_LOST")
+        second.respond(second.job("look-up"))
+        r.expect("look-up", FINAL)
+
 # ---- recovery ----
 
 
@@ -168,7 +194,8 @@ def worker_restarts(a, b):
     wait_forgotten(b, old)
     r.submit("deployed", "4")
     new = Worker(b, "deployed")
-    for key in "234":
+    r.failed("2", "WORKER_LOST")
+    for key in "34":
         new.respond(new.job(key))
         r.expect(key, FINAL)
 

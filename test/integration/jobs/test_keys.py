@@ -230,7 +230,7 @@ def workers(a, b, nodes, answers, jobs):
     assert answers.next()[1] == b"begun"
     other.stop()
     failed(answers, "WORKER_LOST")
-    a.put("/q/work/p/r8", envelope(need=["gpu"], wait=True))
+    a.put("/q/work/p/r8", envelope(need=["gpu"], wait=True, idempotent=True))
     other = Watch(nodes[0], "work", cap=";cap=gpu")
     other.next()
     other.stop()

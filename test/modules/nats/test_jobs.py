@@ -162,15 +162,16 @@ def test_jobs_cross_nodes(start):
 
 
 def test_a_poison_job_kills_three_workers_and_spares_its_neighbour(start):
-    """A worker that restarts gets both jobs twice. The third worker gets only the poison job, which then fails."""
+    """A worker that restarts gets both idempotent jobs twice. The third worker gets only the poison job, which then fails."""
     node, = start(make_cluster(1)).nodes
     c = Client(node.nats)
-    w = worker(node.nats, "q", slots=4)
-    poison, innocent = (c.start("$RP.JOB.q", data, {"Ringpost-Timeout-Ms": "600000"}) for data in (b"poison", b"innocent"))
+    w = worker(node.nats, "q", slots=4, abilities=["at_most_once"])
+    headers = {"Ringpost-Timeout-Ms": "600000", "Ringpost-Idempotent": "true"}
+    poison, innocent = (c.start("$RP.JOB.q", data, headers) for data in (b"poison", b"innocent"))
     for expected in ([b"poison", b"innocent"], [b"poison", b"innocent"], [b"poison"]):
         assert [w.job()[1] for _ in expected] == expected
         w.close()
-        w = worker(node.nats, "q", slots=4)
+        w = worker(node.nats, "q", slots=4, abilities=["at_most_once"])
 
     id_, data = w.job()
     assert data == b"innocent"
@@ -178,6 +179,27 @@ def test_a_poison_job_kills_three_workers_and_spares_its_neighbour(start):
     assert outcome(c, innocent) == b"done"
     failure = outcome(c, poison)
     assert failure.startswith("WORKER_LOST") and "crash its workers" in failure
+
+
+def test_only_an_idempotent_job_outlives_a_plain_worker(start):
+    a, b = start(make_cluster(2)).nodes
+    c = Client(a.nats)
+    assert "must be true or false" in outcome(c, c.start("$RP.JOB.q", b"", {"Ringpost-Idempotent": "yes"}))
+    first = Worker(b.nats, "q")
+    once = c.start("$RP.JOB.q", b"once", {"Ringpost-Timeout-Ms": "600000", "Ringpost-Idempotent": "false"})
+    assert "Ringpost-Idempotent" not in headers_of(first.job())
+    first.close()
+    assert outcome(c, once).startswith("WORKER_LOST")
+
+    second = Worker(b.nats, "q")
+    again = c.start("$RP.JOB.q", b"again", {"Ringpost-Timeout-Ms": "600000", "k": "v", "Ringpost-Idempotent": "true"})
+    second.job()
+    second.close()
+    third = Worker(b.nats, "q")
+    job = third.job()
+    assert (job.data, headers_of(job)["Ringpost-Idempotent"], headers_of(job)["k"]) == (b"again", "true", "v")
+    third.reply(job, b"done")
+    assert outcome(c, again) == b"done"
 
 
 def test_a_stopping_node_waits_for_the_jobs_that_cannot_resume(start):

@@ -244,6 +244,34 @@ def test_jobs(nodes):
     requester.take("JOB_DONE", "WORKER_LOST", id=job)
 
 
+@pytest.mark.parametrize("idempotent, reruns_jobs", [(False, False), (True, False), (False, True)])
+def test_a_worker_leaves_in_the_middle_of_a_job(nodes, idempotent, reruns_jobs):
+    here, there = nodes(2)
+    requester, first, second = Client(here.socket), Client(there.socket), Client(there.socket)
+    first.subscribe("q", reruns_jobs=reruns_jobs)
+    job = requester.submit("q", "job", headers=[(b"k", b"v")], idempotent=idempotent)
+    first.take("MESSAGE", value=b"job", headers=[(b"k", b"v")], idempotent=idempotent)
+    second.subscribe("q")
+    first.close()
+    if idempotent or reruns_jobs:
+        second.ack(second.take("MESSAGE", value=b"job", count=2))
+        requester.take("JOB_DONE", id=job, code="")
+    else:
+        requester.take("JOB_DONE", "WORKER_LOST", id=job)
+
+
+def test_a_worker_that_leaves_passes_on_the_job_that_it_has_not_read(nodes):
+    node, = nodes()
+    requester, first, second = (Client(node.socket) for _ in range(3))
+    first.subscribe("q")
+    job = requester.submit("q", "job")
+    wait_until("the job is delivered", lambda: node.stat("queue_deliveries_local"))
+    first.close()
+    second.subscribe("q")
+    second.ack(second.take("MESSAGE", value=b"job"))
+    requester.take("JOB_DONE", id=job, code="")
+
+
 def test_headers(nodes):
     """Messages and jobs carry headers to another node, in order and with repeated names."""
     here, there = nodes(2)

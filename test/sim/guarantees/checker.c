@@ -722,6 +722,11 @@ static bool was_isolated(unsigned node, const struct message *m)
 	       checker.isolated_since_ns[node] + IN_FLIGHT_NS < m->put_ns;
 }
 
+static bool may_have_been_parked(const struct message *m)
+{
+	return m->park_sent || history_of(m->queue)->may_park || m->has_lost_consumer;
+}
+
 static void check_strict_delivery(const struct message *m, const struct sim_delivery *d)
 {
 	unsigned *last = &checker.last_first[m->queue - scenario.queues][m->node][m->group];
@@ -729,8 +734,7 @@ static void check_strict_delivery(const struct message *m, const struct sim_deli
 	counts.puts_strict += m->attempt == 0;
 	EXPECT(m->attempt == 0 || m->released,
 		"G2, G3: message %u was delivered twice without a failure", m->number);
-	EXPECT(d->attempt > m->attempt ||
-			((m->park_sent || history_of(m->queue)->may_park) && m->unparked),
+	EXPECT(d->attempt > m->attempt || (may_have_been_parked(m) && m->unparked),
 		"G2: message %u has delivery count %u after %u", m->number, d->attempt, m->attempt);
 	EXPECT(now_ns() + MS >= m->put_ns + m->attributes.delay_ms * MS,
 		"message %u was delivered before the end of its delay", m->number);
@@ -795,6 +799,27 @@ static void check_pending_order(const struct message *m)
 			other->number);
 	}
 	counts.ordered_failures += is_durable(m) && !checker_is_undisturbed(m);
+}
+
+/* Returns true if a job may run again after the loss of the worker that had it last. */
+static bool may_run_again(const struct message *m)
+{
+	return m->job.is_idempotent || reruns_jobs(m->consumer);
+}
+
+/*
+ * Checks that a job runs at most once, whatever has failed. The exceptions are an idempotent job,
+ * a worker that has turned the rule off, and a worker that has rejected or returned the job.
+ */
+static void check_single_run(const struct message *m, const struct sim_delivery *d)
+{
+	EXPECT(d->is_idempotent == m->job.is_idempotent,
+		"G6: the worker of job %u does not learn whether the job is idempotent", m->number);
+	if (!m->job.is_interrupted)
+		return;
+	EXPECT(may_run_again(m), "G6: job %u runs twice, although it is not idempotent", m->number);
+	counts.jobs_rerun += m->job.is_idempotent;
+	counts.jobs_rerun_on_request += !m->job.is_idempotent;
 }
 
 static void check_job_delivery(const struct message *m, unsigned consumer)
@@ -918,10 +943,12 @@ struct message *checker_on_delivery(
 		"message %u was delivered after the removal of its queue", m->number);
 	if (!was_stalled(consumer, d))
 		check_job_is_wanted(m, d);
-	if (is_job(m))
+	if (is_job(m)) {
+		check_single_run(m, d);
 		check_job_delivery(m, consumer);
-	else
+	} else {
 		check_delivery_state(m, consumer, node, d);
+	}
 	if (is_strict(m))
 		check_strict_delivery(m, d);
 	check_group(m);
@@ -929,7 +956,7 @@ struct message *checker_on_delivery(
 	set_id(m, d->message_id);
 	m->attempt = d->attempt;
 	m->consumer = consumer;
-	m->released = false;
+	m->released = m->job.is_interrupted = false;
 	return m;
 }
 
@@ -968,6 +995,7 @@ void checker_on_requeue(struct message *m, unsigned consumer)
 {
 	NOTE("message %u: consumer %u gives the message up", m->number, consumer);
 	m->released |= m->consumer == consumer;
+	m->job.is_interrupted &= m->consumer != consumer;
 	m->job.must_survive = false;
 	m->job.may_fail = true;
 }
@@ -1028,8 +1056,12 @@ void checker_on_consumer_lost(unsigned consumer)
 {
 	checker.lost_ns = now_ns();
 	FOR_MESSAGES (m) {
-		m->released |= m->attempt > 0 && m->consumer == consumer;
-		m->job.may_fail |= m->attempt > 0 && m->consumer == consumer;
+		bool had_message = m->attempt > 0 && m->consumer == consumer;
+
+		m->job.is_interrupted |= had_message && !m->released;
+		m->has_lost_consumer |= had_message;
+		m->released |= had_message;
+		m->job.may_fail |= had_message;
 		/* The crash does not count if the consumer had other messages too. */
 		if (m->consumer == consumer && delivery_limit(m) > 1)
 			m->last_delivery = (struct milestone){0};
@@ -1086,14 +1118,14 @@ void checker_on_return(struct message *m)
 
 void checker_on_worker_crash(struct message *m)
 {
-	m->job.crashes++;
-	EXPECT(!m->job.is_poison || m->job.crashes <= POISON_CRASHES_MAX || !is_strict(m),
-		"poison: job %u has killed %u workers", m->number, m->job.crashes);
+	m->crashes++;
+	EXPECT(!is_job(m) || !m->is_poison || m->crashes <= POISON_CRASHES_MAX || !is_strict(m),
+		"poison: job %u has killed %u workers", m->number, m->crashes);
 }
 
 bool checker_is_suspect(const struct message *m)
 {
-	return m->job.crashes >= SUSPECT_CRASHES && is_strict(m);
+	return m->crashes >= SUSPECT_CRASHES && is_strict(m);
 }
 
 void checker_on_worker_error(struct message *m)
@@ -1163,7 +1195,8 @@ static void on_job_failed(struct message *m, const struct sim_delivery *d)
 	counts.jobs_failed += by_worker;
 	counts.jobs_ended += !by_worker;
 	counts.jobs_shed += is_shed;
-	counts.jobs_poison += m->job.is_poison && m->job.crashes == POISON_CRASHES_MAX;
+	counts.jobs_not_rerun += m->job.is_interrupted && !may_run_again(m) && !m->job.started;
+	counts.jobs_poison += m->is_poison && m->crashes == POISON_CRASHES_MAX;
 	EXPECT(!is_shed || !m->job.started || !is_strict(m), "job %u was shed after its start",
 		m->number);
 	EXPECT(!by_worker || (m->job.worker_failed && is_same(d->value, span_of(m->queue->name))),

@@ -33,8 +33,9 @@ struct job_history {
 	uint32_t chunk_count, chunk_bytes; /**< The response that every worker would send. */
 	/** A client has given the job a reason to fail, such as a cancel or a short deadline. */
 	bool may_fail;
-	bool is_poison;	     /**< The job crashes every worker that begins it. */
-	unsigned crashes;    /**< The workers that have crashed while they ran the job. */
+	bool is_idempotent;
+	/** The worker was lost while it had the job, which it has not given up. */
+	bool is_interrupted;
 	bool resumed;	     /**< The requester has reconnected, and may have missed a refusal. */
 	bool started;	     /**< A worker has been told that a chunk has arrived. */
 	bool worker_failed;  /**< A worker has sent a chunk that fails the job. */
@@ -56,7 +57,7 @@ struct milestone {
 	uint32_t epoch; /**< The epoch in the queue's record at that time, or 0. */
 };
 
-/** The history of a message. Only the checker and outcomes.c write the fields. */
+/** The history of a message. Only the checker, outcomes.c and its producer write the fields. */
 struct message {
 	unsigned number; /**< The key of the message, and the seed of its value. */
 	const struct queue *queue;
@@ -80,7 +81,11 @@ struct message {
 
 	uint32_t attempt; /**< The delivery count of the last delivery, or 0. */
 	unsigned consumer;
-	bool released; /**< That consumer has given the message up, or has disappeared. */
+	bool released;		/**< That consumer has given the message up, or has disappeared. */
+	bool has_lost_consumer; /**< A consumer has disappeared with the message. */
+	bool is_poison;		/**< The message crashes every consumer that begins it. */
+	/** The crashes of the workers of a job, or those that a plain message has caused. */
+	unsigned crashes;
 	unsigned acks_open;
 	bool may_leave; /**< A client has asked for something that removes the message. */
 	bool acked;
@@ -272,7 +277,7 @@ struct rp_span checker_chunk(const struct message *m, uint32_t attempt, uint32_t
 /** Reports that a worker returns a delivery that it has not begun. */
 void checker_on_return(struct message *m);
 
-/** Reports that a worker has crashed while it ran a job. */
+/** Reports that a worker has crashed while it ran a job, or because of a plain message. */
 void checker_on_worker_crash(struct message *m);
 
 /** Returns true if the dispatcher must know that a job has been in two crashes. */

@@ -25,6 +25,8 @@
 /* The further jobs that a scenario with sick workers submits. */
 #define POOL_JOBS_MAX 300
 #define LONG_JOBS 8
+/* A poison message crashes its consumer after this time, before any neighbour is done. */
+#define POISON_NS (10 * MS)
 /* A busy worker stays away for this long after a drain, which no other eviction allows. */
 #define BUSY_NS (12 * SEC)
 /* Without a failure, a late resume reaches its dispatcher within this time. */
@@ -102,6 +104,7 @@ static struct clients {
 	bool loaded, divided, stopped;
 	bool is_probing;
 	bool has_endless_jobs;
+	bool has_poison; /* clients_put_plain() has been called. */
 	/* The removal that is in progress, if `queue` is not NULL. */
 	struct removal {
 		struct action action;
@@ -167,6 +170,7 @@ static void submit_job(struct action *a, unsigned node)
 		.ttl_ns = 1000 * SEC,
 		.attributes = m->attributes};
 
+	history.is_idempotent = job.is_idempotent = one_in(2);
 	history.chunk_count = 1 + (uint32_t)random_below(one_in(4) ? CHUNKS_MAX : 4);
 	history.chunk_bytes = one_in(60) ? VALUE_BYTES_MAX : 2 + (uint32_t)random_below(100);
 	if (clients.loaded && one_in(20)) {
@@ -174,7 +178,7 @@ static void submit_job(struct action *a, unsigned node)
 		history.may_fail = true;
 	}
 	if (scenario.has_sick_workers && clients.loaded) {
-		history.is_poison = one_in(60);
+		m->is_poison = one_in(40);
 		/* These deadlines reveal a hung worker, and make the dispatcher shed jobs. */
 		if (one_in(4)) {
 			job.ttl_ns = 50 * MS + random_below(3 * SEC);
@@ -310,6 +314,18 @@ void clients_set_load(bool on)
 	produce_jobs(NULL);
 }
 
+struct message *clients_put_plain(const struct queue *q, bool is_poison)
+{
+	struct message *m = checker_new_message(q, /* length= */ 10, /* reserve= */ 0);
+	struct action *a = action_new((struct action){.step = ACTION_PUT, .message = m});
+
+	m->is_poison = is_poison;
+	clients.has_poison = true;
+	if (a)
+		put_at(a, (unsigned)world_serving_node(world_random_node()));
+	return m;
+}
+
 void clients_burst(void)
 {
 	for (uint64_t i = 1 + random_below(4); i > 0; i--)
@@ -438,6 +454,17 @@ void clients_connect(void)
 	requesters_connect();
 }
 
+bool clients_form_group(const struct queue *q)
+{
+	for (unsigned i = 0; i < clients.consumer_count; i++) {
+		const struct consumer *k = &clients.consumers[i];
+
+		if (k->queue == q && strstr(k->settings, "group"))
+			return true;
+	}
+	return false;
+}
+
 bool clients_are_present(void)
 {
 	for (unsigned i = 0; i < clients.consumer_count; i++) {
@@ -452,7 +479,8 @@ static void reconnect_soon(struct consumer *k)
 {
 	k->handle = 0;
 	k->deaf = false;
-	if (!one_in(3))
+	/* A queue that follows its consumer cannot tell a crash from the loss of a node. */
+	if (!one_in(3) && !clients.has_poison)
 		k->node = world_random_node();
 	after(50 * MS + random_below(200 * MS), connect_consumer, k);
 }
@@ -877,7 +905,9 @@ static void work(void *ctx)
 			a->revision, (uintptr_t)a);
 	} else if (workers_is_stuck(k->number)) {
 		after(STUCK_POLL_NS, work, a);
-	} else if (a->message->job.is_poison) {
+	} else if (a->message->is_poison) {
+		if (k->queue != scenario.jobs)
+			checker_on_worker_crash(a->message);
 		crash_consumer(a->consumer);
 	} else if (a->step == ACTION_SETTLE_LATE) {
 		settle_late(a, (unsigned)node);
@@ -1172,6 +1202,10 @@ static void on_delivered(void *ctx, unsigned node, uint64_t handle, const struct
 		a->epoch = world_epoch(k->queue);
 		a->due_ns = now_ns() + random_below(LINGER_NS);
 		after(MS, linger, a);
+		return;
+	}
+	if (clients.has_poison) {
+		after(m->is_poison ? POISON_NS : 4 * POISON_NS, work, a);
 		return;
 	}
 	/* Some acks are slow, so that faults hit unacked messages. */

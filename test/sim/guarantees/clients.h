@@ -65,3 +65,12 @@ void clients_remove_queue(const struct queue *q);
 
 /** Requeues the parked messages of all queues, as an operator does. */
 void clients_unpark_all(void);
+
+/**
+ * Puts a small plain message into a healthy cluster without load. The history must have space.
+ * From now on, consumers are slower than a poison message, and restart at their present nodes.
+ */
+struct message *clients_put_plain(const struct queue *q, bool is_poison);
+
+/** Returns true if a queue has the members of a consumer group. */
+bool clients_form_group(const struct queue *q);

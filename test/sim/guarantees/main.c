@@ -29,6 +29,7 @@
  *   faults.c      injects the faults
  *   cold_starts.c shuts the cluster down, and starts it without one node
  *   node_loss.c   loses exactly one node under running jobs
+ *   poison.c      ends some seeds with a poison message or a bad deployment
  *   main.c        runs the phases of each seed
  */
 
@@ -49,6 +50,7 @@
 #include "neighbours.h"
 #include "node_loss.h"
 #include "outcomes.h"
+#include "poison.h"
 #include "sdk_workers.h"
 #include "tasks.h"
 #include "workers.h"
@@ -248,6 +250,8 @@ static void run_phases(void)
 		if (await_quiet() && scenario.has_sick_workers)
 			check_slots_return();
 		sdk_workers_check_slots();
+		if (!scenario.corrupt && !checker_has_failed() && poison_run())
+			await_quiet();
 	}
 	checker_check_end();
 	if (checker_has_failed() || scenario.corrupt)

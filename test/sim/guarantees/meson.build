@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 sim_guarantees = executable('sim_guarantees', 'checker.c', 'clients.c', 'cold_starts.c', 'definitions.c', 'faults.c', 'holdings.c',
-	'main.c', 'mixed.c', 'neighbours.c', 'newcomers.c', 'node_loss.c', 'outcomes.c', 'requesters.c', 'scenario.c', 'sdk_workers.c',
-	'stops.c', 'tasks.c', 'workers.c', 'world.c',
+	'main.c', 'mixed.c', 'neighbours.c', 'newcomers.c', 'node_loss.c', 'outcomes.c', 'poison.c', 'requesters.c', 'scenario.c',
+	'sdk_workers.c', 'stops.c', 'tasks.c', 'workers.c', 'world.c',
 	dependencies: [dep_sim, durable_persist], c_args: control_plane_args)
 test('sim/guarantees', sim_guarantees, args: ['0', is_sanitized ? '100' : '400'], suite: 'sim', timeout: 900, priority: 1)
 test('sim/guarantees/corrupt_frames', sim_guarantees, args: ['0', '40', '--corrupt'], suite: 'sim', timeout: 600)

@@ -115,6 +115,7 @@ static struct job *submit(struct requester *r, struct message *m, const struct s
 
 	*j = (struct job){*job, m, r, r->crashes, .deadline_ns = now_ns() + job->ttl_ns};
 	j->job.mode = r->inbox.recovers ? RP_JOB_RECOVERABLE : RP_JOB_PLAIN;
+	j->job.is_idempotent = history.is_idempotent;
 	history.is_recoverable = r->inbox.recovers;
 	checker_on_job(m, r->node, &history);
 	sim_inbox_submit(&r->inbox, &j->job);
@@ -131,6 +132,7 @@ static void resubmit(const struct job *j)
 {
 	const struct message *old = j->message;
 	const struct job_history history = {.has_inbox = true,
+		.is_idempotent = true,
 		.chunk_count = old->job.chunk_count,
 		.chunk_bytes = old->job.chunk_bytes,
 		.may_fail = old->job.may_fail};
@@ -290,7 +292,7 @@ void requesters_submit(struct message *m, const struct sim_job *job,
 	struct requester *r = &requesters[is_connected(&requesters[i]) ? i : 1 - i];
 	struct job *j = submit(r, m, job, *history);
 
-	if (r->inbox.recovers && one_in(3))
+	if (r->inbox.recovers && history->is_idempotent)
 		j->resubmissions_left = RESUBMISSIONS_MAX;
 	if (cancels)
 		after(random_below(200 * MS), cancel, j);

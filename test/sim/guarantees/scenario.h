@@ -94,6 +94,12 @@ extern struct scenario {
 	uint64_t work_ns;  /**< The longest time that a slow consumer needs for a message. */
 } scenario;
 
+/** Returns true if a worker turns at_most_once off. */
+static inline bool reruns_jobs(unsigned consumer)
+{
+	return scenario.has_sick_workers && scenario.seed % 3 == 1 && consumer % 2 == 0;
+}
+
 /** The events that a large run must have exercised: X(name, description). */
 #define EVENTS(X)                                                               \
 	X(seeds_single, "seeds with one node")                                  \
@@ -141,6 +147,9 @@ extern struct scenario {
 	X(jobs_ended, "jobs that the cluster failed")                           \
 	X(jobs_lost, "jobs whose inbox reported their loss")                    \
 	X(jobs_redelivered, "jobs that went to a second worker")                \
+	X(jobs_rerun, "idempotent jobs that ran again after a crash")           \
+	X(jobs_rerun_on_request, "other jobs that a worker let run again")      \
+	X(jobs_not_rerun, "jobs that failed with their worker before a chunk")  \
 	X(jobs_resumed, "jobs that their requester resumed")                    \
 	X(rejoins_memory, "rejoins in memory queues")                           \
 	X(rejoins_durable, "rejoins in durable queues")                         \
@@ -156,6 +165,8 @@ extern struct scenario {
 	X(jobs_shed, "jobs that failed with OVERLOADED")                        \
 	X(jobs_returned, "jobs that a worker without a free slot returned")     \
 	X(jobs_poison, "poison jobs that were given up")                        \
+	X(messages_poison, "poison messages that were parked")                  \
+	X(bad_deployments, "backlogs on which every consumer crashed")          \
 	X(trials, "trials of suspected messages")                               \
 	X(workers_hung, "workers that hung")                                    \
 	X(workers_frozen, "workers that froze")                                 \

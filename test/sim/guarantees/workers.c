@@ -67,8 +67,9 @@ static bool is_silent(const struct worker *w)
 
 static void write_settings(struct worker *w)
 {
-	int length = snprintf(w->settings, sizeof(w->settings), ";prefetch=%u%s", w->slots,
-		is_silent(w) ? ";silent" : "");
+	int length = snprintf(w->settings, sizeof(w->settings), ";prefetch=%u%s%s", w->slots,
+		is_silent(w) ? ";silent" : "",
+		reruns_jobs(number_of(w)) ? ";at_most_once=false" : "");
 
 	if (w->is_exact)
 		snprintf(w->settings + length, sizeof(w->settings) - (size_t)length,

@@ -86,7 +86,7 @@ static void test_valid_settings_survive_the_round_trip(void **state)
 		s.fixed = below(2);
 		s.pull = below(2);
 		s.basic = below(2);
-		s.at_most_once = below(2);
+		s.reruns_jobs = below(2);
 		s.names_deliveries = below(2);
 		if (rp_consumer_settings_fault(&s))
 			continue;
@@ -106,7 +106,6 @@ static void test_the_largest_settings_fit_into_a_frame(void **state)
 		.fixed = true,
 		.pull = true,
 		.basic = true,
-		.at_most_once = true,
 		.names_deliveries = true,
 		.name = {word, RP_CONSUMER_NAME_BYTES_MAX},
 		.exact_slots = true,

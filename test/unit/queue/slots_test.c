@@ -378,6 +378,7 @@ static void a_returned_job_is_no_attempt_and_a_repetition_is_harmless(void **sta
 	configure(&(struct rp_consumer_settings){.exact_slots = true,
 		.prefetch = 1,
 		.deliveries_max = 1,
+		.reruns_jobs = true,
 		.busy_event = first.number});
 	settle();
 	assert_int_equal(worker->deliveries, 1);

@@ -5,6 +5,8 @@
  *
  * The first character of a message's key says what the message does to its worker: 'X' crashes the
  * worker, 'L' takes ten minutes, 'm' takes five seconds, and any other takes 100 ms.
+ *
+ * The workers' settings are those of a frame, so at_most_once is off unless they name it.
  */
 
 #include <setjmp.h>
@@ -16,6 +18,7 @@
 
 #include <base/util/log.h>
 #include <model/job_meta.h>
+#include <queue/fields.h>
 #include <queue/inspect.h>
 
 #include "cluster.h"
@@ -47,6 +50,9 @@ static struct pool_run {
 	unsigned finished[128]; /* By the first character of the key. */
 	bool restarts;		/* A new worker replaces each worker that crashes. */
 	bool puts_messages;	/* put() publishes plain messages instead of jobs. */
+	bool is_broken;		/* Every message crashes its worker. */
+	bool puts_idempotent;	/* put() declares its jobs idempotent. */
+	const char *group;	/* The message group of put(), or NULL. */
 	char failure[256];	/* The last final chunk that has reached the requester. */
 } run;
 
@@ -125,7 +131,7 @@ static void on_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deli
 	assert_true(run.task_count < TASKS_MAX);
 	*t = (struct task){w, id, (char)m->key.data[0]};
 	w->running++;
-	if (t->kind == 'X')
+	if (t->kind == 'X' || run.is_broken)
 		cluster_after(c, CRASH_AFTER_NS, crash, w);
 	else
 		cluster_after(c, run_time_ns(t->kind), finish, t);
@@ -166,17 +172,18 @@ static int stop(void **state)
 static void put_one(char kind, const char *need, uint64_t ttl_ns)
 {
 	static uint64_t last_job_id;
-	uint8_t headers[sizeof(struct rp_job_header) + RP_META_BYTES_MAX];
-	struct rp_job_header job = {++last_job_id, ttl_ns / RP_NS_PER_US};
-	const struct rp_meta meta = {.need_count = *need != 0, .need = {text(need)}};
+	uint8_t encoded[RP_FIELDS_BYTES_MAX];
+	struct rp_fields fields = {.attributes.group = text(run.group ?: "")};
 	struct rp_message m = {.key = {(const uint8_t *)&kind, 1}};
 
 	if (!run.puts_messages) {
-		job.meta_bytes = (uint16_t)rp_meta_write(&meta, headers + sizeof(job));
-		memcpy(headers, &job, sizeof(job));
-		m = (struct rp_message){
-			m.key, {headers, sizeof(job) + job.meta_bytes}, {0}, RP_MESSAGE_JOB};
+		fields.job_id = ++last_job_id;
+		fields.ttl_us = ttl_ns / RP_NS_PER_US;
+		fields.is_idempotent = run.puts_idempotent;
+		fields.meta = (struct rp_meta){.need_count = *need != 0, .need = {text(need)}};
 	}
+	m.flags = rp_fields_write(encoded, &fields);
+	m.fields = (struct rp_span){encoded, rp_fields_size(&fields)};
 	cluster_publish(c, 0, "q", &m, NULL, NULL);
 }
 
@@ -236,16 +243,125 @@ static void test_a_poison_job_fails_after_three_workers(void **state)
 	assert_non_null(strstr(run.failure, "crash its workers"));
 }
 
-static void test_plain_messages_have_no_default_limit(void **state)
+static void test_only_idempotent_jobs_outlive_a_poison_neighbour(void **state)
 {
 	start(1, (struct rp_queue_policy){0});
-	run.restarts = run.puts_messages = true;
-	put("Xa");
-	add_worker("");
+	run.restarts = true;
+	put("o");
+	run.puts_idempotent = true;
+	put("Xi");
+	add_worker(";prefetch=8;at_most_once");
 	cluster_run(c, 60 * SEC);
-	assert_true(run.crashes > 8);
+	assert_int_equal(run.crashes, 3);
+	assert_int_equal(run.finished['i'], 1);
+	assert_int_equal(run.finished['o'], 0);
+	assert_int_equal(info(0).counters.outcomes[RP_QUEUE_WORKER_LOST], 1);
+	assert_int_equal(given_up(), 1);
+}
+
+static void test_a_removed_worker_fails_its_jobs_and_returns_the_rest(void **state)
+{
+	struct worker *w;
+
+	start(2, (struct rp_queue_policy){0});
+	put("o");
+	run.puts_idempotent = true;
+	put("i");
+	run.puts_messages = true;
+	put("p");
+	w = add_worker_at(1, ";prefetch=8;at_most_once");
+	cluster_run(c, 50 * MS);
+	assert_int_equal(w->running, 3);
+	w->is_alive = false;
+	cluster_unsubscribe(c, w->node, "q", number_of(w), RP_QUEUE_CLOSE_REMOVED);
+	add_worker("");
+	cluster_run(c, 10 * SEC);
+	assert_int_equal(run.finished['o'], 0);
+	assert_int_equal(run.finished['i'] + run.finished['p'], 2);
+}
+
+static void start_with_messages(struct rp_queue_policy p)
+{
+	start(1, p);
+	run.restarts = run.puts_messages = true;
+}
+
+static void test_a_poison_message_is_parked_after_its_neighbours(void **state)
+{
+	start_with_messages((struct rp_queue_policy){0});
+	put("Xaaa");
+	add_worker("");
+	cluster_run(c, 120 * SEC);
+	assert_int_equal(run.finished['a'], 3);
+	assert_int_equal(info(0).parked, 1);
+	assert_int_equal(run.crashes, 4);
+}
+
+static void test_a_culprit_waits_while_others_can_go_first(void **state)
+{
+	start_with_messages((struct rp_queue_policy){.prefetch = 1});
+	put("X");
+	add_worker("");
+	cluster_run(c, GONE_NS);
+	assert_int_equal(run.crashes, 2);
+	/* No worker is there when the backoff ends, and the culprit is the oldest message. */
+	run.restarts = false;
+	workers[run.worker_count].is_alive = false;
+	cluster_unsubscribe(c, 0, "q", run.worker_count, RP_QUEUE_CLOSE_LEFT);
+	put("a");
+	cluster_run(c, 100 * SEC);
+	add_worker("");
+	cluster_run(c, SEC / 2);
+	assert_int_equal(run.finished['a'], 1);
+}
+
+static void test_a_bad_deployment_parks_nothing(void **state)
+{
+	start_with_messages((struct rp_queue_policy){0});
+	run.is_broken = true;
+	put("aaa");
+	add_worker("");
+	cluster_run(c, 120 * SEC);
+	assert_true(run.crashes > 12);
+	run.is_broken = false;
+	cluster_run(c, 120 * SEC);
+	assert_int_equal(run.finished['a'], 3);
 	assert_int_equal(given_up(), 0);
-	assert_int_equal(info(0).counters.trials, 0);
+}
+
+static void test_a_poison_message_keeps_its_place_in_a_strict_order(void **state)
+{
+	start_with_messages((struct rp_queue_policy){.group_limit = 1});
+	run.group = "ordered";
+	put("Xo");
+	run.group = NULL;
+	add_worker("");
+	cluster_run(c, 30 * SEC);
+	put("a");
+	cluster_run(c, 120 * SEC);
+	assert_int_equal(run.finished['a'], 1);
+	assert_int_equal(run.finished['o'], 0);
+	assert_int_equal(given_up(), 0);
+}
+
+static void test_the_blame_moves_with_the_queue(void **state)
+{
+	start(2, (struct rp_queue_policy){.prefetch = 1});
+	run.puts_messages = true;
+	put("X");
+	crash_twice("");
+	put("a");
+	cluster_run(c, GONE_NS);
+	assert_true(info(0).local);
+	cluster_set_mode(c, 0, RP_QUEUES_DRAINING);
+	cluster_run(c, 2 * SEC);
+	assert_true(info(1).local);
+	run.restarts = true;
+	add_worker_at(1, "");
+	cluster_run(c, 60 * SEC);
+	assert_int_equal(run.finished['a'], 1);
+	assert_int_equal(info(1).parked, 1);
+	assert_int_equal(run.crashes, 3);
 }
 
 /* Runs two poison messages among four others on one worker, which always gets the whole bundle. */
@@ -454,7 +570,17 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test_teardown(test_a_poison_job_fails_after_three_workers, stop),
-		cmocka_unit_test_teardown(test_plain_messages_have_no_default_limit, stop),
+		cmocka_unit_test_teardown(
+			test_only_idempotent_jobs_outlive_a_poison_neighbour, stop),
+		cmocka_unit_test_teardown(
+			test_a_removed_worker_fails_its_jobs_and_returns_the_rest, stop),
+		cmocka_unit_test_teardown(
+			test_a_poison_message_is_parked_after_its_neighbours, stop),
+		cmocka_unit_test_teardown(test_a_culprit_waits_while_others_can_go_first, stop),
+		cmocka_unit_test_teardown(test_a_bad_deployment_parks_nothing, stop),
+		cmocka_unit_test_teardown(
+			test_a_poison_message_keeps_its_place_in_a_strict_order, stop),
+		cmocka_unit_test_teardown(test_the_blame_moves_with_the_queue, stop),
 		cmocka_unit_test(test_the_neighbours_of_poison_messages_survive),
 		cmocka_unit_test_teardown(test_a_limit_of_one_allows_no_redelivery, stop),
 		cmocka_unit_test_teardown(test_a_first_crash_holds_up_nobody, stop),

@@ -387,6 +387,10 @@ static const char *attribute_read(struct rp_job_request *r, const struct rp_head
 	} else if (is_like(h->name, SPAN("Ringpost-Fail-Fast"))) {
 		if (!read_flag(h->value, RP_QUEUE_PUBLISH_FAIL_FAST, &r->publish_flags))
 			return "must be true or false";
+	} else if (is_like(h->name, SPAN(RP_IDEMPOTENT_HEADER))) {
+		r->fields.is_idempotent = is_like(h->value, SPAN("true"));
+		if (!r->fields.is_idempotent && !is_like(h->value, SPAN("false")))
+			return "must be true or false";
 	} else {
 		return "is not an attribute of a job";
 	}

@@ -855,6 +855,7 @@ static bool make_rejoin(const struct rp_nats_conn *conn, struct rp_job_request *
 	request->value = (struct rp_span){0};
 	request->buffer = NULL;
 	f->headers = (struct rp_span){0};
+	f->is_idempotent = false;
 	f->attributes.delay_ms = 0;
 	f->attributes.affinity = (struct rp_span){0};
 	f->meta = (struct rp_meta){

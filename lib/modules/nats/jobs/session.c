@@ -96,7 +96,7 @@ void job_send_open(const struct job_session *s, struct rp_span inbox)
 	if (inbox.length > 0)
 		snprintf(text, sizeof(text),
 			"{\"message_bytes\":%u,\"inbox\":\"%.*s\",\"abilities\":[\"" JOB_RECOVERY
-			"\"]}",
+			"\",\"" JOB_IDEMPOTENT "\"]}",
 			bytes_max, SPAN_ARGS(inbox));
 	else
 		snprintf(text, sizeof(text), "{\"message_bytes\":%u," ABILITIES_MEMBER "}",
@@ -340,7 +340,7 @@ void job_session_on_ended(struct job_session *s, enum rp_queue_end reason)
 		/* Chunks are missing, so there is nothing to resume. */
 		job_session_end(s, "lost",
 			"the requester's inbox was lost with its node, or has expired",
-			s->role->is_worker ? RP_QUEUE_CLOSE_LEFT : RP_QUEUE_CLOSE_REJOINING);
+			s->role->is_worker ? RP_QUEUE_CLOSE_REMOVED : RP_QUEUE_CLOSE_REJOINING);
 		break;
 	case RP_QUEUE_END_DRAINING:
 	case RP_QUEUE_END_UNAVAILABLE:

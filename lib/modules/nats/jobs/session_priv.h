@@ -25,6 +25,8 @@
 #define JOB_EXACT_SLOTS "exact_slots"
 /** The ability of a worker whose jobs must not run again after its crash. */
 #define JOB_AT_MOST_ONCE "at_most_once"
+/** The ability of a node that takes the header RP_IDEMPOTENT_HEADER. */
+#define JOB_IDEMPOTENT "idempotent"
 /** The ability of a worker that gives tasks their results, and of a node that has tasks. */
 #define JOB_TASKS "tasks"
 /** With this ability, the node takes the same word in place of the delay of a `retry`. */
@@ -166,7 +168,7 @@ void job_sessions_unblock(struct rp_nats_conn *conn);
 struct job_event {
 	struct rp_span verb;
 	unsigned count; /**< The number of `numbers`, which follow the verb. */
-	uint64_t numbers[7];
+	uint64_t numbers[8];
 	struct rp_span key; /**< Follows the numbers with escapes, unless empty. */
 	struct rp_span headers;
 	struct rp_buffer *buffer; /**< Contains the payload of job_event_send(), or is NULL. */

@@ -55,7 +55,7 @@ struct worker {
 	char name[RP_CONSUMER_NAME_BYTES_MAX + 1];
 
 	/* See the fields of the same names in struct rp_consumer_settings. */
-	bool exact_slots, at_most_once, recovers;
+	bool exact_slots, reruns_jobs, recovers;
 	uint32_t busy;
 	uint64_t busy_event;
 
@@ -616,6 +616,7 @@ struct basic_delivery {
 	uint64_t id;
 	uint32_t attempt;
 	uint64_t left_ms; /* Only for a job. */
+	bool is_idempotent;
 };
 
 /* Returns the header block of a job or a task for a basic worker. */
@@ -631,6 +632,8 @@ static struct rp_span basic_headers(
 	if (d->kind == JOB_KIND_JOB) {
 		p = rp_span_write(start, SPAN("NATS/1.0\r\n" JOB_TIMEOUT_HEADER ": "));
 		p = nats_put_number(p, d->left_ms);
+		if (d->is_idempotent)
+			p = rp_span_write(p, SPAN("\r\n" RP_IDEMPOTENT_HEADER ": true"));
 	} else {
 		p = rp_span_write(start, SPAN("NATS/1.0\r\nRingpost-Task-Id: "));
 		p = job_escape_header(p, e->key);
@@ -752,7 +755,7 @@ static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_
 		.buffer = d->buffer,
 	};
 	enum job_kind kind = JOB_KIND_MESSAGE;
-	bool has_fields = false;
+	bool has_fields = false, is_idempotent = false;
 	uint64_t left_ms = 0;
 	struct rp_fields fields;
 
@@ -763,6 +766,7 @@ static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_
 	/* The event for a job has its times and its id in place of the key. */
 	if (has_fields && fields.job_id) {
 		uint64_t left_us = rp_job_left_us(&fields, d->age_ns);
+		bool wants_ticket = w->recovers && fields.meta.mode == RP_JOB_RECOVERABLE;
 
 		rp_subscriber_hold(&w->subscriber, d, m->key, &fields);
 		/* The time is rounded up to whole milliseconds. */
@@ -780,7 +784,10 @@ static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_
 			send_rejoin(w, id, event, fields.meta.rejoin);
 			return;
 		}
-		if (w->recovers && fields.meta.mode == RP_JOB_RECOVERABLE)
+		is_idempotent = fields.is_idempotent;
+		if (wants_ticket || is_idempotent)
+			e.numbers[e.count++] = wants_ticket;
+		if (is_idempotent)
 			e.numbers[e.count++] = 1;
 	} else if (has_fields && rp_fields_have_task(&fields) && w->takes_tasks) {
 		kind = JOB_KIND_TASK;
@@ -790,8 +797,9 @@ static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_
 	}
 	nats->counters.deliveries++;
 	if (job_session_is_basic(&w->session))
-		send_basic(w, &(struct basic_delivery){kind, id, d->deliveries, left_ms}, &e,
-			rp_message_body(m));
+		send_basic(w,
+			&(struct basic_delivery){kind, id, d->deliveries, left_ms, is_idempotent},
+			&e, rp_message_body(m));
 	else
 		job_event_send(&w->session, &e, rp_message_body(m));
 }
@@ -893,7 +901,7 @@ static int subscribe(struct worker *w)
 		.silent = conn->jobs.is_silent,
 		.fixed = true,
 		.exact_slots = w->exact_slots,
-		.at_most_once = w->at_most_once,
+		.reruns_jobs = w->reruns_jobs,
 		.recovers = w->recovers,
 		.names_deliveries = w->takes_tasks && !job_session_is_basic(&w->session),
 		.busy = w->busy,
@@ -1159,7 +1167,7 @@ static bool abilities_read(struct worker *w, const struct job_open *open)
 	const struct rp_span list = open->abilities;
 
 	w->exact_slots = job_open_has_ability(open, JOB_EXACT_SLOTS);
-	w->at_most_once = job_open_has_ability(open, JOB_AT_MOST_ONCE);
+	w->reruns_jobs = !job_open_has_ability(open, JOB_AT_MOST_ONCE);
 	w->takes_tasks = job_open_has_ability(open, JOB_TASKS);
 	w->recovers = job_open_has_ability(open, JOB_RECOVERY);
 	/* The list may be absent or null. */

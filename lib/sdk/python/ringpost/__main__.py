@@ -62,8 +62,9 @@ def _add_arguments(worker: argparse.ArgumentParser) -> None:
     worker.add_argument("--capability", action="append", default=[], metavar="NAME",
                         help="offer this capability to jobs with `need`; may be repeated")
     worker.add_argument("--name", help="what operators see (default: HOST:PID)")
-    worker.add_argument("--at-most-once", action="store_true",
-                        help="fail this worker's calls if the worker crashes, so that they never run twice; tasks are retried")
+    worker.add_argument("--at-most-once", action=argparse.BooleanOptionalAction,
+                        help="if this worker crashes, fail its calls that are not idempotent, so that they never run twice "
+                             "(default: on, except for batch functions)")
     worker.add_argument("--exit-if-stuck", type=float, metavar="SECONDS",
                         help="exit with status 1 if a function still runs this long after a cancellation or a timeout")
     worker.add_argument("--exit-grace", type=float, metavar="SECONDS",

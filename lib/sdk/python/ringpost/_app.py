@@ -247,7 +247,7 @@ class App:
 
     def work(self, *, queues: str | Iterable[str] | None = None, slots: int | Slots = 1,
              capabilities: str | Iterable[str] = (), name: str | None = None, exit_if_stuck: float | None = None,
-             exit_grace: float | None = None, at_most_once: bool = False) -> None:
+             exit_grace: float | None = None, at_most_once: bool | None = None) -> None:
         """Runs the app's functions until SIGTERM or SIGINT, as the command `ringpost worker` does.
 
         The worker waits for a node for as long as it takes. After a signal, the worker finishes its work and returns.
@@ -255,7 +255,8 @@ class App:
         Args:
             queues: The queues to serve. The default is all queues of the app's functions.
             slots: The number of functions that run at a time for each queue. A batch function sets its own slots.
-            capabilities, name, exit_if_stuck, at_most_once: As for Client.work(), which also has the exceptions.
+            capabilities, name, exit_if_stuck: As for Client.work(), which also has the exceptions.
+            at_most_once: As for Client.work(). The default is True for all but batch functions, whose items can run again.
             exit_grace: The seconds for which the exit after a stuck function waits for the other functions. The default is
                 the app's longest time limit, and at least 30.
 
@@ -267,7 +268,7 @@ class App:
 
     async def awork(self, *, queues: str | Iterable[str] | None = None, slots: int | Slots = 1,
                     capabilities: str | Iterable[str] = (), name: str | None = None, exit_if_stuck: float | None = None,
-                    exit_grace: float | None = None, at_most_once: bool = False) -> None:
+                    exit_grace: float | None = None, at_most_once: bool | None = None) -> None:
         """Works as work(), and runs the async functions on the caller's event loop. A cancellation cancels them."""
         rule = self._exit_rule(exit_if_stuck, exit_grace)
         await self._work(queues, ServiceOptions(slots, rule, capabilities, name, at_most_once=at_most_once))

@@ -313,7 +313,7 @@ class BlockingClient:
 
     def work(self, queue: str, handler: Handler, *, slots: int | Slots = 1, capabilities: str | Iterable[str] = (),
              name: str | None = None, exit_if_stuck: float | None = None, exit_grace: float = GRACE_S,
-             at_most_once: bool = False) -> None:
+             at_most_once: bool = True) -> None:
         """Runs `handler` for each job, task and plain message, until SIGTERM, SIGINT or stop(). See Client.work()."""
         async def add() -> Worker:
             rule = check_exit_rule(exit_if_stuck, exit_grace)

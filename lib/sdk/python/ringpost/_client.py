@@ -108,9 +108,10 @@ class Client:
             need: The capabilities that the worker must have.
             wait: Accept the job even if no worker has those capabilities yet.
             fail_fast: Refuse the job if the queue has no worker.
-            idempotent: Running the job more than once does no harm. If the loss of a node or of the worker's host takes
-                the job before any of its response has reached the caller, and the job cannot be rejoined within seconds,
-                it is submitted again, at most three times and within its deadline. The runs may overlap.
+            idempotent: Running the job more than once does no harm. If its worker crashes before the first chunk,
+                another worker gets the job. If the loss of a node or of the worker's host takes the job before any of its
+                response has reached the caller, and the job cannot be rejoined within seconds, it is submitted again, at
+                most three times and within its deadline. The runs may overlap.
 
         Raises:
             JobError: The loop raises this exception if the job was refused or has failed.
@@ -203,7 +204,7 @@ class Client:
 
     async def work(self, queue: str, handler: Handler, *, slots: int | Slots = 1,
                    capabilities: str | Iterable[str] = (), name: str | None = None,
-                   exit_if_stuck: float | None = None, exit_grace: float = GRACE_S, at_most_once: bool = False) -> None:
+                   exit_if_stuck: float | None = None, exit_grace: float = GRACE_S, at_most_once: bool = True) -> None:
         """Runs `handler` for each job, task and plain message of a queue, until SIGTERM, SIGINT or stop().
 
         The worker then finishes its jobs and returns. Cancelling the task cancels the handlers instead.
@@ -225,7 +226,8 @@ class Client:
                 cleanup as soon as their other handlers have finished. A supervisor can then restart the process.
             exit_grace: The seconds after which that exit no longer waits for the other handlers.
             at_most_once: If this worker crashes, is cancelled or loses its connection for good, its jobs fail with
-                WORKER_LOST instead of going to another worker. Tasks and plain messages are still delivered again.
+                WORKER_LOST unless they are idempotent. With False, every job that has had no chunk goes to another
+                worker, and may run twice. Tasks and plain messages are always delivered again.
 
         Raises:
             JobError: The nodes have refused the worker or its login, for example with the code PERMISSION_DENIED.

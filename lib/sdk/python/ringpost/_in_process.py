@@ -59,8 +59,8 @@ class InProcess:
         return await anext(self.stream(queue, data, **attributes))
 
     def stream(self, queue: str, data: bytes, *, headers: dict[str, str], timeout: float = math.inf,
-               **attributes: Any) -> "_Stream":
-        return _Stream(self, Job(data, headers, time_left=timeout))
+               idempotent: bool = False, **attributes: Any) -> "_Stream":
+        return _Stream(self, Job(data, headers, time_left=timeout, idempotent=idempotent))
 
     async def submit(self, queue: str, data: bytes, *, id: str, headers: dict[str, str], **attributes: Any) -> "_Task":
         task = self.task(queue, id)

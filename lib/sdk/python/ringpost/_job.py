@@ -23,11 +23,13 @@ class Job:
         cancelled: True when the result is no longer wanted. A blocking function can poll this attribute.
         id: The id that `ringpostctl job list` shows. A task or a plain message has its message id.
         waited: The seconds from the job's submission until this delivery. A task or a plain message has 0.
+        idempotent: True for a job whose caller has declared that a second run does no harm.
         is_fault: True after mark_fault().
     """
 
     def __init__(self, data: bytes, headers: dict[str, str] | None = None, attempt: int = 1,
-                 time_left: float = math.inf, key: str | None = None, id: int = 0, waited: float = 0) -> None:
+                 time_left: float = math.inf, key: str | None = None, id: int = 0, waited: float = 0,
+                 idempotent: bool = False) -> None:
         self.data = data
         self.headers = headers or {}
         self.attempt = attempt
@@ -35,6 +37,7 @@ class Job:
         self.cancelled = False
         self.id = id
         self.waited = waited
+        self.idempotent = idempotent
         self.is_fault = False
         self._deadline = time.monotonic() + time_left
         # The callback of _forward_progress(), and whether its latest request is still open.

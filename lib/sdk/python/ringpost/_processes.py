@@ -290,7 +290,8 @@ class Child(asyncio.BufferedProtocol):
         self._wanted = {job: number for number, job in enumerate(jobs, self._job_count)}
         self._job_count += len(jobs)
         self._function = definition.name
-        deliveries = [(job.data, job.headers, job.attempt, job.time_left, job.key, job.id, job.waited) for job in jobs]
+        deliveries = [(job.data, job.headers, job.attempt, job.time_left, job.key, job.id, job.waited, job.idempotent)
+                      for job in jobs]
         self._transport.write(_channel.encode(_channel.CALL, (definition.name, deliveries)))
         limit_s = definition.time_limit_s
         if limit_s is not None:

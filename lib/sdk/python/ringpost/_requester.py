@@ -29,6 +29,9 @@ _RETURN_S = 12
 _RESTART_AFTER_S = 4
 # How often an idempotent job starts again.
 _RESUBMISSIONS_MAX = 3
+# The ability of a node that takes the header. A node of 0.9 would refuse the job.
+_IDEMPOTENT = "idempotent"
+_IDEMPOTENT_HEADER = {"Ringpost-Idempotent": "true"}
 # These codes tell the caller that no handler has run the job.
 _PROMISES = (codes.UNAVAILABLE, codes.OVERLOADED, codes.NO_WORKER, codes.REJECTED)
 
@@ -49,6 +52,7 @@ class Call:
     error: JobError | None = None
     waiter: asyncio.Future[None] | None = None
 
+    is_idempotent = False
     # The job may start again: it is idempotent, and the application has none of its chunks.
     may_restart = False
     resubmissions = 0
@@ -222,8 +226,8 @@ class Requester(Session):
         # The inbox is from an earlier session, and may have moved between nodes.
         self._has_resumed = False
         self._last_job = 0
-        # The node of the latest session has the ability RECOVERY.
-        self._has_recovery = False
+        # The node of the latest session has the abilities RECOVERY and _IDEMPOTENT.
+        self._has_recovery = self._takes_idempotent = False
         # The number of the latest session, which remains after that session has closed.
         self._session = ""
         # These times span the latest series of sessions for which the nodes had no memory. A job's progress ends the series.
@@ -235,7 +239,7 @@ class Requester(Session):
         """Submits a job as soon as the session is open. `queue` is escaped."""
         self._last_job += 1
         call = self._calls[self._last_job] = Call(self, self._last_job, queue, data, headers, timeout)
-        call.may_restart = idempotent
+        call.is_idempotent = call.may_restart = idempotent
         if self.is_open:
             self._send(call)
         elif not self._attached:
@@ -265,6 +269,7 @@ class Requester(Session):
         self._inbox = details["inbox"]
         abilities = details.get("abilities")
         self._has_recovery = isinstance(abilities, list) and RECOVERY in abilities
+        self._takes_idempotent = isinstance(abilities, list) and _IDEMPOTENT in abilities
         for call in list(self._calls.values()):
             if call.is_parked:
                 pass
@@ -352,7 +357,8 @@ class Requester(Session):
         if call.is_rejoin:
             self._send_rejoin(call)
             return
-        if error := self.connection.size_error(call.data, call.headers):
+        headers = call.headers | _IDEMPOTENT_HEADER if call.is_idempotent and self._takes_idempotent else call.headers
+        if error := self.connection.size_error(call.data, headers):
             self._finish(call, error)
             return
         call.first_session = call.first_session or self.number
@@ -360,7 +366,7 @@ class Requester(Session):
             verb = f"resubmit.{call.number}.{_times_of(call)}"
         else:
             verb = f"submit.{call.number}.{call.timeout_ms(time.monotonic())}"
-        self.command(f"{verb}.{call.queue}", call.data, call.headers or None)
+        self.command(f"{verb}.{call.queue}", call.data, headers or None)
 
     def _send_rejoin(self, call: Call) -> None:
         if not self._has_recovery:

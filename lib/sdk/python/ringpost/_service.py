@@ -30,7 +30,8 @@ class ServiceOptions(NamedTuple):
     name: str | None = None
     processes: ProcessSettings | None = None
     readiness: Readiness | None = None
-    at_most_once: bool = False
+    # None stands for True, except in the queue of a batch function.
+    at_most_once: bool | None = None
 
 
 class Service:
@@ -90,8 +91,9 @@ class Service:
         routes = {definition.name: _route(definition, batcher, pool) for definition in definitions}
         if self._pending_hooks and queue in self._own_queues:
             slots = self._after_hooks(slots)
+        at_most_once = batcher is None if options.at_most_once is None else options.at_most_once
         worker = self._client._add_worker(queue, _router(routes), slots, self._capabilities, options.name, options.exit_rule,
-                                          options.at_most_once)
+                                          at_most_once)
         worker.stops_last = batcher is not None
         self._workers[worker] = pool
         log.info("the worker of queue %s has %d slots for %s", queue, count, ", ".join(routes))

@@ -38,7 +38,7 @@ from ._wire import Message
 _EXACT_SLOTS = "exact_slots"
 # The ability that stands for the event `task`, the commands `result`, `fail` and `progress`, and the long form of `retry`.
 _TASKS = "tasks"
-# With this ability, the crash of a worker fails its jobs, instead of passing them on.
+# With this ability, the crash of a worker fails its jobs that are not idempotent, instead of passing them on.
 _AT_MOST_ONCE = "at_most_once"
 # A node takes this word in place of the delay of a `retry`.
 _BACKOFF = "backoff"
@@ -466,8 +466,8 @@ class Worker(Session):
         self.tickets: Tickets[Response] = Tickets()
         # The memory of the chunks beyond their jobs' credit. Lost jobs add to the sum, and each tick computes it anew.
         self.excess_bytes = 0
-        # A job that a handler has begun fails if this worker crashes or is aborted.
-        self.is_at_most_once = False
+        # A job that a handler has begun fails if this worker crashes or is aborted, unless the job is idempotent.
+        self.is_at_most_once = True
         # A batch worker keeps serving the other functions of its process until those have finished.
         self.stops_last = False
         self._queue = queue
@@ -637,8 +637,9 @@ class Worker(Session):
             self._leave_if_unconfirmed(now)
 
     def abort(self) -> None:
-        # The command `close` would pass the jobs on.
-        verb = "abort" if self.is_at_most_once and self._responses else "close"
+        # The command `close` would pass such a job on. `abort` is a crash for the tasks and the messages too.
+        has_begun_job = any(r.has_begun and r.job.key is None and not r.job.idempotent for r in self._responses.values())
+        verb = "abort" if self.is_at_most_once and has_begun_job else "close"
         for delivery in list(self._responses):
             self._drop(delivery)
         self.tickets = Tickets()
@@ -1027,4 +1028,4 @@ def _job_of(words: list[str], message: Message) -> Job:
         return Job(message.data, message.headers, int(attempt), key=key, id=int(delivery))
     left_ms, waited_ms, job_id = rest[:3]
     return Job(message.data, message.headers, int(attempt), int(left_ms) / 1000, id=int(job_id),
-               waited=int(waited_ms) / 1000)
+               waited=int(waited_ms) / 1000, idempotent=rest[4:5] == ["1"])

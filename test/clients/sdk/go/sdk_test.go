@@ -569,19 +569,22 @@ func TestDeadlinesHoldWhileTheNodeIsFrozen(t *testing.T) {
 	}
 }
 
-// A worker that is closed during a job passes the job on, unless the job may run at most once. The queues'
+// A worker that is closed during a job fails the job, unless the job may run again. The queues'
 // policy makes the node give up a worker soon.
 func TestAtMostOnceAfterClose(t *testing.T) {
 	requester := connect(t, os.Getenv("RP_NATS"))
-	interruptJob := func(queue string, options ...ringpost.WorkOption) error {
+	interruptJob := func(queue string, jobOptions []ringpost.JobOption, options ...ringpost.WorkOption) error {
 		client, started, outcome := connect(t, os.Getenv("RP_NATS")), make(chan struct{}), make(chan error)
-		go client.Work(t.Context(), queue, func(ctx context.Context, _ *ringpost.Job) ([]byte, error) {
+		go client.Work(t.Context(), queue, func(ctx context.Context, job *ringpost.Job) ([]byte, error) {
+			if job.IsIdempotent != (jobOptions != nil) {
+				t.Errorf("the job of %s has IsIdempotent = %v", queue, job.IsIdempotent)
+			}
 			close(started)
 			<-ctx.Done()
 			return nil, nil
 		}, options...)
 		go func() {
-			_, err := requester.Call(t.Context(), queue, nil)
+			_, err := requester.Call(t.Context(), queue, nil, jobOptions...)
 			outcome <- err
 		}()
 		<-started
@@ -589,8 +592,9 @@ func TestAtMostOnceAfterClose(t *testing.T) {
 		client.Close()
 		return <-outcome
 	}
-	must(t, interruptJob("impatient-repeated"))
-	expect(t, interruptJob("impatient-once", ringpost.WithAtMostOnce()), ringpost.CodeWorkerLost, "")
+	must(t, interruptJob("impatient-repeated", nil, ringpost.WithoutAtMostOnce()))
+	must(t, interruptJob("impatient-idempotent", []ringpost.JobOption{ringpost.WithIdempotent()}))
+	expect(t, interruptJob("impatient-once", nil), ringpost.CodeWorkerLost, "")
 }
 
 func TestAtMostOnceSurvivesADisconnectAndCanReject(t *testing.T) {

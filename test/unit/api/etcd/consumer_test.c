@@ -287,7 +287,7 @@ static void test_deleted_at_once(void **state)
 
 	rig_delete(r, CONSUMER, "");
 	assert_int_equal(r->node.closes, 1);
-	assert_int_equal(r->node.last_close, RP_QUEUE_CLOSE_LEFT);
+	assert_int_equal(r->node.last_close, RP_QUEUE_CLOSE_REMOVED);
 	assert_string_equal(next(r, c)->cancel_reason, rp_queue_end_text(RP_QUEUE_END_REMOVED));
 	fake_call_free(c);
 }
