@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"ringpost"
+	"ringpost/internal/tick"
 )
 
 const (
@@ -153,7 +154,7 @@ func (h *health) run(ctx context.Context) {
 			interval = unhealthyInterval
 		}
 		select {
-		case <-time.After(interval):
+		case <-time.After(tick.Until(interval)):
 		case <-h.hasFailed:
 			time.Sleep(pauseAfterFailure)
 		}
@@ -200,19 +201,39 @@ func (h *health) await(result <-chan error, limit time.Duration) error {
 }
 
 func (h *health) probe(ctx context.Context) error {
-	conn, err := h.server.dial(ctx)
+	if h.path == "" {
+		conn, err := h.server.connect(ctx, false)
+		if err == nil {
+			conn.line.hangUp()
+		}
+		return err
+	}
+	err := h.get(ctx, true)
+	if errors.Is(err, errClosedWhileIdle) {
+		return h.get(ctx, false)
+	}
+	return err
+}
+
+// get requests the path of the check. A check can borrow a kept connection, but does not prolong its life.
+func (h *health) get(ctx context.Context, mayReuse bool) error {
+	head := &requestHead{method: http.MethodGet, target: h.path, header: http.Header{"User-Agent": {"ringpost-http"}}}
+	request, err := h.server.newRequest(head, nil)
+	if err != nil {
+		return err
+	}
+	conn, err := h.server.connect(ctx, mayReuse)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	if h.path == "" {
-		return nil
-	}
-	head := &requestHead{method: http.MethodGet, target: h.path, header: http.Header{"User-Agent": {"ringpost-http"}}}
-	request, err := h.server.newRequest(ctx, head, nil)
-	if err != nil {
-		return err
-	}
+	stopWatching := context.AfterFunc(ctx, conn.line.abort)
+	defer func() {
+		if stopWatching() && conn.isReused {
+			h.server.keep(conn, conn.line.idleSince)
+		}
+	}()
+	request.Close = !conn.isReused
 	response, err := conn.send(request)
 	if err != nil {
 		return fmt.Errorf("GET %s: %w", h.path, err)

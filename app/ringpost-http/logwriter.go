@@ -8,12 +8,14 @@ import (
 	"io"
 	"sync"
 	"time"
+
+	"ringpost/internal/tick"
 )
 
 const (
 	logBacklogBytesMax = 4 << 20
 	// logPause lets the lines of a busy process share one system call and one timer.
-	logPause        = 200 * time.Millisecond
+	logPause        = 500 * time.Millisecond
 	logCloseTimeout = time.Second
 )
 
@@ -53,7 +55,7 @@ func (w *logWriter) run() {
 		select {
 		case <-w.wake:
 			w.flush()
-			time.Sleep(logPause)
+			time.Sleep(tick.Until(logPause))
 		case <-w.closing:
 			w.flush()
 			return

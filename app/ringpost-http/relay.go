@@ -30,8 +30,10 @@ import (
 )
 
 const (
-	// pieceBytes is the largest chunk of a body.
+	// pieceBytes is the largest chunk of a stream, which may hold its buffer for a long time.
 	pieceBytes = 32 << 10
+	// largePieceBytes is the largest chunk of a body whose length is known.
+	largePieceBytes = 256 << 10
 	// startedAfter is how long the front door may not know that a request has left the queue, and for which
 	// worker. A quicker response saves that message.
 	startedAfter = 20 * time.Millisecond
@@ -39,7 +41,10 @@ const (
 	progressInterval = time.Second
 )
 
-var pieces = sync.Pool{New: func() any { return new([pieceBytes]byte) }}
+var (
+	pieces      = sync.Pool{New: func() any { return new([pieceBytes]byte) }}
+	largePieces = sync.Pool{New: func() any { return new([largePieceBytes]byte) }}
+)
 
 type relay struct {
 	queue, name  string
@@ -137,8 +142,7 @@ func (r *relay) run(ctx context.Context, job *ringpost.Job) (status int, last []
 		return 0, nil, ringpost.Fail(ringpost.CodeInvalidArgument,
 			fmt.Sprintf("the workers of queue %q are HTTP servers; send the request to /q/QUEUE/PATH of ringpost-http", r.queue))
 	}
-	// The end of ctx must not close the connection; see serverConn.abandon.
-	request, err := r.server.newRequest(context.Background(), head, body)
+	request, err := r.server.newRequest(head, body)
 	if err != nil {
 		return 0, nil, ringpost.Fail(ringpost.CodeInvalidArgument, err.Error())
 	}
@@ -152,13 +156,30 @@ func (r *relay) run(ctx context.Context, job *ringpost.Job) (status int, last []
 
 	r.health.addActive(1)
 	defer r.health.addActive(-1)
-	conn, err := r.server.dial(ctx)
+	request.Close = !job.IsIdempotent
+	conn, err := r.server.connect(ctx, job.IsIdempotent)
 	if err != nil {
 		return 0, nil, r.notConnected(ctx, err)
 	}
+	status, last, err = r.use(ctx, job, conn, request, class, deliveredAt)
+	if err != errClosedWhileIdle {
+		return status, last, err
+	}
+	// The request may also have crashed the server, and must then not be rejected to one server after another.
+	if conn, err = r.server.connect(ctx, false); err != nil {
+		r.announce(job)
+		return 0, nil, r.broken(ctx, job, err)
+	}
+	return r.use(ctx, job, conn, request, class, deliveredAt)
+}
+
+// use runs a job's request on a connection, which it then closes or keeps. The results are those of run.
+func (r *relay) use(ctx context.Context, job *ringpost.Job, conn *serverConn, request *http.Request, class clientClass,
+	deliveredAt time.Time) (status int, last []byte, err error) {
 	defer conn.Close()
 	defer conn.release()
 
+	// The end of ctx must not close the connection; see serverConn.abandon.
 	stopWatching := context.AfterFunc(ctx, func() {
 		switch {
 		case job.IsTask, ctx.Err() == context.DeadlineExceeded:
@@ -183,8 +204,11 @@ func (r *relay) run(ctx context.Context, job *ringpost.Job) (status int, last []
 	if !hasStayed {
 		return 0, nil, ctx.Err()
 	}
-	if !job.IsTask {
+	if !job.IsTask && err != errClosedWhileIdle {
 		r.patience.noteStay(class)
+	}
+	if job.IsIdempotent {
+		r.server.keep(conn, time.Now())
 	}
 	return status, last, err
 }
@@ -222,6 +246,9 @@ func (r *relay) exchange(ctx context.Context, job *ringpost.Job, conn *serverCon
 	announcement := time.AfterFunc(startedAfter, func() { r.announce(job) })
 	response, err := conn.send(request)
 	announcement.Stop()
+	if err == errClosedWhileIdle {
+		return 0, nil, err
+	}
 	if err != nil {
 		r.announce(job)
 		return 0, nil, r.broken(ctx, job, err)
@@ -284,9 +311,17 @@ func (r *relay) collect(ctx context.Context, job *ringpost.Job, response *http.R
 // streamBody sends each piece of the body as soon as it arrives. The last chunk is returned instead, so that it also
 // ends the job.
 func (r *relay) streamBody(ctx context.Context, job *ringpost.Job, response *http.Response) ([]byte, error) {
-	piece := pieces.Get().(*[pieceBytes]byte)
-	defer pieces.Put(piece)
-	buffer := piece[:min(pieceBytes, r.client.MaxBytes())]
+	var buffer []byte
+	if response.ContentLength > pieceBytes {
+		piece := largePieces.Get().(*[largePieceBytes]byte)
+		defer largePieces.Put(piece)
+		buffer = piece[:]
+	} else {
+		piece := pieces.Get().(*[pieceBytes]byte)
+		defer pieces.Put(piece)
+		buffer = piece[:]
+	}
+	buffer = buffer[:min(len(buffer), r.client.MaxBytes())]
 	buffer[0] = chunkBody
 	for {
 		n, readErr := response.Body.Read(buffer[1:])

@@ -20,6 +20,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"ringpost/internal/tick"
 )
 
 const reloadInterval = 500 * time.Millisecond
@@ -48,7 +50,7 @@ func watch[T any](ctx context.Context, parse func([][]byte) (*T, error), paths .
 	}
 	w.report(nil)
 	go func() {
-		for sleep(ctx, reloadInterval) {
+		for sleep(ctx, tick.Until(reloadInterval)) {
 			w.poll()
 		}
 	}()

@@ -2,9 +2,9 @@
 
 // This file has the connections of `work` to its HTTP server.
 //
-// Each request has a connection of its own, because a server may close a used connection at any time. A request that has
-// got no connection has not reached the server, and any other request may have. Every connection goes to the one address
-// of --to, whatever a request or a response says.
+// A server may close a used connection at any time, so only an idempotent request takes one, and is sent again if that
+// happens. Any other request has a new connection: without one it has not reached the server, and with one it may have.
+// Every connection goes to the one address of --to, whatever a request or a response says.
 
 package main
 
@@ -12,6 +12,8 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -22,22 +24,24 @@ import (
 	"time"
 )
 
-const responseHeaderBytesMax = 64 << 10
+var errClosedWhileIdle = errors.New("the server has closed a kept connection without a response")
 
 var defaultPorts = map[string]string{"http": "80", "https": "443"}
 
 // A server is the HTTP server of `work`. Any goroutine may call the methods.
 type server struct {
-	url       *url.URL
-	address   string // HOST:PORT
-	transport *http.Transport
-	header    *watched[http.Header] // of --header-file, or nil
+	url     *url.URL
+	address string      // HOST:PORT
+	tls     *tls.Config // nil for plain HTTP
+	idle    idleLines
+	header  *watched[http.Header] // of --header-file, or nil
 }
 
-// A serverConn is one connection to the server.
+// A serverConn is the connection of one request.
 type serverConn struct {
-	*http.ClientConn
-	socket *socket
+	line     *line
+	isReused bool
+	isKept   bool // The line belongs to the idle ones again.
 	// hasBodyBegun ignores the head, because many servers send the head of a stream before they begin to work.
 	hasBodyBegun atomic.Bool
 	isAbandoned  atomic.Bool
@@ -46,41 +50,13 @@ type serverConn struct {
 	release func()
 }
 
-// dialKey is the key under which a dial's context has the serverConn.
-type dialKey struct{}
-
 func newServer(address *url.URL) *server {
 	port := cmp.Or(address.Port(), defaultPorts[address.Scheme])
-	var protocols http.Protocols
-	protocols.SetHTTP1(true)
-	return &server{url: address, address: net.JoinHostPort(address.Hostname(), port), transport: &http.Transport{
-		DialContext:            dialServer,
-		Protocols:              &protocols,
-		DisableCompression:     true,
-		TLSHandshakeTimeout:    dialTimeout,
-		MaxResponseHeaderBytes: responseHeaderBytesMax,
-	}}
-}
-
-func dialServer(ctx context.Context, network, address string) (net.Conn, error) {
-	conn, err := dialSocket(ctx, network, address)
-	if err != nil {
-		return nil, err
+	s := &server{url: address, address: net.JoinHostPort(address.Hostname(), port)}
+	if address.Scheme == "https" {
+		s.tls = &tls.Config{ServerName: address.Hostname()}
 	}
-	c := ctx.Value(dialKey{}).(*serverConn)
-	c.socket = conn.(*socket)
-	return serverSocket{conn}, nil
-}
-
-// A serverSocket hides the errors of writes. A server may refuse an upload and close the connection without reading the
-// body, and its response must not be lost for that. Without a response, the next read fails.
-type serverSocket struct {
-	net.Conn
-}
-
-func (s serverSocket) Write(data []byte) (int, error) {
-	_, _ = s.Conn.Write(data)
-	return len(data), nil
+	return s
 }
 
 // locate returns the URL at which net/http requests a path and a query from this server.
@@ -100,8 +76,8 @@ func (s *server) locate(target string) (*url.URL, error) {
 	return location, nil
 }
 
-// newRequest builds the request for a job. The request takes over the header.
-func (s *server) newRequest(ctx context.Context, head *requestHead, body []byte) (*http.Request, error) {
+// newRequest builds the request for a job. The request takes over the header, and can be sent several times.
+func (s *server) newRequest(head *requestHead, body []byte) (*http.Request, error) {
 	if head.method == http.MethodConnect {
 		return nil, fmt.Errorf("the method %s is not relayed", head.method)
 	}
@@ -122,35 +98,53 @@ func (s *server) newRequest(ctx context.Context, head *requestHead, body []byte)
 	}
 	request := &http.Request{Method: head.method, URL: location, Header: head.header, ContentLength: int64(len(body))}
 	if len(body) > 0 {
-		request.Body = io.NopCloser(bytes.NewReader(body))
+		request.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
 	}
-	return request.WithContext(ctx), nil
+	return request, nil
 }
 
-// dial returns a new connection, which is reserved for one request.
-func (s *server) dial(ctx context.Context) (*serverConn, error) {
+// connect returns a connection for one request. Only with mayReuse can that be a kept one.
+func (s *server) connect(ctx context.Context, mayReuse bool) (*serverConn, error) {
 	conn := &serverConn{}
+	if mayReuse {
+		conn.line = s.idle.take()
+	}
+	conn.isReused = conn.line != nil
+	if !conn.isReused {
+		s.idle.makeRoom()
+		var err error
+		if conn.line, err = dialLine(ctx, s.address, s.tls); err != nil {
+			return nil, err
+		}
+	}
 	conn.needed, conn.release = context.WithCancel(context.Background())
-	var err error
-	conn.ClientConn, err = s.transport.NewClientConn(context.WithValue(ctx, dialKey{}, conn), s.url.Scheme, s.address)
-	if err != nil {
-		return nil, err
-	}
-	if err := conn.Reserve(); err != nil {
-		conn.Close()
-		return nil, err
-	}
 	return conn, nil
 }
 
-// send makes the connection's only request.
-//
-// The connection will end with a reset. An orderly close would keep the local port in TIME_WAIT for a minute, which
-// allows only 470 requests a second to another host. A reset also makes the next write of an unwanted stream fail.
+// keep passes a connection on to a later request, if its own request is complete and was not abandoned.
+func (s *server) keep(conn *serverConn, idleSince time.Time) {
+	if conn.line.isBetweenRequests() {
+		conn.isKept, conn.line.idleSince = true, idleSince
+		s.idle.put(conn.line)
+	}
+}
+
+func (c *serverConn) Close() {
+	if !c.isKept {
+		c.line.abort()
+	}
+}
+
+// send makes the request. After errClosedWhileIdle, the request needs a new connection.
 func (c *serverConn) send(request *http.Request) (*http.Response, error) {
-	_ = c.socket.SetLinger(0) // The call fails only if the connection has ended.
-	request.Close = true
-	response, err := c.RoundTrip(request)
+	own := *request
+	if request.GetBody != nil {
+		own.Body, _ = request.GetBody() // The function of newRequest never fails.
+	}
+	response, err := c.line.roundTrip(&own)
+	if err != nil && c.isReused && !c.line.hasAnswered {
+		return nil, errClosedWhileIdle
+	}
 	if err == nil && response.Body != http.NoBody {
 		response.Body = watchedBody{response.Body, c.noteRead}
 	}
@@ -182,13 +176,13 @@ func (b watchedBody) Read(buffer []byte) (int, error) {
 func (c *serverConn) abandon(mayAbort bool) {
 	c.isAbandoned.Store(true)
 	if mayAbort {
-		_ = c.socket.CloseWrite() // The call fails only if the connection has ended.
+		_ = c.line.socket.CloseWrite() // The call fails only if the connection has ended.
 	}
 }
 
 // closeWhenReleased closes the connection at its release, or after the time `limit`. The result is false in the second case.
 func (c *serverConn) closeWhenReleased(limit time.Duration) (hasAnswered bool) {
-	defer c.Close()
+	defer c.line.abort()
 	select {
 	case <-c.needed.Done():
 		return true

@@ -15,9 +15,9 @@ func TestAnAbandonedRequestEndsAtTheLimit(t *testing.T) {
 	must(t, err)
 	defer hung.Close()
 	s := newServer(&url.URL{Scheme: "http", Host: hung.Addr().String()})
-	request, err := s.newRequest(t.Context(), &requestHead{method: http.MethodGet, target: "/", header: http.Header{}}, nil)
+	request, err := s.newRequest(&requestHead{method: http.MethodGet, target: "/", header: http.Header{}}, nil)
 	must(t, err)
-	conn, err := s.dial(t.Context())
+	conn, err := s.connect(t.Context(), false)
 	must(t, err)
 	const limit = 50 * time.Millisecond
 	began := time.Now()

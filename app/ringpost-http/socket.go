@@ -102,6 +102,17 @@ func (s *socket) Write(data []byte) (written int, err error) {
 	return written, err
 }
 
+// isQuiet reports whether the peer has neither sent anything nor closed the connection.
+func (s *socket) isQuiet() (isQuiet bool) {
+	raw, _ := s.SyscallConn() // The call fails only for a nil connection.
+	_ = raw.Control(func(fd uintptr) {
+		var first byte
+		_, _, errno := syscall.RawSyscall6(syscall.SYS_RECVFROM, fd, uintptr(unsafe.Pointer(&first)), 1, syscall.MSG_PEEK, 0, 0)
+		isQuiet = errno == syscall.EAGAIN
+	})
+	return isQuiet
+}
+
 // setMayWait sets the function that decides whether a write may wait for the peer. With nil, every write may.
 func (s *socket) setMayWait(mayWait func() bool) {
 	s.out.mu.Lock()

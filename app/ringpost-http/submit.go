@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"ringpost"
+	"ringpost/internal/tick"
 )
 
 const (
@@ -46,7 +47,7 @@ var errOutage = refuse(http.StatusBadGateway, ringpost.CodeOutcomeUnknown,
 // watchOutages ends the submitted requests whenever no node has been reachable for outageMax. It never returns.
 func (d *frontDoor) watchOutages() {
 	var outage time.Duration
-	for range time.Tick(outagePollInterval) {
+	for range tick.Every(outagePollInterval) {
 		outage += outagePollInterval
 		if d.monitor.isConnected() {
 			outage = 0

@@ -11,6 +11,8 @@ import (
 	"runtime"
 	"syscall"
 	"time"
+
+	"ringpost/internal/tick"
 )
 
 const (
@@ -23,7 +25,7 @@ const (
 func fitThreads() {
 	limit := runtime.GOMAXPROCS(1)
 	usedBefore := cpuTime()
-	for range time.Tick(threadsInterval) {
+	for range tick.Every(threadsInterval) {
 		used := cpuTime()
 		runtime.GOMAXPROCS(threadsFor(used-usedBefore, limit))
 		usedBefore = used

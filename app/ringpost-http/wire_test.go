@@ -79,7 +79,7 @@ func FuzzJobData(f *testing.F) {
 		if err != nil {
 			return
 		}
-		request, err := own.newRequest(t.Context(), head, body)
+		request, err := own.newRequest(head, body)
 		var written bytes.Buffer
 		if err != nil || request.Write(&written) != nil {
 			return

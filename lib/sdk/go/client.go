@@ -21,6 +21,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"ringpost/internal/tick"
 )
 
 // DefaultServer is the address at which a node listens by default.
@@ -249,7 +251,7 @@ func (c *Client) use(ctx context.Context, d dialer, conn *connection) *connectio
 
 // followLimit applies the size limits that the node of a connection announces, until ctx ends.
 func (c *Client) followLimit(ctx context.Context, conn *connection) {
-	for sleep(ctx, limitInterval) {
+	for sleep(ctx, tick.Until(limitInterval)) {
 		// This call can block while the socket is full.
 		c.setLimit(conn, int(conn.MaxPayload()))
 	}

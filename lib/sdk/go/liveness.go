@@ -19,6 +19,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"ringpost/internal/tick"
 )
 
 const (
@@ -47,7 +49,7 @@ func (c *connection) awaitSilence(ctx context.Context) bool {
 	}
 	quiet, blocked := 0, time.Duration(0)
 	for quiet <= c.pingsMax && blocked < blockedWriteMax {
-		if !sleep(ctx, c.pingInterval) {
+		if !sleep(ctx, tick.Until(c.pingInterval)) {
 			return false
 		}
 		switch {

@@ -13,6 +13,7 @@ the field X-Script names. A script is a JSON list of steps:
     ["sleep", S]     waits for some seconds
     ["flood"]        sends chunks until the client leaves
     ["close"]        closes the connection
+    ["tired"]        closes the connection if it has carried an earlier request
     ["unread"]       as the first step, leaves the request's body unread
 """
 import base64
@@ -36,6 +37,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
     running = set()
+    is_used = False
     lock = threading.Lock()
 
     def __getattr__(self, name):
@@ -73,7 +75,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         body = b"" if steps[0] == ["unread"] else self.read_body()
         self.running.add(self)
         self.record("request", method=self.command, fields=self.headers.items(), body=base64.b64encode(body).decode(),
-                    running=len(self.running))
+                    running=len(self.running), port=self.client_address[1])
         gates = (f"{script}.{number}" for number in itertools.count())
         try:
             for step in steps[:-1]:
@@ -81,6 +83,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
             # The next request may arrive as soon as the last step has begun.
             self.running.discard(self)
             self.run_step(gates, *steps[-1])
+            self.is_used = True
         except ConnectionError:
             self.running.discard(self)
             self.close_connection = True
@@ -95,6 +98,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.pass_gate(next(gates), notices_client=False)
         elif kind == "sleep":
             time.sleep(argument)
+        elif kind == "tired" and self.is_used:
+            raise ConnectionError
         elif kind == "close":
             self.close_connection = True
         while kind == "flood":

@@ -17,7 +17,7 @@ from harness.http_proxy import FrontDoor, Relay
 from harness.ports import free_port
 
 # The steps of a Script besides bytes and seconds. backend.py describes them.
-GATE, DEAF, FLOOD, CLOSE, UNREAD = ["gate"], ["deaf"], ["flood"], ["close"], ["unread"]
+GATE, DEAF, FLOOD, CLOSE, TIRED, UNREAD = ["gate"], ["deaf"], ["flood"], ["close"], ["tired"], ["unread"]
 LAST_CHUNK = b"0\r\n\r\n"
 # The result of a request without a Script.
 OK = (200, b"ok")
@@ -60,12 +60,16 @@ class Script:
 
 @dataclasses.dataclass
 class Request:
-    """A request as a Backend has seen it. `running` counts the requests that the Backend had then, including this one."""
+    """A request as a Backend has seen it. `running` counts the requests that the Backend had then, including this one.
+
+    `port` is the relay's end of the connection.
+    """
     method: str
     target: str
     fields: list
     body: bytes
     running: int
+    port: int
 
     def field(self, name):
         return ", ".join(value for other, value in self.fields if other.lower() == name.lower())
@@ -110,7 +114,8 @@ class Backend:
             if e["event"] == "left":
                 self.left.append(e["target"])
             else:
-                self.seen.append(Request(e["method"], e["target"], e["fields"], base64.b64decode(e["body"]), e["running"]))
+                self.seen.append(Request(e["method"], e["target"], e["fields"], base64.b64decode(e["body"]), e["running"],
+                                         e["port"]))
         return self.seen
 
     def targets(self):
