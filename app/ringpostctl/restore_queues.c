@@ -282,8 +282,13 @@ static const char *durability_word(enum rp_queue_durability durability)
 	return rp_queue_fields[RP_FIELD_durability].choices[RP_MIN(durability, RP_QUEUE_DISK)];
 }
 
-/* Returns the fields of a node's reply that decide how a queue is stored. */
-static struct rp_queue_policy storage_of(const Ringpost__V1__SettingsReply *reply)
+/*
+ * Returns the named settings in a node's reply that decide how a queue is stored.
+ *
+ * @param is_automatic Set if the queue goes to disk only because nobody has named a durability.
+ */
+static struct rp_queue_policy storage_of(
+	const Ringpost__V1__SettingsReply *reply, bool *is_automatic)
 {
 	struct rp_queue_policy policy = {0};
 
@@ -296,8 +301,10 @@ static struct rp_queue_policy storage_of(const Ringpost__V1__SettingsReply *repl
 			policy.min_copies = (uint8_t)atoi(s->value);
 		if (strcmp(s->name, "durability") != 0)
 			continue;
-		if (strcmp(s->value, durability_word(RP_QUEUE_DISK)) == 0)
-			policy.durability = RP_QUEUE_DISK;
+		if (strcmp(s->value, durability_word(RP_QUEUE_DISK)) == 0) {
+			*is_automatic = strcmp(s->source, "default") == 0;
+			policy.durability = *is_automatic ? RP_QUEUE_MEMORY : RP_QUEUE_DISK;
+		}
 		if (strcmp(s->value, durability_word(RP_QUEUE_REPLICATED)) == 0)
 			policy.durability = RP_QUEUE_REPLICATED;
 	}
@@ -325,13 +332,14 @@ static int predict_storage(struct client *c, const struct restore_queues *r, str
 	struct rp_catalog_settings added = {0};
 	struct rp_queue_policy policy;
 	bool is_defined, is_chosen;
+	bool is_automatic = false;
 
 	request.queue = memcpy(name, q->name.data, q->name.length);
 	reply = backup_call(c, "/ringpost.v1.Admin/Settings", &request.base,
 		&ringpost__v1__settings_reply__descriptor, q->name);
 	if (!reply)
 		return 1;
-	policy = storage_of(reply);
+	policy = storage_of(reply, &is_automatic);
 	is_defined = reply->defined;
 	is_chosen = defines_durability(reply);
 	ringpost__v1__settings_reply__free_unpacked(reply, NULL);
@@ -343,6 +351,8 @@ static int predict_storage(struct client *c, const struct restore_queues *r, str
 	policy.copies = RP_MAX(policy.copies, added.policy.copies);
 	policy.min_copies = added.policy.min_copies ?: policy.min_copies;
 	policy.default_copies |= added.policy.default_copies;
+	if (is_automatic && rp_queue_policy_is_automatic(&added.policy))
+		policy.durability = RP_QUEUE_DISK;
 	q->durability = policy.durability;
 	q->copies = rp_queue_policy_copies(&policy, RP_DURABLE_NODES_MAX);
 

@@ -253,7 +253,9 @@ def test_contents():
         a.define("large", **DISK)
         a.define("empty", **DISK)
         fill(a, "large", 5, MIB)
-        fill(a, "memory", 1)
+        a.define("memory", durability="memory")
+        for name in ("memory", "automatic"):
+            fill(a, name, 1)
         prepare_states(b)
         prepare_jobs(a)
         prepare_answered(a)
@@ -292,7 +294,7 @@ def test_contents():
         for name in ("large", "states", "jobs", "S"):
             dispatcher(c, name)
         assert node.get("key") == "value" and node.definition("empty") == DISK
-        assert node.get("/q/memory") is None
+        assert node.get("/q/memory") is None and drain(c, "automatic") == [0]
         assert drain(c, "large", MIB) == list(range(5))
         assert [m["state"] == "parked" for m in peek(node, "states")] == [True] + 4 * [False]
         worker = Consumer("jobs", ";prefetch=1").start(node)
@@ -640,7 +642,7 @@ def test_selection():
         node.put("key", "new")
         for name in ("one", "S", "by-pattern"):
             ctl(node, "queue", "remove", name, "--accept-loss")
-        Client(node).delete(DEFINITIONS + "by-*")
+        node.define("by-*", durability="memory")
 
         assert 'no definition of a queue "typo"' in ctl(node, "restore", "file", "one", "typo", status=1)
         assert '"other" already has 1000 messages' in ctl(node, "restore", "file", "o*", status=1)
