@@ -71,7 +71,7 @@ INVALID = [
     ("q", {"dead_letter": "q"}, "dead_letter: name a queue other"),
     ("q", {"delay_ms": 5, "ttl_ms": 5}, "delay_ms: every message would expire"),
     ("q", {"envelope": "never", "reply_to": "r"}, "reply_to: no value is a job"),
-    ("q", {"copies": 3}, "copies: a memory queue has no copies"),
+    ("q", {"copies": 3, "durability": "memory"}, "copies: a memory queue has no copies"),
     ("q", {"min_copies": 2, "durability": "memory"}, "min_copies: a memory queue has no copies"),
     ("q", {"reply_to": "q"}, "reply_to: name a queue other"),
     ("b", {"dead_letter": "a"}, "dead_letter: the dead-letter queues form a cycle"),
@@ -591,6 +591,7 @@ def test_quotas(node):
                 return count, text
         return 100, ""
 
+    node.define("?-?", durability="memory")
     # A new quota counts what exists already.
     client, value = Client(node.nats), "v" * 10000
     client.add_queue("t-1")

@@ -324,7 +324,7 @@ def test_old_files(start):
     # A log of another format is not damage, which would let the node delete the files.
     n.kill()
     with open(files(n, "*/*.range")[0], "r+b") as f:
-        rest = b"RPQ9" + f.read()[8:32]
+        rest = b"RPQZ" + f.read()[8:32]
         f.seek(0)
         f.write((crc32c(rest).to_bytes(4, "little") + rest) * 3)
     n.start()

@@ -29,6 +29,7 @@ def test_queues_that_fit_nowhere_stay_and_the_others_move(start):
     source.extra = {**source.extra, "limits": {**bulk.UNLIMITED, "queue_memory_bytes": 128 * MIB}}
     roomy.extra = {**roomy.extra, "limits": {**bulk.UNLIMITED, "queue_memory_bytes": 16 * MIB}}
     start(c)
+    source.define("*", durability="memory")
     source.put("/ringpost/quotas/tenant", json.dumps({"memory_bytes": 3 * MIB}))
     # The emptier node has no space within the tenant's quota.
     fill(roomy, "tenant-a", 2)
@@ -70,12 +71,14 @@ def check_drain_fails_until_a_purge(node, remedy):
 
 def test_drain_fails_if_a_memory_queue_fits_nowhere(start):
     source = start(make_unequal_cluster(1)).nodes[0]
+    source.define("large", durability="memory")
     fill(source, "large", 10)
     check_drain_fails_until_a_purge(source, "raise limits.queue_memory_bytes")
 
 
 def test_a_purge_waits_for_an_attempt_to_move_the_queue(start, freeze):
     source, *others = start(make_unequal_cluster(1)).nodes
+    source.define("large", durability="memory")
     fill(source, "large", 10)
     source.run_ctl("drain", status=1)
 

@@ -7,6 +7,7 @@ from harness.members import SmallCluster
 def test_queue_that_was_lost_in_a_crash(start):
     cluster = start(SmallCluster(queues={"idle_s": 1}))
     dispatcher = cluster.nodes[0]
+    dispatcher.define("orders", durability="memory")
     dispatcher.put("/q/orders/p/k", "lost")
     for n in cluster.nodes:
         n.wait_dispatcher("orders")

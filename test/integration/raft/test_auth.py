@@ -56,7 +56,7 @@ def test_replicated(start):
 
 def test_no_quorum(start):
     """With auth on, memory queues never wait for Raft. A member that restarts alone serves them, and enforces auth."""
-    c = start(SmallCluster(queues={"policies": [{"match": "disk*", "durability": "disk"}]}))
+    c = start(SmallCluster(queues={"policies": [{"match": "disk*", "durability": "disk"}, {"match": "*", "durability": "memory"}]}))
     a, who = c.followers()[0], uuid.uuid4()
     User(a).enable_auth()
 

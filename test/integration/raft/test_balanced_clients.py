@@ -184,6 +184,7 @@ def test_a_member_that_stops(hosts):
     """The member's network is so slow that the transfer of its queue outlasts the test."""
     need("tc")
     stopping = hosts.followers()[0]
+    stopping.define("orders", durability="memory")
     for i in range(24):
         stopping.put(f"/q/orders/p/{i}", "x" * MIB)
     client = BalancedClient(*hosts.nodes)

@@ -124,6 +124,7 @@ def test_a_node_tells_its_clients(cluster):
         return wait_until(f"{path} streams", lambda: open_stream(node, path, body))
 
     wait_report(True)
+    node.define("local", durability="memory")
     lease = wait_until("a lease is granted", lambda: node.post("lease/grant", {"TTL": 600})["ID"])
     wait_until("the election is won", lambda: node.post("election/campaign", {"name": b64("e"), "lease": lease})["leader"])
     streams = [stream("watch", {"create_request": {"key": b64("k")}}), stream("election/observe", {"name": b64("e")})]

@@ -23,6 +23,7 @@ def test_queues(start):
     """Queues and local keys use the second store, and work without a Raft quorum."""
     c = start(SmallCluster(local_prefix="/local/"))
     a, b, last = c.nodes
+    a.define("jobs", durability="memory")
     revision = a.put("k", "v")
     # ringpostctl reaches another node through the peer port.
     a.run_ctl("--node", b.id(), "links", endpoints=a.client)
@@ -115,7 +116,7 @@ def test_two_stores(start):
     for match in "*", "mine-1", "m?ne*", "*-7":
         with pytest.raises(AssertionError, match="under local_prefix"):
             a.reload(queues={"policies": [{"match": match, "durability": "disk"}]})
-    a.reload(queues={"policies": [{"match": "mine-*"}, {"match": "*", "durability": "disk"}]})
+    a.reload(queues={"policies": [{"match": "mine-*", "durability": "memory"}, {"match": "*", "durability": "disk"}]})
     a.reload(queues={"policies": [{"match": "mine", "durability": "disk"}, {"match": "other*", "durability": "disk"}]})
 
     last.stop()

@@ -84,7 +84,7 @@ def test_a_blank_error_does_not_look_like_a_success(start):
 
 
 def test_outcomes_fill_no_backlog_and_stop_no_job(start):
-    node, = start(make_cluster()).nodes
+    node, = start(make_cluster(limits={"queue_memory_bytes": "512 MiB"})).nodes
     node.etcdctl("put", "/ringpost/queues/q", json.dumps({"depth_max": 3}))
     client, w = connect(node.nats), Worker(node.nats, "q")
     for number in range(300):
