@@ -30,6 +30,53 @@ int queue_name_check(const char *queue)
 	return bad_usage("a queue name must have 1 to 255 bytes and no slash");
 }
 
+int headers_fill(json_t *headers, const struct options *o)
+{
+	for (uint32_t i = 0; i < o->header_count; i++) {
+		char *value = o->headers[i], *name = strsep(&value, ":");
+
+		if (!json_object_get(headers, name))
+			json_object_set_new(headers, name, json_array());
+		if (!value || json_array_append_new(json_object_get(headers, name),
+				      json_string(value + strspn(value, " "))) != 0)
+			return bad_usage("--header: \"%s\" is not NAME:VALUE in UTF-8", name);
+	}
+	/* The node also gives a worker a list only for a repeated name. */
+	for (void *i = json_object_iter(headers); i; i = json_object_iter_next(headers, i))
+		if (json_array_size(json_object_iter_value(i)) == 1)
+			json_object_iter_set(
+				headers, i, json_array_get(json_object_iter_value(i), 0));
+	return 0;
+}
+
+/* Writes the setting for --header, which has HEADERS_SETTING_BYTES of space. Returns 0 or 2. */
+static int headers_format(char *at, const struct options *o)
+{
+	static const char slash[] = "\\u002f";
+	const char *end = at + HEADERS_SETTING_BYTES - sizeof(slash);
+	json_t *headers = json_object();
+	int rc = headers_fill(headers, o);
+	char *object = json_dumps(headers, JSON_COMPACT);
+	const char *next = object;
+
+	RP_ASSERT(object != NULL);
+	at = stpcpy(at, ";headers=");
+	/* A slash would end the segment. */
+	for (; *next != '\0' && at < end; next++) {
+		if (*next == '/')
+			at = stpcpy(at, slash);
+		else
+			*at++ = *next;
+	}
+	*at = '\0';
+	if (rc == 0 && *next != '\0')
+		rc = bad_usage(
+			"--header: the headers are too long; move large values into the data");
+	free(object);
+	json_decref(headers);
+	return rc;
+}
+
 int settings_format(char text[SETTINGS_BYTES], const struct options *o)
 {
 	char *at = stpcpy(text, "/");
@@ -49,6 +96,8 @@ int settings_format(char text[SETTINGS_BYTES], const struct options *o)
 		at += sprintf(at, ";attempts=%u", o->attempts);
 	if (o->keep_ns > 0)
 		at += sprintf(at, ";keep_ms=%" PRIu64, (uint64_t)(o->keep_ns / RP_NS_PER_MS));
+	if (o->header_count > 0)
+		return headers_format(at, o);
 	if (at == text + 1)
 		text[0] = '\0';
 	return 0;

@@ -5,6 +5,8 @@
  * Helpers for the commands that use queues through etcd keys (docs/reference/keys.md and jobs.md).
  */
 
+#include <jansson.h>
+
 #include <api/gateway/json.h>
 #include <model/attributes.h>
 #include <model/job_output.h>
@@ -38,11 +40,17 @@ int queue_name_check(const char *queue);
  */
 bool queue_is_unknown(struct client *c, const char *queue);
 
+/** Adds the values of --header to a JSON object, once. Returns 0, or 2 after a usage error. */
+int headers_fill(json_t *headers, const struct options *o);
+
+/** The space for the headers in a settings segment. */
+#define HEADERS_SETTING_BYTES 65536
 /** The size of a buffer for a settings segment with all attributes and all settings of a task. */
-#define SETTINGS_BYTES (2 * RP_ATTRIBUTE_BYTES_MAX + 128)
+#define SETTINGS_BYTES (2 * RP_ATTRIBUTE_BYTES_MAX + 128 + HEADERS_SETTING_BYTES)
 
 /**
- * Writes the end of a key for the attributes and the settings of a task among the options.
+ * Writes the end of a key for the attributes, the headers and the settings of a task among the
+ * options.
  *
  * @return 0, or 2 after printing a usage error.
  */

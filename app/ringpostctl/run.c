@@ -44,23 +44,12 @@ static int envelope_fill(json_t *envelope, const struct options *o)
 {
 	json_t *headers = json_object(), *need = json_array();
 	char *list = o->need;
+	int rc = headers_fill(headers, o);
 
 	json_object_set_new(envelope, "headers", headers);
 	json_object_set_new(envelope, "need", need);
-	for (uint32_t i = 0; i < o->header_count; i++) {
-		char *value = o->headers[i], *name = strsep(&value, ":");
-
-		if (!json_object_get(headers, name))
-			json_object_set_new(headers, name, json_array());
-		if (!value || json_array_append_new(json_object_get(headers, name),
-				      json_string(value + strspn(value, " "))) != 0)
-			return bad_usage("--header: \"%s\" is not NAME:VALUE in UTF-8", name);
-	}
-	/* The node also gives a worker a list only for a repeated name. */
-	for (void *i = json_object_iter(headers); i; i = json_object_iter_next(headers, i))
-		if (json_array_size(json_object_iter_value(i)) == 1)
-			json_object_iter_set(
-				headers, i, json_array_get(json_object_iter_value(i), 0));
+	if (rc != 0)
+		return rc;
 	while (list)
 		json_array_append_new(need, json_text(strsep(&list, ",")));
 	if (o->priority >= 0)

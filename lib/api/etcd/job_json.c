@@ -163,6 +163,25 @@ const char *rp_headers_from_json(struct rp_span *list, uint8_t *out, struct rp_s
 	return why;
 }
 
+bool rp_headers_take_setting(struct rp_span *list, uint8_t *out, struct rp_span *segment)
+{
+	static const char name[] = ";headers=";
+	const uint8_t *start = NULL;
+	struct rp_json_summary summary;
+	struct rp_span object;
+
+	*list = (struct rp_span){0};
+	if (segment->length > 0)
+		start = memmem(segment->data, segment->length, name, strlen(name));
+	if (!start)
+		return true;
+	object = between(start + strlen(name), end_of(*segment));
+	*segment = between(segment->data, start);
+	if (!rp_json_scan(object, /* names= */ NULL, 0, /* values= */ NULL, &summary))
+		return false;
+	return rp_headers_from_json(list, out, object) == NULL;
+}
+
 /* Returns true if write_data() would spell a body exactly as the client did. */
 static bool is_reproducible(struct rp_data_member data, struct rp_span body)
 {

@@ -32,6 +32,18 @@ void *rp_job_from_json(struct rp_message *out, struct rp_span text, const struct
  */
 const char *rp_headers_from_json(struct rp_span *list, uint8_t *out, struct rp_span member);
 
+/**
+ * Removes the setting `;headers=OBJECT` from a settings segment, and converts it as
+ * rp_headers_from_json() does. That setting is the last, because its JSON may contain semicolons.
+ *
+ * @return False if the headers are invalid. Without the setting, `list` is empty.
+ */
+bool rp_headers_take_setting(struct rp_span *list, uint8_t *out, struct rp_span *segment);
+
+/** Describes a failure of rp_headers_take_setting() to a client. */
+#define RP_HEADERS_SETTING_FAULT \
+	"invalid headers; expected a JSON object of at most 60000 bytes as the last setting, whose names are visible ASCII without a colon, and whose strings have no line break"
+
 /** Encodes any value that a worker has put as a batch of one chunk. The caller frees the batch. */
 uint8_t *rp_chunk_from_json(struct rp_span text, size_t *batch_bytes);
 

@@ -370,11 +370,18 @@ static void respond(struct etcd_call *c)
 
 /* ---- Plain messages ---- */
 
-/* Returns the fields of a plain message, whose settings segment has been checked. */
-static const struct rp_fields *fields_of(const struct etcd_queue_op *op, struct rp_fields *f)
+/*
+ * Returns the fields of a plain message, whose settings segment has been checked. The headers are
+ * in `storage`, which has RP_JOB_HEADERS_BYTES_MAX bytes.
+ */
+static const struct rp_fields *fields_of(
+	const struct etcd_queue_op *op, struct rp_fields *f, uint8_t *storage)
 {
+	struct rp_span segment = op->key.settings;
+
 	*f = (struct rp_fields){0};
-	rp_attributes_parse(&f->attributes, op->key.settings);
+	rp_headers_take_setting(&f->headers, storage, &segment);
+	rp_attributes_parse(&f->attributes, segment);
 	return f;
 }
 
@@ -383,6 +390,7 @@ static void publish(struct etcd_call *c)
 	uint32_t message_bytes = c->e->backend->message_bytes(c->e->backend->ctx);
 	const struct rp_span last_value = c->ops[c->op_count - 1].value;
 	size_t bytes = sizeof(struct rp_queue_publish);
+	uint8_t headers[RP_JOB_HEADERS_BYTES_MAX];
 	struct rp_queue_publish *head;
 	struct rp_fields f;
 	uint8_t *at;
@@ -397,7 +405,7 @@ static void publish(struct etcd_call *c)
 		bytes += sizeof(struct rp_message_header) + c->ops[i].key.message_key.length +
 			 c->ops[i].value.length;
 		if (c->ops[i].key.settings.length > 0)
-			bytes += rp_fields_size(fields_of(&c->ops[i], &f));
+			bytes += rp_fields_size(fields_of(&c->ops[i], &f, headers));
 	}
 	/*
 	 * The last value is the second part of the body, so a single message needs no extra copy.
@@ -415,7 +423,7 @@ static void publish(struct etcd_call *c)
 			.flags = rp_output_is_final(op->value) ? RP_MESSAGE_FINAL : 0};
 		at = rp_span_write(at + sizeof(*h), op->key.message_key);
 		if (op->key.settings.length > 0) {
-			h->fields_bytes = (uint16_t)rp_fields_size(fields_of(op, &f));
+			h->fields_bytes = (uint16_t)rp_fields_size(fields_of(op, &f, headers));
 			h->flags |= rp_fields_write(at, &f);
 			at += h->fields_bytes;
 		}

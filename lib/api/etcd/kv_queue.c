@@ -136,11 +136,15 @@ static int put_op_of(struct etcd_queue_op *out, const struct rp_kv_put *p, const
 /* Returns what is wrong with the settings segment of a producer key, or NULL. */
 static const char *settings_fault(const struct rp_kv_op *op, const struct rp_route_key *key)
 {
+	uint8_t storage[RP_JOB_HEADERS_BYTES_MAX];
+	struct rp_span segment = key->settings, headers;
 	struct rp_attributes attributes;
 
 	if (op->type != RP_KV_OP_PUT || rp_inbox_home(key->name))
 		return "queue key: only the put of a message can have a settings segment";
-	if (!rp_attributes_parse(&attributes, key->settings))
+	if (!rp_headers_take_setting(&headers, storage, &segment))
+		return "queue key: " RP_HEADERS_SETTING_FAULT;
+	if (segment.length > 0 && !rp_attributes_parse(&attributes, segment))
 		return "queue key: invalid settings segment; expected ;priority=0 to 9, ;delay_ms=a number below 2^32, and ;group= or ;affinity= with 1 to 255 bytes, each at most once";
 	return NULL;
 }

@@ -165,10 +165,29 @@ static void respond_with_task(struct etcd_call *c)
 
 /* ---- Requests ---- */
 
+/* Moves the headers of a submission from its settings segment to the call's arena. */
+static bool headers_take(struct etcd_call *c, struct rp_span *headers, struct rp_span *segment)
+{
+	uint8_t storage[RP_JOB_HEADERS_BYTES_MAX];
+	uint8_t *copy;
+
+	if (!rp_headers_take_setting(headers, storage, segment))
+		return false;
+	if (headers->length == 0) {
+		headers->data = NULL;
+		return true;
+	}
+	copy = rp_arena_alloc(&c->base.arena, headers->length);
+	rp_span_write(copy, *headers);
+	headers->data = copy;
+	return true;
+}
+
 /* Fills the operation of a call, apart from the key. Returns an error text or NULL. */
 static const char *op_fill(struct etcd_call *c, struct etcd_task *t, const struct rp_kv_op *op)
 {
 	struct etcd_queue_op *out = c->ops;
+	struct rp_span segment = out->key.settings;
 
 	if (op->type == RP_KV_OP_PUT) {
 		out->command = RP_QUEUE_TASK_SUBMIT;
@@ -177,6 +196,8 @@ static const char *op_fill(struct etcd_call *c, struct etcd_task *t, const struc
 		out->wants_message = op->put.prev_kv;
 		if (op->put.lease != 0 || op->put.ignore_lease || op->put.ignore_value)
 			return "task key: a task cannot have a lease, and needs a value; set ;keep_ms= to limit the life of the outcome";
+		if (!headers_take(c, &t->fields.headers, &segment))
+			return "task key: " RP_HEADERS_SETTING_FAULT;
 	} else if (op->type == RP_KV_OP_DELETE) {
 		out->command = RP_QUEUE_TASK_CANCEL;
 		out->client_key = op->del.key;
@@ -190,8 +211,7 @@ static const char *op_fill(struct etcd_call *c, struct etcd_task *t, const struc
 		if (request->revision != 0)
 			return "task key: a task has no revisions; get the task without one";
 	}
-	return settings_parse(t, op->type, out->key.settings) ? NULL
-							      : settings_error_text(op->type);
+	return settings_parse(t, op->type, segment) ? NULL : settings_error_text(op->type);
 }
 
 static enum rp_task_access access_of(enum rp_kv_op_type type)

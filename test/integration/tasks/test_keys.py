@@ -78,6 +78,9 @@ def test_refusals(node):
     for settings in (";attempts=0", ";attempts=65536", ";keep_ms=999", ";max_bytes=999999999", ";wait_ms=1", ";colour=red",
                      ";attempts=1;attempts=2", ";"):
         assert "invalid settings segment" in refusal(node, "put", f"/q/video/t/a/{settings}", "x")
+    for key in ("/q/video/t/a", "/q/video/p/a"):
+        for headers in ("", "[]", '{"a":1}', '{"a:":"b"}', '{"a":"b\\n"}', "{};priority=1", '{"a":"%s"}' % ("b" * 60000)):
+            assert "invalid headers" in refusal(node, "put", f"{key}/;headers={headers}", "x")
     assert "only ;wait_ms" in refusal(node, "get", "/q/video/t/a/;wait_ms=60001")
     assert "settings segment" in refusal(node, "del", "/q/video/t/a/;wait_ms=1")
     assert "lease" in refusal(node, "put", "/q/video/t/a", "x", "--lease", "1")
