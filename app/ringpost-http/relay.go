@@ -281,6 +281,9 @@ func (r *relay) exchange(ctx context.Context, job *ringpost.Job, conn *serverCon
 
 func (r *relay) headOf(job *ringpost.Job, response *http.Response) *responseHead {
 	removeHopByHop(response.Header)
+	for i, location := range response.Header["Location"] {
+		response.Header["Location"][i] = r.server.publicLocation(location, response.Request.Header)
+	}
 	// net/http has moved the announced names from the header to the trailers.
 	if len(response.Trailer) > 0 {
 		response.Header.Set("Trailer", strings.Join(slices.Sorted(maps.Keys(response.Trailer)), ", "))

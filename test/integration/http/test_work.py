@@ -380,6 +380,13 @@ def test_no_request_reaches_another_host(rig):
     assert not other.requests()
 
 
+def test_a_redirect_to_the_server_leads_through_the_front_door(rig):
+    server, door = rig.server(), rig.door("--model=q")
+    redirect = Script(whole(307, b"", f"Location: {server.url}/a%2Fb/?c=d")).fields
+    assert fetch(door, "/q/q/a", redirect).fields["Location"] == "/q/q/a%2Fb/?c=d"
+    assert fetch(door, "/v1/completions", redirect, '{"model": "q"}').fields["Location"] == "/a%2Fb/?c=d"
+
+
 def test_a_server_with_tls_is_verified(rig, ca):
     server = rig.enter(Backend(tls_files=ca.issue("server")))
     doubting = rig.enter(Relay(rig.program, rig.node.nats, "q", server.url).unready())
