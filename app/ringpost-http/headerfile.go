@@ -34,6 +34,9 @@ func parseHeaderFile(contents [][]byte) (*http.Header, error) {
 		if slices.Contains(relayFields, http.CanonicalHeaderKey(name)) {
 			return nil, fmt.Errorf("line %d has a header that the relay controls; remove the line", i+1)
 		}
+		if placeholder.MatchString(value) {
+			return nil, fmt.Errorf("line %d has a placeholder such as ${NAME}, which nothing replaces; write the value itself", i+1)
+		}
 		header.Add(name, value)
 	}
 	if len(header) == 0 {

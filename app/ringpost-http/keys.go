@@ -5,21 +5,17 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"maps"
 	"net/http"
 	"regexp"
 	"slices"
 	"strings"
-
-	"go.yaml.in/yaml/v3"
 )
 
 const (
@@ -32,8 +28,8 @@ const (
 // keyFields are the fields in which clients send a key. With --keys, no worker gets any of them.
 var keyFields = []string{"Authorization", "X-Api-Key", "Api-Key"}
 
-// lineOfError matches the only part of a YAML error that cannot quote a secret.
-var lineOfError = regexp.MustCompile(`line \d+`)
+// variableName matches the other forms in which people write a variable in place of a key.
+var variableName = regexp.MustCompile(`^(\$[A-Z_][A-Z0-9_]*|%[A-Z_][A-Z0-9_]*%|<[\w -]+>)$`)
 
 // An apiKey is an entry of the file.
 type apiKey struct {
@@ -55,19 +51,10 @@ type keyring map[[sha256.Size]byte]*apiKey
 
 // parseKeys converts the content of one file.
 func parseKeys(contents [][]byte) (*keyring, error) {
-	decoder := yaml.NewDecoder(bytes.NewReader(contents[0]))
-	decoder.KnownFields(true)
-	var keys []*apiKey
-	err := decoder.Decode(&keys)
-	// A file without a YAML document is what remains when the last entry is deleted or commented out.
-	if err != nil && err != io.EOF {
-		return nil, fmt.Errorf("%s is invalid; the file must be a list of entries such as: %s",
-			cmp.Or(lineOfError.FindString(err.Error()), "the YAML"), exampleEntry)
+	keys, err := decodeEntries[apiKey](contents[0], exampleEntry)
+	if err != nil {
+		return nil, err
 	}
-	if decoder.Decode(new(yaml.Node)) != io.EOF {
-		return nil, errors.New("the file has several YAML documents; put all entries into one list")
-	}
-
 	if len(keys) == 0 {
 		slog.Warn("the file of --keys has no API key, so all clients are refused; add an entry to admit a client")
 	}
@@ -99,6 +86,8 @@ func (k *apiKey) complete() error {
 	switch {
 	case !isLabel(k.Name) || !isLabel(k.Group):
 		return fmt.Errorf("name and group must have at most %d visible ASCII characters", nameBytesMax)
+	case placeholder.MatchString(k.Secret) || variableName.MatchString(k.Secret):
+		return errors.New("key is a placeholder, which nothing replaces and anybody can guess; write the key itself")
 	case len(k.Secret) < secretBytesMin || !isLabel(k.Secret):
 		return fmt.Errorf("key must have %d to %d visible ASCII characters; make one with 'openssl rand -hex 24'",
 			secretBytesMin, nameBytesMax)

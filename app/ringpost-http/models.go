@@ -5,18 +5,14 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"net/http"
 	"slices"
 	"strings"
-
-	"go.yaml.in/yaml/v3"
 )
 
 const (
@@ -64,26 +60,23 @@ func (l modelList) withFile(contents [][]byte) (*modelList, error) {
 	if len(contents[0]) == 0 {
 		return nil, errors.New("the file is empty or missing; list the models, or write [] for none")
 	}
-	decoder := yaml.NewDecoder(bytes.NewReader(contents[0]))
-	decoder.KnownFields(true)
-	var entries []model
-	// A file without a YAML document is what remains when the last entry is commented out.
-	if err := decoder.Decode(&entries); err != nil && err != io.EOF {
-		return nil, fmt.Errorf("%s; the file must be a list of entries such as: %s", strings.Join(strings.Fields(err.Error()), " "), exampleModel)
+	entries, err := decodeEntries[model](contents[0], exampleModel)
+	if err != nil {
+		return nil, err
 	}
-	if decoder.Decode(new(yaml.Node)) != io.EOF {
-		return nil, errors.New("the file has several YAML documents; put all entries into one list")
-	}
-
 	models := slices.Clone(l)
 	for i, entry := range entries {
+		// An empty entry is what remains when its fields are commented out.
+		if entry == nil {
+			continue
+		}
 		if err := entry.complete(); err != nil {
 			return nil, fmt.Errorf("entry %d: %w", i+1, err)
 		}
 		if _, exists := models.find(entry.Name); exists {
 			return nil, fmt.Errorf("entry %d: an earlier entry or --model has the name %q too; name each model once", i+1, entry.Name)
 		}
-		models = append(models, entry)
+		models = append(models, *entry)
 	}
 	return &models, nil
 }

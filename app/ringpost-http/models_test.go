@@ -29,6 +29,7 @@ func TestAFileOfModelsIsValidated(t *testing.T) {
 		"":                               "empty",
 		"name: a":                        "line 1",
 		"- {name: a, context: 1}":        "context",
+		"- {name: “a”}":                  "curly quotes",
 		"- queue: a":                     "entry 1: name",
 		"- name: a\n- name: org/b":       "entry 2: the queue name",
 		"- name: flag":                   "once",

@@ -21,6 +21,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+
 	"ringpost/internal/tick"
 )
 
@@ -60,15 +63,31 @@ func watch[T any](ctx context.Context, parse func([][]byte) (*T, error), paths .
 func watchCertificate(ctx context.Context, certFile, keyFile string) (*watched[tls.Certificate], error) {
 	parse := func(contents [][]byte) (*tls.Certificate, error) {
 		certificate, err := tls.X509KeyPair(contents[0], contents[1])
-		return &certificate, err
+		if err != nil && bytes.Contains(contents[1], []byte("ENCRYPTED")) {
+			return nil, errors.New("the key is encrypted; remove its passphrase with 'openssl pkey'")
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%w; give a certificate and the key that was made with it, both in PEM format", err)
+		}
+		return &certificate, nil
 	}
 	return watch(ctx, parse, certFile, keyFile)
+}
+
+// readText returns a file without its byte order mark. All parsers accept CRLF.
+func readText(path string) ([]byte, error) {
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	content, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), content)
+	return content, err
 }
 
 func (w *watched[T]) read() ([][]byte, error) {
 	var contents [][]byte
 	for _, path := range w.paths {
-		content, err := os.ReadFile(path)
+		content, err := readText(path)
 		wasDeleted := w.loaded != nil && errors.Is(err, os.ErrNotExist)
 		if err != nil && !wasDeleted {
 			return nil, err

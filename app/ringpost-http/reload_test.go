@@ -4,9 +4,11 @@ package main
 
 import (
 	"context"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"testing"
 )
 
@@ -38,5 +40,24 @@ func TestOnlyAStableAndValidChangeIsLoaded(t *testing.T) {
 		}
 		w.poll()
 		expectEqual(t, "step "+strconv.Itoa(i), []any{*w.Load(), w.failure != ""}, []any{step.value, step.hasFailed})
+	}
+}
+
+func TestAByteOrderMarkIsNoPartOfAFile(t *testing.T) {
+	const line = "Authorization: Bearer a\r\n"
+	utf16 := "\xff\xfe" + strings.Join(strings.Split(line, ""), "\x00") + "\x00"
+	for _, content := range []string{line, "\ufeff" + line, utf16} {
+		path := filepath.Join(t.TempDir(), "headers")
+		must(t, os.WriteFile(path, []byte(content), 0o600))
+		header, err := watch(t.Context(), parseHeaderFile, path)
+		must(t, err)
+		expectEqual(t, content, *header.Load(), http.Header{"Authorization": {"Bearer a"}})
+	}
+}
+
+func TestAPlaceholderIsNoHeader(t *testing.T) {
+	_, err := parseHeaderFile([][]byte{[]byte("Authorization: Bearer ${KEY}")})
+	if err == nil || !strings.Contains(err.Error(), "placeholder") {
+		t.Errorf("the error is %v", err)
 	}
 }

@@ -82,6 +82,7 @@ func WithTLS(config *tls.Config) ConnectOption {
 
 // Connect connects to one of the servers, which are URLs separated by commas. The empty string means [DefaultServer].
 // Connect fails if no server accepts the connection. The client learns the addresses of the other nodes from the cluster.
+// A URL may contain USER:PASSWORD@, which [WithLogin] and [WithToken] override.
 //
 // If the nodes later refuse the login for 10 s, the client's workers and calls fail with [CodePermissionDenied], until a
 // node accepts the login again.
@@ -124,6 +125,7 @@ func connect(ctx context.Context, servers string, options []ConnectOption, retri
 	if err != nil {
 		return nil, err
 	}
+	chooseLogin(nodes, settings)
 	d := newDialer(nodes, settings)
 	conn, err := d.dial(ctx, retries)
 	if err != nil {
@@ -156,14 +158,20 @@ func parseServers(servers string) ([]node, error) {
 		if server == "" {
 			continue
 		}
+		hasScheme := strings.Contains(server, "://")
 		complete := server
-		if !strings.Contains(server, "://") {
+		if !hasScheme {
 			complete = "nats://" + server
 		}
 		parsed, err := url.Parse(complete)
 		if err != nil || parsed.Hostname() == "" || parsed.Scheme != "nats" && parsed.Scheme != "tls" {
-			return nil, errorf(CodeInvalidArgument, "server URL %q is invalid; use nats://HOST:PORT or tls://HOST:PORT",
-				urlLogin.ReplaceAllString(server, ""))
+			return nil, errInvalidURL(server, servers)
+		}
+		// After a password such as 12/ab or 12,ab, the user would pass for a host.
+		isLoginCut := strings.Contains(parsed.Path+parsed.RawQuery+parsed.Fragment, "@")
+		continuesLogin := !hasScheme && parsed.User != nil && len(nodes) > 0 && nodes[len(nodes)-1].url.User == nil
+		if isLoginCut || continuesLogin {
+			return nil, errInvalidURL(server, servers)
 		}
 		parsed.Host = net.JoinHostPort(parsed.Hostname(), cmp.Or(parsed.Port(), strconv.Itoa(nats.DefaultPort)))
 		nodes = append(nodes, node{url: *parsed})
@@ -172,6 +180,32 @@ func parseServers(servers string) ([]node, error) {
 		return parseServers(DefaultServer)
 	}
 	return nodes, nil
+}
+
+// errInvalidURL returns the error for one server of a list. If the list has a login, any part may belong to a password.
+func errInvalidURL(server, servers string) error {
+	if !strings.Contains(servers, "@") {
+		return errorf(CodeInvalidArgument, "server URL %q is invalid; use nats://HOST:PORT or tls://HOST:PORT", server)
+	}
+	return errorf(CodeInvalidArgument, "a server URL with a login is invalid; use tls://USER:PASSWORD@HOST:PORT, "+
+		"and percent-encode the password, as in %%2F for a slash and %%2C for a comma")
+}
+
+// chooseLogin makes an option's login win over those of the URLs. Otherwise a URL without a login gets that of the first
+// URL with one.
+func chooseLogin(nodes []node, settings *nats.Options) {
+	hasOption := settings.User != "" || settings.UserInfo != nil || settings.Token != "" || settings.TokenHandler != nil
+	var first *url.Userinfo
+	for _, n := range nodes {
+		first = cmp.Or(first, n.url.User)
+	}
+	for i := range nodes {
+		if hasOption {
+			nodes[i].url.User = nil
+		} else if nodes[i].url.User == nil {
+			nodes[i].url.User = first
+		}
+	}
 }
 
 // settingsOf combines the client's defaults, the application's options, and the settings on which the client depends.
