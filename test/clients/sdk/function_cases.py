@@ -8,6 +8,7 @@ import datetime
 import decimal
 import enum
 import functools
+import importlib.metadata
 import inspect
 import json
 import math
@@ -300,6 +301,82 @@ def test_failures_reach_the_caller_and_the_log(app, serve, caplog, capfd):
         next(values)
     with fails_with(codes.WORKER_ERROR, "would block its worker"):
         block.call()
+
+
+class Declined(ringpost.Fail):
+    def __init__(self):
+        super().__init__("card declined")
+
+
+# What a function raises, the code of its task, and whether the task gets its second attempt.
+OUTCOMES = {
+    "a code": (lambda: ringpost.Fail("DECLINED", "no funds"), "DECLINED", False),
+    "a sentence": (lambda: ringpost.Fail("card declined"), codes.WORKER_ERROR, False),
+    "a number": (lambda: ringpost.Fail(402, "no funds"), codes.WORKER_ERROR, False),
+    "a subclass": (lambda: Declined(), codes.WORKER_ERROR, False),
+    "a JobError": (lambda: ringpost.JobError("DECLINED"), "DECLINED", False),
+    "a JobError with a sentence": (lambda: ringpost.JobError("card declined"), codes.WORKER_ERROR, True),
+    "a retry": (lambda: ringpost.Retry(0), codes.WORKER_ERROR, True),
+    "an exception": (lambda: KeyError("card"), codes.WORKER_ERROR, True),
+}
+
+
+@in_a_worker
+def test_an_exception_means_the_same_in_every_kind_of_function(app, serve):
+    errors = {name: outcome[0] for name, outcome in OUTCOMES.items()}
+
+    def fail(name):
+        raise errors[name]()
+
+    async def await_failure(name):
+        fail(name)
+
+    async def await_batch(names):
+        return [fail(name) for name in names]
+
+    functions = [app.function(fail), app.function(await_failure), app.batch(size=4)(await_batch),
+                 app.batch(size=4, name="raising")(lambda names: [fail(name) for name in names]),
+                 app.batch(size=4, name="returning")(lambda names: [errors[name]() for name in names])]
+    serve(app)
+    tasks = {(f.name, name): f.options(attempts=2).submit(name) for name in OUTCOMES for f in functions}
+    for (function, name), task in tasks.items():
+        _, code, is_retried = OUTCOMES[name]
+        with fails_with(code):
+            task.result(WAIT_S)
+        assert task.status().attempt == 1 + is_retried, (function, name)
+
+
+def test_the_version_is_that_of_the_node_and_of_the_package():
+    command = pathlib.Path(sys.executable).with_name("ringpost")
+    assert subprocess.check_output([command, "--version"], text=True) == f"ringpost {ringpost.__version__}\n"
+    assert ringpost.__version__ in subprocess.check_output([os.environ["RINGPOSTD"], "--version"], text=True)
+    assert importlib.metadata.version("ringpost") == ringpost.__version__
+    assert "Apache License" in importlib.metadata.distribution("ringpost").read_text("licenses/LICENSE")
+
+
+def test_a_timer_starts_a_function(app, ringpost_node):
+    """The command is that of docs/how-to/celery.md."""
+    @app.function
+    def report(month: int) -> str:
+        return f"{month} {ringpost.current_job().headers['path']}"
+
+    ringpost_node.serve(app)
+    subprocess.run([os.environ["RINGPOSTCTL"], "--endpoints", ringpost_node.endpoint, "task", "submit", "tasks", "--id", "report:a",
+                    "--header", "Content-Type: application/json; function=report", "-H", "path:/a;b", '{"month": 3}'], check=True)
+    assert report.task("a").result(WAIT_S) == "3 /a;b"
+
+
+def test_a_published_message_has_its_headers(app, ringpost_node):
+    seen = concurrent.futures.Future()
+
+    @app.function
+    def note(text: str) -> None:
+        seen.set_result((text, ringpost.current_job().headers["trace"]))
+
+    ringpost_node.serve(app)
+    subprocess.run([os.environ["RINGPOSTCTL"], "--endpoints", ringpost_node.endpoint, "publish", "tasks", "--priority", "3",
+                    "-H", "Content-Type: application/json; function=note", "-H", 'trace: "\u20ac"', '{"text": "a"}'], check=True)
+    assert seen.result(WAIT_S) == ("a", '"\u20ac"')
 
 
 def test_a_function_reports_its_progress(app, ringpost_node):

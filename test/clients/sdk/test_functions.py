@@ -50,7 +50,7 @@ def test_pyright(checkers, tmp_path):
         env=dict(os.environ, PYRIGHT_PYTHON_IGNORE_WARNINGS="1"), timeout=600)
 
 
-@pytest.mark.parametrize("cases", [pytest.param("function_cases.py", marks=pytest.mark.core), "worker_cases.py"])
+@pytest.mark.parametrize("cases", [pytest.param("function_cases.py", marks=pytest.mark.core), "worker_cases.py", "codec_cases.py"])
 def test_cases(cases):
     run_cases(cases, "-k", "not busy_pool")
 
@@ -62,7 +62,7 @@ def test_a_loading_worker_joins_a_busy_pool():
 
 def run_cases(cases, *options):
     """The cases need the installed SDK and its fixture, so the virtual environment's own pytest runs them."""
-    env = dict(os.environ, RINGPOSTD=build.program("ringpostd"), PYTEST_ADDOPTS="")
+    env = dict(os.environ, RINGPOSTD=build.program("ringpostd"), RINGPOSTCTL=build.program("ringpostctl"), PYTEST_ADDOPTS="")
     run(functions_python(), "-m", "pytest", "-c", os.devnull, "--noconftest", "-p", "no:cacheprovider", "--tb=short",
         HERE / "sdk" / cases, *options, env=env, timeout=900)
 

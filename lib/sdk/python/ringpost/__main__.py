@@ -6,6 +6,7 @@ import os
 import signal
 import sys
 
+from . import __version__
 from ._definition import Definition
 from ._exit import GRACE_S
 from ._loading import NoApp, load_app
@@ -20,6 +21,7 @@ from ._starts import StartError
 def main() -> None:
     """Runs the command line. The status is 0 after a graceful stop, 1 after a failure and 2 for a wrong command line."""
     parser = argparse.ArgumentParser(prog="ringpost", description="Runs the functions of a ringpost.App.")
+    parser.add_argument("--version", action="version", version=f"ringpost {__version__}")
     worker = parser.add_subparsers(required=True, dest="command").add_parser(
         "worker", help="run functions until SIGTERM or SIGINT",
         description="Runs an app's functions. After SIGTERM or SIGINT, the worker finishes its work and exits. "

@@ -15,7 +15,8 @@ from ._batches import OVERSTAY_S
 from ._blocking import BlockingClient
 from ._client import Client, check_exit_rule, connect
 from ._definition import Definition, function_name
-from ._dialer import DEFAULT_SERVER, Token
+from ._dialer import Dialer, Token
+from ._environment import with_environment
 from ._exit import GRACE_S, ExitRule
 from ._functions import Backend, BackendOf, BatchFunction, Function, GeneratorFunction
 from ._log import log_native_crashes
@@ -107,9 +108,8 @@ class App:
     loops of a process share one connection, and a forked process opens its own.
 
     Args:
-        servers, user, password, token, ca, cert, key, tls: As for connect(). The defaults are the environment's
-            RINGPOST_SERVERS, RINGPOST_USER, RINGPOST_PASSWORD, RINGPOST_TOKEN, RINGPOST_CACERT, RINGPOST_CERT and
-            RINGPOST_KEY at the time of the first use.
+        servers, user, password, token, ca, cert, key, tls: As for connect(). The app reads the environment at its first
+            use, and takes a missing login from there even if `servers` is given.
         queue: The queue of the functions that name none.
         hooks: What surrounds each run of a function. The first hook is the outermost.
     """
@@ -313,7 +313,9 @@ class App:
 
     def _new_client(self) -> Client:
         """Returns a client that is not connected yet."""
-        return connect(App._test_url) if App._test_url else connect(**_with_environment(self._settings))
+        if App._test_url:
+            return connect(App._test_url)
+        return Client(Dialer(**with_environment(self._settings, is_app=True), wait_for_node=0))
 
     def _definitions_by_queue(self, queues: str | Iterable[str] | None) -> dict[str, list[Definition]]:
         """Returns the functions that a worker serves, whose type hints are then known to be usable."""
@@ -361,19 +363,6 @@ def _call_defaults(attempts: int | None, keep: float | None, idempotent: bool) -
     _protocol.check_flag("idempotent", idempotent)
     given = {"attempts": attempts, "keep": keep, "idempotent": idempotent}
     return {name: value for name, value in given.items() if value is not None}
-
-
-def _with_environment(settings: dict[str, Any]) -> dict[str, Any]:
-    """Returns the arguments of connect(). The environment fills the gaps, unless it contradicts an argument."""
-    variables = {"servers": "RINGPOST_SERVERS"}
-    if settings["token"] is None:
-        variables |= {"user": "RINGPOST_USER", "password": "RINGPOST_PASSWORD"}
-    if settings["user"] is None:
-        variables |= {"token": "RINGPOST_TOKEN"}
-    if settings["tls"] is None:
-        variables |= {"ca": "RINGPOST_CACERT", "cert": "RINGPOST_CERT", "key": "RINGPOST_KEY"}
-    found = {name: os.environ[variable] for name, variable in variables.items() if os.environ.get(variable)}
-    return {"servers": DEFAULT_SERVER} | found | {name: value for name, value in settings.items() if value is not None}
 
 
 atexit.register(close_all)

@@ -12,7 +12,7 @@ from typing import Any, Generic, TypeVar
 
 from ._backoff import PAUSE_MAX_S
 from ._client import Client, check_exit_rule, check_handler, connect
-from ._dialer import DEFAULT_SERVER, Token
+from ._dialer import Token
 from ._exit import GRACE_S
 from ._job import Handler
 from ._loop_thread import LoopThread
@@ -30,7 +30,7 @@ T = TypeVar("T")
 _CLOSE_S = PAUSE_MAX_S + 1
 
 
-def connect_blocking(servers: str | Iterable[str] = DEFAULT_SERVER, *, user: str | None = None,
+def connect_blocking(servers: str | Iterable[str] | None = None, *, user: str | None = None,
                      password: str | None = None, token: Token | None = None, ca: Path | None = None,
                      cert: Path | None = None, key: Path | None = None, tls: ssl.SSLContext | None = None,
                      wait_for_node: float = 0) -> "BlockingClient":

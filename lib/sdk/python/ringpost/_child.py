@@ -16,7 +16,8 @@ from typing import Any
 from . import _channel, _runs
 from ._definition import Definition, refuse
 from ._exit import end_fork
-from ._failures import BadCall, BadResult, Exited, Raised, Reported, drop_tracebacks, has_own_code, only_cause, text_of
+from ._failures import (BadCall, BadResult, Exited, Raised, Reported, ReportedFail, drop_tracebacks, has_own_code,
+                        only_cause, text_of)
 from ._helper_threads import wait_for_helpers
 from ._job import PROGRESS_S, Job
 from ._loading import load_app
@@ -156,6 +157,8 @@ class _Server:
             return kind(cause.code.encode().decode(), str(cause.reason))
         reason = text_of(cause, with_type=True)
         log_failure(name, self._queue, jobs, reason, error)
+        if isinstance(cause, Fail):
+            return ReportedFail(reason)
         return Exited(reason) if isinstance(cause, SystemExit) else Reported(reason)
 
     def _report_progress(self) -> None:

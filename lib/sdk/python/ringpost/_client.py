@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 from . import _protocol, codes
 from ._connection import Connection
-from ._dialer import DEFAULT_SERVER, Dialer, Token
+from ._dialer import Dialer, Token
+from ._environment import with_environment
 from ._exit import GRACE_S, ExitRule
 from ._job import Handler, Job
 from ._log import log
@@ -26,7 +27,7 @@ from ._worker import Route, Worker, route_to
 _PUBLISH_RETRY_S = 0.1
 
 
-def connect(servers: str | Iterable[str] = DEFAULT_SERVER, *, user: str | None = None, password: str | None = None,
+def connect(servers: str | Iterable[str] | None = None, *, user: str | None = None, password: str | None = None,
             token: Token | None = None, ca: Path | None = None, cert: Path | None = None, key: Path | None = None,
             tls: ssl.SSLContext | None = None, wait_for_node: float = 0) -> "Client":
     """Returns a client, which connects in `async with` or when it is awaited.
@@ -35,8 +36,12 @@ def connect(servers: str | Iterable[str] = DEFAULT_SERVER, *, user: str | None =
     announced. If the nodes refuse the login for 10 seconds, the client's workers and calls raise JobError with the
     code PERMISSION_DENIED, until a node accepts the login again.
 
+    The defaults of `servers`, `ca`, `cert` and `key` are RINGPOST_SERVERS, RINGPOST_CACERT, RINGPOST_CERT and RINGPOST_KEY.
+    If the servers come from the environment and no login is given, so do RINGPOST_USER, RINGPOST_PASSWORD and RINGPOST_TOKEN.
+
     Args:
-        servers: One or more URLs of the form nats://HOST:PORT, or tls://HOST:PORT to insist on TLS.
+        servers: One or more URLs of the form nats://HOST:PORT, or tls://HOST:PORT to insist on TLS. Without the variable,
+            the default is nats://localhost:4222.
         user, password: The login. A URL can also contain USER:PASSWORD@.
         token: A token of the etcd API, in place of a password. To renew a token that expires, pass a function that
             returns a valid token. The function is called before each attempt to connect, and may be async.
@@ -50,7 +55,8 @@ def connect(servers: str | Iterable[str] = DEFAULT_SERVER, *, user: str | None =
         TypeError, ValueError: An argument is wrong.
         ConnectionError: No server has accepted the first connection. The text has the cause for each server.
     """
-    return Client(Dialer(servers, user, password, token, ca, cert, key, tls, wait_for_node))
+    arguments = dict(servers=servers, user=user, password=password, token=token, ca=ca, cert=cert, key=key, tls=tls)
+    return Client(Dialer(**with_environment(arguments, is_app=False), wait_for_node=wait_for_node))
 
 
 class Client:

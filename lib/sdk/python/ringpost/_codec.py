@@ -23,6 +23,7 @@ import pydantic
 import pydantic_core
 
 from ._protocol import Mismatch, UnknownArgument
+from ._unions import Unions
 
 # A tag has one dollar sign. An application's object that looks like a tag gets a further one for the journey.
 _TAG = re.compile(r"\$+(bytes|float)")
@@ -55,6 +56,9 @@ class Codec:
         except pydantic.PydanticUserError as error:
             raise TypeError(f"{function}(): {field} has the type {hint!r}, which cannot be sent as JSON; use a model, a "
                             "dataclass or plain types, such as the id of a database row") from error
+        self._unions = Unions(adapter.core_schema)
+        if self._unions.certain_clash:
+            raise TypeError(f"{function}(): {field}: {self._unions.certain_clash}")
         self._validator = pydantic_core.SchemaValidator(_failing_fast(adapter.core_schema))
         self._serializer = adapter.serializer
         # Such a hint may have its own way to send an array.
@@ -80,7 +84,9 @@ class Codec:
             raise Mismatch(f"{self._function}(): {self._field} cannot be sent as JSON: {error}") from None
         # Pydantic trusts the fields of an instance, and cannot read everything that it writes.
         if type(valid) not in _SCALARS:
-            self.from_plain(_parse(text, self._field))
+            received = self.from_plain(_parse(text, self._field))
+            if self._unions.can_clash and (clash := self._unions.clash(valid, received)):
+                raise Mismatch(f"{self._function}(): {self._field}: {clash}")
         return text
 
     def encode(self, value: object) -> bytes:

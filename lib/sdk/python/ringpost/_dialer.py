@@ -117,6 +117,9 @@ class Dialer:
 
     def describe_wrong_login(self) -> str:
         """Returns why a node may have refused these credentials. A node does not tell whether a user exists."""
+        if self._password and (self._password.startswith("\ufeff") or self._password.endswith(("\r", "\n"))):
+            return (f"the password of the user {self._user!r} has a byte order mark or a line end, as from a file; "
+                    "remove those characters")
         if self._user is not None:
             return f"the password of the user {self._user!r} is wrong, or that user does not exist"
         if self._token is not None:
@@ -436,11 +439,31 @@ def _parse_servers(servers: str | Iterable[str]) -> list[urllib.parse.SplitResul
     if not texts:
         raise ValueError(f"servers is empty; give a URL such as {DEFAULT_SERVER}")
     urls = []
+    previous = "@"
     for text in map(str.strip, texts):
-        with contextlib.suppress(ValueError):
-            url = urllib.parse.urlsplit(text if "://" in text else f"nats://{text}")
-            if url.scheme in ("nats", "tls") and url.hostname and url.port != 0:
-                urls.append(url)
-                continue
-        raise ValueError(f"server URL {text.rpartition('@')[2]!r} is invalid; use nats://HOST:PORT or tls://HOST:PORT")
+        url = _parse_url(text)
+        # A comma in a password leaves a part with the scheme and the user, and a part with the host.
+        continues_password = isinstance(servers, str) and "@" in text and "://" not in text and "@" not in previous
+        if url is None or continues_password:
+            raise _invalid_url(text, has_login=any("@" in other for other in texts))
+        urls.append(url)
+        previous = text
     return urls
+
+
+def _parse_url(text: str) -> urllib.parse.SplitResult | None:
+    with contextlib.suppress(ValueError):
+        url = urllib.parse.urlsplit(text if "://" in text else f"nats://{text}")
+        # After a password such as 12/ab, the user would pass for the host.
+        is_login_cut = "@" in url.path + url.query + url.fragment
+        if url.scheme in ("nats", "tls") and url.hostname and url.port != 0 and not is_login_cut:
+            return url
+    return None
+
+
+def _invalid_url(text: str, has_login: bool) -> ValueError:
+    if not has_login:
+        return ValueError(f"server URL {text!r} is invalid; use nats://HOST:PORT or tls://HOST:PORT")
+    # Any part of the text may belong to a password.
+    return ValueError("a server URL with a login is invalid; use tls://USER:PASSWORD@HOST:PORT, and percent-encode the password, "
+                      "as in %2F for a slash and %2C for a comma")

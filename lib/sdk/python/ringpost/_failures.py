@@ -46,6 +46,10 @@ class Exited(Reported):
     """Stands for a call of sys.exit() in a child process."""
 
 
+class ReportedFail(Reported):
+    """Stands for a Fail without a valid code in a child process, which allows no retry either."""
+
+
 class Raised(NamedTuple):
     """An exception in place of a result, for example as the result of a thread."""
 

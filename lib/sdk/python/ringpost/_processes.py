@@ -28,7 +28,7 @@ from . import _channel
 from ._backoff import retry_delay
 from ._connection import TICK_S
 from ._definition import Definition
-from ._failures import Exited, NotBegun, Raised, Reported, TimeLimitExceeded
+from ._failures import Exited, NotBegun, Raised, Reported, ReportedFail, TimeLimitExceeded
 from ._job import Handler, Job
 from ._log import log
 from ._signals import signals_blocked
@@ -559,7 +559,7 @@ def _is_uncaught(outcome: object) -> bool:
     """Returns true if a call has raised an ordinary exception, or a batch has returned such exceptions and no result."""
     if isinstance(outcome, list):
         return not _has_result(outcome) and any(isinstance(item, Raised) and _is_uncaught(item.error) for item in outcome)
-    return isinstance(outcome, Reported)
+    return isinstance(outcome, Reported) and not isinstance(outcome, ReportedFail)
 
 
 def log_failure(function: str, queue: str, jobs: list[Job], reason: str, error: BaseException | None = None) -> None:

@@ -23,7 +23,7 @@ from . import _exit, codes
 from ._backoff import TASK_RETRY_MAX_S, retry_delay
 from ._connection import TICK_S, Connection, Session
 from ._exit import ExitRule
-from ._failures import (BadCall, BadResult, ChunkTooLarge, NotBegun, Raised, Reported, TimeLimitExceeded,
+from ._failures import (BadCall, BadResult, ChunkTooLarge, NotBegun, Raised, Reported, ReportedFail, TimeLimitExceeded,
                         code_and_reason, drop_tracebacks, has_own_code, only_cause, text_of)
 from ._job import PROGRESS_S, Handler, Job
 from ._log import log
@@ -354,7 +354,7 @@ class Response:
 
     def _forbids_retry(self, error: BaseException) -> bool:
         """Returns true if an error ends the task or message, whatever attempts are left."""
-        if isinstance(error, Fail):
+        if isinstance(error, (Fail, ReportedFail)):
             return self.job.key is not None
         return self.is_task and has_own_code(error) and error.code != codes.REJECTED
 
