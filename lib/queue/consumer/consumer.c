@@ -421,8 +421,13 @@ void consumer_detach(struct consumer *c, enum consumer_state state, uint64_t wai
 
 	RP_ASSERT(state == CONSUMER_SUSPECT || state == CONSUMER_DETACHED);
 	consumer_set_state(c, state);
-	c->acks_at_loss = c->owner->backlog.acks;
+	consumer_note_loss(c);
 	queue_timer_set(qs, &c->timer, qs->now_ns + wait_ns);
+}
+
+void consumer_note_loss(struct consumer *c)
+{
+	c->acks_at_loss = c->owner->backlog.acks;
 }
 
 void consumer_suspect(struct consumer *c)

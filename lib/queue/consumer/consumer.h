@@ -267,6 +267,9 @@ bool consumer_has_arrived(const struct consumer *c);
  */
 void consumer_detach(struct consumer *c, enum consumer_state state, uint64_t wait_ns);
 
+/** Records the acks of the queue at the moment at which the client goes missing. */
+void consumer_note_loss(struct consumer *c);
+
 /** Detaches a consumer whose subscriber has lost contact, if the consumer is still attached. */
 void consumer_suspect(struct consumer *c);
 

@@ -692,7 +692,7 @@ static void consumer_note_failure(struct consumer *c, enum failure why)
 	c->failure = why;
 	c->had_one_message = c->unacked == 1;
 	if (consumer_is_attached(c))
-		c->acks_at_loss = c->owner->backlog.acks;
+		consumer_note_loss(c);
 }
 
 /* Returns why a consumer that is losing all its runs loses this one. */
