@@ -228,7 +228,7 @@ func TestNilContext(t *testing.T) {
 }
 
 func TestConnectErrorsHaveRemedies(t *testing.T) {
-	_, err := ringpost.Connect(os.Getenv("RP_NATS") + ",http://user:secret@localhost:2379")
+	_, err := ringpost.Connect(os.Getenv("RP_NATS") + ",http://localhost:2379")
 	expect(t, err, ringpost.CodeInvalidArgument, `"http://localhost:2379" is invalid; use nats://`)
 	_, err = ringpost.Connect("127.0.0.1:1")
 	if !errors.Is(err, nats.ErrNoServers) || !strings.Contains(err.Error(), "nats.listen") {
