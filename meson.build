@@ -146,9 +146,7 @@ foreach name : ['mbedtls', 'mbedx509', 'mbedcrypto']
 endforeach
 mbedtls_major = cc.get_define('MBEDTLS_VERSION_MAJOR', prefix: '#include <mbedtls/version.h>', dependencies: dep_mbedtls).to_int()
 control_tls = get_option('control_tls')
-if control_tls == 'auto'
-	control_tls = mbedtls_major < 4 ? 'mbedtls' : 'openssl'
-elif control_tls == 'mbedtls' and mbedtls_major >= 4
+if control_tls == 'mbedtls' and mbedtls_major >= 4
 	error('control_tls=mbedtls needs mbedtls 2.28 or 3.x, but found @0@.x; use -Dcontrol_tls=openssl'.format(mbedtls_major))
 endif
 summary('TLS of the control thread', control_tls)

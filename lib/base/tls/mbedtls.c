@@ -35,6 +35,9 @@
 
 /* The verification flag for a certificate with several common names. mbedtls never sets it. */
 #define MBED_BADCERT_NAMES MBEDTLS_X509_BADCERT_OTHER
+/* The same for an authority with name constraints. No flag of mbedtls has this bit. */
+#define MBED_BADCERT_CONSTRAINTS (1u << 30)
+#define MBED_USE_OPENSSL "build with -Dcontrol_tls=openssl"
 
 /* An open session keeps two record buffers, and its keys. */
 #define MBED_OPEN_BYTES (2 * RP_TLS_RECORD_BYTES + (4u << 10))
@@ -145,6 +148,7 @@ static char *config_text(struct rp_span pem)
 	return text;
 }
 
+/* A positive result is the number of certificates in the chain that failed to parse. */
 static int config_parse_crt(mbedtls_x509_crt *crt, struct rp_span pem)
 {
 	char *text = config_text(pem);
@@ -154,8 +158,7 @@ static int config_parse_crt(mbedtls_x509_crt *crt, struct rp_span pem)
 		return MBEDTLS_ERR_X509_ALLOC_FAILED;
 	ret = mbedtls_x509_crt_parse(crt, (const unsigned char *)text, pem.length + 1);
 	free(text);
-	/* A positive result is the number of certificates in the chain that failed to parse. */
-	return ret > 0 ? MBEDTLS_ERR_X509_INVALID_FORMAT : ret;
+	return ret;
 }
 
 static int config_parse_crl(mbedtls_x509_crl *crl, struct rp_span pem)
@@ -189,6 +192,14 @@ static unsigned config_count_common_names(const mbedtls_x509_crt *crt)
 	return count;
 }
 
+static bool config_has_name_constraints(const mbedtls_x509_crt *crt)
+{
+	/* The extension's identifier, behind its tag and its length. */
+	static const char id[] = "\x06\x03" MBEDTLS_OID_NAME_CONSTRAINTS;
+
+	return crt->v3_ext.len > 0 && memmem(crt->v3_ext.p, crt->v3_ext.len, id, strlen(id));
+}
+
 /* Adjusts the verdict of mbedtls on one certificate of the peer's chain. */
 static int config_verify(void *ctx, mbedtls_x509_crt *crt, int depth, uint32_t *flags)
 {
@@ -203,6 +214,9 @@ static int config_verify(void *ctx, mbedtls_x509_crt *crt, int depth, uint32_t *
 	 */
 	if (depth == 0 && (c->server || c->between_nodes) && config_count_common_names(crt) > 1)
 		*flags |= MBED_BADCERT_NAMES;
+	/* mbedtls cannot read critical name constraints, and would ignore the others. */
+	if (depth > 0 && config_has_name_constraints(crt))
+		*flags |= MBED_BADCERT_CONSTRAINTS;
 	return 0;
 }
 
@@ -336,9 +350,24 @@ static int config_setup(struct mbed_config *c, const struct rp_tls_params *p, co
 		return ret;
 	*what = "key";
 	ret = config_parse_key(c, p->key);
-	if (ret == 0)
-		ret = config_check_pair(c);
+	if (ret == 0 && config_check_pair(c) != 0)
+		ret = MBEDTLS_ERR_PK_TYPE_MISMATCH;
 	return ret != 0 ? ret : mbedtls_ssl_conf_own_cert(&c->ssl, &c->cert, &c->key);
+}
+
+/* Writes the cause for a result of config_setup(). */
+static void config_describe(int ret, struct tls_config_error *error)
+{
+	/* The low bits have the code of the ASN.1 parser. */
+	bool is_of_extension = (-ret & ~0x7f) == -MBEDTLS_ERR_X509_INVALID_EXTENSIONS;
+
+	if (ret > 0 || is_of_extension)
+		snprintf(error->why, sizeof(error->why),
+			"the file is damaged, or has an extension that mbedtls lacks, such as name constraints; " MBED_USE_OPENSSL);
+	else if (ret == MBEDTLS_ERR_PK_TYPE_MISMATCH)
+		snprintf(error->why, sizeof(error->why), TLS_ERROR_MISMATCH);
+	else
+		mbedtls_strerror(ret, error->why, sizeof(error->why));
 }
 
 static bool config_init(
@@ -356,7 +385,7 @@ static bool config_init(
 	mbedtls_ctr_drbg_init(&c->drbg);
 	ret = config_setup(c, p, &error->what);
 	if (ret != 0) {
-		mbedtls_strerror(ret, error->why, sizeof(error->why));
+		config_describe(ret, error);
 		return false;
 	}
 	config_add_expiry(c, &c->cert);
@@ -432,6 +461,9 @@ static int session_result(struct rp_tls_session *s, int code)
 		return tls_session_fail(s, -EACCES, TLS_ERROR_REVOKED);
 	if (flags & MBED_BADCERT_NAMES)
 		return tls_session_fail(s, -EACCES, TLS_ERROR_NAMES);
+	if (flags & MBED_BADCERT_CONSTRAINTS)
+		return tls_session_fail(s, -EACCES,
+			"mbedtls cannot enforce the name constraints of the certificate's CA; " MBED_USE_OPENSSL);
 	mbedtls_strerror(code, error, sizeof(error));
 	rejected |= code == MBEDTLS_ERR_SSL_NO_CLIENT_CERTIFICATE;
 	return tls_session_fail(s, rejected ? -EACCES : -EPROTO, error);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The TLS of the data plane, and in some builds of the control plane, with OpenSSL 3. See struct
+ * The TLS of the data plane, and by default of the control plane, with OpenSSL 3. See struct
  * rp_tls_library.
  *
  * The same files serve both libraries, so a certificate must get the same verdict here as in
@@ -564,6 +564,12 @@ static bool config_init(
 	error->what = config_setup(config_of(config), p);
 	if (!error->what)
 		return true;
+	/* Only X509_check_private_key() reports through this part of OpenSSL in that step. */
+	if (strcmp(error->what, "key") == 0 && ERR_GET_LIB(ERR_peek_last_error()) == ERR_LIB_X509) {
+		ERR_clear_error();
+		snprintf(error->why, sizeof(error->why), TLS_ERROR_MISMATCH);
+		return false;
+	}
 	reason =
 		ERR_GET_LIB(ERR_peek_error()) == ERR_LIB_SSL ? ERR_GET_REASON(ERR_peek_error()) : 0;
 	snprintf(error->why, sizeof(error->why), "%s%s", take_error("the content is invalid"),

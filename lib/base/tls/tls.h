@@ -76,7 +76,8 @@ struct rp_tls_params {
 
 /**
  * Creates a configuration with one reference.
- * @param error Receives the cause of a failure in at most `error_size` bytes. May be NULL.
+ * @param error Receives the cause of a failure in at most `error_size` bytes. May be NULL. The
+ *   fault of a file begins with "certificate:", "key:", "ca:" or "crl:".
  * @return The configuration, or NULL if a PEM text is invalid, the key does not match the
  *   certificate, or a required CA is missing.
  */

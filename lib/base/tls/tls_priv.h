@@ -25,6 +25,7 @@
 #define TLS_BINDING_LABEL "EXPORTER-Channel-Binding"
 #define TLS_ERROR_REVOKED "the certificate has been revoked"
 #define TLS_ERROR_NAMES "the certificate has several common names; issue a certificate with one"
+#define TLS_ERROR_MISMATCH "the key does not match the certificate; use the files of one pair"
 
 /** A cipher suite with its number and name in the IANA registry. */
 struct tls_suite {

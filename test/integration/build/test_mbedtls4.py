@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests a build with mbedtls 4.1 from conda-forge, whose control thread uses OpenSSL for TLS."""
+"""Tests a build with mbedtls 4.1 from conda-forge, and one whose control thread gets its TLS from the host's mbedtls."""
 import contextlib
 import http.client
 import json
@@ -52,8 +52,12 @@ def meson_setup():
 
 @pytest.fixture
 def folder(meson_setup):
-    """The build folder. It lies beside the main build and has the same options, so ccache serves most of the files."""
-    path = build.folder().with_name(build.folder().name + "-mbedtls4")
+    return build_beside("-mbedtls4", meson_setup)
+
+
+def build_beside(suffix, meson_setup):
+    """Returns a build folder. It lies beside the main build and has the same options, so ccache serves most of the files."""
+    path = build.folder().with_name(build.folder().name + suffix)
     if not (path / "build.ninja").exists():
         inherited = ("debug", "optimization", "werror", "clickhouse", "postgres", "rmb")
         run(*meson_setup, *(f"-D{name}={str(build.option(name)).lower()}" for name in inherited), path, build.ROOT, timeout=None)
@@ -82,6 +86,15 @@ def test_no_call_needs_locks(folder):
 
 
 def test_python_tests(folder):
+    run_python_tests(folder)
+
+
+def test_python_tests_with_the_tls_of_mbedtls():
+    need("meson", "ninja")
+    run_python_tests(build_beside("-mbedtls", ["meson", "setup", "-Dcontrol_tls=mbedtls"]))
+
+
+def run_python_tests(folder):
     run(sys.executable, "-m", "pytest", "-m", "not (long or release or downloads)", *PYTHON_TESTS, cwd=build.ROOT / "test",
         env=os.environ | {"RP_BUILD": str(folder)}, timeout=None)
 

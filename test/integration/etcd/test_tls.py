@@ -63,7 +63,7 @@ def install(ca, name):
 def has_tls_1_3():
     """A node offers TLS 1.3 unless its TLS comes from an mbedtls before 3.6."""
     mbedtls = re.search(r"libmbedtls\.so\.(\d+)", run("ldd", build.program("ringpostd")).stdout)
-    return not mbedtls or int(mbedtls[1]) >= 21
+    return build.option("control_tls") == "openssl" or int(mbedtls[1]) >= 21
 
 
 def assert_versions(server, ca, offered):
@@ -95,6 +95,22 @@ def test_defaults_and_reload(enter, ca):
     install(ca, "one")
     server.send(signal.SIGHUP)
     wait_until("the node serves the first certificate again", lambda: common_name(server) == "one")
+
+
+def test_the_name_constraints_of_an_authority_hold(enter, ca):
+    ca.openssl("req", "-x509", "-key", "ca.key", "-out", "team.pem", "-subj", "/CN=test-ca",
+               "-addext", "nameConstraints=critical,permitted;DNS:team.test")
+    ca.issue("inside", names="DNS:a.team.test")
+    ca.issue("outside", names="DNS:a.other.test")
+    flags = ["--tls-ca-file", ca.path("team.pem")]
+    if build.option("control_tls") == "mbedtls":
+        refusal = run(build.program("ringpostd"), "--check-config", "--listen-client-urls=https://127.0.0.1:2379", *flags,
+                      "--tls-cert-file", ca.path("node.pem"), "--tls-key-file", ca.path("node.key"), status=None)
+        assert refusal.returncode != 0 and "name constraints" in refusal.stderr
+        return
+    server = enter(server_with_tls(ca, *flags, client="inside"))
+    assert serves(server, context(ca, "inside"))
+    assert not serves(server, context(ca, "outside"))
 
 
 def test_cipher_suites_and_alpn(enter, ca):

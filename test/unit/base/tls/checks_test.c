@@ -229,6 +229,48 @@ static void names(void **state)
 	pair_close(&p);
 }
 
+/*
+ * OpenSSL enforces name constraints, and mbedtls refuses every certificate that is subject to any.
+ */
+static void name_constraints(void **state)
+{
+	const char *refusal = library == &rp_tls_openssl ? NULL : "name constraints";
+	struct test_cert team, inside, outside;
+	struct rp_tls_config *config;
+	char error[256] = "";
+
+	ISSUE(&team, &ca, .constraints = "CA:TRUE", .name_constraints = "permitted;DNS:team.test");
+	ISSUE(&inside, &team, .names = "DNS:a.team.test");
+	ISSUE(&outside, &team, .names = "DNS:a.other.test");
+	REFUSES("", &outside, &team);
+	REFUSES(refusal, &inside, &team);
+	append(&inside, &team);
+	append(&outside, &team);
+	REFUSES("", &outside);
+	REFUSES("", &outside, .by_client = true);
+	REFUSES(refusal, &inside);
+
+	ISSUE(&team, NULL, .name_constraints = "critical,permitted;DNS:team.test");
+	config = rp_tls_config_new(
+		&(struct rp_tls_params){.library = library, .ca = test_span(team.cert)}, error,
+		sizeof(error));
+	assert_int_equal(config == NULL, refusal != NULL);
+	assert_non_null(strstr(error, refusal ?: ""));
+	rp_tls_config_unref(config);
+}
+
+static void a_foreign_key_is_named(void **state)
+{
+	const struct rp_tls_params p = {.library = library,
+		.cert = test_span(own.cert),
+		.key = test_span(ca.key),
+		.skip_verify = true};
+	char error[256];
+
+	assert_null(rp_tls_config_new(&p, error, sizeof(error)));
+	assert_string_equal(error, "key: " TLS_ERROR_MISMATCH);
+}
+
 /* Returns true if a client that dials 10.0.0.1 accepts the server. */
 static bool accepts_with_alias(const struct test_cert *server, const char *alias)
 {
@@ -370,6 +412,8 @@ int main(void)
 		cmocka_unit_test(usages),
 		cmocka_unit_test(strength),
 		cmocka_unit_test(names),
+		cmocka_unit_test(name_constraints),
+		cmocka_unit_test(a_foreign_key_is_named),
 		cmocka_unit_test(address_alias),
 		cmocka_unit_test(revocation),
 		cmocka_unit_test(revocation_after_reload),

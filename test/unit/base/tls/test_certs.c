@@ -94,6 +94,7 @@ void test_cert_issue(
 	add_extension(cert, NID_subject_alt_name, o->names);
 	add_extension(cert, NID_key_usage, o->usage);
 	add_extension(cert, NID_ext_key_usage, o->extended_usage);
+	add_extension(cert, NID_name_constraints, o->name_constraints);
 	CHECK(X509_sign(cert, issuer ? signer : key, o->sha1 ? EVP_sha1() : EVP_sha256()));
 	CHECK(PEM_write_bio_X509(text, cert));
 	take_text(text, out->cert, sizeof(out->cert));

@@ -19,7 +19,7 @@ struct test_cert_options {
 	const char *begin, *end; /**< Such as "20200101000000Z". The default is 2020 to 2099. */
 	/** basicConstraints. By default, only a self-signed certificate is a CA. "" omits it. */
 	const char *constraints;
-	const char *names, *usage, *extended_usage;
+	const char *names, *usage, *extended_usage, *name_constraints;
 	unsigned rsa_bits; /**< 0 selects P-256. */
 	bool sha1;
 };

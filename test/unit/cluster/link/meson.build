@@ -8,4 +8,4 @@ endforeach
 test('unit/cluster/link/tls',
 	executable('link_tls_test', 'tls_test.c', link_with: test_certs,
 		include_directories: include_directories('../../../../lib/cluster/link'),
-		dependencies: [dep_link, dep_tls, dep_cmocka]), kwargs: unit_test)
+		dependencies: [dep_both_tls, dep_link, dep_cmocka]), kwargs: unit_test)

@@ -279,7 +279,7 @@ static void a_changed_record_counts_as_damage(void **state)
 	secure_end();
 }
 
-/* The peer uses mbedtls, like the default control plane. Either node can be the dialer. */
+/* The peer uses mbedtls. Either node can be the dialer. */
 static void mbedtls_peer_connects(void **state)
 {
 	for (int i = 0; i < 2; i++) {
