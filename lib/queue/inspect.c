@@ -208,7 +208,7 @@ static uint64_t oldest_ready_ns(struct state *s)
 
 /* See rp_queue_consumer_info. */
 struct unacked_times {
-	uint64_t oldest_ns, silent_ns;
+	uint64_t oldest_ns, silent_ns, message_silent_ns;
 };
 
 /*
@@ -259,6 +259,7 @@ static struct unacked_times unacked_times(const struct consumer *c)
 		return t;
 	for (unsigned i = 0; n != &c->runs && i < RUNS_SCAN_MAX; i++, n = n->next) {
 		const struct run *run = rp_list_entry(n, struct run, link);
+		uint64_t silent_ns;
 		bool is_job;
 
 		/* Chunks and revocations, which need no ack, are on a second list. */
@@ -266,12 +267,16 @@ static struct unacked_times unacked_times(const struct consumer *c)
 			continue;
 		t.oldest_ns = RP_MAX(t.oldest_ns, c->owner->qs->now_ns - run_delivered_ns(run));
 		is_job = run->kind == RUN_ENTRY && run_entry(run)->kind == ENTRY_JOB;
-		t.silent_ns = RP_MAX(t.silent_ns, run_silent_ns(c->owner, run, is_job));
+		silent_ns = run_silent_ns(c->owner, run, is_job);
+		t.silent_ns = RP_MAX(t.silent_ns, silent_ns);
+		if (is_job || (run->kind == RUN_ENTRY && entry_task(run_entry(run))))
+			continue;
+		t.message_silent_ns = RP_MAX(t.message_silent_ns, silent_ns);
 		/*
 		 * The runs are in the order of delivery. If nothing has refreshed the times of this
 		 * run, no later run can have larger ones.
 		 */
-		if (!is_job && !run->extended)
+		if (!run->extended)
 			break;
 	}
 	return t;
@@ -334,10 +339,17 @@ static bool lacks_worker(const struct rp_queue_info *info)
 	return info->workers_ready == 0 && info->ready_oldest_ns >= SATURATED_NS;
 }
 
-/* Returns true if enough of the recent results, and at least one in `share`, are failures. */
+/*
+ * Returns true if enough of the recent results, and at least one in `share`, are failures. Bad
+ * input is no fault of the pool, so the handlers' own codes count only if nearly everything fails.
+ */
 static bool is_failing(struct rp_queue_recent recent, uint64_t share)
 {
-	return recent.failed >= FAILING_COUNT && recent.failed * share >= recent.ended;
+	uint32_t faults = recent.failed - recent.declined;
+
+	if (recent.failed >= FAILING_COUNT && rp_queue_nearly_all_failed(recent))
+		return true;
+	return faults >= FAILING_COUNT && faults * share >= recent.ended;
 }
 
 /* Fills the fields of `info` that only the dispatcher knows: the backlog and the consumers. */
@@ -736,7 +748,6 @@ static struct rp_queue_worker_info describe_worker(const struct consumer *c)
 	bool is_hung = c->settings.busy >= consumer_prefetch(c) && !c->settings.stopped;
 
 	return (struct rp_queue_worker_info){
-		.jobs = c->jobs,
 		.busy = c->settings.busy,
 		.hung_ns = is_hung ? c->owner->qs->now_ns - c->busy_since_ns : 0,
 		.busy_ns = c->settings.busy > 0 ? c->owner->qs->now_ns - c->first_busy_ns : 0,
@@ -782,6 +793,7 @@ static void describe_consumer(const struct consumer *c, struct rp_queue_consumer
 	info->acks = c->acks;
 	info->oldest_ns = times.oldest_ns;
 	info->silent_ns = times.silent_ns;
+	info->message_silent_ns = times.message_silent_ns;
 	info->worker = describe_worker(c);
 }
 

@@ -121,7 +121,6 @@ void rp_queue_describe(
 
 /** What the dispatcher knows of a consumer as a worker. The counts are those of this dispatcher. */
 struct rp_queue_worker_info {
-	uint32_t jobs; /**< The jobs among the unacked messages. */
 	uint32_t busy; /**< The slots of handlers that still run for revoked deliveries. */
 	/** The time for which such handlers have taken all slots, or 0. */
 	uint64_t hung_ns;
@@ -164,6 +163,8 @@ struct rp_queue_consumer_info {
 	 * counts only once that time is far beyond the longest run that the queue has seen.
 	 */
 	uint64_t silent_ns;
+	/** The same for plain messages alone. A job or a task may rightly run for hours. */
+	uint64_t message_silent_ns;
 	struct rp_queue_worker_info worker;
 };
 

@@ -652,8 +652,16 @@ struct rp_queue_times {
  */
 struct rp_queue_recent {
 	uint32_t ended, failed;
+	/** The failures with a handler's own code and no fault, which usually blame the input. */
+	uint32_t declined;
 	uint32_t cancelled; /**< The cancelled jobs, which do not count as ended. */
 };
+
+/** Returns true if nine tenths of the results are failures of any kind. */
+static inline bool rp_queue_nearly_all_failed(struct rp_queue_recent recent)
+{
+	return recent.failed * 10ull >= recent.ended * 9ull;
+}
 
 /** The state of one queue on this node. */
 struct rp_queue_info {
@@ -684,8 +692,8 @@ struct rp_queue_info {
 	bool saturated;	    /**< A ready message has waited for a second, and lacks a free slot. */
 	bool unmatched;	    /**< No consumer accepts the oldest ready message. */
 	bool has_jobs;	    /**< The queue has had a job on this node. */
-	bool failing;	    /**< At least three of the recent jobs, and a tenth, have failed. */
-	bool tasks_failing; /**< At least three of the recent attempts, and half, have failed. */
+	bool failing;	    /**< Too many of the recent jobs have failed; see is_failing(). */
+	bool tasks_failing; /**< The same for the recent attempts of tasks. */
 	bool is_pool;	    /**< The queue has had a job or a task, so its consumers are workers. */
 	bool is_unanswered; /**< Several recent jobs were cancelled, and no other job has ended. */
 	bool lacks_worker; /**< A pool's message has waited for a second, and no worker is ready. */

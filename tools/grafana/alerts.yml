@@ -177,11 +177,16 @@ groups:
         annotations: {summary: "A delivery from {{ $labels.queue }} has had no ack and no response chunk for {{ $value | humanizeDuration }}"}
       - alert: RingpostJobsFailing
         # A fault, such as a response with the status 500, has the code OK, so no job counts twice.
-        # The second part covers a pool with few requests, which nearly all fail.
+        # A handler's own code usually blames the input, and counts only if nearly all jobs fail.
+        # The last part covers a pool with few requests.
         expr: |
-          (sum by (queue) (increase(ringpost_by_queue_jobs_total{code!~"OK|CANCELLED"}[5m])
+          (sum by (queue) (increase(ringpost_by_queue_jobs_total{code=~"WORKER_ERROR|WORKER_LOST|DEADLINE_EXCEEDED|OVERLOADED|REJECTED|TOO_LARGE|INTERNAL"}[5m])
             or increase(ringpost_by_queue_job_faults_total[5m])) >= 3)
           / sum by (queue) (increase(ringpost_by_queue_jobs_total{code!="CANCELLED"}[5m])) >= 0.1
+          or
+          (sum by (queue) (increase(ringpost_by_queue_jobs_total{code!~"OK|CANCELLED"}[5m])
+            or increase(ringpost_by_queue_job_faults_total[5m])) >= 3)
+          / sum by (queue) (increase(ringpost_by_queue_jobs_total{code!="CANCELLED"}[5m])) >= 0.9
           or
           (sum by (queue) (increase(ringpost_by_queue_jobs_total{code!~"OK|CANCELLED"}[30m])
             or increase(ringpost_by_queue_job_faults_total[30m])) >= 3)
@@ -190,9 +195,14 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $value | humanizePercentage }} of the jobs of {{ $labels.queue }} fail; ringpostctl queue show lists the codes"}
       - alert: RingpostTaskAttemptsFailing
+        # An attempt that its handler has declined counts only if nearly all attempts fail.
         expr: |
-          (sum by (queue) (increase(ringpost_by_queue_task_attempts_total{result="failed"}[5m])) >= 3)
+          (sum by (queue) (increase(ringpost_by_queue_task_attempts_total{result="failed"}[5m])
+            or -increase(ringpost_by_queue_task_declines_total[5m])) >= 3)
           / sum by (queue) (increase(ringpost_by_queue_task_attempts_total[5m])) >= 0.5
+          or
+          (sum by (queue) (increase(ringpost_by_queue_task_attempts_total{result="failed"}[5m])) >= 3)
+          / sum by (queue) (increase(ringpost_by_queue_task_attempts_total[5m])) >= 0.9
         for: 2m
         labels: {severity: warning}
         annotations: {summary: "{{ $value | humanizePercentage }} of the attempts of tasks in {{ $labels.queue }} fail; see the logs of the workers"}

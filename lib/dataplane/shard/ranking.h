@@ -82,12 +82,13 @@ static inline bool rp_ranking_has_stuck_slot(
 }
 
 /**
- * Returns true if a consumer has left a plain message unacked for too long. A job is never stuck,
- * because its requester has allowed the time until the deadline.
+ * Returns true if a consumer has left a plain message unacked for too long. A job or a task is
+ * never stuck: a job has its deadline, and the worker or the queue enforces the time limit of a
+ * task.
  */
 static inline bool rp_ranking_is_stuck(const struct rp_queue_consumer_info *c, uint64_t stuck_ns)
 {
-	return c->silent_ns >= stuck_ns && c->unacked > c->worker.jobs;
+	return c->message_silent_ns > 0 && c->message_silent_ns >= stuck_ns;
 }
 
 /** The rows that a ranking selects, and their order. */

@@ -519,9 +519,11 @@ static struct finding *report_failing(struct findings *all, const struct rp_data
 {
 	const struct rp_queue_recent *recent = &row->queue.recent;
 	const char *code = row->details.last_failure;
-	struct finding *x = report(all, recent->failed * 2ull >= recent->ended, "jobs_failing",
+	bool is_error = (recent->failed - recent->declined) * 2ull >= recent->ended ||
+			rp_queue_nearly_all_failed(*recent);
+	struct finding *x = report(all, is_error, "jobs_failing",
 		"%u of the %u jobs that ended in queue \"%s\" during the last %u minutes have failed, "
-		"the latest with %s%s",
+		"for example with %s%s",
 		recent->failed, recent->ended, ESCAPED(row->name), RP_QUEUE_RECENT_MINUTES,
 		code[0] ? "the code " : "a response that its worker marked as a fault",
 		ESCAPED(code));
@@ -924,7 +926,8 @@ static struct finding *report_stuck(struct findings *all, const struct suspect *
 	struct finding *x = report(all, false, "consumer_stuck",
 		"consumer %s has sent neither an ack nor an extension for one of its messages in "
 		"%" PRIu64 " s; it has %u unacked",
-		who->title, (uint64_t)(who->info->silent_ns / RP_NS_PER_S), who->info->unacked);
+		who->title, (uint64_t)(who->info->message_silent_ns / RP_NS_PER_S),
+		who->info->unacked);
 
 	if (who->has_record)
 		REMEDY(x,
@@ -1017,7 +1020,7 @@ static void on_slow_sink(void *ctx, const struct rp_admin_sink *sink)
 	x = report(check->all, false, "sink_slow",
 		"the %s sink has waited for %" PRIu64
 		" s to write a message of queue \"%s\" to the table %s",
-		sink->database, (uint64_t)(who->info->silent_ns / RP_NS_PER_S),
+		sink->database, (uint64_t)(who->info->message_silent_ns / RP_NS_PER_S),
 		ESCAPED(who->row->row.name), ESCAPED(sink->table));
 	REMEDY(x, "check the database's load, locks and running queries");
 	name_consumer(x, who);

@@ -212,6 +212,7 @@ static void add_details(struct rp_metrics *m, const char *queue, const struct rp
 	add_named(m, RP_METRIC_by_queue_task_attempts, queue, "result", "ok", c->task_attempts_ok);
 	add_named(m, RP_METRIC_by_queue_task_attempts, queue, "result", "failed",
 		c->task_attempts_failed);
+	rp_metrics_add(m, RP_METRIC_by_queue_task_declines, labels, c->task_attempts_declined);
 	if (!i->has_jobs)
 		return;
 	rp_metrics_add(m, RP_METRIC_by_queue_job_faults, labels, c->job_faults);

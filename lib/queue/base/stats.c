@@ -29,6 +29,14 @@ enum rp_process_code outcome_code(enum rp_queue_outcome outcome)
 	return codes[outcome] ? codes[outcome] - 1 : RP_PROCESS_INTERNAL;
 }
 
+bool job_code_is_own(struct rp_span name)
+{
+	for (unsigned code = 0; code < RP_PROCESS_CODE_COUNT; code++)
+		if (rp_span_is(name, rp_process_code_name(code)))
+			return false;
+	return name.length > 0 && !rp_span_is(name, RP_CODE_WORKER_ERROR);
+}
+
 struct job_stats *job_stats_new(struct memory *m)
 {
 	struct job_stats *stats = memory_alloc(m, sizeof(*stats));
@@ -116,6 +124,11 @@ void recent_results_add(struct recent_results *recent, bool has_failed, uint64_t
 	minute->failed += has_failed;
 }
 
+void recent_results_decline(struct recent_results *recent, uint64_t now_ns)
+{
+	present_minute(recent, now_ns)->declined++;
+}
+
 struct rp_queue_recent recent_results_sum(const struct recent_results *recent, uint64_t now_ns)
 {
 	uint64_t idle_minutes = now_ns / MINUTE_NS - recent->minute;
@@ -129,6 +142,7 @@ struct rp_queue_recent recent_results_sum(const struct recent_results *recent, u
 
 		sum.ended += part->ended;
 		sum.failed += part->failed;
+		sum.declined += part->declined;
 		sum.cancelled += part->cancelled;
 	}
 	return sum;
@@ -157,6 +171,16 @@ bool job_stats_count(struct job_stats *stats, struct memory *m, enum rp_queue_ou
 	}
 	has_failed = code != JOB_CODE_OK || is_fault;
 	recent_results_add(&stats->recent, has_failed, now_ns);
+	if (outcome == RP_QUEUE_FAILED && !is_fault && job_code_is_own(name)) {
+		struct rp_queue_recent sum;
+
+		recent_results_decline(&stats->recent, now_ns);
+		/*
+		 * The doctor's advice follows the last failure, so bad input must not hide another.
+		 */
+		sum = recent_results_sum(&stats->recent, now_ns);
+		has_failed = sum.declined == sum.failed;
+	}
 	if (has_failed)
 		stats->last_failure = (uint8_t)code;
 	return code != JOB_CODE_OK;

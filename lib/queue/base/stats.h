@@ -56,6 +56,9 @@ struct recent_results {
 /** Counts a result in the present minute. */
 void recent_results_add(struct recent_results *recent, bool has_failed, uint64_t now_ns);
 
+/** Counts one of the present minute's failures as declined; see struct rp_queue_recent. */
+void recent_results_decline(struct recent_results *recent, uint64_t now_ns);
+
 /** Returns the results of the present minute and of the minutes before. */
 struct rp_queue_recent recent_results_sum(const struct recent_results *recent, uint64_t now_ns);
 
@@ -70,6 +73,9 @@ struct job_stats {
 
 /** Returns the failure code that a requester gets for a job that the engine ends with `outcome`. */
 enum rp_process_code outcome_code(enum rp_queue_outcome outcome);
+
+/** Returns true if a handler has chosen a failure code, which no SDK or node uses by itself. */
+bool job_code_is_own(struct rp_span name);
 
 /** Allocates empty statistics, which job_stats_free() frees. */
 struct job_stats *job_stats_new(struct memory *m);

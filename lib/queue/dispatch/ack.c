@@ -912,6 +912,12 @@ enum rp_qstatus ack_execute_for_message(struct state *s, uint64_t node, enum rp_
 
 /* ---- RP_QUEUE_FINISH ---- */
 
+/* Returns true if an error for this entry counts as a failed attempt of a task. */
+static bool ends_attempt(const struct entry *e)
+{
+	return entry_task(e) && !e->cancelled && (e->run || entry_is_orphan(e));
+}
+
 /* Ends a message for good with an error. Without a dead-letter queue, a plain message is parked. */
 static enum rp_qstatus finish_with_error(
 	struct state *s, const struct log_ref *r, struct error error, bool is_fault)
@@ -934,6 +940,8 @@ static enum rp_qstatus finish_with_error(
 	/* consumer_fail() counts the attempt of a task that is assigned. */
 	if (entry_task(e) && entry_is_orphan(e))
 		task_count_attempt(s, /* has_failed= */ true);
+	if (ends_attempt(e) && !is_fault && job_code_is_own(error.code))
+		task_count_declined(s);
 	if (e->run)
 		consumer_fail(e, must_park ? FAILURE_PARK : FAILURE_DISCARD, 0, is_fault);
 	else if (must_park)

@@ -29,6 +29,12 @@ void task_count_attempt(struct state *s, bool has_failed)
 		STATE_COUNT(s, task_attempts_ok, 1);
 }
 
+void task_count_declined(struct state *s)
+{
+	recent_results_decline(&s->tasks->attempts, s->qs->now_ns);
+	STATE_COUNT(s, task_attempts_declined, 1);
+}
+
 /* ---- Items ---- */
 
 static struct task_item *item_of(struct rp_hmap_node *n)

@@ -95,6 +95,9 @@ static inline bool task_is_visible(const struct log_ref *r, const struct rp_task
 /** Counts the end of an attempt in the statistics of a queue that has tasks. */
 void task_count_attempt(struct state *s, bool has_failed);
 
+/** Counts that a handler has blamed the input for an attempt that counts as failed. */
+void task_count_declined(struct state *s);
+
 /** Returns the item with a key and stores the position of its message in `r`, or returns NULL. */
 struct task_item *task_table_find(struct state *s, struct rp_span key, struct log_ref *r);
 

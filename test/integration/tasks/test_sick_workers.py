@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Workers that are broken, crash, hang or overreach must not cost the tasks of others."""
+import json
+
 from harness.common import wait_until
 from harness.nats_wire import connect, make_cluster
 from integration.jobs.test_ejection import findings
@@ -61,6 +63,33 @@ def test_failing_attempts_are_reported_before_any_task_has_failed(start):
         w.command(f"result.{next_task(w)[0]}", "done")
     wait_until("most attempts have succeeded", lambda: not findings(node, "tasks_failing"))
     assert attempts(node) == (4, 3)
+
+
+def test_bad_input_counts_only_if_nearly_all_attempts_fail(start):
+    node, = start(make_cluster()).nodes
+    client, w = connect(node.nats), task_worker(node)
+    for id_ in "abc":
+        submit(client, id_)
+        w.command(f"fail.{next_task(w)[0]}", "BAD_INPUT\nthe order is empty")
+    wait_until("the doctor names the queue", lambda: findings(node, "tasks_failing"))
+    submit(client, "d")
+    w.command(f"result.{next_task(w)[0]}", "done")
+    wait_until("a quarter of the attempts have succeeded", lambda: not findings(node, "tasks_failing"))
+    assert attempts(node) == (1, 3) and node.stat("queue_task_attempts_declined") == 3
+
+
+def test_a_long_task_is_no_reason_to_restart_its_worker(start):
+    def checks():
+        return [f["check"] for f in json.loads(node.run_ctl("doctor", "-j", "--seconds", "0.01", status=None).stdout)["findings"]]
+
+    node, = start(make_cluster()).nodes
+    w = task_worker(node, slots=2)
+    submit(connect(node.nats), "a")
+    next_task(w)
+    wait_until("the task is older than the limit", lambda: node.ctl_json("queues")["queues"][0]["silent_ns"] > 2e7)
+    assert "consumer_stuck" not in checks()
+    node.ctl("publish", "q", "x")
+    wait_until("a plain message behind the task counts", lambda: "consumer_stuck" in checks())
 
 
 def test_a_graceful_stop_uses_no_attempt(start):

@@ -8,7 +8,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'ringpost_by_queue_jobs_total{queue="half",code="OK"}', values: 0+10x20}
-      - {series: 'ringpost_by_queue_jobs_total{queue="half",code="NO_GPU"}', values: 0+10x10 100x10}
+      - {series: 'ringpost_by_queue_jobs_total{queue="half",code="WORKER_ERROR"}', values: 0+10x10 100x10}
       - {series: 'ringpost_by_queue_jobs_total{queue="mostly-fine",code="OK"}', values: 0+100x20}
       - {series: 'ringpost_by_queue_jobs_total{queue="mostly-fine",code="WORKER_ERROR"}', values: 0+5x20}
       - {series: 'ringpost_by_queue_jobs_total{queue="one-failure",code="WORKER_ERROR"}', values: 0x6 1x14}
@@ -20,6 +20,29 @@ tests:
           - exp_labels: {severity: warning, queue: half}
             exp_annotations: {summary: 50% of the jobs of half fail; ringpostctl queue show lists the codes}
       - {eval_time: 16m, alertname: RingpostJobsFailing, exp_alerts: []}
+  - name: the codes of handlers
+    interval: 1m
+    input_series:
+      - {series: 'ringpost_by_queue_jobs_total{queue="bad-input",code="OK"}', values: 0+10x45}
+      - {series: 'ringpost_by_queue_jobs_total{queue="bad-input",code="BAD_INPUT"}', values: 0+30x45}
+      - {series: 'ringpost_by_queue_jobs_total{queue="broken",code="OK"}', values: 0+10x30 300x15}
+      - {series: 'ringpost_by_queue_jobs_total{queue="broken",code="BAD_INPUT"}', values: 0x30 10+10x15}
+      - {series: 'ringpost_by_queue_task_attempts_total{queue="bad-input",result="ok"}', values: 0+10x45}
+      - {series: 'ringpost_by_queue_task_attempts_total{queue="bad-input",result="failed"}', values: 0+30x45}
+      - {series: 'ringpost_by_queue_task_declines_total{queue="bad-input"}', values: 0+30x45}
+      - {series: 'ringpost_by_queue_task_attempts_total{queue="broken",result="failed"}', values: 0+30x45}
+      - {series: 'ringpost_by_queue_task_declines_total{queue="broken"}', values: 0+30x45}
+    alert_rule_test:
+      - eval_time: 40m
+        alertname: RingpostJobsFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, queue: broken}
+            exp_annotations: {summary: 100% of the jobs of broken fail; ringpostctl queue show lists the codes}
+      - eval_time: 40m
+        alertname: RingpostTaskAttemptsFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, queue: broken}
+            exp_annotations: {summary: 100% of the attempts of tasks in broken fail; see the logs of the workers}
   - name: faults and failed attempts
     interval: 1m
     input_series:

@@ -331,7 +331,6 @@ static void test_jobs_are_counted_by_a_bounded_set_of_codes(void **state)
 	start_jobs();
 	assert_false(info(0).has_jobs);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(codes); i++) {
-		assert_int_equal(info(0).failing, i >= 5);
 		submit_job(i + 1, 60 * SEC);
 		respond(i + 1, RP_MESSAGE_FINAL, codes[i]);
 	}
@@ -352,6 +351,34 @@ static void test_jobs_are_counted_by_a_bounded_set_of_codes(void **state)
 	respond(101, RP_MESSAGE_FINAL, "");
 	assert_int_equal(info(0).recent.ended, 1);
 	assert_int_equal(info(0).recent.failed, 0);
+}
+
+static void end_jobs(unsigned count, const char *code)
+{
+	for (unsigned i = 0; i < count; i++) {
+		unsigned number = info(0).recent.ended + 1;
+
+		submit_job(number, 60 * SEC);
+		respond(number, RP_MESSAGE_FINAL, code);
+	}
+}
+
+static void test_own_codes_count_only_if_nearly_all_jobs_fail(void **state)
+{
+	start_jobs();
+	end_jobs(1, "");
+	end_jobs(8, "BAD_INPUT");
+	assert_false(info(0).failing);
+	end_jobs(1, "BAD_INPUT");
+	assert_true(info(0).failing);
+	assert_string_equal(details().last_failure, "BAD_INPUT");
+	end_jobs(10, "");
+	end_jobs(2, "WORKER_ERROR");
+	assert_false(info(0).failing);
+	end_jobs(1, "WORKER_ERROR");
+	end_jobs(1, "BAD_INPUT");
+	assert_true(info(0).failing);
+	assert_string_equal(details().last_failure, "WORKER_ERROR");
 }
 
 static void test_a_fault_is_a_recent_failure_and_keeps_its_code(void **state)
@@ -600,6 +627,7 @@ int main(void)
 		TEST(test_one_delivery_spans_several_wait_buckets),
 		TEST(test_totals_follow_a_transfer_and_outlive_the_queue),
 		TEST(test_jobs_are_counted_by_a_bounded_set_of_codes),
+		TEST(test_own_codes_count_only_if_nearly_all_jobs_fail),
 		TEST(test_a_fault_is_a_recent_failure_and_keeps_its_code),
 		TEST(test_a_full_worker_is_ready_and_one_without_slots_is_not),
 		TEST(test_a_streaming_job_is_not_silent),

@@ -88,8 +88,8 @@ function queueState(q) {
 		return pill("nearly full");
 	if (q.paused)
 		return pill("paused");
-	// In a worker pool, the silence may be that of a long job.
-	if (q.silent_ns >= STUCK_NS && !q.recent_jobs)
+	// In a worker pool, the silence may be that of a long job or task.
+	if (q.silent_ns >= STUCK_NS && !q.is_pool)
 		return pill("ack overdue");
 	const consumer = lower(wordsOf(q).consumer);
 	if (QUEUE_SCORES.consumers(q) > 0 && (q.missing_capabilities.length > 0 || q.waits_for === "no capable consumer"))
