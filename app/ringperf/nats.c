@@ -12,6 +12,7 @@
 
 #include <base/tls/tls.h>
 #include <base/util/mbuf.h>
+#include <base/util/text_file.h>
 
 #include "nats.h"
 
@@ -21,6 +22,7 @@
 #define SEND_BYTES_MAX 65536u
 #define PIECE_BYTES 1400u
 #define WORDS_MAX 6
+#define CA_FILE_BYTES_MAX (1u << 20)
 
 /* ---- Sending ---- */
 
@@ -416,19 +418,14 @@ void perf_nats_close(struct perf_nats_conn *c, uint64_t now_ns)
 static void load_tls(struct perf_nats *nats, const char *path)
 {
 	struct rp_tls_params params = {.library = &rp_tls_openssl};
-	char *pem = NULL, error[256];
-	FILE *file = fopen(path, "r");
-	size_t capacity = 0;
-	ssize_t length;
+	char *pem = rp_text_file_read(path, CA_FILE_BYTES_MAX, &params.ca.length);
+	char error[256];
 
-	if (!file) {
+	if (!pem) {
 		perf_run_fail(nats->run, "--cacert: cannot read %s: %s", path, strerror(errno));
 		return;
 	}
-	length = getdelim(&pem, &capacity, '\0', file);
-	fclose(file);
-	if (length > 0)
-		params.ca = (struct rp_span){(const uint8_t *)pem, (size_t)length};
+	params.ca.data = (const uint8_t *)pem;
 	nats->tls = rp_tls_config_new(&params, error, sizeof(error));
 	if (!nats->tls)
 		perf_run_fail(nats->run, "--cacert: %s has no CA in PEM: %s", path, error);

@@ -13,6 +13,7 @@
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/edit_distance.h>
+#include <base/util/text_file.h>
 #include <catalog/definition.h>
 #include <model/inbox.h>
 #include <model/key.h>
@@ -144,8 +145,9 @@ static bool parse_field(struct rp_queue_policy *p, const struct rp_queue_field *
 		return rp_definition_fail(error, "%s: expected true or false", f->name);
 	if (f->kind != RP_FIELD_BOOL &&
 		(!json_is_integer(value) || (uint64_t)json_integer_value(value) > f->max))
-		return rp_definition_fail(
-			error, "%s: expected a whole number from 0 to %" PRIu64, f->name, f->max);
+		return rp_definition_fail(error,
+			"%s: expected a whole number from 0 to %" PRIu64 "%s%s", f->name, f->max,
+			f->unit[0] ? " " : "", f->unit);
 	rp_queue_field_set_number(f, p, (uint64_t)json_integer_value(value) + json_is_true(value));
 	return true;
 }
@@ -357,18 +359,42 @@ static size_t field_bytes(const json_t *object)
 	return bytes;
 }
 
+/* Names the stray character that a message of jansson is about, or returns NULL. */
+static const char *character_fault(const char *message)
+{
+	const char *near = strstr(message, " near '");
+
+	if (!near)
+		return NULL;
+	near += strlen(" near '");
+	if (rp_text_begins_with_curly_quote(near))
+		return "the value has curly quotes; replace them with straight ones";
+	if (strcmp(near, "\u00a0'") == 0)
+		return "the value has a no-break space; replace it with a plain space";
+	if (strcmp(near, "\ufeff'") == 0)
+		return "the value has a byte order mark; save the file without one";
+	if (strcmp(near, "/'") == 0 || strcmp(near, "#'") == 0)
+		return "the value has a comment; remove it";
+	if (strcmp(message, "string or '}' expected near '}'") == 0)
+		return "a comma follows the last field; remove it";
+	return NULL;
+}
+
 /* Returns the JSON object in a value, which the caller releases, or NULL. */
 static json_t *load_object(struct rp_span value, char *error)
 {
 	const char *text = value.length > 0 ? (const char *)value.data : "";
 	json_error_t fault = {.text = "the value is not an object"};
 	json_t *object = json_loadb(text, value.length, JSON_REJECT_DUPLICATES, &fault);
+	const char *cause;
 
 	if (json_is_object(object))
 		return object;
 	json_decref(object);
+	/* The parser quotes the character at which it has stopped, which an error cannot show. */
+	cause = character_fault(fault.text) ?: fault.text;
 	rp_definition_fail(error, "expected a JSON object such as {\"ttl_ms\":60000}%s%s",
-		fault.text[0] ? ": " : "", fault.text);
+		cause[0] ? ": " : "", cause);
 	return NULL;
 }
 

@@ -27,7 +27,7 @@ def pair(args, port):
         return stack.enter_context(results.reporting([args.ringperf, *words, '--connect-s', PATIENCE_S,
                                                      '--node-config', os.path.join(node.dir, 'config.yml')]))
 
-    cluster = systems.configure(2, port, {'log_level': 'critical'})
+    cluster = systems.configure(2, port, {'log_level': 'error'})
     with contextlib.ExitStack() as stack:
         stack.push(cluster)
         yield cluster, start

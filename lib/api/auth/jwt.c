@@ -21,6 +21,7 @@
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/secret_file.h>
+#include <base/util/text_file.h>
 #include <base/tls/hmac.h>
 
 #include "auth_priv.h"
@@ -51,15 +52,10 @@ struct auth_jwt {
  */
 static uint8_t *file_read(const char *path, size_t *length, char error[RP_AUTH_KEY_ERROR_BYTES])
 {
-	FILE *f = fopen(path, "rb");
-	uint8_t *data = NULL;
+	uint8_t *data;
 
 	*length = 0;
-	if (f) {
-		data = rp_zalloc(KEY_BYTES_MAX + 1);
-		*length = fread(data, 1, KEY_BYTES_MAX, f);
-		fclose(f);
-	}
+	data = (uint8_t *)rp_text_file_read(path, KEY_BYTES_MAX, length);
 	if (*length > 0)
 		return data;
 	free(data);
@@ -68,7 +64,7 @@ static uint8_t *file_read(const char *path, size_t *length, char error[RP_AUTH_K
 			"auth.token: a JWT needs a key; set auth.jwt_private_key");
 	else
 		snprintf(error, RP_AUTH_KEY_ERROR_BYTES,
-			"auth: the JWT key file %s is unreadable or empty; check the path and its permissions",
+			"auth: the JWT key file %s is unreadable, empty or too large; check the path and its permissions",
 			path);
 	return NULL;
 }

@@ -9,87 +9,73 @@
 
 #include <errno.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 
-#include <base/util/units.h>
+#include <base/util/text_file.h>
 #include <base/tls/tls.h>
 
 /* A file of this size cannot be a certificate chain, so reading stops here. */
 #define CREDENTIALS_FILE_BYTES_MAX (1u << 20)
 
+/** One of the files of a configuration. */
 struct credentials_file {
-	uint8_t *data;
-	size_t length;
+	const char *path;
+	const char *step; /**< The start of an error of rp_tls_config_new() about the file. */
+	struct rp_span *content;
+	char *text;
 };
 
-/* Reads a whole file. A NULL or empty path yields no data. Returns 0 or -errno. */
-static int credentials_read(struct credentials_file *f, const char *path)
+/* Reads a file. A NULL or empty path yields no data. Returns false after a failure. */
+static bool credentials_read(struct credentials_file *f, char *error, size_t error_size)
 {
-	FILE *in;
-
-	*f = (struct credentials_file){0};
-	if (!path || !path[0])
-		return 0;
-	in = fopen(path, "re");
-	if (!in)
-		return -errno;
-	f->data = malloc(CREDENTIALS_FILE_BYTES_MAX);
-	if (f->data)
-		f->length = fread(f->data, 1, CREDENTIALS_FILE_BYTES_MAX, in);
-	if (!f->data || ferror(in) || f->length == CREDENTIALS_FILE_BYTES_MAX) {
-		fclose(in);
-		return f->data ? -EFBIG : -ENOMEM;
-	}
-	fclose(in);
-	return 0;
+	*f->content = (struct rp_span){0};
+	if (!f->path || !f->path[0])
+		return true;
+	f->text = rp_text_file_read(f->path, CREDENTIALS_FILE_BYTES_MAX, &f->content->length);
+	f->content->data = (const uint8_t *)f->text;
+	if (!f->text)
+		snprintf(error, error_size, "%s: %s", f->path, strerror(errno));
+	return f->text != NULL;
 }
 
-static void credentials_free(struct credentials_file *f)
+/* Returns the file that an error of rp_tls_config_new() concerns, or else the first file. */
+static const char *credentials_blame(
+	const struct credentials_file *f, size_t count, const char *why)
 {
-	if (f->data)
-		explicit_bzero(f->data, f->length);
-	free(f->data);
+	const char *path = NULL;
+
+	for (size_t i = 0; i < count; i++)
+		if (f[i].text && (!path || strncmp(why, f[i].step, strlen(f[i].step)) == 0))
+			path = f[i].path;
+	return path ?: "no file";
 }
 
-static struct rp_span credentials_span(const struct credentials_file *f)
+struct rp_tls_config *rp_http_tls_load(const struct rp_http_tls_files *files,
+	struct rp_tls_params params, char *error, size_t error_size)
 {
-	return (struct rp_span){.data = f->data, .length = f->length};
-}
-
-/* Completes `params` with the contents of the files, and creates the configuration. */
-static struct rp_tls_config *credentials_load(const struct rp_http_tls_files *files,
-	struct rp_tls_params *params, char *error, size_t error_size)
-{
-	const char *paths[] = {files->cert, files->key, files->ca, files->crl};
-	struct credentials_file f[RP_ARRAY_SIZE(paths)] = {0};
+	struct credentials_file f[] = {
+		{files->cert, "certificate:", &params.cert},
+		{files->key, "key:", &params.key},
+		{files->ca, "ca:", &params.ca},
+		{files->crl, "crl:", &params.crl},
+	};
 	struct rp_tls_config *config = NULL;
-	char text[192];
-	int result = 0;
+	size_t count = 0;
+	char why[192];
 
-	for (size_t i = 0; i < RP_ARRAY_SIZE(paths) && result == 0; i++) {
-		result = credentials_read(&f[i], paths[i]);
-		if (result < 0)
-			snprintf(error, error_size, "%s: %s", paths[i], strerror(-result));
-	}
-	if (result == 0) {
-		params->library = files->library;
-		params->cert = credentials_span(&f[0]);
-		params->key = credentials_span(&f[1]);
-		params->ca = credentials_span(&f[2]);
-		params->crl = credentials_span(&f[3]);
-		params->suites = files->suites;
-		params->between_nodes = files->between_nodes;
-		config = rp_tls_config_new(params, text, sizeof(text));
+	params.library = files->library;
+	params.suites = files->suites;
+	params.between_nodes = files->between_nodes;
+	while (count < RP_ARRAY_SIZE(f) && credentials_read(&f[count], error, error_size))
+		count++;
+	if (count == RP_ARRAY_SIZE(f)) {
+		config = rp_tls_config_new(&params, why, sizeof(why));
 		if (!config)
 			snprintf(error, error_size, "TLS of %s: %s",
-				files->cert && files->cert[0] ? files->cert
-				: files->ca		      ? files->ca
-							      : "no file",
-				text);
+				credentials_blame(f, count, why), why);
 	}
-	for (size_t i = 0; i < RP_ARRAY_SIZE(paths); i++)
-		credentials_free(&f[i]);
+	for (size_t i = 0; i < count; i++)
+		rp_text_file_free(f[i].text, f[i].content->length);
 	return config;
 }
 
@@ -100,7 +86,7 @@ struct rp_tls_config *rp_http_tls_server(
 	struct rp_tls_params params = {
 		.server = true, .require_peer_cert = files->require_client_cert, .alpn = alpn};
 
-	return credentials_load(files, &params, error, error_size);
+	return rp_http_tls_load(files, params, error, error_size);
 }
 
 struct rp_tls_config *rp_http_tls_client(
@@ -109,5 +95,5 @@ struct rp_tls_config *rp_http_tls_client(
 	static const char *const alpn[] = {"h2", NULL};
 	struct rp_tls_params params = {.skip_verify = files->skip_verify, .alpn = alpn};
 
-	return credentials_load(files, &params, error, error_size);
+	return rp_http_tls_load(files, params, error, error_size);
 }

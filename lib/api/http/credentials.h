@@ -13,6 +13,7 @@
 
 struct rp_tls_config;
 struct rp_tls_library;
+struct rp_tls_params;
 
 /** The paths of the PEM files, and the TLS options. An unused path is NULL or "". */
 struct rp_http_tls_files {
@@ -25,6 +26,15 @@ struct rp_http_tls_files {
 	bool skip_verify;
 	bool between_nodes; /* See rp_tls_params.between_nodes. */
 };
+
+/**
+ * Creates a configuration from files.
+ * @param params The parameters that `files` lacks, such as the role and the ALPN protocols.
+ * @param error Receives a message that names the faulty file, in at most `error_size` bytes.
+ * @return A configuration that the caller releases with rp_tls_config_unref(), or NULL on failure.
+ */
+struct rp_tls_config *rp_http_tls_load(const struct rp_http_tls_files *files,
+	struct rp_tls_params params, char *error, size_t error_size);
 
 /**
  * Creates a server configuration that offers the ALPN protocols h2 and http/1.1.

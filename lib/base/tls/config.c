@@ -2,10 +2,12 @@
 
 /* The part of a configuration that both libraries share: references, cipher suites and ALPN. */
 
+#include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include <base/util/assert.h>
+#include <base/util/text_file.h>
 #include "tls_priv.h"
 
 const struct rp_tls_library *const rp_tls_control = &TLS_CONTROL_LIBRARY;
@@ -27,7 +29,7 @@ static bool config_suite_is(const struct tls_suite *suite, const char *name)
 {
 	const char *ours = suite->name;
 
-	while (*name && (*name == *ours || (*name == '-' && *ours == '_')))
+	while (*name && (toupper((unsigned char)*name) == *ours || (*name == '-' && *ours == '_')))
 		name++, ours++;
 	/* Go omits the hash from the names of the CHACHA20 suites. */
 	return *name == 0 && (*ours == 0 || strcmp(ours, "_SHA256") == 0);
@@ -68,6 +70,39 @@ static bool config_set_alpn(struct rp_tls_config *c, const char *const *alpn)
 	return true;
 }
 
+static bool file_contains(struct rp_span file, const char *text)
+{
+	return file.length > 0 && memmem(file.data, file.length, text, strlen(text));
+}
+
+/* Names the usual mistakes in a file that a library has refused. Their own errors are obscure. */
+static void config_explain(const struct rp_tls_params *p, struct tls_config_error *e)
+{
+	bool is_key = strcmp(e->what, "key") == 0, is_crl = strcmp(e->what, "crl") == 0;
+	struct rp_span file = is_key ? p->key : is_crl ? p->crl : p->ca;
+	const char *label = is_key ? "PRIVATE KEY" : is_crl ? "X509 CRL" : "CERTIFICATE";
+
+	if (strcmp(e->what, "certificate") == 0)
+		file = p->cert;
+	else if (!is_key && !is_crl && strcmp(e->what, "ca") != 0)
+		return;
+	if (rp_text_is_utf16(file))
+		snprintf(e->why, sizeof(e->why), "the file " RP_TEXT_UTF16_ERROR);
+	else if (is_key && file_contains(file, "ENCRYPTED"))
+		snprintf(e->why, sizeof(e->why),
+			"the key is encrypted; remove its passphrase with `openssl pkey`");
+	else if (file.length == 0 || (tls_is_pem(file) && !file_contains(file, label)))
+		snprintf(e->why, sizeof(e->why), "found no %s in PEM; name a file that has one",
+			label);
+}
+
+static void config_abandon(
+	struct rp_tls_config *c, const struct rp_tls_params *p, struct tls_config_error *e)
+{
+	c->library->config_fini(c);
+	config_explain(p, e);
+}
+
 /* Applies the parameters. Returns false with `e` filled in, and the library's part released. */
 static bool config_setup(
 	struct rp_tls_config *c, const struct rp_tls_params *p, struct tls_config_error *e)
@@ -88,7 +123,7 @@ static bool config_setup(
 	else if (c->library->config_init(c, p, e))
 		return true;
 	else
-		c->library->config_fini(c);
+		config_abandon(c, p, e);
 	return false;
 }
 

@@ -35,6 +35,7 @@ bool rp_size_parse(const char *text, uint64_t *value)
 	static const struct {
 		const char *name;
 		uint64_t bytes;
+		bool is_rounded; /**< The tables of ringpostctl print sizes such as 14.2K. */
 	} units[] = {
 		{"", 1},
 		{"B", 1},
@@ -42,6 +43,10 @@ bool rp_size_parse(const char *text, uint64_t *value)
 		{"MiB", 1ull << 20},
 		{"GiB", 1ull << 30},
 		{"TiB", 1ull << 40},
+		{"K", 1ull << 10, true},
+		{"M", 1ull << 20, true},
+		{"G", 1ull << 30, true},
+		{"T", 1ull << 40, true},
 		{"kB", 1000},
 		{"MB", 1000000},
 		{"GB", 1000000000},
@@ -66,7 +71,7 @@ bool rp_size_parse(const char *text, uint64_t *value)
 			continue;
 		bytes = ((__uint128_t)whole * 1000000 + millionths) * units[i].bytes;
 		v = (uint64_t)(bytes / 1000000);
-		if (bytes % 1000000 != 0 || bytes / 1000000 > UINT64_MAX)
+		if ((bytes % 1000000 != 0 && !units[i].is_rounded) || bytes / 1000000 > UINT64_MAX)
 			return false;
 		*value = v;
 		return true;

@@ -7,8 +7,9 @@
 #include <stdint.h>
 
 /**
- * Parses a size such as "4096", "1.5 MiB" or "2GB". The case of the unit does not matter. Any
- * thread may call the function.
+ * Parses a size such as "4096", "1.5 MiB" or "2GB". The case of the unit does not matter. A unit of
+ * one letter, as in "14.2K", is binary, and the size is then rounded down. Any thread may call the
+ * function.
  *
  * @param value Receives the size in bytes.
  * @return False if the text is malformed, or is no whole number of bytes below 2^64.

@@ -11,6 +11,7 @@
 
 #include <base/util/assert.h>
 #include <durable/placement/registry.h>
+#include <model/key.h>
 
 /* The end of the range of the records' keys: '0' is the character after '/'. */
 #define PREFIX_END RP_KV_HIDDEN_PREFIX "queue0"

@@ -136,7 +136,7 @@ static int rmb_check(void *ctx, const struct rp_conf *conf, struct control_error
 	if (!rp_rmb_url_is_valid(conf->store.url)) {
 		snprintf(error->text, error->size,
 			"store.url: expected redis://[[user]:password@]address[:port][/database] or "
-			"unix:///path[?db=N]");
+			"unix:///path[?db=N]; percent-encode special characters of the password, such as / as %%2F");
 		return -EINVAL;
 	}
 	return 0;

@@ -12,6 +12,7 @@
 
 #include <yaml.h>
 
+#include <base/util/text_file.h>
 #include <base/util/units.h>
 
 #include "port_priv.h"
@@ -335,28 +336,17 @@ int port_driver_parse(struct port_driver *driver, const char *text, const char *
 
 static int parse_file(struct port_driver *driver, const char *path, char *error, size_t error_size)
 {
-	FILE *f = fopen(path, "re");
-	char *text;
-	size_t n;
+	size_t length;
+	char *text = rp_text_file_read(path, FILE_BYTES_MAX, &length);
 	int rc;
 
-	if (!f)
+	if (!text && errno == EFBIG)
+		return port_fail(error, error_size, -EFBIG, "%s is longer than %u bytes", path,
+			FILE_BYTES_MAX);
+	if (!text)
 		return port_fail(
 			error, error_size, -errno, "cannot read %s: %s", path, strerror(errno));
-	text = malloc(FILE_BYTES_MAX + 1);
-	if (!text) {
-		fclose(f);
-		return port_fail(error, error_size, -ENOMEM, "%s: out of memory", path);
-	}
-	n = fread(text, 1, FILE_BYTES_MAX + 1, f);
-	fclose(f);
-	if (n > FILE_BYTES_MAX) {
-		rc = port_fail(error, error_size, -EFBIG, "%s is longer than %u bytes", path,
-			FILE_BYTES_MAX);
-	} else {
-		text[n] = '\0';
-		rc = port_driver_parse(driver, text, path, error, error_size);
-	}
+	rc = port_driver_parse(driver, text, path, error, error_size);
 	free(text);
 	return rc;
 }

@@ -956,8 +956,8 @@ static void check_raft(const struct checker *c)
 	if (conf->node[0] != '\0' && conf->initial_cluster.count > 0)
 		report_option(c, RP_CONF_ERROR, at_option("", "node"),
 			"with initial_cluster, the members derive each other's ids; remove the option");
-	if (strcmp(conf->initial_cluster_state, "new") != 0 &&
-		strcmp(conf->initial_cluster_state, "existing") != 0)
+	if (strcasecmp(conf->initial_cluster_state, "new") != 0 &&
+		strcasecmp(conf->initial_cluster_state, "existing") != 0)
 		report_option(c, RP_CONF_ERROR, at_option("", "initial_cluster_state"),
 			"got \"%.64s\", expected new or existing", conf->initial_cluster_state);
 	if (conf->election_timeout < 5 * conf->heartbeat_interval)

@@ -585,6 +585,9 @@ int rp_conf_ipnet_parse(const char *text, uint8_t address[16], bool *six, uint8_
  */
 int rp_conf_neighbour_parse(const char *text, uint8_t address[16], bool *six, uint8_t mac[6]);
 
+/** Parses true, yes, on, false, no or off, in any case. Returns false for any other text. */
+bool rp_conf_bool_parse(const char *text, bool *value);
+
 /**
  * Parses one entry of log_levels, of the form "component=level".
  *

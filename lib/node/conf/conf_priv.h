@@ -24,6 +24,8 @@ enum conf_type {
 	CONF_T_COUNT,
 };
 
+#define CONF_FILE_BYTES_MAX (1u << 20)
+
 /** How a value is written; see types.def. */
 enum conf_shape { CONF_ONE, CONF_JOINED, CONF_SPLIT, CONF_WHOLE };
 
@@ -277,8 +279,8 @@ void conf_value_copy(
  */
 void conf_expected(const struct conf_entry *e, char *text, size_t size);
 
-/** Parses true, yes, on, false, no or off, in any case. Returns false for any other text. */
-bool conf_bool_parse(const char *text, bool *value);
+/** Parses the name of a log level, in any case. Returns false for any other text. */
+bool conf_log_level_parse(const char *text, enum rp_log_level *level);
 
 /** Parses a string of decimal digits. Returns false for any other text and on overflow. */
 bool conf_u64_parse(const char *text, uint64_t *value);

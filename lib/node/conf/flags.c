@@ -172,7 +172,7 @@ static void take_value(struct flag *f, const char *next)
 
 	if (f->value || !next)
 		return;
-	if (is_bool(f) && !conf_bool_parse(next, &boolean))
+	if (is_bool(f) && !rp_conf_bool_parse(next, &boolean))
 		return;
 	if (f->other && next[0] == '-')
 		return;

@@ -225,6 +225,9 @@ static const char markdown_introduction[] =
 	"```\n\n"
 	"A dot in an option's name stands for such nesting, and `[]` for the entries of a list.\n"
 	"Every option is also a [flag](#flags): `limits.queue_memory_bytes` is `--limits-queue-memory-bytes`.\n"
+	"Named values take any letter case, a time can have a unit as in `10s`, and `128M` is 128 MiB.\n"
+	"The node expands neither `~` nor `${NAME}`, and refuses both.\n"
+	"A file may have 1 MiB with its aliases expanded, 64 levels of nesting, and 1,024 anchors and aliases.\n"
 	"`ringpostd --check-config` finds mistakes before a start, and `ringpostctl config` prints the values in use.\n\n"
 	"To change a *reloadable* option, or a file that it names, run `ringpostctl reload` or send SIGHUP.\n"
 	"If the new configuration has an error, nothing changes.\n"
@@ -327,7 +330,10 @@ static void markdown_values(const struct conf_entry *e, FILE *out)
 		return;
 	}
 	conf_expected(e, expected, sizeof(expected));
-	markdown_cell(e->type == CONF_T_STR ? "string" : expected, out);
+	markdown_cell(e->type == CONF_T_STR    ? "string"
+		      : e->type == CONF_T_PATH ? "path"
+					       : expected,
+		out);
 }
 
 /* Prints the name of an option with the section and the list that contain the option. */

@@ -13,9 +13,9 @@
 #include <string.h>
 
 #include <base/util/assert.h>
+#include <base/util/text_file.h>
 
 #define FILE_DEFAULT "config.yml"
-#define FILE_BYTES_MAX (1u << 20)
 
 /* Records the origin of a value that was just stored. */
 static void mark(struct conf_loader *l, struct conf_at at, struct conf_place place)
@@ -35,6 +35,9 @@ static void report_bad_value(struct conf_loader *l, struct conf_at at, const cha
 	const char *host = strrchr(text, '@');
 	char path[128], expected[256];
 
+	/* A connection string can have its password anywhere. */
+	if (at.entry->type == CONF_T_SECRET)
+		host = "";
 	conf_path(at, path, sizeof(path));
 	conf_expected(at.entry, expected, sizeof(expected));
 	conf_report_add(l->report, RP_CONF_ERROR, place, path, "got \"%s%.64s\", expected %s%s%s",
@@ -42,20 +45,14 @@ static void report_bad_value(struct conf_loader *l, struct conf_at at, const cha
 	conf_origin(l->conf, at)->bad = true;
 }
 
-/*
- * Handles an unknown log level. As in etcds, the node still starts and logs only critical messages.
- */
-static void set_log_level_critical(
-	struct conf_loader *l, struct conf_at at, const char *text, struct conf_place place)
+/* Returns why a text of any type is not what its author has meant, or NULL. */
+static const char *slip_of(const char *text)
 {
-	char path[128];
-
-	conf_path(at, path, sizeof(path));
-	conf_report_add(l->report, RP_CONF_WARNING, place, path,
-		"\"%.64s\" is not one of error, warning, info, debug and trace, so only critical messages are logged",
-		text);
-	*(enum rp_log_level *)conf_field(l->conf, at) = RP_LOG_CRIT;
-	mark(l, at, place);
+	if (rp_text_has_placeholder(text))
+		return "the node does not expand ${...}; write the value itself";
+	if (rp_text_begins_with_curly_quote(text))
+		return "the value begins with a curly quote; use straight quotes";
+	return NULL;
 }
 
 /*
@@ -99,15 +96,20 @@ void conf_set(struct conf_loader *l, struct conf_at at, const char *text, struct
 {
 	char why[160];
 
+	/* A comma in the password would make its first part an entry, which an error shows. */
+	if (at.entry->type == CONF_T_URLS && strchr(text, '@') && !strstr(text, "unix:")) {
+		report_bad_value(l, at, text, place, "these URLs take no user and no password");
+		return;
+	}
 	if (conf_is_list(at.entry)) {
 		set_split(l, at, text, place);
 		return;
 	}
-	if (conf_value_parse(
-		    at.entry, text, conf_field(l->conf, at), l->conf->memory, why, sizeof(why)))
+	if (slip_of(text))
+		report_bad_value(l, at, text, place, slip_of(text));
+	else if (conf_value_parse(at.entry, text, conf_field(l->conf, at), l->conf->memory, why,
+			 sizeof(why)))
 		mark(l, at, place);
-	else if (at.entry->type == CONF_T_LOGLEVEL)
-		set_log_level_critical(l, at, text, place);
 	else
 		report_bad_value(l, at, text, place, why);
 }
@@ -130,10 +132,10 @@ void conf_set_items(struct conf_loader *l, struct conf_at at, const char *const 
 	for (unsigned i = 0; i < old.count; i++)
 		merged[i] = old.items[i];
 	for (unsigned i = 0; i < count; i++) {
-		if (conf_value_item_ok(at.entry, items[i]))
+		if (!slip_of(items[i]) && conf_value_item_ok(at.entry, items[i]))
 			merged[n++] = conf_text_copy(m, items[i], strlen(items[i]));
 		else
-			report_bad_value(l, at, items[i], places[i], "");
+			report_bad_value(l, at, items[i], places[i], slip_of(items[i]) ?: "");
 	}
 	list->items = merged;
 	list->count = n;
@@ -202,41 +204,11 @@ static void report_ignored_options(struct conf_loader *l)
 			"these etcd options are ignored: %s", l->others);
 }
 
-/*
- * Reads a file of at most FILE_BYTES_MAX bytes. Returns a buffer to free, or NULL with errno set.
- */
-static char *file_read(const char *path, size_t *length)
-{
-	FILE *f = fopen(path, "re");
-	char *text = NULL;
-	int error = 0;
-
-	if (!f)
-		return NULL;
-	text = malloc(FILE_BYTES_MAX + 1);
-	if (!text) {
-		error = ENOMEM;
-	} else {
-		*length = fread(text, 1, FILE_BYTES_MAX + 1, f);
-		if (ferror(f))
-			error = errno ? errno : EIO;
-		else if (*length > FILE_BYTES_MAX)
-			error = EFBIG;
-	}
-	fclose(f);
-	if (error) {
-		free(text);
-		errno = error;
-		return NULL;
-	}
-	return text;
-}
-
 static void load_file(struct conf_loader *l, const struct conf_flags *flags)
 {
 	const char *path = flags->file ?: flags->default_file ?: FILE_DEFAULT;
 	size_t length = 0;
-	char *text = file_read(path, &length);
+	char *text = rp_text_file_read(path, CONF_FILE_BYTES_MAX, &length);
 
 	if (text) {
 		l->file = path;

@@ -31,8 +31,8 @@ static const char *owner_of(const char *path)
 static bool is_requested(const struct rp_conf *conf, struct conf_at at)
 {
 	enum conf_type type = at.entry->type;
-	bool is_text = type == CONF_T_STR || type == CONF_T_SECRET || type == CONF_T_ENDPOINT ||
-		       type == CONF_T_ENDPOINTS;
+	bool is_text = type == CONF_T_STR || type == CONF_T_PATH || type == CONF_T_SECRET ||
+		       type == CONF_T_ENDPOINT || type == CONF_T_ENDPOINTS;
 
 	if (conf_origin(conf, at)->kind == CONF_FROM_DEFAULT)
 		return false;

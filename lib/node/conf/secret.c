@@ -7,6 +7,7 @@
 
 #include <node/conf/conf.h>
 
+#include <ctype.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <string.h>
@@ -14,38 +15,18 @@
 #include <unistd.h>
 
 #include <base/util/secret_file.h>
+#include <base/util/text_file.h>
 
 #include "conf_priv.h"
 
-/* The longest URL, which is also the longest content of any of these files. */
-#define URL_FILE_BYTES_MAX 4096
+#define URL_BYTES_MAX 4096
+#define FILE_BYTES_MAX (2 * URL_BYTES_MAX)
 
-static int read_all(int fd, uint8_t *to, size_t size)
+/* Opens a regular file whose mode is safe. Returns the descriptor, or -EINVAL. */
+static int private_file_open(const char *path, char *why, size_t why_size)
 {
-	size_t length = 0;
-
-	while (length < size) {
-		ssize_t n = read(fd, to + length, size - length);
-
-		if (n < 0 && errno == EINTR)
-			continue;
-		if (n < 0)
-			return -errno;
-		if (n == 0)
-			break;
-		length += (size_t)n;
-	}
-	return (int)length;
-}
-
-/* Reads a file of `min` to `max` bytes whose mode is safe. Returns the length. */
-static int private_file_read(
-	const char *path, uint8_t *secret, int min, int max, char *why, size_t why_size)
-{
-	/* The extra bytes take line ends, and show whether the file is too long. */
-	uint8_t bytes[URL_FILE_BYTES_MAX + 8];
 	/* O_NONBLOCK keeps a FIFO or a device at this path from blocking the start. */
-	int fd = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK), length;
+	int fd = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
 	struct stat st;
 
 	if (fd < 0 || fstat(fd, &st) < 0) {
@@ -63,22 +44,67 @@ static int private_file_read(
 		close(fd);
 		return -EINVAL;
 	}
-	length = read_all(fd, bytes, sizeof(bytes));
+	return fd;
+}
+
+/* Reads a private file of `min` to `max` bytes, without its final line ends. Returns the length. */
+static int private_file_read(
+	const char *path, uint8_t *secret, int min, int max, char *why, size_t why_size)
+{
+	int fd = private_file_open(path, why, why_size), length;
+	size_t file_bytes = 0;
+	char *text;
+
+	if (fd < 0)
+		return fd;
+	text = rp_text_file_read_fd(fd, FILE_BYTES_MAX, &file_bytes);
+	if (!text)
+		snprintf(why, why_size, "%s cannot be read: %s; expected %d to %d bytes", path,
+			strerror(errno), min, max);
 	close(fd);
-	while (length > 0 && (bytes[length - 1] == '\n' || bytes[length - 1] == '\r'))
+	if (!text)
+		return -EINVAL;
+	length = (int)file_bytes;
+	while (length > 0 && (text[length - 1] == '\n' || text[length - 1] == '\r'))
 		length--;
 	if (length < min || length > max) {
-		if (length < 0)
-			snprintf(why, why_size, "%s cannot be read: %s", path, strerror(-length));
-		else
-			snprintf(why, why_size, "%s holds %s%d bytes, expected %d to %d", path,
-				length > URL_FILE_BYTES_MAX ? "at least " : "", length, min, max);
-		explicit_bzero(bytes, sizeof(bytes));
-		return -EINVAL;
+		snprintf(why, why_size, "%s holds %d bytes, expected %d to %d", path, length, min,
+			max);
+		length = -EINVAL;
+	} else {
+		memcpy(secret, text, (size_t)length);
 	}
-	memcpy(secret, bytes, (size_t)length);
-	explicit_bzero(bytes, sizeof(bytes));
+	rp_text_file_free(text, file_bytes);
 	return length;
+}
+
+/* Returns why the content of a file is no password and no URL, or NULL. */
+static const char *text_fault(const char *text, size_t length)
+{
+	if (rp_text_is_utf16((struct rp_span){(const uint8_t *)text, length}))
+		return RP_TEXT_UTF16_ERROR;
+	if (strlen(text) != length)
+		return "contains a zero byte, expected text";
+	if (rp_text_has_placeholder(text))
+		return "contains a ${...}, which the node does not expand; write the value itself";
+	return NULL;
+}
+
+/* Reads a private file with a text of 1 to `max` bytes, and terminates the text. */
+static int private_text_read(const char *path, char *text, int max, char *why, size_t why_size)
+{
+	int length = private_file_read(path, (uint8_t *)text, 1, max, why, why_size);
+	const char *fault;
+
+	if (length < 0)
+		return length;
+	text[length] = '\0';
+	fault = text_fault(text, (size_t)length);
+	if (!fault)
+		return 0;
+	explicit_bzero(text, (size_t)length);
+	snprintf(why, why_size, "%s %s", path, fault);
+	return -EINVAL;
 }
 
 int rp_conf_secret_read(
@@ -88,19 +114,25 @@ int rp_conf_secret_read(
 		path, secret, RP_CONF_SECRET_BYTES_MIN, RP_CONF_SECRET_BYTES_MAX, why, why_size);
 }
 
+/* Returns true if a password, which is not empty, has white space that nobody would type. */
+static bool has_stray_space(const char *password)
+{
+	const char *last = password + strlen(password) - 1;
+
+	return strchr(password, '\n') || isspace((unsigned char)*password) ||
+	       isspace((unsigned char)*last);
+}
+
 int rp_conf_password_read(
 	const char *path, char password[RP_CONF_PASSWORD_BYTES_MAX + 1], char *why, size_t why_size)
 {
-	int length = private_file_read(
-		path, (uint8_t *)password, 1, RP_CONF_PASSWORD_BYTES_MAX, why, why_size);
+	int rc = private_text_read(path, password, RP_CONF_PASSWORD_BYTES_MAX, why, why_size);
 
-	if (length < 0)
-		return length;
-	password[length] = '\0';
-	if (strlen(password) == (size_t)length)
-		return 0;
-	explicit_bzero(password, (size_t)length);
-	snprintf(why, why_size, "%s contains a zero byte, expected a password as text", path);
+	if (rc < 0 || !has_stray_space(password))
+		return rc;
+	explicit_bzero(password, strlen(password));
+	snprintf(why, why_size,
+		"%s has a second line, or a space before or after the password; remove that", path);
 	return -EINVAL;
 }
 
@@ -109,8 +141,8 @@ static void url_file_read(struct rp_conf *conf, struct rp_conf_report *report, c
 	const char *path, const char **url)
 {
 	const struct conf_place nowhere = {"", 0, 0};
-	char text[URL_FILE_BYTES_MAX], why[512];
-	int length;
+	char text[URL_BYTES_MAX + 1], why[512];
+	int rc;
 
 	if (path[0] == '\0')
 		return;
@@ -119,11 +151,11 @@ static void url_file_read(struct rp_conf *conf, struct rp_conf_report *report, c
 			"the URL is also set directly; remove one of the two options");
 		return;
 	}
-	length = private_file_read(path, (uint8_t *)text, 1, sizeof(text), why, sizeof(why));
-	if (length < 0)
+	rc = private_text_read(path, text, URL_BYTES_MAX, why, sizeof(why));
+	if (rc < 0)
 		conf_report_add(report, RP_CONF_ERROR, nowhere, option, "%s", why);
 	else
-		*url = conf_text_copy(conf->memory, text, (size_t)length);
+		*url = conf_text_copy(conf->memory, text, strlen(text));
 	explicit_bzero(text, sizeof(text));
 }
 

@@ -367,6 +367,20 @@ int rp_conf_neighbour_parse(const char *text, uint8_t address[16], bool *six, ui
 	return rp_conf_ip_parse(host, address, six);
 }
 
+bool conf_log_level_parse(const char *text, enum rp_log_level *level)
+{
+	/* This is etcd's name for the level. */
+	if (strcasecmp(text, "warn") == 0)
+		text = rp_log_level_name(RP_LOG_WARNING);
+	for (unsigned l = RP_LOG_ERROR; l <= RP_LOG_TRACE; l++) {
+		if (strcasecmp(text, rp_log_level_name((enum rp_log_level)l)) == 0) {
+			*level = (enum rp_log_level)l;
+			return true;
+		}
+	}
+	return false;
+}
+
 int rp_conf_level_parse(
 	const char *text, enum rp_log_component *component, enum rp_log_level *level)
 {
@@ -377,15 +391,11 @@ int rp_conf_level_parse(
 	for (unsigned s = 0; s < RP_LOG_COMPONENT_COUNT; s++) {
 		const char *name = rp_log_component_name((enum rp_log_component)s);
 
-		if (strlen(name) != (size_t)(equal - text) || memcmp(name, text, strlen(name)) != 0)
+		if (strlen(name) != (size_t)(equal - text) ||
+			strncasecmp(name, text, strlen(name)) != 0)
 			continue;
-		for (unsigned l = RP_LOG_ERROR; l <= RP_LOG_TRACE; l++) {
-			if (strcmp(rp_log_level_name((enum rp_log_level)l), equal + 1) == 0) {
-				*component = (enum rp_log_component)s;
-				*level = (enum rp_log_level)l;
-				return 0;
-			}
-		}
+		*component = (enum rp_log_component)s;
+		return conf_log_level_parse(equal + 1, level) ? 0 : -EINVAL;
 	}
 	return -EINVAL;
 }

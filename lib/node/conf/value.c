@@ -10,6 +10,7 @@
 #include <strings.h>
 
 #include <base/util/assert.h>
+#include <base/util/duration.h>
 #include <base/util/impair.h>
 #include <base/util/size.h>
 #include <model/subject.h>
@@ -19,7 +20,7 @@
 /* The longest origin or host. */
 #define HOST_BYTES_MAX 300
 
-bool conf_bool_parse(const char *text, bool *value)
+bool rp_conf_bool_parse(const char *text, bool *value)
 {
 	static const struct {
 		const char *text;
@@ -42,97 +43,6 @@ bool conf_bool_parse(const char *text, bool *value)
 	return false;
 }
 
-/* The units of Go's time.ParseDuration(), largest first. Microseconds have three spellings. */
-static const struct {
-	const char *name;
-	uint64_t ns;
-} duration_units[] = {
-	{"h", 3600 * RP_NS_PER_S},
-	{"m", 60 * RP_NS_PER_S},
-	{"s", RP_NS_PER_S},
-	{"ms", RP_NS_PER_MS},
-	{"us", 1000},
-	{"\xc2\xb5s", 1000},
-	{"\xce\xbcs", 1000},
-	{"ns", 1},
-};
-
-/* Returns the nanoseconds of the unit with this name, or 0 for an unknown name. */
-static uint64_t duration_unit_ns(const char *name, size_t length)
-{
-	const struct rp_span wanted = {(const uint8_t *)name, length};
-
-	for (unsigned i = 0; i < RP_ARRAY_SIZE(duration_units); i++) {
-		if (rp_span_is(wanted, duration_units[i].name))
-			return duration_units[i].ns;
-	}
-	return 0;
-}
-
-/* Adds `count` times `unit` to `*sum`. Returns false after an overflow. */
-static bool add_product(uint64_t *sum, uint64_t count, uint64_t unit)
-{
-	if (count > (UINT64_MAX - *sum) / unit)
-		return false;
-	*sum += count * unit;
-	return true;
-}
-
-/* Converts the digits before a decimal point. Returns false after an overflow. */
-static bool whole_parse(const char *digits, size_t count, uint64_t *value)
-{
-	*value = 0;
-	for (size_t i = 0; i < count; i++) {
-		uint64_t next = (uint64_t)(digits[i] - '0');
-		bool fits = add_product(&next, *value, 10);
-
-		if (!fits)
-			return false;
-		*value = next;
-	}
-	return true;
-}
-
-/* Returns the part of a unit that the digits after a decimal point stand for, rounded down. */
-static uint64_t fraction_ns(const char *digits, size_t count, uint64_t unit_ns)
-{
-	uint64_t ns = 0;
-
-	/* The last digit comes first, so that no number of digits can cause an overflow. */
-	for (size_t i = count; i > 0; i--) {
-		uint64_t digit = (uint64_t)(digits[i - 1] - '0');
-
-		ns = (ns + digit * unit_ns) / 10;
-	}
-	return ns;
-}
-
-/*
- * Parses one number with its unit, such as "1.5h", and adds the nanoseconds to `*sum`. Returns the
- * text that follows, or NULL for an invalid term or an overflow.
- */
-static const char *duration_term_parse(const char *text, uint64_t *sum)
-{
-	size_t whole_digits = strspn(text, DIGITS);
-	const char *dot = text + whole_digits;
-	const char *fraction = *dot == '.' ? dot + 1 : dot;
-	size_t fraction_digits = strspn(fraction, DIGITS);
-	const char *unit = fraction + fraction_digits;
-	size_t unit_length = strcspn(unit, DIGITS ".");
-	uint64_t unit_ns = duration_unit_ns(unit, unit_length);
-	uint64_t whole;
-	bool fits;
-
-	if (unit_ns == 0 || whole_digits + fraction_digits == 0)
-		return NULL;
-	fits = whole_parse(text, whole_digits, &whole);
-	if (fits)
-		fits = add_product(sum, whole, unit_ns);
-	if (fits)
-		fits = add_product(sum, fraction_ns(fraction, fraction_digits, unit_ns), 1);
-	return fits ? unit + unit_length : NULL;
-}
-
 /* Parses a duration such as "1m30s". A plain number counts nanoseconds, as in etcd's file. */
 static bool duration_parse(const char *text, uint64_t *ns)
 {
@@ -140,24 +50,7 @@ static bool duration_parse(const char *text, uint64_t *ns)
 		text++;
 	if (strspn(text, DIGITS) == strlen(text))
 		return conf_u64_parse(text, ns);
-	*ns = 0;
-	while (*text) {
-		text = duration_term_parse(text, ns);
-		if (!text)
-			return false;
-	}
-	return true;
-}
-
-/* Prints a duration in the largest unit that gives a whole number. */
-static void duration_print(uint64_t ns, FILE *out)
-{
-	unsigned i = 0;
-
-	while (ns % duration_units[i].ns != 0)
-		i++;
-	fprintf(out, "%llu%s", (unsigned long long)(ns / duration_units[i].ns),
-		ns > 0 ? duration_units[i].name : "");
+	return rp_duration_parse(text, ns);
 }
 
 /* Returns the length of the UTF-8 character that begins with a byte, or 0 if none can. */
@@ -346,6 +239,14 @@ static bool text_ok(const struct conf_entry *e, const char *text, char *why, siz
 	}
 	if (e->type == CONF_T_CPUS)
 		return strcmp(text, AUTO) == 0 || rp_conf_cpus_parse(text, cpus, RP_SHARDS_MAX) > 0;
+	if (e->type == CONF_T_PATH) {
+		bool needs_shell = text[0] == '~' || text[0] == '$';
+
+		if (needs_shell)
+			snprintf(why, why_size,
+				"the node expands neither ~ nor variables; write the whole path");
+		return !needs_shell;
+	}
 	if (text[0] == '\0' || e->type == CONF_T_STR || e->type == CONF_T_SECRET)
 		return true;
 	if (e->type == CONF_T_UUID)
@@ -367,7 +268,8 @@ static bool number_parse(const struct conf_entry *e, const char *text, uint64_t 
 	else if (e->type == CONF_T_DURATION)
 		is_valid = duration_parse(text, value);
 	else
-		is_valid = conf_u64_parse(text, value);
+		is_valid =
+			conf_u64_parse(text, value) || rp_duration_parse_in(text, e->unit, value);
 	if (!is_valid)
 		return false;
 	return *value >= e->min && *value <= e->max;
@@ -410,29 +312,18 @@ static bool is_number(enum conf_type type)
 	return is_plain || has_unit || may_be_auto(type);
 }
 
-static bool level_parse(const char *text, enum rp_log_level *level)
-{
-	for (unsigned l = RP_LOG_ERROR; l <= RP_LOG_TRACE; l++) {
-		if (strcmp(text, rp_log_level_name((enum rp_log_level)l)) == 0) {
-			*level = (enum rp_log_level)l;
-			return true;
-		}
-	}
-	return false;
-}
-
 static bool choice_parse(const struct conf_type_info *info, const char *text, unsigned *value)
 {
 	bool on;
 
 	for (unsigned i = 0; i < info->choices_count; i++) {
-		if (strcmp(text, info->choices[i]) == 0) {
+		if (strcasecmp(text, info->choices[i]) == 0) {
 			*value = i;
 			return true;
 		}
 	}
 	/* Accept YAML's other spellings of on and off, such as true and no. */
-	if (!conf_bool_parse(text, &on))
+	if (!rp_conf_bool_parse(text, &on))
 		return false;
 	for (unsigned i = 0; i < info->choices_count; i++) {
 		if (strcmp(on ? "on" : "off", info->choices[i]) == 0) {
@@ -454,10 +345,10 @@ bool conf_value_parse(const struct conf_entry *e, const char *text, void *field,
 	if (info->choices)
 		return choice_parse(info, text, field);
 	if (e->type == CONF_T_BOOL)
-		return conf_bool_parse(text, field);
+		return rp_conf_bool_parse(text, field);
 	if (e->type == CONF_T_LOGLEVEL)
-		return level_parse(text, field);
-	if (may_be_auto(e->type) && strcmp(text, AUTO) == 0) {
+		return conf_log_level_parse(text, field);
+	if (may_be_auto(e->type) && strcasecmp(text, AUTO) == 0) {
 		conf_number_store(e, RP_CONF_AUTO_U64, field);
 		return true;
 	}
@@ -467,6 +358,9 @@ bool conf_value_parse(const struct conf_entry *e, const char *text, void *field,
 		conf_number_store(e, number, field);
 		return true;
 	}
+	/* The users of a text option compare its value with the word in lower case. */
+	if (strcmp(e->text, AUTO) == 0 && strcasecmp(text, AUTO) == 0)
+		text = AUTO;
 	if (!text_ok(e, text, why, why_size))
 		return false;
 	*(const char **)field = conf_text_copy(m, text, strlen(text));
@@ -563,7 +457,7 @@ void conf_value_print(const struct conf_entry *e, const void *field, FILE *out)
 	} else if (e->type == CONF_T_BYTES) {
 		bytes_print(conf_number_load(e, field), out);
 	} else if (e->type == CONF_T_DURATION) {
-		duration_print(conf_number_load(e, field), out);
+		rp_duration_print(conf_number_load(e, field), out);
 	} else if (is_number(e->type)) {
 		uint64_t v = conf_number_load(e, field);
 

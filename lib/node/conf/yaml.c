@@ -14,10 +14,18 @@
 
 /* The limit on the keys of one mapping, far above the size of any section. */
 #define KEYS_MAX 4096
+/* Each unknown key costs a search for a similar one, so the reader gives up on a hopeless file. */
+#define ERRORS_MAX 4096
+/* libyaml's time grows with the square of the depth, and of the anchors, aliases and directives. */
+#define DEPTH_MAX 64
+#define ANCHORS_MAX 1024
+/* A text that is copied from a web page has these, and YAML takes them for letters. */
+#define NO_BREAK_SPACE "\xc2\xa0"
 
 struct reader {
 	struct conf_loader *l;
 	yaml_document_t doc;
+	size_t text_bytes; /**< The keys and values so far, which count again for each alias. */
 };
 
 static struct conf_place node_place(const struct reader *r, const yaml_node_t *n)
@@ -46,8 +54,26 @@ static bool is_null(const yaml_node_t *n)
 		       strcasecmp(scalar(n), "null") == 0);
 }
 
+static bool has_given_up(const struct reader *r)
+{
+	return r->text_bytes > CONF_FILE_BYTES_MAX || r->l->report->errors >= ERRORS_MAX;
+}
+
 static bool node_text_ok(struct reader *r, const yaml_node_t *n, const char *path)
 {
+	if (has_given_up(r))
+		return false;
+	r->text_bytes += n->data.scalar.length + 1;
+	if (r->text_bytes > CONF_FILE_BYTES_MAX) {
+		conf_report_add(r->l->report, RP_CONF_ERROR, node_place(r, n), path,
+			"the aliases expand the file to more than 1 MiB; use fewer aliases");
+		return false;
+	}
+	if (n->data.scalar.style == YAML_PLAIN_SCALAR_STYLE && strstr(scalar(n), NO_BREAK_SPACE)) {
+		conf_report_add(r->l->report, RP_CONF_ERROR, node_place(r, n), path,
+			"contains a no-break space; use a plain space, or quote the text");
+		return false;
+	}
 	if (strlen(scalar(n)) == n->data.scalar.length)
 		return true;
 	conf_report_add(
@@ -69,7 +95,7 @@ static void read_items(struct reader *r, struct conf_at at, const yaml_node_t *n
 	struct conf_place *places = calloc(count + 1, sizeof(*places));
 	unsigned used = 0;
 
-	for (unsigned i = 0; items && places && i < count; i++) {
+	for (unsigned i = 0; items && places && i < count && !has_given_up(r); i++) {
 		yaml_node_t *item =
 			yaml_document_get_node(&r->doc, n->data.sequence.items.start[i]);
 
@@ -190,7 +216,7 @@ static bool next_pair(struct reader *r, const yaml_node_t *mapping, const char *
 		return false;
 	}
 	*pair = *pair ? *pair + 1 : mapping->data.mapping.pairs.start;
-	for (; *pair < mapping->data.mapping.pairs.top; (*pair)++) {
+	for (; *pair < mapping->data.mapping.pairs.top && !has_given_up(r); (*pair)++) {
 		*key = yaml_document_get_node(&r->doc, (*pair)->key);
 		*value = yaml_document_get_node(&r->doc, (*pair)->value);
 		if ((*key)->type != YAML_SCALAR_NODE) {
@@ -331,6 +357,18 @@ static void read_top(struct reader *r, const yaml_node_t *n)
 	}
 }
 
+/* Returns true if a line, which counts from 0, is indented with a tab. */
+static bool is_indented_with_tab(const char *text, size_t length, size_t line)
+{
+	size_t at = 0;
+
+	for (; line > 0 && at < length; at++)
+		line -= text[at] == '\n';
+	while (at < length && (text[at] == ' ' || text[at] == '-'))
+		at++;
+	return at < length && text[at] == '\t';
+}
+
 /*
  * Reports an error of libyaml. For an encoding error, libyaml gives only a byte offset, so this
  * function computes the line and the column.
@@ -353,10 +391,63 @@ static void report_parser_error(
 			place.column = text[i] == '\n' ? 1 : place.column + 1;
 			place.line += text[i] == '\n';
 		}
+	} else if (is_indented_with_tab(text, length, p->problem_mark.line)) {
+		conf_report_add(l->report, RP_CONF_ERROR, place, "",
+			"invalid YAML: the line is indented with a tab; use spaces");
+		return;
 	}
-	conf_report_add(l->report, RP_CONF_ERROR, place, "", "invalid YAML: %s%s%s",
+	conf_report_add(l->report, RP_CONF_ERROR, place, "", "invalid YAML: %s%s%s%s",
 		p->problem ? p->problem : "cannot be parsed", p->context ? ", " : "",
-		p->context ? p->context : "");
+		p->context ? p->context : "",
+		memmem(text, length, NO_BREAK_SPACE, strlen(NO_BREAK_SPACE))
+			? "; the file has a no-break space, so replace that with a plain space"
+			: "");
+}
+
+/* Returns the change of the depth at a token. */
+static int depth_change(yaml_token_type_t type)
+{
+	if (type == YAML_BLOCK_SEQUENCE_START_TOKEN || type == YAML_BLOCK_MAPPING_START_TOKEN)
+		return 1;
+	if (type == YAML_FLOW_SEQUENCE_START_TOKEN || type == YAML_FLOW_MAPPING_START_TOKEN)
+		return 1;
+	if (type == YAML_FLOW_SEQUENCE_END_TOKEN || type == YAML_FLOW_MAPPING_END_TOKEN)
+		return -1;
+	return type == YAML_BLOCK_END_TOKEN ? -1 : 0;
+}
+
+/* Counts the tokens before libyaml builds a tree. Returns false after reporting an excess. */
+static bool is_within_limits(struct conf_loader *l, const void *text, size_t length)
+{
+	struct conf_place place = {l->file, 1, 1};
+	int depth = 0, anchors = 0;
+	yaml_parser_t parser;
+	yaml_token_t token;
+
+	/* The caller's own parser then fails too, as it does for a syntax error. */
+	if (!yaml_parser_initialize(&parser))
+		return true;
+	yaml_parser_set_input_string(&parser, text, length);
+	while (depth <= DEPTH_MAX && anchors <= ANCHORS_MAX) {
+		if (!yaml_parser_scan(&parser, &token) || token.type == YAML_STREAM_END_TOKEN)
+			break;
+		depth = RP_MAX(depth + depth_change(token.type), 0);
+		anchors += token.type == YAML_ANCHOR_TOKEN || token.type == YAML_ALIAS_TOKEN ||
+			   token.type == YAML_TAG_DIRECTIVE_TOKEN;
+		place.line = (unsigned)token.start_mark.line + 1;
+		place.column = (unsigned)token.start_mark.column + 1;
+		yaml_token_delete(&token);
+	}
+	yaml_parser_delete(&parser);
+	if (depth > DEPTH_MAX)
+		conf_report_add(l->report, RP_CONF_ERROR, place, "",
+			"the file is nested more than %d levels deep; no option needs more than 5",
+			DEPTH_MAX);
+	if (anchors > ANCHORS_MAX)
+		conf_report_add(l->report, RP_CONF_ERROR, place, "",
+			"the file has more than %d anchors, aliases and directives; write the values out",
+			ANCHORS_MAX);
+	return depth <= DEPTH_MAX && anchors <= ANCHORS_MAX;
 }
 
 void conf_read_yaml(struct conf_loader *l, const void *text, size_t length)
@@ -366,6 +457,8 @@ void conf_read_yaml(struct conf_loader *l, const void *text, size_t length)
 	yaml_parser_t parser;
 	yaml_node_t *root;
 
+	if (!is_within_limits(l, text, length))
+		return;
 	if (!yaml_parser_initialize(&parser)) {
 		l->conf->memory->out_of_memory = true;
 		return;

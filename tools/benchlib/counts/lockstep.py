@@ -67,7 +67,7 @@ def write_config(folder, node):
     urls = ('http://127.0.0.1:2379', 'http://127.0.0.1:2380')
     device = ('net_vhost0,iface', 'net_virtio_user0,path')[node]
     path.write_text(json.dumps({
-        'node': str(uuid.UUID(int=node + 1)), 'cluster': str(uuid.UUID(int=9)), 'name': f'n{node}', 'log_level': 'critical',
+        'node': str(uuid.UUID(int=node + 1)), 'cluster': str(uuid.UUID(int=9)), 'name': f'n{node}', 'log_level': 'error',
         'listen_client_urls': urls[node], 'initial_advertise_peer_urls': ','.join(urls), 'admin_socket': f'{folder}/admin{node}',
         'nats': {'listen': ''}, 'shards': {'idle': 'poll', 'cpus': str(cpu_of(0))}, 'dpdk': {'hugepages': 'off'},
         'deliver': {'grpc_fallback': False}, 'links': {'secret_file': str(secret), 'dead_after_ms': 30000},

@@ -97,7 +97,8 @@ static int check_options(const struct rp_conf *conf, char *error, size_t error_s
 {
 	if (conf->clickhouse_url[0] == '\0' || rp_clickhouse_url_is_valid(conf->clickhouse_url))
 		return 0;
-	snprintf(error, error_size, "clickhouse_url: expected http://[user[:password]@]host:port");
+	snprintf(error, error_size,
+		"clickhouse_url: expected http://[user[:password]@]host:port; percent-encode special characters of the password, such as / as %%2F");
 	return -EINVAL;
 }
 

@@ -95,7 +95,8 @@ int ch_url_parse(const char *text, char **url, char **user, char **password)
 		curl_url_set(u, CURLUPART_USER, NULL, 0);
 		curl_url_set(u, CURLUPART_PASSWORD, NULL, 0);
 		*url = url_part(u, CURLUPART_URL, 0);
-		ok = *url != NULL;
+		/* After an unencoded / in the password, the user looks like the host. */
+		ok = *url != NULL && (*user || !strchr(*url, '@'));
 	}
 	curl_url_cleanup(u);
 	return ok ? 0 : -EINVAL;

@@ -58,6 +58,8 @@ bool rp_postgres_url_is_valid(const char *url)
 			valid = o->val[0] == '/' || strchr(o->val + 1, '@') == NULL;
 		else if (o->val && strcmp(o->keyword, "port") == 0)
 			valid = o->val[strspn(o->val, "0123456789,")] == '\0';
+		else if (o->val && strcmp(o->keyword, "dbname") == 0)
+			valid = !strchr(o->val, '@') || !strstr(url, "://") || !strstr(url, o->val);
 	}
 	PQconninfoFree(options);
 	return valid;

@@ -168,7 +168,7 @@ static bool found(struct rp_control_data *d, const struct rp_conf *conf,
 /* A restored snapshot overrides initial_cluster_state, as in etcd. */
 static bool may_found(const struct rp_control_data *d, const struct rp_conf *conf)
 {
-	return strcmp(conf->initial_cluster_state, "existing") != 0 || d->import.length > 0;
+	return strcasecmp(conf->initial_cluster_state, "existing") != 0 || d->import.length > 0;
 }
 
 /* Makes the checks of a new member that need no contact with the peers, and fills `as_founder`. */

@@ -224,8 +224,9 @@ static void test_many_errors(void **state)
 	size_t length;
 	FILE *f = open_memstream(&text, &length);
 
+	fputs("cors:\n", f);
 	for (unsigned i = 0; i < 1500; i++)
-		fprintf(f, "wrong%u: 1\n", i);
+		fprintf(f, "- wrong%u\n", i);
 	fclose(f);
 	rp_conf_free(&conf);
 	rp_conf_report_free(&report);
@@ -236,7 +237,7 @@ static void test_many_errors(void **state)
 	f = open_memstream(&printed, &length);
 	rp_conf_report_print(&report, f);
 	fclose(f);
-	assert_non_null(strstr(printed, "t:1000:1: error: wrong999: unknown key"));
+	assert_non_null(strstr(printed, "t:1001:3: error: cors: got \"wrong999\""));
 	assert_null(strstr(printed, "wrong1000"));
 	assert_non_null(strstr(printed, "and 500 more"));
 	free(printed);

@@ -254,6 +254,7 @@ static const char *value_for(const struct conf_entry *e)
 {
 	static const char *const samples[CONF_T_COUNT][2] = {
 		[CONF_T_STR] = {"one", "two"},
+		[CONF_T_PATH] = {"one", "two"},
 		[CONF_T_SECRET] = {"http://a:1", "http://b:1"},
 		[CONF_T_UUID] = {"00000000-0000-0000-0000-000000000001", ""},
 		[CONF_T_CPUS] = {"\"0,1\"", "\"1\""},

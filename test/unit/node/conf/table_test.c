@@ -27,6 +27,7 @@ static void make_value(struct rp_rand *r, const struct conf_entry *e, char *text
 {
 	static const char *const samples[CONF_T_COUNT][3] = {
 		[CONF_T_STR] = {"a", "x y: #z", "\xc3\xb6\t\"\\\xe2\x80\xa8"},
+		[CONF_T_PATH] = {"a", "/x y: #z", "./~"},
 		[CONF_T_UUID] = {"", "00000000-0000-0000-0000-000000000001",
 			"0123456789abcdef0123456789abcde0"},
 		[CONF_T_CPUS] = {"auto", "0-3", "1, 5"},
