@@ -482,6 +482,10 @@ static int endpoints_parse(struct client *c)
 	if (!rest)
 		abort();
 	c->endpoints_text = rest;
+	/* A comma in the password would make its first part an endpoint, which an error shows. */
+	if (strchr(rest, '@') && !strstr(rest, "unix:"))
+		return bad_usage(
+			"an endpoint takes no user and no password; give them with --user");
 	c->endpoint_count = 1;
 	for (const char *p = rest; *p; p++)
 		c->endpoint_count += *p == ',';

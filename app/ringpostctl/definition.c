@@ -11,9 +11,12 @@
 
 #include <etcdserverpb/rpc.pb-c.h>
 
+#include <base/util/duration.h>
 #include <base/util/help_text.h>
 #include <base/util/size.h>
+#include <base/util/text_file.h>
 #include <catalog/definition.h>
+#include <node/conf/conf.h>
 
 #include "commands.h"
 #include "definition.h"
@@ -59,12 +62,23 @@ void settings_print(const Ringpost__V1__SettingsReply *settings)
 	table_print(&t);
 }
 
+/* Parses a plain number, or a size or a time with its unit, into the unit of a field. */
+static bool number_parse(const struct rp_queue_field *f, const char *text, uint64_t *number)
+{
+	bool has_unit = text[strspn(text, "0123456789")] != '\0';
+
+	if (f->kind == RP_FIELD_NUMBER && has_unit)
+		return rp_duration_parse_in(text, f->unit, number);
+	return (f->kind == RP_FIELD_NUMBER || f->kind == RP_FIELD_BYTES) &&
+	       rp_size_parse(text, number);
+}
+
 /* Returns the JSON for the text of a field. The parser of definitions explains a wrong value. */
 static json_t *value_of(const char *name, const char *text)
 {
 	const struct rp_queue_field *f = rp_queue_field_find(name);
-	bool has_unit = text[strspn(text, "0123456789")] != '\0';
 	uint64_t number;
+	bool is_true;
 	json_t *list;
 
 	if (strcmp(name, "subjects") == 0) {
@@ -79,10 +93,12 @@ static json_t *value_of(const char *name, const char *text)
 	/* A newer node may know the field, as a number or a boolean. */
 	if (!f)
 		return json_loads(text, JSON_DECODE_ANY, NULL) ?: json_text(text);
-	if (f && f->kind == RP_FIELD_BOOL && (!strcmp(text, "true") || !strcmp(text, "false")))
-		return json_boolean(text[0] == 't');
-	if (f && (f->kind == RP_FIELD_BYTES || (f->kind == RP_FIELD_NUMBER && !has_unit)) &&
-		rp_size_parse(text, &number))
+	if (f->kind == RP_FIELD_BOOL && rp_conf_bool_parse(text, &is_true))
+		return json_boolean(is_true);
+	for (unsigned i = 0; f->choices && f->choices[i]; i++)
+		if (strcasecmp(text, f->choices[i]) == 0)
+			return json_string(f->choices[i]);
+	if (number_parse(f, text, &number))
 		return json_integer((json_int_t)RP_MIN(number, (uint64_t)INT64_MAX));
 	return json_string(text) ?: json_null();
 }
@@ -175,6 +191,10 @@ static int arguments_apply(const struct options *o, bool sets, json_t *definitio
 		if (sets != (equals != NULL))
 			return bad_usage("got \"%s\", expected %s", ESCAPED(o->argv[i]),
 				sets ? "FIELD=VALUE" : "the name of a field");
+		if (sets && rp_text_begins_with_curly_quote(equals + 1))
+			return bad_usage(
+				"%s: the value begins with a curly quote; use straight quotes, or none",
+				ESCAPED(name));
 		if (sets && json_object_set_new(definition, name, value_of(name, equals + 1)) == 0)
 			continue;
 		if (sets || (json_object_del(definition, name) != 0 && !rp_queue_field_find(name) &&
@@ -453,19 +473,6 @@ static void amount_text(char *cell, const Ringpost__V1__QuotaView *q, uint64_t a
 		snprintf(cell, TABLE_CELL_SIZE, "%" PRIu64, amount);
 }
 
-/* Writes a name. A long name loses its middle, because similar names usually differ at the end. */
-static void name_text(char cell[TABLE_CELL_SIZE], const char *name)
-{
-	const int part = (TABLE_CELL_SIZE - sizeof("...")) / 2;
-	size_t length = strlen(name);
-
-	if (length < TABLE_CELL_SIZE)
-		memcpy(cell, name, length + 1);
-	else
-		snprintf(cell, TABLE_CELL_SIZE, "%.*s...%.*s", part, name, part,
-			name + length - part);
-}
-
 static void quotas_print(const Ringpost__V1__QuotasReply *r)
 {
 	static const struct table_column columns[] = {
@@ -483,7 +490,7 @@ static void quotas_print(const Ringpost__V1__QuotasReply *r)
 		const Ringpost__V1__QuotaView *x = r->quotas[i];
 		char(*row)[TABLE_CELL_SIZE] = table_row(&t);
 
-		name_text(row[0], x->prefix[0] ? x->prefix : "\"\"");
+		snprintf(row[0], TABLE_CELL_SIZE, "%s", x->prefix[0] ? x->prefix : "\"\"");
 		snprintf(row[1], TABLE_CELL_SIZE, "%s", x->resource);
 		amount_text(row[2], x, x->used);
 		if (x->limited)
@@ -514,7 +521,7 @@ static void users_print(const Ringpost__V1__QuotasReply *r)
 		const Ringpost__V1__UserView *x = r->users[i];
 		char(*row)[TABLE_CELL_SIZE] = table_row(&t);
 
-		name_text(row[0], x->name[0] ? x->name : "(other nodes)");
+		snprintf(row[0], TABLE_CELL_SIZE, "%s", x->name[0] ? x->name : "(other nodes)");
 		snprintf(row[1], TABLE_CELL_SIZE, "%" PRIu64, x->connections);
 		snprintf(row[2], TABLE_CELL_SIZE, "%" PRIu64, x->sessions);
 		snprintf(row[3], TABLE_CELL_SIZE, "%" PRIu64, x->consumers);

@@ -29,6 +29,7 @@
 
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
+#include <base/util/text_file.h>
 #include <base/util/units.h>
 #include <node/conf/conf.h>
 
@@ -147,20 +148,19 @@ static int file_create(
 	return rc;
 }
 
-/* Reads a file into an allocated text. */
+/* Reads a file into an allocated text, which is empty after a failure. */
 static int path_read(const char *path, const char *remedy, char **text)
 {
 	int fd = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK), rc = 0;
-	ssize_t length;
+	size_t length = 0;
 
-	*text = rp_zalloc(FILE_BYTES_MAX + 1);
-	length = fd < 0 ? -1 : read(fd, *text, FILE_BYTES_MAX);
-	if (length == 0)
+	*text = fd < 0 ? NULL : rp_text_file_read_fd(fd, FILE_BYTES_MAX, &length);
+	if (*text && length == 0)
 		errno = ENODATA;
-	if (length == FILE_BYTES_MAX)
-		errno = EFBIG;
-	if (length <= 0 || length == FILE_BYTES_MAX)
+	if (length == 0)
 		rc = fail_on("read", path, remedy);
+	if (!*text)
+		*text = rp_zalloc(1);
 	if (fd >= 0)
 		close(fd);
 	return rc;
@@ -187,6 +187,9 @@ static bool path_exists(const struct plan *p, const char *directory, const char 
 }
 
 /* ---- Hosts ---- */
+
+/* May replace the comma between a host and its port. */
+#define PORT_MARK ",port="
 
 /* Returns true for an IPv4 address, and for labels of letters, digits and hyphens (RFC 1123). */
 static bool is_host_name(const char *text)
@@ -335,7 +338,7 @@ static const char *port_parse(struct port *port, const char *text)
 	return text[length] ? port_settings_parse(port, text + length) : NULL;
 }
 
-/* Parses NAME[=ADDRESS][,PORT]. Returns NULL, or what is wrong with the word. */
+/* Parses NAME[=ADDRESS][,[port=]PORT]. Returns NULL, or what is wrong with the word. */
 static const char *host_parse(struct host *h, const char *word)
 {
 	size_t length = strcspn(word, ",");
@@ -345,7 +348,23 @@ static const char *host_parse(struct host *h, const char *word)
 		return "expected NAME or NAME=ADDRESS, with a host name and an IP address or a DNS name, and without a TCP port";
 	snprintf(h->url_host, sizeof(h->url_host), is_ipv6_host(h->address) ? "[%s]" : "%s",
 		h->address);
+	if (strncmp(word + length, PORT_MARK, strlen(PORT_MARK)) == 0)
+		return port_parse(&h->port, word + length + strlen(PORT_MARK));
 	return word[length] == ',' ? port_parse(&h->port, word + length + 1) : NULL;
+}
+
+/* Returns true if the port of a host is written as the host is, so that it may be a second host. */
+static bool looks_like_two_hosts(const struct host *h, const char *word, bool is_only_word)
+{
+	bool host_is_pair = strcmp(h->name, h->address) != 0;
+	bool port_is_pair = strcmp(h->port.name, h->port.address) != 0;
+
+	if (!strchr(word, ',') || strstr(word, PORT_MARK) || h->port.device[0])
+		return false;
+	if (host_is_pair != port_is_pair || is_ip_address(h->name) != is_ip_address(h->port.name))
+		return false;
+	/* Somebody who lists several pairs with spaces knows that a comma is no separator. */
+	return is_only_word || !host_is_pair;
 }
 
 static bool has_port(const struct host *h)
@@ -409,7 +428,7 @@ static int port_request(struct plan *p, struct host *h, const struct port *port)
 }
 
 /* Adds a host from the command line. Returns 0, or the exit status after printing an error. */
-static int host_request(struct plan *p, const char *word)
+static int host_request(struct plan *p, const char *word, bool is_only_word)
 {
 	struct host h, *known;
 	const char *fault = host_parse(&h, word);
@@ -417,13 +436,21 @@ static int host_request(struct plan *p, const char *word)
 	struct port port = h.port;
 
 	if (fault)
-		return bad_usage("\"%s\" is not a host; %s", word, fault);
+		return bad_usage("\"%s\" is not a host; %s%s", word, fault,
+			strchr(word, ',') && !strchr(word, '/')
+				? "; separate hosts with spaces, and not with commas"
+				: "");
 	if (path_exists(p, "hosts/", h.name)) {
 		fprintf(stderr,
 			"ringpostctl: %s/hosts/%s exists; name only the new hosts, or move that folder away to get a new certificate\n",
 			p->folder, h.name);
 		return 1;
 	}
+	if (!path_exists(p, "members/", h.name) && looks_like_two_hosts(&h, word, is_only_word))
+		return bad_usage(
+			"\"%s\" is ambiguous; separate hosts with spaces, or write %.*s" PORT_MARK
+			"%s for one host with a DPDK port",
+			word, (int)strcspn(word, ","), word, strchr(word, ',') + 1);
 	h.is_wanted = true;
 	h.port = (struct port){0};
 	known = host_find(p, h.name, h.address);
@@ -586,7 +613,7 @@ static int env_write(struct plan *p)
 	fputs("\nexport ETCDCTL_ENDPOINTS='", out);
 	urls_print(out, p, "https", 2379);
 	fputs("'\nexport ETCDCTL_CACERT=\"$ringpost_dir/ca.pem\"\n"
-	      "export ETCDCTL_USER=\"root:$(cat \"$ringpost_dir/root-password\")\"\n"
+	      "export ETCDCTL_USER=\"root:$(sed \"1s/^$(printf '\\357\\273\\277')//\" \"$ringpost_dir/root-password\" | tr -d '\\r')\"\n"
 	      "export NATS_URL='",
 		out);
 	urls_print(out, p, "tls", 4222);
@@ -1143,7 +1170,7 @@ int init(struct client *c, const struct options *o)
 	if (!p.is_new)
 		rc = cluster_load(&p);
 	for (int i = 0; rc == 0 && i < o->argc; i++)
-		rc = host_request(&p, o->argv[i]);
+		rc = host_request(&p, o->argv[i], o->argc == 1);
 	if (rc == 0)
 		rc = growth_check(&p);
 	if (rc == 0)

@@ -41,7 +41,7 @@ static const char *down_reason(const Ringpost__V1__LinkView *l)
 
 static void bundle_row(char (*row)[TABLE_CELL_SIZE], const Ringpost__V1__LinkView *l)
 {
-	snprintf(row[0], TABLE_CELL_SIZE, "%.60s", l->name[0] ? l->name : "-");
+	snprintf(row[0], TABLE_CELL_SIZE, "%s", l->name[0] ? l->name : "-");
 	snprintf(row[1], TABLE_CELL_SIZE, "%" RP_PRI_NODE, l->node);
 	snprintf(row[2], TABLE_CELL_SIZE, "%s", l->state);
 	text_age(row[3], l->up_ns);
@@ -55,7 +55,7 @@ static void bundle_row(char (*row)[TABLE_CELL_SIZE], const Ringpost__V1__LinkVie
 				    : "down");
 	text_shards(row[9], l);
 	snprintf(row[10], TABLE_CELL_SIZE, "%u", l->downs);
-	snprintf(row[11], TABLE_CELL_SIZE, "%.63s", down_reason(l));
+	snprintf(row[11], TABLE_CELL_SIZE, "%s", down_reason(l));
 }
 
 /*
@@ -84,8 +84,8 @@ static void bundle_link_row(char (*row)[TABLE_CELL_SIZE], const Ringpost__V1__Li
 		snprintf(row[5], TABLE_CELL_SIZE, "ports[%u]", b->port);
 	else
 		snprintf(row[5], TABLE_CELL_SIZE, "kernel");
-	snprintf(row[6], TABLE_CELL_SIZE, "%.60s", b->local[0] ? b->local : "-");
-	snprintf(row[7], TABLE_CELL_SIZE, "%.60s", b->peer[0] ? b->peer : "-");
+	snprintf(row[6], TABLE_CELL_SIZE, "%s", b->local[0] ? b->local : "-");
+	snprintf(row[7], TABLE_CELL_SIZE, "%s", b->peer[0] ? b->peer : "-");
 	snprintf(row[8], TABLE_CELL_SIZE, "%s", b->dialed ? "local" : "peer");
 	if (b->rtt_ns)
 		text_ns(row[9], b->rtt_ns);
@@ -104,11 +104,11 @@ static void path_row(char (*row)[TABLE_CELL_SIZE], const Ringpost__V1__LinkView 
 
 	text_node(row[0], l->node);
 	snprintf(row[1], TABLE_CELL_SIZE, "%zu", index);
-	snprintf(row[2], TABLE_CELL_SIZE, "%.60s", p->state);
+	snprintf(row[2], TABLE_CELL_SIZE, "%s", p->state);
 	snprintf(row[3], TABLE_CELL_SIZE, "%s", p->active ? "yes" : "no");
 	snprintf(row[4], TABLE_CELL_SIZE, kernel ? "kernel" : "ports[%u]", p->port);
 	snprintf(row[5], TABLE_CELL_SIZE, kernel ? "kernel" : "ports[%u]", p->peer_port);
-	snprintf(row[6], TABLE_CELL_SIZE, "%.60s", p->peer[0] ? p->peer : "-");
+	snprintf(row[6], TABLE_CELL_SIZE, "%s", p->peer[0] ? p->peer : "-");
 	snprintf(row[7], TABLE_CELL_SIZE, l->n_paths > 1 || p->loss_percent > 0 ? "%u%%" : "-",
 		p->loss_percent);
 }
@@ -120,7 +120,7 @@ static char (
 	char(*row)[TABLE_CELL_SIZE] = table_row(t);
 
 	if (cluster->count > 1)
-		snprintf(*row++, TABLE_CELL_SIZE, "%.63s", MEMBER_NAME(&cluster->members[member]));
+		snprintf(*row++, TABLE_CELL_SIZE, "%s", MEMBER_NAME(&cluster->members[member]));
 	return row;
 }
 

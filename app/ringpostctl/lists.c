@@ -34,10 +34,9 @@ static void text_count(char *cell, uint64_t count)
 	snprintf(cell, TABLE_CELL_SIZE, "%" PRIu64, count);
 }
 
-/* Copies a name into a cell, and shortens a long name. The JSON output has the whole name. */
 static void text_name(char *cell, const char *name)
 {
-	snprintf(cell, TABLE_CELL_SIZE, strlen(name) < TABLE_CELL_SIZE ? "%s" : "%.60s...", name);
+	snprintf(cell, TABLE_CELL_SIZE, "%s", name);
 }
 
 /* Describes a row without figures, which the JSON document keeps apart from the other rows. */

@@ -14,6 +14,7 @@
 #include <string.h>
 
 #include <base/util/assert.h>
+#include <base/util/duration.h>
 #include <base/util/edit_distance.h>
 #include <base/util/units.h>
 #include <model/attributes.h>
@@ -26,6 +27,8 @@
 #define LONG_OPTION_BASE 256
 /** The value that getopt_long() returns for a positional argument. */
 #define POSITIONAL 1
+/** A longer time could overflow when it is added to a clock. */
+#define DURATION_NS_MAX (1000000000 * RP_NS_PER_S)
 /** The only option that may be written with "=true" or "=false", as etcdctl's users do. */
 #define SKIP_VERIFY "--insecure-skip-tls-verify"
 
@@ -113,32 +116,10 @@ static int seconds_parse(const char *name, const char *text, double *seconds)
 }
 
 /* Parses a duration as etcdctl does, such as "5s" or "1m30s", or one in days. Returns 0 or 2. */
-static int duration_parse(const char *name, const char *text, double min_ns, uint64_t *duration_ns)
+static int duration_parse(const char *name, const char *text, uint64_t min_ns, uint64_t *ns)
 {
-	static const struct {
-		const char *name;
-		double ns;
-	} units[] = {{"ns", 1}, {"us", 1e3}, {"ms", 1e6}, {"s", 1e9}, {"m", 60e9}, {"h", 3600e9},
-		{"d", 86400e9}};
-	const char *rest = text;
-	double ns = 0;
-
-	while (*rest >= '0' && *rest <= '9') {
-		char *unit;
-		double number = strtod(rest, &unit);
-		size_t i = 0;
-
-		while (i < RP_ARRAY_SIZE(units) &&
-			strncmp(unit, units[i].name, strlen(units[i].name)) != 0)
-			i++;
-		if (i == RP_ARRAY_SIZE(units))
-			break;
-		ns += number * units[i].ns;
-		rest = unit + strlen(units[i].name);
-	}
-	if (rest == text || *rest != '\0' || !(ns >= min_ns && ns < 1e18))
+	if (!rp_duration_parse(text, ns) || *ns < min_ns || *ns >= DURATION_NS_MAX)
 		return bad_usage("%s: \"%s\" is not a duration such as 5s or 500ms", name, text);
-	*duration_ns = (uint64_t)ns;
 	return 0;
 }
 
@@ -186,6 +167,11 @@ static int keep_parse(const char *name, const char *text, uint64_t *keep_ns)
 static const char *option_name(const struct entry *e)
 {
 	return e->long_name[0] ? e->long_name : e->short_name;
+}
+
+static bool is_path(const struct entry *e)
+{
+	return strcmp(e->arguments, "FILE") == 0 || strcmp(e->arguments, "FOLDER") == 0;
 }
 
 /* Reads a boolean as etcdctl does. */
@@ -254,6 +240,10 @@ static int option_store(struct options *o, const struct entry *e, char *value)
 		{"-w", NULL, &o->output},
 	};
 
+	/* A shell leaves the ~ of --dir=~/cluster alone. */
+	if (is_path(e) && value[0] == '~')
+		return bad_usage(
+			"%s: the ~ of \"%s\" is not expanded; write $HOME instead", name, value);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(plain); i++) {
 		if (strcmp(name, plain[i].name) != 0)
 			continue;

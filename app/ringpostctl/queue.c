@@ -5,7 +5,6 @@
  * and `job`. Each command goes to the queue's dispatcher.
  */
 
-#include <ctype.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -452,18 +451,25 @@ struct peek {
  */
 static void text_value(char *cell, const uint8_t *data, size_t length, bool whole)
 {
-	size_t n = RP_MIN(length, (size_t)VALUE_SHOWN);
+	char *end = cell, *cut = cell;
+	size_t at = 0;
 
-	for (size_t i = 0; i < n; i++)
-		cell[i] = (char)(isprint(data[i]) ? data[i] : '.');
-	cell[n] = '\0';
-	if (!whole || n < length)
-		memcpy(cell + RP_MIN(n, (size_t)VALUE_SHOWN - 3), "...", 4);
+	for (unsigned shown = 0; at < length && shown < VALUE_SHOWN; shown++) {
+		size_t n = rp_escape_printable(data + at, length - at);
+
+		end = n > 0 ? mempcpy(end, data + at, n) : stpcpy(end, ".");
+		at += RP_MAX(n, (size_t)1);
+		if (shown < VALUE_SHOWN - strlen("..."))
+			cut = end;
+	}
+	*end = '\0';
+	if (!whole || at < length)
+		strcpy(cut, "...");
 }
 
 static void text_cell(char *cell, const char *text)
 {
-	snprintf(cell, TABLE_CELL_SIZE, strlen(text) < TABLE_CELL_SIZE ? "%s" : "%.60s...", text);
+	snprintf(cell, TABLE_CELL_SIZE, "%s", text);
 }
 
 /* Writes why a message is not delivered, with the rest of its delay or with its group. */
@@ -474,7 +480,7 @@ static void text_waiting(char *cell, const Ringpost__V1__QueueMessage *m)
 	if (strcmp(m->waits_for, "delay") == 0)
 		snprintf(cell, TABLE_CELL_SIZE, "delay: %.20s left", text_ns(text, m->ready_in_ns));
 	else if (strcmp(m->waits_for, "group limit") == 0)
-		snprintf(cell, TABLE_CELL_SIZE, "group limit: %.40s", m->group);
+		snprintf(cell, TABLE_CELL_SIZE, "group limit: %s", m->group);
 	else
 		text_cell(cell, m->waits_for[0] ? m->waits_for : "-");
 }

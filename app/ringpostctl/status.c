@@ -72,7 +72,7 @@ static void status_print(const Ringpost__V1__StatusReply *r)
 static void summary_row(
 	char (*row)[TABLE_CELL_SIZE], const struct member *m, const Ringpost__V1__StatusReply *r)
 {
-	snprintf(row[0], TABLE_CELL_SIZE, "%.63s", MEMBER_NAME(m));
+	snprintf(row[0], TABLE_CELL_SIZE, "%s", MEMBER_NAME(m));
 	snprintf(row[1], TABLE_CELL_SIZE, "%s", r ? r->state : "no answer");
 	if (!r) {
 		for (unsigned i = 2; i < 9; i++)
@@ -203,7 +203,7 @@ int status(struct client *c, const struct options *o)
 
 static void node_row(char (*row)[TABLE_CELL_SIZE], const Ringpost__V1__NodeView *n)
 {
-	snprintf(row[0], TABLE_CELL_SIZE, "%.60s", n->name[0] ? n->name : "-");
+	snprintf(row[0], TABLE_CELL_SIZE, "%s", n->name[0] ? n->name : "-");
 	if (n->node)
 		snprintf(row[1], TABLE_CELL_SIZE, "%" RP_PRI_NODE, n->node);
 	else
@@ -218,7 +218,7 @@ static void node_row(char (*row)[TABLE_CELL_SIZE], const Ringpost__V1__NodeView 
 		snprintf(row[5], TABLE_CELL_SIZE, n->self ? "-" : "never");
 	snprintf(row[6], TABLE_CELL_SIZE, "%u", n->queued_writes);
 	snprintf(row[7], TABLE_CELL_SIZE, "%s", n->version);
-	snprintf(row[8], TABLE_CELL_SIZE, "%.60s", n->address[0] ? n->address : n->client_url);
+	snprintf(row[8], TABLE_CELL_SIZE, "%s", n->address[0] ? n->address : n->client_url);
 }
 
 int nodes(struct client *c, const struct options *o)

@@ -171,8 +171,7 @@ static void print_copies(const struct survey *s)
 		char(*cells)[TABLE_CELL_SIZE] = table_row(&t);
 
 		if (copy->name[0])
-			snprintf(
-				cells[0], TABLE_CELL_SIZE, "%.*s", TABLE_CELL_SIZE - 1, copy->name);
+			snprintf(cells[0], TABLE_CELL_SIZE, "%s", copy->name);
 		else
 			snprintf(cells[0], TABLE_CELL_SIZE, "(files *-%016" PRIx64 "-*)",
 				copy->facts.uid);

@@ -7,8 +7,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/ioctl.h>
-#include <unistd.h>
 #include <wchar.h>
 
 #include <base/util/node_name.h>
@@ -22,36 +20,30 @@
 
 void table_init(struct table *t, const struct table_column *columns)
 {
-	char(*cells)[TABLE_CELL_SIZE];
-
 	*t = (struct table){.columns = columns};
 	while (t->column_count < TABLE_COLUMNS_MAX && columns[t->column_count].heading)
 		t->column_count++;
-	cells = table_row(t);
 	for (unsigned i = 0; i < t->column_count; i++)
-		snprintf(cells[i], TABLE_CELL_SIZE, "%s", columns[i].heading);
+		snprintf(t->row[i], TABLE_CELL_SIZE, "%s", columns[i].heading);
+}
+
+/* Moves the last row to the earlier ones. */
+static void row_store(struct table *t)
+{
+	for (unsigned c = 0; c < t->column_count; c++) {
+		char cell[RP_ESCAPE_BYTES(TABLE_CELL_SIZE)];
+
+		rp_escape(cell, sizeof(cell), t->row[c], strlen(t->row[c]));
+		rp_bytebuf_append(&t->earlier, cell, strlen(cell) + 1);
+		t->widths[c] = RP_MAX(t->widths[c], text_width(cell));
+		t->row[c][0] = '\0';
+	}
 }
 
 char (*table_row(struct table *t))[TABLE_CELL_SIZE]
 {
-	if (t->rows == t->size) {
-		t->size = t->size ? 2 * t->size : 32;
-		t->cells = realloc(t->cells, t->size * t->column_count * TABLE_CELL_SIZE);
-		if (!t->cells)
-			abort();
-	}
-	memset(&t->cells[t->rows * t->column_count], 0, t->column_count * TABLE_CELL_SIZE);
-	return &t->cells[t->rows++ * t->column_count];
-}
-
-/* Returns the width of the terminal, or SIZE_MAX if standard output is not a terminal. */
-static size_t width_max(void)
-{
-	struct winsize w;
-
-	if (ioctl(STDOUT_FILENO, TIOCGWINSZ, &w) != 0 || w.ws_col == 0)
-		return SIZE_MAX;
-	return w.ws_col;
+	row_store(t);
+	return t->row;
 }
 
 size_t text_width(const char *text)
@@ -73,27 +65,16 @@ size_t text_width(const char *text)
 
 void table_print(struct table *t)
 {
-	size_t width[TABLE_COLUMNS_MAX] = {0}, total = 0;
-	unsigned shown = 0;
-
-	for (size_t r = 0; r < t->rows; r++)
-		for (unsigned c = 0; c < t->column_count; c++)
-			width[c] = RP_MAX(
-				width[c], text_width(ESCAPED(t->cells[r * t->column_count + c])));
-	for (; shown < t->column_count; shown++) {
-		total += width[shown] + (shown > 0 ? GAP : 0);
-		if (total > width_max())
-			break;
-	}
-	shown = RP_MAX(shown, 1u);
-	for (size_t r = 0; r < t->rows; r++) {
-		for (unsigned c = 0; c < shown; c++) {
-			const char *cell = ESCAPED(t->cells[r * t->column_count + c]);
-			int padding = (int)(width[c] - text_width(cell));
+	row_store(t);
+	for (size_t at = 0; at < t->earlier.length;) {
+		for (unsigned c = 0; c < t->column_count; c++) {
+			const char *cell = (const char *)t->earlier.data + at;
+			int padding = (int)(t->widths[c] - text_width(cell));
 			bool right = t->columns[c].alignment == ALIGN_RIGHT;
 
 			printf("%*s%s%*s", (c > 0 ? GAP : 0) + (right ? padding : 0), "", cell,
-				!right && c + 1 < shown ? padding : 0, "");
+				!right && c + 1 < t->column_count ? padding : 0, "");
+			at += strlen(cell) + 1;
 		}
 		putchar('\n');
 	}
@@ -102,14 +83,12 @@ void table_print(struct table *t)
 
 void table_free(struct table *t)
 {
-	free(t->cells);
-	t->cells = NULL;
+	rp_bytebuf_free(&t->earlier);
 }
 
 const char *text_node(char text[TABLE_CELL_SIZE], uint64_t node)
 {
-	snprintf(text, TABLE_CELL_SIZE, "%.*s", TABLE_CELL_SIZE - 1,
-		node ? RP_NODE_NAME(node) : "-");
+	snprintf(text, TABLE_CELL_SIZE, "%s", node ? RP_NODE_NAME(node) : "-");
 	return text;
 }
 

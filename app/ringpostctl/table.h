@@ -7,8 +7,11 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include <base/util/bytebuf.h>
+
 #define TABLE_COLUMNS_MAX 16
-#define TABLE_CELL_SIZE 64
+/** A cell has space for any name or key, and for an error message. */
+#define TABLE_CELL_SIZE 1024
 
 enum table_alignment {
 	ALIGN_LEFT,
@@ -25,9 +28,9 @@ struct table_column {
 struct table {
 	const struct table_column *columns;
 	unsigned column_count;
-	/** The rows in use, and the rows allocated. */
-	size_t rows, size;
-	char (*cells)[TABLE_CELL_SIZE];
+	char row[TABLE_COLUMNS_MAX][TABLE_CELL_SIZE]; /**< The last row, which the caller fills. */
+	struct rp_bytebuf earlier; /**< The cells of the other rows, each escaped and terminated. */
+	size_t widths[TABLE_COLUMNS_MAX];
 };
 
 /**
@@ -39,10 +42,7 @@ void table_init(struct table *t, const struct table_column *columns);
 /** Appends a row and returns its empty cells, which are valid until the next call. */
 char (*table_row(struct table *t))[TABLE_CELL_SIZE];
 
-/**
- * Prints a table on standard output and frees it. On a terminal, the rightmost columns are omitted
- * if they do not fit. Cells are escaped.
- */
+/** Prints a whole table on standard output, with escaped cells, and frees the table. */
 void table_print(struct table *t);
 
 /** Returns the number of columns that escaped UTF-8 text occupies on a terminal. */

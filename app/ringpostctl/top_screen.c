@@ -7,6 +7,7 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include <limits.h>
 #include <signal.h>
 #include <stdarg.h>
 #include <stdlib.h>
@@ -21,8 +22,7 @@
 #include "table.h"
 #include "top.h"
 
-/* The line width when the output is not a terminal. */
-#define WIDTH_TEXT 132
+/* The width of a name on the live screen, and the least width in other output. */
 #define NAME_WIDTH 28
 
 /* The terminal's settings before top_screen_begin(). */
@@ -121,7 +121,7 @@ void top_sort(struct top_sample *l, const struct top_choice *choice)
 /* The destination of the text. `end` terminates each line. */
 struct page {
 	FILE *out;
-	int width;
+	int width, name_width;
 	const char *end;
 };
 
@@ -129,13 +129,15 @@ struct page {
 __attribute__((format(printf, 2, 3))) static void line(
 	const struct page *p, const char *format, ...)
 {
-	char text[512];
+	char text[2 * TABLE_CELL_SIZE], escaped[RP_ESCAPE_BYTES(sizeof(text))];
 	va_list args;
 
 	va_start(args, format);
 	vsnprintf(text, sizeof(text), format, args);
 	va_end(args);
-	fprintf(p->out, "%.*s%s", p->width, ESCAPED(text), p->end);
+	fputs(rp_escape(escaped, RP_MIN(sizeof(escaped), (size_t)p->width + 1), text, strlen(text)),
+		p->out);
+	fputs(p->end, p->out);
 }
 
 static const char *text_rate(char text[TABLE_CELL_SIZE], double rate)
@@ -154,23 +156,26 @@ static const char *text_share(char text[TABLE_CELL_SIZE], double part, double wh
 }
 
 /* Escapes a name, and shortens or pads the result to the width of its column. */
-static const char *text_name(char text[TABLE_CELL_SIZE], const char *name)
+static const char *text_name(const struct page *p, char text[TABLE_CELL_SIZE], const char *name)
 {
-	if (strlen(rp_escape(text, TABLE_CELL_SIZE, name, strlen(name))) > NAME_WIDTH)
-		strcat(rp_escape(text, NAME_WIDTH - 2, name, strlen(name)), "...");
-	sprintf(text + strlen(text), "%*s", NAME_WIDTH - (int)text_width(text), "");
+	size_t width = (size_t)p->name_width;
+
+	if (text_width(rp_escape(text, TABLE_CELL_SIZE, name, strlen(name))) > width)
+		strcat(rp_escape(text, width - 2, name, strlen(name)), "...");
+	snprintf(text + strlen(text), TABLE_CELL_SIZE - strlen(text), "%*s",
+		(int)(width - text_width(text)), "");
 	return text;
 }
 
 static void head_write(const struct page *p, const struct top_sample *l)
 {
 	const Ringpost__V1__StatusReply *s = l->status;
-	char t[4][TABLE_CELL_SIZE], names[256] = "";
+	char t[4][TABLE_CELL_SIZE], names[TABLE_CELL_SIZE] = "";
 	size_t silent = 0;
 
 	for (size_t i = 0; i < l->cluster.count; i++)
 		if (member_is_missed(&l->cluster.members[i]) && silent++ < 3)
-			snprintf(names + strlen(names), sizeof(names) - strlen(names), "%s%.60s",
+			snprintf(names + strlen(names), sizeof(names) - strlen(names), "%s%s",
 				silent == 1 ? "; no answer from " : ", ",
 				MEMBER_NAME(&l->cluster.members[i]));
 	if (l->cluster.count > 1)
@@ -201,14 +206,14 @@ static void queues_write(const struct page *p, const struct top_sample *l, size_
 {
 	char t[8][TABLE_CELL_SIZE];
 
-	line(p, "%-*s %9s %9s %9s %9s %9s %9s %8s %9s %9s %s", NAME_WIDTH, "QUEUE", "PUTS/s",
+	line(p, "%-*s %9s %9s %9s %9s %9s %9s %8s %9s %9s %s", p->name_width, "QUEUE", "PUTS/s",
 		"DELIV/s", "ACKS/s", "MESSAGES", "READY", "UNACKED", "RDY AGE", "UNACK AGE",
 		"BYTES", "CONSUMERS");
 	for (size_t i = 0; i < l->queue_count && i < rows; i++) {
 		const struct top_queue *x = &l->queues[i];
 
 		line(p, "%s %9s %9s %9s %9u %9u %9u %8s %9s %9s %u+%u%s",
-			text_name(t[0], x->v->name), text_rate(t[1], x->puts),
+			text_name(p, t[0], x->v->name), text_rate(t[1], x->puts),
 			text_rate(t[2], x->written), text_rate(t[3], x->acks), x->v->messages,
 			x->v->ready, x->v->in_flight, text_age(t[4], x->v->ready_oldest_ns),
 			text_age(t[5], x->v->in_flight_oldest_ns), text_bytes(t[6], x->v->bytes),
@@ -247,9 +252,9 @@ static void pool_write(const struct page *p, const struct top_queue *x)
 	char t[5][TABLE_CELL_SIZE];
 
 	if (v->n_largest_groups > 0)
-		snprintf(t[4], TABLE_CELL_SIZE, "%" PRIu64 " %.30s", v->largest_groups[0]->count,
-			ESCAPED(v->largest_groups[0]->name));
-	line(p, "%s %-9s %6u %7s %6s %8s %s", text_name(t[0], v->name), states[pool_state(v)],
+		snprintf(t[4], TABLE_CELL_SIZE, "%" PRIu64 " %s", v->largest_groups[0]->count,
+			v->largest_groups[0]->name);
+	line(p, "%s %-9s %6u %7s %6s %8s %s", text_name(p, t[0], v->name), states[pool_state(v)],
 		v->slots_free, text_rate(t[1], x->failures),
 		text_share(t[2], v->recent_failures + v->recent_attempts_failed,
 			v->recent_jobs + v->recent_attempts),
@@ -262,7 +267,7 @@ static void pool_write(const struct page *p, const struct top_queue *x)
 static void pools_write(const struct page *p, const struct top_sample *l, size_t rows)
 {
 	line(p, "%s", "");
-	line(p, "%-*s %-9s %6s %7s %6s %8s %s", NAME_WIDTH, "POOL", "STATE", "FREE", "FAIL/s",
+	line(p, "%-*s %-9s %6s %7s %6s %8s %s", p->name_width, "POOL", "STATE", "FREE", "FAIL/s",
 		"FAILED", "AFFINITY", "LARGEST GROUP");
 	for (enum pool_state state = 0; state < POOL_NONE; state++) {
 		for (size_t i = 0; i < l->queue_count && rows > 0; i++) {
@@ -291,13 +296,13 @@ static void consumers_write(const struct page *p, const struct top_sample *l, si
 {
 	char t[8][TABLE_CELL_SIZE];
 
-	line(p, "%-*s %-36s %9s %9s %9s %9s %9s %-13s %s", NAME_WIDTH, "QUEUE", "CONSUMER",
+	line(p, "%-*s %-36s %9s %9s %9s %9s %9s %-13s %s", p->name_width, "QUEUE", "CONSUMER",
 		"DELIV/s", "ACKS/s", "UNACKED", "PREFETCH", "UNACK AGE", "STATE", "NODE");
 	for (size_t i = 0; i < l->consumer_count && i < rows; i++) {
 		const struct top_consumer *x = &l->consumers[i];
 
 		text_place(t[4], x->v->node);
-		line(p, "%s %-36s %9s %9s %9u %9u %9s %-13s %s", text_name(t[0], x->v->queue),
+		line(p, "%s %-36s %9s %9s %9u %9u %9s %-13s %s", text_name(p, t[0], x->v->queue),
 			x->v->uuid, text_rate(t[1], x->deliveries), text_rate(t[2], x->acks),
 			x->v->unacked, x->v->prefetch, text_age(t[3], x->v->oldest_ns), x->v->state,
 			t[4]);
@@ -328,8 +333,13 @@ static void page_write(const struct page *p, const struct top_sample *l,
 
 void top_write(FILE *out, const struct top_sample *l, const struct top_choice *choice, size_t rows)
 {
-	const struct page p = {.out = out, .width = WIDTH_TEXT, .end = "\n"};
+	struct page p = {.out = out, .width = INT_MAX, .name_width = NAME_WIDTH, .end = "\n"};
 
+	for (size_t i = 0; i < l->queue_count; i++)
+		p.name_width = RP_MAX(p.name_width, (int)text_width(ESCAPED(l->queues[i].v->name)));
+	for (size_t i = 0; i < l->consumer_count; i++)
+		p.name_width =
+			RP_MAX(p.name_width, (int)text_width(ESCAPED(l->consumers[i].v->queue)));
 	page_write(&p, l, choice, rows);
 }
 
@@ -337,7 +347,7 @@ void top_write(FILE *out, const struct top_sample *l, const struct top_choice *c
 
 void top_screen_draw(struct top_screen *s, struct top_sample *l)
 {
-	struct page p = {.out = stdout, .width = 80, .end = "\x1b[K\r\n"};
+	struct page p = {.out = stdout, .width = 80, .name_width = NAME_WIDTH, .end = "\x1b[K\r\n"};
 	struct winsize w;
 	size_t rows = 24;
 

@@ -47,10 +47,8 @@ def show_tcp(a, b):
     assert "not an endpoint" in a.run_ctl("show", "tcp", "--conn", "nobody", status=1).stderr
     details = a.ctl("show", "tcp", "-l")
     assert re.search(r"rto \S+, floor \S+", details) and "reordering window" in details, details
-    for columns in (60, 80, 200):
-        lines = on_terminal(a, columns, "show", "tcp")
-        assert len(lines) == 2 and all(len(line) <= columns for line in lines), (columns, lines)
-        assert one["local"] in lines[1], lines
+    heading, row = on_terminal(a, 60, "show", "tcp")
+    assert heading.split()[-1] == "AGE" and one["local"] in row
 
 
 def show_neighbours(a, b):

@@ -277,6 +277,19 @@ def test_bad_ports(tmp_path, port, cause):
     assert not (tmp_path / "cluster").exists()
 
 
+def test_a_port_that_looks_like_a_host_needs_its_mark(tmp_path):
+    need("openssl")
+    assert "a,port=fast" in init(tmp_path / "cluster", "a,fast", "b", status=2).stderr
+    init(tmp_path / "cluster", "a,port=fast", "b")
+    assert certified_names(tmp_path / "cluster", "a") == ["a", "fast"]
+
+
+def test_env_reads_a_password_that_was_saved_on_windows(tmp_path):
+    init(tmp_path / "cluster", "a")
+    (tmp_path / "cluster/root-password").write_bytes("\ufeffsésame\r\n".encode())
+    assert run("sh", "-c", '. cluster/env; printf %s "$RINGPOST_PASSWORD"', cwd=tmp_path).stdout == "sésame"
+
+
 def test_the_ports_urls_appear_once_every_member_has_a_port(tmp_path):
     folder = tmp_path / "cluster"
     assert "RINGPOST_SERVERS" not in init(folder, "a,10.91.0.1/24,device=00:10.0", "b").stdout
