@@ -112,6 +112,7 @@ void slot_report_close(struct slot_report *r)
 
 	put_cancel(r);
 	settings_write_at(r, /* slots= */ 0, /* busy= */ 0, event);
-	if (r->consumer->state == CONSUMER_WATCHING)
+	/* A watch that is still starting can have been given a job too. */
+	if (r->consumer->state == CONSUMER_WATCHING || r->consumer->state == CONSUMER_STARTING)
 		consumer_put_settings(r->consumer);
 }
