@@ -657,6 +657,36 @@ def test_reads_may_end_anywhere(read_bytes):
     assert control_lines == [b"PING", b"INFO {}"]
 
 
+@pytest.mark.parametrize("read_bytes", [999, 1 << 16, 1 << 30])
+def test_large_messages_survive_the_changes_of_the_buffer(read_bytes):
+    payloads = [os.urandom(size) for size in (1 << 20, 5, 65536, 65520, 3 << 20, 70000, 0)]
+    stream = memoryview(b"".join(b"MSG a 1 %d\r\n%s\r\nPING\r\n" % (len(payload), payload) for payload in payloads))
+    control_lines, messages = [], []
+    wire = ringpost._wire.Wire(control_lines.append, pytest.fail)
+    wire.subscribe(messages.extend)
+    while stream:
+        wire.trim()
+        space = wire.get_buffer(-1)
+        size = min(len(space), len(stream), read_bytes)
+        space[:size], stream = stream[:size], stream[size:]
+        wire.buffer_updated(size)
+    assert [message.data for message in messages] == payloads
+    assert control_lines == [b"PING"] * len(payloads)
+
+
+async def test_an_idle_connection_gives_its_large_buffer_back(rp, queue):
+    def buffer_bytes():
+        return len(rp._connection()._wire.get_buffer(-1).obj)
+
+    async def measure(_):
+        return b"%d" % buffer_bytes()
+
+    async with working(rp, queue, measure), asyncio.timeout(WAIT_S):
+        assert int(await rp.call(queue, bytes(1000000))) > 1000000
+        while buffer_bytes() > 1 << 16:
+            await asyncio.sleep(0.05)
+
+
 @pytest.mark.parametrize("scheme, greeting, answer, text", [
     ("nats", b"SSH-2.0\r\n", b"", "does not speak NATS"), ("nats", b"INFO {}\r\n-ERR 'full'\r\n", b"", "full"),
     ("nats", b"INFO {}\r\nPONG\r\n", b"", "closed the connection"), ("nats", b"INFO {}\r\n", b"what\r\n", "unknown line"),

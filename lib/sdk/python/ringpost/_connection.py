@@ -533,6 +533,8 @@ class Connection:
     def _tick(self) -> None:
         self._timer = self.loop.call_later(TICK_S, self._tick)
         now = time.monotonic()
+        if self._wire:
+            self._wire.trim()
         if self._failure:
             self._wake_waiters()
         for session in list(self._sessions):

@@ -10,6 +10,8 @@ LINE_BYTES_MAX = 1 << 20
 _READ_BYTES = 64 << 10
 # A write takes no further message beyond this size, so a ping never waits behind the whole backlog.
 _WRITE_BYTES = 256 << 10
+# The transport gets a payload of this size as it is, because a copy would cost more than a further system call.
+_DIRECT_BYTES = 64 << 10
 _CRLF = b"\r\n"
 _HEADER_VERSION = "NATS/1.0"
 _CLOSED = "the node has closed the connection"
@@ -37,8 +39,12 @@ class Wire(asyncio.BufferedProtocol):
         self._on_line = on_line
         self._on_messages: Callable[[list[Message]], None] = lambda messages: None
         self._on_error = on_error
-        self._buffer = memoryview(bytearray(_READ_BYTES))
-        self._unparsed = bytearray()
+        # The first `_filled` bytes are not parsed yet. If those begin with a message, `_wanted` is its size, and otherwise 0.
+        self._buffer = bytearray(_READ_BYTES)
+        self._view = memoryview(self._buffer)
+        self._filled = 0
+        self._wanted = 0
+        self._has_needed_space = False
         self._outbox: collections.deque[tuple[str, bytes, str, dict[str, str] | None]] = collections.deque()
         self._is_congested = False
 
@@ -63,8 +69,22 @@ class Wire(asyncio.BufferedProtocol):
                 return
             batch = bytearray()
             while self._outbox and len(batch) < _WRITE_BYTES:
-                _encode(batch, *self._outbox.popleft())
+                subject, payload, reply, headers = self._outbox.popleft()
+                batch += _head(subject, len(payload), reply, headers)
+                if len(payload) >= _DIRECT_BYTES:
+                    self._transport.write(batch)
+                    self._transport.write(memoryview(payload))
+                    batch = bytearray(_CRLF)
+                    break
+                batch += payload
+                batch += _CRLF
             self._transport.write(batch)
+
+    def trim(self) -> None:
+        """Gives a large buffer back unless a large message has arrived since the previous call."""
+        if len(self._buffer) > _READ_BYTES > self._filled and not self._has_needed_space:
+            self._resize(_READ_BYTES)
+        self._has_needed_space = False
 
     async def close(self, timeout_s: float) -> None:
         """Ends the connection, and drops the data that the node has not taken within the timeout."""
@@ -82,16 +102,21 @@ class Wire(asyncio.BufferedProtocol):
         self._transport = cast(asyncio.Transport, transport)
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        return self._buffer
+        # The read that ends a large message takes nothing of the next one, which would have to be moved.
+        return self._view[self._filled:self._wanted if self._wanted > _READ_BYTES else self._filled + _READ_BYTES]
 
     def buffer_updated(self, nbytes: int) -> None:
         self.reads += 1
         if callback := self.on_next_read:
             self.on_next_read = None
             callback()
-        self._unparsed += self._buffer[:nbytes]
+        self._filled += nbytes
         try:
-            self._on_messages(self._parse())
+            if self._filled >= self._wanted:
+                self._on_messages(self._parse())
+            if self._filled == len(self._buffer):
+                # A wrong size must not reserve much more memory than the server has filled.
+                self._resize(max(2 * self._filled, min(self._wanted, 32 * self._filled)))
         except Exception as error:
             self._abort()
             self._on_error(error)
@@ -117,29 +142,40 @@ class Wire(asyncio.BufferedProtocol):
         if self._transport:
             self._transport.abort()
 
+    def _resize(self, size: int) -> None:
+        unparsed = self._view[:self._filled]
+        self._buffer = bytearray(size)
+        self._view = memoryview(self._buffer)
+        self._view[:self._filled] = unparsed
+
     def _parse(self) -> list[Message]:
         """Consumes the complete messages and control lines, and returns the messages."""
-        data, start = self._unparsed, 0
+        data, view, start, filled = self._buffer, self._view, 0, self._filled
+        self._has_needed_space |= filled > _READ_BYTES
+        self._wanted = 0
         messages = []
-        while (line_end := data.find(_CRLF, start)) >= 0:
+        while (line_end := data.find(_CRLF, start, filled)) >= 0:
             body = line_end + len(_CRLF)
-            if not data.startswith((b"MSG ", b"HMSG "), start):
+            if not data.startswith((b"MSG ", b"HMSG "), start, line_end):
                 self._on_line(bytes(data[start:line_end]))
                 start = body
                 continue
             words = data[start:line_end].split()
             end = body + _size(words[-1])
-            if len(data) < end + len(_CRLF):
+            if filled < end + len(_CRLF):
+                self._wanted = end + len(_CRLF) - start
                 break
             headers = None
             if words[0] == b"HMSG":
                 headers_end = body + _size(words[-2])
                 headers = _parse_headers(bytes(data[body:headers_end]))
                 body = headers_end
-            messages.append(Message(words[1].decode(), bytes(data[body:end]), headers))
+            messages.append(Message(words[1].decode(), view[body:end].tobytes(), headers))
             start = end + len(_CRLF)
-        del data[:start]
-        if line_end < 0 and len(data) > LINE_BYTES_MAX:
+        self._filled = filled - start
+        if start and self._filled:
+            view[:self._filled] = view[start:filled]
+        if line_end < 0 and self._filled > LINE_BYTES_MAX:
             raise ValueError(f"the server has sent a line of more than {LINE_BYTES_MAX} bytes")
         return messages
 
@@ -167,14 +203,10 @@ def _parse_headers(block: bytes) -> dict[str, str] | None:
     return headers or None
 
 
-def _encode(out: bytearray, subject: str, payload: bytes, reply: str, headers: dict[str, str] | None) -> None:
-    """Appends a message to `out`."""
-    if headers:
-        lines = "".join([f"{name}: {value.strip()}\r\n" for name, value in headers.items()])
-        block = f"{_HEADER_VERSION}\r\n{lines}\r\n".encode()
-        out += f"HPUB {subject} {reply} {len(block)} {len(block) + len(payload)}\r\n".encode()
-        out += block
-    else:
-        out += f"PUB {subject} {reply} {len(payload)}\r\n".encode()
-    out += payload
-    out += _CRLF
+def _head(subject: str, size: int, reply: str, headers: dict[str, str] | None) -> bytes:
+    """Returns what precedes a payload of `size` bytes."""
+    if not headers:
+        return f"PUB {subject} {reply} {size}\r\n".encode()
+    lines = "".join([f"{name}: {value.strip()}\r\n" for name, value in headers.items()])
+    block = f"{_HEADER_VERSION}\r\n{lines}\r\n".encode()
+    return f"HPUB {subject} {reply} {len(block)} {len(block) + size}\r\n".encode() + block
