@@ -50,7 +50,8 @@ def test_pyright(checkers, tmp_path):
         env=dict(os.environ, PYRIGHT_PYTHON_IGNORE_WARNINGS="1"), timeout=600)
 
 
-@pytest.mark.parametrize("cases", [pytest.param("function_cases.py", marks=pytest.mark.core), "worker_cases.py", "codec_cases.py"])
+@pytest.mark.parametrize("cases", [pytest.param("function_cases.py", marks=pytest.mark.core), "worker_cases.py", "codec_cases.py",
+                                   "shortcut_cases.py"])
 def test_cases(cases):
     run_cases(cases, "-k", "not busy_pool")
 

@@ -3,7 +3,8 @@
 
 This is the only module that needs pydantic. Pydantic's own JSON follows the configuration of each model, and by default
 turns NaN into null and refuses bytes that are not UTF-8. So pydantic converts only between the hinted types and plain
-Python values, and this module writes the two kinds of value that JSON lacks as tagged objects.
+Python values, and this module writes the two kinds of value that JSON lacks as tagged objects. Most values need no tag, and
+_plain.py finds the shortcuts for those.
 """
 import base64
 import collections
@@ -22,17 +23,24 @@ from typing import Annotated, Any
 import pydantic
 import pydantic_core
 
+from ._plain import dump_schema, leaf_types, plain_schema
 from ._protocol import Mismatch, UnknownArgument
 from ._unions import Unions
 
 # A tag has one dollar sign. An application's object that looks like a tag gets a further one for the journey.
 _TAG = re.compile(r"\$+(bytes|float)")
 _SCALARS = frozenset((str, int, bool, type(None)))
+_JSON_LEAVES = _SCALARS | {float}
 _SEQUENCES = (list, tuple, set, frozenset, collections.deque, Iterator)
 _SECRETS = (pydantic.Secret, pydantic.SecretStr, pydantic.SecretBytes)
+# _tagged() changes the values of these types, or looks into them.
+_WALKED = (dict, bytes, bytearray, *_SEQUENCES, *_SECRETS)
 _STREAMS = (collections.abc.Iterator, collections.abc.Iterable, collections.abc.Generator, collections.abc.AsyncIterator,
             collections.abc.AsyncIterable, collections.abc.AsyncGenerator)
 _LISTS = (list, collections.abc.Sequence, collections.abc.Iterable)
+_FLOAT_DIGITS_MAX = sys.float_info.max_10_exp
+# Matches until a longer run of digits, in strides of that length.
+_SHORT_NUMBERS = re.compile(rb"(?:.{0,%d}\D)*" % _FLOAT_DIGITS_MAX, re.DOTALL)
 _FAULTS_SHOWN = 3
 # Pydantic describes either all faults or none, and takes a kilobyte for each.
 _FAULTS_DESCRIBED_MAX = 1000
@@ -63,6 +71,8 @@ class Codec:
         self._serializer = adapter.serializer
         # Such a hint may have its own way to send an array.
         self._has_own_serializer = _has_own_serializer(adapter.core_schema)
+        self.plain_schema = plain_schema(adapter.core_schema)
+        self._dumps = pydantic_core.SchemaValidator(_failing_fast(dump_schema(self.plain_schema))) if self.plain_schema else None
 
     def from_plain(self, value: object) -> Any:
         """Returns a value of the hinted type."""
@@ -76,11 +86,21 @@ class Codec:
 
     def to_json(self, value: object) -> bytes:
         """Checks a value, and returns its JSON."""
-        valid = self._check(value)
+        # Pydantic would read each of numpy's numbers as a float, which rounds a large integer.
+        if "numpy" in sys.modules and not self._has_own_serializer and _may_have(value, _SEQUENCES):
+            with contextlib.suppress(RecursionError):  # The serializer reports a value that contains itself.
+                value = _without_numpy(value)
+        if type(value) in (list, dict) and (text := self._json_of_dump(value, is_converted=False)):
+            return text
+        valid = self.from_plain(value)
         try:
             plain = self._serializer.to_python(valid, by_alias=False, round_trip=True, warnings=False)
-            text = pydantic_core.to_json(_tagged(plain))
-        except (ValueError, TypeError, RecursionError) as error:
+            if type(plain) in _SCALARS and type(valid) in _SCALARS:
+                return pydantic_core.to_json(plain)
+            if text := self._json_of_dump(plain, is_converted=True):
+                return text
+            text = _tagged_json(plain)
+        except (ValueError, TypeError, AttributeError, RecursionError) as error:
             raise Mismatch(f"{self._function}(): {self._field} cannot be sent as JSON: {error}") from None
         # Pydantic trusts the fields of an instance, and cannot read everything that it writes.
         if type(valid) not in _SCALARS:
@@ -95,15 +115,26 @@ class Codec:
 
     def decode(self, data: bytes) -> Any:
         """Undoes encode()."""
+        if self.plain_schema and _is_plain_json(data):
+            try:
+                return self._validator.validate_json(data, strict=False, by_alias=True, by_name=True)
+            except pydantic.ValidationError:
+                pass  # The long way describes the fault.
         return self.from_plain(data if self.is_bytes else _parse(data, f"{self._function}(): {self._field}"))
 
-    def _check(self, value: object) -> Any:
-        """Works as from_plain() for a value of the application, which may contain numpy's types."""
-        # Pydantic would read each of numpy's numbers as a float, which rounds a large integer.
-        if "numpy" in sys.modules and not self._has_own_serializer:
-            with contextlib.suppress(RecursionError):  # to_json() reports a value that contains itself.
-                value = _without_numpy(value)
-        return self.from_plain(value)
+    def _json_of_dump(self, dump: object, is_converted: bool) -> bytes | None:
+        """Returns the JSON of a dump that needs no tag and that a receiver is certain to accept, and otherwise None.
+
+        A value without models is its own dump, apart from conversions such as that of an int to a float.
+        """
+        if self._dumps is None:
+            return None
+        try:
+            converted = self._dumps.validate_python(dump, strict=True)
+            text = pydantic_core.to_json(dump if is_converted else converted)
+        except ValueError:
+            return None
+        return None if _may_have_tag(text) else text
 
     def _describe(self, error: pydantic.ValidationError) -> str:
         # A model has its own validator, which continues after a fault.
@@ -139,6 +170,7 @@ class Signature:
         self._required = {field: parameter for field, parameter in parameters.items() if parameter.default is parameter.empty}
         self._positional = [field for field, parameter in parameters.items() if parameter.kind != parameter.KEYWORD_ONLY]
         self._first = next(iter(parameters), "")
+        self._plain_calls = self._validator_of_plain_calls()
         # A generator's result is one of its items, and a batch's result is that of one item.
         self.result = Codec(name, "result", result)
 
@@ -157,6 +189,12 @@ class Signature:
         """Returns the arguments of a call. Raises Mismatch."""
         if is_raw and not (self._first and self._codecs[self._first].is_bytes):
             raise Mismatch(f"{self._name}(): the first parameter is not bytes; send the arguments as application/json")
+        if self._plain_calls and _is_plain_json(data):
+            try:
+                arguments: dict[str, Any] = self._plain_calls.validate_json(data, strict=False, by_alias=True, by_name=True)
+                return arguments
+            except pydantic.ValidationError:
+                pass  # The long way describes the fault.
         members = {self._first: data} if is_raw else _parse(data or b"{}", f"{self._name}(): the data")
         if not isinstance(members, dict):
             raise Mismatch(f"{self._name}(): the data must be a JSON object with the arguments by name")
@@ -167,6 +205,14 @@ class Signature:
             if field not in members:
                 raise Mismatch(f"{self._name}(): {field}: the argument is missing")
         return {field: self._codecs[field].from_plain(value) for field, value in members.items()}
+
+    def _validator_of_plain_calls(self) -> pydantic_core.SchemaValidator | None:
+        """Returns a validator for the object with all arguments, or None unless each hint is plain."""
+        if not all(codec.plain_schema for codec in self._codecs.values()):
+            return None
+        fields = {field: {"type": "typed-dict-field", "schema": codec.plain_schema, "required": field in self._required}
+                  for field, codec in self._codecs.items()}
+        return pydantic_core.SchemaValidator(_failing_fast({"type": "typed-dict", "fields": fields, "extra_behavior": "forbid"}))
 
     def _bind(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> Mapping[str, object]:
         """Returns the given arguments by name. Python's own bind() is slow, and so serves only for its errors."""
@@ -239,10 +285,24 @@ def _has_own_serializer(schema: Any) -> bool:
     return any(map(_has_own_serializer, schema.values()))
 
 
-def _is_numpy(value: object) -> bool:
+def _numpy_types() -> tuple[Any, ...]:
     # The module is absent, or lacks its types while another thread imports it.
     numpy = sys.modules.get("numpy")
-    return isinstance(value, (getattr(numpy, "generic", ()), getattr(numpy, "ndarray", ())))
+    return getattr(numpy, "generic", ()), getattr(numpy, "ndarray", ())
+
+
+def _is_numpy(value: object) -> bool:
+    return isinstance(value, _numpy_types())
+
+
+def _may_have(value: object, classes: tuple[Any, ...]) -> bool:
+    """Returns false if a value's lists, tuples and dicts have no instance of these classes or of numpy's."""
+    if type(value) in _JSON_LEAVES:
+        return False
+    kinds = leaf_types(value)
+    if kinds is None:
+        return True
+    return not kinds <= _JSON_LEAVES and any(issubclass(kind, (classes, _numpy_types())) for kind in kinds)
 
 
 def _from_numpy(value: Any) -> Any:
@@ -256,13 +316,36 @@ def _from_numpy(value: Any) -> Any:
 def _without_numpy(value: Any) -> Any:
     """Returns a value with Python's numbers and lists in place of numpy's scalars and arrays."""
     kind = type(value)
-    if kind in _SCALARS or kind is float:
+    if kind in _JSON_LEAVES:
         return value
     if kind is dict:
         return {_without_numpy(key): _without_numpy(member) for key, member in value.items()}
     if kind in _SEQUENCES:
         return kind(map(_without_numpy, value))
     return _from_numpy(value) if _is_numpy(value) else value
+
+
+def _tagged_json(plain: object) -> bytes:
+    """Returns the JSON of a plain value, with its tags."""
+    if not _may_have(plain, _WALKED):
+        text = pydantic_core.to_json(plain)
+        if not (_may_have_tag(text) or b"NaN" in text or b"Infinity" in text):
+            return text
+    return pydantic_core.to_json(_tagged(plain))
+
+
+def _may_have_tag(text: bytes) -> bool:
+    # The search for a single byte is much faster.
+    return b"$" in text and b'"$' in text
+
+
+def _is_plain_json(text: bytes) -> bool:
+    """Returns true if pydantic may validate a text directly. It would take an integer beyond the floats for infinity."""
+    if len(text) > _FLOAT_DIGITS_MAX:
+        match = _SHORT_NUMBERS.match(text)
+        if match is None or len(text) - match.end() > _FLOAT_DIGITS_MAX:
+            return False
+    return not _may_have_tag(text)
 
 
 def _tagged(value: Any) -> Any:
@@ -305,6 +388,6 @@ def _untagged(members: dict[str, Any]) -> Any:
 def _parse(data: bytes, what: str) -> Any:
     try:
         # Pydantic's parser is faster, but has no hook.
-        return json.loads(data, object_hook=_untagged) if b'"$' in data else pydantic_core.from_json(data)
+        return json.loads(data, object_hook=_untagged) if _may_have_tag(data) else pydantic_core.from_json(data)
     except (ValueError, TypeError, RecursionError) as error:
         raise Mismatch(f"{what} is not valid JSON: {error}") from None
