@@ -23,8 +23,8 @@ SHORT_BACKOFF = "ringpost._processes.retry_delay = lambda failures: 0"
 @pytest.fixture
 def worker(ringpost_node, tmp_path, monkeypatch):
     """worker(...) starts the command in the test's directory. All workers write to the file `log`."""
-    def start(*options, queue="tasks", **variables):
-        command = [pathlib.Path(sys.executable).with_name("ringpost"), "worker", "worker_programs:app", "--queue", queue]
+    def start(*options, queue="tasks", app="worker_programs:app", **variables):
+        command = [pathlib.Path(sys.executable).with_name("ringpost"), "worker", app, "--queue", queue]
         with open("log", "a") as output:
             processes.append(subprocess.Popen([*command, *options], env=os.environ | variables, stderr=output))
         return processes[-1]

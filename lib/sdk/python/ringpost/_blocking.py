@@ -4,10 +4,12 @@ import asyncio
 import collections
 import concurrent.futures
 import contextlib
+import functools
 import os
 import ssl
 import threading
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+import time
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Iterator, Mapping
 from typing import Any, Generic, TypeVar
 
 from ._backoff import PAUSE_MAX_S
@@ -28,6 +30,8 @@ T = TypeVar("T")
 
 # Closing waits this long for the calls of other threads. A call may be in a pause between two attempts.
 _CLOSE_S = PAUSE_MAX_S + 1
+# How long the reader of a stream may keep its event loop while chunks are ready.
+_SLICE_S = 0.001
 
 
 def connect_blocking(servers: str | Iterable[str] | None = None, *, user: str | None = None,
@@ -190,6 +194,48 @@ class _Runner:
             handoff.cancel()
             raise
         return handoff.result()
+
+    def read(self, stream: Stream) -> bytes | None:
+        """Returns a stream's next chunk, or None after the last one. Only the first chunk and a failure involve the loop."""
+        call = stream._call
+        while call.is_shared and not self._closed and os.getpid() == self.pid:
+            has_succeeded = call.ended and not call.error
+            chunk = call.take()
+            if chunk is not None or has_succeeded:
+                return chunk
+            if call.error:
+                break
+            self._check_thread()
+            asleep = threading.Lock()
+            asleep.acquire()
+            try:
+                if call.must_sleep(asleep.release):
+                    asleep.acquire()
+            except BaseException:
+                stream._cancel_from_any_thread()  # KeyboardInterrupt cancels the job.
+                raise
+        return self.run(call.next())
+
+    async def aread(self, stream: Stream) -> AsyncGenerator[bytes, None]:
+        """Yields a stream's chunks on another event loop, as read() returns them. The caller cancels the job."""
+        call, slice_end = stream._call, 0.0
+        while True:
+            has_succeeded = call.ended and not call.error
+            if not call.is_shared or call.error or os.getpid() != self.pid:
+                chunk = await self.arun(call.next())
+            elif (chunk := call.take()) is None and not has_succeeded:
+                woken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+                if call.must_sleep(functools.partial(self._ferry.resolve, woken)):
+                    await woken
+                    slice_end = time.monotonic() + _SLICE_S
+                continue
+            if chunk is None:
+                return
+            yield chunk
+            # The client's thread can add chunks as fast as the caller takes them, and other tasks must run too.
+            if time.monotonic() >= slice_end:
+                await asyncio.sleep(0)
+                slice_end = time.monotonic() + _SLICE_S
 
     def close(self) -> None:
         """Closes the client, and ends the thread."""
@@ -399,7 +445,7 @@ class BlockingStream:
             self.close()
 
     def __next__(self) -> bytes:
-        chunk = self._runner.run(self._stream._call.next())
+        chunk = self._runner.read(self._stream)
         if chunk is None:
             raise StopIteration
         return chunk

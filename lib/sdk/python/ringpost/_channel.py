@@ -10,7 +10,7 @@ from typing import Any, BinaryIO
 
 # The parent's verbs.
 CALL = "call"          # The value has the function's name, and the arguments of Job() for each job.
-CONTINUE = "continue"  # Answers each CHUNK. The value False closes the generator.
+CONTINUE = "continue"  # Answers each PAUSE. The value False closes the generator.
 
 # The child's verbs. Each CALL ends with a RESULT or an ERROR, whose value has the outcome and each Job.is_fault.
 # The outcome in the RESULT of a batch is a list.
@@ -18,6 +18,7 @@ READY = "ready"
 CANNOT_START = "cannot_start"  # The value is the reason.
 PROGRESS = "progress"  # The value has the progress of each job.
 CHUNK = "chunk"
+PAUSE = "pause"  # The generator waits until the parent has passed its chunks on.
 RESULT = "result"
 ERROR = "error"
 

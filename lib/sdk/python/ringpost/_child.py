@@ -26,6 +26,9 @@ from ._protocol import Fail, JobError, Retry
 from ._signals import ignore_stop_signals
 from ._starts import PendingHooks, StartError
 
+# A generator pauses after so many bytes of messages. One read of the parent takes them all, even if the child then crashes.
+_AHEAD_BYTES = 32 << 10
+
 
 class _Server:
     """Answers the messages of the parent."""
@@ -130,14 +133,19 @@ class _Server:
         return b""
 
     def _stream(self, job: Job, chunks: Generator[bytes, None, None]) -> None:
+        ahead_bytes = 0
         with contextlib.closing(chunks):
             for chunk in chunks:
                 self._exit_if_forked(None)
-                self._send(_channel.CHUNK, chunk)
-                _, is_wanted = _channel.read(self._input)
-                if not is_wanted:
-                    # The generator may wait for its helper threads as it closes, and this message can overtake the pipe.
-                    job.cancelled = True
+                ahead_bytes += self._send(_channel.CHUNK, chunk)
+                if ahead_bytes >= _AHEAD_BYTES:
+                    ahead_bytes = 0
+                    self._send(_channel.PAUSE)
+                    _, is_wanted = _channel.read(self._input)
+                    if not is_wanted:
+                        # The generator may wait for its helper threads as it closes, and this message can overtake the pipe.
+                        job.cancelled = True
+                if job.cancelled:
                     return
 
     def _portable(self, name: str, jobs: list[Job], error: BaseException) -> BaseException:
@@ -178,9 +186,12 @@ class _Server:
             self._next_report_at = now + PROGRESS_S
             self._send(_channel.PROGRESS, [job._take_progress() for job in self._jobs.values()])
 
-    def _send(self, verb: str, value: object = None) -> None:
+    def _send(self, verb: str, value: object = None) -> int:
+        """Writes a message, and returns its size."""
+        message = _channel.encode(verb, value)
         with self._lock:
-            self._channel.sendall(_channel.encode(verb, value))
+            self._channel.sendall(message)
+        return len(message)
 
     def _exit_if_forked(self, error: BaseException | None) -> None:
         if os.getpid() != self._pid:

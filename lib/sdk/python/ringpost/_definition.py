@@ -123,6 +123,7 @@ class Definition:
     def _stream(self, is_in_process: bool, job: Job) -> Iterator[bytes]:
         with running(self.run_of((job,), is_in_process), self.hooks):
             with contextlib.closing(self.function(**self.arguments_of(job))) as values:
+                job._values = values
                 for value in values:
                     yield self._chunk_of(value)
 

@@ -42,6 +42,12 @@ class Backend(Protocol):
     async def arun(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Awaits a coroutine."""
 
+    def read(self, stream: Stream) -> bytes | None:
+        """Waits for a stream's next chunk, and returns None after the last one."""
+
+    def aread(self, stream: Stream) -> AsyncGenerator[bytes, None]:
+        """Yields a stream's chunks."""
+
 
 # Returns the backend for a blocking caller or, with True, for an async caller.
 BackendOf = Callable[[bool], Backend]
@@ -317,8 +323,9 @@ class GeneratorFunction(_Remote, Generic[P, R, Plain]):
         backend = self._backend_of(False)
         stream = backend.run(self._open(backend.client, data, attributes))
         try:
-            while (chunk := backend.run(_next_chunk(stream, data))) is not None:
-                yield self._definition.signature.result.decode(chunk)
+            with _explaining_size(data):
+                while (chunk := backend.read(stream)) is not None:
+                    yield self._definition.signature.result.decode(chunk)
         finally:
             stream._cancel_from_any_thread()
 
@@ -326,18 +333,14 @@ class GeneratorFunction(_Remote, Generic[P, R, Plain]):
         backend = self._backend_of(True)
         stream = await backend.arun(self._open(backend.client, data, attributes))
         try:
-            while (chunk := await backend.arun(_next_chunk(stream, data))) is not None:
-                yield self._definition.signature.result.decode(chunk)
+            with _explaining_size(data):
+                async for chunk in backend.aread(stream):
+                    yield self._definition.signature.result.decode(chunk)
         finally:
             stream._cancel_from_any_thread()
 
     async def _open(self, client: Client, data: bytes, attributes: dict[str, Any]) -> Stream:
         return client.stream(self.queue, data, **attributes)
-
-
-async def _next_chunk(stream: Stream, data: bytes) -> bytes | None:
-    with _explaining_size(data):
-        return await anext(stream, None)
 
 
 @contextlib.contextmanager

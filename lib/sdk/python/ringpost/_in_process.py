@@ -7,7 +7,7 @@ import asyncio
 import collections
 import contextvars
 import math
-from collections.abc import Coroutine
+from collections.abc import AsyncGenerator, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple, TypeVar, cast
 
@@ -54,6 +54,16 @@ class InProcess:
 
     async def arun(self, coroutine: Coroutine[Any, Any, T]) -> T:
         return await coroutine
+
+    def read(self, stream: Any) -> bytes | None:
+        try:
+            return cast(bytes, self.run(stream.__anext__()))
+        except StopAsyncIteration:
+            return None
+
+    async def aread(self, stream: Any) -> AsyncGenerator[bytes, None]:
+        while (chunk := await anext(stream, None)) is not None:
+            yield chunk
 
     async def call(self, queue: str, data: bytes, **attributes: Any) -> bytes:
         return await anext(self.stream(queue, data, **attributes))

@@ -47,6 +47,8 @@ class Job:
         self._progress = b""
         # The callback of _forward_expiry().
         self._on_expiry: Callable[[Exception], None] | None = None
+        # The generator of a function, whose values the handler turns into chunks.
+        self._values: object = None
 
     @property
     def time_left(self) -> float:
@@ -104,8 +106,8 @@ class Job:
             self._on_expiry(error)
 
     def _end_forwarding(self) -> None:
-        """Drops both callbacks, whose cycles would keep the data until the next garbage collection."""
-        self._request_report = self._on_expiry = None
+        """Drops the references whose cycles would keep the data until the next garbage collection."""
+        self._request_report = self._on_expiry = self._values = None
 
 
 Handler = Callable[[Job], AsyncIterable[Bytes] | Awaitable[Bytes | None] | Iterator[Bytes] | Bytes | None]

@@ -206,10 +206,12 @@ class Pool:
         try:
             while True:
                 verb, chunk = await child.reply()
-                if verb != _channel.CHUNK:
+                if verb == _channel.CHUNK:
+                    yield chunk
+                elif verb == _channel.PAUSE:
+                    child.continue_stream(True)
+                else:
                     return
-                yield chunk
-                child.continue_stream(True)
         finally:
             child.release()
 
@@ -247,7 +249,7 @@ class Child(asyncio.BufferedProtocol):
         self._function = ""
         # The messages for the handler of the call.
         self._replies: asyncio.Queue[tuple[str, Any]] = asyncio.Queue()
-        self._has_unanswered_chunk = False
+        self._is_paused = False
         # Each timer kills the child.
         self._timers: list[asyncio.TimerHandle] = []
         self._is_dismissed = False
@@ -298,16 +300,16 @@ class Child(asyncio.BufferedProtocol):
             self._timers.append(self._loop.call_later(limit_s, self._on_time_limit, limit_s))
 
     async def reply(self) -> tuple[str, Any]:
-        """Waits for the call's next CHUNK or its RESULT, and raises its ERROR."""
+        """Waits for the call's next CHUNK, PAUSE or RESULT, and raises its ERROR."""
         verb, value = await self._replies.get()
         if verb == _channel.ERROR:
             raise value
         return verb, value
 
     def continue_stream(self, is_wanted: bool) -> None:
-        """Lets a generator that waits after a chunk continue, or closes that generator."""
-        if self._has_unanswered_chunk and self.state is not _State.ENDING:
-            self._has_unanswered_chunk = False
+        """Lets a generator that has paused continue, or closes that generator."""
+        if self._is_paused and self.state is not _State.ENDING:
+            self._is_paused = False
             self._transport.write(_channel.encode(_channel.CONTINUE, is_wanted))
 
     def cancel(self, job: Job) -> None:
@@ -423,8 +425,8 @@ class Child(asyncio.BufferedProtocol):
         elif verb == _channel.PROGRESS:
             for job, progress in zip(self._jobs, value):
                 job.progress(progress)
-        elif verb == _channel.CHUNK:
-            self._on_chunk(value)
+        elif verb in (_channel.CHUNK, _channel.PAUSE):
+            self._on_stream(verb, value)
         else:
             self._on_outcome(verb, *value)
 
@@ -441,12 +443,12 @@ class Child(asyncio.BufferedProtocol):
         self._pool.note_ready(self._index)
         self._set_state(_State.IDLE)
 
-    def _on_chunk(self, chunk: bytes) -> None:
-        self._has_unanswered_chunk = True
+    def _on_stream(self, verb: str, chunk: bytes | None) -> None:
+        self._is_paused = verb == _channel.PAUSE
         if self.state is _State.CANCELLED:
             self.continue_stream(False)
         else:
-            self._replies.put_nowait((_channel.CHUNK, chunk))
+            self._replies.put_nowait((verb, chunk))
 
     def _on_outcome(self, verb: str, outcome: object, fault_marks: list[bool]) -> None:
         for job, is_fault in zip(self._jobs, fault_marks):

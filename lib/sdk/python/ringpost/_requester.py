@@ -11,7 +11,7 @@ import copy
 import math
 import secrets
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 
 from . import codes
 from ._backoff import Backoff
@@ -44,7 +44,12 @@ class Call:
     # The session that first carried the submission, or "" if no node can have the job.
     first_session = ""
     received = 0
-    unread_bytes = 0
+    # The event loop counts the bytes that it adds to `unread`, and the reader counts those that it takes.
+    added_bytes = 0
+    taken_bytes = 0
+    # The job cannot start again, and the reader has not cancelled it, so any thread may call take().
+    is_shared = False
+    is_continuation_due = False
     # None until the job has been paused for the first time.
     paused: bool | None = None
     overdue = False
@@ -78,6 +83,8 @@ class Call:
         self.submitted_at = time.monotonic()
         self.deadline = self.submitted_at + timeout if timeout else math.inf
         self.unread: collections.deque[bytes] = collections.deque()
+        # The loop calls each of these functions once, to wake a reader in another thread.
+        self.sleepers: list[Callable[[], None]] = []
 
     @property
     def is_wanted(self) -> bool:
@@ -118,7 +125,7 @@ class Call:
     def abandoned_run(self) -> "Call":
         """Returns an ended copy of the job, whose rejoin only takes a cancellation to the handler."""
         run = copy.copy(self)
-        run.ended, run.waiter, run.data, run.unread = True, None, b"", collections.deque()
+        run.ended, run.waiter, run.data, run.unread, run.sleepers = True, None, b"", collections.deque(), []
         return run
 
     async def join(self) -> bytes:
@@ -138,12 +145,45 @@ class Call:
             await self._wait()
         chunk = self.unread.popleft()
         self.may_restart = False
-        self.unread_bytes -= len(chunk)
-        if self.paused and self.unread_bytes < WINDOW_BYTES // 2 and len(self.unread) < WINDOW_CHUNKS // 2:
+        self.is_shared = True
+        self.taken_bytes += len(chunk)
+        if self.paused:
+            self.continue_if_read()
+        return chunk
+
+    def take(self) -> bytes | None:
+        """Returns the next chunk of a shared call in any thread, or None if no chunk is there."""
+        try:
+            chunk = self.unread.popleft()
+        except IndexError:
+            return None
+        self.taken_bytes += len(chunk)
+        if self.paused and not self.is_continuation_due and self._has_caught_up():
+            self.is_continuation_due = True
+            with contextlib.suppress(RuntimeError):  # The event loop may be closed.
+                self.requester.connection.loop.call_soon_threadsafe(self.continue_if_read)
+        return chunk
+
+    def must_sleep(self, wake: Callable[[], None]) -> bool:
+        """Returns true if a reader in another thread has nothing to read, and the loop will call `wake` when it has."""
+        self.sleepers.append(wake)
+        return not self.unread and not self.ended
+
+    def pause_if_behind(self) -> None:
+        """Pauses the job's worker while the reader is a window behind."""
+        if self.paused or self.added_bytes - self.taken_bytes >= WINDOW_BYTES or len(self.unread) >= WINDOW_CHUNKS:
+            self.paused = True
+            self.requester.command(f"pause.{self.number}")
+            # A reader in another thread may have taken everything before it could see the pause.
+            self.continue_if_read()
+
+    def continue_if_read(self) -> None:
+        """Lets a paused worker continue if the reader has caught up."""
+        self.is_continuation_due = False
+        if self.paused and self._has_caught_up():
             self.paused = False
             if not self.ended:
                 self.requester.command(f"continue.{self.number}")
-        return chunk
 
     def cancel(self) -> None:
         """Cancels the job unless it has ended."""
@@ -154,14 +194,20 @@ class Call:
     def end(self, error: JobError | None) -> None:
         """Records the outcome. Only the first outcome counts."""
         if not self.ended:
-            self.ended = True
+            # A reader in another thread looks for the error as soon as it sees the end.
             self.error = error
+            self.ended = True
             self.wake()
 
     def wake(self) -> None:
         """Lets the reader continue."""
         if self.waiter and not self.waiter.done():
             self.waiter.set_result(None)
+        while self.sleepers:
+            self.sleepers.pop()()
+
+    def _has_caught_up(self) -> bool:
+        return self.added_bytes - self.taken_bytes < WINDOW_BYTES // 2 and len(self.unread) < WINDOW_CHUNKS // 2
 
     async def _wait(self) -> None:
         if self.ended:
@@ -212,6 +258,7 @@ class Stream:
 
     def _cancel_from_any_thread(self) -> None:
         if not self._call.ended:
+            self._call.is_shared = False  # The next read must not overtake the cancellation.
             with contextlib.suppress(RuntimeError):  # The event loop may be closed.
                 self._call.requester.connection.loop.call_soon_threadsafe(self._call.cancel)
 
@@ -426,7 +473,7 @@ class Requester(Session):
             self._count("resubmitted")
             call.resubmissions += 1
             call.ticket, call.is_rejoin, call.retries = b"", False, None
-            call.received = call.unread_bytes = 0
+            call.received = call.added_bytes = 0
             call.unread.clear()
             self._retry(call, error)
 
@@ -475,17 +522,16 @@ class Requester(Session):
         if not call.has_arrived and (call.is_rejoin or not final):
             self._note_arrival(call)
         if not call.ended:
-            call.unread += (payload,) if count == 1 else split_chunks(payload, count)
-            call.unread_bytes += len(payload) - 4 * (count - 1)
-            if final and not call.unread[-1]:
-                call.unread.pop()
+            chunks = [payload] if count == 1 else split_chunks(payload, count)
+            if final and not chunks[-1]:
+                chunks.pop()
+            call.added_bytes += len(payload) - 4 * (count - 1)
+            call.unread += chunks
         if final:
             self._finish(call, None)
         elif call.streamed and not call.ended:
             call.wake()
-            if call.paused or call.unread_bytes >= WINDOW_BYTES or len(call.unread) >= WINDOW_CHUNKS:
-                call.paused = True
-                self.command(f"pause.{call.number}")
+            call.pause_if_behind()
 
     def _finish(self, call: Call, error: JobError | None) -> None:
         del self._calls[call.number]

@@ -27,6 +27,7 @@ from ._failures import (BadCall, BadResult, ChunkTooLarge, NotBegun, Raised, Rep
                         code_and_reason, drop_tracebacks, has_own_code, only_cause, text_of)
 from ._job import PROGRESS_S, Handler, Job
 from ._log import log
+from ._outlet import Outlet
 from ._protocol import (RECOVERY, WINDOW_BYTES, WINDOW_CHUNKS, Fail, JobError, Retry, base64_note, check_bytes,
                         client_error, escape, join_chunks)
 from ._slots import Slots
@@ -192,8 +193,14 @@ class Response:
 
     async def wait_for_credit(self) -> None:
         """Waits until the unconfirmed chunks fit into the window, or into the memory for lost jobs."""
-        while self._exceeds_window() and not self._may_run_ahead():
-            await self._next_confirmation()
+        while credit := self.missing_credit():
+            await credit
+
+    def missing_credit(self) -> asyncio.Future[None] | None:
+        """Returns a future after which the handler must ask again, or None if the handler may continue or is cancelled."""
+        if self._exceeds_window() and not self._may_run_ahead() and not self.job.cancelled:
+            return self._next_confirmation()
+        return None
 
     def wake_handler(self) -> None:
         """Lets a handler that waits for credit check again."""
@@ -990,23 +997,24 @@ class Worker(Session):
 
     def _call_blocking(self, response: Response) -> Any:
         """Calls the handler. A generator stays in the calling thread until its end."""
-        async def send(chunk: object) -> None:
-            if response.add(chunk):
-                await response.wait_for_credit()
-
         result = self._call_handler(response)
         if not isinstance(result, Iterator):
             return result
+        job, outlet = response.job, Outlet(self.connection.loop, response.add, response.missing_credit)
         try:
-            while True:
+            while not job.cancelled:
                 try:
                     chunk = next(result)
                 except StopIteration as end:
+                    outlet.flush()
                     return end.value
+                except BaseException:
+                    outlet.flush()  # A value that cannot be converted follows the earlier ones.
+                    raise
                 self._exit_if_forked(None)
-                if response.job.cancelled:
-                    return None
-                asyncio.run_coroutine_threadsafe(send(chunk), self.connection.loop).result()
+                if not job.cancelled:
+                    outlet.put(chunk, job._values or result)
+            return None
         finally:
             if inspect.isgenerator(result):
                 result.close()
