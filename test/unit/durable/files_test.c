@@ -250,12 +250,14 @@ static void the_first_write_records_the_format(void **state)
 
 static void a_later_format_is_refused(void **state)
 {
-	put_head("queues/1-of-1/0.head", 0x39515052);
+	const uint32_t later = version_make(RP_CLUSTER_VERSION_MAX + 1).format;
+
+	put_head("queues/1-of-1/0.head", later);
 	for (uint32_t shards = 1; shards <= 2; shards++) {
 		assert_false(reopen(shards));
 		assert_int_equal(errno, EPROTO);
 		assert_non_null(strstr(error, "format of another version"));
-		assert_int_equal(format_of("queues/1-of-1/0.head"), 0x39515052);
+		assert_int_equal(format_of("queues/1-of-1/0.head"), later);
 	}
 }
 
