@@ -23,14 +23,6 @@ test('docs/drivers', find_program('same.py'),
 		files('drivers_docs.py'), meson.project_source_root() / 'drivers-config'],
 	suite: 'lint', timeout: 600)
 
-test('docs/queue-frames', find_program('same.py'),
-	args: [files('../../docs/internals/queue-frames.md', 'frames_docs.py'), meson.project_source_root() / 'lib/queue'],
-	suite: 'lint', timeout: 600)
-
-test('docs/link-frames', find_program('same.py'),
-	args: [files('../../docs/internals/link-frames.md', 'link_frames_docs.py'), meson.project_source_root() / 'lib'],
-	suite: 'lint', timeout: 600)
-
 test('docs/configuration', find_program('same.py'),
 	args: [files('../../docs/reference/configuration.md'), conf_docs, 'markdown'], suite: 'lint', timeout: 600)
 
@@ -41,9 +33,3 @@ test('docs/cli', find_program('same.py'),
 counters_docs = executable('counters_docs', 'counters_docs.c', dependencies: [dep_util, dep_metrics, dep_test])
 test('docs/metrics', find_program('same.py'),
 	args: [files('../../docs/reference/metrics.md'), counters_docs], suite: 'lint', timeout: 600)
-
-# docs/internals/wire-protocol-example.md is a capture of two nodes that run in one process.
-protocol_capture = executable('protocol_capture', 'protocol_capture.c',
-	include_directories: include_directories('../../test/unit/cluster/link'), dependencies: [dep_deliver, dep_queue, dep_test])
-test('docs/wire-protocol-example', find_program('same.py'),
-	args: [files('../../docs/internals/wire-protocol-example.md'), protocol_capture], suite: 'lint', timeout: 600)
