@@ -183,8 +183,8 @@ def test_background_tasks(tmp_path, django_page, preload):
             order(f"dish-{worker.pid}")
 
     if preload:  # The outage takes the view's whole timeout, so one variant is enough.
-        shell = workers[0].parent().parent()
-        node, = (child for child in shell.children() if child.name() == "ringpostd")
+        # The page's shell has ended, so only the working directory tells its node from the host's other nodes.
+        node, = (p for p in psutil.process_iter(["name", "cwd"]) if p.info == {"name": "ringpostd", "cwd": str(tmp_path)})
         node.kill()
         assert curl("/reports/1", "-o", os.devnull, "-w", "%{http_code}") == "503"
         run(functions_python(), "-c", "import web", cwd=tmp_path, env=dict(os.environ, DJANGO_SETTINGS_MODULE="settings"))
