@@ -292,6 +292,9 @@ struct rp_queue_dead_letter {
 /** A result of rp_queue_ops.deliver(): the client already has this and all earlier events. */
 #define RP_QUEUE_WRITTEN 1
 
+/** See rp_queue_ops.congested_large(). */
+#define RP_QUEUE_BULK_BYTES (256u << 10)
+
 /** The engine's callbacks. Pointers and spans in arguments are valid only during the call. */
 struct rp_queue_ops {
 	/**
@@ -309,7 +312,7 @@ struct rp_queue_ops {
 	 */
 	uint8_t *(*send_shared)(void *ctx, uint64_t node, uint32_t hash, uint32_t head_bytes,
 		struct rp_buffer *buffer, struct rp_span rest);
-	/** Works as congested() before a frame with a large message. */
+	/** Works as congested() before the engine sends RP_QUEUE_BULK_BYTES or more at once. */
 	bool (*congested_large)(void *ctx, uint64_t node, uint32_t hash);
 	/**
 	 * Returns the last time at which that stream has moved more than a few small frames, in

@@ -15,6 +15,10 @@
  * Two rules keep the bytes of one hash in order. A large record starts only when the bytes that
  * were in stream.out at its turn have left. Bytes that are sent while their hash has a large record
  * wait with that record, and move to stream.out when the record has left.
+ *
+ * The hashes share the large lane fairly, and each is congested by its own bytes there. Some senders
+ * cannot wait, such as the replication of a durable queue. Their small records must not keep
+ * stream.out congested for everybody, so the excess waits in the lane too, behind *empty* records.
  */
 
 #include <errno.h>
@@ -29,6 +33,7 @@
 #include <base/util/node_name.h>
 #include <base/util/rand.h>
 #include <cluster/deliver/deliver.h>
+#include <cluster/deliver/fair_queue.h>
 #include <model/name_hash.h>
 #include <net/tcp/anchor.h>
 
@@ -42,6 +47,10 @@
 #define RESERVE_FRAMES 16
 /* A stream with this many unsent bytes is congested, until half of the bytes have been sent. */
 #define BACKLOG_BYTES (256u << 10)
+/* Only senders that ignore congestion take stream.out to this size. */
+#define OUT_BYTES_MAX (2 * BACKLOG_BYTES)
+/* Once a record has this many bytes of followers, further bytes wait for the hash's next turn. */
+#define FOLLOWERS_BYTES (64u << 10)
 /* An empty bytebuf above this size is freed, at most once in each interval. */
 #define BYTEBUF_KEEP_BYTES (64u << 10)
 #define TRIM_NS RP_NS_PER_S
@@ -61,12 +70,11 @@
 
 /* A record of the large lane. The lane carries `head`, which starts with the size, and `rest`. */
 struct large_record {
-	struct rp_list link;
-	uint32_t hash;
+	struct fair_item turn;
 	uint32_t head_bytes;	  /* The number of bytes of `head` that have not been sent. */
 	uint32_t head_offset;	  /* The position of those bytes. */
 	uint32_t memory_bytes;	  /* The record's part of stream_peer.memory_bytes. */
-	struct rp_buffer *buffer; /* Contains `rest`. */
+	struct rp_buffer *buffer; /* Contains `rest`, or is NULL in an empty record. */
 	struct rp_span rest;	  /* The bytes that have not been sent. */
 	struct rp_bytebuf followers;
 	uint8_t head[];
@@ -74,7 +82,7 @@ struct large_record {
 
 /* The large records that a stream sends, and the record that the stream is receiving. */
 struct large_lane {
-	struct rp_list records;
+	struct fair_queue records;
 	size_t bytes;	    /* The unsent bytes of the records and of their followers. */
 	size_t ahead_bytes; /* The bytes of stream.out that must precede the first record. */
 	bool blocked;	    /* The user waits for unblock() because of this lane. */
@@ -196,12 +204,12 @@ static inline uint8_t *peer_bytebuf_push(struct stream_peer *p, struct rp_bytebu
 
 static bool has_large(const struct stream *s)
 {
-	return !rp_list_empty(&s->large.records);
+	return !rp_list_empty(&s->large.records.items);
 }
 
-static struct large_record *large_of(const struct rp_list *n)
+static struct large_record *large_of(struct fair_item *turn)
 {
-	return rp_list_entry(n, struct large_record, link);
+	return RP_CONTAINER_OF(turn, struct large_record, turn);
 }
 
 static size_t unsent_bytes(const struct stream *s)
@@ -209,22 +217,21 @@ static size_t unsent_bytes(const struct stream *s)
 	return rp_bytebuf_used(&s->out) + s->large.bytes;
 }
 
-/* Counts the memory of a large record. Returns false at the limit of the peer's memory. */
-static bool large_charge(struct stream_peer *p, uint64_t bytes)
+/* Returns true if a large record stays within the limit of the peer's memory. */
+static bool peer_has_memory(const struct stream_peer *p, uint64_t bytes)
 {
-	if (p->memory_bytes + bytes > p->deliver->config.peer_bytes_max)
-		return false;
-	p->memory_bytes += bytes;
-	return true;
+	return p->memory_bytes + bytes <= p->deliver->config.peer_bytes_max;
 }
 
-static void large_free(struct stream *s, struct large_record *r)
+static void large_free_first(struct stream *s)
 {
+	struct large_record *r = large_of(fair_queue_first(&s->large.records));
+
 	s->large.bytes -= r->head_bytes + r->rest.length + rp_bytebuf_used(&r->followers);
 	s->peer->memory_bytes -= r->memory_bytes;
 	peer_bytebuf_free(s->peer, &r->followers);
 	rp_buffer_put(r->buffer);
-	rp_list_remove(&r->link);
+	fair_queue_pop(&s->large.records);
 	free(r);
 }
 
@@ -242,7 +249,8 @@ static void stream_free_bytes(struct stream *s)
 	peer_bytebuf_free(s->peer, &s->out);
 	peer_bytebuf_free(s->peer, &s->in);
 	while (has_large(s))
-		large_free(s, large_of(s->large.records.next));
+		large_free_first(s);
+	fair_queue_trim(&s->large.records);
 	large_drop_received(s);
 }
 
@@ -438,7 +446,7 @@ static bool peer_divide(struct stream_peer *p, uint32_t shards, uint32_t links)
 		s->last_hash = interval_last(deliver, s->first_hash, shards, links);
 		at = s->last_hash + 1ull;
 		rp_list_init(&s->due);
-		rp_list_init(&s->large.records);
+		fair_queue_init(&s->large.records);
 		stream_reset(s, true);
 	}
 	if (lost) {
@@ -611,14 +619,23 @@ uint8_t rp_deliver_version(struct rp_deliver *deliver, uint64_t node, uint32_t h
 
 /* ---- Sending ---- */
 
-/* Returns the last large record of a hash, or NULL. */
-static struct large_record *large_find(const struct stream *s, uint32_t hash)
+/* Adds an empty record to the lane. Returns NULL after breaking the stream if memory is short. */
+static struct large_record *large_push(
+	struct stream *s, uint32_t hash, uint32_t head_bytes, uint32_t memory_bytes)
 {
-	for (struct rp_list *n = s->large.records.prev; n != &s->large.records; n = n->prev) {
-		if (large_of(n)->hash == hash)
-			return large_of(n);
+	struct large_record *r = calloc(1, sizeof(*r) + head_bytes);
+
+	if (!has_large(s))
+		s->large.ahead_bytes = rp_bytebuf_used(&s->out);
+	if (!r || !peer_has_memory(s->peer, memory_bytes) ||
+		!fair_queue_push(&s->large.records, &r->turn, hash, memory_bytes)) {
+		free(r);
+		stream_overflow(s);
+		return NULL;
 	}
-	return NULL;
+	r->memory_bytes = memory_bytes;
+	s->peer->memory_bytes += memory_bytes;
+	return r;
 }
 
 /* Adds a record to the large lane, and returns the address of its head, or NULL at the limit. */
@@ -626,32 +643,45 @@ static uint8_t *large_add(struct stream *s, uint32_t hash, uint32_t head_bytes,
 	struct rp_buffer *buffer, struct rp_span rest)
 {
 	uint32_t bytes = head_bytes + (uint32_t)rest.length;
-	struct large_record *r = malloc(sizeof(*r) + SIZE_BYTES + head_bytes);
+	struct large_record *r = large_push(s, hash, SIZE_BYTES + head_bytes, bytes);
 	struct rp_writer w;
 
-	if (!r || !large_charge(s->peer, bytes)) {
-		free(r);
+	if (!r)
+		return NULL;
+	r->head_bytes = SIZE_BYTES + head_bytes;
+	r->buffer = rp_buffer_get(buffer);
+	r->rest = rest;
+	w = rp_writer_of(r->head, SIZE_BYTES);
+	rp_write_le32(&w, bytes);
+	s->large.bytes += SIZE_BYTES + bytes;
+	return r->head + SIZE_BYTES;
+}
+
+/* Appends a small record to the lane, behind the hash's `flow` unless that is NULL. */
+static uint8_t *large_follow(
+	struct stream *s, struct fair_flow *flow, uint32_t hash, uint32_t bytes)
+{
+	struct large_record *r = flow ? large_of(flow->last) : NULL;
+	uint8_t *at;
+
+	if (!r || rp_bytebuf_used(&r->followers) >= FOLLOWERS_BYTES)
+		r = large_push(s, hash, 0, 0);
+	if (!r)
+		return NULL;
+	at = peer_bytebuf_push(s->peer, &r->followers, bytes);
+	if (!at) {
 		stream_overflow(s);
 		return NULL;
 	}
-	*r = (struct large_record){.hash = hash,
-		.head_bytes = SIZE_BYTES + head_bytes,
-		.memory_bytes = bytes,
-		.buffer = rp_buffer_get(buffer),
-		.rest = rest};
-	w = rp_writer_of(r->head, SIZE_BYTES);
-	rp_write_le32(&w, bytes);
-	if (!has_large(s))
-		s->large.ahead_bytes = rp_bytebuf_used(&s->out);
-	rp_list_push_back(&s->large.records, &r->link);
-	s->large.bytes += SIZE_BYTES + bytes;
-	return r->head + SIZE_BYTES;
+	fair_flow_grow(r->turn.flow, bytes);
+	s->large.bytes += bytes;
+	return at;
 }
 
 /* Handles the cases of rp_deliver_send() in which the record does not simply fit in stream.out. */
 static uint8_t *send_slowly(struct stream *s, uint32_t hash, uint32_t bytes)
 {
-	struct large_record *before;
+	struct fair_flow *flow;
 	uint8_t *at;
 
 	if (bytes >= RP_DELIVER_LARGE_BYTES) {
@@ -661,12 +691,12 @@ static uint8_t *send_slowly(struct stream *s, uint32_t hash, uint32_t bytes)
 		rp_buffer_put(b);
 		return at;
 	}
-	before = large_find(s, hash);
-	at = peer_bytebuf_push(s->peer, before ? &before->followers : &s->out, bytes);
+	flow = fair_queue_find(&s->large.records, hash);
+	if (flow || rp_bytebuf_used(&s->out) >= OUT_BYTES_MAX)
+		return large_follow(s, flow, hash, bytes);
+	at = peer_bytebuf_push(s->peer, &s->out, bytes);
 	if (!at)
 		stream_overflow(s);
-	else if (before)
-		s->large.bytes += bytes;
 	return at;
 }
 
@@ -714,13 +744,15 @@ static void block(struct stream *s, bool *blocked)
 static bool is_behind_large(const struct stream *s, uint32_t hash)
 {
 	const struct stream_peer *p = s->peer;
+	const struct fair_flow *flow;
 
 	if (s->large.bytes < BACKLOG_BYTES)
 		return false;
 	/* Each hash may add a large record unasked, so all hashes wait long before an overflow. */
 	if (p->memory_bytes > p->deliver->config.peer_bytes_max / 2)
 		return true;
-	return large_find(s, hash) != NULL;
+	flow = fair_queue_find(&s->large.records, hash);
+	return flow && flow->bytes >= BACKLOG_BYTES;
 }
 
 bool rp_deliver_congested(struct rp_deliver *deliver, uint64_t node, uint32_t hash)
@@ -744,6 +776,9 @@ bool rp_deliver_congested_large(struct rp_deliver *deliver, uint64_t node, uint3
 	struct stream *s = stream_lookup(deliver, node, hash);
 
 	if (!s || s->large.bytes < BACKLOG_BYTES)
+		return rp_deliver_congested(deliver, node, hash);
+	/* Many such senders stop at a quarter of the memory, so the others never meet the half. */
+	if (s->peer->memory_bytes <= deliver->config.peer_bytes_max / 4)
 		return rp_deliver_congested(deliver, node, hash);
 	block(s, &s->large.blocked);
 	return true;
@@ -1065,7 +1100,7 @@ static void large_finish(struct stream *s, struct large_record *r)
 		memcpy(at, r->followers.data + r->followers.consumed, bytes);
 	else if (bytes > 0)
 		stream_overflow(s);
-	large_free(s, r);
+	large_free_first(s);
 	s->large.ahead_bytes = rp_bytebuf_used(&s->out);
 	/* The record's hash may have been waiting only for this record. */
 	s->blocked |= s->large.blocked;
@@ -1074,7 +1109,7 @@ static void large_finish(struct stream *s, struct large_record *r)
 /* Sends the next frame of the first large record. Returns false if nothing was sent. */
 static bool send_large(struct stream *s)
 {
-	struct large_record *r = large_of(s->large.records.next);
+	struct large_record *r = large_of(fair_queue_first(&s->large.records));
 	bool is_head_alone = r->head_bytes > SIZE_BYTES + RP_DELIVER_HEAD_BYTES_MAX;
 	size_t wanted = r->head_bytes + (is_head_alone ? 0 : r->rest.length);
 	uint32_t bytes = payload_bytes(s, wanted);
@@ -1085,6 +1120,10 @@ static bool send_large(struct stream *s)
 		.buffer = is_head_alone ? NULL : r->buffer,
 	};
 
+	if (!r->buffer) {
+		large_finish(s, r);
+		return true;
+	}
 	/* The record waits for the credit for a full frame. */
 	if (bytes < RP_MIN(wanted, (size_t)RP_FRAME_CHUNK_BYTES))
 		return false;
@@ -1355,10 +1394,11 @@ static bool large_begin(struct stream *s, const struct rte_mbuf *frame, uint32_t
 			"a large record has no valid size; resetting the stream");
 		return false;
 	}
-	if (!large_charge(s->peer, bytes)) {
+	if (!peer_has_memory(s->peer, bytes)) {
 		stream_overflow(s);
 		return false;
 	}
+	s->peer->memory_bytes += bytes;
 	s->large.in = rp_buffer_new(deliver->config.buffers, bytes);
 	s->large.in_bytes = bytes;
 	return true;

@@ -14,7 +14,7 @@
  *
  * A large record travels in a second lane of its stream, from a buffer to a buffer. The lanes take
  * turns frame by frame, so the bytes of other hashes overtake the record. The bytes of one hash
- * always stay in order.
+ * always stay in order. The hashes get equal shares of that lane.
  *
  * The layer never retransmits. If a frame may have been lost, the stream is reset: both ends
  * discard their buffers, notify their users and open the stream again. An end receives no byte that
@@ -195,7 +195,10 @@ uint8_t *rp_deliver_send_shared(struct rp_deliver *deliver, uint64_t node, uint3
 /** Returns true if a record for `hash` would join a backlog. The unblock() callback follows. */
 bool rp_deliver_congested(struct rp_deliver *deliver, uint64_t node, uint32_t hash);
 
-/** Works as rp_deliver_congested() for a large record, which waits for all large records. */
+/**
+ * Works as rp_deliver_congested() for a sender that adds hundreds of KiB at once. Such senders wait
+ * earlier for the peer's memory, so that they leave space for the others.
+ */
 bool rp_deliver_congested_large(struct rp_deliver *deliver, uint64_t node, uint32_t hash);
 
 /**

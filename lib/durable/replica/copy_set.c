@@ -142,7 +142,9 @@ static uint64_t fails_at(const struct durable_queue *dq, const struct remote_cop
 		return 0;
 	if (remote_is_full(dq, remote) && remote_is_shunned(dq, remote))
 		return 0;
-	return remote_is_awaited(remote) ? remote->progress_ns + dead_after_of(dq) : RP_NEVER;
+	if (!remote_is_awaited(remote))
+		return RP_NEVER;
+	return RP_MAX(remote->progress_ns, remote->transit_ns) + dead_after_of(dq);
 }
 
 /* Closes the session with a follower, and gives its place in the array to the last follower. */

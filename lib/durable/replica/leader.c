@@ -188,13 +188,14 @@ static bool blocks_commits(const struct durable_queue *dq, const struct remote_c
 static void track_blockage(struct durable_queue *dq)
 {
 	struct leader *leader = dq->leader;
-	bool is_blocked = dq->record.count < dq->record.storage.min_copies;
+	uint64_t since_ns = RP_MIN(leader->blocked_ns, now_of(dq));
 
+	leader->blocked_ns = dq->record.count < dq->record.storage.min_copies ? since_ns : RP_NEVER;
 	foreach_remote (remote, leader) {
 		if (blocks_commits(dq, remote))
-			is_blocked = true;
+			leader->blocked_ns =
+				RP_MIN(leader->blocked_ns, RP_MAX(since_ns, remote->transit_ns));
 	}
-	leader->blocked_ns = is_blocked ? RP_MIN(leader->blocked_ns, now_of(dq)) : RP_NEVER;
 }
 
 /* Returns the time at which the present blockage stops the queue, or RP_NEVER. */
@@ -543,6 +544,7 @@ void leader_step(struct durable_queue *dq)
 	if (leader->is_marking)
 		return;
 
+	remotes_note_transit(dq);
 	copy_set_choose_followers(dq, target);
 	remotes_open(dq);
 	copy_set_propose(dq, target);

@@ -31,6 +31,7 @@ struct remote_copy {
 	uint64_t sent_bytes, stored_bytes; /**< The sizes of the changes in this session. */
 	uint64_t sequence;		   /**< The last batch that the follower has stored. */
 	uint64_t progress_ns;	/**< The time since which the dispatcher waits for the follower. */
+	uint64_t transit_ns;	/**< See remotes_note_transit(). */
 	uint64_t open_after_ns; /**< No session starts before this time; or the last start. */
 	uint64_t ask_after_ns;	/**< No DURABLE_TO_DISK is sent before this time. */
 	uint64_t safe_bytes;	/**< The follower's copy_safe_bytes(). */

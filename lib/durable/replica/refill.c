@@ -406,7 +406,7 @@ void refill_step(struct durable_queue *dq, struct remote_copy *remote)
 
 		wake_at(dq, until_ns);
 		/* The windows of many queues would together exceed the memory of the stream. */
-		if (!must_pause && queue_is_congested(dq->d->qs, dq->q, remote->node)) {
+		if (!must_pause && queue_is_congested_large(dq->d->qs, dq->q, remote->node)) {
 			queue_wait_for_space(dq->d->qs, dq->q);
 			must_pause = true;
 		}

@@ -97,6 +97,24 @@ void remotes_wake_when_slow(struct durable_queue *dq)
 	}
 }
 
+void remotes_note_transit(struct durable_queue *dq)
+{
+	const struct rp_queues *qs = dq->d->qs;
+
+	foreach_remote (remote, dq->leader) {
+		/* The end of a backlog is still on the link when the congestion is over. */
+		bool had_backlog = remote->transit_ns > remote->progress_ns;
+
+		if (!remote_is_slow(dq, remote) || !remote_is_awaited(remote))
+			continue;
+		if (!had_backlog && !queue_is_congested_large(qs, dq->q, remote->node))
+			continue;
+		remote->transit_ns =
+			queue_silent_since_ns(qs, dq->q, remote->node, remote->progress_ns);
+		wake_at(dq, now_of(dq) + SLOW_NS);
+	}
+}
+
 bool remote_is_sound(const struct durable_queue *dq, const struct remote_copy *remote)
 {
 	return record_has(&dq->record, remote->node, remote->incarnation) &&

@@ -90,6 +90,12 @@ const struct remote_copy *remotes_successor(const struct durable_queue *dq);
 /** Gives the queue a step when the next follower becomes slow, which no frame announces. */
 void remotes_wake_when_slow(struct durable_queue *dq);
 
+/**
+ * Notes when the stream to a slow follower has last moved, if the queue's changes had to wait there.
+ * Such a follower may be replaced by a faster one, but has not failed.
+ */
+void remotes_note_transit(struct durable_queue *dq);
+
 /** Starts the sessions that are due, and gives up those that have got no answer. */
 void remotes_open(struct durable_queue *dq);
 

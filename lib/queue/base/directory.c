@@ -13,6 +13,8 @@
 
 /* This many idle queues keep their roles, which hold the counters. */
 #define IDLE_MAX 4096
+/* The longest time for which a stream's backlog excuses the silence of the other side. */
+#define BACKLOG_WAIT_NS (60 * RP_NS_PER_S)
 /* A table shrinks when it has this many places for each queue. */
 #define SPARSE_PLACES 64
 /* A queue is stored under its unkeyed hash only in a chain that is shorter than this. */
@@ -655,6 +657,14 @@ bool queue_is_congested_large(const struct rp_queues *qs, const struct queue *q,
 	if (node == qs->config.node || !qs->ops->congested_large)
 		return queue_is_congested(qs, q, node);
 	return qs->ops->congested_large(qs->ctx, node, queue_hash(q));
+}
+
+uint64_t queue_silent_since_ns(
+	const struct rp_queues *qs, const struct queue *q, uint64_t node, uint64_t since_ns)
+{
+	uint64_t bulk_ns = qs->ops->bulk_ns ? qs->ops->bulk_ns(qs->ctx, node, queue_hash(q)) : 0;
+
+	return RP_MIN(RP_MAX(bulk_ns, since_ns), since_ns + BACKLOG_WAIT_NS);
 }
 
 void queue_wait_for_space(struct rp_queues *qs, struct queue *q)

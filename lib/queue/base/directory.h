@@ -700,8 +700,16 @@ bool queue_may_be_split(const struct rp_queues *qs, const struct queue *q);
  */
 bool queue_is_congested(const struct rp_queues *qs, const struct queue *q, uint64_t node);
 
-/** Works as queue_is_congested() before a frame with a large message. */
+/** Works as queue_is_congested() before the queue sends RP_QUEUE_BULK_BYTES or more at once. */
 bool queue_is_congested_large(const struct rp_queues *qs, const struct queue *q, uint64_t node);
+
+/**
+ * Returns the time from which the silence of `node` counts, for a queue that has been waiting since
+ * `since_ns`. On a slow path, the awaited frame may be a large message, or may wait behind the
+ * frames of other queues. A stream that moves is therefore no silence, for up to a minute.
+ */
+uint64_t queue_silent_since_ns(
+	const struct rp_queues *qs, const struct queue *q, uint64_t node, uint64_t since_ns);
 
 /**
  * Schedules a step of a queue for the next rp_queues_unblock(), which follows once a congested

@@ -5,7 +5,7 @@
 #include <queue/dispatch/session.h>
 #include <queue/state.h>
 
-/* A publisher gives a command up after twice dead_after_ns. A session lasts much longer. */
+/* A publisher resends a command for at most twice dead_after_ns. A session lasts much longer. */
 #define SESSION_DEAD_AFTERS 10
 /*
  * Smaller results are copied, because a frame that shares a buffer waits on its link behind the

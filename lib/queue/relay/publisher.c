@@ -456,6 +456,9 @@ void publisher_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
 		COUNT(qs, q, confirmations_missed, 1);
 	p->doubtful = outstanding_count(p);
 	rewind_unsent(qs, q);
+	/* The commands that only the stream's movement has kept alive fail before a resend. */
+	if (p->moved_ns != 0)
+		p->moved_ns = p->check_ns = 0;
 }
 
 /* ---- Results ---- */
@@ -858,7 +861,7 @@ static void send_commands(struct rp_queues *qs, struct queue *q)
 			queue_schedule(qs, q);
 			return;
 		}
-		if (c->is_large)
+		if (c->body_bytes >= RP_QUEUE_BULK_BYTES)
 			is_congested = queue_is_congested_large(qs, q, p->node);
 		else
 			is_congested = queue_is_congested(qs, q, p->node);
@@ -1003,11 +1006,40 @@ static void close_idle(struct rp_queues *qs, struct queue *q)
 	publisher_free(qs, q);
 }
 
+/* Returns the time from which the timeout of a publisher's oldest command counts. */
+static uint64_t first_waits_since_ns(const struct publisher *p)
+{
+	return RP_MAX(command_of(p->commands.next)->submitted_ns, p->moved_ns);
+}
+
 /* Returns true if a publisher's oldest command has been waiting for `wait_ns`. */
 static bool first_has_waited(
 	const struct rp_queues *qs, const struct publisher *p, uint64_t wait_ns)
 {
-	return p->count > 0 && qs->now_ns - command_of(p->commands.next)->submitted_ns >= wait_ns;
+	return p->count > 0 && qs->now_ns >= first_waits_since_ns(p) + wait_ns;
+}
+
+/* Postpones the timeout while large commands or results may be crossing a slow link. */
+static void note_movement(const struct rp_queues *qs, struct queue *q)
+{
+	struct publisher *p = q->roles->publisher;
+	const struct command *first;
+
+	/* A doubtful command must not outlast the session in which it may have been executed. */
+	if (p->count == 0 || p->node == 0 || p->doubtful > 0)
+		return;
+	first = command_of(p->commands.next);
+	if (p->bytes < RP_BUFFER_BYTES_MIN && !returns_messages(first))
+		return;
+	for (uint32_t i = 0; i < qs->peer_count; i++) {
+		uint64_t node = qs->peers[i].node;
+		/* A local dispatcher answers when the queue's other copies have the message. */
+		bool may_have_copy = q->durable && p->node == qs->config.node;
+
+		if (node == p->node || may_have_copy)
+			p->moved_ns = RP_MAX(p->moved_ns,
+				queue_silent_since_ns(qs, q, node, first->submitted_ns));
+	}
 }
 
 /*
@@ -1020,14 +1052,14 @@ static void run_deadlines(struct rp_queues *qs, struct queue *q)
 	uint64_t timeout_ns = 2 * qs->config.dead_after_ns;
 
 	work_allow(qs);
+	note_movement(qs, q);
 	while (first_has_waited(qs, p, timeout_ns) && work_is_left(qs))
 		fail_commands(qs, q, 1, RP_Q_NO_DISPATCHER);
 
 	/* This bound covers the commands that are submitted or answered before the next check. */
 	p->check_ns = qs->now_ns + RP_MIN(timeout_ns, IDLE_NS);
 	if (p->count > 0) {
-		p->check_ns = RP_MIN(
-			p->check_ns, command_of(p->commands.next)->submitted_ns + timeout_ns);
+		p->check_ns = RP_MIN(p->check_ns, first_waits_since_ns(p) + timeout_ns);
 	} else if (qs->now_ns - p->used_ns < IDLE_NS) {
 		p->check_ns = RP_MIN(p->check_ns, p->used_ns + IDLE_NS);
 	} else if (rp_list_empty(&p->throttled)) {

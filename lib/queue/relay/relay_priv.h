@@ -95,6 +95,7 @@ struct publisher {
 	uint32_t session_epoch;		    /**< See frame_command.session_epoch. */
 	uint64_t backoff_ns, send_after_ns; /**< These delay the resend after repeated redirects. */
 	uint64_t used_ns;		    /**< The time of the last result. */
+	uint64_t moved_ns; /**< No timeout counts from before this time; see note_movement(). */
 	uint64_t check_ns; /**< No timeout or idle close is due before this time. */
 	/** The probes that wait for the timers of their jobs. */
 	struct rp_list throttled;

@@ -309,6 +309,12 @@ static bool seek_list_head(struct state *s, struct ready_list *list, struct log_
 
 /* ---- Serving a list ---- */
 
+/* Returns true if the message `r` has to ask queue_is_congested_large(). */
+static bool is_bulk(const struct log_ref *r)
+{
+	return segment_is_large(r->segment) && r->segment->data_bytes >= RP_QUEUE_BULK_BYTES;
+}
+
 /* Returns true if the stream to a consumer has space for a message, which may be a large one. */
 static bool has_space(const struct consumer *c, bool is_large)
 {
@@ -328,7 +334,7 @@ static bool request_space(const struct consumer *c, const struct log_ref *r)
 	struct state *s = c->owner;
 
 	/* resume_congested() checks the stream for the kind of message that was tried last. */
-	s->consumers.waits_for_large = segment_is_large(r->segment);
+	s->consumers.waits_for_large = is_bulk(r);
 	if (has_space(c, s->consumers.waits_for_large))
 		return true;
 	queue_wait_for_space(s->qs, s->queue);
@@ -695,7 +701,7 @@ static bool take_shortcut(struct state *s, struct entry *job, bool needs_idle)
 		r = entry_ref(job);
 	else if (!seek_log_head(s, &r) || !desc_fits_plain_run(log_desc(&r)))
 		return false;
-	if (!has_space(c, segment_is_large(r.segment)))
+	if (!has_space(c, is_bulk(&r)))
 		return false;
 	limit = job ? reservation_admit_entry(job) : admit_run(c, &r);
 	if (limit == 0)

@@ -30,8 +30,6 @@
 #define MISFIT_RETRY_NS (250 * RP_NS_PER_MS)
 /* A peer that has refused every transfer for this long no longer delays a drain. */
 #define REFUSED_NS RP_NS_PER_S
-/* The longest time for which a stream's backlog excuses the silence of the other side. */
-#define BACKLOG_WAIT_NS (60 * RP_NS_PER_S)
 /* Only this many of a queue's oldest consumers can attract the queue to their node. */
 #define ATTRACTING_CONSUMERS_MAX 256
 
@@ -90,21 +88,15 @@ static void note_progress(struct rp_queues *qs, uint64_t at_ns)
 	qs->transfer_progress_ns = RP_MAX(qs->transfer_progress_ns, at_ns);
 }
 
-/*
- * Returns the time from which the silence of `node`, the other side of a transfer, counts. The
- * transfer itself has last advanced at `progress_ns`. On a slow path, its next frame may be a large
- * message, or may wait behind the frames of other queues, so a stream that moves is no silence.
- */
+/* Works as queue_silent_since_ns() for a transfer, and notes a stream that moves as progress. */
 static uint64_t silent_since_ns(
 	struct rp_queues *qs, const struct queue *q, uint64_t node, uint64_t progress_ns)
 {
-	uint64_t bulk_ns = qs->ops->bulk_ns ? qs->ops->bulk_ns(qs->ctx, node, queue_hash(q)) : 0;
+	uint64_t since_ns = queue_silent_since_ns(qs, q, node, progress_ns);
 
-	if (bulk_ns <= progress_ns)
-		return progress_ns;
-	bulk_ns = RP_MIN(bulk_ns, progress_ns + BACKLOG_WAIT_NS);
-	note_progress(qs, bulk_ns);
-	return bulk_ns;
+	if (since_ns > progress_ns)
+		note_progress(qs, since_ns);
+	return since_ns;
 }
 
 /* Creates a transfer of a state, without a target yet. The caller links the transfer. */
@@ -1117,7 +1109,7 @@ static void copy_step(struct rp_queues *qs, struct transfer *t)
 
 	/* The target does not answer during the copy, so a stream that flows counts as progress. */
 	if (t->stage == TRANSFER_COPYING) {
-		if (queue_is_congested(qs, q, t->to.node)) {
+		if (queue_is_congested_large(qs, q, t->to.node)) {
 			queue_wait_for_space(qs, q);
 		} else {
 			t->progress_ns = qs->now_ns;

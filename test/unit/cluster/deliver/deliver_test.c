@@ -390,7 +390,7 @@ static void small_records_overtake_only_the_large_records_of_other_hashes(void *
 	send_record(0, 1, 10);
 	run(2 * MS);
 	assert_true(rp_deliver_congested(a, 2, hash_of(1)));
-	assert_true(rp_deliver_congested_large(a, 2, hash_of(2)));
+	assert_false(rp_deliver_congested_large(a, 2, hash_of(2)));
 	assert_false(rp_deliver_congested(a, 2, hash_of(2)));
 	assert_false(rp_deliver_idle(a));
 	/* The small record finds credit although the peer returns none. */
@@ -417,6 +417,75 @@ static void a_flood_of_small_records_does_not_starve_a_large_record(void **state
 		run(MS);
 	}
 	assert_int_equal(nodes[1].flows[1].received, 1);
+}
+
+/* Runs until node 1 has the first record of a flow, and returns the bytes that arrived meanwhile. */
+static uint64_t bytes_until_first_record(unsigned flow)
+{
+	uint64_t before = counters(1)->link_received_bytes;
+
+	for (int i = 0; i < 1000 && nodes[1].flows[flow].received == 0; i++)
+		run(MS);
+	return counters(1)->link_received_bytes - before;
+}
+
+static void a_short_large_record_passes_the_backlogs_of_other_hashes(void **state)
+{
+	start(1, 1, 1, LINK);
+	for (unsigned i = 0; i < 6; i++)
+		send_record(0, i % 3, (1 << 20) + 1);
+	assert_false(rp_deliver_congested(nodes[0].shards[0].streams, 2, hash_of(5)));
+	send_record(0, 5, 20001);
+	assert_false(rp_deliver_congested(nodes[0].shards[0].streams, 2, hash_of(5)));
+	assert_in_range(bytes_until_first_record(5), 1 << 20, (1 << 20) + 2 * WINDOW_BYTES);
+	exchange(1);
+}
+
+static void short_large_records_do_not_starve_a_long_one(void **state)
+{
+	start(1, 1, 1, LINK);
+	send_record(0, 2, 20001);
+	send_record(0, 1, (1 << 20) + 1);
+	for (int i = 0; i < 60; i++) {
+		for (unsigned flow = 2; flow < 4; flow++) {
+			while (!rp_deliver_congested(nodes[0].shards[0].streams, 2, hash_of(flow)))
+				send_record(0, flow, 20001);
+		}
+		run(MS);
+	}
+	assert_int_equal(nodes[1].flows[1].received, 1);
+	assert_true(nodes[1].flows[2].received > 40 && nodes[1].flows[3].received > 40);
+}
+
+static void small_records_that_ignore_congestion_congest_only_their_hash(void **state)
+{
+	struct rp_deliver *a;
+
+	start(1, 1, 1, LINK);
+	a = nodes[0].shards[0].streams;
+	for (int i = 0; i < 1500; i++)
+		send_record(0, 1, 4000);
+	run(10 * MS);
+	assert_true(rp_deliver_congested(a, 2, hash_of(1)));
+	assert_false(rp_deliver_congested(a, 2, hash_of(2)));
+	send_record(0, 2, 100);
+	assert_true(bytes_until_first_record(2) <= 3 * WINDOW_BYTES);
+	exchange(1);
+	assert_int_equal(counters(0)->resets, 0);
+}
+
+static void bulk_senders_leave_memory_for_the_others(void **state)
+{
+	struct rp_deliver *a;
+	unsigned flow = 0;
+
+	start(1, 1, 1, LINK);
+	a = nodes[0].shards[0].streams;
+	for (; !rp_deliver_congested_large(a, 2, hash_of(flow)); flow++)
+		send_record(0, flow, (1 << 20) + 1);
+	assert_false(rp_deliver_congested(a, 2, hash_of(flow)));
+	exchange(1);
+	assert_true(nodes[0].unblocks > 0);
 }
 
 static void a_buffer_outside_the_region_is_copied(void **state)
@@ -770,6 +839,10 @@ int main(void)
 		TEST(large_records_cross_both_paths),
 		TEST(small_records_overtake_only_the_large_records_of_other_hashes),
 		TEST(a_flood_of_small_records_does_not_starve_a_large_record),
+		TEST(a_short_large_record_passes_the_backlogs_of_other_hashes),
+		TEST(short_large_records_do_not_starve_a_long_one),
+		TEST(small_records_that_ignore_congestion_congest_only_their_hash),
+		TEST(bulk_senders_leave_memory_for_the_others),
 		TEST(a_buffer_outside_the_region_is_copied),
 		TEST(a_frame_of_small_records_refers_to_one_buffer),
 		TEST(small_records_are_copied_while_the_region_is_full),
