@@ -22,6 +22,8 @@ TRAITS = {
                   "(_ice_recv_raw_pkts_vec_avx2, ixgbe's _recv_raw_pkts_vec, bnxt's recv_burst_vec_avx2).",
     "late_completions": "A sent buffer is freed when a ring of this size reuses its slot "
                         "(ixgbe_xmit_pkts, i40e_xmit_pkts).",
+    "damage_every": "A byte changes in every nth large frame, and all frames are marked as good even without the offload "
+                    "(i40e_rxd_error_to_pkt_flags, ixgbe's rx_desc_error_to_pkt_flags, ena_rx_mbuf_prepare).",
 }
 
 _INTEL = {"segment_buffers": 8, "burst_step": 8, "late_completions": 1024}

@@ -206,7 +206,8 @@ static int configure(struct rp_port *p, char *error, size_t error_size)
 		port_queue_set_offloads(q, n.flags);
 		q->gso_pool = p->gso_pool;
 		q->limits = n.limits;
-		q->distrust = false;
+		/* Some drivers mark frames as good even without the offload. */
+		q->distrust = !(n.flags & RP_PORT_RX_CKSUM);
 		q->to_check = n.flags & RP_PORT_RX_CKSUM ? PORT_CHECK_RX : 0;
 		q->frame_bytes_max = p->mtu + RTE_ETHER_HDR_LEN + RTE_VLAN_HLEN;
 		q->lacp = i == 0 && is_lacp_bond(p);

@@ -356,7 +356,7 @@ struct rp_port_queue {
 	uint32_t pending_head, pending_count;
 	uint16_t burst_max; /* the most frames of the next receive burst */
 	bool stalled;	    /* the device refused a frame since the last flush */
-	bool distrust;	    /* the device reported a bad checksum as good */
+	bool distrust;	    /* the device's verdicts on checksums are ignored */
 	uint32_t to_check;  /* further good frames to verify in software */
 	uint64_t lacp_sent_ns;
 	uint64_t link_ups_seen, failovers_seen;

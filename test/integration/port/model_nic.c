@@ -31,6 +31,7 @@ void *rte_eth_dev_allocate(const char *name);
 static struct {
 	unsigned stale_tso_payload, probe_ms, frame_buffers, segment_buffers, unreported_limits;
 	unsigned late_rss, no_ipv6_checksum, burst_step, late_completions;
+	unsigned damage_every;
 	const char *absent, *name_suffix;
 } traits;
 
@@ -70,6 +71,7 @@ __attribute__((constructor)) static void read_traits(void)
 	traits.no_ipv6_checksum = number("MODEL_NIC_NO_IPV6_CHECKSUM");
 	traits.burst_step = number("MODEL_NIC_BURST_STEP") ?: 1;
 	traits.late_completions = number("MODEL_NIC_LATE_COMPLETIONS");
+	traits.damage_every = number("MODEL_NIC_DAMAGE_EVERY");
 	traits.absent = getenv("MODEL_NIC_ABSENT");
 	traits.name_suffix = getenv("MODEL_NIC_NAME_SUFFIX") ?: "";
 }
@@ -202,7 +204,15 @@ static uint16_t prepare(void *queue, struct rte_mbuf **frames, uint16_t n)
 
 static uint16_t receive(void *queue, struct rte_mbuf **frames, uint16_t n)
 {
-	return real_receive(queue, frames, (uint16_t)(n - n % traits.burst_step));
+	static __thread unsigned large_frames;
+
+	n = real_receive(queue, frames, (uint16_t)(n - n % traits.burst_step));
+	for (uint16_t i = 0; i < n && traits.damage_every; i++) {
+		frames[i]->ol_flags |= RTE_MBUF_F_RX_L4_CKSUM_GOOD;
+		if (frames[i]->data_len > 1000 && ++large_frames % traits.damage_every == 0)
+			rte_pktmbuf_mtod(frames[i], uint8_t *)[900] ^= 1;
+	}
+	return n;
 }
 
 /* ---- probing, capabilities, start and stop ---- */

@@ -127,6 +127,10 @@ def test_software_completes_the_ipv6_frames_of_a_port_with_both_versions(serve):
     assert node.stat("port_tx_tso") == node.stat("port_tx_refused_drops") == 0
 
 
+def test_software_checksums_ignore_the_verdict_of_the_nic(serve):
+    echo(serve(model_nic.port(0, "net_i40e", checksum="sw"), {"damage_every": 200}))
+
+
 def test_ringperf_receives_single_frames_from_a_vector_driver():
     cable("nic", "other")
     with programs.Shell("--", "macswap", "--auto-start", "--device", "net_af_packet0,iface=other") as reflector:
