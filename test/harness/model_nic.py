@@ -24,6 +24,7 @@ TRAITS = {
                         "(ixgbe_xmit_pkts, i40e_xmit_pkts).",
     "damage_every": "A byte changes in every nth large frame, and all frames are marked as good even without the offload "
                     "(i40e_rxd_error_to_pkt_flags, ixgbe's rx_desc_error_to_pkt_flags, ena_rx_mbuf_prepare).",
+    "stays_on_bus": "The name of a removed device stays in use until rte_vdev_uninit() (rte_dev_remove of DPDK 26.07).",
 }
 
 _INTEL = {"segment_buffers": 8, "burst_step": 8, "late_completions": 1024}

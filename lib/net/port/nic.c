@@ -109,7 +109,11 @@ static void remove_device(struct rte_device *device)
 		RTE_ETH_FOREACH_DEV_OF (id, device)
 			rte_eth_dev_close(id);
 	}
-	rte_dev_remove(device);
+	/* Since DPDK 26.07, rte_dev_remove() leaves a virtual device on its bus. */
+	if (strcmp(rte_bus_name(rte_dev_bus(device)), "vdev") == 0)
+		rte_vdev_uninit(rte_dev_name(device));
+	else
+		rte_dev_remove(device);
 }
 
 static bool has_mac(uint16_t ethdev_id, const uint8_t *bytes)

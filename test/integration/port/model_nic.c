@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include <rte_bus_vdev.h>
+#include <rte_dev.h>
 #include <rte_ethdev.h>
 #include <rte_ip.h>
 #include <rte_tcp.h>
@@ -32,6 +33,7 @@ static struct {
 	unsigned stale_tso_payload, probe_ms, frame_buffers, segment_buffers, unreported_limits;
 	unsigned late_rss, no_ipv6_checksum, burst_step, late_completions;
 	unsigned damage_every;
+	unsigned stays_on_bus;
 	const char *absent, *name_suffix;
 } traits;
 
@@ -52,6 +54,7 @@ static struct nic {
 static eth_tx_burst_t real_transmit;
 static eth_rx_burst_t real_receive;
 static struct rte_mempool *wire_pool;
+static char name_on_bus[RTE_DEV_NAME_MAX_LEN];
 
 static unsigned number(const char *variable)
 {
@@ -72,6 +75,7 @@ __attribute__((constructor)) static void read_traits(void)
 	traits.burst_step = number("MODEL_NIC_BURST_STEP") ?: 1;
 	traits.late_completions = number("MODEL_NIC_LATE_COMPLETIONS");
 	traits.damage_every = number("MODEL_NIC_DAMAGE_EVERY");
+	traits.stays_on_bus = number("MODEL_NIC_STAYS_ON_BUS");
 	traits.absent = getenv("MODEL_NIC_ABSENT");
 	traits.name_suffix = getenv("MODEL_NIC_NAME_SUFFIX") ?: "";
 }
@@ -222,8 +226,17 @@ static bool is_absent(void)
 	return traits.absent && access(traits.absent, F_OK) == 0;
 }
 
+int rte_dev_remove(struct rte_device *device)
+{
+	if (traits.stays_on_bus)
+		snprintf(name_on_bus, sizeof(name_on_bus), "%s", rte_dev_name(device));
+	return NEXT(rte_dev_remove)(device);
+}
+
 int rte_vdev_init(const char *name, const char *args)
 {
+	if (strcmp(name, name_on_bus) == 0)
+		return -EEXIST;
 	if (is_absent())
 		fprintf(stderr, "model NIC: a probe waits for the device\n");
 	for (unsigned ms = 0; is_absent(); ms += 10) {

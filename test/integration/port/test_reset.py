@@ -57,8 +57,9 @@ def test_packet_rings_exceed_the_memlock_limit(netns, start):
     reset(node)
 
 
-def test_ethdev_has_a_name_of_its_own(netns, start):
-    cluster = start(model_nic.cluster([model_nic.port(0, "generic")], {"name_suffix": "_port1"}))
+@pytest.mark.parametrize("traits", [{"name_suffix": "_port1"}, {"stays_on_bus": 1}], ids=["own name", "stays on its bus"])
+def test_device_is_added_again(netns, start, traits):
+    cluster = start(model_nic.cluster([model_nic.port(0, "generic")], traits))
     node, = cluster.nodes
     node.wait_stat("port_link_ups", 1)
     reset(node)
