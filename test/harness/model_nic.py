@@ -25,6 +25,7 @@ TRAITS = {
     "damage_every": "A byte changes in every nth large frame, and all frames are marked as good even without the offload "
                     "(i40e_rxd_error_to_pkt_flags, ixgbe's rx_desc_error_to_pkt_flags, ena_rx_mbuf_prepare).",
     "stays_on_bus": "The name of a removed device stays in use until rte_vdev_uninit() (rte_dev_remove of DPDK 26.07).",
+    "full_ring_blocks": "Without rx_drop_en, one full receive ring stops all queues (ixgbe_dev_rx_init).",
 }
 
 _INTEL = {"segment_buffers": 8, "burst_step": 8, "late_completions": 1024}
@@ -36,7 +37,7 @@ DRIVERS = {
     "net_i40e": {**_INTEL, "frame_buffers": 255},
     "net_iavf": {**_INTEL, "probe_ms": 10_000},
     "net_ice": _INTEL,
-    "net_ixgbe": {"frame_buffers": 40, "burst_step": 4, "late_completions": 1024},
+    "net_ixgbe": {"frame_buffers": 40, "burst_step": 4, "late_completions": 1024, "full_ring_blocks": 1},
     "net_mlx5": {"frame_buffers": 40, "burst_step": 4, "name_suffix": "_mlx5_bond_0"},
 }
 

@@ -66,6 +66,8 @@ static int set_up_queues(
 
 	rx.offloads = n->conf.rxmode.offloads;
 	tx.offloads = n->conf.txmode.offloads;
+	/* Otherwise one full ring stops all queues of some NICs, such as ixgbe. */
+	rx.rx_drop_en |= p->queue_count > 1;
 	if (p->driver.rings_tx_free > 0)
 		tx.tx_free_thresh = (uint16_t)RP_MIN(p->driver.rings_tx_free,
 			p->tx_descriptors > 8 ? p->tx_descriptors - 8u : 1u);

@@ -34,6 +34,7 @@ static struct {
 	unsigned late_rss, no_ipv6_checksum, burst_step, late_completions;
 	unsigned damage_every;
 	unsigned stays_on_bus;
+	unsigned full_ring_blocks;
 	const char *absent, *name_suffix;
 } traits;
 
@@ -76,6 +77,7 @@ __attribute__((constructor)) static void read_traits(void)
 	traits.late_completions = number("MODEL_NIC_LATE_COMPLETIONS");
 	traits.damage_every = number("MODEL_NIC_DAMAGE_EVERY");
 	traits.stays_on_bus = number("MODEL_NIC_STAYS_ON_BUS");
+	traits.full_ring_blocks = number("MODEL_NIC_FULL_RING_BLOCKS");
 	traits.absent = getenv("MODEL_NIC_ABSENT");
 	traits.name_suffix = getenv("MODEL_NIC_NAME_SUFFIX") ?: "";
 }
@@ -291,6 +293,14 @@ int rte_eth_dev_info_get(uint16_t port, struct rte_eth_dev_info *info)
 		info->reta_size = has_rss_enabled(port) ? RTE_ETH_RETA_GROUP_SIZE : 0;
 	}
 	return 0;
+}
+
+int rte_eth_rx_queue_setup(uint16_t port, uint16_t queue, uint16_t size, unsigned socket,
+	const struct rte_eth_rxconf *conf, struct rte_mempool *pool)
+{
+	require(!traits.full_ring_blocks || queue == 0 || conf->rx_drop_en,
+		"a full receive ring would stop the other queues");
+	return NEXT(rte_eth_rx_queue_setup)(port, queue, size, socket, conf, pool);
 }
 
 int rte_eth_dev_start(uint16_t port)

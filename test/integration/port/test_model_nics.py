@@ -131,6 +131,11 @@ def test_software_checksums_ignore_the_verdict_of_the_nic(serve):
     echo(serve(model_nic.port(0, "net_i40e", checksum="sw"), {"damage_every": 200}))
 
 
+def test_each_receive_queue_drops_its_own_excess(serve):
+    node = serve(model_nic.port(0, "net_ixgbe", queues=2), DRIVERS["net_ixgbe"], links={"per_peer": 2})
+    assert node.stat("port_queues") == 2
+
+
 def test_ringperf_receives_single_frames_from_a_vector_driver():
     cable("nic", "other")
     with programs.Shell("--", "macswap", "--auto-start", "--device", "net_af_packet0,iface=other") as reflector:
