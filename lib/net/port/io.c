@@ -2,7 +2,8 @@
 /*
  * The data path of a port: receiving and transmitting bursts on a queue's lcore. Frames that the
  * device cannot take as they are get copied or segmented, and frames that find the ring full wait
- * in a pending array.
+ * in a pending array. A TSO frame may become many frames, so the port defers its segmentation until
+ * that array has space for them.
  */
 #include <rte_ethdev.h>
 #include <rte_mbuf.h>
@@ -239,17 +240,56 @@ static void enqueue_tso(struct rp_port_queue *q, struct rte_mbuf *frame)
 		enqueue_one(q, out[i]);
 }
 
+static void enqueue_now(struct rp_port_queue *q, struct rte_mbuf *frame)
+{
+	if (unlikely(is_tso(frame)))
+		enqueue_tso(q, frame);
+	else
+		enqueue_one(q, frame);
+}
+
+static bool has_space_for_segments(const struct rp_port_queue *q)
+{
+	return q->pending_count + PORT_GSO_SEGMENTS_MAX <= RP_PORT_TX_PENDING_MAX;
+}
+
+static void defer(struct rp_port_queue *q, struct rte_mbuf *frame)
+{
+	if (q->deferred_count == RP_PORT_TX_PENDING_MAX) {
+		PORT_COUNT(&q->counters, tx_full_drops, 1);
+		rte_pktmbuf_free(frame);
+		return;
+	}
+	q->deferred[(q->deferred_head + q->deferred_count) & PENDING_MASK] = frame;
+	q->deferred_count++;
+}
+
+static struct rte_mbuf *deferred_pop(struct rp_port_queue *q)
+{
+	struct rte_mbuf *frame = q->deferred[q->deferred_head];
+
+	q->deferred_head = (q->deferred_head + 1) & PENDING_MASK;
+	q->deferred_count--;
+	return frame;
+}
+
+/* Enqueues the deferred frames that fit. Frames thus stay deferred only behind pending ones. */
+static void enqueue_deferred(struct rp_port_queue *q)
+{
+	while (q->deferred_count > 0 && has_space_for_segments(q))
+		enqueue_now(q, deferred_pop(q));
+}
+
 static void enqueue(struct rp_port_queue *q, struct rte_mbuf *frame)
 {
 	if (!q->running) {
 		PORT_COUNT(&q->counters, tx_down_drops, 1);
 		rte_pktmbuf_free(frame);
-		return;
+	} else if (unlikely(q->deferred_count > 0 || (is_tso(frame) && !has_space_for_segments(q)))) {
+		defer(q, frame);
+	} else {
+		enqueue_now(q, frame);
 	}
-	if (unlikely(is_tso(frame)))
-		enqueue_tso(q, frame);
-	else
-		enqueue_one(q, frame);
 }
 
 void rp_port_tx(struct rp_port_queue *q, struct rte_mbuf *frame, uint64_t now_ns)
@@ -319,13 +359,25 @@ void rp_port_tx_burst(
 		tx_each(q, frames + ready, n - ready, now_ns);
 }
 
-void port_drop_pending(struct rp_port_queue *q)
+/* Frees the frames that wait for the device, and returns their number. */
+static uint32_t free_waiting(struct rp_port_queue *q)
 {
-	PORT_COUNT(&q->counters, tx_down_drops, q->pending_count);
+	uint32_t count = q->pending_count + q->deferred_count;
+
 	for (; q->pending_count > 0; q->pending_count--) {
 		rte_pktmbuf_free(q->pending[q->pending_head]);
 		q->pending_head = (q->pending_head + 1) & PENDING_MASK;
 	}
+	while (q->deferred_count > 0)
+		rte_pktmbuf_free(deferred_pop(q));
+	return count;
+}
+
+void port_drop_pending(struct rp_port_queue *q)
+{
+	uint32_t count = free_waiting(q);
+
+	PORT_COUNT(&q->counters, tx_down_drops, count);
 }
 
 static bool flush(struct rp_port_queue *q, uint64_t now_ns)
@@ -345,6 +397,8 @@ static bool flush(struct rp_port_queue *q, uint64_t now_ns)
 	}
 	if (q->pending_count > 0) {
 		worked = q->running && send_pending(q);
+		if (worked)
+			enqueue_deferred(q);
 		/*
 		 * Drop frames for a peer that is down, because they would be stale when it returns.
 		 */
@@ -368,7 +422,7 @@ bool rp_port_tx_flush(struct rp_port_queue *q, uint64_t now_ns)
 
 uint16_t rp_port_tx_space(const struct rp_port_queue *q)
 {
-	return (uint16_t)(RP_PORT_TX_PENDING_MAX - q->pending_count);
+	return q->deferred_count > 0 ? 0 : (uint16_t)(RP_PORT_TX_PENDING_MAX - q->pending_count);
 }
 
 uint64_t rp_port_next_ns(const struct rp_port_queue *q)

@@ -625,10 +625,7 @@ void rp_port_destroy(struct rp_port *p)
 	for (uint16_t i = 0; p->queues && i < p->queues_made; i++) {
 		struct rp_port_queue *q = &p->queues[i];
 
-		for (; q->pending_count > 0; q->pending_count--) {
-			rte_pktmbuf_free(q->pending[q->pending_head]);
-			q->pending_head = (q->pending_head + 1) % RP_PORT_TX_PENDING_MAX;
-		}
+		port_drop_pending(q);
 		port_impair_fini(&q->rx_impair);
 		port_impair_fini(&q->tx_impair);
 		if (q->epoll_fd >= 0)

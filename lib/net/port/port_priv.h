@@ -354,6 +354,7 @@ struct rp_port_queue {
 
 	/* Private to the polling lcore. */
 	uint32_t pending_head, pending_count;
+	uint32_t deferred_head, deferred_count;
 	uint16_t burst_max; /* the most frames of the next receive burst */
 	bool stalled;	    /* the device refused a frame since the last flush */
 	bool distrust;	    /* the device's verdicts on checksums are ignored */
@@ -363,6 +364,8 @@ struct rp_port_queue {
 	struct port_impairment rx_impair, tx_impair;
 	struct rte_mbuf *pending[RP_PORT_TX_PENDING_MAX];
 	uint32_t pending_bytes[RP_PORT_TX_PENDING_MAX];
+	/* A TSO frame whose segments might not fit `pending`, and the frames behind that frame. */
+	struct rte_mbuf *deferred[RP_PORT_TX_PENDING_MAX];
 
 	/* Written by the polling lcore, read by any thread. */
 	_Alignas(RP_CACHE_LINE) struct rp_port_queue_counters counters;

@@ -490,6 +490,26 @@ static void a_bifurcated_nic_keeps_the_larger_mtu_of_the_kernel(void **state)
 	rp_port_destroy(port);
 }
 
+static void software_segmentation_drops_nothing_at_a_full_ring(void **state)
+{
+	struct rp_port *port = create_with_driver("offloads: {checksum: hw, chains: true, tso: true}\n", 0);
+	struct rp_port_queue *q = rp_port_queue(port, 0);
+	struct rte_mbuf *burst[20];
+
+	q->tso = 0;
+	nic.stuck = true;
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(burst); i++)
+		burst[i] = make_frame(4, 1100, 100);
+	rp_port_tx_burst(q, burst, RP_ARRAY_SIZE(burst), 0);
+	assert_int_equal(rp_port_tx_space(q), 0);
+	nic.stuck = false;
+	while (rp_port_next_ns(q) == 0)
+		rp_port_tx_flush(q, 0);
+	assert_int_equal(nic.frames, RP_ARRAY_SIZE(burst) * 44);
+	assert_int_equal(rp_port_tx_space(q), RP_PORT_TX_PENDING_MAX);
+	rp_port_destroy(port);
+}
+
 static int tear_down(void **state)
 {
 	bool leaked = !rte_mempool_full(pool);
@@ -514,6 +534,7 @@ int main(void)
 		cmocka_unit_test(a_timer_of_the_driver_runs_after_a_reset),
 		cmocka_unit_test(the_queues_are_rounded_down_to_a_power_of_two),
 		cmocka_unit_test(a_bifurcated_nic_keeps_the_larger_mtu_of_the_kernel),
+		cmocka_unit_test(software_segmentation_drops_nothing_at_a_full_ring),
 		cmocka_unit_test(a_pci_address_is_normalized_and_checked),
 	};
 
