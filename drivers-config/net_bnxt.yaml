@@ -15,6 +15,7 @@ wire:
 offloads:
   checksum: hw
   chains: true
+  external_by_va: true
   scatter: false
   tso: true
 segments:
@@ -28,8 +29,9 @@ quirks:
   - A frame may use 32 descriptors, and checksum offload or TSO takes one of them. The driver neither reports this limit nor has tx_prepare, and a longer chain blocks the queue. This file stays one below the limit, because the descriptor count is a 5-bit field.
   - The driver pads a short frame by appending to its last buffer, which must have tailroom.
   - With scattered receive or LRO, the driver fills a second receive ring of four times the size, which would take most of a queue's mbufs. Both are therefore off.
+  - In DPDK 26.07 the driver gives the device the virtual address of an external buffer. With physical addresses, the node therefore copies large messages.
 sources:
   - "the second receive ring: DPDK drivers/net/bnxt/bnxt_rxr.c (bnxt_init_one_rx_ring), bnxt_ring.h (AGG_RING_SIZE_FACTOR)"
   - "rings (16 to 4096) and MTU: DPDK drivers/net/bnxt/bnxt.h"
-  - "segments and padding: DPDK drivers/net/bnxt/bnxt_txr.c (bnxt_start_xmit), bnxt_txr.h (BNXT_MAX_TSO_SEGS)"
+  - "segments, padding and external buffers: DPDK drivers/net/bnxt/bnxt_txr.c (bnxt_start_xmit), bnxt_txr.h (BNXT_MAX_TSO_SEGS)"
   - "binding and offloads: DPDK doc/guides/nics/bnxt.rst, features/bnxt.ini"

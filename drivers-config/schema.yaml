@@ -44,6 +44,7 @@ properties:
       checksum: {type: string, enum: [sw, hw], description: "the setting that checksum: auto selects"}
       checksum_trims: {type: boolean, description: "the checksum offload changes the transmitted mbuf, so frames are copied when it is on"}
       chains: {type: boolean, description: "false: frames are copied into one buffer"}
+      external_by_va: {type: boolean, description: "the driver passes the virtual address of an external buffer to the device, so the port gets no such buffers while DPDK uses physical addresses"}
       scatter: {type: boolean, description: "false: the port does not enable scattered receive, which LRO needs; the default is true"}
       tso: {type: boolean, description: "the port may use TSO on this device"}
       lro: {type: boolean, description: "the port may use LRO on this device; the driver must mark each merged frame with RTE_MBUF_F_RX_LRO"}

@@ -79,7 +79,7 @@ void shell_show_stats(const struct perf_host *host, unsigned port)
 	printf("  TX-packets: %-10" PRIu64 " TX-errors: %-10" PRIu64 " TX-bytes:  %" PRIu64 "\n",
 		c.tx_packets,
 		c.tx_full_drops + c.tx_down_drops + c.tx_nomem_drops + c.tx_size_drops +
-			c.tx_refused_drops,
+			c.tx_refused_drops + c.tx_stuck_drops,
 		c.tx_bytes);
 	printf("\n  Throughput (since last show)\n");
 	printf("  Rx-pps: %12.0f          Rx-bps: %12.0f\n",

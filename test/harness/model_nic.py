@@ -26,6 +26,9 @@ TRAITS = {
                     "(i40e_rxd_error_to_pkt_flags, ixgbe's rx_desc_error_to_pkt_flags, ena_rx_mbuf_prepare).",
     "stays_on_bus": "The name of a removed device stays in use until rte_vdev_uninit() (rte_dev_remove of DPDK 26.07).",
     "full_ring_blocks": "Without rx_drop_en, one full receive ring stops all queues (ixgbe_dev_rx_init).",
+    "pool_memory": "The device refuses a frame with a buffer outside its own mbuf (mana_tx_burst).",
+    "external_by_va": "The node sees physical addresses, but the device would get the virtual address of an external buffer "
+                      "(bnxt_start_xmit of DPDK 26.07).",
 }
 
 _INTEL = {"segment_buffers": 8, "burst_step": 8, "late_completions": 1024}
@@ -39,6 +42,7 @@ DRIVERS = {
     "net_ice": _INTEL,
     "net_ixgbe": {"frame_buffers": 40, "burst_step": 4, "late_completions": 1024, "full_ring_blocks": 1},
     "net_mlx5": {"frame_buffers": 40, "burst_step": 4, "name_suffix": "_mlx5_bond_0"},
+    "net_netvsc": {"pool_memory": 1},
 }
 
 

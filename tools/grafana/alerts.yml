@@ -135,7 +135,7 @@ groups:
         expr: ringpost_health_condition{condition="port_down"} > 0
         for: 30s
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} has {{ $value }} ports whose link is down; ringpostctl status names them"}
+        annotations: {summary: "{{ $labels.instance }} has {{ $value }} ports that are down or refuse frames; ringpostctl status names them"}
       - alert: RingpostDuplicateAddress
         expr: ringpost_health_condition{condition="duplicate_address"} > 0
         for: 30s

@@ -89,6 +89,7 @@ static const struct field fields[] = {
 	OTHER("wire", "promiscuous", KIND_BOOL, promiscuous),
 	OTHER("offloads", "checksum", KIND_CHECKSUM, checksum_hw),
 	OTHER("offloads", "chains", KIND_BOOL, chains),
+	OTHER("offloads", "external_by_va", KIND_BOOL, external_by_va),
 	OTHER("offloads", "scatter", KIND_BOOL, scatter),
 	OTHER("offloads", "checksum_trims", KIND_BOOL, checksum_trims),
 	OTHER("offloads", "tso", KIND_BOOL, tso),

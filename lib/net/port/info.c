@@ -5,6 +5,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include <rte_eal.h>
+
 #include "port_priv.h"
 
 static void describe(const struct rp_port *p, struct rp_port_info *info)
@@ -20,6 +22,8 @@ static void describe(const struct rp_port *p, struct rp_port_info *info)
 					  ? RP_MIN(p->rss_table_size, RP_PORT_RSS_TABLE_MAX)
 					  : 0,
 		.socket = p->socket_id,
+		.reads_external = !p->driver.external_by_va || rte_eal_iova_mode() == RTE_IOVA_VA,
+		.is_refusing = p->checked_ns < p->refusing_until_ns,
 		.speed_mbps = p->speed_mbps,
 		.members = (uint8_t)p->member_count,
 	};

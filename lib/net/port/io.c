@@ -25,6 +25,8 @@
 #define LRO_BURST 4
 /** The average size from which the frames of a burst count as large. No MTU reaches this size. */
 #define LRO_BYTES_LARGE 16384ull
+/** No full ring lasts this long, so the driver will never take the first pending frame. */
+#define STUCK_NS RP_NS_PER_S
 #define PENDING_MASK (RP_PORT_TX_PENDING_MAX - 1)
 
 _Static_assert((RP_PORT_TX_PENDING_MAX & PENDING_MASK) == 0, "a power of 2");
@@ -94,7 +96,8 @@ static bool send_pending(struct rp_port_queue *q)
 		uint64_t bytes = 0;
 		uint16_t sent;
 
-		n = RP_MIN(n, (uint32_t)RP_PORT_BURST_MAX);
+		/* A driver may skip a frame that it cannot send, and count the next one instead. */
+		n = RP_MIN(n, q->is_stuck ? 1u : RP_PORT_BURST_MAX);
 		sent = rte_eth_tx_burst(q->ethdev_id, q->index, burst, (uint16_t)n);
 		for (uint32_t i = 0; i < sent; i++) {
 			bytes += q->pending_bytes[q->pending_head + i];
@@ -106,6 +109,7 @@ static bool send_pending(struct rp_port_queue *q)
 		PORT_COUNT(&q->counters, tx_packets, sent);
 		PORT_COUNT(&q->counters, tx_bytes, bytes);
 		sent_some |= sent > 0;
+		q->is_stuck &= sent == 0;
 		if (sent < n) {
 			PORT_COUNT(&q->counters, tx_full, 1);
 			q->stalled = true;
@@ -370,6 +374,7 @@ static uint32_t free_waiting(struct rp_port_queue *q)
 	}
 	while (q->deferred_count > 0)
 		rte_pktmbuf_free(deferred_pop(q));
+	q->is_stuck = false;
 	return count;
 }
 
@@ -378,6 +383,23 @@ void port_drop_pending(struct rp_port_queue *q)
 	uint32_t count = free_waiting(q);
 
 	PORT_COUNT(&q->counters, tx_down_drops, count);
+}
+
+/* Handles a flush in which the device has taken none of the pending frames. */
+static void on_refusal(struct rp_port_queue *q, uint64_t now_ns)
+{
+	if (!q->running || !atomic_load_explicit(&q->port->link_up, memory_order_relaxed)) {
+		/* The frames for a peer that is down would be stale when it returns. */
+		port_drop_pending(q);
+	} else if (!q->is_stuck) {
+		/* The ring of a shared-memory device stays full while its peer process pauses. */
+		q->is_stuck = !q->port->driver.isolated;
+		q->stuck_ns = now_ns;
+	} else if (now_ns - q->stuck_ns >= STUCK_NS) {
+		uint32_t count = free_waiting(q);
+
+		PORT_COUNT(&q->counters, tx_stuck_drops, count);
+	}
 }
 
 static bool flush(struct rp_port_queue *q, uint64_t now_ns)
@@ -399,13 +421,8 @@ static bool flush(struct rp_port_queue *q, uint64_t now_ns)
 		worked = q->running && send_pending(q);
 		if (worked)
 			enqueue_deferred(q);
-		/*
-		 * Drop frames for a peer that is down, because they would be stale when it returns.
-		 */
-		if (q->pending_count > 0 && !worked &&
-			(!q->running ||
-				!atomic_load_explicit(&q->port->link_up, memory_order_relaxed)))
-			port_drop_pending(q);
+		else
+			on_refusal(q, now_ns);
 	} else if (q->lacp && q->running && now_ns - q->lacp_sent_ns >= LACP_INTERVAL_NS) {
 		q->lacp_sent_ns = now_ns;
 		rte_eth_tx_burst(q->ethdev_id, q->index, q->pending, 0);

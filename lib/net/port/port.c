@@ -258,8 +258,11 @@ uint64_t rp_port_memory_bytes(const struct rp_port_config *c)
 	if (read_config(c, &device, &driver, NULL, 0) < 0)
 		return 0;
 	/* The file of a NIC is unknown before the probe, and may allow TSO. */
-	if (device.bus != PORT_BUS_VDEV)
+	if (device.bus == PORT_BUS_PCI)
 		driver.tso = true;
+	/* Such a NIC may be Azure's, whose copies of chains take more memory than TSO would. */
+	if (device.bus == PORT_BUS_MAC)
+		driver.chains = false;
 	rx = c->rx_descriptors > 0 ? c->rx_descriptors : driver.rings_rx;
 	tx = c->tx_descriptors > 0 ? c->tx_descriptors : driver.rings_tx;
 	return c->queues * rp_pool_bytes(rx_mbufs_of(c, rx), data_room_of(c), c->mbuf_priv_size) +
@@ -380,6 +383,7 @@ static int identify_members(
 		restrict_to(&p->driver.queues_max, d.queues_max);
 		restrict_to(&p->driver.frame_segments_max, d.chains ? d.frame_segments_max : 1);
 		p->driver.checksum_hw &= d.checksum_hw;
+		p->driver.external_by_va |= d.external_by_va;
 		p->driver.scatter &= d.scatter;
 		p->driver.queues_power_of_two |= d.queues_power_of_two;
 	}

@@ -183,6 +183,8 @@ struct rp_port_info {
 	/** entries of the RSS table, a power of 2; 0 without RP_PORT_RSS */
 	uint16_t rss_table_size;
 	int socket; /**< NUMA node, or -1 for any */
+	bool reads_external; /**< the device can send from an mbuf's external buffer */
+	bool is_refusing;    /**< the driver has refused frames for good in the last minute */
 	bool link_up;
 	uint32_t speed_mbps;	     /**< 0 if the link is down or the device reports no speed */
 	uint8_t members, members_up; /**< the NICs of a bond, and those that can carry traffic */

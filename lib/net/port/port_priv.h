@@ -190,6 +190,7 @@ struct port_driver {
 	char queues_devarg[PORT_KEY_SIZE];
 	uint32_t mtu_max;
 	bool checksum_hw, chains, scatter, tso, lro;
+	bool external_by_va; /* the device gets the virtual address of an external buffer */
 	uint32_t lro_bytes_max; /* 0 means that the device's own limit applies */
 	bool vhost; /* a vhost back end, whose offloads depend on the peer; see vhost.c */
 	/** The driver's checksum offload cuts the headers off the mbuf that it is given. */
@@ -359,6 +360,8 @@ struct rp_port_queue {
 	bool stalled;	    /* the device refused a frame since the last flush */
 	bool distrust;	    /* the device's verdicts on checksums are ignored */
 	uint32_t to_check;  /* further good frames to verify in software */
+	bool is_stuck; /* the device has taken no frame since `stuck_ns` */
+	uint64_t stuck_ns;
 	uint64_t lacp_sent_ns;
 	uint64_t link_ups_seen, failovers_seen;
 	struct port_impairment rx_impair, tx_impair;
@@ -417,6 +420,7 @@ struct rp_port {
 	struct rte_ring *kernel_frames;
 	uint32_t speed_mbps;
 	uint64_t checked_ns;
+	uint64_t refused_frames, refusing_until_ns; /* see check_refusals() */
 	struct port_watchdog nic_watchdog, queue_watchdogs[RP_SHARDS_MAX];
 	uint16_t mtu, queue_count, queues_made;
 	uint16_t rx_descriptors, tx_descriptors;

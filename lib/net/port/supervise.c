@@ -21,6 +21,8 @@
  * device. Counting checks, not time, keeps a paused process from being taken for a stuck NIC.
  */
 #define WATCHDOG_STRIKES 5
+/** A port counts as refusing frames for this long after the last one. */
+#define REFUSING_NS (60 * RP_NS_PER_S)
 /** The pause before an attempt to add a NIC that is gone. The first failures double the pause. */
 #define REPLUG_PAUSE_NS (2 * RP_NS_PER_S)
 #define REPLUG_DOUBLINGS_MAX 2u
@@ -172,6 +174,20 @@ static bool transmit_has_stalled(struct rp_port *p)
 	return stalled && rp_port_link_up(p);
 }
 
+/* Notes frames that the driver has refused for good, which TCP's retransmissions cannot repair. */
+static void check_refusals(struct rp_port *p, uint64_t now_ns)
+{
+	uint64_t frames = 0;
+
+	for (uint16_t i = 0; i < p->queue_count; i++) {
+		frames += LOAD(p->queues[i].counters.tx_refused_drops);
+		frames += LOAD(p->queues[i].counters.tx_stuck_drops);
+	}
+	if (frames != p->refused_frames)
+		p->refusing_until_ns = now_ns + REFUSING_NS;
+	p->refused_frames = frames;
+}
+
 /* ---- recovery ---- */
 
 static void reset(struct rp_port *p, const char *cause)
@@ -182,6 +198,7 @@ static void reset(struct rp_port *p, const char *cause)
 		cause);
 	PORT_COUNT(&p->counters, resets, 1);
 	set_link(p, false);
+	p->refusing_until_ns = 0;
 	if (port_reset(p, error, sizeof(error)) < 0)
 		RP_LOG(RP_LOG_PORT, RP_LOG_ERROR,
 			"%s: the reset failed, and the port will keep trying to add the device: %s",
@@ -271,6 +288,7 @@ static void supervise_nics(struct rp_port *p, uint64_t now_ns)
 			read_counters(p, &p->nic);
 		for (unsigned i = 0; i < p->member_count; i++)
 			read_counters(p, &p->members[i]);
+		check_refusals(p, now_ns);
 		acted = transmit_has_stalled(p);
 		if (acted) {
 			PORT_COUNT(&p->counters, tx_timeouts, 1);

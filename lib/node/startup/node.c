@@ -362,7 +362,6 @@ static int create_pools(struct rp_node *n, const struct failure *f)
 		if (n->regions[i].start)
 			n->regions[i].reserved_bytes = s.reserved_bytes;
 		n->regions[i].is_checksummed = n->conf->links.checksum;
-		n->buffers[i] = rp_buffer_pool_create(&n->regions[i]);
 	}
 	n->queue_pool = rp_pool_create(
 		"queue", s.queue_mbufs, QUEUE_ROOM, 0, socket, f->error, f->error_size);
@@ -420,6 +419,21 @@ static int create_ports(struct rp_node *n, const struct failure *f)
 	}
 	rp_port_release_unused();
 	return 0;
+}
+
+/* Creates the shards' pools of large buffers. A buffer of a region may leave through any port. */
+static void create_buffer_pools(struct rp_node *n)
+{
+	bool may_lend = true;
+
+	for (unsigned i = 0; i < n->port_count; i++) {
+		struct rp_port_info info;
+
+		rp_port_info(n->ports[i], &info);
+		may_lend &= info.reads_external;
+	}
+	for (uint32_t i = 0; i < n->shards; i++)
+		n->buffers[i] = rp_buffer_pool_create(may_lend ? &n->regions[i] : NULL);
 }
 
 /* ---- links and shards ---- */
@@ -802,6 +816,7 @@ static int create_all(struct rp_node *n, const struct failure *f)
 	rp_clock_publish(&n->clock);
 	if (create_pools(n, f) != 0 || create_ports(n, f) != 0 || create_rings(n, f) != 0)
 		return -1;
+	create_buffer_pools(n);
 	if (settle_identity(n, f) != 0)
 		return -1;
 	node_advertise_choose(n->conf, &n->advertise);

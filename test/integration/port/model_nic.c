@@ -35,6 +35,8 @@ static struct {
 	unsigned damage_every;
 	unsigned stays_on_bus;
 	unsigned full_ring_blocks;
+	unsigned pool_memory;
+	unsigned external_by_va;
 	const char *absent, *name_suffix;
 } traits;
 
@@ -78,6 +80,8 @@ __attribute__((constructor)) static void read_traits(void)
 	traits.damage_every = number("MODEL_NIC_DAMAGE_EVERY");
 	traits.stays_on_bus = number("MODEL_NIC_STAYS_ON_BUS");
 	traits.full_ring_blocks = number("MODEL_NIC_FULL_RING_BLOCKS");
+	traits.pool_memory = number("MODEL_NIC_POOL_MEMORY");
+	traits.external_by_va = number("MODEL_NIC_EXTERNAL_BY_VA");
 	traits.absent = getenv("MODEL_NIC_ABSENT");
 	traits.name_suffix = getenv("MODEL_NIC_NAME_SUFFIX") ?: "";
 }
@@ -183,9 +187,21 @@ static void reuse_slot(struct tx_queue *q, struct rte_mbuf *buffer)
 	q->slot = (q->slot + 1) % traits.late_completions;
 }
 
+static bool has_buffer_with(const struct rte_mbuf *m, uint64_t flags)
+{
+	while (m && !(m->ol_flags & flags))
+		m = m->next;
+	return m != NULL;
+}
+
 static uint16_t transmit(void *queue, struct rte_mbuf **frames, uint16_t n)
 {
 	for (uint16_t i = 0; i < n; i++) {
+		if (traits.pool_memory &&
+			has_buffer_with(frames[i], RTE_MBUF_F_EXTERNAL | RTE_MBUF_F_INDIRECT))
+			return i;
+		require(!traits.external_by_va || !has_buffer_with(frames[i], RTE_MBUF_F_EXTERNAL),
+			"the device got a virtual address");
 		send_frame(queue, frames[i]);
 		for (struct rte_mbuf *m = frames[i], *next; m; m = next) {
 			next = m->next;
@@ -222,6 +238,17 @@ static uint16_t receive(void *queue, struct rte_mbuf **frames, uint16_t n)
 }
 
 /* ---- probing, capabilities, start and stop ---- */
+
+/* DPDK itself must keep the true mode, in which it has no physical addresses without hugepages. */
+enum rte_iova_mode rte_eal_iova_mode(void)
+{
+	Dl_info caller;
+
+	if (traits.external_by_va && wire_pool && dladdr(__builtin_return_address(0), &caller) &&
+		!strstr(caller.dli_fname, "librte_"))
+		return RTE_IOVA_PA;
+	return NEXT(rte_eal_iova_mode)();
+}
 
 static bool is_absent(void)
 {

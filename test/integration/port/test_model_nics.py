@@ -16,8 +16,8 @@ pytestmark = pytest.mark.usefixtures("netns")
 
 SIZES = [1, 1400, 3000, 100_000, 1_000_000, *[64] * 50, *[600] * 50]
 ADDRESSES = {"ipv4": "10.91.0.1{}/24", "ipv6": "fd91::1{}/64"}
-WITHOUT_TSO = {"net_ena", "net_gve"}
-# These cases include every trait. The long tier runs the other cases.
+WITHOUT_TSO = {"net_ena", "net_gve", "net_netvsc"}
+# These cases include most traits, and the other traits have tests of their own. The long tier runs the other cases.
 SHORT = {("net_bnxt", "ipv4"), ("net_ena", "ipv6"), ("net_gve", "ipv4"), ("net_iavf", "ipv6"), ("net_mlx5", "ipv4")}
 
 
@@ -88,7 +88,7 @@ def test_messages_survive_loss_and_a_reset(start, tmp_path, driver, family):
     assert offloads(node) == before
     assert total(cluster, "tcp_rtx_segments") > 0
     assert (total(cluster, "port_tx_tso") == 0) == (driver in WITHOUT_TSO)
-    for fault in ("port_tx_gso", "port_tx_refused_drops", "port_tx_nomem_drops"):
+    for fault in ("port_tx_gso", "port_tx_refused_drops", "port_tx_stuck_drops", "port_tx_nomem_drops"):
         assert total(cluster, fault) == 0, fault
 
 
@@ -134,6 +134,22 @@ def test_software_checksums_ignore_the_verdict_of_the_nic(serve):
 def test_each_receive_queue_drops_its_own_excess(serve):
     node = serve(model_nic.port(0, "net_ixgbe", queues=2), DRIVERS["net_ixgbe"], links={"per_peer": 2})
     assert node.stat("port_queues") == 2
+
+
+@pytest.mark.parametrize("driver, trait", [("net_netvsc", "pool_memory"), ("net_bnxt", "external_by_va")])
+def test_the_device_gets_no_buffer_that_it_cannot_read(serve, driver, trait):
+    node = serve(model_nic.port(0, driver), {trait: 1})
+    echo(node)
+    assert node.stat("port_tx_stuck_drops") == 0
+
+
+def test_a_frame_that_the_driver_keeps_refusing_is_dropped_and_reported(serve):
+    node = serve(model_nic.port(0, "net_ice"), {"pool_memory": 1})
+    client = nats_wire.connect(node.nats)
+    client.send(nats_wire.frame(f"_INBOX.{client.inbox()}", bytes(100_000)))
+    wait_until("doctor names the port", lambda: "refuses frames" in node.run_ctl("doctor", status=None).stdout)
+    client.close()
+    nats_wire.connect(node.nats).flush()
 
 
 def test_ringperf_receives_single_frames_from_a_vector_driver():

@@ -300,7 +300,7 @@ function nodeTable(cluster) {
 }
 
 const RX_DROPS = ["nic_rx_missed", "nic_rx_errors", "impair_rx_drops"];
-const TX_DROPS = ["tx_full_drops", "tx_down_drops", "tx_nomem_drops", "tx_size_drops", "tx_refused_drops", "nic_tx_errors", "impair_tx_drops"];
+const TX_DROPS = ["tx_full_drops", "tx_down_drops", "tx_nomem_drops", "tx_size_drops", "tx_refused_drops", "tx_stuck_drops", "nic_tx_errors", "impair_tx_drops"];
 
 // Shows the frames that a port has dropped since the start, and the rate while it drops frames.
 function drops(port, names) {

@@ -139,6 +139,12 @@ static void check_ports(struct control_health *h)
 				"only %u of the %u members of port %u (%.100s) are up; check their "
 				"cables and the switch",
 				info.members_up, info.members, i, h->env->conf->ports[i].device);
+		else if (info.is_refusing)
+			report(h, CONTROL_CONDITION_port_down, i,
+				"the driver of port %u (%.100s) refuses frames; check the switch for "
+				"pause frames, or set `chains: false` in a copy of the driver file and "
+				"name that copy in ports[].driver_config",
+				i, h->env->conf->ports[i].device);
 	}
 }
 

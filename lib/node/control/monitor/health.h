@@ -44,7 +44,7 @@ struct rp_metrics;
 	X(link_flapping,     false, "the link to a peer fails repeatedly") \
 	X(link_damage,       false, "damaged bytes have arrived from a peer") \
 	X(mtu_black_hole,    false, "the path to a peer drops full-sized packets") \
-	X(port_down,         false, "the link of a port is down") \
+	X(port_down,         false, "a port is down, or refuses frames") \
 	X(duplicate_address, false, "another host uses an IP address of a port") \
 	X(clock_skew,        false, "the clock of a peer differs by more than a minute") \
 	X(memory_low,        false, "the message memory is nearly full")

@@ -204,7 +204,7 @@ static void reader_and_schema_agree(void **state)
 		"wire: {mtu_max: 68, isolated: true, own_mac: false, mac_devarg: true, promiscuous: "
 		"true, set_mtu: true}\n"
 		"offloads: {checksum: hw, checksum_trims: true, chains: false, scatter: false, "
-		"tso: true, "
+		"tso: true, external_by_va: true, "
 		"lro: true, lro_bytes_max: 65535, vhost: true}\n"
 		"socket: {devarg: s, bound_when: a=b, abstract_when: c=d}\n"
 		"redial: {action: replug, when: e=f, after_ms: 100}\n"
