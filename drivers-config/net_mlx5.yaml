@@ -27,8 +27,8 @@ redial:
   action: none
 devargs: {}
 quirks:
-  - With LRO, every frame takes as many receive descriptors as the largest merged frame needs. The limit of 8 KiB keeps that number at four.
-  - LRO thus leaves a quarter of the receive ring, and also disables the vector receive path, so LRO is off by default. To use LRO, set ports[].lro to on and ports[].rings.rx to 4096.
+  - Every frame takes as many receive descriptors as the largest frame needs, so the port enlarges the ring and its pool. The factor is eight if only the kernel's interface has jumbo frames, and four with LRO.
+  - LRO also disables the vector receive path, so LRO is off unless ports[].lro is on.
   - The driver is bifurcated. The device stays bound to mlx5_core, and the kernel interface keeps working beside the port. Do not bind the device to vfio-pci.
   - The kernel interface and the port share the MTU and the link state. The port never lowers the interface's MTU, and raises that MTU only if the kernel does not use the NIC.
   - The number of buffers in a frame depends on the inline settings (the txq_inline device arguments), so the port uses the limit that the device reports.

@@ -29,6 +29,8 @@ TRAITS = {
     "pool_memory": "The device refuses a frame with a buffer outside its own mbuf (mana_tx_burst).",
     "external_by_va": "The node sees physical addresses, but the device would get the virtual address of an external buffer "
                       "(bnxt_start_xmit of DPDK 26.07).",
+    "ring_frames": "The receive ring must hold this many frames, although each takes the descriptors of the largest one "
+                   "(mlx5_rxq_new).",
 }
 
 _INTEL = {"segment_buffers": 8, "burst_step": 8, "late_completions": 1024}

@@ -7,7 +7,10 @@
  */
 #include <dirent.h>
 #include <errno.h>
+#include <glob.h>
+#include <ifaddrs.h>
 #include <net/if.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/ioctl.h>
@@ -161,6 +164,44 @@ uint64_t port_kernel_interface_take_drops(const struct port_nic *nic)
 		drops += stats.tp_drops;
 	}
 	return drops;
+}
+
+/* Finds the kernel's interface with a MAC address. Leaves `interface` unchanged without one. */
+static void find_by_mac(const uint8_t *mac, char interface[IF_NAMESIZE])
+{
+	struct ifaddrs *all;
+
+	if (getifaddrs(&all) != 0)
+		return;
+	for (const struct ifaddrs *i = all; i; i = i->ifa_next) {
+		const struct sockaddr_ll *link = (const void *)i->ifa_addr;
+
+		if (link && link->sll_family == AF_PACKET && memcmp(link->sll_addr, mac, 6) == 0)
+			snprintf(interface, IF_NAMESIZE, "%s", i->ifa_name);
+	}
+	freeifaddrs(all);
+}
+
+uint32_t port_kernel_interface_mtu(const struct port_device *device)
+{
+	char interface[IF_NAMESIZE] = "", pattern[128];
+	struct ifreq kernel = {0};
+	glob_t found;
+
+	if (device->bus == PORT_BUS_MAC) {
+		find_by_mac(device->mac, interface);
+	} else if (device->bus == PORT_BUS_PCI) {
+		snprintf(pattern, sizeof(pattern), "/sys/bus/pci/devices/%s/net/*", device->name);
+		if (glob(pattern, 0, NULL, &found) == 0)
+			snprintf(interface, sizeof(interface), "%s",
+				strrchr(found.gl_pathv[0], '/') + 1);
+		globfree(&found);
+	} else {
+		snprintf(interface, sizeof(interface), "%s", port_device_arg(device, "iface") ?: "");
+	}
+	if (interface[0] != '\0')
+		ask_kernel(interface, SIOCGIFMTU, &kernel);
+	return (uint32_t)kernel.ifr_mtu;
 }
 
 int port_device_mtu(const struct rp_port *p, const struct rte_eth_dev_info *info, char *error,

@@ -24,6 +24,7 @@
 #define DATA_ROOM_MIN 2048
 /** Extra mbufs to allow for the per-lcore mempool caches. */
 #define POOL_CACHES 2048
+#define RX_DESCRIPTORS_MAX 32768
 #define PAIR_RING_COUNT 1024
 /** Space for Ethernet with a VLAN tag, IPv6, and TCP with options. */
 #define GSO_HEADERS_MAX 128
@@ -43,6 +44,26 @@ static uint16_t mtu_of(const struct rp_port_config *c)
 static uint16_t data_room_of(const struct rp_port_config *c)
 {
 	return (uint16_t)RP_MAX(DATA_ROOM_MIN, (mtu_of(c) + PORT_FRAME_OVERHEAD + 63) & ~63);
+}
+
+/*
+ * Returns the size of a receive ring. A bifurcated NIC gives each frame the descriptors that the
+ * largest frame needs, rounded up to a power of two, so its ring grows to hold as many frames.
+ */
+static uint32_t rx_descriptors_of(
+	const struct rp_port_config *c, const struct port_device *device, const struct port_driver *d)
+{
+	uint32_t frame_bytes, per_frame;
+
+	if (c->rx_descriptors > 0)
+		return c->rx_descriptors;
+	if (!d->bifurcated)
+		return d->rings_rx;
+	frame_bytes = RP_MIN(port_kernel_interface_mtu(device), d->mtu_max) + PORT_FRAME_OVERHEAD;
+	if (c->lro == RP_PORT_CHOICE_ON)
+		frame_bytes = RP_MAX(frame_bytes, d->lro_bytes_max);
+	per_frame = rte_align32pow2((frame_bytes + data_room_of(c) - 1) / data_room_of(c));
+	return RP_MIN(d->rings_rx * per_frame, (uint32_t)RX_DESCRIPTORS_MAX);
 }
 
 static uint32_t rx_mbufs_of(const struct rp_port_config *c, uint32_t rx_descriptors)
@@ -257,13 +278,16 @@ uint64_t rp_port_memory_bytes(const struct rp_port_config *c)
 
 	if (read_config(c, &device, &driver, NULL, 0) < 0)
 		return 0;
-	/* The file of a NIC is unknown before the probe, and may allow TSO. */
+	/* Only a bifurcated NIC has an interface in the kernel. */
+	if (device.bus != PORT_BUS_VDEV && port_kernel_interface_mtu(&device) > 0)
+		port_driver_load(&driver, "net_mlx5", c->driver_config, NULL, 0);
+	/* The file of another NIC is unknown before the probe, and may allow TSO. */
 	if (device.bus == PORT_BUS_PCI)
 		driver.tso = true;
 	/* Such a NIC may be Azure's, whose copies of chains take more memory than TSO would. */
 	if (device.bus == PORT_BUS_MAC)
 		driver.chains = false;
-	rx = c->rx_descriptors > 0 ? c->rx_descriptors : driver.rings_rx;
+	rx = rx_descriptors_of(c, &device, &driver);
 	tx = c->tx_descriptors > 0 ? c->tx_descriptors : driver.rings_tx;
 	return c->queues * rp_pool_bytes(rx_mbufs_of(c, rx), data_room_of(c), c->mbuf_priv_size) +
 	       (driver.chains ? 0
@@ -518,8 +542,7 @@ static int set_up(struct rp_port *p, char *error, size_t error_size)
 			     port_device_is(&p->nic.device, p->driver.redial_when));
 	/* Until the device is attached, assume only the capabilities in the driver file. */
 	p->flags = port_flags_without_peer(p);
-	p->rx_descriptors =
-		(uint16_t)(c->rx_descriptors > 0 ? c->rx_descriptors : p->driver.rings_rx);
+	p->rx_descriptors = (uint16_t)rx_descriptors_of(c, &p->nic.device, &p->driver);
 	p->tx_descriptors =
 		(uint16_t)(c->tx_descriptors > 0 ? c->tx_descriptors : p->driver.rings_tx);
 	rc = create_queues(p, error, error_size);

@@ -555,6 +555,9 @@ void port_kernel_interface_find_sockets(struct port_nic *nic);
  */
 uint64_t port_kernel_interface_take_drops(const struct port_nic *nic);
 
+/** Returns the MTU of the kernel's interface on a device, or 0 without one. Needs no probe. */
+uint32_t port_kernel_interface_mtu(const struct port_device *device);
+
 /**
  * Chooses the MTU to configure on the port's device. A bifurcated driver applies that MTU to the
  * kernel's interface, so the device keeps a larger MTU that the interface already has.

@@ -37,6 +37,7 @@ static struct {
 	unsigned full_ring_blocks;
 	unsigned pool_memory;
 	unsigned external_by_va;
+	unsigned ring_frames;
 	const char *absent, *name_suffix;
 } traits;
 
@@ -57,6 +58,7 @@ static struct nic {
 static eth_tx_burst_t real_transmit;
 static eth_rx_burst_t real_receive;
 static struct rte_mempool *wire_pool;
+static unsigned configured_mtu;
 static char name_on_bus[RTE_DEV_NAME_MAX_LEN];
 
 static unsigned number(const char *variable)
@@ -82,6 +84,7 @@ __attribute__((constructor)) static void read_traits(void)
 	traits.full_ring_blocks = number("MODEL_NIC_FULL_RING_BLOCKS");
 	traits.pool_memory = number("MODEL_NIC_POOL_MEMORY");
 	traits.external_by_va = number("MODEL_NIC_EXTERNAL_BY_VA");
+	traits.ring_frames = number("MODEL_NIC_RING_FRAMES");
 	traits.absent = getenv("MODEL_NIC_ABSENT");
 	traits.name_suffix = getenv("MODEL_NIC_NAME_SUFFIX") ?: "";
 }
@@ -322,9 +325,23 @@ int rte_eth_dev_info_get(uint16_t port, struct rte_eth_dev_info *info)
 	return 0;
 }
 
+int rte_eth_dev_configure(uint16_t port, uint16_t rx, uint16_t tx, const struct rte_eth_conf *conf)
+{
+	struct rte_eth_conf wire = *conf;
+
+	configured_mtu = conf->rxmode.mtu;
+	if (traits.ring_frames)
+		wire.rxmode.mtu = RTE_ETHER_MTU;
+	return NEXT(rte_eth_dev_configure)(port, rx, tx, &wire);
+}
+
 int rte_eth_rx_queue_setup(uint16_t port, uint16_t queue, uint16_t size, unsigned socket,
 	const struct rte_eth_rxconf *conf, struct rte_mempool *pool)
 {
+	unsigned room = rte_pktmbuf_data_room_size(pool) - RTE_PKTMBUF_HEADROOM;
+	unsigned per_frame = rte_align32pow2((configured_mtu + RTE_ETHER_HDR_LEN) / room + 1);
+
+	require(size / per_frame >= traits.ring_frames, "the receive ring holds too few frames");
 	require(!traits.full_ring_blocks || queue == 0 || conf->rx_drop_en,
 		"a full receive ring would stop the other queues");
 	return NEXT(rte_eth_rx_queue_setup)(port, queue, size, socket, conf, pool);

@@ -9,6 +9,7 @@ import pytest
 from harness import build, model_nic, nats_wire
 from harness.common import run, wait_until
 from harness.model_nic import DRIVERS
+from harness.namespaces import sh
 from harness.wiring import cable, exchange_on_link, play_host, total
 from integration.ringperf import programs
 
@@ -150,6 +151,21 @@ def test_a_frame_that_the_driver_keeps_refusing_is_dropped_and_reported(serve):
     wait_until("doctor names the port", lambda: "refuses frames" in node.run_ctl("doctor", status=None).stdout)
     client.close()
     nats_wire.connect(node.nats).flush()
+
+
+def test_a_jumbo_interface_does_not_shrink_the_receive_ring(start):
+    cluster = model_nic.cluster([model_nic.port(0, "net_mlx5")], {"ring_frames": 1024})
+    sh("ip link set nic0 mtu 9000")
+    node, = start(cluster).nodes
+    node.wait_log("the NIC keeps the MTU 9000")
+    node.wait_stat("port_link_up", 1)
+
+
+def test_driver_files_advise_only_options_that_exist():
+    reference = (build.ROOT / "docs/reference/configuration.md").read_text()
+    for path in (build.ROOT / "drivers-config").iterdir():
+        for option in re.findall(r"ports\[\](?:\.\w+)+", path.read_text()):
+            assert f"`{option}`" in reference, path.name
 
 
 def test_ringperf_receives_single_frames_from_a_vector_driver():
