@@ -19,7 +19,8 @@ offloads:
 segments:
   frame_max: 8
   tso_max: 255
-  tso_segment_max: 8
+  tso_segment_max: 7
+  tso_buffer_bytes_max: 65535
 redial:
   action: none
 devargs: {}
@@ -28,8 +29,10 @@ quirks:
   - The NIC treats a TSO segment size below 256 bytes as malicious, and tx_prepare refuses such a frame.
   - The NIC's firmware should match the DPDK release; the DPDK guide lists the tested pairs.
   - The driver has no multicast address list in DPDK 22.11, so IPv6 neighbour discovery needs all-multicast mode.
+  - The driver splits a buffer of more than 16 KiB, which can add a descriptor to a segment. This file therefore stays one buffer below the limit of a segment.
 sources:
   - "rings (64 to 4096, in steps of 32), frame_max, tso_max and TSO segment size: DPDK drivers/net/i40e/i40e_rxtx.h"
   - "tso_segment_max: Linux drivers/net/ethernet/intel/i40e/i40e_txrx.c (__i40e_chk_linearize)"
   - "MTU: DPDK drivers/net/i40e/i40e_ethdev.h (I40E_FRAME_SIZE_MAX)"
   - "binding, firmware and offloads: DPDK doc/guides/nics/i40e.rst, features/i40e.ini"
+  - "tso_buffer_bytes_max: DPDK drivers/net/i40e/i40e_rxtx.c (i40e_xmit_pkts splits a larger buffer)"

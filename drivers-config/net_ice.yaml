@@ -20,7 +20,8 @@ offloads:
 segments:
   frame_max: 8
   tso_max: 0
-  tso_segment_max: 8
+  tso_segment_max: 7
+  tso_buffer_bytes_max: 65535
 redial:
   action: none
 devargs: {}
@@ -29,9 +30,11 @@ quirks:
   - The driver needs the DDP package /lib/firmware/intel/ice/ddp/ice.pkg. The device argument safe-mode-support=1 starts the NIC without the package, but also without RSS and checksum offload.
   - The NIC treats a TSO segment size below 64 bytes as malicious, and tx_prepare refuses such a frame.
   - The driver has no multicast address list in DPDK 22.11, so IPv6 neighbour discovery needs all-multicast mode.
+  - The driver splits a buffer of more than 16 KiB, which can add a descriptor to a segment. This file therefore stays one buffer below the limit of a segment.
 sources:
   - "rings (64 to 4096, in steps of 32): DPDK drivers/net/ice/ice_rxtx.h"
   - "frame_max and TSO segment size: DPDK drivers/net/ice/ice_rxtx.c (ice_prep_pkts)"
   - "tso_segment_max: Linux drivers/net/ethernet/intel/ice/ice_txrx.c (__ice_chk_linearize)"
   - "MTU: DPDK drivers/net/ice/ice_ethdev.h (ICE_FRAME_SIZE_MAX)"
   - "binding, DDP package and offloads: DPDK doc/guides/nics/ice.rst, features/ice.ini"
+  - "tso_buffer_bytes_max: DPDK drivers/net/ice/ice_rxtx.c (ice_xmit_pkts splits a larger buffer)"

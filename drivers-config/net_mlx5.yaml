@@ -23,6 +23,7 @@ segments:
   frame_max: 0
   tso_max: 0
   tso_segment_max: 0
+  tso_buffer_bytes_max: 65535
 redial:
   action: none
 devargs: {}
@@ -40,3 +41,4 @@ sources:
   - "segments: DPDK drivers/net/mlx5/mlx5_ethdev.c (mlx5_set_txlimit_params)"
   - "MTU and TSO header: DPDK drivers/net/mlx5/mlx5.h (MLX5_ETH_MAX_MTU), mlx5_defs.h (MLX5_MAX_TSO_HEADER)"
   - "offloads: DPDK doc/guides/nics/features/mlx5.ini"
+  - "tso_buffer_bytes_max: DPDK drivers/common/mlx5/mlx5_prm.h (mlx5_wqe_dseg has a length of 32 bits)"

@@ -21,6 +21,8 @@ offloads:
   tso: true
   lro: true
   vhost: true
+segments:
+  tso_buffer_bytes_max: 65535
 interrupts:
   rx: true
 socket:

@@ -21,6 +21,7 @@ segments:
   frame_max: 0
   tso_max: 0
   tso_segment_max: 0
+  tso_buffer_bytes_max: 65535
 redial:
   action: none
 devargs: {}
@@ -31,3 +32,4 @@ quirks:
 sources:
   - "binding, rings, RSS and offloads: DPDK doc/guides/nics/virtio.rst, features/virtio.ini"
   - "MTU: DPDK drivers/net/virtio/virtio_ethdev.h (VIRTIO_MAX_RX_PKTLEN)"
+  - "tso_buffer_bytes_max: DPDK drivers/net/virtio/virtio_ring.h (vring_desc has a length of 32 bits)"

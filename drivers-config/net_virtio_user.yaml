@@ -21,6 +21,8 @@ offloads:
   chains: true
   tso: true
   lro: true
+segments:
+  tso_buffer_bytes_max: 65535
 interrupts:
   rx: true
 socket:

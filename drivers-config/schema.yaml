@@ -56,6 +56,7 @@ properties:
       frame_max: {type: integer, minimum: 0, maximum: 65535, description: "buffers in one frame without TSO; 0 = the limit that the device reports"}
       tso_max: {type: integer, minimum: 0, maximum: 65535, description: "buffers in one TSO frame; 0 = the limit that the device reports"}
       tso_segment_max: {type: integer, minimum: 0, maximum: 65535, description: "buffers within any one MSS-sized segment of a TSO frame, including the header; 0 = the limit that the device reports"}
+      tso_buffer_bytes_max: {type: integer, minimum: 0, maximum: 65535, description: "bytes in one buffer of a TSO frame; 0 = 15360, which suits every NIC"}
   interrupts:
     type: object
     properties:

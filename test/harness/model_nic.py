@@ -20,7 +20,7 @@ TRAITS = {
     "no_ipv6_checksum": "The driver refuses checksum offload for IPv6 (eth_ena_prep_pkts).",
     "burst_step": "A receive burst is rounded down to a multiple of this number "
                   "(_ice_recv_raw_pkts_vec_avx2, ixgbe's _recv_raw_pkts_vec, bnxt's recv_burst_vec_avx2).",
-    "late_completions": "A sent buffer is freed when a ring of this size reuses its slot "
+    "late_completions": "A sent buffer is freed when a ring of this size reuses its slot, or on request "
                         "(ixgbe_xmit_pkts, i40e_xmit_pkts).",
     "damage_every": "A byte changes in every nth large frame, and all frames are marked as good even without the offload "
                     "(i40e_rxd_error_to_pkt_flags, ixgbe's rx_desc_error_to_pkt_flags, ena_rx_mbuf_prepare).",
@@ -31,6 +31,7 @@ TRAITS = {
                       "(bnxt_start_xmit of DPDK 26.07).",
     "ring_frames": "The receive ring must hold this many frames, although each takes the descriptors of the largest one "
                    "(mlx5_rxq_new).",
+    "buffer_bytes": "A buffer has at most this many bytes, because the driver does not split it (ixgbe_xmit_pkts).",
 }
 
 _INTEL = {"segment_buffers": 8, "burst_step": 8, "late_completions": 1024}
@@ -40,9 +41,9 @@ DRIVERS = {
     "net_ena": {"frame_buffers": 17, "no_ipv6_checksum": 1},
     "net_gve": {"stale_tso_payload": 1},
     "net_i40e": {**_INTEL, "frame_buffers": 255},
-    "net_iavf": {**_INTEL, "probe_ms": 10_000},
+    "net_iavf": {**_INTEL, "probe_ms": 10_000, "buffer_bytes": 16383},
     "net_ice": _INTEL,
-    "net_ixgbe": {"frame_buffers": 40, "burst_step": 4, "late_completions": 1024, "full_ring_blocks": 1},
+    "net_ixgbe": {"frame_buffers": 40, "burst_step": 4, "late_completions": 1024, "full_ring_blocks": 1, "buffer_bytes": 15872},
     "net_mlx5": {"frame_buffers": 40, "burst_step": 4, "name_suffix": "_mlx5_bond_0"},
     "net_netvsc": {"pool_memory": 1},
 }

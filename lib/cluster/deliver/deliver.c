@@ -61,7 +61,7 @@
 #define SIZE_BYTES 4
 /* Fewer bytes are cheaper to copy than to refer to. */
 #define SHARED_BYTES_MIN 1024
-/* A DATA frame of this size gets a buffer. A smaller frame would leave most of a buffer unused. */
+/* A copy of this size gets a buffer. A smaller copy would leave most of a buffer unused. */
 #define BUFFERED_BYTES_MIN 4096
 /* A frame that carries or confirms fewer bytes is no sign of a backlog that moves. */
 #define BULK_BYTES_MIN 1024
@@ -815,7 +815,7 @@ bool rp_deliver_admit_guest(struct rp_deliver *deliver, uint64_t node, uint32_t 
 
 /* ---- Frames ---- */
 
-/* A frame's payload: `copied`, and then `shared`, which lies in `buffer`. */
+/* A frame's payload: `copied`, and then `shared`, which lies in `buffer` unless that is NULL. */
 struct payload {
 	struct rp_span copied, shared;
 	struct rp_buffer *buffer;
@@ -853,34 +853,65 @@ static inline bool frame_copy(
 	return rest != NULL;
 }
 
-/* Appends `bytes` to a frame of one mbuf, by reference if possible. Returns false without mbufs. */
-static bool frame_share(
-	struct stream *s, struct rte_mbuf *frame, struct rp_buffer *buffer, struct rp_span bytes)
+/* Appends references to `bytes`, which a device can read in `buffer`. Fails without mbufs. */
+static bool frame_refer(const struct rp_deliver_config *config, struct rte_mbuf *frame,
+	struct rp_buffer *buffer, struct rp_span bytes)
 {
-	const struct rp_deliver_config *config = &s->peer->deliver->config;
-	uint64_t iova = RTE_BAD_IOVA;
-	struct rp_span part = bytes;
+	while (bytes.length > 0) {
+		uint64_t iova = RTE_BAD_IOVA;
+		struct rp_span part = bytes;
+		struct rte_mbuf *m;
 
-	if (s->peer->path != RP_DELIVER_PATH_LINK || bytes.length < SHARED_BYTES_MIN)
-		return frame_copy(config->pool, frame, bytes);
-	if (!config->without_devices) {
-		bool is_readable = rp_buffer_device_address(buffer, &part, &iova);
-
-		if (!is_readable)
-			return frame_copy(config->pool, frame, bytes);
-	}
-	for (;;) {
-		struct rte_mbuf *m = mbuf_sharing(config->pool, buffer, part, iova);
-
+		if (!config->without_devices)
+			rp_buffer_device_address(buffer, &part, &iova);
+		m = mbuf_sharing(config->pool, buffer, part, iova);
 		if (!m)
 			return false;
 		rp_mbuf_append(&frame, m);
-		part.data += part.length;
-		part.length = (size_t)(bytes.data + bytes.length - part.data);
-		if (part.length == 0)
-			return true;
-		rp_buffer_device_address(buffer, &part, &iova);
+		bytes = (struct rp_span){bytes.data + part.length, bytes.length - part.length};
 	}
+	return true;
+}
+
+/*
+ * Appends a copy of `bytes` in one buffer, which TCP can pass to the device whole. TCP would have to
+ * cut and clone each mbuf of a chain. The buffer has the size of the bytes, so the window bounds
+ * the memory. Returns false without mbufs.
+ */
+static bool frame_copy_whole(
+	const struct rp_deliver_config *config, struct rte_mbuf *frame, struct rp_span bytes)
+{
+	struct rp_buffer *copy = config->without_devices
+					 ? rp_buffer_new(config->buffers, bytes.length)
+					 : rp_buffer_new_in_region(config->buffers, bytes.length);
+	bool is_built;
+
+	if (!copy)
+		return frame_copy(config->pool, frame, bytes);
+	memcpy(copy->data, bytes.data, bytes.length);
+	is_built = frame_refer(config, frame, copy, (struct rp_span){copy->data, bytes.length});
+	rp_buffer_put(copy);
+	return is_built;
+}
+
+/* Returns true if a frame can refer to the shared part of a payload. */
+static bool can_share(const struct stream *s, struct payload p)
+{
+	if (!p.buffer || s->peer->path != RP_DELIVER_PATH_LINK || p.shared.length < SHARED_BYTES_MIN)
+		return false;
+	return p.buffer->in_region || s->peer->deliver->config.without_devices;
+}
+
+/* Appends the shared part of a payload to a frame of one mbuf. Returns false without mbufs. */
+static bool frame_share(struct stream *s, struct rte_mbuf *frame, struct payload p)
+{
+	const struct rp_deliver_config *config = &s->peer->deliver->config;
+
+	if (can_share(s, p))
+		return frame_refer(config, frame, p.buffer, p.shared);
+	if (s->peer->path == RP_DELIVER_PATH_LINK && p.shared.length >= BUFFERED_BYTES_MIN)
+		return frame_copy_whole(config, frame, p.shared);
+	return frame_copy(config->pool, frame, p.shared);
 }
 
 /* Builds a frame from a header, a struct and a payload. Returns NULL without mbufs. */
@@ -896,8 +927,8 @@ static inline struct rte_mbuf *frame_build(
 	rp_frame_write(rte_pktmbuf_mtod(frame, uint8_t *), h, fixed.data, fixed.length);
 	frame->data_len = (uint16_t)(RP_FRAME_HEADER_BYTES + fixed.length);
 	is_built = frame_copy(pool, frame, p.copied);
-	if (likely(is_built) && p.buffer)
-		is_built = frame_share(s, frame, p.buffer, p.shared);
+	if (likely(is_built) && p.shared.length > 0)
+		is_built = frame_share(s, frame, p);
 	if (likely(is_built))
 		return frame;
 	rte_pktmbuf_free(frame);
@@ -912,13 +943,11 @@ static inline bool frame_send(
 	const struct rp_frame_header h = {
 		(uint8_t)type, s->first_hash, (uint32_t)fixed.length + bytes};
 	struct rp_deliver *deliver = s->peer->deliver;
-	bool link = s->peer->path == RP_DELIVER_PATH_LINK, is_shared;
+	bool link = s->peer->path == RP_DELIVER_PATH_LINK;
 	struct rte_mbuf *frame;
 	int rc = -ENOBUFS;
 
 	frame = frame_build(s, &h, fixed, p);
-	is_shared =
-		type == RP_FRAME_LARGE && frame && frame->next && RTE_MBUF_HAS_EXTBUF(frame->next);
 	if (!frame)
 		deliver->counters.no_buffers++;
 	else if (link)
@@ -931,7 +960,7 @@ static inline bool frame_send(
 		return false;
 	}
 	deliver->counters.frames_sent++;
-	if (is_shared)
+	if (can_share(s, p))
 		deliver->counters.shared_bytes += p.shared.length;
 	if (link) {
 		deliver->counters.link_sent_bytes += bytes;
@@ -1046,45 +1075,19 @@ static inline bool send_payload(struct stream *s, enum rp_frame_type type, struc
 	return true;
 }
 
-/*
- * Copies a frame's bytes into one buffer, which TCP can pass to the device whole. TCP would have to
- * cut and clone each mbuf of a chain. The buffer has the size of the frame, so the window bounds
- * the memory. The caller drops the reference in the result, which has no buffer if the frame could
- * not refer to one.
- */
-static struct payload payload_in_buffer(const struct stream *s, struct rp_span bytes)
-{
-	const struct rp_deliver_config *config = &s->peer->deliver->config;
-	struct rp_buffer *b;
-
-	if (s->peer->path != RP_DELIVER_PATH_LINK)
-		return (struct payload){.copied = bytes};
-	b = rp_buffer_new(config->buffers, bytes.length);
-	if (!b->in_region && !config->without_devices) {
-		rp_buffer_put(b);
-		return (struct payload){.copied = bytes};
-	}
-	memcpy(b->data, bytes.data, bytes.length);
-	return (struct payload){.shared = {b->data, bytes.length}, .buffer = b};
-}
-
 /* Sends bytes of stream.out, credit or both. Returns the number of bytes that have left. */
 static uint32_t send_data(struct stream *s)
 {
 	uint32_t bytes = payload_bytes(s, rp_bytebuf_used(&s->out));
 	struct payload payload = {0};
-	bool is_sent;
 
 	if (bytes == 0 && !credit_is_due(s))
 		return 0;
-	if (bytes > 0)
-		payload.copied = (struct rp_span){s->out.data + s->out.consumed, bytes};
 	if (bytes >= BUFFERED_BYTES_MIN)
-		payload = payload_in_buffer(s, payload.copied);
-	is_sent = send_payload(s, RP_FRAME_DATA, payload);
-	if (payload.buffer)
-		rp_buffer_put(payload.buffer);
-	if (!is_sent)
+		payload.shared = (struct rp_span){s->out.data + s->out.consumed, bytes};
+	else if (bytes > 0)
+		payload.copied = (struct rp_span){s->out.data + s->out.consumed, bytes};
+	if (!send_payload(s, RP_FRAME_DATA, payload))
 		return 0;
 	rp_bytebuf_consume(&s->out, bytes);
 	return bytes;

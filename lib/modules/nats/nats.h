@@ -257,6 +257,8 @@ struct rp_nats_io {
 	 * this function is NULL, each part goes to write().
 	 */
 	ssize_t (*write_parts)(void *io, const struct rp_nats_part *parts, unsigned count);
+	/** Returns about how many bytes write() would take now. May be NULL. */
+	size_t (*write_space)(void *io);
 	/** Reports a login, so that shared send buffers can be divided by user. May be NULL. */
 	void (*set_user)(void *io, uint64_t user);
 	/** The socket is on a DPDK port, so even a peer with a loopback address is remote. */

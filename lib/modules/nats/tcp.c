@@ -271,6 +271,13 @@ static ssize_t client_write_parts(void *io, const struct rp_nats_part *parts, un
 	return n;
 }
 
+static size_t client_write_space(void *io)
+{
+	const struct tcp_client *client = io;
+
+	return client->socket ? rp_tcp_guest_space(client->socket, SIZE_MAX).bytes : 0;
+}
+
 static void client_shutdown(void *io)
 {
 	struct tcp_client *client = io;
@@ -326,6 +333,7 @@ static const struct rp_nats_io client_io = {
 	.is_drained = client_is_drained,
 	.has_ended = client_has_ended,
 	.write_parts = client_write_parts,
+	.write_space = client_write_space,
 	.set_user = client_set_user,
 	.is_on_port = true,
 };

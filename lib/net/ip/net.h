@@ -159,6 +159,7 @@ struct rp_net_interface {
 	 * packet. The header's mbuf counts in both. 0 = no limit.
 	 */
 	uint16_t tso_mbufs_max, tso_segment_mbufs_max;
+	uint16_t tso_buffer_bytes_max; /**< The most bytes in one such mbuf, or 0 if unknown. */
 };
 
 /** The properties of a neighbour update that one lcore reports to the others. */

@@ -72,6 +72,7 @@ static const struct field fields[] = {
 	UINT("segments", "frame_max", frame_segments_max, 0, 65535),
 	UINT("segments", "tso_max", tso_segments_max, 0, 65535),
 	UINT("segments", "tso_segment_max", tso_window_segments_max, 0, 65535),
+	UINT("segments", "tso_buffer_bytes_max", tso_buffer_bytes_max, 0, 65535),
 	OTHER("interrupts", "park", KIND_BOOL, quiesce_interrupts),
 	OTHER("interrupts", "rx", KIND_BOOL, rx_interrupts),
 	UINT("rings", "rx", rings_rx, 1, 32768),

@@ -21,6 +21,7 @@ static void describe(const struct rp_port *p, struct rp_port_info *info)
 		.rss_table_size = p->flags & RP_PORT_RSS
 					  ? RP_MIN(p->rss_table_size, RP_PORT_RSS_TABLE_MAX)
 					  : 0,
+		.tso_buffer_bytes_max = (uint16_t)p->driver.tso_buffer_bytes_max,
 		.socket = p->socket_id,
 		.reads_external = !p->driver.external_by_va || rte_eal_iova_mode() == RTE_IOVA_VA,
 		.is_refusing = p->checked_ns < p->refusing_until_ns,

@@ -27,6 +27,8 @@
 #define LRO_BYTES_LARGE 16384ull
 /** No full ring lasts this long, so the driver will never take the first pending frame. */
 #define STUCK_NS RP_NS_PER_S
+/** The port asks the driver for its sent buffers after this many TSO frames, or at most 1 MiB. */
+#define RECLAIM_FRAMES 16
 #define PENDING_MASK (RP_PORT_TX_PENDING_MAX - 1)
 
 _Static_assert((RP_PORT_TX_PENDING_MAX & PENDING_MASK) == 0, "a power of 2");
@@ -219,6 +221,20 @@ static void enqueue_one(struct rp_port_queue *q, struct rte_mbuf *frame)
 	push(q, frame);
 }
 
+/*
+ * Counts frames that the device segments. Intel's drivers free a sent buffer only when the ring
+ * reuses its slot, and a ring of such frames would pin more large messages than a shard can lend.
+ */
+static void count_tso(struct rp_port_queue *q, unsigned frames)
+{
+	PORT_COUNT(&q->counters, tx_tso, frames);
+	q->unreclaimed = (uint16_t)(q->unreclaimed + frames);
+	if (q->unreclaimed < RECLAIM_FRAMES)
+		return;
+	q->unreclaimed = 0;
+	rte_eth_tx_done_cleanup(q->ethdev_id, q->index, 0);
+}
+
 /* Enqueues a TSO frame. A frame that the device refuses is segmented in software. */
 static void enqueue_tso(struct rp_port_queue *q, struct rte_mbuf *frame)
 {
@@ -227,7 +243,7 @@ static void enqueue_tso(struct rp_port_queue *q, struct rte_mbuf *frame)
 	unsigned n;
 
 	if (fits(q, frame) && prepare(q, frame)) {
-		PORT_COUNT(&q->counters, tx_tso, 1);
+		count_tso(q, 1);
 		push(q, frame);
 		return;
 	}
@@ -334,7 +350,8 @@ static unsigned prepare_burst(
 		tso += is_tso(frames[i]);
 	for (unsigned i = ready; i < n; i++)
 		*bytes -= frames[i]->pkt_len;
-	PORT_COUNT(&q->counters, tx_tso, tso);
+	if (tso > 0)
+		count_tso(q, tso);
 	return ready;
 }
 

@@ -180,6 +180,7 @@ struct rp_port_info {
 	uint32_t flags; /**< enum rp_port_flag */
 	/** most mbufs of a TSO frame, and of one of its segments; 0 unless the device segments */
 	uint16_t tso_mbufs_max, tso_segment_mbufs_max;
+	uint16_t tso_buffer_bytes_max; /**< most bytes in one such mbuf; 0 if unknown */
 	/** entries of the RSS table, a power of 2; 0 without RP_PORT_RSS */
 	uint16_t rss_table_size;
 	int socket; /**< NUMA node, or -1 for any */

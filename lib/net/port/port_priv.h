@@ -180,6 +180,7 @@ struct port_driver {
 	uint32_t frame_segments_max;	  /* in a frame without TSO */
 	uint32_t tso_segments_max;	  /* in a TSO frame */
 	uint32_t tso_window_segments_max; /* in one segment of a TSO frame, including the header */
+	uint32_t tso_buffer_bytes_max; /* of one buffer in a TSO frame; 0 if unknown */
 	bool quiesce_interrupts;	  /* shards are quiesced while an interrupt callback runs */
 	bool rx_interrupts;		  /* an arriving frame can wake a sleeping shard */
 	char description[256];
@@ -356,6 +357,7 @@ struct rp_port_queue {
 	/* Private to the polling lcore. */
 	uint32_t pending_head, pending_count;
 	uint32_t deferred_head, deferred_count;
+	uint16_t unreclaimed; /* the TSO frames since the driver last freed its buffers */
 	uint16_t burst_max; /* the most frames of the next receive burst */
 	bool stalled;	    /* the device refused a frame since the last flush */
 	bool distrust;	    /* the device's verdicts on checksums are ignored */

@@ -66,7 +66,7 @@ static struct rp_tcp_guest_space guest_limited_space(const struct tcp_conn *c, s
 	if (space.mbufs == 0)
 		return space;
 	if (tcp_stack_of(c)->net_config.iface.tx_tso)
-		space.large_bytes = TCP_LARGE_BYTES_MAX;
+		space.large_bytes = tcp_large_bytes_max(tcp_stack_of(c));
 	/* Data that has to be split ends with a full segment, which avoids silly windows. */
 	if (wanted_bytes <= bytes)
 		space.bytes = (uint32_t)wanted_bytes;

@@ -8,6 +8,14 @@
 
 #include <net/tcp/tcp_priv.h>
 
+/** Returns the most bytes of a large segment, which the device reads from one buffer. */
+static inline uint32_t tcp_large_bytes_max(const struct rp_tcp_stack *s)
+{
+	uint32_t bytes = s->net_config.iface.tso_buffer_bytes_max;
+
+	return bytes > 0 ? bytes : TCP_LARGE_BYTES_DEFAULT;
+}
+
 /** Appends a single non-empty mbuf to a chain, and takes ownership. */
 static inline void tcp_chain_push(struct tcp_chain *chain, struct rte_mbuf *m)
 {

@@ -187,7 +187,7 @@ static inline void sendq_push_full(struct tcp_conn *c, struct rte_mbuf *m, bool 
 static uint32_t sendq_new_bytes(const struct tcp_conn *c, const struct rte_mbuf *m)
 {
 	const struct rp_tcp_stack *s = tcp_stack_of(c);
-	uint32_t bytes = RP_MIN((uint32_t)m->data_len, (uint32_t)TCP_LARGE_BYTES_MAX);
+	uint32_t bytes = RP_MIN((uint32_t)m->data_len, tcp_large_bytes_max(s));
 
 	if (!s->net_config.iface.tx_tso || bytes < 2u * c->mss)
 		return c->mss;

@@ -467,8 +467,8 @@ struct rp_tcp_stack {
 #define TCP_PAWS_IDLE_NS (24 * 86400 * RP_NS_PER_S) /* RFC 7323 section 5.5 */
 /* most bytes that a connection sends each time it is served */
 #define TCP_QUANTUM_BYTES 65536
-/* most bytes of a large segment; several NICs read less than 16 KiB from one buffer */
-#define TCP_LARGE_BYTES_MAX 15360
+/* see tcp_large_bytes_max(); several NICs read less than 16 KiB from one buffer */
+#define TCP_LARGE_BYTES_DEFAULT 15360
 #define TCP_RETRY_NS (100 * RP_NS_PER_US) /* retry delay after an mbuf allocation fails */
 /* payloads up to this size are copied instead of referenced */
 #define TCP_COPY_MAX 256

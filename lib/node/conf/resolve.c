@@ -308,7 +308,7 @@ static uint64_t auto_message_bytes(const struct resolver *r)
 }
 
 /*
- * Returns the home node's MiB for `memory_mib: auto`. A node with NATS clients on a port makes do
+ * Returns the home node's MiB for `memory_mib: auto`. A node that would send from regions makes do
  * with the free hugepages, if those hold the minimum.
  */
 static uint32_t auto_home_mib(
@@ -320,7 +320,7 @@ static uint32_t auto_home_mib(
 	uint64_t free_mib = rp_hugepages_free_bytes(&r->host->hugepages, r->plan->home_node) / MIB;
 	char shortage[320];
 
-	if (need->send_buffer_bytes == 0 || r->conf->dpdk.hugepages == RP_CONF_TRI_OFF)
+	if (need->optional_bytes == 0 || r->conf->dpdk.hugepages == RP_CONF_TRI_OFF)
 		return wanted_mib;
 	if (free_mib >= wanted_mib || free_mib < least_mib)
 		return wanted_mib;

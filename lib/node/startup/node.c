@@ -526,6 +526,7 @@ static void tcp_config(struct rp_node *n, uint32_t port, struct rp_tcp_config *t
 				.tx_csum_tcp = info.flags & RP_PORT_TX_TCP_CKSUM,
 				.tx_tso = info.flags & RP_PORT_TX_TSO,
 				.tso_mbufs_max = info.tso_mbufs_max,
+				.tso_buffer_bytes_max = info.tso_buffer_bytes_max,
 				.tso_segment_mbufs_max = info.tso_segment_mbufs_max},
 			.header_pool = n->frame_pool,
 			.control_pool = n->control_pool,

@@ -25,8 +25,9 @@
 #define QUEUE_TENTHS 9
 /** The regions for large messages take an eighth of the messages' share, up to this size each. */
 #define REGION_BYTES_MAX (64 * MIB)
-/** For NATS clients on a port, all regions together get this much more. */
-#define CLIENT_REGIONS_BYTES (64 * MIB)
+/** If a port sends from the regions, they get this much more: in all, and at least for each. */
+#define PORT_REGIONS_BYTES (64 * MIB)
+#define PORT_REGION_BYTES_MIN (8 * MIB)
 
 /*
  * Returns the size of a pool that the TCP stacks cannot empty with frames on their way out, even if
@@ -77,16 +78,18 @@ static uint64_t guest_pools_bytes(const struct rp_conf *conf, unsigned port, uns
 	return mbufs > 0 ? stacks * rp_pool_bytes(mbufs, RP_NATS_TCP_ROOM, 0) : 0;
 }
 
-/* Returns the memory from which a port should send large payloads or ciphertext to NATS clients. */
-static uint64_t client_regions_bytes(const struct rp_conf *conf)
+/* Returns the memory from which a port should send large messages, or ciphertext to NATS clients. */
+static uint64_t port_regions_bytes(const struct rp_conf *conf, unsigned shards)
 {
-	unsigned port_addresses = 0;
+	bool links_lend = conf->links.transport == RP_CONF_TRANSPORT_TCP && !conf->links.tls;
+	bool lends = false;
 
 	for (unsigned i = 0; i < conf->ports_count; i++)
-		port_addresses += rp_conf_nats_addresses_on(conf, (int)i);
-	if (port_addresses == 0)
+		lends |= links_lend || rp_conf_nats_addresses_on(conf, (int)i) > 0;
+	if (!lends)
 		return 0;
-	return RP_MIN(conf->nats.memory_bytes / 8, CLIENT_REGIONS_BYTES);
+	return RP_MAX(RP_MIN(conf->nats.memory_bytes / 8, PORT_REGIONS_BYTES),
+		shards * PORT_REGION_BYTES_MIN);
 }
 
 void node_need(const struct rp_conf *conf, unsigned shards, struct rp_conf_need *need)
@@ -101,7 +104,7 @@ void node_need(const struct rp_conf *conf, unsigned shards, struct rp_conf_need 
 	for (unsigned i = 0; i < conf->ports_count; i++)
 		need->send_buffer_bytes += guest_pools_bytes(conf, i, shards);
 	need->node_bytes += need->send_buffer_bytes;
-	need->optional_bytes = client_regions_bytes(conf);
+	need->optional_bytes = port_regions_bytes(conf, shards);
 	need->message_bytes_min = QUEUE_MBUFS_MIN * mbuf_bytes(QUEUE_ROOM);
 	for (unsigned i = 0; i < conf->ports_count; i++)
 		need->port_bytes[i] = node_port_bytes(conf, i, shards);
@@ -120,7 +123,7 @@ struct node_sizes node_sizes(const struct rp_conf *conf, const struct rp_conf_pl
 	uint64_t total = MIB * (plan->home_node == RP_NUMA_ANY ? plan->memory_mib
 							       : plan->numa_mib[plan->home_node]);
 	struct rp_conf_need need;
-	uint64_t used, share, client_bytes, region_bytes = 0, record_mbufs = 0;
+	uint64_t used, share, lent_bytes, region_bytes = 0, record_mbufs = 0;
 
 	node_need(conf, plan->shards_count, &need);
 	used = need.node_bytes;
@@ -128,10 +131,10 @@ struct node_sizes node_sizes(const struct rp_conf *conf, const struct rp_conf_pl
 		if (plan->port_node[i] == plan->home_node)
 			used += need.port_bytes[i];
 	share = total - RP_MIN(used, total);
-	client_bytes = RP_MIN(client_regions_bytes(conf), share / 2);
-	client_bytes = RP_MIN(client_bytes, share - RP_MIN(share, need.message_bytes_min));
-	client_bytes = client_bytes / plan->shards_count / MIB * MIB;
-	share -= client_bytes * plan->shards_count;
+	lent_bytes = RP_MIN(need.optional_bytes, share / 2);
+	lent_bytes = RP_MIN(lent_bytes, share - RP_MIN(share, need.message_bytes_min));
+	lent_bytes = lent_bytes / plan->shards_count / MIB * MIB;
+	share -= lent_bytes * plan->shards_count;
 	if (plan->over_tcp && share * 7 / 8 >= need.message_bytes_min)
 		region_bytes = RP_MIN(share / 8 / plan->shards_count, REGION_BYTES_MAX) / MIB * MIB;
 	share -= region_bytes * plan->shards_count;
@@ -142,8 +145,8 @@ struct node_sizes node_sizes(const struct rp_conf *conf, const struct rp_conf_pl
 	}
 	return (struct node_sizes){
 		.queue_mbufs = (uint32_t)(share / mbuf_bytes(QUEUE_ROOM)),
-		.region_bytes = (uint32_t)(region_bytes + client_bytes),
-		.reserved_bytes = (uint32_t)(client_bytes / 4),
+		.region_bytes = (uint32_t)(region_bytes + lent_bytes),
+		.reserved_bytes = (uint32_t)(lent_bytes / 4),
 		.record_mbufs = (uint32_t)record_mbufs,
 		.frame_mbufs = frame_mbufs(conf, plan->shards_count),
 		.control_mbufs = outgoing_mbufs(conf, plan->shards_count),

@@ -38,6 +38,7 @@ static struct {
 	unsigned pool_memory;
 	unsigned external_by_va;
 	unsigned ring_frames;
+	unsigned buffer_bytes;
 	const char *absent, *name_suffix;
 } traits;
 
@@ -85,6 +86,7 @@ __attribute__((constructor)) static void read_traits(void)
 	traits.pool_memory = number("MODEL_NIC_POOL_MEMORY");
 	traits.external_by_va = number("MODEL_NIC_EXTERNAL_BY_VA");
 	traits.ring_frames = number("MODEL_NIC_RING_FRAMES");
+	traits.buffer_bytes = number("MODEL_NIC_BUFFER_BYTES");
 	traits.absent = getenv("MODEL_NIC_ABSENT");
 	traits.name_suffix = getenv("MODEL_NIC_NAME_SUFFIX") ?: "";
 }
@@ -142,8 +144,11 @@ static const uint8_t *fetch(struct tx_queue *q, const struct rte_mbuf *m, unsign
 		     m->nb_segs > 1 && buffers_in(m, headers, bytes) == 1;
 	uint8_t *payload;
 
-	for (const struct rte_mbuf *part = m; part; at += part->data_len, part = part->next)
+	for (const struct rte_mbuf *part = m; part; at += part->data_len, part = part->next) {
+		require(!traits.buffer_bytes || part->data_len <= traits.buffer_bytes,
+			"a buffer is too large");
 		memcpy(q->frame + at, rte_pktmbuf_mtod(part, void *), part->data_len);
+	}
 	if (q->bounce_at + bytes > BOUNCE_BYTES)
 		q->bounce_at = 0;
 	payload = q->bounce + q->bounce_at;
@@ -377,11 +382,17 @@ int rte_eth_dev_start(uint16_t port)
 	return 0;
 }
 
+int rte_eth_tx_done_cleanup(uint16_t port, uint16_t queue, uint32_t count)
+{
+	for (unsigned i = 0; i < traits.late_completions; i++)
+		reuse_slot(&nic_of(port)->queues[queue], NULL);
+	return 0;
+}
+
 int rte_eth_dev_stop(uint16_t port)
 {
-	for (unsigned queue = 0; queue < QUEUES_MAX; queue++)
-		for (unsigned i = 0; i < traits.late_completions; i++)
-			reuse_slot(&nic_of(port)->queues[queue], NULL);
+	for (uint16_t queue = 0; queue < QUEUES_MAX; queue++)
+		rte_eth_tx_done_cleanup(port, queue, 0);
 	return NEXT(rte_eth_dev_stop)(port);
 }
 

@@ -95,6 +95,7 @@ def test_messages_survive_loss_and_a_reset(start, tmp_path, driver, family):
 
 @pytest.mark.parametrize("driver, traits", [
     pytest.param("net_bnxt", DRIVERS["net_bnxt"], id="limit-of-the-file"),
+    pytest.param("net_ixgbe", DRIVERS["net_ixgbe"], id="limit-of-a-buffer"),
     pytest.param("net_mlx5", {"frame_buffers": 12}, id="limit-of-the-device"),
     pytest.param("net_ice", {"segment_buffers": 2}, id="limit-of-a-segment")])
 def test_the_device_takes_every_tso_frame(serve, driver, traits):

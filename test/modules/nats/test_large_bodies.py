@@ -9,7 +9,7 @@ from harness.certificates import NODE_NAMES
 from harness.cluster import Cluster
 from harness.common import KIB, need, wait_until
 from harness.namespaces import sh
-from harness.nats_wire import Client, frame, make_cluster
+from harness.nats_wire import Client, frame, make_cluster, with_listeners
 from harness.wiring import cable, play_host, switch_drops, wired_cluster
 from integration.ringperf.programs import PATIENT, SHARED, result
 from modules.nats.job_clients import Worker, outcome, requester, worker
@@ -89,6 +89,31 @@ def test_nic_with_loss_in_both_directions(start_on_nic, has_tls, tso, client_mtu
     assert (node.stat("port_tx_tso") > 0) == (tso == "auto")
 
 
+def test_sent_bodies_do_not_stay_in_the_transmit_ring(start_on_nic):
+    """The ring has slots for all these messages, and the driver frees none unasked."""
+    node, _ = start_on_nic(has_tls=False)
+    client = Client(node.nats)
+    client.subscribe("news")
+    for _ in range(16):
+        client.send(frame("news", bytes(MB)))
+        client.take("sub")
+    wait_until("the buffers are free", lambda: node.stat("buffer_in_use") <= 3)
+
+
+def test_a_link_sends_a_burst_of_jobs_without_a_copy(start):
+    cluster = start(with_listeners(Cluster(nodes=2, port="vhost")))
+    near, far = cluster.nodes
+    near.wait_stat("link_bundles_up", 1)
+    client = Client(near.nats)
+    for _ in range(24):
+        client.start("$RP.JOB.q", bytes(MB))
+    near.wait_stat("queue_enqueued", 24)
+    echo = Worker(far.nats, "q")
+    for _ in range(24):
+        echo.reply(echo.job(), b"done")
+    assert near.stat("stream_shared_bytes") >= 0.95 * near.stat("stream_link_sent_bytes") > 20 * MB
+
+
 def test_a_large_handshake_lends_no_buffer(start_on_nic, ca):
     """The login changes the user who pays for a loan, and a hostile host can withhold its ACK until then."""
     ca.issue("node", names=NODE_NAMES + "".join(f",DNS:host-{i}.example.com" for i in range(500)))
@@ -107,7 +132,7 @@ def test_a_backlog_leaves_buffers_for_ciphertext(start_on_nic):
     before = node.stat("buffer_allocations")
     client.send(frame("news", bytes(MB)))
     client.take("sub")
-    assert node.stat("buffer_allocations") - before > MB // (128 * KIB)
+    assert node.stat("buffer_allocations") - before > MB // (256 * KIB)
 
 
 @pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])

@@ -39,8 +39,10 @@
 #define TLS_PENDING_BYTES_MAX (4 * WRITE_BYTES_MAX)
 /* The plaintext that is encrypted at once into a buffer for a port, and the space for the rest. */
 #define SEALED_BYTES_MIN (RP_TLS_RECORD_BYTES / 2)
-#define SEALED_BYTES_MAX (4 * RP_TLS_RECORD_BYTES)
+#define SEALED_BYTES_MAX (16 * RP_TLS_RECORD_BYTES)
 #define SEALED_OVERHEAD_BYTES 512
+/* So much is encrypted even if the socket takes less, and a frozen client then holds the rest. */
+#define SEALED_AHEAD_BYTES (4 * RP_TLS_RECORD_BYTES)
 /* The withdrawal of this many subscriptions adds little to a stream. */
 #define FEW_SUBSCRIPTIONS 1024
 #define IPV4_BYTES 4
@@ -712,6 +714,14 @@ static void release_sealed(struct nats_conn_protocol *protocol)
 	protocol->sealed.buffer = NULL;
 }
 
+/* Returns how much plaintext to encrypt at once, in whole records. */
+static size_t sealed_bytes_max(const struct nats_conn_protocol *protocol)
+{
+	size_t space = protocol->ops->write_space ? protocol->ops->write_space(protocol->io) : 0;
+
+	return RP_MIN(space - space % RP_TLS_RECORD_BYTES + SEALED_AHEAD_BYTES, SEALED_BYTES_MAX);
+}
+
 /*
  * Encrypts the start of `plain` into a buffer that a port can send by reference. Returns the number
  * of bytes, which is 0 if no such buffer is free.
@@ -720,7 +730,7 @@ static size_t encrypt_for_port(struct rp_nats_conn *conn, struct rp_span plain)
 {
 	static const struct rp_tls_io to_sealed = {.send = send_to_sealed};
 	struct nats_conn_protocol *protocol = &conn->protocol;
-	size_t bytes = RP_MIN(plain.length, SEALED_BYTES_MAX);
+	size_t bytes = RP_MIN(plain.length, sealed_bytes_max(protocol));
 	size_t capacity = bytes + SEALED_OVERHEAD_BYTES;
 	struct rp_buffer *buffer =
 		rp_buffer_new_in_region(rp_service_buffers(conn->nats->config.service), capacity);

@@ -492,6 +492,9 @@ static void a_buffer_outside_the_region_is_copied(void **state)
 {
 	start(1, 1, 1, LINK);
 	send_record(0, 1, REGION_BYTES + 1);
+	poll_node(0);
+	/* The copy is one buffer, which may straddle two pages of the device. */
+	assert_in_range(nodes[0].wires[LINK].frames[nodes[0].wires[LINK].head].frame->nb_segs, 2, 3);
 	run(500 * MS);
 	assert_int_equal(nodes[1].flows[1].received, 1);
 	assert_int_equal(counters(0)->shared_bytes, 0);

@@ -209,7 +209,7 @@ static void reader_and_schema_agree(void **state)
 		"socket: {devarg: s, bound_when: a=b, abstract_when: c=d}\n"
 		"redial: {action: replug, when: e=f, after_ms: 100}\n"
 		"match: [m, n]\nbinding: kernel\ntested: read\ntested_note: z\nsources: [s]\n"
-		"segments: {frame_max: 8, tso_max: 255, tso_segment_max: 7}\n"
+		"segments: {frame_max: 8, tso_max: 255, tso_segment_max: 7, tso_buffer_bytes_max: 9}\n"
 		"interrupts: {park: true, rx: true}\n"
 		"devargs: {k: v}\nquirks: [a, b]\n";
 	struct tree schema, file;
