@@ -65,6 +65,7 @@ PARTS = {
     'one-shard': Part(('port',), [Load('one-shard', SPREAD_SIZE)], shards=1),
     'four-shards': Part(('port',), [Load('four-shards', SPREAD_SIZE)], shards=4),
     'large': Part(('port', 'jumbo', 'kernel', 'nats'), large_loads()),
+    'tso': Part(('port', 'jumbo'), large_loads('tso-')),
     'single-frames': Part(('port', 'jumbo'), large_loads('single-frames-')),
     'far': Part(('port', 'jumbo', 'kernel'), [*large_loads('far-'), Load('far-upload', LARGE_CLIENTS, job_bytes=1_000_000)]),
 }
@@ -141,6 +142,7 @@ TABLES = [
            Row('512 clients, the queue on another node, CPU time of both nodes, µs', 'remote', 'cpu', LOWER)], CONTESTS),
     Table('Large jobs', LARGE, LARGE_COLUMNS,
           [*large_rows(bodies()),
+           *large_rows(bodies('tso-'), 'with TSO and without LRO, µs'),
            *large_rows(bodies('single-frames-'), 'without TSO and LRO, µs'),
            *large_rows(bodies('copying-'), 'if the server copies the frames, µs'),
            *large_rows(bodies('baseline-'), 'the build of `--baseline`, µs')],
@@ -242,6 +244,9 @@ def on_port(args, part, tls, mtu=1500):
     # The generator reads one ring.
     port = {'device': server_end, 'ipv4': f'{SERVER_ADDRESS}/24', 'rings': 1, 'mtu': mtu}
     generator = [args.ringperf, 'fleet', '--device', client_end, '--ipv4', CLIENT_ADDRESS, '--mtu', mtu]
+    if part == 'tso':
+        port.update(lro='off')
+        generator += ['--tso', 'off']
     if part == 'single-frames':
         port.update(tso='off', lro='off')
         generator += ['--tso', 'off', '--lro', 'off']
@@ -344,6 +349,7 @@ def measure(args, found):
         raise Failed('this benchmark needs two CPUs')
     args.server_cpu, args.client_cpu = cpus[:2]
     found.add_peer('nats-server', args.nats_server, '--version')
+    found.add_openssl()
     parts = {name: PARTS[name] for name in args.parts}
     if args.baseline:
         found.add_peer('the baseline', str(args.baseline / 'app/ringpostd/ringpostd'), '--version')

@@ -8,6 +8,7 @@ import contextlib
 import json
 import re
 import subprocess
+import sys
 from pathlib import Path
 
 from . import common, tables
@@ -35,6 +36,10 @@ class Results:
             raise common.Failed(f'cannot run {version_command[0]}; install {name} as docs/reference/performance.md describes')
         self.peers.append(f'{name} {match[0]}')
         return int(match[1]), int(match[2])
+
+    def add_openssl(self) -> None:
+        """Records the version of the library that encrypts, which LD_LIBRARY_PATH may have replaced."""
+        self.add_peer('OpenSSL', sys.executable, '-c', 'import ssl; print(ssl.OPENSSL_VERSION)')
 
     def wait_until_quiet(self):
         """Precedes each timed run."""

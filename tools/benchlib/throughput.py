@@ -133,5 +133,6 @@ PARTS = {'sizes': measure_sizes, 'cpu': measure_cpu}
 
 def measure(args, found):
     common.require_programs({'openssl': 'openssl'})
+    found.add_openssl()
     for name in args.parts:
         PARTS[name](args, found)
