@@ -16,9 +16,10 @@
  * were in stream.out at its turn have left. Bytes that are sent while their hash has a large record
  * wait with that record, and move to stream.out when the record has left.
  *
- * The hashes share the large lane fairly, and each is congested by its own bytes there. Some senders
- * cannot wait, such as the replication of a durable queue. Their small records must not keep
- * stream.out congested for everybody, so the excess waits in the lane too, behind *empty* records.
+ * The hashes share the large lane fairly, and each is congested by its own bytes there. Some
+ * senders cannot wait, such as the replication of a durable queue. Their small records must not
+ * keep stream.out congested for everybody, so the excess waits in the lane too, behind *empty*
+ * records.
  */
 
 #include <errno.h>
@@ -874,8 +875,8 @@ static bool frame_refer(const struct rp_deliver_config *config, struct rte_mbuf 
 }
 
 /*
- * Appends a copy of `bytes` in one buffer, which TCP can pass to the device whole. TCP would have to
- * cut and clone each mbuf of a chain. The buffer has the size of the bytes, so the window bounds
+ * Appends a copy of `bytes` in one buffer, which TCP can pass to the device whole. TCP would have
+ * to cut and clone each mbuf of a chain. The buffer has the size of the bytes, so the window bounds
  * the memory. Returns false without mbufs.
  */
 static bool frame_copy_whole(
@@ -897,7 +898,8 @@ static bool frame_copy_whole(
 /* Returns true if a frame can refer to the shared part of a payload. */
 static bool can_share(const struct stream *s, struct payload p)
 {
-	if (!p.buffer || s->peer->path != RP_DELIVER_PATH_LINK || p.shared.length < SHARED_BYTES_MIN)
+	if (!p.buffer || s->peer->path != RP_DELIVER_PATH_LINK ||
+		p.shared.length < SHARED_BYTES_MIN)
 		return false;
 	return p.buffer->in_region || s->peer->deliver->config.without_devices;
 }

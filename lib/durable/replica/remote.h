@@ -91,8 +91,8 @@ const struct remote_copy *remotes_successor(const struct durable_queue *dq);
 void remotes_wake_when_slow(struct durable_queue *dq);
 
 /**
- * Notes when the stream to a slow follower has last moved, if the queue's changes had to wait there.
- * Such a follower may be replaced by a faster one, but has not failed.
+ * Notes when the stream to a slow follower has last moved, if the queue's changes had to wait
+ * there. Such a follower may be replaced by a faster one, but has not failed.
  */
 void remotes_note_transit(struct durable_queue *dq);
 

@@ -305,7 +305,8 @@ static void enqueue(struct rp_port_queue *q, struct rte_mbuf *frame)
 	if (!q->running) {
 		PORT_COUNT(&q->counters, tx_down_drops, 1);
 		rte_pktmbuf_free(frame);
-	} else if (unlikely(q->deferred_count > 0 || (is_tso(frame) && !has_space_for_segments(q)))) {
+	} else if (unlikely(q->deferred_count > 0 ||
+			    (is_tso(frame) && !has_space_for_segments(q)))) {
 		defer(q, frame);
 	} else {
 		enqueue_now(q, frame);

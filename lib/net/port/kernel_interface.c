@@ -197,7 +197,8 @@ uint32_t port_kernel_interface_mtu(const struct port_device *device)
 				strrchr(found.gl_pathv[0], '/') + 1);
 		globfree(&found);
 	} else {
-		snprintf(interface, sizeof(interface), "%s", port_device_arg(device, "iface") ?: "");
+		snprintf(
+			interface, sizeof(interface), "%s", port_device_arg(device, "iface") ?: "");
 	}
 	if (interface[0] != '\0')
 		ask_kernel(interface, SIOCGIFMTU, &kernel);

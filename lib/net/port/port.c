@@ -50,8 +50,8 @@ static uint16_t data_room_of(const struct rp_port_config *c)
  * Returns the size of a receive ring. A bifurcated NIC gives each frame the descriptors that the
  * largest frame needs, rounded up to a power of two, so its ring grows to hold as many frames.
  */
-static uint32_t rx_descriptors_of(
-	const struct rp_port_config *c, const struct port_device *device, const struct port_driver *d)
+static uint32_t rx_descriptors_of(const struct rp_port_config *c, const struct port_device *device,
+	const struct port_driver *d)
 {
 	uint32_t frame_bytes, per_frame;
 

@@ -183,7 +183,7 @@ struct rp_port_info {
 	uint16_t tso_buffer_bytes_max; /**< most bytes in one such mbuf; 0 if unknown */
 	/** entries of the RSS table, a power of 2; 0 without RP_PORT_RSS */
 	uint16_t rss_table_size;
-	int socket; /**< NUMA node, or -1 for any */
+	int socket;	     /**< NUMA node, or -1 for any */
 	bool reads_external; /**< the device can send from an mbuf's external buffer */
 	bool is_refusing;    /**< the driver has refused frames for good in the last minute */
 	bool link_up;

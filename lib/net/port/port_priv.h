@@ -180,7 +180,7 @@ struct port_driver {
 	uint32_t frame_segments_max;	  /* in a frame without TSO */
 	uint32_t tso_segments_max;	  /* in a TSO frame */
 	uint32_t tso_window_segments_max; /* in one segment of a TSO frame, including the header */
-	uint32_t tso_buffer_bytes_max; /* of one buffer in a TSO frame; 0 if unknown */
+	uint32_t tso_buffer_bytes_max;	  /* of one buffer in a TSO frame; 0 if unknown */
 	bool quiesce_interrupts;	  /* shards are quiesced while an interrupt callback runs */
 	bool rx_interrupts;		  /* an arriving frame can wake a sleeping shard */
 	char description[256];
@@ -191,7 +191,7 @@ struct port_driver {
 	char queues_devarg[PORT_KEY_SIZE];
 	uint32_t mtu_max;
 	bool checksum_hw, chains, scatter, tso, lro;
-	bool external_by_va; /* the device gets the virtual address of an external buffer */
+	bool external_by_va;	/* the device gets the virtual address of an external buffer */
 	uint32_t lro_bytes_max; /* 0 means that the device's own limit applies */
 	bool vhost; /* a vhost back end, whose offloads depend on the peer; see vhost.c */
 	/** The driver's checksum offload cuts the headers off the mbuf that it is given. */
@@ -358,11 +358,11 @@ struct rp_port_queue {
 	uint32_t pending_head, pending_count;
 	uint32_t deferred_head, deferred_count;
 	uint16_t unreclaimed; /* the TSO frames since the driver last freed its buffers */
-	uint16_t burst_max; /* the most frames of the next receive burst */
-	bool stalled;	    /* the device refused a frame since the last flush */
-	bool distrust;	    /* the device's verdicts on checksums are ignored */
-	uint32_t to_check;  /* further good frames to verify in software */
-	bool is_stuck; /* the device has taken no frame since `stuck_ns` */
+	uint16_t burst_max;   /* the most frames of the next receive burst */
+	bool stalled;	      /* the device refused a frame since the last flush */
+	bool distrust;	      /* the device's verdicts on checksums are ignored */
+	uint32_t to_check;    /* further good frames to verify in software */
+	bool is_stuck;	      /* the device has taken no frame since `stuck_ns` */
 	uint64_t stuck_ns;
 	uint64_t lacp_sent_ns;
 	uint64_t link_ups_seen, failovers_seen;

@@ -78,7 +78,9 @@ static uint64_t guest_pools_bytes(const struct rp_conf *conf, unsigned port, uns
 	return mbufs > 0 ? stacks * rp_pool_bytes(mbufs, RP_NATS_TCP_ROOM, 0) : 0;
 }
 
-/* Returns the memory from which a port should send large messages, or ciphertext to NATS clients. */
+/*
+ * Returns the memory from which a port should send large messages, or ciphertext to NATS clients.
+ */
 static uint64_t port_regions_bytes(const struct rp_conf *conf, unsigned shards)
 {
 	bool links_lend = conf->links.transport == RP_CONF_TRANSPORT_TCP && !conf->links.tls;

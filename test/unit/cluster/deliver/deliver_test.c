@@ -419,7 +419,9 @@ static void a_flood_of_small_records_does_not_starve_a_large_record(void **state
 	assert_int_equal(nodes[1].flows[1].received, 1);
 }
 
-/* Runs until node 1 has the first record of a flow, and returns the bytes that arrived meanwhile. */
+/*
+ * Runs until node 1 has the first record of a flow, and returns the bytes that arrived meanwhile.
+ */
 static uint64_t bytes_until_first_record(unsigned flow)
 {
 	uint64_t before = counters(1)->link_received_bytes;
@@ -494,7 +496,8 @@ static void a_buffer_outside_the_region_is_copied(void **state)
 	send_record(0, 1, REGION_BYTES + 1);
 	poll_node(0);
 	/* The copy is one buffer, which may straddle two pages of the device. */
-	assert_in_range(nodes[0].wires[LINK].frames[nodes[0].wires[LINK].head].frame->nb_segs, 2, 3);
+	assert_in_range(
+		nodes[0].wires[LINK].frames[nodes[0].wires[LINK].head].frame->nb_segs, 2, 3);
 	run(500 * MS);
 	assert_int_equal(nodes[1].flows[1].received, 1);
 	assert_int_equal(counters(0)->shared_bytes, 0);

@@ -492,7 +492,8 @@ static void a_bifurcated_nic_keeps_the_larger_mtu_of_the_kernel(void **state)
 
 static void software_segmentation_drops_nothing_at_a_full_ring(void **state)
 {
-	struct rp_port *port = create_with_driver("offloads: {checksum: hw, chains: true, tso: true}\n", 0);
+	struct rp_port *port =
+		create_with_driver("offloads: {checksum: hw, chains: true, tso: true}\n", 0);
 	struct rp_port_queue *q = rp_port_queue(port, 0);
 	struct rte_mbuf *burst[20];
 
