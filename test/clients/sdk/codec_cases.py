@@ -2,9 +2,12 @@
 """Tests how the Python SDK converts typed values. test_functions.py runs this file."""
 import collections
 import dataclasses
+import enum
+import sys
+from datetime import date, datetime
 from decimal import Decimal
 from pathlib import Path
-from typing import Annotated, Any, Literal, NamedTuple
+from typing import Annotated, Any, Literal, NamedTuple, TypedDict
 
 import pydantic
 import pytest
@@ -63,6 +66,23 @@ class Pair(NamedTuple):
     entry: Charge | Refund
 
 
+class Won(NamedTuple):
+    order: int
+
+
+class Lost(NamedTuple):
+    order: int
+
+
+class Paid(enum.IntEnum):
+    OK = 1
+
+
+class Error(enum.IntEnum):
+    DECLINED = 1
+    EXPIRED = 2
+
+
 REFUND = Refund(cents=5)
 POSITIVE = Annotated[float, pydantic.Field(gt=0)]
 
@@ -91,7 +111,9 @@ def test_the_decorator_refuses_a_union_whose_hint_shows_a_clash(hint, names):
     (set[POSITIVE | Decimal], {0.5, Decimal("0.1")}), (collections.deque[Charge | Refund], [REFUND]),
     (Ledger, Ledger(type=[Ledger(default=REFUND)])), (Line, Line(REFUND)), (Pair, Pair(REFUND)),
     (pydantic.RootModel[Charge | Refund], pydantic.RootModel[Charge | Refund](REFUND)),
-    (POSITIVE | Decimal, Decimal("0.1")), (list[float] | list[Decimal], [Decimal("0.1")])], ids=str)
+    (POSITIVE | Decimal, Decimal("0.1")), (list[float] | list[Decimal], [Decimal("0.1")]),
+    (Won | Lost, Lost(51)), (Paid | Error, Error.DECLINED), (list[Paid | Error], [Error.DECLINED]),
+    (date | datetime, datetime(2020, 1, 1)), (Charge | dict, {"cents": 5, "note": "n"})], ids=str)
 def test_a_value_that_would_change_its_class_is_not_sent(hint, value):
     app, function = echo(hint)
     with ringpost.testing.in_process(app), pytest.raises(TypeError, match=r"value: a \w+ would arrive as a \w+,"):
@@ -114,8 +136,19 @@ def test_a_result_that_would_change_its_class_fails():
     (Charge | Refund, {"cents": 5}, Charge(cents=5)), (Charge | None, Tip(cents=5), Charge(cents=5)),
     (Charge | Cat, Tip(cents=5), Charge(cents=5)), (str | Path, Path("a"), "a"), (float | None, Decimal("0.5"), 0.5),
     (Decimal | float, Decimal("0.1"), Decimal("0.1")), (Decimal | float, 0.1, 0.1),
+    (Won | Lost, Won(51), Won(51)), (Paid | Error, Error.EXPIRED, Error.EXPIRED), (int | Paid, Paid.OK, 1),
+    (date | datetime, date(2020, 1, 1), date(2020, 1, 1)), (str | date, date(2020, 1, 1), "2020-01-01"),
+    (Charge | dict, {"note": "n"}, {"note": "n"}), (dict | Won, collections.OrderedDict(a=1), {"a": 1}),
     (Ledger, Ledger(metadata=REFUND, hidden=REFUND), Ledger(metadata={"cents": 5}))], ids=str)
 def test_the_documented_conversions_stay(hint, value, expected):
     app, function = echo(hint)
     with ringpost.testing.in_process(app):
         assert repr(function.call(value)) == repr(expected)
+
+
+def test_the_typed_dict_of_an_old_python_names_its_remedy():
+    if sys.version_info < (3, 12):
+        with pytest.raises(TypeError, match="import TypedDict from typing_extensions"):
+            echo(TypedDict("Order", {"id": int}))
+    else:
+        echo(TypedDict("Order", {"id": int}))

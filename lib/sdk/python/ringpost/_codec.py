@@ -62,6 +62,8 @@ class Codec:
             adapter: pydantic.TypeAdapter[Any] = pydantic.TypeAdapter(hint)
             adapter.rebuild()
         except pydantic.PydanticUserError as error:
+            if error.code == "typed-dict-version":
+                raise TypeError(f"{function}(): {field}: before Python 3.12, import TypedDict from typing_extensions") from error
             raise TypeError(f"{function}(): {field} has the type {hint!r}, which cannot be sent as JSON; use a model, a "
                             "dataclass or plain types, such as the id of a database row") from error
         self._unions = Unions(adapter.core_schema)
@@ -105,7 +107,8 @@ class Codec:
         # Pydantic trusts the fields of an instance, and cannot read everything that it writes.
         if type(valid) not in _SCALARS:
             received = self.from_plain(_parse(text, self._field))
-            if self._unions.can_clash and (clash := self._unions.clash(valid, received)):
+            unions = self._unions
+            if unions.can_clash and (clash := unions.clash(valid, received) or unions.captured_dict(value, valid)):
                 raise Mismatch(f"{self._function}(): {self._field}: {clash}")
         return text
 

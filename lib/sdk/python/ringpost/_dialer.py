@@ -123,7 +123,7 @@ class Dialer:
         if self._user is not None:
             return f"the password of the user {self._user!r} is wrong, or that user does not exist"
         if self._token is not None:
-            return "the token is wrong or has expired"
+            return "the token is wrong or has expired, or a URL has a user without a password"
         return "the nodes require a user and a password, a token, or the client certificate of a user"
 
     def learn(self, socket: Socket) -> None:

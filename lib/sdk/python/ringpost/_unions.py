@@ -6,13 +6,19 @@ that is always the first. The clashes that a hint shows are found in its core sc
 are found by comparing the value with what a receiver would rebuild.
 """
 import collections
+import datetime
 import decimal
-from collections.abc import Iterable, Iterator, Mapping, Set
+import enum
+from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from typing import Any, NamedTuple
 
 Schema = Mapping[str, Any]
 
 _CLASSES = ("model", "dataclass")
+# The members of a union that have no class in their schemas, and that a value can lose or gain.
+_BUILT_IN = {"decimal": decimal.Decimal, "date": datetime.date, "datetime": datetime.datetime, "dict": dict}
+# Such a value may arrive as the number or the string that JSON has for it, but not as another class of its family.
+_FAMILIES = (enum.Enum, datetime.date)
 _SEQUENCES = (list, tuple, collections.deque)
 # These entries of a core schema do not describe the validation, and may have values of the application.
 _OPAQUE = ("default", "metadata", "serialization", "config", "expected", "members", "computed_fields")
@@ -27,6 +33,12 @@ class Clash(NamedTuple):
     def __str__(self) -> str:
         if self.sent is decimal.Decimal:
             remedy = "put Decimal before float in the union, or use Decimal alone"
+        elif issubclass(self.sent, enum.Enum):
+            remedy = "give the enums different values"
+        elif issubclass(self.sent, datetime.date):
+            remedy = "use only one of date and datetime"
+        elif issubclass(self.sent, tuple):
+            remedy = "replace the tuples with models, and give each model a field with its own Literal"
         elif dict in (self.sent, self.received):
             remedy = "replace the dict with a model, and give each model a field with its own Literal"
         else:
@@ -40,7 +52,7 @@ class Unions:
 
     Attributes:
         certain_clash: A clash that the hint alone shows, or None.
-        can_clash: Some union has a model, a dataclass or a Decimal. Otherwise no value needs a check.
+        can_clash: Some union has a class that JSON does not name. Otherwise no value needs a check.
     """
 
     def __init__(self, schema: Schema) -> None:
@@ -54,11 +66,16 @@ class Unions:
 
     def clash(self, sent: object, received: object) -> Clash | None:
         """Returns the first part of a value that has become another member of its union."""
-        return self._compare(sent, received, self._members)
+        return self._compare(sent, received, self._members, _is_another_member)
 
-    def _compare(self, sent: Any, received: Any, members: set[type]) -> Clash | None:
+    def captured_dict(self, given: object, converted: object) -> Clash | None:
+        """Returns the first dict that the sender's own check has turned into a model, although its union allows a dict."""
+        return self._compare(given, converted, self._members, _is_captured_dict)
+
+    def _compare(self, sent: Any, received: Any, members: set[type],
+                 is_clash: Callable[[object, type, set[type]], bool]) -> Clash | None:
         kind = type(received)
-        if type(sent) is not kind and _is_another_member(sent, kind, members):
+        if type(sent) is not kind and is_clash(sent, kind, members):
             return Clash(type(sent), kind)
         if kind in self._fields:
             parts: Iterable[tuple[object, object, set[type]]] = (
@@ -66,7 +83,7 @@ class Unions:
         else:
             parts = ((one, other, members) for one, other in _pairs(sent, received))
         for part in parts:
-            if clash := self._compare(*part):
+            if clash := self._compare(*part, is_clash):
                 return clash
         return None
 
@@ -80,8 +97,8 @@ class Unions:
             if (id(schema), is_in_union) in seen:
                 continue
             seen.add((id(schema), is_in_union))
-            if is_in_union and schema["type"] in (*_CLASSES, "decimal"):
-                members.add(schema.get("cls", decimal.Decimal))
+            if is_in_union and (member := _class_of(schema)):
+                members.add(member)
             if schema["type"] in _CLASSES:
                 self._visit_class(schema)
                 continue
@@ -90,7 +107,7 @@ class Unions:
             # A discriminator that is a field cannot go wrong, unlike a function.
             is_union = schema["type"] == "union" or callable(schema.get("discriminator"))
             pending += ((part, is_in_union or is_union) for part in _parts(schema))
-        self.can_clash |= bool(members)
+        self.can_clash |= bool(members - {dict})
         return members
 
     def _visit_class(self, schema: Schema) -> None:
@@ -115,6 +132,17 @@ class Unions:
                 if _are_twins(earlier, choice):
                     return Clash(choice["cls"], earlier["cls"])
         return None
+
+
+def _class_of(schema: Schema) -> type | None:
+    """Returns the class of a union's member, or None if the member needs no check."""
+    kind = schema["type"]
+    if kind in (*_CLASSES, "named-tuple", "enum"):
+        found = schema["cls"]
+    else:
+        # Older versions of pydantic describe a named tuple as a call of its class.
+        found = schema["function"] if kind == "call" else _BUILT_IN.get(kind)
+    return found if isinstance(found, type) else None
 
 
 def _parts(schema: Schema) -> Iterator[Schema]:
@@ -160,12 +188,21 @@ def _is_another_member(sent: object, received: type, members: set[type]) -> bool
     """Returns true if the change of a value's class is a clash, and not one of the documented conversions."""
     if isinstance(sent, decimal.Decimal):
         return received is float and decimal.Decimal in members
+    for family in _FAMILIES:
+        if isinstance(sent, family):
+            return type(sent) in members and received in members and issubclass(received, family)
+    if isinstance(sent, dict):
+        return received in members and not isinstance(sent, received)
     if type(sent) in members:
         return True
     # A subclass that the union does not name arrives as the member from which it inherits.
     if isinstance(sent, received):
         return False
-    return isinstance(sent, tuple(members)) or (isinstance(sent, dict) and received in members)
+    return isinstance(sent, tuple(members))
+
+
+def _is_captured_dict(given: object, converted: type, members: set[type]) -> bool:
+    return type(given) is dict and dict in members and converted in members
 
 
 def _pairs(sent: object, received: object) -> Iterable[tuple[object, object]]:
