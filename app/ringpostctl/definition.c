@@ -180,6 +180,16 @@ void settings_usage(FILE *out, bool describes_all)
 
 /* ---- set and unset ---- */
 
+/* Returns true if a field takes a time or a size, and the text is neither. */
+static bool unit_is_unreadable(const char *name, const char *text)
+{
+	const struct rp_queue_field *f = rp_queue_field_find(name);
+	uint64_t number;
+
+	return f && (f->kind == RP_FIELD_BYTES || (f->kind == RP_FIELD_NUMBER && f->unit[0])) &&
+	       !number_parse(f, text, &number);
+}
+
 /* Applies the arguments to a definition. Returns 0, or 2 after printing a usage error. */
 static int arguments_apply(const struct options *o, bool sets, json_t *definition)
 {
@@ -195,6 +205,10 @@ static int arguments_apply(const struct options *o, bool sets, json_t *definitio
 			return bad_usage(
 				"%s: the value begins with a curly quote; use straight quotes, or none",
 				ESCAPED(name));
+		if (sets && unit_is_unreadable(name, equals + 1))
+			return bad_usage(
+				"%s: expected a whole number, or a time or size with its unit, such as 10s, 2m or 128M",
+				name);
 		if (sets && json_object_set_new(definition, name, value_of(name, equals + 1)) == 0)
 			continue;
 		if (sets || (json_object_del(definition, name) != 0 && !rp_queue_field_find(name) &&

@@ -35,7 +35,7 @@
 	X(OFFLINE,                                                                                                                                                                                \
 		"the durable queue is offline, because no reachable copy is known to be complete; see `ringpostctl copies`")                                                                      \
 	X(DISK_FULL,                                                                                                                                                                              \
-		"the disk of data_dir is full on a node with a copy; consume messages, free space, or accept losses with durability=memory")                                                      \
+		"the disk of data_dir is full on a node with a copy; consume messages, free more than queues.disk_reserve_bytes, or accept losses with durability=memory")                        \
 	X(DURABLE_LIMIT,                                                                                                                                                                          \
 		"the cluster has too many durable queues; raise queues.durable_max, or accept losses with durability=memory")                                                                     \
 	X(GAP, "an earlier chunk of the job is missing; send the chunks in the order of their numbers")                                                                                           \

@@ -86,6 +86,9 @@ static void settings_reply(struct rp_admin *admin, struct rp_grpc_call *call, st
 	}
 	if (is_automatic)
 		items[RP_FIELD_durability].view.source = (char *)"default";
+	else if (s.configured && s.policy.sets_durability && !s.sources[RP_FIELD_durability] &&
+		 s.policy.durability == RP_QUEUE_MEMORY)
+		items[RP_FIELD_durability].view.source = (char *)"configuration";
 	if (own && own->subjects) {
 		subjects.name = (char *)"subjects";
 		subjects.help = (char *)"The NATS subjects that the queue captures";

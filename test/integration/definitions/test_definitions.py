@@ -424,6 +424,7 @@ def test_cli(node):
     assert re.search(r"^ttl_ms +60000 +pattern q\*$", node.ctl("queue", "show", "q", "-d", "0"), re.M)
     for verb, argument, cause in (("set", "priority=high", "priority: expected a whole number"),
                                   ("set", "ttl_ms=1kB", "ttl_ms: expected a whole number"),
+                                  ("set", "ttl_ms=2min", "such as 10s, 2m or 128M"),
                                   ("set", "ttl", "expected FIELD=VALUE"), ("unset", "ttl", "ttl: no such field")):
         assert cause in node.run_ctl("queue", verb, "q", argument, status=None).stderr
     node.ctl("queue", "unset", "q", *own)

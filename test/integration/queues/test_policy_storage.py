@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests that an entry of queues.policies takes no durability away by accident."""
+import re
+
 import pytest
 
 from harness.common import wait_until
@@ -19,6 +21,7 @@ def test_the_next_entry_supplies_the_durability(start):
                 {"match": "a-*", "durability": "disk"}, {"match": "b-*", "durability": "memory"}]
     node, = start(SmallCluster(1, queues={"policies": policies})).nodes
     assert [storage_of(node, f"{name}-mail") for name in "abc"] == ["disk", "memory", "disk"]
+    assert re.search(r"^durability +memory +configuration$", node.ctl("queue", "show", "b-mail"), re.M)
 
     node.kill()
     node.start()
