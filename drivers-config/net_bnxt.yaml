@@ -22,6 +22,7 @@ segments:
   frame_max: 30
   tso_max: 30
   tso_segment_max: 0
+  tso_buffer_bytes_max: 65535
 redial:
   action: none
 devargs: {}
@@ -35,3 +36,4 @@ sources:
   - "rings (16 to 4096) and MTU: DPDK drivers/net/bnxt/bnxt.h"
   - "segments, padding and external buffers: DPDK drivers/net/bnxt/bnxt_txr.c (bnxt_start_xmit), bnxt_txr.h (BNXT_MAX_TSO_SEGS)"
   - "binding and offloads: DPDK doc/guides/nics/bnxt.rst, features/bnxt.ini"
+  - "tso_buffer_bytes_max: DPDK drivers/net/bnxt/bnxt_txr.c (bnxt_start_xmit fills a length of 16 bits)"

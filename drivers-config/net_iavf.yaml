@@ -21,6 +21,7 @@ segments:
   frame_max: 8
   tso_max: 255
   tso_segment_max: 8
+  tso_buffer_bytes_max: 16383
 redial:
   action: none
 devargs: {}
@@ -37,3 +38,4 @@ sources:
   - "MTU and queues: DPDK drivers/net/iavf/iavf.h (IAVF_FRAME_SIZE_MAX, IAVF_MAX_NUM_QUEUES_DFLT)"
   - "interrupts and reset: DPDK drivers/net/iavf/iavf_vchnl.c"
   - "binding and offloads: DPDK doc/guides/nics/intel_vf.rst, features/iavf.ini"
+  - "tso_buffer_bytes_max: DPDK drivers/net/iavf/iavf_rxtx.c (iavf_xmit_pkts splits only the first buffer of a frame)"

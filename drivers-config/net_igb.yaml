@@ -20,6 +20,7 @@ segments:
   frame_max: 255
   tso_max: 255
   tso_segment_max: 0
+  tso_buffer_bytes_max: 32768
 redial:
   action: none
 devargs: {}
@@ -31,3 +32,4 @@ sources:
   - "queues: DPDK drivers/net/e1000/igb_ethdev.c (eth_igb_infos_get); Linux drivers/net/ethernet/intel/igb/igb.h (IGB_MAX_RX_QUEUES)"
   - "MTU: Linux drivers/net/ethernet/intel/igb/igb_main.c (MAX_STD_JUMBO_FRAME_SIZE)"
   - "binding and offloads: DPDK doc/guides/nics/igb.rst, features/igb.ini"
+  - "tso_buffer_bytes_max: Linux drivers/net/ethernet/intel/igb/igb.h (IGB_MAX_DATA_PER_TXD)"

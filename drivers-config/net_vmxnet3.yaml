@@ -22,6 +22,7 @@ segments:
   frame_max: 16
   tso_max: 255
   tso_segment_max: 0
+  tso_buffer_bytes_max: 16383
 redial:
   action: none
 devargs: {}
@@ -35,3 +36,4 @@ sources:
   - "rings (receive 128 to 4096, transmit 512 to 4096), queues and tso_max: DPDK drivers/net/vmxnet3/vmxnet3_ethdev.c"
   - "frame_max and MTU: DPDK drivers/net/vmxnet3/base/vmxnet3_defs.h"
   - "binding, multicast and offloads: DPDK doc/guides/nics/vmxnet3.rst, features/vmxnet3.ini"
+  - "tso_buffer_bytes_max: DPDK drivers/net/vmxnet3/vmxnet3_rxtx.c (vmxnet3_xmit_pkts fills a length of 14 bits)"
