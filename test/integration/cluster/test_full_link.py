@@ -9,7 +9,7 @@ import pytest
 
 from harness import durable
 from harness.common import need, run, skip, wait_until
-from harness.namespaces import PartitionedCluster
+from harness.namespaces import PartitionedCluster, PortCluster
 from harness.nats_wire import Client
 from modules.nats.job_clients import Worker, call
 
@@ -18,20 +18,24 @@ THREE_SHARDS = {"idle": "adaptive", "cpus": "0,1,0"}
 QUEUES = {"rebalance_s": 0, "policies": [{"match": "disk*", "durability": "disk"}, {"match": "memory*", "durability": "memory"}]}
 
 
+class ClusterWithPorts(PortCluster, PartitionedCluster):
+    """A Raft cluster whose links use DPDK ports."""
+
+
 @pytest.fixture
 def form(enter):
-    def form_cluster(**config):
+    def form_cluster(kind=PartitionedCluster, **config):
         need("tc")
-        c = enter(PartitionedCluster(3, {"queues": QUEUES, "nats": {"listen": NATS}, **config}))
+        c = enter(kind(3, {"queues": QUEUES, "nats": {"listen": NATS}, **config}))
         c.enter_hub()
         c.join()
         return c
     return form_cluster
 
 
-def limit(node, mbit):
-    command = f"tc qdisc add dev eth root tbf rate {mbit}mbit burst 64k latency 50ms"
-    if run(*node.prefix, *command.split(), status=None).returncode:
+def limit(place, mbit, interface="eth"):
+    command = f"tc qdisc add dev {interface} root tbf rate {mbit}mbit burst 64k latency 50ms"
+    if run(*place.prefix, *command.split(), status=None).returncode:
         skip("the kernel has no token bucket filter")
 
 
@@ -101,6 +105,21 @@ def test_requests_and_responses_pass_the_uploads(form, queue, size, config):
     with uploads(c, busy, queue, size):
         run_jobs(c, busy, other)
         run_jobs(c, other, busy)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("queue", ["disk", "memory"])
+def test_jobs_pass_the_uploads_on_ports(form, queue):
+    c = form(ClusterWithPorts, deliver={"grpc_fallback": False})
+    busy, other, _ = c.nodes
+    create(c, busy if queue == "disk" else other, queue)
+    # A port's frames bypass the queueing discipline of its own interface, so the switch has the limit.
+    for node in c.nodes:
+        limit(c.hub, 50, f"d{node.index}")
+    with uploads(c, busy, queue, 1_000_000):
+        run_jobs(c, busy, other)
+        run_jobs(c, other, busy)
+    assert busy.stat("port_tx_bytes") > 4_000_000
 
 
 @pytest.mark.long
