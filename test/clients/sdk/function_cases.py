@@ -8,6 +8,7 @@ import datetime
 import decimal
 import enum
 import functools
+import gc
 import importlib.metadata
 import inspect
 import json
@@ -352,6 +353,15 @@ def test_the_version_is_that_of_the_node_and_of_the_package():
     assert ringpost.__version__ in subprocess.check_output([os.environ["RINGPOSTD"], "--version"], text=True)
     assert importlib.metadata.version("ringpost") == ringpost.__version__
     assert "Apache License" in importlib.metadata.distribution("ringpost").read_text("licenses/LICENSE")
+
+
+def test_an_app_that_nobody_keeps_is_closed_too():
+    """Its thread would try to reconnect while the interpreter ends, which crashes Python before 3.11.6."""
+    before = set(threading.enumerate())
+    with ringpost.testing.Node():
+        ringpost.App().function(name="nothing")(lambda: None).submit()
+        gc.collect()
+    assert [thread for thread in set(threading.enumerate()) - before if thread.name == "ringpost"] == []
 
 
 def test_a_timer_starts_a_function(app, ringpost_node):

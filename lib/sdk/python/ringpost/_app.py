@@ -6,7 +6,6 @@ import inspect
 import os
 import ssl
 import threading
-import weakref
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Sequence
 from typing import Any, ClassVar, ParamSpec, Protocol, TypeVar, overload
 
@@ -36,7 +35,8 @@ Start = TypeVar("Start", bound=Callable[[], object])
 # What a batch function may return in an item's place. pyright removes only the classes that are named here.
 _ItemError = _protocol.Fail | _protocol.Reject | _protocol.JobError | _protocol.Retry | Exception | BaseException
 
-_apps: weakref.WeakSet["App"] = weakref.WeakSet()
+# The apps that have a client. That client's thread outlives the last other reference, and must end before the interpreter.
+_apps: set["App"] = set()
 # The closed clients of this process's ancestors, whose finalizers would act on file descriptors that are shared.
 _inherited: list[BlockingClient] = []
 
@@ -137,7 +137,6 @@ class App:
         self._locks: dict[int, threading.Lock] = {}
         # What replaces the client under ringpost.testing.in_process().
         self._in_process: BackendOf | None = None
-        _apps.add(self)
 
     @overload
     def function(  # type: ignore[overload-overlap]
@@ -280,6 +279,7 @@ class App:
         """
         with self._lock():
             client, self._client = self._client, None
+            _apps.discard(self)
         if client:
             client.close()
             if client._inherited or client._runner.pid != os.getpid():
@@ -309,6 +309,7 @@ class App:
         if client is None:
             with self._lock():
                 client = self._client = self._client or BlockingClient(self._new_client(), waits_for_node=False)
+                _apps.add(self)
         return client._own_runner()
 
     def _new_client(self) -> Client:
