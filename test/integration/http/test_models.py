@@ -37,7 +37,7 @@ def test_models_change_while_requests_run(rig, tmp_path):
     assert running.reply().result == OK
 
     replace_file(path, "- {name: newer, qeueu: q}\n")
-    door.wait_log("line 1: field qeueu not found")
+    door.wait_log("line 1 has the unknown field")
     path.unlink()
     door.wait_log("the file is empty or missing")
     assert door.metric("reload_failed") == 1 and list(listed(door)) == ["flag", "new"]
