@@ -33,12 +33,14 @@
 
 _Static_assert((RP_PORT_TX_PENDING_MAX & PENDING_MASK) == 0, "a power of 2");
 
-static void count_rx(struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t n)
+/* Counts a received burst. Returns true if the device has judged the checksum of any frame. */
+static bool count_rx(struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t n)
 {
-	uint64_t bytes = 0;
+	uint64_t bytes = 0, flags = 0;
 
 	for (uint16_t i = 0; i < n; i++) {
 		bytes += burst[i]->pkt_len;
+		flags |= burst[i]->ol_flags;
 		if (likely(burst[i]->nb_segs == 1))
 			continue;
 		PORT_COUNT(&q->counters, rx_chains, 1);
@@ -47,6 +49,7 @@ static void count_rx(struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t 
 	q->burst_max = bytes > n * LRO_BYTES_LARGE ? LRO_BURST : RP_PORT_BURST_MAX;
 	PORT_COUNT(&q->counters, rx_packets, n);
 	PORT_COUNT(&q->counters, rx_bytes, bytes);
+	return flags & (RTE_MBUF_F_RX_L4_CKSUM_MASK | RTE_MBUF_F_RX_IP_CKSUM_MASK);
 }
 
 /*
@@ -80,9 +83,7 @@ uint16_t rp_port_rx(struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t m
 		PORT_COUNT(&q->counters, rx_polls_empty, 1);
 	if (__builtin_expect(q->rx_impair.active, 0))
 		n = impair_rx(q, burst, n, max, now_ns);
-	if (n > 0)
-		count_rx(q, burst, n);
-	if (__builtin_expect(n > 0 && (q->to_check > 0 || q->distrust), 0))
+	if (n > 0 && count_rx(q, burst, n) && unlikely(q->to_check > 0 || q->distrust))
 		port_check_rx(q, burst, n);
 	return n;
 }
