@@ -83,7 +83,7 @@ def test_ringpostctl_shows_one_distinct_row_for_each_long_name(start):
 
     def has_rows():
         rows = "\n".join(sorted(re.findall(r"^(?:aaa|bbb).*", node.ctl("quotas"), re.M)))
-        return re.fullmatch(r"a+\.\.\.a+-1 +1 .*\na+\.\.\.a+-2 +1 .*\nb+\.\.\.b+-3 +1 +1 .* [1-9]\S*", rows)
+        return re.fullmatch(r"a{200}-1 +1 .*\na{200}-2 +1 .*\nb{200}-3 +1 +1 .* [1-9]\S*", rows)
 
     wait_until("each user has one row, which includes the inbox", has_rows)
     assert clients

@@ -181,7 +181,7 @@ MUTATIONS = [
     (None, "a restarted node confirms before it has withdrawn its stop positions", "node/raft_adapter/raft_adapter.c",
      "adapter->positions.state != RP_POSITIONS_WITHDRAWN;", "adapter->positions.state > RP_POSITIONS_WITHDRAWN;"),
     ("G6", "a durable job is not recorded as started", "durable/replica/serve.c",
-     "add_mark(s->queue->durable, ref, (struct mark){.word = mark});", ""),
+     "add_mark(s->queue->durable, ref, (struct mark){.word = mark});", ";"),
     (None, "a failover forgets the deduplication window", "durable/replica/load.c",
      "if (left_ns > 0)", "if (false)"),
     ("G3", "a stopping dispatcher exits before it has passed on the delivery state", "queue/transfer/transfer.c",
