@@ -266,7 +266,7 @@ class Node:
             port = {**port, "ipv4": f"10.91.0.1{self.index}/24"}
         config = {"node": f"0000000{self.index}-1111-4222-8333-{os.getpid():012}", "cluster": CLUSTER,
                   "listen_client_urls": self.url, "initial_advertise_peer_urls": [n.url for n in (self, *peers)],
-                  "ports": [port], **options}
+                  "data_dir": "", "ports": [port], **options}
         self.run(f"mkdir -p {self.dir}; cd {self.dir}; rm -f log; echo {shlex.quote(json.dumps(config))} >config.yml")
         self.spawn(f"{prefix} {build.program('ringpostd')} --config config.yml >log 2>&1")
         self.wait('[[ -s status || $(<log) == *"clients on port"* ]]')

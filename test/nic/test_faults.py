@@ -32,7 +32,7 @@ def check_device_choice(guest, inside, second):
     expect_error(second, {"device": guest.address(0)}, "is in use", f"process {pid} ", **SMALL)
     # The virtio driver refuses a speed that does not exist, so the argument must have reached it.
     expect_error(second, {"device": f"{guest.address(1)},speed=7"}, "speed", **SMALL)
-    second.start({"device": f"{guest.address(1)},speed=25000"}, cluster="", data_dir="", **SMALL)
+    second.start({"device": f"{guest.address(1)},speed=25000"}, cluster="", **SMALL)
     second.wait_metric("port_speed_bytes", lambda speed: speed == 25e9 / 8)
     assert second.stop() == 0
 
