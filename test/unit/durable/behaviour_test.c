@@ -1077,6 +1077,18 @@ static void subscribe_without_acks(unsigned node)
 	cluster_subscribe(c, node, "q", 1, ++last_handle, 0, "");
 }
 
+static void an_automatic_queue_refuses_what_a_full_disk_cannot_store(void **state)
+{
+	prepare(1, RP_QUEUE_MEMORY);
+	persist.capacity_bytes = 2u << 20;
+	start_all();
+	rp_catalog_set_cluster_version(
+		c->nodes[0].catalog, RP_CLUSTER_VERSION_MAX, /* has_raft= */ true);
+	while (put_to(0, "q") == RP_Q_OK)
+		assert_true(put_count < 3000);
+	assert_int_equal(put_to(0, "q-new"), RP_Q_DISK_FULL);
+}
+
 static void an_open_proposal_keeps_its_node_from_starting_a_memory_queue(void **state)
 {
 	prepare(3, RP_QUEUE_REPLICATED);
@@ -2474,6 +2486,7 @@ int main(int argc, char **argv)
 		TEST(less_durability_waits_for_an_empty_queue),
 		TEST(less_durability_keeps_the_window),
 		TEST(a_downgrade_keeps_its_dispatcher_if_raft_outruns_the_links),
+		TEST(an_automatic_queue_refuses_what_a_full_disk_cannot_store),
 		TEST(an_open_proposal_keeps_its_node_from_starting_a_memory_queue),
 		TEST(a_node_that_sees_a_downgrade_late_leaves_the_memory_queue_alone),
 		TEST(a_record_that_ended_during_an_outage_leaves_no_epoch),
