@@ -422,7 +422,7 @@ def test_refusals():
         c.join()
         assert "need Raft mode" in ctl(c.nodes[0], "restore", "file", status=1)
         assert Client(c.nodes[0]).get("key") is None
-    with running(1) as (c, node):
+    with running(1, queues={"policies": [{"match": "q0", "durability": "memory"}]}) as (c, node):
         size = len(good)
         files = [good[:length] for length in (8, 16, 40, size // 2, size - 33, size - 32, size - 1)] + [good + b"\0"]
         files += [good[:at] + bytes([good[at] ^ 1]) + good[at + 1:] for at in (0, 16, 24, 5000, size - 40, size - 1)]
@@ -442,6 +442,7 @@ def test_refusals():
         assert "a format that this version cannot read" in ctl(node, "restore", "bad", status=1)
         output = ctl(node, "restore", "file")
         assert "restored 300 messages" in output and '"q0" had the durability disk, but is restored with memory' in output
+        assert output.count("had the durability") == 1 and view(c, "q1")["messages"] == 1
 
 
 def test_partial():
