@@ -177,6 +177,14 @@ static void on_raft_caught_up(void *ctx)
 	control_safety_update(env_of(ctx)->safety);
 }
 
+static void on_raft_version_changed(void *ctx)
+{
+	struct control_catalog *catalog = env_of(ctx)->catalog;
+
+	control_catalog_follow_version(catalog);
+	control_catalog_publish(catalog);
+}
+
 static void on_raft_behind_changed(void *ctx)
 {
 	struct rp_control *ctl = ctx;
@@ -213,6 +221,7 @@ static const struct control_raft_events raft_events = {
 	.has_auth = on_raft_has_auth,
 	.progressed = on_raft_progressed,
 	.caught_up = on_raft_caught_up,
+	.version_changed = on_raft_version_changed,
 	.behind_changed = on_raft_behind_changed,
 	.clock_changed = on_raft_clock_changed,
 	.ended = on_raft_ended,

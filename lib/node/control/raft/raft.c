@@ -178,6 +178,7 @@ static void version_follow(struct control_raft *h)
 	h->cluster_version = h->view.status->cluster_version;
 	RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: the cluster version is " RP_CLUSTER_VERSION_FORMAT,
 		h->cluster_version);
+	h->events->version_changed(h->ctx);
 }
 
 static void behind_follow(struct control_raft *h)

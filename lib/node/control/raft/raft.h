@@ -31,6 +31,8 @@ struct control_raft_events {
 	void (*progressed)(void *ctx);
 	/** The member has caught up with the log for the first time. Follows `progressed`. */
 	void (*caught_up)(void *ctx);
+	/** The member has learnt the cluster version, or that the version has risen. */
+	void (*version_changed)(void *ctx);
 	/** The member has fallen behind its leader, or has recovered from that. */
 	void (*behind_changed)(void *ctx);
 	/** clock_guard_review() has reported a change. */
