@@ -180,14 +180,20 @@ void settings_usage(FILE *out, bool describes_all)
 
 /* ---- set and unset ---- */
 
-/* Returns true if a field takes a time or a size, and the text is neither. */
+/*
+ * Returns true if a field takes a time or a size, and the text is neither. The parser of
+ * definitions explains a time that is too short for the field's unit.
+ */
 static bool unit_is_unreadable(const char *name, const char *text)
 {
 	const struct rp_queue_field *f = rp_queue_field_find(name);
 	uint64_t number;
 
-	return f && (f->kind == RP_FIELD_BYTES || (f->kind == RP_FIELD_NUMBER && f->unit[0])) &&
-	       !number_parse(f, text, &number);
+	if (!f || number_parse(f, text, &number))
+		return false;
+	if (f->kind == RP_FIELD_NUMBER && f->unit[0])
+		return !rp_duration_parse(text, &number);
+	return f->kind == RP_FIELD_BYTES;
 }
 
 /* Applies the arguments to a definition. Returns 0, or 2 after printing a usage error. */
