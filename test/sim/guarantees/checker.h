@@ -86,6 +86,7 @@ struct message {
 	bool is_poison;		/**< The message crashes every consumer that begins it. */
 	/** The crashes of the workers of a job, or those that a plain message has caused. */
 	unsigned crashes;
+	bool has_crashed_member; /**< The last such crash was that of a consumer group's member. */
 	unsigned acks_open;
 	bool may_leave; /**< A client has asked for something that removes the message. */
 	bool acked;

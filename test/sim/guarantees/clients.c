@@ -908,6 +908,7 @@ static void work(void *ctx)
 	} else if (a->message->is_poison) {
 		if (k->queue != scenario.jobs)
 			checker_on_worker_crash(a->message);
+		a->message->has_crashed_member = strstr(k->settings, "group") != NULL;
 		crash_consumer(a->consumer);
 	} else if (a->step == ACTION_SETTLE_LATE) {
 		settle_late(a, (unsigned)node);

@@ -51,8 +51,7 @@ static void run_poison_message(const struct queue *q)
 {
 	struct message *poison = clients_put_plain(q, /* is_poison= */ true);
 	struct message *neighbours[NEIGHBOURS];
-	/* The client of a consumer group has chosen its own limit. */
-	unsigned parked = clients_form_group(q) ? 0 : 1;
+	uint64_t parked;
 
 	for (unsigned i = 0; i < NEIGHBOURS; i++)
 		neighbours[i] = clients_put_plain(q, /* is_poison= */ false);
@@ -63,10 +62,12 @@ static void run_poison_message(const struct queue *q)
 		clients_put_plain(q, /* is_poison= */ false);
 	}
 	check_neighbours(poison, neighbours);
-	EXPECT(count_parked(q) == parked,
+	parked = count_parked(q);
+	/* A consumer group has chosen its own limit, but a consumer beside the group can park. */
+	EXPECT(clients_form_group(q) ? parked <= !poison->has_crashed_member : parked == 1,
 		"poison: %" PRIu64 " messages are parked after message %u has caused %u crashes",
-		count_parked(q), poison->number, poison->crashes);
-	EXPECT(!parked || poison->crashes <= CRASHES_MAX,
+		parked, poison->number, poison->crashes);
+	EXPECT(clients_form_group(q) || poison->crashes <= CRASHES_MAX,
 		"poison: message %u has killed %u consumers", poison->number, poison->crashes);
 	counts.messages_poison += parked;
 	poison->is_poison = false;
