@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * The placement of durable queues. docs/internals/placement.md describes the design.
+ * The placement of durable queues. docs/internals/durable-queues.md describes the design.
  *
  * Every node keeps a *report* in a hidden key of the Raft store: the node's rack, zone and space,
  * and the state of the node's disk. Every node passes all reports to the local shards, which choose
