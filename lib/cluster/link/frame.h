@@ -85,7 +85,7 @@ struct RP_PACKED rp_frame_tested {
 
 struct rp_frame_header {
 	uint8_t type;
-	/** The first queue hash of the frame's stream. It selects the link and the shard. */
+	/** The stream's first queue hash, which selects the link and the shard. 0 in a heartbeat. */
 	uint32_t hash;
 	uint32_t length; /**< The number of bytes after the header. */
 };

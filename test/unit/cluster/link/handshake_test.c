@@ -443,7 +443,6 @@ static void assert_hex(const uint8_t *bytes, size_t n, const char *want)
 	assert_string_equal(hex, want);
 }
 
-/* docs/internals/wire-protocol.md shows these bytes. */
 static void golden_bytes(void **state)
 {
 	static const char *const preamble_hex = "52504c4b030000010a00000000000000";
