@@ -159,9 +159,9 @@ def build_program(folder):
 
 
 @contextlib.contextmanager
-def servers(args):
+def servers(args, count=SERVERS):
     """Yields the ports of a new pool."""
-    ports = [free_port() for _ in range(SERVERS)]
+    ports = [free_port() for _ in range(count)]
     with systems.process([args.httpload, 'servers', *map(str, ports)]):
         for port in ports:
             wait_for_url(f'http://127.0.0.1:{port}/health')

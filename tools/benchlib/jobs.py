@@ -107,8 +107,9 @@ def commands(args, load, way, server, seconds, seed):
         words = [args.ringperf, 'job', '--socket', server.socket, '--idle', 'adaptive', '--queue', 'bench']
         return [*words, '--serve'], [*words, '--json', '--window', WINDOW, '--size', 64, '--seconds', seconds]
     if load.python:
-        return [[args.python, ROOT / 'tools/benchlib/jobs_load.py', way.library, role, url, seconds, WINDOW]
-                for role in ('work', 'request')]
+        client = 'nats' if way.library == 'nats' else 'asyncio'
+        return [[args.python, ROOT / 'tools/benchlib/pyload/main.py', client, role, url, seconds, WINDOW, 64, 1]
+                for role in ('work', 'jobs')]
     options = {'library': way.library, 'server': url, 'window': WINDOW, 'seconds': seconds, 'seed': seed, **load.options}
     words = [args.jobload, *(f'-{name}={value}' for name, value in options.items())]
     return [*words, '-work'], words

@@ -32,7 +32,7 @@ TABLES = [
 
 
 @contextlib.contextmanager
-def cluster(program, size):
+def cluster(program, size, *flags):
     """Starts the members from etcd's flags, which both servers take, and yields the endpoints and the processes."""
     clients, peers = ([f'http://127.0.0.1:{free_port()}' for _ in range(size)] for _ in range(2))
     members = ','.join(f'n{i}={url}' for i, url in enumerate(peers))
@@ -41,7 +41,7 @@ def cluster(program, size):
             program, f'--name=n{i}', f'--data-dir={folder}/{i}', f'--initial-cluster={members}',
             f'--listen-peer-urls={peers[i]}', f'--initial-advertise-peer-urls={peers[i]}',
             f'--listen-client-urls={clients[i]}', f'--advertise-client-urls={clients[i]}',
-            *([] if program == 'etcd' else [f'--links-listen={free_port()}'])],
+            *([] if program == 'etcd' else [f'--links-listen={free_port()}']), *flags],
             stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) for i in range(size)]
         try:
             end = time.monotonic() + 60

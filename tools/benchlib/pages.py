@@ -72,6 +72,17 @@ PAGES = {
          'against {durable replicated-jetstream rate}.',
          'Through a queue [in memory](#messages-in-memory), a message of nats.go takes {messages messages-ringpost p50} µs, '
          'against {messages messages-jetstream p50} µs with JetStream and {messages messages-redis p50} µs with Redis.')),
+    'interfaces.md': Page(
+        'The interfaces',
+        'What does a job, a chunk, a task or a message cost through each client, if the clients count too? '
+        'No measurement on this page uses DPDK.',
+        ('interfaces',),
+        ('A small job [costs](#cpu-time) {interfaces asyncio-jobs-small cpu} µs with Python and asyncio, '
+         '{interfaces go-jobs-small cpu} µs with Go, and {interfaces libringpost-jobs-small cpu} µs with libringpost.',
+         'The same exchange over NATS costs {interfaces asyncio-jobs-small-peer cpu} µs with Python, '
+         'and {interfaces go-jobs-small-peer cpu} µs with Go.',
+         "A Python function's task costs {interfaces functions-tasks-small cpu} µs, "
+         'against {interfaces functions-tasks-small-peer cpu} µs with Celery.')),
     'appliance.md': Page(
         'The appliance',
         'What does a DPDK port gain over kernel sockets, and what does one core carry? '

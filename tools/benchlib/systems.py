@@ -12,12 +12,13 @@ from harness.common import wait_until
 from harness.ports import free_port
 
 START_S = 60
+SILENT = {'stdout': subprocess.DEVNULL, 'stderr': subprocess.DEVNULL}
 
 
 @contextlib.contextmanager
 def process(words, **more):
     """Runs a program whose output is of no interest, and kills it at the end."""
-    p = subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, **more)
+    p = subprocess.Popen(words, **SILENT, **more)
     try:
         yield p
     finally:

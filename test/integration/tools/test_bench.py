@@ -31,6 +31,7 @@ def contents(folder):
     ("failover", ["nats-server"], "jobs.md", "silent loss: longest pause of a stream, s"),
     ("tasks", ["redis-server"], "tasks.md", "tasks a second, asyncio"),
     ("messages", ["nats-server", "redis-server"], "tasks.md", "messages a second"),
+    ("interfaces", ["etcd", "haproxy", "nats-server", "redis-server"], "interfaces.md", "etcd API, watch"),
     ("fleet", ["nats-server", "ip"], "appliance.md", "4,096 clients, jobs a second"),
     ("latency", [], "appliance.md", "sleeping, median latency, µs"),
     ("queueing", [], "appliance.md", "jobs of 200 µs, median latency, µs"),

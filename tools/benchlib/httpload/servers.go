@@ -46,6 +46,7 @@ func runServers(ports []string) {
 		mux.HandleFunc("GET /health", func(http.ResponseWriter, *http.Request) {})
 		mux.HandleFunc("POST /run", s.run)
 		mux.HandleFunc("POST /stream", s.stream)
+		mux.HandleFunc("POST /echo", echo)
 		go func() { check(http.ListenAndServe("127.0.0.1:"+port, mux)) }()
 	}
 	select {}

@@ -36,6 +36,14 @@ func (c sdkClient) caller() func([]byte, func([]byte)) {
 	return func(job []byte, receive func([]byte)) {
 		ctx, cancel := context.WithTimeout(context.Background(), jobTimeout)
 		defer cancel()
+		if *isTask {
+			task, err := c.Submit(ctx, queue, job)
+			check("submit a task", err)
+			result, err := task.Result(ctx)
+			check("run a task", err)
+			receive(result)
+			return
+		}
 		if *chunks == 1 {
 			response, err := c.Call(ctx, queue, job)
 			check("run a job", err)

@@ -46,7 +46,7 @@ type load struct {
 var (
 	background = context.Background()
 	systems    = map[string]func(*load) queue{
-		"etcd": openEtcd, "jetstream": openJetStream, "redis": openRedis,
+		"etcd": openEtcd, "jetstream": openJetStream, "redis": openRedis, "sdk": openSDK,
 	}
 )
 
@@ -110,7 +110,7 @@ func main() {
 	log.SetFlags(0)
 	log.SetPrefix("workqueue: ")
 	l := &load{epoch: time.Now(), name: fmt.Sprintf("bench%x", time.Now().UnixNano())}
-	system := flag.String("system", "etcd", "the client library: etcd, jetstream or redis")
+	system := flag.String("system", "etcd", "the client library: etcd, jetstream, redis or sdk")
 	seconds := flag.Float64("seconds", 1, "the measured time")
 	flag.StringVar(&l.producer, "producer", "", "the HOST:PORT of the producer's server")
 	flag.StringVar(&l.consumer, "consumer", "", "the HOST:PORT of the consumer's server")
@@ -134,7 +134,7 @@ func main() {
 	elapsed, latencies := l.run(q, duration)
 
 	count := len(latencies)
-	result := map[string]any{"messages": count, "rate": float64(count) / elapsed.Seconds()}
+	result := map[string]any{"messages": count, "published": l.published, "rate": float64(count) / elapsed.Seconds()}
 	for name, oneIn := range map[string]int{"p50": 2, "p99": 100} {
 		if count >= oneIn {
 			result[name] = float64(latencies[count-1-count/oneIn]) / float64(time.Microsecond)

@@ -1,0 +1,135 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Measures the CPU time of all processes for each kind of work through each interface, against the peer where there is one."""
+import argparse
+import contextlib
+import resource
+import typing
+
+import psutil
+
+from harness import toolchains
+
+from . import common, http, interface_loads, results
+from .interface_loads import Shape, Way
+from .tables import LOWER, Contest, Row, Table
+
+SECONDS = 2
+WARM_UP_S = 0.2
+SIZES = (64, 1_000_000)
+
+
+class Pair(typing.NamedTuple):
+    text: str
+    ours: Way
+    peer: Way | None = None
+
+
+def python(text: str, client: str, *kinds: str) -> list[Pair]:
+    peers = {'tasks': 'prefork' if client == 'processes' else 'celery'}
+    return [Pair(f'Python, {text}, {kind}', Way(client, kind), Way(peers.get(kind, 'nats-py'), kind)) for kind in kinds]
+
+
+PARTS = {
+    'asyncio': python('asyncio', 'asyncio', 'jobs', 'streams', 'tasks', 'messages'),
+    'blocking': python('blocking', 'blocking', 'jobs', 'streams', 'tasks', 'messages'),
+    'functions': python('functions', 'functions', 'jobs', 'streams', 'tasks'),
+    'batches': python('batches', 'batches', 'jobs', 'tasks'),
+    'processes': python('processes', 'processes', 'jobs', 'streams', 'tasks'),
+    'go': [Pair(f'Go, {kind}', Way('go', kind), None if kind == 'tasks' else Way('nats.go', kind))
+           for kind in ('jobs', 'streams', 'tasks', 'messages')],
+    'c': [Pair(f'libringpost, {kind}', Way('libringpost', kind)) for kind in ('jobs', 'streams', 'messages')],
+    'http': [Pair(f'HTTP, {kind}', Way('http', kind), None if kind == 'tasks' else Way('haproxy', kind))
+             for kind in ('jobs', 'streams', 'tasks')],
+    'etcd': [Pair(f'etcd API, {kind}', Way('keys', kind), Way('etcd', kind)) for kind in ('put', 'get', 'watch')],
+}
+
+METHOD = """A figure is the CPU time of all processes in µs, including the callers and the workers, for one operation or for one chunk
+of a stream.
+Each system is one server with its default settings, and the workers return what they get.
+Small payloads have 64 bytes, with 32 operations in flight and 100 chunks in a stream.
+Large ones have 1 MB, with 4 in flight and 8 chunks, and `--sizes` selects others.
+
+The peer of jobs and streams is core request/reply on nats-server, which has no slots, deadlines or backpressure, through nats-py
+with asyncio or through nats.go.
+The peer of messages is JetStream, that of tasks is [Celery on Redis](tasks.md#tasks), and both sync each write, as Ringpost does.
+HTTP is compared with one HAProxy, and the etcd API with etcd.
+Functions and Celery encode their text as JSON, a pool has two processes, and each watched put goes to one watcher."""
+LONE = """One client makes a put of a small value, waits for the response, and makes the next.
+[Keys](cluster.md#keys) has the bytes that such a put writes."""
+COLUMNS = {'small': 'small', 'small-peer': 'small, peer', 'large': 'large', 'large-peer': 'large, peer'}
+TABLES = [
+    Table('CPU time', METHOD, COLUMNS,
+          [Row(pair.text, str(pair.ours), 'cpu', LOWER) for pairs in PARTS.values() for pair in pairs],
+          [Contest(f'{size} payloads', size, (f'{size}-peer',)) for size in ('small', 'large')]),
+    Table('A lone put', LONE, {'keys': 'Ringpost', 'etcd': 'etcd'}, [Row('median latency, µs', 'lone', 'p50', LOWER)],
+          [Contest('against etcd', 'keys', ('etcd',))]),
+]
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument('--sizes', nargs=2, type=common.bounded(int, 16, SIZES[1]), default=SIZES, metavar=('SMALL', 'LARGE'),
+                        help='the bytes of the payloads (default 64 1000000)')
+
+
+def cpu_of_descendants() -> float:
+    """Returns the CPU time of all processes that this one has started, whether they still run or have ended."""
+    ended = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return ended.ru_utime + ended.ru_stime + sum(common.cpu_seconds(p.pid) for p in psutil.Process().children(recursive=True))
+
+
+def cpu_us(args: argparse.Namespace, found: results.Results, way: Way, shape: Shape) -> float:
+    with contextlib.ExitStack() as stack:
+        run = interface_loads.start(stack, args, way, shape)
+        # The first run waits for the workers, and moves a queue to disk.
+        run(WARM_UP_S)
+        found.wait_until_quiet()
+        before = cpu_of_descendants()
+        done = run(args.seconds)
+        return 1e6 * (cpu_of_descendants() - before - done.start_cpu) / (done.operations * shape.chunks)
+
+
+def lone_put_us(args: argparse.Namespace, client: str) -> float:
+    with contextlib.ExitStack() as stack:
+        words = interface_loads.key_command(stack, args, Way(client, 'put'), Shape(args.sizes[0], 1, 1))
+        return results.json_of([*words, '--seconds', args.seconds])['latency_us']['raw']['p50']
+
+
+def prepare(args: argparse.Namespace, found: results.Results) -> None:
+    """Builds the programs, and checks the peers, that the selected parts need."""
+    peers = {pair.peer.client for part in args.parts for pair in PARTS[part] if pair.peer}
+    if peers & {'nats-py', 'nats.go'}:
+        args.nats_version = found.add_peer('nats-server', args.nats_server, '--version')
+    if 'nats-py' in peers:
+        args.sdk_python = common.install_sdk(args.build)
+        args.celery_python = toolchains.virtualenv('celery', 'celery[redis]', 'hiredis')
+        found.add_peer('Celery', args.celery_python, '-c', 'import celery; print(celery.__version__)')
+        found.add_peer('Redis', 'redis-server', '--version')
+    if 'go' in args.parts:
+        args.jobload, args.workqueue = (common.build_go(name, args.build) for name in ('jobload', 'workqueue'))
+    if 'http' in args.parts:
+        found.add_peer('HAProxy', 'haproxy', '-v')
+        args.program, args.httpload = http.build_program(args.build / 'bench-http'), common.build_go('httpload', args.build)
+    if 'etcd' in args.parts:
+        found.add_peer('etcd', 'etcd', '--version')
+
+
+def measure_size(args: argparse.Namespace, found: results.Results, column: str, size: int) -> None:
+    # Several rows share a peer.
+    costs: dict[Way, float] = {}
+    for pair in (pair for part in args.parts for pair in PARTS[part]):
+        for way, name in ((pair.ours, column), (pair.peer, f'{column}-peer')):
+            # Debian 12's nats-server cannot sync each write, so it is no fair peer for messages.
+            if not way or (way is pair.peer and way.kind == 'messages' and args.nats_version < (2, 10)):
+                continue
+            if way not in costs:
+                costs[way] = cpu_us(args, found, way, Shape.of(way.kind, size))
+            found.add(f'{pair.ours}-{name}', {'cpu': costs[way]})
+
+
+def measure(args: argparse.Namespace, found: results.Results) -> None:
+    prepare(args, found)
+    for _ in range(args.runs):
+        for column, size in zip(('small', 'large'), args.sizes):
+            measure_size(args, found, column, size)
+        for client in ('keys', 'etcd') if 'etcd' in args.parts else ():
+            found.add(f'lone-{client}', {'p50': lone_put_us(args, client)})

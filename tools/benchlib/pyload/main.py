@@ -1,0 +1,17 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs one end of a load with a Python client. The module with_CLIENT.py has the code for the client.
+
+    main.py CLIENT work|jobs|streams|tasks|messages URL SECONDS WINDOW SIZE CHUNKS
+
+A worker echoes its work, prints "ready" and runs until it is killed. The other roles keep WINDOW operations running, check each
+response, and print their figures as JSON. The role `messages` is its own consumer.
+"""
+import importlib
+import sys
+
+from loops import Load
+
+if __name__ == "__main__":
+    client, role, url, seconds, window, size, chunks = sys.argv[1:]
+    load = Load(url, float(seconds), int(window), b"x" * int(size), int(chunks))
+    getattr(importlib.import_module(f"with_{client}"), role)(load)

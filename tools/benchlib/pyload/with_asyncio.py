@@ -1,0 +1,73 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The SDK's client for bytes, with asyncio."""
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+
+import ringpost
+from loops import QUEUE, TIMEOUT_S, Load, announce_worker, expect, in_tasks
+
+
+def work(load: Load) -> None:
+    async def echo(job: ringpost.Job) -> bytes:
+        return job.data
+
+    async def repeat(job: ringpost.Job) -> AsyncIterator[bytes]:
+        for _ in range(load.chunks):
+            yield job.data
+
+    async def serve() -> None:
+        async with ringpost.connect(load.url) as rp:
+            announce_worker()
+            await rp.work(QUEUE, echo if load.chunks == 1 else repeat, slots=load.window)
+
+    asyncio.run(serve())
+
+
+def measure(load: Load, operation: Callable[[ringpost.Client], Awaitable[None]]) -> None:
+    async def run() -> None:
+        async with ringpost.connect(load.url) as rp:
+            await in_tasks(lambda: operation(rp), load)
+
+    asyncio.run(run())
+
+
+def jobs(load: Load) -> None:
+    async def call(rp: ringpost.Client) -> None:
+        expect(await rp.call(QUEUE, load.body, timeout=TIMEOUT_S), load.body)
+
+    measure(load, call)
+
+
+def streams(load: Load) -> None:
+    async def stream(rp: ringpost.Client) -> None:
+        expect([chunk async for chunk in rp.stream(QUEUE, load.body, timeout=TIMEOUT_S)], [load.body] * load.chunks)
+
+    measure(load, stream)
+
+
+def tasks(load: Load) -> None:
+    async def submit(rp: ringpost.Client) -> None:
+        task = await rp.submit(QUEUE, load.body)
+        expect(await task.result(TIMEOUT_S), load.body)
+
+    measure(load, submit)
+
+
+def messages(load: Load) -> None:
+    delivered: asyncio.Queue[bytes] = asyncio.Queue()
+
+    async def consume(job: ringpost.Job) -> None:
+        delivered.put_nowait(job.data)
+
+    async def publish(rp: ringpost.Client) -> None:
+        await rp.publish(QUEUE, load.body)
+        expect(await delivered.get(), load.body)
+
+    async def run() -> None:
+        async with ringpost.connect(load.url) as producer, ringpost.connect(load.url) as consumer:
+            working = asyncio.create_task(consumer.work(QUEUE, consume, slots=load.window))
+            await in_tasks(lambda: publish(producer), load)
+            consumer.stop()
+            await working
+
+    asyncio.run(run())
