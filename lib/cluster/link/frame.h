@@ -85,7 +85,7 @@ struct RP_PACKED rp_frame_tested {
 
 struct rp_frame_header {
 	uint8_t type;
-	/** The stream's first queue hash, which selects the link and the shard. 0 in a heartbeat. */
+	/** The stream's first queue hash, which selects link and shard. A heartbeat has 0. */
 	uint32_t hash;
 	uint32_t length; /**< The number of bytes after the header. */
 };
