@@ -133,8 +133,9 @@ def test_a_missing_permission_refuses_nothing_and_a_row_policy_does(pg, start):
     message = wait_finding(node, "sink_failing")["message"]
     assert "PostgreSQL" in message and "permission denied for table items" in message and "public" in message
     assert [f["check"] for f in findings(node) if "queue" in f] == ["sink_failing"]
+    assert "grant SELECT, INSERT and UPDATE" in wait_finding(node, "sink_failing")["remedy"]
 
-    pg.query("grant all on items to writer")
+    pg.query("grant select, insert, update on items to writer")
     wait_depth(node, "items", 0)
     assert pg.query("select string_agg(id::text, ',' order by id) from items") == "0,2,4,6,8,10"
     assert node.stat("postgres_refused") == 5
@@ -149,6 +150,16 @@ def test_the_remedy_of_doctor_removes_a_last_value_that_fails(pg, node):
     message, = node.ctl_json("queue", "peek", "items")["messages"]
     node.ctl("queue", "remove", "items", str(message["id"]))
     wait_until("the sink has recovered", lambda: node.stat("postgres_failures") == 0)
+
+
+def test_doctor_names_a_missing_index_and_a_missing_column(pg, node):
+    pg.query("alter table items drop constraint items_pkey cascade")
+    put(node, "items", [("a", '{"id": 1}'), ("b", '{"id": 2, "typo": 3}')])
+    assert "create a unique index" in wait_finding(node, "sink_failing", "42P10")["remedy"]
+    pg.query("create unique index on items (id)")
+    assert "add the column" in wait_finding(node, "sink_failing", "typo")["remedy"]
+    pg.query("alter table items add typo int")
+    wait_depth(node, "items", 0)
 
 
 def test_doctor_names_a_sink_that_waits_for_a_lock(pg, node):

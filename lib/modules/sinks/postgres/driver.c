@@ -210,22 +210,41 @@ static void add_metrics(void *sink, struct rp_metrics *m)
 	rp_postgres_each(s->postgres, add_entry_metrics, m);
 }
 
+/* Returns the remedy for an error of the sink. One from the server begins with its SQLSTATE. */
+static const char *remedy_of(const char *error)
+{
+	static const struct {
+		const char *sqlstate, *remedy;
+	} remedies[] = {
+		{"42703", "add the column, or correct a key column in postgres.upsert and restart"},
+		{"42P10", "create a unique index on the key columns that postgres.upsert names"},
+		{"42501",
+			"grant SELECT, INSERT and UPDATE on the table to the user of postgres.url, "
+			"and check the table's row policies"},
+	};
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(remedies); i++) {
+		if (strncmp(error, remedies[i].sqlstate, strlen(remedies[i].sqlstate)) == 0)
+			return remedies[i].remedy;
+	}
+	return "repair what the error names in the database, or correct postgres.url and run "
+	       "`ringpostctl reload`";
+}
+
 static void describe_entry(void *ctx, const struct rp_postgres_state *state)
 {
 	const struct rp_admin_sink_visitor *visitor = ctx;
 
-	visitor->visit(visitor->ctx,
-		&(struct rp_admin_sink){
-			.database = "PostgreSQL",
-			.source = state->event,
-			.is_prefix = state->is_prefix,
-			.table = state->table,
-			.failures = state->failures,
-			.error = state->error,
-			.remedy = "repair what the error names in the database, or correct "
-				  "postgres.url and run `ringpostctl reload`",
-			.may_blame_message = state->may_blame_value,
-		});
+	visitor->visit(visitor->ctx, &(struct rp_admin_sink){
+					     .database = "PostgreSQL",
+					     .source = state->event,
+					     .is_prefix = state->is_prefix,
+					     .table = state->table,
+					     .failures = state->failures,
+					     .error = state->error,
+					     .remedy = remedy_of(state->error),
+					     .may_blame_message = state->may_blame_value,
+				     });
 }
 
 static void describe(void *sink, struct rp_admin_sink_visitor *visitor)
