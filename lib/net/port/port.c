@@ -124,8 +124,8 @@ static int check_mtu(const struct rp_port_config *c, const struct port_device *d
 	if (mtu_of(c) >= 576 && mtu_of(c) <= driver->mtu_max)
 		return 0;
 	return port_fail(error, error_size, -EINVAL,
-		"device %s: mtu %u is not between 576 and %u (%s)", device->name, mtu_of(c),
-		driver->mtu_max, driver->origin);
+		"device %s: mtu %u is not between 576 and %u, the limit in the driver file (%s); change the port's mtu",
+		device->name, mtu_of(c), driver->mtu_max, driver->origin);
 }
 
 static int check_members(const struct rp_port_config *c, const struct port_device *device,

@@ -510,7 +510,7 @@ static void check_durable(struct control_health *h)
 			(uintmax_t)s->messages_missing);
 	if (s->queues_degraded + s->queues_few_copies > 0)
 		report(h, CONTROL_CONDITION_few_copies, 0,
-			"%ju durable queues lack copies, and %ju of those have stopped; see `ringpostctl copies`, and start the missing nodes, or %s",
+			"%ju durable queues lack copies, and %ju of those have stopped; see `ringpostctl copies`, and wait for a copy that is syncing, start the missing nodes, or %s",
 			(uintmax_t)(s->queues_degraded + s->queues_few_copies),
 			(uintmax_t)s->queues_few_copies,
 			lacks_leader(h)
