@@ -18,7 +18,7 @@ from harness.common import wait_until
 from harness.namespaces import Namespace
 from harness.threads import shard_threads, thread_seconds
 
-from . import common, systems
+from . import common, results, systems
 from .common import CLIENT_ADDRESS, SERVER_ADDRESS, Failed
 from .tables import HIGHER, LOWER, Contest, Row, Table
 
@@ -65,12 +65,14 @@ PARTS = {
     'one-shard': Part(('port',), [Load('one-shard', SPREAD_SIZE)], shards=1),
     'four-shards': Part(('port',), [Load('four-shards', SPREAD_SIZE)], shards=4),
     'large': Part(('port', 'jumbo', 'kernel', 'nats'), large_loads()),
-    'tso': Part(('port', 'jumbo'), large_loads('tso-')),
+    'lro': Part(('port',), large_loads('lro-')),
     'single-frames': Part(('port', 'jumbo'), large_loads('single-frames-')),
     'far': Part(('port', 'jumbo', 'kernel'), [*large_loads('far-'), Load('far-upload', LARGE_CLIENTS, job_bytes=1_000_000)]),
 }
 BASELINE = Part(('port',), [Load('baseline'), *large_loads('baseline-')])
-MAIN_LOADS = (str(USUAL_SIZE), *(load.name for load in (*PARTS['large'].loads, *BASELINE.loads)))
+OPENSSL = Part(('port',), large_loads('openssl-'))
+MAIN_LOADS = (str(USUAL_SIZE), *(load.name for part in (PARTS['large'], BASELINE, OPENSSL) for load in part.loads))
+PARTS_WITHOUT_LRO = ('large', 'baseline', 'openssl')
 
 SERVERS = {'port': 'DPDK port', 'kernel': 'kernel sockets', 'nats': 'nats-server'}
 COLUMNS = {**SERVERS, **{f'tls-{server}': f'{heading}, TLS' for server, heading in SERVERS.items()}}
@@ -108,12 +110,12 @@ These rows have 1,024 clients and one queue, as above, and show how much work re
 **All shards share one CPU, so these are CPU times, and no rate on several cores was measured.**
 The virtual cable has one receive queue, so one further shard passes all frames to and from the others, which a NIC's RSS would save."""
 LARGE = """These rows have 32 clients as above, and a response has the size of its job.
-A run of the first four rows lasts as long as `--seconds` says, and any other run lasts two seconds.
-Unless a row says otherwise, the port has TSO and LRO, and the veth pair of the sockets also passes 64 KiB at once.
+**Plan with the first four rows,** in which the port has TSO and no LRO, as most NICs do.
+The veth pair of the sockets passes 64 KiB at once in both directions.
 The MTU is 1500, except in the column of jumbo frames, where it is 9000.
-With those offloads, the cable carries 64 KiB whole whatever the MTU, so jumbo frames mainly help a NIC that lacks them.
-**In the port's columns, the generator copies the frames, as a NIC's DMA would,** whereas the sockets pay for their copies.
-The last rows show the port if the server has to make those copies too."""
+In the port's columns, the generator copies the frames, as a NIC's DMA would, whereas the sockets pay for their copies.
+The last rows show a port with LRO whose server has to make those copies too.
+A run with other offloads lasts at most two seconds."""
 FAR = """The 16 requesters are at one node, and the 16 workers and their queue at another, so each body crosses the link once.
 **All clients use kernel sockets here,** because the generator has a single cable, and only the link differs between the columns.
 The CPU time is that of both nodes, which share one CPU.
@@ -142,10 +144,11 @@ TABLES = [
            Row('512 clients, the queue on another node, CPU time of both nodes, µs', 'remote', 'cpu', LOWER)], CONTESTS),
     Table('Large jobs', LARGE, LARGE_COLUMNS,
           [*large_rows(bodies()),
-           *large_rows(bodies('tso-'), 'with TSO and without LRO, µs'),
+           *large_rows(bodies('openssl-'), 'the OpenSSL of `--openssl`, µs'),
+           *large_rows(bodies('baseline-'), 'the build of `--baseline`, µs'),
+           *large_rows(bodies('lro-'), 'with TSO and LRO, µs'),
            *large_rows(bodies('single-frames-'), 'without TSO and LRO, µs'),
-           *large_rows(bodies('copying-'), 'if the server copies the frames, µs'),
-           *large_rows(bodies('baseline-'), 'the build of `--baseline`, µs')],
+           *large_rows(bodies('copying-'), 'if the server copies the frames, µs')],
           CONTESTS[:1]),
     Table('Large jobs across a link', FAR, FAR_COLUMNS,
           large_rows({**bodies('far-'), 'far-upload': '1 MB with a response of 64 bytes'}),
@@ -191,6 +194,11 @@ def virtual_cable(folder, number):
     return f'net_virtio_user{number},path={folder}/cable{number}', f'net_vhost{number},iface={folder}/cable{number}'
 
 
+def with_libraries(folder: Path) -> list[str]:
+    """Returns the words that make a command prefer the shared libraries in a folder."""
+    return ['env', f'LD_LIBRARY_PATH={folder.resolve()}']
+
+
 def configure(args, part, tls):
     """Returns a cluster whose first node serves the clients, and whose last node will have the queue."""
     cluster = systems.configure(2 if part in ('remote', 'far') else 1, None, {'shards': IDLE})
@@ -208,6 +216,8 @@ def configure(args, part, tls):
         cluster.nodes[0].extra['tls'] = args.ca.server_options()
     for node in cluster.nodes:
         node.launcher = ['taskset', '-c', str(args.server_cpu)]
+        if part == 'openssl':
+            node.launcher += with_libraries(args.openssl)
         if part == 'baseline':
             node.program = str(args.baseline.resolve() / 'app/ringpostd/ringpostd')
     return cluster
@@ -244,7 +254,7 @@ def on_port(args, part, tls, mtu=1500):
     # The generator reads one ring.
     port = {'device': server_end, 'ipv4': f'{SERVER_ADDRESS}/24', 'rings': 1, 'mtu': mtu}
     generator = [args.ringperf, 'fleet', '--device', client_end, '--ipv4', CLIENT_ADDRESS, '--mtu', mtu]
-    if part == 'tso':
+    if part in PARTS_WITHOUT_LRO:
         port.update(lro='off')
         generator += ['--tso', 'off']
     if part == 'single-frames':
@@ -339,6 +349,8 @@ def add_arguments(parser):
     parser.add_argument('--side-runs', type=common.bounded(int, 1, 10000), metavar='RUNS',
                         help='fewer runs for all but the closed loop of 512 clients and the part `large`')
     parser.add_argument('--baseline', type=Path, metavar='DIR', help="also measure the port of this build folder's node")
+    parser.add_argument('--openssl', type=Path, metavar='DIR',
+                        help='also measure large jobs with the libssl and libcrypto in this folder')
 
 
 def measure(args, found):
@@ -355,6 +367,10 @@ def measure(args, found):
         found.add_peer('the baseline', str(args.baseline / 'app/ringpostd/ringpostd'), '--version')
         parts = {'baseline': BASELINE, **parts}
     setups = [(name, kind, tls) for tls in (False, True) for name, part in parts.items() for kind in part.servers]
+    if args.openssl:
+        found.add_peer('the other OpenSSL', *with_libraries(args.openssl), *results.OPENSSL_VERSION_COMMAND)
+        parts['openssl'] = OPENSSL
+        setups.append(('openssl', 'port', True))
     with tempfile.TemporaryDirectory(prefix='rpbench-') as folder:
         args.ca = Authority(folder)
         args.ca.issue('node', names=f'{NODE_NAMES},IP:{LINK_ADDRESSES[0]},IP:{LINK_ADDRESSES[1]},IP:{WORKERS_ADDRESS}')

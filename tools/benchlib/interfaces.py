@@ -53,7 +53,9 @@ The peer of jobs and streams is core request/reply on nats-server, which has no 
 with asyncio or through nats.go.
 The peer of messages is JetStream, that of tasks is [Celery on Redis](tasks.md#tasks), and both sync each write, as Ringpost does.
 HTTP is compared with one HAProxy, and the etcd API with etcd.
-Functions and Celery encode their text as JSON, a pool has two processes, and each watched put goes to one watcher."""
+Functions and Celery encode their text as JSON, a pool has two processes, and each watched put goes to one watcher.
+A Python generator in a thread waits until each value is written, because its next step could hold the GIL; an asynchronous
+generator has no such wait."""
 LONE = """One client makes a put of a small value, waits for the response, and makes the next.
 [Keys](cluster.md#keys) has the bytes that such a put writes."""
 COLUMNS = {'small': 'small', 'small-peer': 'small, peer', 'large': 'large', 'large-peer': 'large, peer'}

@@ -15,6 +15,7 @@ from . import common, tables
 
 RUNS = 3
 SMOKE_S = 0.5
+OPENSSL_VERSION_COMMAND = (sys.executable, '-c', 'import ssl; print(ssl.OPENSSL_VERSION)')
 
 
 class Results:
@@ -39,7 +40,7 @@ class Results:
 
     def add_openssl(self) -> None:
         """Records the version of the library that encrypts, which LD_LIBRARY_PATH may have replaced."""
-        self.add_peer('OpenSSL', sys.executable, '-c', 'import ssl; print(ssl.OPENSSL_VERSION)')
+        self.add_peer('OpenSSL', *OPENSSL_VERSION_COMMAND)
 
     def wait_until_quiet(self):
         """Precedes each timed run."""
