@@ -160,8 +160,8 @@ def test_jobs_beside_task_results_touch_no_disk_and_no_other_node(start):
     assert not view(c, "q")
     run_task(client, worker, "first")
     assert dispatcher(c, "q") is node
-    # The last copy can join after the confirmation. That begins an epoch, whose first commit needs the disks and can
-    # still be open in the state "ok". A job waits for the open commits.
+    # The last copy can join after the confirmation. That change needs the disks, and its commit can still be open when
+    # the queue's state is "ok". A job waits for all open commits, so none is left after this job.
     run_job(client, worker, marker)
     with faults.hung_disks(*c.nodes):
         for size in 1, 1000, 30000:

@@ -210,7 +210,7 @@ static void add_metrics(void *sink, struct rp_metrics *m)
 	rp_postgres_each(s->postgres, add_entry_metrics, m);
 }
 
-/* Returns the remedy for an error of the sink. One from the server begins with its SQLSTATE. */
+/* Returns the remedy for an error. The text of a server's error begins with its SQLSTATE. */
 static const char *remedy_of(const char *error)
 {
 	static const struct {
