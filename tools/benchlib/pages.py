@@ -12,9 +12,7 @@ from . import ROOT, chart, common, tables
 RESULTS, README = ROOT / 'docs/results', ROOT / 'README.md'
 SAMPLES = 'samples.json'
 READING = """A figure is the median of the runs, with their range in parentheses.
-Ringpost wins a row only if its whole range is ahead, so a better median alone can be a tie.
-Clients and servers share one machine, so compare only the figures of one table.
-`tools/bench` writes this page, and you can [repeat each measurement](../reference/performance.md#run-the-benchmarks)."""
+[Performance](../reference/performance.md) says how to read and repeat the measurements."""
 # In a finding, {BENCHMARK MEASUREMENT FIGURE} stands for the median of that figure in samples.json.
 PLACEHOLDER = re.compile(r'\{(\S+) (\S+) (\S+)\}')
 
@@ -155,10 +153,8 @@ def render(page, records):
                 for table in importlib.import_module(f'benchlib.{name}').TABLES]
     lines = [f'# {page.title}', '', page.question, '',
              *(f'* {finding(text, records)}' for text in page.findings), '',
-             '## Losses', '', *losses(sections), '',
-             '## How to read the tables', '', READING, '']
-    for table, record in sections:
-        lines += tables.section(table, record)
+             '## Losses', '', *losses(sections), '', READING, '',
+             *tables.sections(sections)]
     return common.markdown(lines)
 
 

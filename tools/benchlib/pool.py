@@ -56,8 +56,8 @@ HAProxy has `option redispatch`, a `timeout server` of 1.9 s, and
 errors in a row.
 nats-server has `ping_interval: 1s` and `ping_max: 2`, so that it drops a frozen worker about as soon as HAProxy does."""
 POISON = """The same pool has a backlog, and one job kills every worker that runs it.
-Ringpost delivers the jobs of a crashed worker again, which saves the other jobs and lets the poison job kill again.
-The peers do not retry here.
+No system repeats a job here, so the other jobs of that worker fail too.
+Ringpost repeats [idempotent jobs](../reference/guarantees.md#idempotent-jobs), which saves those and lets the poison kill again.
 HAProxy can make the same trade with `retry-on empty-response`, and NATS with a retry in the requester's code."""
 AFFINITY = """The same pool has 200 waiting jobs, each with one of 100 keys.
 A hit is a job that goes to the worker which last had its key, and so would find a warm cache.

@@ -125,4 +125,4 @@ def run(args, name, benchmark):
     record = {'conditions': conditions, 'results': found.values}
     if args.json:
         args.json.write_text(json.dumps(record) + '\n', encoding='utf-8')
-    print('\n' + common.markdown([line for table in benchmark.TABLES for line in tables.section(table, record)]), end='')
+    print('\n' + common.markdown(tables.sections((table, record) for table in benchmark.TABLES)), end='')

@@ -6,6 +6,7 @@ import typing
 
 # Which values of a row are better.
 HIGHER, LOWER = 1, -1
+MACHINE = ' Machine: {processor}; {memory}; {system}; DPDK {DPDK}.'
 
 
 class Row(typing.NamedTuple):
@@ -81,10 +82,14 @@ def link(table):
     return f'[{table.title}](#{anchor})'
 
 
-def conditions(facts):
+def conditions(facts, earlier):
+    """Describes a run, without repeating the `earlier` facts of the previous table, which may be None."""
+    if facts == earlier:
+        return '<sub>From the same run as the previous table.</sub>'
     programs = ', '.join([f'Ringpost {facts["version"]}', *facts['peers']])
     text = f'`{facts["command"]}` on {facts["date"]}, with {programs}.'
-    text += ' Machine: {processor}; {memory}; {system}; DPDK {DPDK}.'.format_map(facts)
+    if not earlier or MACHINE.format_map(earlier) != MACHINE.format_map(facts):
+        text += MACHINE.format_map(facts)
     if facts['busy_runs']:
         text += f' The CPUs were not idle before {facts["busy_runs"]} of the runs.'
     # Whoever publishes a record can add a remark on its conditions.
@@ -93,12 +98,17 @@ def conditions(facts):
     return f'<sub>{text}</sub>'
 
 
-def section(table, record):
-    """Returns the lines of a table with its heading, method and conditions."""
-    lines = [f'## {table.title}', '', table.method, '']
-    rows = [[row.text, *(cell(record, row, column) for column in table.columns)] for row in table.rows
-            if any(samples(record, row, column) for column in table.columns)]
-    if not rows:
-        return [*lines, 'This table has not been measured.', '']
-    return [*lines, f'| | {" | ".join(table.columns.values())} |', '|---' * len(rows[0]) + '|',
-            *(f'| {" | ".join(cells)} |' for cells in rows), '', conditions(record['conditions']), '']
+def sections(pairs):
+    """Returns the lines of the (table, record) pairs, each with its heading, method and conditions."""
+    lines, earlier = [], None
+    for table, record in pairs:
+        lines += [f'## {table.title}', '', table.method, '']
+        rows = [[row.text, *(cell(record, row, column) for column in table.columns)] for row in table.rows
+                if any(samples(record, row, column) for column in table.columns)]
+        if not rows:
+            lines += ['This table has not been measured.', '']
+            continue
+        lines += [f'| | {" | ".join(table.columns.values())} |', '|---' * len(rows[0]) + '|',
+                  *(f'| {" | ".join(cells)} |' for cells in rows), '', conditions(record['conditions'], earlier), '']
+        earlier = record['conditions']
+    return lines

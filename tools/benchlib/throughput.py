@@ -16,7 +16,6 @@ KIB, MIB = 1 << 10, 1 << 20
 QUEUE = 'bench'
 IN_FLIGHT_BYTES = 4 * MIB
 WARMUP_MS = 500
-LINE_GBIT = 25
 # With these port options, every segment is a frame of its own.
 SINGLE_FRAMES = {'tso': 'off', 'lro': 'off'}
 
@@ -29,16 +28,13 @@ SIZES = """A producer at one node sends batches of messages through a queue in m
 A default queue is on disk, so it needs `durability=memory` for these rates.
 Each node polls on one core, **which also runs the node's client**, and the figures count the bodies that reach the consumer.
 With TSO and LRO, the virtual cable passes frames of up to 64 KiB whole.
-Many NICs have no LRO, so plan with the columns without those offloads, in which the MTU is 1500.
-The cores of each node are extrapolated from one core, and assume enough queues to load all cores evenly."""
+Many NICs have no LRO, so plan with the columns without those offloads, in which the MTU is 1500."""
 CPU = """Two sleeping nodes carry messages of 64 KiB through a queue in memory, between libringpost clients,
 with TSO and LRO and without TLS.
 The CPU time is that of both nodes together, without their clients."""
 TABLES = [
     Table('Throughput by message size', SIZES, {link: heading for link, (heading, _, _) in LINKS.items()},
-          [Row(f'{kib} KiB, {text}', f'{kib}k', figure)
-           for figure, text in (('gbit', 'Gbit/s for each core'), ('cores', f'cores for {LINE_GBIT} Gbit/s'))
-           for kib in SIZES_KIB]),
+          [Row(f'{kib} KiB, Gbit/s for each core', f'{kib}k', 'gbit') for kib in SIZES_KIB]),
     Table('CPU time of large messages', CPU, latency.LINKS, [Row('Gbit for each CPU second', 'cpu', 'gbit', HIGHER)],
           latency.CONTESTS),
 ]
@@ -92,7 +88,7 @@ def measure_sizes(args, found):
             for link, (_, tls, port_options) in LINKS.items():
                 found.wait_until_quiet()
                 rate = queue_rate(args, kib * KIB, tls, port_options)
-                found.add(f'{kib}k-{link}', {'gbit': rate, 'cores': LINE_GBIT / rate})
+                found.add(f'{kib}k-{link}', {'gbit': rate})
 
 
 @contextlib.contextmanager

@@ -35,7 +35,7 @@ def contents(folder):
     ("fleet", ["nats-server", "ip"], "appliance.md", "4,096 clients, jobs a second"),
     ("latency", [], "appliance.md", "sleeping, median latency, µs"),
     ("queueing", [], "appliance.md", "jobs of 200 µs, median latency, µs"),
-    ("throughput", [], "appliance.md", "64 KiB, cores for 25 Gbit/s"),
+    ("throughput", [], "appliance.md", "64 KiB, Gbit/s for each core"),
     ("tcp", ["ip", "iperf3"], "appliance.md", "bulk transfer, Gbit/s"),
     ("sizing", [], "cluster.md", "a queue on three disks"),
     ("keys", ["etcd"], "cluster.md", "bytes written for a lone put, with a large store"),
