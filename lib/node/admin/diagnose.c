@@ -3,7 +3,7 @@
 /*
  * Admin.Diagnose: checks this node and the queues that it dispatches, and gives a remedy for each
  * problem. `ringpostctl doctor` and the status page show the findings of all nodes.
- * docs/internals/control-thread.md lists the thresholds.
+ * queue/inspect.c and dataplane/shard/ranking.h have the thresholds for queues and workers.
  */
 
 #include <inttypes.h>

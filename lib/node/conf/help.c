@@ -228,13 +228,11 @@ static const char markdown_introduction[] =
 	"Named values take any letter case, a time can have a unit as in `10s`, and `128M` is 128 MiB.\n"
 	"The node expands neither `~` nor `${NAME}`, and refuses both.\n"
 	"A file may have 1 MiB with its aliases expanded, 64 levels of nesting, and 1,024 anchors and aliases.\n"
+	"`ringpostd --help` lists the options that operators set most often.\n"
 	"`ringpostd --check-config` finds mistakes before a start, and `ringpostctl config` prints the values in use.\n\n"
 	"To change a *reloadable* option, or a file that it names, run `ringpostctl reload` or send SIGHUP.\n"
 	"If the new configuration has an error, nothing changes.\n"
-	"The other options require a restart.\n\n"
-	"## Common options\n\n"
-	"These are the options that operators set most often.\n"
-	"The [queue settings](#queue-settings) follow, and then the complete lists [for operators](#options-for-operators) and [for tuning](#options-for-tuning).\n";
+	"The other options require a restart.\n";
 
 static const char markdown_queue_settings[] =
 	"\n"
@@ -254,23 +252,6 @@ static const char markdown_flags[] =
 	"etcd's options that have no effect here cause a warning.\n\n"
 	"An image or a service can supply values that the file still overrides, with the prefix `default-`, as in `--default-nats-listen`.\n"
 	"Entries of `queues.policies` with that prefix follow all other entries, and apply only with `data_dir`.\n";
-
-/* Returns true if --help lists the option. */
-static bool is_common_option(struct conf_at at)
-{
-	char flag[160];
-
-	conf_flag_name(at, flag, sizeof(flag));
-	for (unsigned i = 0; i < RP_ARRAY_SIZE(common_flags); i++) {
-		const char *usage = common_flags[i].flag;
-
-		if (!usage || strcspn(usage, " ") != strlen(flag))
-			continue;
-		if (strncmp(usage, flag, strlen(flag)) == 0)
-			return true;
-	}
-	return false;
-}
 
 static bool is_policy_list(const struct conf_entry *e)
 {
@@ -368,12 +349,6 @@ static void markdown_option(struct conf_at at, FILE *out)
 	markdown_details(at.entry, change_text(at.entry, " *Reloadable.*", ""), out);
 }
 
-static void markdown_common_option(struct conf_at at, FILE *out)
-{
-	if (is_common_option(at))
-		markdown_option(at, out);
-}
-
 static void markdown_queue_setting(struct conf_at at, FILE *out)
 {
 	if (!is_queue_setting(at))
@@ -385,8 +360,6 @@ static void markdown_queue_setting(struct conf_at at, FILE *out)
 void rp_conf_help_markdown(FILE *out)
 {
 	fputs(markdown_introduction, out);
-	markdown_table_head(out);
-	each_option(CONF_OPERATOR, markdown_no_head, markdown_common_option, out);
 	fputs(markdown_queue_settings, out);
 	each_option(CONF_OPERATOR, markdown_no_head, markdown_queue_setting, out);
 	for (unsigned use = 0; use < RP_ARRAY_SIZE(uses); use++) {

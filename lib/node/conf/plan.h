@@ -4,7 +4,7 @@
 /*
  * The host plan: which CPUs and how much memory a node takes, and on which NUMA nodes.
  * rp_conf_host_read() collects the facts, and rp_conf_resolve() decides without any I/O.
- * docs/internals/ports.md describes the rules.
+ * resolve.c has the rules.
  */
 
 #include <base/util/host.h>

@@ -1,8 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
  * Implements rp_conf_resolve() of plan.h: turns `auto` CPUs, ports, memory and hugepages into
- * concrete values, and checks that the host has enough of each. docs/internals/ports.md
- * describes the rules.
+ * concrete values, and checks that the host has enough of each.
  */
 #include "conf_priv.h"
 
