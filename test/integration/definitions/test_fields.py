@@ -25,7 +25,7 @@ HOUR_MS = 3600000
 NODE_RESUME_MS, SHORT_MS = 50, 400
 # How the value of a field appears in the configuration of a stream.
 AS_OPTION = {"overflow": {"drop-oldest": "old", "reject": "new"}.get, "ttl_ms": lambda ms: ms * MS,
-             "durability": {"disk": "file"}.get}
+             "durability": {"disk": "file", "memory": "memory"}.get}
 serial = itertools.count()
 # The message that each durable queue must keep until its next trial.
 kept = {}
@@ -155,8 +155,8 @@ def deliveries_max(t):
     consumer = t.consumer()
     for _ in range(2):
         consumer.retry(consumer.take(), 1)
-    wait_until("the message is parked", lambda: t.home.ctl_json("parked", "list", t.queue)["messages"])
-    t.home.ctl("parked", "requeue", t.queue)
+    wait_until("the message is parked", lambda: json.loads(t.home.run_ctl("parked", "list", t.queue, "-j").stdout)["messages"])
+    t.home.run_ctl("parked", "requeue", t.queue)
     t.consume(b"poison", consumer=consumer)
 
 
@@ -220,7 +220,7 @@ def group_depth_max(t):
     t.consume(b"1", b"other")
 
 
-@field(affinity_wait_ms=HOUR_MS, envelope="always")
+@field(affinity_wait_ms=HOUR_MS, envelope="always", durability="memory")
 def affinity_wait_ms(t):
     worker = t.worker()
     # The queue moves to its worker's node, and a transfer forgets the affinity keys.

@@ -260,13 +260,14 @@ def by_address(boot):
 
 
 def test_firewall(boot, by_address):
-    admin, member, *_ = by_address
+    admin, member, second, *_ = by_address
     stranger, = boot("10.0.2.1")
     admin.wait_open(member.address, "2379 4222")
     stranger.wait_open(member.address, "")
 
-    # The doctor notices a mistake in the rules, which a second load replaces.
-    member.run("nft -f -", input=block(SECURITY, "table inet").replace("2380, 7400 } accept", "2380 } accept"))
+    # The doctor notices a mistake in the rules, which a second load replaces. The node with the lowest id accepts no link.
+    for host in member, second:
+        host.run("nft -f -", input=block(SECURITY, "table inet").replace("2380, 7400 } accept", "2380 } accept"))
     admin.wait(f"{ADMIN}ringpostctl doctor", "peer_without_link")
 
     member.run("nft delete table inet ringpost")

@@ -146,7 +146,7 @@ def test_lock_out(operator, tmp_path):
     for member in operator.members:
         member.run(f"cd /etc/ringpost; for file in *; do cmp $file {tmp_path}/ringpost-cluster/hosts/{member.name}/$file; done")
     operator.run(f"ringpostctl member remove {thief.name}")
-    for renewed, refusal in (("cluster-secret", "fatal alert"), ("node.*", "another secret")):
+    for renewed, refusal in (("cluster-secret", "alert certificate revoked"), ("node.*", "another secret")):
         thief.run(f"""systemctl stop ringpost; journalctl --sync
                       cp {stolen}/* /etc/ringpost; cp {tmp_path}/ringpost-cluster/edge/{renewed} /etc/ringpost""")
         earlier = len(thief.log())
