@@ -94,7 +94,8 @@ class Scene:
         cpus = sorted(os.sched_getaffinity(0))
         cluster = SmallCluster(
             nodes=1, dpdk={"hugepages": "off"}, shards={"idle": "adaptive", "cpus": f"{cpus[0]},{cpus[-1]}"},
-            quota_backend_bytes=BUDGET_BYTES,
+            # Even a refused write enters Raft's log, which by default grows for more rounds than the test has.
+            snapshot_count=100, quota_backend_bytes=BUDGET_BYTES,
             limits={"message_bytes": MIB, "client_memory_bytes": BUDGET_BYTES, "queue_memory_bytes": BUDGET_BYTES,
                     "queue_bytes": BUDGET_BYTES // 2})
         node, = cluster.nodes
@@ -240,6 +241,11 @@ def test_held_control_thread(enter, flood, size, style):
     with threads.held(scene.node.process.pid):
         scene.check_growth(scene.steady_rounds(c))
         scene.check_bystanders()
+
+
+def test_ended_subscriptions_are_freed_as_fast_as_they_end(enter):
+    scene = Scene(enter)
+    scene.check_growth(scene.steady_rounds(scene.connect(FLOODS["nats_subscriptions"])))
 
 
 def idle_worker(scene):

@@ -407,12 +407,32 @@ static struct nats_interest *interest_open(struct rp_nats *nats, uint64_t user, 
 	return interest;
 }
 
+/* Frees at least `bytes` bytes of retired interests, or all of them. No visit may be running. */
+static void free_retired(struct rp_nats *nats, size_t bytes)
+{
+	struct rp_list *retired = &nats->mesh.interests.retired;
+	size_t freed_bytes = 0;
+
+	while (freed_bytes < bytes && !rp_list_empty(retired)) {
+		struct nats_interest *oldest =
+			rp_list_entry(retired->next, struct nats_interest, link);
+
+		freed_bytes += oldest->bytes;
+		interest_free(nats, oldest);
+	}
+}
+
 struct nats_interest *nats_interest_join(struct rp_nats_conn *conn, struct rp_span pattern,
 	struct rp_span queue, struct rp_list *link)
 {
-	struct nats_interest *interest =
-		interest_open(conn->nats, conn->client.user, nats_conn_id(conn), pattern, queue);
+	struct nats_interest *interest;
 
+	/*
+	 * No limit counts the retired interests, and clients can end subscriptions faster than
+	 * nats_interests_step() frees them. A new subscription therefore takes their place.
+	 */
+	free_retired(conn->nats, nats_interest_bytes(pattern, queue));
+	interest = interest_open(conn->nats, conn->client.user, nats_conn_id(conn), pattern, queue);
 	/* A fan-out that is under way has passed the front, and so skips the new subscription. */
 	rp_list_push_front(&interest->inboxes, link);
 	return interest;
@@ -427,7 +447,7 @@ struct nats_interest *nats_interest_mark(
 	return marker;
 }
 
-/* Withdraws an interest of this shard. The struct stays until nats_interests_step(). */
+/* Withdraws an interest of this shard. The struct stays until no visit is running. */
 static void interest_retire(struct rp_nats *nats, struct nats_interest *interest)
 {
 	struct nats_interests *table = &nats->mesh.interests;

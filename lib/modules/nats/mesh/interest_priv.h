@@ -40,7 +40,8 @@ static inline uint64_t nats_own_id(const struct rp_nats *nats)
 }
 
 /**
- * Adds a new subscription of a connection to its interest, and announces a new interest.
+ * Adds a new subscription of a connection to its interest, and announces a new interest. No visit
+ * may be running.
  *
  * @param link Becomes the subscription's place in nats_interest.inboxes.
  */
