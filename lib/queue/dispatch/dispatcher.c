@@ -546,6 +546,9 @@ static bool run_command(struct rp_queues *qs, struct queue *q, const struct fram
 	if (!is_plain_success(&result, data)) {
 		const struct kept_result *kept = session_keep(s, session, &result, data);
 
+		/* No quota counts this copy of a large result, and a journal will make two more. */
+		if (kept->buffer)
+			vector_free(&qs->memory, &qs->found);
 		send_result(s, f, &result, kept->data, kept->buffer);
 	} else if (may_confirm_later(s, command)) {
 		confirm_later(qs, f);

@@ -277,6 +277,20 @@ def test_new_inboxes_stay_within_the_users_share(enter, attack):
 
 
 @pytest.mark.long
+@timing.has_bounds
+def test_large_reads_beside_a_full_share_leave_space(enter):
+    """The inboxes of her waiting jobs still fill her user's share while she reads results of an eighth of the budget."""
+    scene = Scene(enter, SMALL, has_role=True, seed=SEED)
+
+    def attack_in_turn():
+        for name in ["waiting_jobs", "reading_largest_task_results"] * 20:
+            scene.attack(name)
+
+    scene.check("reads", attack_in_turn)
+    assert not scene.faults
+
+
+@pytest.mark.long
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("has_role", [True, False], ids=["tenant", "stranger"])
 @pytest.mark.parametrize("offset", [1, 2])
