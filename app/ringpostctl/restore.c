@@ -595,7 +595,7 @@ static int prepare_queues(struct client *c, const struct keys *k, struct restore
 
 static void print_key_summary(const struct keys *k, size_t without_lease)
 {
-	printf("restored %zu keys\n", k->count);
+	printf("restored %zu key%s\n", k->count, text_plural(k->count));
 	if (k->record_count > 0)
 		printf("skipped %zu records of queues and consumers\n", k->record_count);
 	if (k->lost_count > 0)

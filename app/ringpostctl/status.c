@@ -60,8 +60,8 @@ static void status_print(const Ringpost__V1__StatusReply *r)
 		text_bytes(t[3], r->memory_limit_bytes));
 	printf("  consumers  %u here\n", r->consumers);
 	printf("  streams    %u Deliver streams open\n", r->streams);
-	printf("  clients    %u connections; %" PRIu64 " keys, revision %" PRIu64 "\n",
-		r->connections, r->keys, r->revision);
+	printf("  clients    %u connections; %" PRIu64 " key%s, revision %" PRIu64 "\n",
+		r->connections, r->keys, text_plural(r->keys), r->revision);
 	printf("  nats       %u clients, %u of them on ports\n", r->nats_connections,
 		r->nats_port_connections);
 	printf("  shards     %u, ports %u, %u of %u message buffers free\n", r->shards, r->ports,
