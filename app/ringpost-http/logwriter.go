@@ -55,7 +55,10 @@ func (w *logWriter) run() {
 		select {
 		case <-w.wake:
 			w.flush()
-			time.Sleep(tick.Until(logPause))
+			select {
+			case <-time.After(tick.Until(logPause)):
+			case <-w.closing:
+			}
 		case <-w.closing:
 			w.flush()
 			return

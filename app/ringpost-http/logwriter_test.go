@@ -4,8 +4,10 @@ package main
 
 import (
 	"io"
+	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 func TestTheBacklogOfALogIsBounded(t *testing.T) {
@@ -24,5 +26,20 @@ func TestTheBacklogOfALogIsBounded(t *testing.T) {
 		written, err := io.Copy(io.Discard, reader)
 		must(t, err)
 		expectEqual(t, "the first line and the backlog", int(written), (1+4)*len(line))
+	})
+}
+
+func TestClosingALogEndsItsPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var file strings.Builder
+		w, began := newLogWriter(&file), time.Now()
+		for _, line := range []string{"first\n", "last\n"} {
+			_, err := w.Write([]byte(line))
+			must(t, err)
+			synctest.Wait()
+		}
+		w.close()
+		expectEqual(t, "the wait", time.Since(began), time.Duration(0))
+		expectEqual(t, "the log", file.String(), "first\nlast\n")
 	})
 }
