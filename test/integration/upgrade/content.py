@@ -68,6 +68,7 @@ def fill_messages(node):
     wait_until("the dead letter has moved", lambda: states(node, "dead") and not states(node, "mail"))
     node.run_ctl("publish", "mail", input=LARGE)
     node.run_ctl("publish", "mail", "urgent", "--priority=9", "--group=eu", "--affinity=anna")
+    node.run_ctl("publish", "plain", "by default")
 
 
 def fill_tasks(node, queue):
@@ -162,6 +163,10 @@ def check(c, version, is_restored=False):
     assert "undeliverable" in node.run_ctl(AS_ROOT, "consume", "dead", "-n1").stdout
     for queue in TASK_QUEUES:
         check_tasks(node, queue)
+    # Before 0.10, a queue without settings stayed in memory.
+    if tuple(map(int, version.split("."))) >= (0, 10):
+        bulk.wait_served(c, ["plain"])
+        assert node.run_ctl(AS_ROOT, "consume", "plain", "-n1").stdout == "by default\n"
     client.close()
 
 
