@@ -29,6 +29,10 @@ TASK_QUEUES = ("old-tasks", "new-tasks")
 INIT_HOSTS = ("a=127.0.0.2", "b=127.0.0.3", "c=127.0.0.4")
 
 
+def numbers(version):
+    return tuple(map(int, version.split(".")))
+
+
 def make_cluster(nodes):
     """Returns members that soon have a Raft snapshot as well as a log."""
     return SmallCluster(nodes, snapshot_count=20)
@@ -164,7 +168,7 @@ def check(c, version, is_restored=False):
     for queue in TASK_QUEUES:
         check_tasks(node, queue)
     # Before 0.10, a queue without settings stayed in memory.
-    if tuple(map(int, version.split("."))) >= (0, 10):
+    if numbers(version) >= (0, 10):
         bulk.wait_served(c, ["plain"])
         assert node.run_ctl(AS_ROOT, "consume", "plain", "-n1").stdout == "by default\n"
     client.close()

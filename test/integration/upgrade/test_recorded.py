@@ -13,7 +13,8 @@ from integration.upgrade import content, interfaces
 pytestmark = pytest.mark.core
 
 # A data directory of a later version can still have the records of each of these.
-VERSIONS = sorted(path.name.removeprefix("data-").removesuffix(".tar.xz") for path in content.RECORDED.glob("data-*"))
+VERSIONS = sorted((path.name.removeprefix("data-").removesuffix(".tar.xz") for path in content.RECORDED.glob("data-*")),
+                  key=content.numbers)
 
 
 def test_interfaces():
