@@ -26,6 +26,7 @@ HEADERS = {"Nats-Msg-Id": "once", "Colour": "blue"}
 TASKS = {"good": "succeeded", "bad": "failed", "unwanted": "cancelled", "later": "delayed", "next": "waiting"}
 # A checkpoint moves the first of these queues to files of its own, and the second stays in the write-ahead log.
 TASK_QUEUES = ("old-tasks", "new-tasks")
+FIRST_ON_DISK_BY_DEFAULT = (0, 10)
 INIT_HOSTS = ("a=127.0.0.2", "b=127.0.0.3", "c=127.0.0.4")
 
 
@@ -72,7 +73,6 @@ def fill_messages(node):
     wait_until("the dead letter has moved", lambda: states(node, "dead") and not states(node, "mail"))
     node.run_ctl("publish", "mail", input=LARGE)
     node.run_ctl("publish", "mail", "urgent", "--priority=9", "--group=eu", "--affinity=anna")
-    node.run_ctl("publish", "plain", "by default")
 
 
 def fill_tasks(node, queue):
@@ -110,10 +110,13 @@ def cause_checkpoint(node, client, replicas):
     raise AssertionError("the node has made no checkpoint")
 
 
-def fill(c):
+def fill(c, version):
+    """Stores what the release `version` can keep."""
     node = c.nodes[0]
     fill_keys(node)
     fill_messages(node)
+    if numbers(version) >= FIRST_ON_DISK_BY_DEFAULT:
+        node.run_ctl("publish", "plain", "by default")
     fill_tasks(node, TASK_QUEUES[0])
     client = bulk.Client(node)
     fill_stream(client, len(c.nodes))
@@ -167,8 +170,7 @@ def check(c, version, is_restored=False):
     assert "undeliverable" in node.run_ctl(AS_ROOT, "consume", "dead", "-n1").stdout
     for queue in TASK_QUEUES:
         check_tasks(node, queue)
-    # Before 0.10, a queue without settings stayed in memory.
-    if numbers(version) >= (0, 10):
+    if numbers(version) >= FIRST_ON_DISK_BY_DEFAULT:
         bulk.wait_served(c, ["plain"])
         assert node.run_ctl(AS_ROOT, "consume", "plain", "-n1").stdout == "by default\n"
     client.close()
@@ -178,7 +180,7 @@ def record(version):
     """Writes the archive with a data directory and a backup of the programs under test."""
     with make_cluster(1) as c, tempfile.TemporaryDirectory() as folder:
         c.join()
-        fill(c)
+        fill(c, version)
         node, = c.nodes
         node.run_ctl(AS_ROOT, "backup", f"{folder}/backup")
         assert node.stop() == 0

@@ -50,7 +50,7 @@ def test_old_data(start, tmp_path):
     """This release reads every kind of content, and the raise ends the way back."""
     with previous_release.in_use():
         c = start(content.make_cluster(3))
-        content.fill(c)
+        content.fill(c, VERSION)
     first = c.nodes[0]
     restart_all(c, is_previous=False)
     wait_finish(first, "the cluster version is now", status=0)
@@ -71,7 +71,7 @@ def test_way_back(start, tmp_path):
     with previous_release.in_use():
         c = start(content.make_cluster(3))
     restart_all(c, is_previous=False)
-    content.fill(c)
+    content.fill(c, VERSION)
     c.nodes[0].run_ctl(AS_ROOT, "backup", tmp_path / "backup")
     restart_all(c, is_previous=True)
 
