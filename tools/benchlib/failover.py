@@ -79,7 +79,7 @@ FLEET_METHOD = f"""{FLEET_CLIENTS:,} Go clients connect to three nodes with TLS 
 Half of the jobs stream a chunk each second, and the others are idempotent and silent.
 The dispatcher is then lost, so a third of the clients must connect again, and all jobs must be rejoined.
 The clients run in one process, and share the machine's CPUs with the nodes.
-An idempotent job runs again if its rejoin takes too long, so that count depends on the machine's speed.
+An idempotent job runs again if its rejoin takes too long, so a slower machine repeats more jobs.
 [The sizing guide](../how-to/sizing.md#three-or-five-appliances) has advice for larger fleets."""
 FLEET_FIGURES = {'failed': 'failed jobs', 'repeated': 'repeated runs of idempotent jobs', 'pause': 'longest pause of a stream, s'}
 TABLES = [

@@ -92,9 +92,6 @@ def conditions(facts, earlier):
         text += MACHINE.format_map(facts)
     if facts['busy_runs']:
         text += f' The CPUs were not idle before {facts["busy_runs"]} of the runs.'
-    # Whoever publishes a record can add a remark on its conditions.
-    if 'remark' in facts:
-        text += f' {facts["remark"]}'
     return f'<sub>{text}</sub>'
 
 

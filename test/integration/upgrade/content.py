@@ -26,6 +26,7 @@ HEADERS = {"Nats-Msg-Id": "once", "Colour": "blue"}
 TASKS = {"good": "succeeded", "bad": "failed", "unwanted": "cancelled", "later": "delayed", "next": "waiting"}
 # A checkpoint moves the first of these queues to files of its own, and the second stays in the write-ahead log.
 TASK_QUEUES = ("old-tasks", "new-tasks")
+# From this release on, a queue without settings stores its messages.
 FIRST_ON_DISK_BY_DEFAULT = (0, 10)
 INIT_HOSTS = ("a=127.0.0.2", "b=127.0.0.3", "c=127.0.0.4")
 
