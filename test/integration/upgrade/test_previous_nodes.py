@@ -7,15 +7,14 @@ import pytest
 from harness import build
 from harness.common import WAIT_S, run, wait_until
 from harness.members import SmallCluster
-from harness.nats_wire import Client, connect, make_cluster
-from integration.durable.test_automatic import is_in_files, run_job, run_task
+from harness.nats_wire import Client, make_cluster
 from integration.security.test_init import Host, init
 from integration.upgrade import content, interfaces, previous_release
 from integration.upgrade.content import AS_ROOT
 from integration.upgrade.previous_release import VERSION
 from integration.upgrade.test_gates import check_mixed_cluster
 from integration.upgrade.test_version import EXIT_VERSION, wait_finish
-from modules.nats.job_clients import Worker, outcome, worker
+from modules.nats.job_clients import outcome, worker
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.xdist_group("previous-release")]
 
@@ -96,26 +95,9 @@ def test_mixed_cluster(pair, order):
     check_mixed_cluster(*order(pair))
 
 
-def test_jobs_of_an_automatic_queue_are_stored_until_the_upgrade_is_finished(start):
-    """A node of 0.9 that takes the queue over must know each job that has started."""
-    with previous_release.in_use():
-        c = start(SmallCluster(1))
-        c.nodes[0].put("key", "stores the cluster version")
-    restart_all(c, is_previous=False)
-    node, = c.nodes
-    client, plain = connect(node.nats), Worker(node.nats, "q")
-    run_task(client, plain, "converts")
-    run_job(client, plain, b"a job before the raise")
-    wait_finish(node, "the cluster version is now", status=0)
-    run_job(client, plain, b"a job after the raise")
-    run_task(client, plain, "syncs")
-    assert is_in_files(c, b"a job before the raise")
-    assert not is_in_files(c, b"a job after the raise")
-
-
 @pytest.mark.parametrize("is_dispatcher_old", [True, False])
 def test_a_job_runs_at_most_once_in_a_mixed_cluster(start, is_dispatcher_old):
-    """Both releases obey the other's at_most_once, and only a new dispatcher lets an idempotent job run again."""
+    """Both releases obey the other's at_most_once, and let an idempotent job run again."""
     c = make_cluster(2)
     use_previous(c.nodes[0])
     old, new = start(c).nodes
@@ -128,10 +110,7 @@ def test_a_job_runs_at_most_once_in_a_mixed_cluster(start, is_dispatcher_old):
     assert [first.job()[1] for _ in range(2)] == [b"false", b"true"]
     first.close()
     assert outcome(client, once).startswith("WORKER_LOST")
-    if is_dispatcher_old:
-        assert outcome(client, again).startswith("WORKER_LOST")
-    else:
-        assert worker(old.nats, "q").job()[1] == b"true"
+    assert worker(old.nats, "q").job()[1] == b"true"
     keeper.close()
 
 

@@ -29,7 +29,7 @@ from ._runs import Hook, Run, current_job, process_index, progress
 from ._slots import Slots
 from ._tasks import Task, TaskStatus
 
-__version__ = "0.10.0"
+__version__ = "0.11.0"
 
 __all__ = ["App", "BatchFunction", "BlockingClient", "BlockingStream", "BlockingTask", "Client", "Fail", "Function",
            "FunctionTask", "GeneratorFunction", "Handler", "Hook", "Job", "JobError", "Reject", "Retry", "Run", "Slots",
