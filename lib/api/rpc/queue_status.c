@@ -39,6 +39,7 @@ int rp_rpc_queue_status_code(enum rp_qstatus status)
 	case RP_Q_DENIED:
 		return RP_GRPC_PERMISSION_DENIED;
 	case RP_Q_EXISTS:
+	case RP_Q_HAS_RUN:
 		return RP_GRPC_ALREADY_EXISTS;
 	case RP_Q_NO_DISPATCHER:
 	case RP_Q_STALL:
