@@ -19,6 +19,9 @@
 /* A write that takes this long makes the disk count as slow for SLOW_MEMORY_NS. */
 #define SLOW_WRITE_NS RP_NS_PER_S
 #define SLOW_MEMORY_NS (30 * RP_NS_PER_S)
+/* A cluster before this version may return to a release that handles only so many queues. */
+#define MANY_QUEUES_VERSION 11
+#define FEW_QUEUES_MAX 16384u
 
 /* ---- A shard's end ---- */
 
@@ -140,6 +143,15 @@ static uint64_t rebalance_pause_ns(const struct control_durable *d)
 	return d->env->conf->queues.rebalance_s * RP_NS_PER_S;
 }
 
+uint32_t control_durable_queues_max(const struct control_durable *d)
+{
+	uint32_t configured = d->env->conf->queues.durable_max;
+
+	if (control_cluster_version(d->env) < MANY_QUEUES_VERSION)
+		return RP_MIN(configured, FEW_QUEUES_MAX);
+	return configured;
+}
+
 static struct rp_raft_adapter_inputs raft_adapter_inputs(void *ctx)
 {
 	struct control_durable *d = ctx;
@@ -150,7 +162,7 @@ static struct rp_raft_adapter_inputs raft_adapter_inputs(void *ctx)
 			.zone = conf->zone,
 			.rebalance_ns = rebalance_pause_ns(d),
 			.stop_wait_ns = conf->queues.stop_wait_s * RP_NS_PER_S},
-		.queues_max = conf->queues.durable_max,
+		.queues_max = control_durable_queues_max(d),
 		.reserve_bytes = conf->queues.disk_reserve_bytes,
 		.refill_bytes_per_s = conf->queues.refill_bytes_per_s,
 		.free_bytes = rp_durable_files_free_bytes(d->files),

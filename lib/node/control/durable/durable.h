@@ -46,6 +46,11 @@ void control_durable_update(struct control_durable *d);
 /** Registers the methods of durable_admin.c and durable_restore.c. Returns 0 or -errno. */
 int control_durable_admin_register(struct control_durable *d, struct rp_admin *admin);
 
+/**
+ * Returns the limit on durable queues: queues.durable_max, as far as the cluster version allows.
+ */
+uint32_t control_durable_queues_max(const struct control_durable *d);
+
 /** Returns the result of rp_placement_count_shared_racks(), or 0 without data_dir. */
 uint32_t control_durable_shared_racks(struct control_durable *d, struct rp_span *example);
 
