@@ -59,7 +59,8 @@ void fair_queue_pop(struct fair_queue *queue)
 	struct fair_item *item = fair_queue_first(queue);
 	struct fair_flow *flow = item->flow;
 
-	queue->virtual_bytes += item->bytes / queue->flows.count;
+	/* An item can leave after one with a later time, which was already first. */
+	queue->virtual_bytes = RP_MAX(queue->virtual_bytes, item->finish_bytes);
 	rp_list_remove(&item->link);
 	flow->bytes -= item->bytes;
 	if (flow->last != item)

@@ -33,7 +33,10 @@ struct fair_flow {
 struct fair_queue {
 	struct rp_list items; /**< Sorted by `finish_bytes`, apart from the first item. */
 	struct rp_hmap flows;
-	/** The virtual time: what a flow would have sent if all flows took turns byte by byte. */
+	/**
+	 * The virtual time: the latest `finish_bytes` of an item that has left. A new flow starts
+	 * there, and so level with the flows that are sending (self-clocked fair queueing).
+	 */
 	uint64_t virtual_bytes;
 };
 
