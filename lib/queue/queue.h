@@ -217,6 +217,8 @@ struct rp_queue_delivery {
 		uint32_t number;      /**< For chunks: the number of the first within its job. */
 	};
 	uint32_t remaining; /**< For a member of a group: the messages that it has yet to get. */
+	/** For a consumer with exact slots: the queue's default prefetch for these messages. */
+	uint16_t prefetch;
 
 	/* The fields below are zero unless the batch consists of chunks, which need no ack. */
 	bool ends_job; /**< The last chunk is final. */

@@ -32,6 +32,9 @@
 #include <queue/base/workload.h>
 #include <queue/fit.h>
 
+/** The prefetch that applies if neither the consumer nor the policy sets one. */
+#define PREFETCH_DEFAULT 256
+
 /** The path from a shard to itself is congested when this many bytes wait. */
 #define LOOPBACK_BYTES_MAX (4u << 20)
 

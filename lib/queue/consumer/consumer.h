@@ -38,8 +38,6 @@
 
 struct state;
 
-/** The prefetch that applies if neither the consumer nor the policy sets one. */
-#define PREFETCH_DEFAULT 256
 /** A worker that could not reach the dispatcher has this long to report its progress afterwards. */
 #define REPORT_GRACE_NS RP_NS_PER_S
 

@@ -875,6 +875,16 @@ static bool pass_chunks(struct rp_queues *qs, struct subscription *sub,
 	return true;
 }
 
+/* Returns the prefetch that applies to a batch if the consumer has set none. */
+static uint16_t default_prefetch(struct rp_queues *qs, const struct queue *q, struct rp_span batch)
+{
+	uint32_t configured = queue_policy(qs, q)->prefetch;
+
+	if (configured > 0)
+		return (uint16_t)RP_MIN(configured, (uint32_t)UINT16_MAX);
+	return rp_message_read(batch.data).flags & RP_MESSAGE_JOB ? 1 : PREFETCH_DEFAULT;
+}
+
 /*
  * Passes a batch of messages to the owner, and counts its size for the credit. Returns false if the
  * owner cannot take the batch now.
@@ -890,7 +900,9 @@ static bool pass_messages(struct rp_queues *qs, struct subscription *sub,
 		.age_ns = d->age_ns,
 		.batch = batch,
 		.memory_node = sub->queue->durable ? 0 : sub->queue->owner,
-		.remaining = d->remaining};
+		.remaining = d->remaining,
+		.prefetch =
+			sub->settings.exact_slots ? default_prefetch(qs, sub->queue, batch) : 0};
 	int rc = qs->ops->deliver(qs->ctx, sub->by_handle.key, &delivery);
 
 	if (rc < 0)

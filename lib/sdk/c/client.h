@@ -291,7 +291,8 @@ struct rp_client_subscription {
 	/**
 	 * A delivery keeps its slot until the program has ended the delivery, even after
 	 * RP_CLIENT_REVOKED or RP_CLIENT_DISCONNECTED; see rp_client_release(). Otherwise those
-	 * events free the slot at once.
+	 * events free the slot at once. After a failover, the library returns the deliveries that
+	 * find no free slot, without an event.
 	 */
 	bool exact_slots;
 	bool not_ready; /**< The consumer starts with 0 slots; see rp_client_set_slots(). */

@@ -33,6 +33,7 @@ struct client_pending {
 	uint64_t number; /**< The number of the first publish, the response or the job. */
 	uint32_t count;	 /**< 0 while the tag is free. */
 	enum rp_client_event_type result;
+	bool is_own;	     /**< The library has made the request, so the program gets no event. */
 	struct rp_list link; /**< In rp_client.free_tags, or else in rp_client.used_tags. */
 	/**
 	 * For chunks: their share of client_job.unconfirmed_bytes, their consumer and their job.
@@ -54,6 +55,12 @@ struct client_delivery {
 	uint64_t event;
 	bool is_lost;
 	bool is_fault; /**< The program has called rp_client_fault(). */
+};
+
+/** A delivery that has found no free slot, and whose SHM_RETURN is not in the ring yet. */
+struct client_surplus {
+	struct rp_list link; /**< In rp_client_consumer.surplus. */
+	uint64_t id, event;
 };
 
 struct rp_client_queue {
@@ -84,6 +91,7 @@ struct rp_client_consumer {
 	struct rp_list link;
 	struct rp_hmap jobs;	   /**< struct client_job, by message id. */
 	struct rp_hmap deliveries; /**< struct client_delivery, by message id. */
+	struct rp_list surplus;	   /**< struct client_surplus, oldest first. */
 	/** The prefetch. Without `has_slots`, the queue's default applies. */
 	uint32_t slots;
 	/** The lost deliveries, as of the event `busy_event`. */
@@ -126,6 +134,7 @@ struct rp_client {
 	uint64_t head, flushed_head, tail;
 	struct rp_list free_tags, used_tags;
 	uint32_t used_count, job_count;
+	uint32_t own_count; /**< The used tags with `is_own`. */
 	/** A request has failed with -EAGAIN while `tail` plus `results` was `blocked_at`. */
 	bool blocked;
 	uint64_t blocked_at, results;
@@ -204,9 +213,22 @@ void client_connection_close(struct rp_client *c);
 /** Wakes the shard if the shard sleeps and waits for what `moved` says has changed. */
 void client_wake_node(struct rp_client *c, uint32_t moved);
 
-/** Adds the held delivery of the message `id`. Returns NULL if memory runs out. */
+/** Adds the held delivery of the message `id`, which has none. Returns NULL without memory. */
 struct client_delivery *client_delivery_add(
 	struct rp_client_consumer *consumer, uint64_t id, uint64_t event);
+
+/** Makes the held delivery of the message `id` lost, if there is one. */
+void client_delivery_lose(struct rp_client_consumer *consumer, uint64_t id);
+
+/**
+ * Returns true if the handlers of lost deliveries leave no slot for a further delivery.
+ *
+ * @param default_slots The queue's default prefetch for the delivery, or 0 if that is unknown.
+ */
+bool client_slots_are_taken(const struct rp_client_consumer *consumer, uint32_t default_slots);
+
+/** Makes the next flush return a delivery that the program never gets. False without memory. */
+bool client_surplus_add(struct rp_client_consumer *consumer, uint64_t id, uint64_t event);
 
 /** Returns the held delivery of the message `id`, or NULL. */
 struct client_delivery *client_delivery_held(

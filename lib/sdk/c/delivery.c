@@ -10,6 +10,9 @@
  * revocation or a disconnect makes the delivery *lost*. The handler of a lost delivery may still
  * run, so the library reports the number of lost entries as `busy`. A message id has at most one
  * held entry, but can also have lost entries, because a message can return to the same consumer.
+ *
+ * A new dispatcher fills all slots before it has that report. The library returns the deliveries
+ * that find no free slot, so that the program never has more deliveries than slots.
  */
 
 #include <stdlib.h>
@@ -75,24 +78,48 @@ static void delivery_lose(struct rp_hmap_node *n, void *consumer)
 struct client_delivery *client_delivery_add(
 	struct rp_client_consumer *k, uint64_t id, uint64_t event)
 {
-	struct client_delivery *earlier = client_delivery_held(k, id);
 	struct client_delivery *d = malloc(sizeof(*d));
 
 	if (!d)
 		return NULL;
-	if (earlier)
-		delivery_lose(&earlier->by_id, k);
 	*d = (struct client_delivery){.event = event};
 	rp_hmap_add(&k->deliveries, &d->by_id, id);
 	return d;
 }
 
-void client_delivery_revoke(struct rp_client_consumer *k, uint64_t id, uint64_t event)
+void client_delivery_lose(struct rp_client_consumer *k, uint64_t id)
 {
 	struct client_delivery *d = client_delivery_held(k, id);
 
 	if (d)
 		delivery_lose(&d->by_id, k);
+}
+
+bool client_slots_are_taken(const struct rp_client_consumer *k, uint32_t default_slots)
+{
+	/* The dispatcher counts all held deliveries, and so has found a slot. */
+	if (k->busy == 0)
+		return false;
+	if (k->has_slots)
+		return k->deliveries.count >= k->slots;
+	return default_slots > 0 && k->deliveries.count >= default_slots;
+}
+
+bool client_surplus_add(struct rp_client_consumer *k, uint64_t id, uint64_t event)
+{
+	struct client_surplus *surplus = malloc(sizeof(*surplus));
+
+	if (!surplus)
+		return false;
+	*surplus = (struct client_surplus){.id = id, .event = event};
+	rp_list_push_back(&k->surplus, &surplus->link);
+	client_consumer_has_news(k);
+	return true;
+}
+
+void client_delivery_revoke(struct rp_client_consumer *k, uint64_t id, uint64_t event)
+{
+	client_delivery_lose(k, id);
 	/* The dispatcher waits for a report even if the program has already ended the delivery. */
 	k->busy_event = event;
 	report_busy(k);

@@ -125,23 +125,15 @@ static unsigned read_chunks(struct rp_client *c, struct rp_client_event *events,
 	return count;
 }
 
-/* Notes the next `count` messages of a record as deliveries. Returns false if memory runs out. */
-static bool track_deliveries(
-	struct rp_client_consumer *k, const struct shm_event *head, unsigned count)
-{
-	for (unsigned i = 0; i < count; i++) {
-		if (!client_delivery_add(k, head->id + i, head->event + SHM_EVENT_STRIDE * i))
-			return false;
-	}
-	return true;
-}
-
-/* Remembers what the library needs in order to end messages. Returns false if memory runs out. */
-static bool remember(struct rp_client_consumer *k, const struct shm_event *head, unsigned count)
+/*
+ * Remembers what the library needs in order to end the next message. Returns false if memory runs
+ * out.
+ */
+static bool remember(struct rp_client_consumer *k, const struct shm_event *head)
 {
 	if (head->left_us && !client_job_add(k, head->id))
 		return false;
-	return !k->exact_slots || track_deliveries(k, head, count);
+	return !k->exact_slots || client_delivery_add(k, head->id, head->event);
 }
 
 /* Returns up to `max` messages from the cursor. */
@@ -152,8 +144,19 @@ static unsigned read_messages(struct rp_client *c, struct rp_client_event *event
 	struct rp_client_consumer *k = consumer_of(c, head.consumer);
 	unsigned count = k ? RP_MIN(max, cursor->left) : 0;
 	const uint8_t *at = cursor->at;
+	bool is_surplus = false, has_memory = true;
 
-	if (k && !remember(k, &cursor->event, count)) {
+	/* Each message needs a slot of its own. */
+	if (k && k->exact_slots) {
+		count = 1;
+		client_delivery_lose(k, head.id);
+		is_surplus = client_slots_are_taken(k, /* default_slots= */ head.tag);
+	}
+	if (is_surplus)
+		has_memory = client_surplus_add(k, head.id, head.event);
+	else if (k)
+		has_memory = remember(k, &head);
+	if (!has_memory) {
 		on_out_of_memory(c);
 		cursor->left = 0;
 		return 0;
@@ -184,7 +187,11 @@ static unsigned read_messages(struct rp_client *c, struct rp_client_event *event
 	cursor->left = k ? cursor->left - count : 0;
 	cursor->event.id += count;
 	cursor->event.event += SHM_EVENT_STRIDE * count;
-	return count;
+	if (!is_surplus)
+		return count;
+	/* The program may not poll again for a long time, and another worker may be free. */
+	rp_client_flush(c);
+	return 0;
 }
 
 /* Returns the status of a job that has failed with `code`. */
@@ -201,9 +208,14 @@ static enum rp_client_status status_of_code(const char *code)
 	return strcmp(code, "OVERLOADED") == 0 ? RP_CLIENT_FULL : RP_CLIENT_FAILED;
 }
 
-/* Fills in the last event of a request, and frees the request's tag. */
-static void complete(struct rp_client *c, struct client_pending *pending, struct rp_client_event *e)
+/*
+ * Fills in the last event of a request, and frees the request's tag. Returns true if the program
+ * must get the event.
+ */
+static bool complete(struct rp_client *c, struct client_pending *pending, struct rp_client_event *e)
 {
+	bool is_own = pending->is_own;
+
 	e->type = pending->result;
 	e->id = pending->number;
 	e->count = pending->count;
@@ -212,6 +224,7 @@ static void complete(struct rp_client *c, struct client_pending *pending, struct
 	else if (e->status != RP_CLIENT_OK && e->type == RP_CLIENT_JOB_DONE)
 		e->code = rp_client_status_name(e->status);
 	client_pending_free(c, pending);
+	return !is_own;
 }
 
 /* Handles a whole record. Returns true if the record has become the event `e`. */
@@ -230,8 +243,7 @@ static bool read_record(struct rp_client *c, const struct shm_event *r, struct r
 		.code = r->status == RP_CLIENT_FAILED ? body + r->count : ""};
 	if (r->type == SHM_RESULT) {
 		e->value_bytes = r->status == RP_CLIENT_OK ? bytes : 0;
-		complete(c, &c->by_tag[r->tag % SHM_TAGS_MAX], e);
-		return true;
+		return complete(c, &c->by_tag[r->tag % SHM_TAGS_MAX], e);
 	}
 	e->consumer = consumer_of(c, r->consumer);
 	if (!e->consumer)
@@ -356,11 +368,13 @@ static unsigned collect(struct rp_client *c, struct rp_client_event *events, uns
 				.type = RP_CLIENT_WRITABLE, .reason = "", .code = ""};
 		}
 	} else if (c->state == CLIENT_FAILING) {
-		for (; count < max && c->used_count > 0; count++) {
+		while (count < max && c->used_count > 0) {
+			struct client_pending *pending =
+				rp_list_entry(c->used_tags.next, struct client_pending, link);
+
 			events[count] = (struct rp_client_event){
 				.status = RP_CLIENT_UNKNOWN, .reason = TEXT_UNKNOWN, .code = ""};
-			complete(c, rp_list_entry(c->used_tags.next, struct client_pending, link),
-				&events[count]);
+			count += complete(c, pending, &events[count]);
 		}
 		if (c->used_count == 0)
 			c->state = CLIENT_WAITING;

@@ -259,7 +259,11 @@ enum shm_event_type {
 	 * RP_CLIENT_FAILED, the terminated code follows the error text, at the offset `count`.
 	 */
 	SHM_RESULT = 1,
-	SHM_MESSAGES, /**< `count` messages with consecutive ids from `id` on. */
+	/**
+	 * `count` messages with consecutive ids from `id` on. For a consumer with exact slots,
+	 * `tag` is the queue's default prefetch for these messages, or 0 if that is unknown.
+	 */
+	SHM_MESSAGES,
 	/** Message `id`, with its key. The id 0 says that the consumer has no message any more. */
 	SHM_REVOKED,
 	SHM_ENDED,    /**< The node no longer has the consumer. */

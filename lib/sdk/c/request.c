@@ -225,6 +225,7 @@ static uint16_t tag_take(struct rp_client *c, enum rp_client_event_type result, 
 	pending->number = result == RP_CLIENT_SETTLED ? 0 : c->next_number;
 	pending->count = count;
 	pending->result = result;
+	pending->is_own = false;
 	pending->credit_bytes = 0;
 	c->used_count++;
 	c->job_count += result == RP_CLIENT_JOB_DONE;
@@ -238,6 +239,7 @@ void client_pending_free(struct rp_client *c, struct client_pending *pending)
 	if (pending->credit_bytes)
 		job_credit(c, pending);
 	pending->count = 0;
+	c->own_count -= pending->is_own;
 	c->used_count--;
 	c->job_count -= pending->result == RP_CLIENT_JOB_DONE;
 	c->results++;
@@ -261,7 +263,7 @@ static bool batch_has_room(const struct client_batch *b, size_t bytes)
 
 uint32_t rp_client_pending(const struct rp_client *c)
 {
-	uint32_t count = c->used_count;
+	uint32_t count = c->used_count - c->own_count;
 	const struct rp_list *n;
 
 	rp_list_foreach (n, &c->unsent)
@@ -398,6 +400,16 @@ int64_t rp_client_publish_message_sized(
 
 /* ---- Consumers ---- */
 
+static struct client_surplus *first_surplus(const struct rp_client_consumer *k)
+{
+	return rp_list_entry(k->surplus.next, struct client_surplus, link);
+}
+
+static void drop_first_surplus(struct rp_client_consumer *k)
+{
+	free(rp_list_entry(rp_list_pop_front(&k->surplus), struct client_surplus, link));
+}
+
 static void consumer_set_state(struct rp_client_consumer *k, enum consumer_state state)
 {
 	struct rp_client *c = k->client;
@@ -407,6 +419,11 @@ static void consumer_set_state(struct rp_client_consumer *k, enum consumer_state
 	if (state != CONSUMER_ACTIVE) {
 		rp_hmap_each(&k->jobs, job_free, &k->jobs);
 		rp_hmap_free(&k->jobs);
+	}
+	/* The end of a subscription gives all its deliveries back to the queue. */
+	if (state != CONSUMER_ACTIVE && state != CONSUMER_LEAVING) {
+		while (!rp_list_empty(&k->surplus))
+			drop_first_surplus(k);
 	}
 	/* The program's handlers outlast a connection. */
 	if (state == CONSUMER_UNSENT)
@@ -467,6 +484,28 @@ static bool send_reports(struct rp_client_consumer *k)
 	return true;
 }
 
+/* Returns the deliveries that have found no free slot. Returns false if some must wait. */
+static bool send_surplus(struct rp_client_consumer *k)
+{
+	struct rp_client *c = k->client;
+
+	while (!rp_list_empty(&k->surplus)) {
+		const struct client_surplus *surplus = first_surplus(k);
+		struct shm_request request = {
+			.type = SHM_RETURN, .target = k->id, .id = surplus->id};
+		size_t bytes = sizeof(surplus->event);
+
+		if (!ring_has_room(c, sizeof(request) + bytes, true))
+			return false;
+		request.tag = tag_take(c, RP_CLIENT_SETTLED, 1);
+		c->by_tag[request.tag].is_own = true;
+		c->own_count++;
+		memcpy(ring_append(c, request, bytes), &surplus->event, bytes);
+		drop_first_surplus(k);
+	}
+	return true;
+}
+
 /* Writes the subscription with its present slots. Returns false if the ring has no room. */
 static bool send_subscription(struct rp_client_consumer *k)
 {
@@ -501,7 +540,7 @@ static bool consumer_flush(struct rp_client_consumer *k)
 	if (k->state == CONSUMER_UNSENT && !send_subscription(k))
 		return false;
 	/* The reports go first, because an ack lets the dispatcher use a slot again. */
-	if (!send_reports(k) || !send_acks(k))
+	if (!send_reports(k) || !send_surplus(k) || !send_acks(k))
 		return false;
 	if (is_leaving && !send_notice(k, leave))
 		return false;
@@ -603,6 +642,7 @@ struct rp_client_consumer *rp_client_subscribe_sized(struct rp_client *c, const 
 		.body_bytes = (uint32_t)body_bytes};
 	append(append(append(k->body, uuid, sizeof(uuid)), name, queue.length), text, text_bytes);
 	rp_list_init(&k->link);
+	rp_list_init(&k->surplus);
 	c->consumers[k->id % SHM_CONSUMERS_MAX] = k;
 	consumer_set_state(k, CONSUMER_UNSENT);
 	consumers_flush(c);
