@@ -378,7 +378,10 @@ struct RP_PACKED rp_queue_cancel {
 	RP_GROWN_FIELD;
 };
 
-/** Removes a job that has ended at its reply queue. The worker's code follows the key. */
+/**
+ * Removes a job that has ended at its reply queue. The worker's code follows the key. The result is
+ * RP_Q_NO_CONSUMER instead of RP_Q_OK if the job has reached no worker.
+ */
 struct RP_PACKED rp_queue_job_settle {
 	struct rp_job_name job;
 	uint64_t first_chunk_us; /**< The time to the first chunk, rounded up, or 0. */
@@ -411,7 +414,8 @@ struct RP_PACKED rp_queue_job_throttled {
 /**
  * Opens a job's reply stream. The name of the job's queue follows the key. An inbox answers a
  * resent submission with RP_Q_EXISTS until the requester has confirmed the job's end, and with
- * RP_Q_NOT_LIVE if the inbox has lost its state.
+ * RP_Q_NOT_LIVE if the inbox has lost its state. Any other reply queue answers RP_Q_HAS_RUN while
+ * it remembers a job with the same queue, key and digest that may have reached a worker.
  */
 struct RP_PACKED rp_queue_job_open {
 	struct rp_job_name job;
@@ -420,6 +424,7 @@ struct RP_PACKED rp_queue_job_open {
 	uint8_t is_resent;
 	uint8_t mode;	      /**< An enum rp_job_mode. */
 	uint32_t chunk_count; /**< For a rejoin: the number of the first chunk. */
+	uint64_t digest;      /**< See rp_job_request.digest. */
 	RP_GROWN_FIELD;
 };
 
@@ -434,7 +439,8 @@ struct RP_PACKED rp_queue_job_abort {
 /** Reports that a job has ended at its own queue. A reason follows the key. */
 struct RP_PACKED rp_queue_job_end {
 	struct rp_job_name job;
-	uint8_t outcome; /**< An enum rp_queue_outcome. */
+	uint8_t outcome;	 /**< An enum rp_queue_outcome. */
+	uint8_t was_undelivered; /**< The job has reached no worker. */
 	RP_GROWN_FIELD;
 };
 

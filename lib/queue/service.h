@@ -408,6 +408,8 @@ struct rp_job_request {
 	uint8_t publish_flags; /**< RP_QUEUE_PUBLISH_FAIL_FAST, _WAIT and _RESUBMITTED. */
 	/** Within the limits of queue/fields.h and model/job_meta.h. The service sets `job_id`. */
 	struct rp_fields fields;
+	/** A hash of the client's request, by which a repetition is recognized, or 0. */
+	uint64_t digest;
 	/**
 	 * NULL, or the buffer of `value`; see rp_queue_request.buffer. For a job with a reply
 	 * queue, the service overwrites no byte before the next rp_service_flush().
@@ -417,8 +419,8 @@ struct rp_job_request {
 
 /**
  * Submits a job whose requester consumes the reply queue fields.meta.reply_to by itself, or a job
- * without a reply queue. The result is that of a publish, RP_Q_EXISTS or RP_Q_INCAPABLE. The result
- * is RP_Q_INVALID if the reply queue is the job's own queue or an inbox.
+ * without a reply queue. The result is that of a publish, RP_Q_EXISTS, RP_Q_HAS_RUN or
+ * RP_Q_INCAPABLE. The result is RP_Q_INVALID if the reply queue is the job's own queue or an inbox.
  *
  * @return As for rp_service_submit().
  */

@@ -420,7 +420,8 @@ static struct rp_queue_job_open opening_of(const struct rp_job_request *r, bool 
 		.max_bytes = r->fields.meta.max_bytes,
 		.is_resent = resent,
 		.mode = (uint8_t)r->fields.meta.mode,
-		.chunk_count = first_chunk_of(r)};
+		.chunk_count = first_chunk_of(r),
+		.digest = r->digest};
 }
 
 /* Submits the first command of a submission. Returns 0, or -EAGAIN after freeing the submission. */

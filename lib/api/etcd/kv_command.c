@@ -14,6 +14,7 @@
 #include <api/grpc/unpacker.h>
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
+#include <base/util/crc32c.h>
 
 #include "kv_priv.h"
 #include "watch_priv.h"
@@ -88,7 +89,7 @@ bool etcd_command_check(
 {
 	struct rp_span name = c->ops->key.name;
 	enum rp_qstatus status = result->status;
-	char text[512] = "";
+	char text[800] = "";
 
 	if (status == RP_Q_NOT_FOUND && c->ops->command == RP_QUEUE_RESPOND)
 		status = RP_Q_NOT_LIVE;
@@ -105,6 +106,10 @@ bool etcd_command_check(
 		snprintf(text, sizeof(text), "queue \"%.*s\": %s; the next chunk is %u",
 			(int)name.length, (const char *)name.data, rp_qstatus_text(status),
 			result->next_chunk);
+	else if (status == RP_Q_HAS_RUN)
+		snprintf(text, sizeof(text), "queue \"%.*s\" with the reply queue \"%.*s\": %s",
+			(int)name.length, (const char *)name.data, (int)c->reply_to.length,
+			(const char *)c->reply_to.data, rp_qstatus_text(status));
 	else if (result->node == 0 && result->data.length > 0)
 		snprintf(text, sizeof(text), "%.*s", (int)result->data.length,
 			(const char *)result->data.data);
@@ -255,6 +260,21 @@ static const char *fill_fields(
 	return NULL;
 }
 
+/* Returns the rp_job_request.digest of a put's value, which is not empty. */
+static uint64_t digest_of(struct rp_span value)
+{
+	return (uint64_t)value.length << 32 | rp_crc32c(0, value.data, value.length);
+}
+
+/* Copies the name of a job's reply queue to the call, for an error text. */
+static void keep_reply_to(struct etcd_call *c, struct rp_span name)
+{
+	uint8_t *copy = rp_arena_alloc(&c->base.arena, name.length);
+
+	rp_span_write(copy, name);
+	c->reply_to = (struct rp_span){copy, name.length};
+}
+
 static void submit_job(struct etcd_call *c, const struct etcd_scan *scan, uint32_t message_bytes)
 {
 	const struct rp_envelope *e = &scan->envelope;
@@ -284,6 +304,10 @@ static void submit_job(struct etcd_call *c, const struct etcd_scan *scan, uint32
 	}
 	job.value = m.value;
 	job.message_flags = m.flags;
+	if (e->reply_to.length > 0) {
+		job.digest = digest_of(c->ops->value);
+		keep_reply_to(c, e->reply_to);
+	}
 	if (rp_message_body(&m).length > message_bytes)
 		refuse(c, RP_Q_TOO_LARGE, NULL);
 	else

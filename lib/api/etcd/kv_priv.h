@@ -80,6 +80,7 @@ struct etcd_call {
 	uint64_t user;		       /**< rp_auth_user_hash() of the caller. */
 	struct rp_api_login *login;    /**< The caller of a call that may wait, in the arena. */
 	struct etcd_backlog *backlog;  /**< Set by etcd_call_queue(). */
+	struct rp_span reply_to;       /**< The reply queue of a job, in the arena. */
 	bool submits_job;
 	bool needs_scan;    /**< etcd_command_scan() has to run before the call is submitted. */
 	bool is_converting; /**< The call waits for etcd_command_convert(). */

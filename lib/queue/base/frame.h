@@ -361,6 +361,7 @@ struct RP_PACKED frame_reply_stream {
 	uint32_t max_bytes, chunk_count, fenced_attempt;
 	uint8_t state, outcome, paused, key_bytes;
 	uint8_t recovery; /**< An enum reply_recovery. */
+	uint64_t digest;
 	RP_GROWN_FIELD;
 };
 

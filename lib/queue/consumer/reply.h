@@ -17,7 +17,7 @@ enum reply_state {
 	REPLY_OPEN,	 /**< No chunk has been accepted. */
 	REPLY_STREAMING, /**< The job has a chunk, and cannot go to another worker. */
 	REPLY_SETTLING,	 /**< The job has ended, and its queue is being told. */
-	REPLY_FINISHED,	 /**< The reply stream only refuses late chunks. */
+	REPLY_FINISHED,	 /**< The reply stream only refuses late chunks and repeated jobs. */
 	REPLY_STATE_COUNT
 };
 
@@ -61,6 +61,8 @@ struct reply_stream {
 	uint64_t opened_ns; /**< The time of the submission, or 0 after a transfer. */
 	uint64_t first_chunk_ns; /**< The time at which the first chunk arrived, or 0. */
 	uint64_t job_id;
+	/** See rp_job_request.digest. 0 once the job has ended without reaching a worker. */
+	uint64_t digest;
 	/** The job's deadline, or the time at which a finished reply stream expires. */
 	uint64_t until_ns;
 	uint64_t unwritten_bytes;

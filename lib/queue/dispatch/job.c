@@ -141,7 +141,8 @@ static struct call *call_reply_queue(
 
 static struct call *report_end(struct entry *e)
 {
-	const struct rp_queue_job_end end = {.job.id = e->job_id, .outcome = e->outcome};
+	const struct rp_queue_job_end end = {
+		.job.id = e->job_id, .outcome = e->outcome, .was_undelivered = e->deliveries == 0};
 
 	return call_reply_queue(e, RP_QUEUE_JOB_END, RP_COMMAND_SPAN(end));
 }
@@ -299,18 +300,20 @@ void job_lose_reply_stream(struct entry *e, enum rp_queue_outcome outcome)
 	job_fail(e, outcome);
 }
 
-void job_settle(struct state *s, struct rp_span key, const struct rp_queue_job_settle *in,
-	struct rp_span code)
+enum rp_qstatus job_settle(struct state *s, struct rp_span key,
+	const struct rp_queue_job_settle *in, struct rp_span code)
 {
 	struct entry *e = in->job.id ? backlog_find_job(s, key, in->job.id) : NULL;
+	enum rp_qstatus status;
 	struct log_ref r;
 
 	if (!e)
-		return;
+		return RP_Q_OK;
 	if (stays_assigned(e, in->outcome)) {
 		mark_cancelled(e);
-		return;
+		return RP_Q_OK;
 	}
+	status = e->deliveries == 0 ? RP_Q_NO_CONSUMER : RP_Q_OK;
 	if (e->run) {
 		/* A worker that has sent the final chunk needs no revocation. */
 		bool by_worker =
@@ -334,6 +337,7 @@ void job_settle(struct state *s, struct rp_span key, const struct rp_queue_job_s
 		e->is_fault = true;
 	r = entry_ref(e);
 	backlog_remove_entry(e, &r, in->outcome, code);
+	return status;
 }
 
 static void note_throttled(struct state *s, struct rp_span key, uint64_t job_id)
@@ -382,8 +386,7 @@ enum rp_qstatus job_execute(struct state *s, enum rp_queue_command type, const v
 	case RP_QUEUE_JOB_SETTLE:
 		if (settle->outcome >= RP_QUEUE_OUTCOME_COUNT)
 			return RP_Q_INVALID;
-		job_settle(s, key, settle, body);
-		return RP_Q_OK;
+		return job_settle(s, key, settle, body);
 	case RP_QUEUE_JOB_SEEK:
 		return backlog_find_job(s, key, job->id) ? RP_Q_OK : RP_Q_NOT_FOUND;
 	case RP_QUEUE_JOB_THROTTLED:

@@ -37,9 +37,10 @@ bool job_key_take(const struct rp_job_name *job, struct rp_span *body, struct rp
  * already gone is ignored.
  *
  * @param code The worker's error code, for the statistics.
+ * @return The command's status.
  */
-void job_settle(struct state *s, struct rp_span key, const struct rp_queue_job_settle *in,
-	struct rp_span code);
+enum rp_qstatus job_settle(struct state *s, struct rp_span key,
+	const struct rp_queue_job_settle *in, struct rp_span code);
 
 /**
  * Executes one of the RP_QUEUE_JOB_ commands, and returns its status.

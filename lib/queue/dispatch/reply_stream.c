@@ -374,6 +374,7 @@ void reply_restore(struct reply_stream *reply, const struct frame_reply_stream *
 	reply->chunk_count = in->chunk_count;
 	reply->fenced_attempt = in->fenced_attempt;
 	reply->outcome = in->outcome;
+	reply->digest = in->digest;
 	/* The source may have been about to ask. */
 	reply->is_sought = reply->recovery != RECOVERY_NONE && qs->split_left_ns > 0;
 	reply->is_published = reply->recovery == RECOVERY_TICKETED;
@@ -395,9 +396,12 @@ void reply_restore(struct reply_stream *reply, const struct frame_reply_stream *
 void reply_on_call_done(struct reply_stream *reply, enum rp_qstatus status)
 {
 	struct rp_queues *qs = reply->owner->qs;
-	bool is_settled = status == RP_Q_OK || status == RP_Q_NOT_FOUND;
+	bool was_undelivered = status == RP_Q_NO_CONSUMER;
+	bool is_settled = status == RP_Q_OK || status == RP_Q_NOT_FOUND || was_undelivered;
 
 	RP_ASSERT(reply->state == REPLY_SETTLING);
+	if (was_undelivered)
+		reply->digest = 0;
 	/* After the deadline, the job has left its queue anyway. */
 	if (is_settled || qs->now_ns > reply->until_ns)
 		reply_finish(reply);
@@ -1225,6 +1229,18 @@ static bool knows_earlier_jobs(const struct state *s)
 }
 
 /*
+ * Returns true if a submission repeats the job of the reply stream `old`, which has the same key.
+ * Some etcd libraries repeat a put by themselves when its response is lost.
+ */
+static bool repeats_job(
+	const struct reply_stream *old, const struct rp_queue_job_open *in, struct rp_span queue)
+{
+	if (in->digest == 0 || in->digest != old->digest)
+		return false;
+	return rp_span_equal(queue, reply_job_queue(old));
+}
+
+/*
  * Creates the reply stream for a job that is being submitted, so that the worker's chunks have a
  * destination. Refuses a duplicate, an overdue job, and a job for which the node lacks memory.
  */
@@ -1255,6 +1271,10 @@ enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_open *in, 
 		STATE_COUNT(s, refused_exists, 1);
 		return RP_Q_EXISTS;
 	}
+	if (old && repeats_job(old, in, queue)) {
+		STATE_COUNT(s, refused_exists, 1);
+		return RP_Q_HAS_RUN;
+	}
 	if (ttl_ns <= age_ns) {
 		STATE_COUNT(s, refused_deadline, 1);
 		return RP_Q_DEADLINE;
@@ -1272,6 +1292,7 @@ enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_open *in, 
 		reply_set_state(reply, REPLY_STREAMING);
 	}
 	reply->max_bytes = in->max_bytes;
+	reply->digest = in->digest;
 	/* reply_settle_with() measures the time to the first chunk from the submission. */
 	reply->opened_ns = s->qs->now_ns - age_ns;
 	STATE_COUNT(s, reply_streams, 1);
@@ -1385,6 +1406,8 @@ enum rp_qstatus reply_execute(struct state *s, enum rp_queue_command type, const
 
 		if (in->outcome >= RP_QUEUE_OUTCOME_COUNT)
 			return RP_Q_INVALID;
+		if (in->was_undelivered)
+			reply->digest = 0;
 		/* The job's queue is the sender, so no call has to settle the job. */
 		add_final_chunk(reply, in->outcome, reason);
 		reply_finish(reply);

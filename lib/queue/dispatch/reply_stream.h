@@ -7,7 +7,8 @@
  * A job is a message in one queue, and its reply stream is part of the reply queue. The reply
  * stream is *live* until the first terminal event: the worker's final chunk, a failure that the
  * job's queue reports, a cancellation or the deadline. The reply stream then calls the job's queue
- * to settle the job, and finally stays for a while to refuse late chunks.
+ * to settle the job, and finally stays for a while to refuse late chunks and a repetition of the
+ * job.
  *
  * A requester gets a job's chunks in order, and at most one final chunk. A chunk that has no
  * requester yet waits on replies.unrouted.

@@ -396,6 +396,7 @@ static void send_reply_stream(
 		.blocked_ns = reply->blockage.total_ns,
 		.paused = reply->paused,
 		.recovery = reply->recovery,
+		.digest = reply->digest,
 		.max_bytes = reply->max_bytes,
 		.chunk_count = reply->chunk_count,
 		.fenced_attempt = reply->fenced_attempt,
