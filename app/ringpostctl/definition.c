@@ -398,7 +398,7 @@ int definition_delete(struct client *c, const char *queue)
 
 /* ---- pause and resume ---- */
 
-static bool is_pattern(const char *name)
+bool is_pattern(const char *name)
 {
 	return strpbrk(name, "*?") != NULL;
 }

@@ -19,6 +19,9 @@ void settings_print(const Ringpost__V1__SettingsReply *settings);
 /** Returns a new object with the value and the source of each setting. */
 json_t *settings_json(const Ringpost__V1__SettingsReply *settings);
 
+/** Returns true if a name has the characters of a pattern. */
+bool is_pattern(const char *name);
+
 /** Deletes a queue's own definition and its consumers. Returns 0, or 1 after printing a failure. */
 int definition_delete(struct client *c, const char *queue);
 

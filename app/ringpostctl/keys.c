@@ -228,11 +228,18 @@ static bool has_route(struct client *c, const char *queue)
 	return found;
 }
 
-bool queue_is_unknown(struct client *c, const char *queue)
+bool queue_is_unused(struct client *c, const char *queue)
 {
-	char record[KEY_BYTES], definition[RP_DEFINITION_KEY_BYTES];
+	char record[KEY_BYTES];
 
 	snprintf(record, sizeof(record), "/q/%s", queue);
+	return key_count(c, record) == 0 && !has_route(c, queue);
+}
+
+bool queue_is_unknown(struct client *c, const char *queue)
+{
+	char definition[RP_DEFINITION_KEY_BYTES];
+
 	rp_definition_key_format(definition, rp_span_of(queue));
-	return key_count(c, record) == 0 && !has_route(c, queue) && key_count(c, definition) <= 0;
+	return queue_is_unused(c, queue) && key_count(c, definition) <= 0;
 }

@@ -34,6 +34,9 @@ static inline struct rp_span span_of(ProtobufCBinaryData bytes)
 /** Checks the name of a queue. Returns 0, or 2 after printing a usage error. */
 int queue_name_check(const char *queue);
 
+/** Returns true if a queue is not in use. The client must have connected. */
+bool queue_is_unused(struct client *c, const char *queue);
+
 /**
  * Returns true if a queue is neither in use nor defined. Its name may be mistyped, but the queue
  * may also have been idle. The client must have connected.

@@ -832,6 +832,7 @@ static bool was_put_refused(const struct client *c)
 static int queue_delete(struct client *c, const struct options *o)
 {
 	char *queue = o->argv[0];
+	bool is_unknown = queue_is_unknown(c, queue);
 	int rc = definition_mark(c, queue, true);
 	bool lacks_mark = rc != 0;
 	Ringpost__V1__ClearReply *r;
@@ -856,6 +857,8 @@ static int queue_delete(struct client *c, const struct options *o)
 	}
 	if (rc == 0 && o->json)
 		rc = json_print_response("ringpost.clear", &r->base);
+	else if (rc == 0 && is_unknown)
+		printf("queue %s is neither in use nor defined\n", ESCAPED(queue));
 	else if (rc == 0)
 		printf("queue %s removed\n", ESCAPED(queue));
 	ringpost__v1__clear_reply__free_unpacked(r, NULL);
@@ -873,11 +876,24 @@ int queue_purge(struct client *c, const struct options *o)
 
 int queue_remove(struct client *c, const struct options *o)
 {
+	const char *queue = o->argv[0];
+	int rc;
+
 	if (o->argc > 1)
 		return clear_run(c, "remove", "message", "removed", o);
 	if (!o->accept_loss)
 		return bad_usage(
 			"without a message id, the command removes the whole queue with its definition and all its messages; add an id from `ringpostctl queue peek`, or confirm with --accept-loss");
+	rc = queue_name_check(queue) ?: client_connect(c);
+	if (rc != 0)
+		return rc;
+	/* The name of a queue may contain the characters of a pattern. */
+	if (is_pattern(queue) && queue_is_unused(c, queue)) {
+		fprintf(stderr,
+			"ringpostctl: no queue has the name \"%s\", and the command takes no pattern; remove each queue by its name, or let the messages of them all expire with `ringpostctl queue set PATTERN ttl_ms=MS`\n",
+			ESCAPED(queue));
+		return 1;
+	}
 	return queue_delete(c, o);
 }
 

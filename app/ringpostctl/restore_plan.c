@@ -12,6 +12,7 @@
 
 #include <base/util/alloc.h>
 #include <base/util/rand.h>
+#include <durable/durable.h>
 
 #include "backup.h"
 #include "cluster.h"
@@ -291,10 +292,14 @@ static void print_shortage(const struct plan *p, const struct saved_queue *misfi
 static int check_queue_count(const struct plan *p, const struct restore_queues *r)
 {
 	size_t count = r->cluster_queue_count;
+	uint32_t limit = p->queues_max;
 
+	/* A cluster that was full has had a few queues beyond its limit. */
+	if (r->selection_count == 0)
+		limit = rp_durable_extended_limit(limit);
 	for (size_t i = 0; i < r->count; i++)
 		count += !r->queues[i].exists && r->queues[i].durability != RP_QUEUE_MEMORY;
-	if (count == r->cluster_queue_count || count <= p->queues_max)
+	if (count == r->cluster_queue_count || count <= limit)
 		return 0;
 	fprintf(stderr,
 		"ringpostctl: the backup does not fit, because the cluster would have %zu durable queues and allows %u; raise queues.durable_max\n",

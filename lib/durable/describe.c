@@ -11,6 +11,7 @@
 #include <durable/replica/remote.h>
 #include <durable/replica/serve.h>
 #include <durable/replica/space.h>
+#include <durable/walk.h>
 #include <queue/backlog/backlog.h>
 
 static void add_copy_info(struct rp_durable_info *info, struct rp_durable_copy_info copy)
@@ -126,11 +127,8 @@ static const char *member_word(const struct durable_queue *dq, struct rp_durable
 	return "in copy set";
 }
 
-/*
- * Fills `info` with this node's view of a queue, for the listing and the gauges. Only the
- * dispatcher knows the lags, so any other node lists the copy set of the record.
- */
-static void describe(const struct durable_queue *dq, struct rp_durable_info *info)
+/* Only the dispatcher knows the lags, so any other node lists the copy set of the record. */
+void rp_durable_describe(const struct durable_queue *dq, struct rp_durable_info *info)
 {
 	const struct rp_durable_record *record = &dq->record;
 
@@ -159,17 +157,16 @@ static void describe(const struct durable_queue *dq, struct rp_durable_info *inf
 	}
 }
 
-void rp_durable_list(struct rp_durable *d, uint64_t now_ns,
-	void (*fn)(void *ctx, const struct rp_durable_info *info), void *ctx)
+bool rp_durable_find(
+	struct rp_durable *d, struct rp_span name, uint64_t now_ns, struct rp_durable_info *info)
 {
-	struct rp_durable_info info;
-	struct rp_list *node;
+	const struct queue *q = directory_find(d->qs, name, rp_queue_hash(name.data, name.length));
 
 	d->qs->now_ns = now_ns;
-	rp_list_foreach (node, &d->queues) {
-		describe(durable_queue_of(node), &info);
-		fn(ctx, &info);
-	}
+	if (!q || !q->durable)
+		return false;
+	rp_durable_describe(q->durable, info);
+	return true;
 }
 
 /* ---- Safe stops ---- */
@@ -291,31 +288,35 @@ static void describe_for_stop(const struct durable_queue *dq, struct rp_stop_que
 	}
 }
 
-void rp_durable_check_stop(struct rp_durable *d, uint64_t now_ns, struct rp_stop_check *check)
+void rp_durable_add_to_check(const struct durable_queue *dq, struct rp_stop_check *check)
 {
 	struct rp_stop_queue queue;
+
+	/* A queue without a copy set has no messages. */
+	if (dq->record.count == 0)
+		return;
+	describe_for_stop(dq, &queue);
+	rp_stop_check_add(check, &queue);
+}
+
+void rp_durable_check_stop(struct rp_durable *d, uint64_t now_ns, struct rp_stop_check *check)
+{
 	struct rp_list *node;
 
 	d->qs->now_ns = now_ns;
-	rp_list_foreach (node, &d->queues) {
-		const struct durable_queue *dq = durable_queue_of(node);
-
-		/* A queue without a copy set has no messages. */
-		if (dq->record.count == 0)
-			continue;
-		describe_for_stop(dq, &queue);
-		rp_stop_check_add(check, &queue);
-	}
+	rp_list_foreach (node, &d->queues)
+		rp_durable_add_to_check(durable_queue_of(node), check);
 }
 
 /* ---- Metrics ---- */
 
-/* Counts a queue by its state, and adds its lag and the contents of its local copy to `stats`. */
-static void add_to_gauges(const struct durable_queue *dq, struct rp_durable_stats *stats)
+/* Counts a queue by its state, and adds its lag and the contents of its local copy to the sums. */
+static void count_queue(struct rp_durable_walk *walk, struct durable_queue *dq)
 {
+	struct rp_durable_stats *stats = &dq->d->counting;
 	struct rp_durable_info info;
 
-	describe(dq, &info);
+	rp_durable_describe(dq, &info);
 	if (dq->record.version != 0)
 		stats->queues++;
 	if (info.state == RP_DURABLE_DEGRADED)
@@ -336,20 +337,29 @@ static void add_to_gauges(const struct durable_queue *dq, struct rp_durable_stat
 		stats->copies_unreadable++;
 }
 
+static void end_count(struct rp_durable_walk *walk)
+{
+	struct rp_durable *d = RP_CONTAINER_OF(walk, struct rp_durable, count.walk);
+
+	d->counted = d->counting;
+	d->counting = (struct rp_durable_stats){0};
+}
+
 void rp_durable_stats(struct rp_durable *d, uint64_t now_ns, struct rp_durable_stats *stats)
 {
 	const struct store *store = &d->store;
-	struct rp_list *node;
 
 	d->qs->now_ns = now_ns;
+	walk_repeat(d, &d->count, count_queue, end_count);
 	*stats = store->stats;
 	stats->log_bytes = store->disk.file_bytes + store->disk.last_bytes;
 	stats->index_bytes = store->cache.index_bytes;
 	stats->cache_bytes = d->qs->allocator.evictable_bytes;
 	stats->disk_full = disk_refuses_puts(store) ? 1 : 0;
 	stats->disk_failed = store->disk.failed ? 1 : 0;
-	rp_list_foreach (node, &d->queues)
-		add_to_gauges(durable_queue_of(node), stats);
+#define X(name, help) stats->name += d->counted.name;
+	RP_DURABLE_GAUGES(X)
+#undef X
 }
 
 uint64_t rp_durable_message_count(const struct rp_queues *qs)

@@ -19,6 +19,7 @@
 #include <durable/replica/loss.h>
 #include <durable/replica/place.h>
 #include <durable/store/recovery.h>
+#include <durable/walk.h>
 #include <queue/relay/task_wait.h>
 
 /* The most writes to Raft that the sizes of a shard's queues cause in a second. */
@@ -40,8 +41,10 @@ struct rp_durable *rp_durable_create(struct rp_queues *qs, const struct rp_durab
 
 	RP_ASSERT(d != NULL);
 	d->qs = qs;
-	d->crowded_ns = RP_NEVER;
 	rp_list_init(&d->queues);
+	rp_list_init(&d->walks);
+	rp_list_init(&d->review.walk.link);
+	rp_list_init(&d->count.walk.link);
 	store_init(&d->store, qs, config, ops, ctx);
 	qs->journal = &durable_journal_ops;
 	qs->durable = d;
@@ -96,40 +99,44 @@ void rp_durable_set_free_bytes(struct rp_durable *d, uint64_t free_bytes)
 		wake_all(d);
 }
 
-/* Lets a bounded number of dispatchers update what their records say about sizes and space. */
-static void review_sizes(struct rp_durable *d)
+/* Returns true if the records must tell the other nodes about sizes and space. */
+static bool needs_sizes(const struct rp_durable *d)
 {
-	unsigned count = 0;
-	struct rp_list *node;
-
 	/* A single node has nothing to place. */
-	if (!d->settings.has_leader || d->settings.node_count <= 1)
-		return;
-	rp_list_foreach (node, &d->queues) {
-		struct durable_queue *dq = durable_queue_of(node);
-
-		if (!dq->leader || !copy_set_has_outdated_size(dq))
-			continue;
-		copy_set_update_size(dq);
-		count++;
-		if (count == SIZE_UPDATES_MAX)
-			return;
-	}
+	return d->settings.has_leader && d->settings.node_count > 1;
 }
 
-/* Gives the empty automatic queues a step, in which they can end early. */
-static void review_queue_limit(struct rp_durable *d)
+/*
+ * Lets a bounded number of dispatchers update what their records say about sizes and space. At the
+ * limit on queues, an empty automatic queue also gets a step, in which it can end early.
+ */
+static void review_queue(struct rp_durable_walk *walk, struct durable_queue *dq)
 {
-	struct rp_list *node;
+	struct rp_durable *d = dq->d;
+	bool may_update_size = needs_sizes(d) && d->size_updates < SIZE_UPDATES_MAX;
 
-	if (!is_at_queue_limit(d))
+	if (!dq->leader)
 		return;
-	rp_list_foreach (node, &d->queues) {
-		const struct durable_queue *dq = durable_queue_of(node);
-
-		if (dq->leader && copy_message_count(dq->copy) == 0 && has_automatic_policy(dq))
-			wake_now(dq);
+	if (may_update_size && copy_set_has_outdated_size(dq)) {
+		copy_set_update_size(dq);
+		d->size_updates++;
 	}
+	if (is_at_queue_limit(d) && copy_message_count(dq->copy) == 0 && has_automatic_policy(dq))
+		wake_now(dq);
+}
+
+static void end_review(struct rp_durable_walk *walk)
+{
+	RP_CONTAINER_OF(walk, struct rp_durable, review.walk)->size_updates = 0;
+}
+
+static void start_review(struct rp_durable *d)
+{
+	/* Puts may be waiting for a place, so the review cannot pause. */
+	if (is_at_queue_limit(d))
+		d->review.next_ns = 0;
+	if (needs_sizes(d) || is_at_queue_limit(d))
+		walk_repeat(d, &d->review, review_queue, end_review);
 }
 
 struct rp_durable_vitals rp_durable_vitals(struct rp_durable *d, uint64_t now_ns)
@@ -147,8 +154,7 @@ struct rp_durable_vitals rp_durable_vitals(struct rp_durable *d, uint64_t now_ns
 	space = place_own_space(d);
 	vitals.total_memory_bytes = space.total.memory_bytes;
 	vitals.free = space.free;
-	review_sizes(d);
-	review_queue_limit(d);
+	start_review(d);
 	return vitals;
 }
 
@@ -209,15 +215,19 @@ static void trim_scratch(struct rp_durable *d)
 uint64_t rp_durable_flush(struct rp_durable *d, uint64_t now_ns)
 {
 	bool has_freed_all = copy_free_deleted(&d->store, work_budget(d->qs));
+	bool has_open_walks;
 	uint64_t next_ns;
 
 	d->qs->now_ns = now_ns;
+	has_open_walks = !rp_list_empty(&d->walks) && walks_step(d);
 	if (d->store.checkpoint.state == CHECKPOINT_SYNCED)
 		commit_checkpoint(d);
 	trim_scratch(d);
 	next_ns = store_flush(&d->store);
-	/* Deleted copies are freed in slices, and the next slice is due at once. */
-	return has_freed_all ? next_ns : now_ns;
+	/*
+	 * Walks and the freeing of deleted copies go in slices, and the next slice is due at once.
+	 */
+	return has_freed_all && !has_open_walks ? next_ns : now_ns;
 }
 
 /* Handles a failed write or sync. The next steps end the roles of the copies on disk. */

@@ -236,9 +236,19 @@ struct rp_durable_config {
 #define RP_PLACE_BEHIND 0x10	  /**< The node does not learn of changed records. */
 #define RP_PLACE_WRONG_CLOCK 0x20 /**< A majority contradicts the node's wall clock. */
 
+/**
+ * Returns the limit on durable queues for a queue with a consumer, and for a restore. The further
+ * sixteenth keeps forgotten queues from locking out a worker that restarts. It also covers the
+ * queues by which several nodes together can exceed `queues_max`.
+ */
+static inline uint32_t rp_durable_extended_limit(uint32_t queues_max)
+{
+	return queues_max + queues_max / 16;
+}
+
 /** The facts that change while the node runs. */
 struct rp_durable_settings {
-	uint32_t queues_max;	     /**< The number of durable queues that the shard may create. */
+	uint32_t queues_max;	     /**< The limit on the durable queues of all shards. */
 	uint64_t reserve_bytes;	     /**< Puts are refused when the disk has less free space. */
 	uint64_t refill_bytes_per_s; /**< The limit on the node's refills; 0 for none. */
 	bool has_leader;	     /**< Raft has a leader, so records can change. */
@@ -455,11 +465,38 @@ struct rp_durable_info {
 	} copies[2 * RP_DURABLE_COPIES_MAX + 1];
 };
 
-/** Calls `fn` for each durable queue of the shard. */
-void rp_durable_list(struct rp_durable *d, uint64_t now_ns,
-	void (*fn)(void *ctx, const struct rp_durable_info *info), void *ctx);
+struct durable_queue;
 
-/** Adds each durable queue of the shard to a check for a safe stop; see safety.h. */
+/**
+ * A pass over the durable queues of a shard that spans loop iterations. The walk visits each queue
+ * once that exists from its start to its end. The caller sets the two callbacks.
+ */
+struct rp_durable_walk {
+	struct rp_list link; /**< Private. */
+	/** May pass the queue to rp_durable_describe() or rp_durable_add_to_check(). */
+	void (*visit)(struct rp_durable_walk *walk, struct durable_queue *dq);
+	void (*done)(struct rp_durable_walk *walk);
+};
+
+/**
+ * Starts a walk, which rp_durable_flush() continues within the engine's work budget. Walks run one
+ * after the other. A short walk can end before this function returns.
+ *
+ * @param walk Borrowed until its `done` runs, or until the module is destroyed.
+ */
+void rp_durable_walk_start(struct rp_durable *d, struct rp_durable_walk *walk, uint64_t now_ns);
+
+/** Fills `info` with this node's view of a queue. */
+void rp_durable_describe(const struct durable_queue *dq, struct rp_durable_info *info);
+
+/** Works as rp_durable_describe() for a name. Returns false if no such queue is durable. */
+bool rp_durable_find(
+	struct rp_durable *d, struct rp_span name, uint64_t now_ns, struct rp_durable_info *info);
+
+/** Adds a queue to a check for a safe stop; see safety.h. */
+void rp_durable_add_to_check(const struct durable_queue *dq, struct rp_stop_check *check);
+
+/** Adds all queues to a check at once, which suits only a shard that has stopped. */
 void rp_durable_check_stop(struct rp_durable *d, uint64_t now_ns, struct rp_stop_check *check);
 
 /** The counters of a shard: X(name, help text). */
@@ -511,7 +548,10 @@ struct rp_durable_stats {
 #undef X
 };
 
-/** Fills `stats`. The cost is linear in the number of durable queues. */
+/**
+ * Fills `stats`, and starts a walk that counts the queues anew. On a shard with many queues, the
+ * gauges of the queues therefore come from an earlier call.
+ */
 void rp_durable_stats(struct rp_durable *d, uint64_t now_ns, struct rp_durable_stats *stats);
 
 /**

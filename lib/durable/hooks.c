@@ -63,6 +63,17 @@ static enum route route_by_record(
 	return dq->record.version != 0 ? ROUTE_FOUND : ROUTE_WAIT;
 }
 
+/* Returns true if the limit on durable queues lets a further queue become durable. */
+static bool has_place(const struct rp_durable *d, const struct queue *q)
+{
+	const struct state *s = q->roles->state;
+	bool has_consumer = s ? !rp_list_empty(&s->consumers.all) : q->roles->open_count > 0;
+
+	if (has_consumer)
+		return total_queue_count(d) < rp_durable_extended_limit(d->settings.queues_max);
+	return !is_at_queue_limit(d);
+}
+
 /* Implements journal_ops.route. The first command that needs a dispatcher makes a queue durable. */
 static enum route route(struct rp_queues *qs, struct queue *q, enum claim need, uint64_t *node,
 	enum rp_qstatus *refusal)
@@ -84,7 +95,7 @@ static enum route route(struct rp_queues *qs, struct queue *q, enum claim need, 
 		/* A command that creates no queue can only be meant for a memory queue. */
 		if (need < CLAIM_IF_SERVING)
 			return ROUTE_MEMORY;
-		if (is_at_queue_limit(d)) {
+		if (!has_place(d, q)) {
 			*refusal = RP_Q_DURABLE_LIMIT;
 			return ROUTE_UNAVAILABLE;
 		}
@@ -93,7 +104,7 @@ static enum route route(struct rp_queues *qs, struct queue *q, enum claim need, 
 	return route_by_record(q->durable, node, refusal);
 }
 
-/* Starts the conversion of a memory queue, unless the shard has reached its limit on queues. */
+/* Starts the conversion of a memory queue, unless the limit on durable queues forbids it. */
 static void start_conversion(struct state *s)
 {
 	struct rp_durable *d = s->qs->durable;
@@ -101,7 +112,7 @@ static void start_conversion(struct state *s)
 	if (s->queue->ownership != OWNERSHIP_LOCAL)
 		return;
 	/* Until the shard is ready, it does not know its limit. */
-	if (!d->ready || !is_at_queue_limit(d))
+	if (!d->ready || has_place(d, s->queue))
 		lifecycle_adopt(d, s->queue);
 }
 
@@ -143,10 +154,12 @@ static bool has_enough_disks(const struct state *s, uint64_t bytes)
 /* Makes a put wait while empty automatic queues end. Returns RP_Q_STALL, or a refusal at last. */
 static enum rp_qstatus await_place(const struct state *s)
 {
-	struct rp_durable *d = s->qs->durable;
+	struct rp_queue_budget *budget = s->qs->config.budget;
+	uint64_t crowded_ns = __atomic_load_n(&budget->crowded_ns, __ATOMIC_RELAXED);
 
-	d->crowded_ns = RP_MIN(d->crowded_ns, s->qs->now_ns);
-	if (s->qs->now_ns >= d->crowded_ns + s->qs->config.dead_after_ns)
+	if (crowded_ns == 0)
+		__atomic_store_n(&budget->crowded_ns, s->qs->now_ns, __ATOMIC_RELAXED);
+	else if (s->qs->now_ns >= crowded_ns + s->qs->config.dead_after_ns)
 		return RP_Q_DURABLE_LIMIT;
 	queue_wake_by(s->qs, s->queue, s->qs->now_ns + CROWDED_RETRY_NS);
 	return RP_Q_STALL;
@@ -169,7 +182,7 @@ static enum rp_qstatus check_conversion(const struct state *s, uint64_t bytes, e
 		return RP_Q_OK;
 	if (!has_enough_disks(s, bytes))
 		return RP_Q_DISK_FULL;
-	return is_at_queue_limit(d) ? await_place(s) : RP_Q_OK;
+	return has_place(d, s->queue) ? RP_Q_OK : await_place(s);
 }
 
 static enum rp_qstatus admit(

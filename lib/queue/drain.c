@@ -79,6 +79,8 @@ void drain_report_misfits(struct rp_queues *qs)
 
 void drain_visit(struct rp_queues *qs, struct queue *q)
 {
+	if (!qs->drain.finds_movable)
+		qs->drain.finds_movable = transfer_is_movable(qs, q);
 	if (qs->drain.is_final) {
 		drain_finish_queue(qs, q);
 	} else if (q->ownership == OWNERSHIP_LOCAL) {
@@ -126,6 +128,7 @@ void drain_step(struct rp_queues *qs)
 	qs->drain.is_open = true;
 	qs->has_walks = true;
 	qs->drain.is_final = !transfer_has_movable(qs, /* willing= */ false);
+	qs->drain.finds_movable = false;
 	qs->drain.local_count = 0;
 	qs->drain.found = (struct rp_queue_misfit){0};
 	rp_list_walk_start(&qs->drain.walk, &qs->active);

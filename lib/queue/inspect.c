@@ -558,11 +558,11 @@ uint64_t rp_queues_list(const struct rp_queues *qs, const struct rp_queue_page *
 	return scan_cursor(&scan);
 }
 
-void rp_queues_list_recent(const struct rp_queues *qs, uint32_t count_max, bool inboxes,
-	rp_queue_info_fn *fn, void *ctx)
+uint32_t rp_queues_select_recent(
+	const struct rp_queues *qs, uint32_t count_max, bool inboxes, uint64_t *ids)
 {
 	const struct rp_list *lists[] = {&qs->active, &qs->idle};
-	struct rp_queue_info info;
+	uint32_t count = 0;
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++) {
 		for (const struct rp_list *n = lists[i]->prev; n != lists[i] && count_max > 0;
@@ -570,13 +570,28 @@ void rp_queues_list_recent(const struct rp_queues *qs, uint32_t count_max, bool 
 			const struct queue *q = rp_list_entry(n, struct queue, link);
 
 			if (inboxes || !q->is_temporary) {
-				describe_queue(qs, q, &info);
-				fn(ctx, &info);
+				ids[count++] = q->id;
 			} else if (q->is_inbox && lists[i] == &qs->active) {
 				/* Only inboxes precede an active inbox. */
 				break;
 			}
 		}
+	}
+	return count;
+}
+
+void rp_queues_list_ids(const struct rp_queues *qs, const uint64_t *ids, uint32_t count,
+	rp_queue_info_fn *fn, void *ctx)
+{
+	struct rp_queue_info info;
+
+	for (uint32_t i = 0; i < count; i++) {
+		const struct queue *q = directory_by_id(qs, ids[i]);
+
+		if (!q)
+			continue;
+		describe_queue(qs, q, &info);
+		fn(ctx, &info);
 	}
 }
 

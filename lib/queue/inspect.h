@@ -41,11 +41,17 @@ uint64_t rp_queues_list(const struct rp_queues *qs, const struct rp_queue_page *
 	rp_queue_info_fn *fn, void *ctx);
 
 /**
- * Calls `fn` for at most `count_max` queues: first those in use, then those used most recently.
+ * Selects at most `count_max` queues: first those in use, then those used most recently.
  *
  * @param inboxes Includes the inboxes and the other temporary queues (model/inbox.h).
+ * @param ids Receives the ids of the queues, for rp_queues_list_ids().
+ * @return The number of ids.
  */
-void rp_queues_list_recent(const struct rp_queues *qs, uint32_t count_max, bool inboxes,
+uint32_t rp_queues_select_recent(
+	const struct rp_queues *qs, uint32_t count_max, bool inboxes, uint64_t *ids);
+
+/** Calls `fn` for each of `count` selected queues, unless the queue has ended since. */
+void rp_queues_list_ids(const struct rp_queues *qs, const uint64_t *ids, uint32_t count,
 	rp_queue_info_fn *fn, void *ctx);
 
 /** The most users in a struct rp_queue_users. */

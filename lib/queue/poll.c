@@ -68,6 +68,7 @@ static void continue_walks(struct rp_queues *qs)
 	if (rp_list_walk_has_next(&qs->drain.walk))
 		return;
 	qs->drain.is_open = false;
+	qs->drain.found_movable = qs->drain.finds_movable;
 	drain_report_misfits(qs);
 	drain_unused(qs);
 }
@@ -348,6 +349,8 @@ void rp_queues_set_mode(struct rp_queues *qs, enum rp_queues_mode mode, uint64_t
 		for (uint32_t i = 0; i < qs->peer_count; i++)
 			qs->peers[i].refusing_ns = 0;
 		qs->drain.misfit = (struct rp_queue_misfit){0};
+		/* No pass has shown yet that the queues have left. */
+		qs->drain.finds_movable = qs->drain.found_movable = true;
 	}
 	qs->mode = mode;
 	send_due_confirmations(qs, RP_NEVER);

@@ -74,6 +74,9 @@ struct rp_queue_budget {
 	 * lost its jobs. The reply queues of those jobs can be on any shard.
 	 */
 	uint64_t takeover_ns;
+	uint32_t durable_count; /**< The durable queues of all shards. Each node knows them all. */
+	/** The time since which puts wait for a place among those queues, or 0. */
+	uint64_t crowded_ns;
 };
 
 /** The limits of a queue that has none. The numbers can be multiplied by 10 in 64 bits. */

@@ -7,7 +7,7 @@ import pytest
 from harness import metric_names
 from lint import tree
 
-STABLE_MAX = 128
+STABLE_MAX = 130
 
 
 def test_few_metrics_are_stable():

@@ -37,6 +37,10 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "A durable queue of {{ $labels.instance }} lacks copies; see ringpostctl copies"}
+      - alert: RingpostTooManyQueues
+        expr: ringpost_durable_crowding_queues > 0
+        labels: {severity: warning}
+        annotations: {summary: "The cluster has 80 % of queues.durable_max or more, and {{ $value }} of its queues begin with {{ $labels.prefix }}; see ringpostctl doctor"}
       - alert: RingpostQueueStopped
         expr: ringpost_durable_queues_few_copies > 0
         for: 30s

@@ -226,7 +226,10 @@ bool rp_datapath_poll_engine(struct rp_datapath *dp, uint64_t now_ns)
 	/* The service may have submitted what it had deferred during the engine's callbacks. */
 	if (busy && rp_queues_has_work(dp->queues))
 		rp_queues_poll(dp->queues, now_ns);
-	return busy;
+	if (!dp->listing.request.out)
+		return busy;
+	datapath_listing_step(dp);
+	return true;
 }
 
 bool rp_datapath_poll_out(struct rp_datapath *dp, uint64_t now_ns)
@@ -259,7 +262,7 @@ uint64_t rp_datapath_next_deadline(const struct rp_datapath *dp)
 	uint64_t at =
 		RP_MIN(rp_queues_next_deadline(dp->queues), rp_deliver_next_deadline(dp->streams));
 
-	if (datapath_ports_waiting(dp))
+	if (datapath_ports_waiting(dp) || dp->listing.request.out)
 		return 0;
 	if (dp->outbox_threads != 0 || rp_service_has_work(dp->service))
 		return 0;

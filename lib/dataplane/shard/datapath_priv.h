@@ -46,6 +46,20 @@ struct datapath_port {
 	uint32_t forward_head, forward_tail;
 };
 
+/** The number of classes by which a snapshot ranks the queues for details. */
+#define DATAPATH_DETAIL_CLASSES 128
+
+/** The progress of a SNAPSHOT, which describes only some queues in each loop iteration. */
+struct datapath_listing {
+	struct rp_ring_snapshot request; /**< `out` is NULL unless a snapshot is in progress. */
+	uint32_t id_count, listed;	 /**< The selected queues, and those described so far. */
+	uint32_t examined;		 /**< The views that have had their turn for details. */
+	uint32_t detailed;		 /**< The views that have got details. */
+	uint32_t reply_queues;		 /**< The shard's own queues that carry only responses. */
+	/** The number of views of each class that are candidates for details. */
+	uint32_t places[DATAPATH_DETAIL_CLASSES];
+};
+
 /**
  * The state of a shard. struct rp_datapath_config explains the fields that are copied from there.
  */
@@ -94,6 +108,8 @@ struct rp_datapath {
 	uint64_t reports_ns; /**< The time at which those reports are sent, or RP_NEVER. */
 	/** The components that receive messages on this shard. */
 	struct rp_ring_handlers handlers;
+	struct datapath_listing listing;
+	uint64_t listed_ids[RP_DATAPATH_QUEUES_MAX]; /**< The queues that `listing` has selected. */
 	/** The warnings that queue_ops.c has logged about tasks in memory. */
 };
 
@@ -296,6 +312,14 @@ void datapath_nats_exhausted(
 
 /** The callbacks of the queues. The context is the datapath. */
 extern const struct rp_queue_ops datapath_queue_ops;
+
+/* ---- listing.c ---- */
+
+/** Begins to answer a SNAPSHOT. A shard with few queues responds before this function returns. */
+void datapath_listing_start(struct rp_datapath *dp, const struct rp_ring_snapshot *request);
+
+/** Continues the SNAPSHOT that is in progress, and sends the response at its end. */
+void datapath_listing_step(struct rp_datapath *dp);
 
 /* ---- view.c ---- */
 

@@ -103,15 +103,6 @@ static void on_set_tls(struct rp_datapath *dp, const struct rp_ring_msg *m, uint
 	rp_tls_config_unref(m->set_tls.server);
 }
 
-static void on_snapshot(struct rp_datapath *dp, const struct rp_ring_msg *m, uint64_t now_ns)
-{
-	struct rp_ring_msg done = {
-		.type = RP_RING_MSG_COMMAND_DONE, .command_done.token = m->snapshot.token};
-
-	rp_datapath_snapshot(dp, m->snapshot.out, now_ns);
-	datapath_send(dp, DATAPATH_THREAD_CONTROL, &done);
-}
-
 /*
  * Begins a stop phase. A previous phase that is still running gets its response first, because the
  * ring requires one response for every request.
@@ -204,7 +195,7 @@ void rp_datapath_on_message(
 		datapath_on_fallback_out_done(dp, m, now_ns);
 		return;
 	case RP_RING_MSG_SNAPSHOT:
-		on_snapshot(dp, m, now_ns);
+		datapath_listing_start(dp, &m->snapshot);
 		return;
 	case RP_RING_MSG_SET_LIMITS:
 		on_set_limits(dp, m, now_ns);

@@ -127,62 +127,6 @@ static void snapshot_links(struct rp_datapath *dp, struct rp_datapath_snapshot *
 	}
 }
 
-static void add_queue(void *ctx, const struct rp_queue_info *info)
-{
-	struct rp_datapath_snapshot *s = ctx;
-	struct rp_datapath_queue_view *v = &s->queues[s->queue_count++];
-
-	*rp_span_write((uint8_t *)v->name, info->name) = '\0';
-	v->info = *info;
-	v->info.name = (struct rp_span){0};
-	v->details = NULL;
-}
-
-#define DETAIL_CLASSES 128
-
-/*
- * Returns true for a queue that carries only responses. Such queues come and go with their clients.
- */
-static bool is_reply_queue(const struct rp_datapath_queue_view *v)
-{
-	return v->info.counters.reply_streams > 0 && v->info.counters.enqueued == 0;
-}
-
-/* Ranks a queue for details. The classes are coarse, so that the choice rarely changes. */
-static unsigned detail_class(const struct rp_queue_info *q)
-{
-	return (q->is_pool ? 64 : 0) + 63u - (unsigned)__builtin_clzll(q->counters.enqueued | 1);
-}
-
-/* Gives details to those of the shard's own queues that are in the highest classes. */
-static void snapshot_details(struct rp_datapath *dp, struct rp_datapath_snapshot *s)
-{
-	uint32_t places[DETAIL_CLASSES] = {0}, left = s->details_max;
-
-	s->details_omitted = s->queue.local_queues - s->queue.local_inboxes;
-	for (uint32_t i = 0; i < s->queue_count; i++) {
-		const struct rp_datapath_queue_view *v = &s->queues[i];
-
-		if (is_reply_queue(v))
-			s->details_omitted -= v->info.local;
-		else
-			places[detail_class(&v->info)] += v->info.local;
-	}
-	for (unsigned i = DETAIL_CLASSES; i-- > 0; left -= places[i])
-		places[i] = RP_MIN(places[i], left);
-	for (uint32_t i = 0, count = 0; i < s->queue_count; i++) {
-		struct rp_datapath_queue_view *v = &s->queues[i];
-
-		if (!v->info.local || is_reply_queue(v) || places[detail_class(&v->info)] == 0)
-			continue;
-		places[detail_class(&v->info)]--;
-		s->details_omitted--;
-		v->details = &s->details[count++];
-		rp_queue_describe(dp->queues,
-			(struct rp_span){(const uint8_t *)v->name, strlen(v->name)}, v->details);
-	}
-}
-
 static void snapshot_nats_users(const struct rp_datapath *dp, struct rp_client_usage_list *list)
 {
 	list->count = 0;
@@ -194,16 +138,14 @@ static void snapshot_nats_users(const struct rp_datapath *dp, struct rp_client_u
 void rp_datapath_snapshot(struct rp_datapath *dp, struct rp_datapath_snapshot *s, uint64_t now_ns)
 {
 	s->now_ns = now_ns;
-	s->queue_count = s->connection_count = s->neighbour_count = s->address_count = 0;
+	s->connection_count = s->neighbour_count = s->address_count = 0;
 	s->connections_omitted = s->neighbours_omitted = 0;
 	rp_queues_set_time(dp->queues, now_ns);
-	rp_queues_list_recent(dp->queues, s->queues_max, /* inboxes= */ false, add_queue, s);
 	s->datapath = dp->counters;
 	rp_queues_totals(dp->queues, &s->queue);
 	s->misfit = *rp_queues_misfit(dp->queues);
 	if (s->queue_users)
 		rp_queues_list_users(dp->queues, s->queue_users);
-	snapshot_details(dp, s);
 	s->streams = *rp_deliver_counters(dp->streams);
 	rp_deliver_info(dp->streams, 0, &s->streams_info);
 	if (dp->buffers)

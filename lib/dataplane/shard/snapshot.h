@@ -218,6 +218,9 @@ struct rp_datapath_loop {
 	struct rp_datapath_bursts rx_bursts, ring_bursts;
 };
 
+/** The largest `queues_max` of a snapshot. */
+#define RP_DATAPATH_QUEUES_MAX 4096
+
 /**
  * The statistics of a shard. The control thread provides the arrays and their capacities (the
  * `_max` fields), and the shard fills in everything else.
@@ -272,8 +275,8 @@ struct rp_datapath_snapshot {
 };
 
 /**
- * Fills a snapshot, except for the fields that belong to the loop. Only the datapath's thread may
- * call this function.
+ * Fills a snapshot, except for the list of queues and the fields that belong to the loop. Only the
+ * datapath's thread may call this function.
  *
  * @param s A snapshot whose arrays, capacities and view have been set.
  * @param now_ns The monotonic time, from which ages are computed.

@@ -7,6 +7,7 @@
  * carries one record between this thread and a shard. A *swap* is a compare-and-swap of a record.
  */
 
+#include <ctype.h>
 #include <stdlib.h>
 
 #include <base/util/assert.h>
@@ -145,6 +146,47 @@ bool rp_durable_registry_walk(
 			return true;
 	}
 	return false;
+}
+
+/*
+ * Returns the start of a name that its siblings are likely to share. That start ends with the last
+ * punctuation before the first digit, or else just before that digit.
+ */
+static struct rp_span prefix_of(struct rp_span name)
+{
+	size_t length = 0, punctuated = 0;
+
+	while (length < name.length && !isdigit(name.data[length])) {
+		if (ispunct(name.data[length]))
+			punctuated = length + 1;
+		length++;
+	}
+	if (punctuated > 0)
+		return (struct rp_span){name.data, punctuated};
+	/* An empty prefix would match every name. */
+	return (struct rp_span){name.data, RP_MAX(length, (size_t)1)};
+}
+
+uint32_t rp_durable_registry_commonest_prefix(
+	const struct rp_durable_registry *registry, char prefix[RP_NAME_BYTES_MAX + 1])
+{
+	struct rp_span name = {0}, record, present = {0}, best = {0};
+	uint32_t count = 0, best_count = 0;
+
+	/* The names are sorted, so those with one prefix follow each other. */
+	while (rp_durable_registry_walk(registry, &name, &record)) {
+		if (count == 0 || !rp_span_has_prefix(name, present)) {
+			present = prefix_of(name);
+			count = 0;
+		}
+		count++;
+		if (count > best_count) {
+			best = present;
+			best_count = count;
+		}
+	}
+	*rp_span_write((uint8_t *)prefix, best) = '\0';
+	return best_count;
 }
 
 void rp_durable_registry_nodes(

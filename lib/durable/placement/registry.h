@@ -69,6 +69,16 @@ bool rp_durable_registry_walk(
 	const struct rp_durable_registry *registry, struct rp_span *name, struct rp_span *record);
 
 /**
+ * Finds the prefix that the most names share, such as "session-" for session-1 and session-f3.
+ * The cost is linear in the number of records.
+ *
+ * @param prefix Receives the prefix as a string.
+ * @return The number of queues with that prefix.
+ */
+uint32_t rp_durable_registry_commonest_prefix(
+	const struct rp_durable_registry *registry, char prefix[RP_NAME_BYTES_MAX + 1]);
+
+/**
  * Lists the nodes that may have copies, which are the members of the cluster except the learners.
  *
  * @param settings Receives `nodes` and `node_count`.

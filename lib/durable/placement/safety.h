@@ -11,7 +11,7 @@
  * spread over the shards, so a check takes three steps:
  *
  * 1. Zero a struct rp_stop_check, and fill the field `cluster`.
- * 2. Pass each durable queue to rp_stop_check_add(), or each shard to rp_durable_check_stop().
+ * 2. Pass each durable queue to rp_stop_check_add(), as rp_durable_add_to_check() does.
  * 3. Call rp_stop_is_safe().
  *
  * The module is sans-I/O. One thread at a time may use a check.

@@ -78,6 +78,12 @@
 /** The limit of rp_durable.kept_bytes. */
 #define KEPT_BYTES_MAX (512u << 20)
 
+/** A walk that the shard repeats about once a second; see durable/walk.h. */
+struct recurring_walk {
+	struct rp_durable_walk walk;
+	uint64_t next_ns; /**< The earliest time of the next start. */
+};
+
 /** The durable queues of one shard. */
 struct rp_durable {
 	struct rp_queues *qs;
@@ -88,8 +94,12 @@ struct rp_durable {
 	uint64_t ready_ns;
 	struct rp_list queues;
 	uint32_t queue_count;
-	/** The time since which puts wait for a place among the queues, or RP_NEVER. */
-	uint64_t crowded_ns;
+	struct rp_list walks;	    /**< The open walks, of which only the first runs. */
+	struct rp_list_walk cursor; /**< The position of the first walk on `queues`. */
+	struct recurring_walk review, count;
+	unsigned size_updates; /**< The records that the open review has brought up to date. */
+	/** The sums over the queues: so far in the open `count`, and in the last whole one. */
+	struct rp_durable_stats counting, counted;
 	struct vector changes;	  /**< Scratch space. */
 	struct change_list items; /**< Scratch space, which is empty between two uses. */
 	uint64_t kept_bytes; /**< The size of the deferred frames and of the followers' parts. */
@@ -151,9 +161,15 @@ static inline struct durable_queue *durable_queue_of(const struct rp_list *node)
 	return rp_list_entry(node, struct durable_queue, link);
 }
 
+/** Returns the number of durable queues on all shards. */
+static inline uint32_t total_queue_count(const struct rp_durable *d)
+{
+	return __atomic_load_n(&d->qs->config.budget->durable_count, __ATOMIC_RELAXED);
+}
+
 static inline bool is_at_queue_limit(const struct rp_durable *d)
 {
-	return d->queue_count >= d->settings.queues_max;
+	return total_queue_count(d) >= d->settings.queues_max;
 }
 
 /** Works as queue_is_automatic(). */

@@ -18,6 +18,7 @@
 struct durable_queue *lifecycle_adopt(struct rp_durable *d, struct queue *q)
 {
 	struct durable_queue *dq = memory_alloc(&q->roles->memory, sizeof(*dq));
+	struct rp_queue_budget *budget = d->qs->config.budget;
 
 	*dq = (struct durable_queue){.d = d,
 		.q = q,
@@ -26,7 +27,8 @@ struct durable_queue *lifecycle_adopt(struct rp_durable *d, struct queue *q)
 	rp_list_init(&dq->deferred);
 	rp_list_push_back(&d->queues, &dq->link);
 	d->queue_count++;
-	d->crowded_ns = RP_NEVER;
+	__atomic_add_fetch(&budget->durable_count, 1, __ATOMIC_RELAXED);
+	__atomic_store_n(&budget->crowded_ns, 0, __ATOMIC_RELAXED);
 	q->durable = dq;
 	/* The engine goes on treating the queue as a memory queue until the record exists. */
 	q->roles->awaits_record = true;
@@ -59,6 +61,8 @@ static void durable_queue_free(struct durable_queue *dq)
 	/* The engine must ask again whether the queue is durable. */
 	dq->q->roles->memory_version = 0;
 	d->queue_count--;
+	__atomic_sub_fetch(&d->qs->config.budget->durable_count, 1, __ATOMIC_RELAXED);
+	rp_list_walk_skip(&d->cursor, &dq->link);
 	rp_list_remove(&dq->link);
 	inbox_clear(dq);
 	follower_drop_parts(dq);

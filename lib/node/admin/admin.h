@@ -46,6 +46,14 @@ struct rp_admin_condition {
 	uint64_t since_ns;   /**< loop time at which the fault was first seen */
 };
 
+/** The durable queues of a cluster that is near its limit. */
+struct rp_admin_crowding {
+	uint64_t count, limit;
+	bool awaits_upgrade; /**< a higher limit needs `ringpostctl upgrade finish` */
+	char prefix[RP_NAME_BYTES_MAX + 1]; /**< the commonest prefix of the names */
+	uint64_t prefix_count;
+};
+
 /** The work that remains on a node that drains. */
 struct rp_admin_drain_progress {
 	uint32_t queues;       /**< queues that this node still dispatches */
@@ -86,6 +94,8 @@ struct rp_admin_ops {
 	bool (*raft_server)(void *ctx, uint32_t i, struct rp_raft_server *out);
 	/** Counts this dispatcher's queues whose copies must share a rack, and names one. */
 	uint32_t (*shared_racks)(void *ctx, struct rp_span *example);
+	/** Describes the durable queues, or returns false if their number is far from the limit. */
+	bool (*crowding)(void *ctx, struct rp_admin_crowding *out);
 	/** Writes the configuration mismatch that prevents a link to a node, or "". */
 	void (*link_mismatch)(void *ctx, uint64_t node, char *text, size_t text_size);
 	/** Returns the authenticated connection to a peer, or NULL. The caller must not keep it. */

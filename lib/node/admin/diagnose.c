@@ -210,6 +210,25 @@ static void check_upgrade(struct rp_admin *admin, struct findings *all)
 		"upgrade all nodes, and run `ringpostctl upgrade finish`, after which no node can go back");
 }
 
+/* An application that gives each session a queue fills the limit with queues that nobody reads. */
+static void check_durable_queues(struct rp_admin *admin, struct findings *all)
+{
+	char prefix[RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX)];
+	struct rp_admin_crowding c;
+	struct finding *x;
+
+	if (!admin->ops->crowding(admin->ctx, &c))
+		return;
+	x = report(all, c.count >= c.limit, "too_many_queues",
+		"the cluster has %" PRIu64 " durable queues, and queues.durable_max allows %" PRIu64
+		"; the commonest prefix is \"%s\", with %" PRIu64,
+		c.count, c.limit, rp_escape(prefix, sizeof(prefix), c.prefix, strlen(c.prefix)),
+		c.prefix_count);
+	REMEDY(x,
+		"if nobody reads those queues, let their messages expire with `ringpostctl queue set 'PREFIX*' ttl_ms=MS`, and the queues end; otherwise %sraise queues.durable_max on all nodes, up to 262144",
+		c.awaits_upgrade ? "run `ringpostctl upgrade finish`, and " : "");
+}
+
 static void check_resources(struct rp_admin *admin, struct findings *all)
 {
 	struct rp_grpc_server_stats server = rp_grpc_server_stats(admin->config.server);
@@ -217,6 +236,7 @@ static void check_resources(struct rp_admin *admin, struct findings *all)
 
 	check_store_usage(admin, all);
 	check_store_quota(admin, all);
+	check_durable_queues(admin, all);
 	check_usage(all, "client_memory_low", "limits.client_memory_bytes",
 		server.client_memory_bytes, conf->limits.client_memory_bytes,
 		"find the clients that do not read their responses");

@@ -10,7 +10,6 @@
 #include <node/admin/snapshots.h>
 
 /* The most entries that one shard reports. */
-#define QUEUES_SHOWN_MAX 4096
 #define QUEUES_DETAILED_MAX 256
 #define CONNECTIONS_SHOWN_MAX 512
 #define NEIGHBOURS_SHOWN_MAX 1024
@@ -127,11 +126,11 @@ int rp_snapshots_init(
 	for (uint32_t i = 0; i < shard_count; i++) {
 		struct rp_datapath_snapshot *snap = &s->shards[i];
 
-		snap->queues_max = QUEUES_SHOWN_MAX;
+		snap->queues_max = RP_DATAPATH_QUEUES_MAX;
 		snap->details_max = QUEUES_DETAILED_MAX;
 		snap->connections_max = CONNECTIONS_SHOWN_MAX;
 		snap->neighbours_max = NEIGHBOURS_SHOWN_MAX;
-		snap->queues = calloc(QUEUES_SHOWN_MAX, sizeof(*snap->queues));
+		snap->queues = calloc(RP_DATAPATH_QUEUES_MAX, sizeof(*snap->queues));
 		snap->details = calloc(QUEUES_DETAILED_MAX, sizeof(*snap->details));
 		snap->connections = calloc(CONNECTIONS_SHOWN_MAX, sizeof(*snap->connections));
 		snap->neighbours = calloc(NEIGHBOURS_SHOWN_MAX, sizeof(*snap->neighbours));

@@ -12,6 +12,8 @@
 #include <durable/durable.h>
 #include <durable/placement/safety.h>
 
+struct rp_raft_adapter_shard;
+
 /** The largest number of queues in a listing. */
 #define RP_RAFT_ADAPTER_ROWS_MAX 16384
 
@@ -45,6 +47,8 @@ struct rp_raft_adapter_query {
 			struct rp_durable_loss loss;
 		};
 	};
+	struct rp_durable_walk walk;	   /**< Private to the shard. */
+	struct rp_raft_adapter_shard *end; /**< Likewise. */
 	/** Receives the finished query. Only the control thread calls this function. */
 	void (*done)(struct rp_raft_adapter_query *query);
 };

@@ -8,6 +8,7 @@
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <durable/placement/intent.h>
+#include <model/restore_key.h>
 #include <node/raft_adapter/raft_adapter.h>
 
 #define TICK_NS RP_NS_PER_S
@@ -145,11 +146,9 @@ static void prepare_settings(struct rp_raft_adapter *adapter,
 	const struct rp_raft_adapter_inputs *inputs, struct rp_durable_settings *settings,
 	uint64_t now_ns)
 {
-	uint32_t shard_count = adapter->config.shard_count;
-
 	/* The shards compare settings together with their padding. */
 	memset(settings, 0, sizeof(*settings));
-	settings->queues_max = (inputs->queues_max + shard_count - 1) / shard_count;
+	settings->queues_max = inputs->queues_max;
 	settings->reserve_bytes = inputs->reserve_bytes;
 	settings->refill_bytes_per_s = inputs->refill_bytes_per_s;
 	settings->wall_offset_ns = inputs->wall_offset_ns;
@@ -336,7 +335,7 @@ static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *eve
 	struct rp_raft_adapter *adapter = ctx;
 	struct rp_span key;
 
-	/* Either kind of key is the only change of its transaction. */
+	/* Each of these keys is the only change of its transaction. */
 	if (!adapter->was_ready || count != 1)
 		return;
 	key = rp_kv_version_key(events[0].kv);
@@ -348,6 +347,9 @@ static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *eve
 		tick_soon(adapter);
 	else if (is_key_of_positions(key))
 		adapter->config.ops->wake(adapter->config.ctx);
+	/* A restore has a higher limit on queues. */
+	if (rp_span_is(key, RP_RESTORE_KEY))
+		tick_soon(adapter);
 }
 
 /* ---- Queries ---- */

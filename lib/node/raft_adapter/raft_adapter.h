@@ -77,7 +77,7 @@ struct rp_raft_adapter {
 	/** `raft` is NULL while the Raft adapter is closed. */
 	struct rp_raft_adapter_config config;
 	struct rp_placement placement;
-	struct rp_durable_stats stats; /**< The sum over the shards, at most a second old. */
+	struct rp_durable_stats stats; /**< The sum over the shards' latest reports. */
 
 	struct rp_durable_registry registry;
 	struct rp_kv_hook hook;

@@ -75,23 +75,15 @@ void rp_raft_adapter_shard_close(struct rp_raft_adapter_shard *end)
 
 /* ---- Queries ---- */
 
-static bool is_listed(const struct rp_raft_adapter_query *query, struct rp_span queue)
+static struct rp_raft_adapter_query *query_of(struct rp_durable_walk *walk)
 {
-	const struct rp_span wanted = rp_span_of(query->name);
-
-	if (query->listing.is_exact)
-		return rp_span_equal(queue, wanted);
-	return queue.length >= wanted.length && memcmp(queue.data, wanted.data, wanted.length) == 0;
+	return RP_CONTAINER_OF(walk, struct rp_raft_adapter_query, walk);
 }
 
-static void add_row(void *ctx, const struct rp_durable_info *info)
+static void add_row(struct rp_raft_adapter_listing *listing, const struct rp_durable_info *info)
 {
-	struct rp_raft_adapter_query *query = ctx;
-	struct rp_raft_adapter_listing *listing = &query->listing;
 	struct rp_raft_adapter_row *row;
 
-	if (!is_listed(query, info->name))
-		return;
 	if (listing->count == RP_RAFT_ADAPTER_ROWS_MAX) {
 		listing->is_truncated = true;
 		return;
@@ -106,6 +98,21 @@ static void add_row(void *ctx, const struct rp_durable_info *info)
 	memcpy(row->name, info->name.data, info->name.length);
 }
 
+static void list_queue(struct rp_durable_walk *walk, struct durable_queue *dq)
+{
+	struct rp_raft_adapter_query *query = query_of(walk);
+	struct rp_durable_info info;
+
+	rp_durable_describe(dq, &info);
+	if (rp_span_has_prefix(info.name, rp_span_of(query->name)))
+		add_row(&query->listing, &info);
+}
+
+static void check_queue(struct rp_durable_walk *walk, struct durable_queue *dq)
+{
+	rp_durable_add_to_check(dq, &query_of(walk)->check);
+}
+
 static void accept_loss(
 	struct rp_raft_adapter_shard *end, struct rp_raft_adapter_query *query, uint64_t now_ns)
 {
@@ -116,24 +123,33 @@ static void accept_loss(
 		query->loss_status = rp_durable_accept_loss(end->durable, name, now_ns);
 }
 
-static void on_query(
-	struct rp_raft_adapter_shard *end, struct rp_raft_adapter_query *query, uint64_t now_ns)
+static void return_query(struct rp_durable_walk *walk)
 {
+	struct rp_raft_adapter_query *query = query_of(walk);
 	const struct rp_ring_msg done = {
 		.type = RP_RING_MSG_DURABLE_QUERY_DONE, .durable_query = query};
 
-	switch (query->type) {
-	case RP_RAFT_ADAPTER_CHECK_STOP:
-		rp_durable_check_stop(end->durable, now_ns, &query->check);
-		break;
-	case RP_RAFT_ADAPTER_LIST:
-		rp_durable_list(end->durable, now_ns, add_row, query);
-		break;
-	case RP_RAFT_ADAPTER_ACCEPT_LOSS:
+	query->end->ops->send(query->end->ctx, &done);
+}
+
+static void on_query(
+	struct rp_raft_adapter_shard *end, struct rp_raft_adapter_query *query, uint64_t now_ns)
+{
+	struct rp_durable_info info;
+
+	query->end = end;
+	if (query->type == RP_RAFT_ADAPTER_ACCEPT_LOSS) {
 		accept_loss(end, query, now_ns);
-		break;
+		return_query(&query->walk);
+	} else if (query->type == RP_RAFT_ADAPTER_LIST && query->listing.is_exact) {
+		if (rp_durable_find(end->durable, rp_span_of(query->name), now_ns, &info))
+			add_row(&query->listing, &info);
+		return_query(&query->walk);
+	} else {
+		query->walk.visit = query->type == RP_RAFT_ADAPTER_LIST ? list_queue : check_queue;
+		query->walk.done = return_query;
+		rp_durable_walk_start(end->durable, &query->walk, now_ns);
 	}
-	end->ops->send(end->ctx, &done);
 }
 
 /* ---- Other messages ---- */

@@ -253,8 +253,10 @@ struct rp_queues {
 	/** The pass of a draining node over `active`. */
 	struct {
 		struct rp_list_walk walk;
-		bool is_open;	      /**< The pass has begun, and has not been concluded. */
-		bool is_final;	      /**< No queue can move any more. */
+		bool is_open;  /**< The pass has begun, and has not been concluded. */
+		bool is_final; /**< No queue can move any more. */
+		/** Whether a queue could move: so far in this pass, and in the last whole pass. */
+		bool finds_movable, found_movable;
 		uint32_t local_count; /**< The local queues that the pass has woken. */
 		/**
 		 * The queues that fit on no peer: so far in this pass, and in the last whole pass.

@@ -32,6 +32,8 @@
 #define REFUSED_NS RP_NS_PER_S
 /* Only this many of a queue's oldest consumers can attract the queue to their node. */
 #define ATTRACTING_CONSUMERS_MAX 256
+/* The active queues that one search for a movable queue examines. */
+#define MOVABLE_SCAN_MAX 256
 
 /* The stages that may follow each stage. A new transfer is offered. An abort frees the transfer. */
 static const bool transfer_transitions[TRANSFER_STAGE_COUNT][TRANSFER_STAGE_COUNT] = {
@@ -838,12 +840,26 @@ static bool is_movable_to(const struct rp_queues *qs, const struct queue *q, uin
 	return q->ownership == OWNERSHIP_LOCAL && !queue_isolated(qs, q, node);
 }
 
+bool transfer_is_movable(const struct rp_queues *qs, const struct queue *q)
+{
+	for (uint32_t i = 0; i < qs->peer_count; i++) {
+		if (peer_is_available(&qs->peers[i]) && is_movable_to(qs, q, qs->peers[i].node))
+			return true;
+	}
+	return false;
+}
+
 /* Returns true if a list of queues has a queue that could move to `node`. */
 static bool has_queue_for(const struct rp_queues *qs, const struct rp_list *list, uint64_t node)
 {
-	for (const struct rp_list *n = list->prev; n != list; n = n->prev) {
+	unsigned count = 0;
+
+	for (const struct rp_list *n = list->prev; n != list; n = n->prev, count++) {
 		const struct queue *q = rp_list_entry(n, struct queue, link);
 
+		/* Every durable queue is active. The drain's own pass examines the older ones. */
+		if (list == &qs->active && count == MOVABLE_SCAN_MAX)
+			return qs->drain.found_movable;
 		/* Only further inboxes precede an active inbox, and there may be thousands. */
 		if (list == &qs->active && q->is_inbox && qs->local_inbox_count == 0)
 			return false;

@@ -54,10 +54,14 @@ bool transfer_is_copying(const struct queue *q);
 
 /**
  * Returns true if the shard dispatches a queue that the zone policy allows on a reachable peer.
+ * With very many queues, the result is partly that of the drain's last pass.
  *
  * @param willing Ignores the peers that have been refusing every transfer for a second.
  */
 bool transfer_has_movable(const struct rp_queues *qs, bool willing);
+
+/** Returns true if a queue could move to some reachable peer. */
+bool transfer_is_movable(const struct rp_queues *qs, const struct queue *q);
 
 /** Returns true if some peer is online and reachable. */
 bool transfer_has_peer(const struct rp_queues *qs);

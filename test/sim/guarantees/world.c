@@ -827,10 +827,15 @@ static void describe_inbox(void *ctx, const struct rp_queue_info *info)
 void world_describe(void)
 {
 	for (unsigned node = 0; node < NODES_MAX; node++) {
-		for (unsigned i = 0; world_is_up(node) && i < sim_shards(scenario.sim, node); i++)
-			rp_queues_list_recent(
-				rp_datapath_queues(sim_datapath(scenario.sim, node, i)), 16,
-				/* inboxes= */ true, describe_inbox, &node);
+		for (unsigned i = 0; world_is_up(node) && i < sim_shards(scenario.sim, node); i++) {
+			const struct rp_queues *qs =
+				rp_datapath_queues(sim_datapath(scenario.sim, node, i));
+			uint64_t ids[16];
+			uint32_t count = rp_queues_select_recent(
+				qs, RP_ARRAY_SIZE(ids), /* inboxes= */ true, ids);
+
+			rp_queues_list_ids(qs, ids, count, describe_inbox, &node);
+		}
 	}
 	for (unsigned i = 0; i < scenario.queue_count * NODES_MAX; i++) {
 		const struct queue *q = &scenario.queues[i / NODES_MAX];

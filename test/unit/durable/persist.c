@@ -737,19 +737,11 @@ struct rp_durable *persist_durable(unsigned node, const char *queue)
 	return disk_of(node, span_of_text(queue))->durable;
 }
 
-static void keep_info(void *ctx, const struct rp_durable_info *info)
-{
-	struct rp_durable_info *wanted = ctx;
-
-	if (rp_span_equal(info->name, wanted->name))
-		*wanted = *info;
-}
-
 struct rp_durable_info persist_info(unsigned node, const char *queue)
 {
 	struct rp_durable_info info = {.name = span_of_text(queue)};
 
-	rp_durable_list(persist_durable(node, queue), persist.ops->now(), keep_info, &info);
+	rp_durable_find(persist_durable(node, queue), info.name, persist.ops->now(), &info);
 	return info;
 }
 

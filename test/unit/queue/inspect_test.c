@@ -164,6 +164,7 @@ static void test_pages_list_each_queue_once(void **state)
 {
 	struct rp_queue_page page = {.name = text("many-"), .rows_max = 5};
 	uint32_t count = 0, pages = 0;
+	uint64_t ids[5];
 	char name[32];
 
 	start(1, (struct rp_queue_policy){0});
@@ -183,7 +184,8 @@ static void test_pages_list_each_queue_once(void **state)
 	assert_int_equal(count, 12);
 	assert_int_equal(pages, 3);
 	count = 0;
-	rp_queues_list_recent(engine(0), 5, /* inboxes= */ false, count_queue, &count);
+	assert_int_equal(rp_queues_select_recent(engine(0), 5, /* inboxes= */ false, ids), 5);
+	rp_queues_list_ids(engine(0), ids, 5, count_queue, &count);
 	assert_int_equal(count, 5);
 }
 

@@ -6,6 +6,7 @@
  */
 
 #include <errno.h>
+#include <stdio.h>
 #include <stdlib.h>
 
 #include <dataplane/shard/shard.h>
@@ -22,6 +23,10 @@
 /* A cluster before this version may return to a release that handles only so many queues. */
 #define MANY_QUEUES_VERSION 11
 #define FEW_QUEUES_MAX 16384u
+/* The durable queues are reported from this share of their limit on. */
+#define CROWDED_PERCENT 80
+/* The search for the commonest prefix pauses for this long for each queue that it has read. */
+#define PREFIX_PAUSE_NS RP_NS_PER_MS
 
 /* ---- A shard's end ---- */
 
@@ -131,14 +136,19 @@ static void raft_adapter_wake_raft(void *ctx)
 	control_raft_kick(d->env->member);
 }
 
-/* Returns the pause between two runs of the placement controller, or 0 for no runs. */
-static uint64_t rebalance_pause_ns(const struct control_durable *d)
+static bool is_restoring(const struct control_durable *d)
 {
 	struct rp_kv_record marker;
 
+	return rp_kv_record_get(d->env->raft->kv, rp_span_of(RP_RESTORE_KEY), &marker) &&
+	       !marker.deleted;
+}
+
+/* Returns the pause between two runs of the placement controller, or 0 for no runs. */
+static uint64_t rebalance_pause_ns(const struct control_durable *d)
+{
 	/* A restore has placed the queues by their final sizes, which the records lack so far. */
-	if (rp_kv_record_get(d->env->raft->kv, rp_span_of(RP_RESTORE_KEY), &marker) &&
-		!marker.deleted)
+	if (is_restoring(d))
 		return 0;
 	return d->env->conf->queues.rebalance_s * RP_NS_PER_S;
 }
@@ -156,13 +166,14 @@ static struct rp_raft_adapter_inputs raft_adapter_inputs(void *ctx)
 {
 	struct control_durable *d = ctx;
 	const struct rp_conf *conf = d->env->conf;
+	uint32_t queues_max = control_durable_queues_max(d);
 
 	return (struct rp_raft_adapter_inputs){
 		.placement = {.rack = conf->rack,
 			.zone = conf->zone,
 			.rebalance_ns = rebalance_pause_ns(d),
 			.stop_wait_ns = conf->queues.stop_wait_s * RP_NS_PER_S},
-		.queues_max = control_durable_queues_max(d),
+		.queues_max = is_restoring(d) ? rp_durable_extended_limit(queues_max) : queues_max,
 		.reserve_bytes = conf->queues.disk_reserve_bytes,
 		.refill_bytes_per_s = conf->queues.refill_bytes_per_s,
 		.free_bytes = rp_durable_files_free_bytes(d->files),
@@ -385,6 +396,28 @@ uint32_t control_durable_shared_racks(struct control_durable *d, struct rp_span 
 			     : 0;
 }
 
+bool control_durable_crowding(struct control_durable *d, struct rp_admin_crowding *out)
+{
+	struct rp_admin_crowding *crowding = &d->crowding;
+	uint64_t now_ns = rp_loop_now_ns(d->env->loop);
+
+	if (!d->is_running)
+		return false;
+	crowding->count = d->report.stats.queues;
+	crowding->limit = control_durable_queues_max(d);
+	crowding->awaits_upgrade = control_cluster_version(d->env) < MANY_QUEUES_VERSION &&
+				   crowding->limit == FEW_QUEUES_MAX;
+	if (crowding->count * 100 < crowding->limit * CROWDED_PERCENT)
+		return false;
+	if (now_ns >= d->prefix_ns) {
+		crowding->prefix_count = rp_durable_registry_commonest_prefix(
+			&d->raft_adapter.registry, crowding->prefix);
+		d->prefix_ns = now_ns + crowding->count * PREFIX_PAUSE_NS;
+	}
+	*out = *crowding;
+	return true;
+}
+
 const struct control_durable_report *control_durable_report(const struct control_durable *d)
 {
 	return &d->report;
@@ -392,6 +425,9 @@ const struct control_durable_report *control_durable_report(const struct control
 
 void control_durable_metrics(struct control_durable *d, struct rp_metrics *m)
 {
+	char prefix[RP_METRICS_LABEL_BYTES(RP_NAME_BYTES_MAX)], labels[sizeof(prefix) + 16];
+	struct rp_admin_crowding crowding;
+
 	if (!d->is_running)
 		return;
 #define X(name, help) rp_metrics_add(m, RP_METRIC_durable_##name, "", d->report.stats.name);
@@ -399,4 +435,10 @@ void control_durable_metrics(struct control_durable *d, struct rp_metrics *m)
 	RP_DURABLE_GAUGES(X)
 #undef X
 	rp_metrics_add(m, RP_METRIC_durable_moves, "", d->raft_adapter.placement.moves_started);
+	rp_metrics_add(m, RP_METRIC_durable_queues_max, "", control_durable_queues_max(d));
+	if (!control_durable_crowding(d, &crowding))
+		return;
+	rp_metrics_label(prefix, sizeof(prefix), crowding.prefix);
+	snprintf(labels, sizeof(labels), "prefix=\"%s\"", prefix);
+	rp_metrics_add(m, RP_METRIC_durable_crowding_queues, labels, crowding.prefix_count);
 }

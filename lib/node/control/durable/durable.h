@@ -20,7 +20,7 @@ struct rp_metrics;
 
 /** The result of control_durable_report(). All fields are 0 without data_dir. */
 struct control_durable_report {
-	struct rp_durable_stats stats; /**< The sum over the shards, at most a second old. */
+	struct rp_durable_stats stats; /**< The sum over the shards' latest reports. */
 	uint64_t slow_ns; /**< The duration of a recent or open write that was slow, or else 0. */
 	/** While this node counts as slow: the usual duration of its writes, and of the others'. */
 	uint32_t write_us, others_write_us;
@@ -29,6 +29,7 @@ struct control_durable_report {
 };
 
 struct control_durable;
+struct rp_admin_crowding;
 
 /** Creates the component, as component.h describes. */
 struct control_durable *control_durable_create(struct control_env *env);
@@ -50,6 +51,12 @@ int control_durable_admin_register(struct control_durable *d, struct rp_admin *a
  * Returns the limit on durable queues: queues.durable_max, as far as the cluster version allows.
  */
 uint32_t control_durable_queues_max(const struct control_durable *d);
+
+/**
+ * Describes the durable queues if their number is near the limit. Returns false otherwise. The
+ * prefix, whose search reads all records, may be some seconds old.
+ */
+bool control_durable_crowding(struct control_durable *d, struct rp_admin_crowding *out);
 
 /** Returns the result of rp_placement_count_shared_racks(), or 0 without data_dir. */
 uint32_t control_durable_shared_racks(struct control_durable *d, struct rp_span *example);

@@ -3,6 +3,7 @@
 
 /* The state that the files of durable.h share. */
 
+#include <node/admin/admin.h>
 #include <node/control/durable/durable.h>
 #include <node/control/durable/io_threads.h>
 #include <node/raft_adapter/shard_end.h>
@@ -31,6 +32,8 @@ struct control_durable {
 	struct rp_loop_task task;
 	struct rp_loop_timer timer;
 	uint64_t slow_until_ns;
+	struct rp_admin_crowding crowding;
+	uint64_t prefix_ns; /**< The earliest time of the next search for `crowding.prefix`. */
 };
 
 /** Registers Admin.Space and Admin.Place. Returns 0 or an error of admin_add_methods(). */

@@ -75,6 +75,13 @@ static uint32_t shared_racks(void *ctx, struct rp_span *example)
 	return control_durable_shared_racks(b->env->durable, example);
 }
 
+static bool crowding(void *ctx, struct rp_admin_crowding *out)
+{
+	struct control_admin_backend *b = ctx;
+
+	return control_durable_crowding(b->env->durable, out);
+}
+
 static void link_mismatch(void *ctx, uint64_t node, char *text, size_t text_size)
 {
 	struct control_admin_backend *b = ctx;
@@ -153,6 +160,7 @@ static const struct rp_admin_ops admin_ops = {
 	.next_condition = next_condition,
 	.raft_server = raft_server,
 	.shared_racks = shared_racks,
+	.crowding = crowding,
 	.link_mismatch = link_mismatch,
 	.peer_channel = peer_channel,
 	.tls_config = tls_config,

@@ -21,7 +21,7 @@ static inline struct rp_datapath_config small_datapath_config(
 			.pool = pool},
 		.queue = {.node = 1,
 			.seed = 1,
-			.queues_max = 16,
+			.queues_max = 512,
 			.consumers_max = 16,
 			.dead_after_ns = 3 * RP_NS_PER_S,
 			.accept_ns = 5 * RP_NS_PER_S,
