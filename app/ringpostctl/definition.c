@@ -40,6 +40,12 @@ Ringpost__V1__SettingsReply *settings_fetch(struct client *c, char *queue)
 		&ringpost__v1__settings_reply__descriptor);
 }
 
+static bool is_automatic_durability(
+	const Ringpost__V1__SettingsReply *settings, const Ringpost__V1__QueueSetting *s)
+{
+	return settings->automatic && strcmp(s->name, "durability") == 0;
+}
+
 void settings_print(const Ringpost__V1__SettingsReply *settings)
 {
 	static const struct table_column columns[] = {
@@ -53,10 +59,11 @@ void settings_print(const Ringpost__V1__SettingsReply *settings)
 	table_init(&t, columns);
 	for (size_t i = 0; i < settings->n_settings; i++) {
 		const Ringpost__V1__QueueSetting *s = settings->settings[i];
+		const char *value = is_automatic_durability(settings, s) ? "automatic" : s->value;
 		char(*row)[TABLE_CELL_SIZE] = table_row(&t);
 
 		snprintf(row[0], TABLE_CELL_SIZE, "%s", s->name);
-		snprintf(row[1], TABLE_CELL_SIZE, "%s", s->value[0] ? s->value : "-");
+		snprintf(row[1], TABLE_CELL_SIZE, "%s", value[0] ? value : "-");
 		snprintf(row[2], TABLE_CELL_SIZE, "%s", s->source);
 	}
 	table_print(&t);
@@ -109,10 +116,12 @@ json_t *settings_json(const Ringpost__V1__SettingsReply *settings)
 
 	for (size_t i = 0; i < settings->n_settings; i++) {
 		const Ringpost__V1__QueueSetting *s = settings->settings[i];
+		json_t *setting = json_pack("{s:o, s:o}", "value", value_of(s->name, s->value),
+			"source", json_text(s->source));
 
-		json_object_set_new(all, s->name,
-			json_pack("{s:o, s:o}", "value", value_of(s->name, s->value), "source",
-				json_text(s->source)));
+		if (is_automatic_durability(settings, s))
+			json_object_set_new(setting, "automatic", json_true());
+		json_object_set_new(all, s->name, setting);
 	}
 	return all;
 }

@@ -574,7 +574,8 @@ static int write_call(struct client *c, const char *path, const ProtobufCMessage
  */
 static int prepare_queues(struct client *c, const struct keys *k, struct restore_queues *r)
 {
-	struct rp_catalog definitions = {0};
+	/* Only a cluster in Raft mode takes the messages of a backup. */
+	struct rp_catalog definitions = {.has_raft = true};
 	int rc;
 
 	for (size_t i = 0; i < k->count; i++) {

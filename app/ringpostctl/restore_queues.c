@@ -282,13 +282,8 @@ static const char *durability_word(enum rp_queue_durability durability)
 	return rp_queue_fields[RP_FIELD_durability].choices[RP_MIN(durability, RP_QUEUE_DISK)];
 }
 
-/*
- * Returns the named settings in a node's reply that decide how a queue is stored.
- *
- * @param is_automatic Set if the queue goes to disk only because nobody has named a durability.
- */
-static struct rp_queue_policy storage_of(
-	const Ringpost__V1__SettingsReply *reply, bool *is_automatic)
+/* Returns the named settings in a node's reply that decide how a queue is stored. */
+static struct rp_queue_policy storage_of(const Ringpost__V1__SettingsReply *reply)
 {
 	struct rp_queue_policy policy = {0};
 
@@ -299,12 +294,10 @@ static struct rp_queue_policy storage_of(
 			policy.copies = (uint8_t)atoi(s->value);
 		if (strcmp(s->name, "min_copies") == 0)
 			policy.min_copies = (uint8_t)atoi(s->value);
-		if (strcmp(s->name, "durability") != 0)
+		if (strcmp(s->name, "durability") != 0 || reply->automatic)
 			continue;
-		if (strcmp(s->value, durability_word(RP_QUEUE_DISK)) == 0) {
-			*is_automatic = strcmp(s->source, "default") == 0;
-			policy.durability = *is_automatic ? RP_QUEUE_MEMORY : RP_QUEUE_DISK;
-		}
+		if (strcmp(s->value, durability_word(RP_QUEUE_DISK)) == 0)
+			policy.durability = RP_QUEUE_DISK;
 		if (strcmp(s->value, durability_word(RP_QUEUE_REPLICATED)) == 0)
 			policy.durability = RP_QUEUE_REPLICATED;
 	}
@@ -329,30 +322,34 @@ static int predict_storage(struct client *c, const struct restore_queues *r, str
 	Ringpost__V1__SettingsRequest request = RINGPOST__V1__SETTINGS_REQUEST__INIT;
 	Ringpost__V1__SettingsReply *reply;
 	char name[RP_NAME_BYTES_MAX + 1] = "";
-	struct rp_catalog_settings added = {0};
+	struct rp_catalog_settings added = {.policy = rp_queue_policy_automatic};
 	struct rp_queue_policy policy;
-	bool is_defined, is_chosen;
-	bool is_automatic = false;
+	bool is_defined, is_chosen, is_automatic;
 
 	request.queue = memcpy(name, q->name.data, q->name.length);
 	reply = backup_call(c, "/ringpost.v1.Admin/Settings", &request.base,
 		&ringpost__v1__settings_reply__descriptor, q->name);
 	if (!reply)
 		return 1;
-	policy = storage_of(reply, &is_automatic);
+	policy = storage_of(reply);
+	is_automatic = reply->automatic;
 	is_defined = reply->defined;
 	is_chosen = defines_durability(reply);
 	ringpost__v1__settings_reply__free_unpacked(reply, NULL);
 	/* A restore of selected queues keeps the cluster's own definition of a queue. */
 	if (!is_defined || r->selection_count == 0)
 		rp_settings_resolve(definitions, q->name, &added);
+	/* The default storage does not apply if the cluster has a source that names a durability. */
+	if (added.policy.is_automatic && !is_automatic &&
+		!(added.inherited & 1u << RP_FIELD_durability)) {
+		added.policy.durability = RP_QUEUE_MEMORY;
+		added.policy.default_copies = false;
+	}
 	/* The strongest value of all sources applies. */
 	policy.durability = RP_MAX(policy.durability, added.policy.durability);
 	policy.copies = RP_MAX(policy.copies, added.policy.copies);
 	policy.min_copies = added.policy.min_copies ?: policy.min_copies;
 	policy.default_copies |= added.policy.default_copies;
-	if (is_automatic && rp_queue_policy_is_automatic(&added.policy))
-		policy.durability = RP_QUEUE_DISK;
 	q->durability = policy.durability;
 	q->copies = rp_queue_policy_copies(&policy, RP_DURABLE_NODES_MAX);
 

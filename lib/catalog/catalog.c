@@ -459,6 +459,15 @@ void rp_catalog_set_policies(
 	c->version++;
 }
 
+void rp_catalog_set_prefixes(struct rp_catalog *c, struct rp_policy *prefixes)
+{
+	if (!prefixes && !c->prefixes)
+		return;
+	rp_policy_destroy(c->prefixes);
+	c->prefixes = prefixes;
+	c->version++;
+}
+
 const struct rp_queue_policy *rp_catalog_policy(const struct rp_catalog *c, struct rp_span queue)
 {
 	for (uint32_t i = 0; i < c->policy_count; i++) {
@@ -474,7 +483,7 @@ const struct rp_queue_policy *rp_catalog_storage_policy(
 	for (uint32_t i = 0; i < c->policy_count; i++) {
 		const struct rp_queue_policy *p = &c->policies[i];
 
-		if (!rp_queue_policy_is_automatic(p) &&
+		if (rp_queue_policy_names_durability(p) &&
 			rp_glob_match(p->match, queue.data, queue.length))
 			return p;
 	}
@@ -592,6 +601,8 @@ struct rp_catalog rp_catalog_copy(struct rp_catalog *c)
 		node_ref(c->roots[i]);
 	if (c->policies)
 		policy_block_of(c)->references++;
+	if (c->prefixes)
+		rp_policy_ref(c->prefixes);
 	copy.changed = NULL;
 	copy.changed_count = 0;
 	return copy;
@@ -613,6 +624,7 @@ void rp_catalog_fini(struct rp_catalog *c)
 		rp_definition_unref(c->changed[i]);
 	free(c->changed);
 	policies_release(c);
+	rp_policy_destroy(c->prefixes);
 	*c = (struct rp_catalog){.hash_key = c->hash_key};
 }
 
@@ -683,6 +695,21 @@ static void merge_configured(
 	out->is_defined |= is_combined;
 }
 
+bool rp_catalog_may_be_automatic(const struct rp_catalog *c, struct rp_span queue)
+{
+	if (!c->has_raft || rp_queue_is_temporary(queue))
+		return false;
+	return !c->prefixes || rp_policy_queue_may_leave(c->prefixes, queue, /* same_zone= */ false);
+}
+
+static void make_automatic(struct rp_catalog_settings *out)
+{
+	out->policy.durability = RP_QUEUE_DISK;
+	out->policy.is_automatic = true;
+	out->policy.default_copies |= out->policy.copies == 0;
+	out->is_defined |= out->configured != NULL;
+}
+
 void rp_catalog_resolve(
 	const struct rp_catalog *c, struct rp_span queue, struct rp_catalog_settings *out)
 {
@@ -708,6 +735,8 @@ void rp_catalog_resolve(
 		merge_configured(out, c, queue);
 	if (out->sources[RP_FIELD_durability])
 		out->policy.sets_durability = true;
+	if (!rp_queue_policy_names_durability(&out->policy) && rp_catalog_may_be_automatic(c, queue))
+		make_automatic(out);
 	out->policy.quota = rp_catalog_quota(c, queue);
 	out->is_defined |= out->policy.quota != NULL;
 	/*

@@ -17,6 +17,7 @@
 #include <base/util/cluster_version.h>
 #include <base/util/hash.h>
 #include <catalog/definition.h>
+#include <model/policy.h>
 
 /** Every queue that comes into use is compared with every pattern. */
 #define RP_CATALOG_PATTERNS_MAX 1024u
@@ -49,6 +50,8 @@ struct rp_catalog {
 	/** The first policy that matches a queue applies. The address changes with the contents. */
 	const struct rp_queue_policy *policies;
 	uint32_t policy_count;
+	/** Has the node's local_prefix and zone_prefix. NULL if neither option is set. */
+	struct rp_policy *prefixes;
 	uint64_t version; /**< The number of changes. */
 	/** The last change of RP_CATALOG_STREAMS, or the last deletion. */
 	uint64_t stream_version;
@@ -85,6 +88,9 @@ void rp_catalog_delete(struct rp_catalog *c, struct rp_span path);
 /** Replaces the policies with copies of `count` policies and of their strings. */
 void rp_catalog_set_policies(
 	struct rp_catalog *c, const struct rp_queue_policy *policies, uint32_t count);
+
+/** Replaces the prefix policy, which may be NULL. Takes over the reference to `prefixes`. */
+void rp_catalog_set_prefixes(struct rp_catalog *c, struct rp_policy *prefixes);
 
 /** Returns the policy that applies to a queue, or NULL. */
 const struct rp_queue_policy *rp_catalog_policy(const struct rp_catalog *c, struct rp_span queue);
@@ -168,10 +174,17 @@ bool rp_catalog_is_dead_letter_queue(const struct rp_catalog *c, struct rp_span 
 const struct rp_definition *rp_catalog_next_source(
 	const struct rp_catalog *c, struct rp_span queue, struct rp_span path);
 
+/**
+ * Returns true if a queue goes to disk unless a source names its durability. That needs Raft mode,
+ * and excludes the temporary queues and those under local_prefix or zone_prefix.
+ */
+bool rp_catalog_may_be_automatic(const struct rp_catalog *c, struct rp_span queue);
+
 /** The settings of one queue, and their origins. The pointers borrow from the catalog. */
 struct rp_catalog_settings {
 	struct rp_queue_policy policy;
-	bool is_defined; /**< A definition, a pattern, a quota or a second policy applies. */
+	/** `policy` is neither `configured`, nor a default that many queues share. */
+	bool is_defined;
 	/** The policy that matches the queue, or NULL. Unless `is_defined`, it equals `policy`. */
 	const struct rp_queue_policy *configured;
 	/**
@@ -184,7 +197,8 @@ struct rp_catalog_settings {
 /**
  * Merges the settings of a queue. Each field comes from the first source that sets the field: the
  * queue's definition, the patterns from the longest to the shortest, and then the policy. For
- * `durability` and `copies`, the largest value of all sources applies.
+ * `durability` and `copies`, the largest value of all sources applies. If no source names a
+ * durability, the queue is automatic wherever rp_catalog_may_be_automatic() allows that.
  */
 void rp_catalog_resolve(
 	const struct rp_catalog *c, struct rp_span queue, struct rp_catalog_settings *out);

@@ -6,7 +6,8 @@
  * The search walks backwards from the dead-letter queue to the queues that feed it. A definition
  * names one such queue. A pattern or a policy stands for any number of queues, of which only the
  * durable ones matter: those with a durable definition, those that a durable pattern or policy
- * matches too, and those that are dead-letter queues themselves.
+ * matches too, and those that are dead-letter queues themselves. If the pattern or the policy names
+ * no durability, its other queues are automatic.
  */
 
 #include <string.h>
@@ -22,6 +23,7 @@
 struct search {
 	const struct rp_catalog *catalog;
 	struct rp_queue_policy *storage; /* Receives the strongest values. */
+	bool may_be_automatic;		 /* The dead-letter queue can inherit the default storage. */
 	int64_t work_left;
 	/* The dead-letter queues between the present queue and the start, which end a cycle. */
 	struct rp_span chain[RP_DEAD_LETTER_CHAIN_MAX];
@@ -36,7 +38,7 @@ static struct rp_span dead_letter_of(const struct rp_queue_policy *p)
 bool rp_settings_may_inherit(const struct rp_catalog *catalog)
 {
 	const uint32_t *counts = catalog->counts;
-	bool has_durable = counts[RP_CATALOG_DURABLE] > 0;
+	bool has_durable = catalog->has_raft || counts[RP_CATALOG_DURABLE] > 0;
 	bool has_dead_letter = counts[RP_CATALOG_DEAD_LETTERS] > 0;
 
 	for (uint32_t i = 0; i < catalog->policy_count; i++) {
@@ -88,21 +90,37 @@ static bool may_overlap(const char *a, const char *b)
 
 /* ---- The search ---- */
 
-static void raise_storage(struct rp_queue_policy *to, const struct rp_queue_policy *source)
+static void raise_storage(const struct search *s, const struct rp_queue_policy *source)
 {
-	if (source->durability == RP_QUEUE_MEMORY)
+	struct rp_queue_policy *to = s->storage;
+
+	if (source->durability == RP_QUEUE_MEMORY || (source->is_automatic && !s->may_be_automatic))
 		return;
+	/* The queue is automatic only if neither it nor any source has a named durable storage. */
+	to->is_automatic =
+		source->is_automatic && (to->is_automatic || to->durability == RP_QUEUE_MEMORY);
 	to->durability = RP_MAX(to->durability, source->durability);
 	to->copies = RP_MAX(to->copies, source->copies);
 	to->min_copies = RP_MAX(to->min_copies, source->min_copies);
 	to->default_copies |= source->default_copies || source->copies == 0;
 }
 
-static void raise_storage_to_definition(struct rp_queue_policy *to, const struct rp_definition *d)
+static void raise_storage_to_definition(const struct search *s, const struct rp_definition *d)
 {
 	const struct rp_queue_policy source = rp_definition_policy(d);
 
-	raise_storage(to, &source);
+	raise_storage(s, &source);
+}
+
+/* Takes the storage of the queues whose only source is a pattern or a policy without a durability. */
+static void raise_storage_to_default(const struct search *s, struct rp_queue_policy p)
+{
+	struct rp_queue_policy source = rp_queue_policy_automatic;
+
+	source.copies = p.copies;
+	source.min_copies = p.min_copies;
+	source.default_copies = false;
+	raise_storage(s, &source);
 }
 
 static bool sets_durability(const struct rp_catalog *catalog, struct rp_span queue)
@@ -127,7 +145,7 @@ static void visit_queue(struct search *s, struct rp_span queue, struct rp_span t
 	rp_catalog_resolve(s->catalog, queue, &settings);
 	if (!rp_span_equal(dead_letter_of(&settings.policy), target))
 		return;
-	raise_storage(s->storage, &settings.policy);
+	raise_storage(s, &settings.policy);
 	visit_sources(s, queue);
 }
 
@@ -155,7 +173,7 @@ static void visit_durable_definitions(struct search *s, const char *pattern, str
 		if (d->key.kind == RP_DEFINITION_QUEUE)
 			visit_if_matching(s, pattern, path, target);
 		else if (may_overlap(pattern, (const char *)path.data))
-			raise_storage_to_definition(s->storage, d);
+			raise_storage_to_definition(s, d);
 	}
 }
 
@@ -179,7 +197,7 @@ static void visit_pattern(struct search *s, const char *pattern, struct rp_span 
 {
 	for (uint32_t i = 0; i < s->catalog->policy_count; i++) {
 		if (may_overlap(pattern, s->catalog->policies[i].match))
-			raise_storage(s->storage, &s->catalog->policies[i]);
+			raise_storage(s, &s->catalog->policies[i]);
 	}
 	visit_durable_definitions(s, pattern, target);
 	visit_dead_letter_queues(s, pattern, target);
@@ -193,11 +211,14 @@ static void visit_policy(struct search *s, const struct rp_queue_policy *p, stru
 {
 	const struct rp_queue_policy *end = s->catalog->policies + s->catalog->policy_count;
 
-	raise_storage(s->storage, p);
-	for (const struct rp_queue_policy *later = p + 1;
-		rp_queue_policy_is_automatic(p) && later < end; later++) {
-		if (may_overlap(p->match, later->match))
-			raise_storage(s->storage, later);
+	if (rp_queue_policy_names_durability(p)) {
+		raise_storage(s, p);
+	} else {
+		raise_storage_to_default(s, *p);
+		for (const struct rp_queue_policy *later = p + 1; later < end; later++) {
+			if (may_overlap(p->match, later->match))
+				raise_storage(s, later);
+		}
 	}
 	visit_durable_definitions(s, p->match, target);
 	visit_dead_letter_queues(s, p->match, target);
@@ -236,10 +257,13 @@ static void visit_sources(struct search *s, struct rp_span target)
 		if (!d)
 			break;
 		path = d->key.path;
-		if (d->key.kind == RP_DEFINITION_PATTERN)
-			visit_pattern(s, (const char *)path.data, target);
-		else
+		if (d->key.kind != RP_DEFINITION_PATTERN) {
 			visit_queue(s, path, target);
+			continue;
+		}
+		if (!(d->set & 1u << RP_FIELD_durability))
+			raise_storage_to_default(s, rp_definition_policy(d));
+		visit_pattern(s, (const char *)path.data, target);
 	}
 	s->chain_length--;
 }
@@ -251,21 +275,23 @@ static void inherit(
 	static const enum rp_queue_field_index fields[] = {
 		RP_FIELD_durability, RP_FIELD_copies, RP_FIELD_min_copies};
 	const struct rp_queue_policy own = out->policy;
-	struct search s = {
-		.catalog = catalog, .storage = &out->policy, .work_left = SEARCH_WORK_MAX};
+	struct search s = {.catalog = catalog,
+		.storage = &out->policy,
+		.may_be_automatic = rp_catalog_may_be_automatic(catalog, queue),
+		.work_left = SEARCH_WORK_MAX};
 
 	visit_sources(&s, queue);
 	if (s.work_left < 0)
-		raise_storage(&out->policy, &on_disk);
-	/* Without the inheritance, the queue would be on disk too. */
-	if (out->policy.durability == RP_QUEUE_REPLICATED && rp_queue_policy_is_automatic(&own))
-		out->policy.durability = RP_QUEUE_DISK;
+		raise_storage(&s, &on_disk);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(fields); i++) {
 		const struct rp_queue_field *f = &rp_queue_fields[fields[i]];
 
 		if (rp_queue_field_number(f, &out->policy) > rp_queue_field_number(f, &own))
 			out->inherited |= 1u << fields[i];
 	}
+	/* An automatic queue gets a named durability from a source that has one. */
+	if (own.is_automatic && !out->policy.is_automatic)
+		out->inherited |= 1u << RP_FIELD_durability;
 	out->is_defined |= out->policy.durability != RP_QUEUE_MEMORY;
 }
 

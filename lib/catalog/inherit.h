@@ -25,7 +25,8 @@ struct rp_span rp_settings_dead_letter(const struct rp_catalog *catalog, struct 
 /**
  * Works as rp_catalog_resolve(), and then raises `durability`, `copies` and `min_copies` of a
  * dead-letter queue to those of every queue that can send dead letters to it. A queue whose own
- * definition sets `durability` inherits nothing.
+ * definition sets `durability` inherits nothing. An automatic source makes a memory queue
+ * automatic, where rp_catalog_may_be_automatic() allows that.
  *
  * The work is bounded. A dead-letter queue with too many sources to examine is kept on disk.
  */

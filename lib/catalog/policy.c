@@ -148,14 +148,8 @@ bool rp_queue_field_check(const struct rp_queue_field *f, const struct rp_queue_
 	return true;
 }
 
-struct rp_queue_policy rp_queue_policy_with_storage(const struct rp_queue_policy *p)
-{
-	struct rp_queue_policy stored = *p;
-
-	if (rp_queue_policy_is_automatic(p))
-		stored.durability = RP_QUEUE_DISK;
-	return stored;
-}
+const struct rp_queue_policy rp_queue_policy_automatic = {
+	.durability = RP_QUEUE_DISK, .default_copies = true, .is_automatic = true};
 
 unsigned rp_queue_policy_copies(const struct rp_queue_policy *p, unsigned nodes)
 {

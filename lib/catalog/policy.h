@@ -4,6 +4,11 @@
 /*
  * The settings of a queue, and the description of each setting. fields.def lists the settings.
  *
+ * struct rp_queue_policy describes either one source of settings, or the result of all sources. For
+ * example, the definition {"ttl_ms": 5000} is a source that names no durability. In Raft mode,
+ * rp_catalog_resolve() turns it into a policy with RP_QUEUE_DISK and `is_automatic`. Code that does
+ * not know of automatic queues therefore treats them as queues on disk.
+ *
  * The functions have no state, and any thread may call them.
  */
 
@@ -45,6 +50,11 @@ struct rp_queue_policy {
 	 */
 	bool default_copies;
 	bool sets_durability; /**< A source of the settings names the durability, even as memory. */
+	/**
+	 * Only in resolved settings: the durability is RP_QUEUE_DISK because no source names one. The
+	 * queue stays in memory until its first message or task, and its jobs always do.
+	 */
+	bool is_automatic;
 	bool is_stream;	      /**< The queue's own definition has NATS subjects. */
 	bool is_being_removed; /**< The queue's own definition has RP_DEFINITION_REMOVING. */
 	/**
@@ -114,19 +124,14 @@ bool rp_queue_field_is_set(const struct rp_queue_field *f, const struct rp_queue
 bool rp_queue_field_check(const struct rp_queue_field *f, const struct rp_queue_policy *p,
 	char error[RP_FIELD_ERROR_BYTES]);
 
-/**
- * Returns true if no source of the settings chooses the durability. In Raft mode, a queue with such
- * a policy is *automatic*: the queue goes to disk with its first message or task.
- */
-static inline bool rp_queue_policy_is_automatic(const struct rp_queue_policy *p)
+/** Returns true if one source of settings, such as a definition, names a durability. */
+static inline bool rp_queue_policy_names_durability(const struct rp_queue_policy *source)
 {
-	return p->durability == RP_QUEUE_MEMORY && !p->sets_durability;
+	return source->durability != RP_QUEUE_MEMORY || source->sets_durability;
 }
 
-/**
- * Returns a policy with the storage that a message gets in Raft mode, even in an automatic queue.
- */
-struct rp_queue_policy rp_queue_policy_with_storage(const struct rp_queue_policy *p);
+/** The resolved settings of an automatic queue to which no source applies. */
+extern const struct rp_queue_policy rp_queue_policy_automatic;
 
 /**
  * Returns the number of copies that a policy asks for, which is 1 for a memory queue.

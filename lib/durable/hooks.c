@@ -74,13 +74,19 @@ static bool has_place(const struct rp_durable *d, const struct queue *q)
 	return !is_at_queue_limit(d);
 }
 
+/* Returns true if a new queue has no record until its dispatcher converts it. */
+static bool begins_in_memory(const struct rp_queue_policy *policy)
+{
+	return policy->durability == RP_QUEUE_MEMORY || policy->is_automatic;
+}
+
 /* Implements journal_ops.route. The first command that needs a dispatcher makes a queue durable. */
 static enum route route(struct rp_queues *qs, struct queue *q, enum claim need, uint64_t *node,
 	enum rp_qstatus *refusal)
 {
 	struct rp_durable *d = qs->durable;
 
-	if (!q->durable && queue_policy(qs, q)->durability == RP_QUEUE_MEMORY) {
+	if (!q->durable && begins_in_memory(queue_policy(qs, q))) {
 		/* The engine need not ask again until the policies change. */
 		q->roles->memory_version = qs->policy_version;
 		return ROUTE_MEMORY;
@@ -135,9 +141,8 @@ static void on_policy(struct state *s)
 static bool has_enough_disks(const struct state *s, uint64_t bytes)
 {
 	const struct rp_durable *d = s->qs->durable;
-	const struct rp_queue_policy policy = rp_queue_policy_with_storage(s->policy);
-	unsigned copies = rp_queue_policy_copies(&policy, d->settings.node_count);
-	unsigned needed = policy.min_copies ?: copies / 2 + 1;
+	unsigned copies = rp_queue_policy_copies(s->policy, d->settings.node_count);
+	unsigned needed = s->policy->min_copies ?: copies / 2 + 1;
 	unsigned full = 0;
 
 	for (uint32_t i = 0; i < d->settings.node_count; i++) {

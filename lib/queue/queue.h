@@ -328,8 +328,6 @@ struct rp_queue_ops {
 	bool (*isolated)(void *ctx, struct rp_span name, uint64_t node);
 	/** Returns true for a queue under local_prefix. May be NULL, except on an edge node. */
 	bool (*is_node_local)(void *ctx, struct rp_span name);
-	/** Returns true for a queue under local_prefix or zone_prefix. May be NULL. */
-	bool (*is_confined)(void *ctx, struct rp_span name);
 	/**
 	 * Passes on the contents of a FRAME_NATS, which lie in `buffer` unless that is NULL.
 	 * Returns false to reset the stream. May be NULL.

@@ -202,8 +202,9 @@ void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalo
 {
 	const struct rp_catalog *old = qs->catalog;
 	bool quotas_change = old->counts[RP_CATALOG_QUOTAS] != catalog->counts[RP_CATALOG_QUOTAS];
-	bool policies_change =
-		old->policies != catalog->policies || old->has_raft != catalog->has_raft;
+	bool policies_change = old->policies != catalog->policies ||
+			       old->prefixes != catalog->prefixes ||
+			       old->has_raft != catalog->has_raft;
 	uint32_t patterns = 0;
 
 	qs->catalog = catalog;

@@ -95,7 +95,7 @@ struct state {
 	 * The queue is durable, automatic or about to be converted, so lib/durable admits messages.
 	 */
 	bool asks_journal;
-	bool is_automatic;     /**< The result of queue_is_automatic(). */
+	bool is_automatic;     /**< A copy of policy->is_automatic, for the fast path. */
 	uint8_t special_flags; /**< A publish with one of these flags takes the slow path. */
 	uint32_t traced;       /**< The number of messages that trace.c follows. */
 	uint64_t last_id;      /**< At a follower, the id of the last message received. */

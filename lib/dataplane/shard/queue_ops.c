@@ -24,14 +24,6 @@ static bool queue_is_node_local(void *ctx, struct rp_span name)
 	       !rp_policy_queue_may_leave(dp->rules->policy, name, /* same_zone= */ true);
 }
 
-static bool queue_is_confined(void *ctx, struct rp_span name)
-{
-	const struct rp_datapath *dp = ctx;
-
-	return dp->rules &&
-	       !rp_policy_queue_may_leave(dp->rules->policy, name, /* same_zone= */ false);
-}
-
 static bool queue_isolated(void *ctx, struct rp_span name, uint64_t node)
 {
 	const struct rp_datapath *dp = ctx;
@@ -117,7 +109,6 @@ const struct rp_queue_ops datapath_queue_ops = {
 	.bulk_ns = datapath_stream_bulk_ns,
 	.isolated = queue_isolated,
 	.is_node_local = queue_is_node_local,
-	.is_confined = queue_is_confined,
 	.nats_frame = datapath_nats_frame,
 	.exhausted = datapath_nats_exhausted,
 	.result = datapath_client_result,

@@ -172,10 +172,9 @@ static inline bool is_at_queue_limit(const struct rp_durable *d)
 	return total_queue_count(d) >= d->settings.queues_max;
 }
 
-/** Works as queue_is_automatic(). */
 static inline bool has_automatic_policy(const struct durable_queue *dq)
 {
-	return queue_is_automatic(dq->d->qs, dq->q, queue_policy(dq->d->qs, dq->q));
+	return queue_policy(dq->d->qs, dq->q)->is_automatic;
 }
 
 static inline struct store *store_of(const struct durable_queue *dq)

@@ -108,26 +108,22 @@ const char *rp_durable_condition_word(enum rp_durable_condition condition)
 }
 
 /* Returns the policy that chooses a queue's storage. */
-static const struct rp_queue_policy *storage_policy(
-	const struct durable_queue *dq, struct rp_queue_policy *scratch)
+static const struct rp_queue_policy *storage_policy(const struct durable_queue *dq)
 {
+	static const struct rp_queue_policy in_memory;
 	const struct rp_queue_policy *policy = queue_policy(dq->d->qs, dq->q);
 
 	/*
 	 * Only the dispatcher of the memory queue knows whether an automatic queue needs a record.
 	 */
-	if (dq->record.version == 0 && !dq->copy && !has_memory_state(dq->q))
-		return policy;
-	if (!has_automatic_policy(dq))
-		return policy;
-	*scratch = rp_queue_policy_with_storage(policy);
-	return scratch;
+	if (policy->is_automatic && dq->record.version == 0 && !dq->copy && !has_memory_state(dq->q))
+		return &in_memory;
+	return policy;
 }
 
 bool record_may_await_growth(const struct durable_queue *dq)
 {
-	struct rp_queue_policy scratch;
-	const struct rp_queue_policy *policy = storage_policy(dq, &scratch);
+	const struct rp_queue_policy *policy = storage_policy(dq);
 
 	if (policy->min_copies != 0 || rp_queue_policy_copies(policy, /* nodes= */ 1) > 1)
 		return false;
@@ -136,8 +132,7 @@ bool record_may_await_growth(const struct durable_queue *dq)
 
 struct rp_queue_storage record_wanted(const struct durable_queue *dq)
 {
-	struct rp_queue_policy scratch;
-	const struct rp_queue_policy *policy = storage_policy(dq, &scratch);
+	const struct rp_queue_policy *policy = storage_policy(dq);
 	struct rp_queue_storage wanted = dq->record.storage;
 
 	wanted.durability = policy->durability;

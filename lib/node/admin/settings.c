@@ -10,7 +10,6 @@
 #include <base/util/arena.h>
 #include <cluster/raft/raft.h>
 #include <node/admin/admin_priv.h>
-#include <node/conf/prefixes.h>
 
 struct setting {
 	Ringpost__V1__QueueSetting view;
@@ -40,19 +39,6 @@ static void setting_fill(struct setting *s, const struct rp_queue_field *f,
 							      : s->number);
 }
 
-static bool may_be_durable(const struct rp_admin *admin, struct rp_span queue)
-{
-	struct rp_policy *prefixes;
-	bool may_leave;
-
-	if (!admin->config.catalog->has_raft || rp_queue_is_temporary(queue))
-		return false;
-	prefixes = rp_conf_prefix_policy(admin->config.conf);
-	may_leave = rp_policy_queue_may_leave(prefixes, queue, /* same_zone= */ false);
-	rp_policy_destroy(prefixes);
-	return may_leave;
-}
-
 static void settings_reply(struct rp_admin *admin, struct rp_grpc_call *call, struct rp_span queue)
 {
 	const struct rp_catalog *catalog = admin->config.catalog;
@@ -62,12 +48,14 @@ static void settings_reply(struct rp_admin *admin, struct rp_grpc_call *call, st
 	Ringpost__V1__QueueSetting *list[RP_FIELD_COUNT + 1];
 	struct setting items[RP_FIELD_COUNT];
 	struct rp_catalog_settings s;
-	bool is_automatic;
+	bool has_node_limit;
 
 	rp_settings_resolve(catalog, queue, &s);
-	is_automatic = may_be_durable(admin, queue) && rp_queue_policy_is_automatic(&s.policy);
-	if (is_automatic)
-		s.policy = rp_queue_policy_with_storage(&s.policy);
+	/* Only a queue that somebody has put on disk is free of the node's limit. */
+	has_node_limit = s.policy.bytes_max == 0 &&
+			 (s.policy.durability != RP_QUEUE_DISK || s.policy.is_automatic);
+	if (has_node_limit)
+		s.policy.bytes_max = admin->config.conf->limits.queue_bytes;
 	/* The default number of copies can exceed the number that another source has chosen. */
 	if (s.policy.copies && s.policy.default_copies) {
 		const struct rp_raft_status *raft = admin->ops->node_state(admin->ctx).raft;
@@ -84,7 +72,9 @@ static void settings_reply(struct rp_admin *admin, struct rp_grpc_call *call, st
 			items[r.n_settings].view.source = (char *)"inherited";
 		list[r.n_settings] = &items[r.n_settings].view;
 	}
-	if (is_automatic)
+	if (has_node_limit)
+		items[RP_FIELD_bytes_max].view.source = (char *)"limits.queue_bytes";
+	if (s.policy.is_automatic && !(s.inherited & 1u << RP_FIELD_durability))
 		items[RP_FIELD_durability].view.source = (char *)"default";
 	else if (s.configured && s.policy.sets_durability && !s.sources[RP_FIELD_durability] &&
 		 s.policy.durability == RP_QUEUE_MEMORY)
@@ -98,6 +88,7 @@ static void settings_reply(struct rp_admin *admin, struct rp_grpc_call *call, st
 	}
 	r.node = admin->config.self.node;
 	r.defined = own != NULL;
+	r.automatic = s.policy.is_automatic;
 	r.settings = list;
 	admin_reply(call, &r.base);
 }

@@ -4,6 +4,7 @@
 
 #include <base/util/log.h>
 #include <node/conf/policies.h>
+#include <node/conf/prefixes.h>
 
 #include "conf_priv.h"
 
@@ -43,6 +44,7 @@ static bool policy_sets_durability(const struct rp_conf *conf, unsigned index)
 void rp_conf_set_policies(const struct rp_conf *conf, struct rp_catalog *catalog)
 {
 	struct rp_queue_policy policies[RP_ARRAY_SIZE(conf->queues.policies)];
+	bool has_prefixes = conf->local_prefix.count > 0 || conf->zone_prefix.count > 0;
 
 	for (unsigned i = 0; i < conf->queues.policies_count; i++) {
 		const struct rp_conf_policy *entry = &conf->queues.policies[i];
@@ -58,4 +60,5 @@ void rp_conf_set_policies(const struct rp_conf *conf, struct rp_catalog *catalog
 		withhold_newer_fields(&policies[i], catalog);
 	}
 	rp_catalog_set_policies(catalog, policies, conf->queues.policies_count);
+	rp_catalog_set_prefixes(catalog, has_prefixes ? rp_conf_prefix_policy(conf) : NULL);
 }

@@ -147,6 +147,8 @@ static void resolve_policy(struct rp_queues *qs, const struct queue *q)
 		r->merged->policy = settings.policy;
 		keep_names(&r->memory, r->merged);
 		r->policy = &r->merged->policy;
+	} else if (settings.policy.is_automatic) {
+		r->policy = &rp_queue_policy_automatic;
 	} else {
 		r->policy = settings.configured ? settings.configured : &no_policy;
 	}

@@ -48,9 +48,8 @@ void state_set_phase(struct state *s, enum phase phase)
 void state_set_policy(struct state *s)
 {
 	s->policy = queue_policy(s->qs, s->queue);
-	s->is_automatic = queue_is_automatic(s->qs, s->queue, s->policy);
-	s->asks_journal =
-		s->is_automatic || s->journal || (s->qs->journal && s->policy->durability);
+	s->asks_journal = s->journal || (s->qs->journal && s->policy->durability);
+	s->is_automatic = s->asks_journal && s->policy->is_automatic;
 	s->special_flags = RP_QUEUE_PUBLISH_PARKED;
 	/* A publish to a NATS stream needs a closer look only if the stream may be gone. */
 	if (!s->policy->is_stream || s->policy->is_being_removed)

@@ -239,13 +239,23 @@ static uint32_t looser(uint32_t a, uint32_t b)
 	return a && b ? RP_MAX(a, b) : 0;
 }
 
+/* Returns the settings that a node applies to a queue, with only a named durability. */
+static struct rp_queue_policy named_policy(unsigned node, const struct queue *q)
+{
+	struct rp_queue_policy policy = rp_queues_policy(world_engine(node, q), span_of(q->name));
+
+	if (policy.is_automatic)
+		policy.durability = RP_QUEUE_MEMORY;
+	return policy;
+}
+
 static void limit_promise(struct message *m, struct rp_queue_policy policy)
 {
 	unsigned majority;
 
 	/* An automatic queue promises the disk to everything but its jobs. */
 	if (is_automatic_under(m->queue, &policy) && !is_job(m))
-		policy = rp_queue_policy_with_storage(&policy);
+		policy.durability = RP_QUEUE_DISK;
 	majority = rp_queue_policy_copies(&policy, scenario.founders) / 2 + 1;
 	m->deliveries_max = looser(m->deliveries_max, policy.deliveries_max);
 	if (m->confirmed)
@@ -271,7 +281,7 @@ static void promise(struct message *m)
 	limit_promise(m, *q->changing);
 	for (unsigned node = 0; node < NODES_MAX; node++) {
 		if (world_is_up(node))
-			limit_promise(m, rp_queues_policy(world_engine(node, q), span_of(q->name)));
+			limit_promise(m, named_policy(node, q));
 	}
 }
 
@@ -288,8 +298,7 @@ void checker_on_policies_applied(unsigned node)
 {
 	for (const struct queue *q = scenario.queues; q < scenario.queues + scenario.queue_count;
 		q++) {
-		struct rp_queue_policy p =
-			rp_queues_policy(world_engine(node, q), span_of(q->name));
+		const struct rp_queue_policy p = named_policy(node, q);
 		const struct rp_queue_policy *wanted = q->changing;
 
 		/* The dead-letter queue of a mixed scenario inherits the storage of its sources. */

@@ -266,7 +266,7 @@ static inline bool has_raft(void)
 /** Returns true if a queue is automatic under one of its policies. */
 static inline bool is_automatic_under(const struct queue *q, const struct rp_queue_policy *policy)
 {
-	return q->is_automatic && rp_queue_policy_is_automatic(policy);
+	return q->is_automatic && !rp_queue_policy_names_durability(policy);
 }
 
 /** Returns true if a queue is automatic at present. */

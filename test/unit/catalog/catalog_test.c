@@ -511,6 +511,65 @@ static void test_inheritance_combines_definitions_patterns_and_policies(void **s
 	}
 }
 
+/* Makes the catalog that of a node in Raft mode, with the local_prefix /q/here. */
+static void enter_raft_mode(void)
+{
+	static const char *const local[] = {"/q/here"};
+
+	rp_catalog_set_cluster_version(&catalog, RP_CLUSTER_VERSION_MAX, /* has_raft= */ true);
+	rp_catalog_set_prefixes(
+		&catalog, rp_policy_create(&(struct rp_policy_config){.local = {local, 1}}));
+}
+
+static void test_a_queue_without_a_named_durability_resolves_to_disk(void **state)
+{
+	static const struct rp_queue_policy configured = {.match = "*", .priority = 1};
+	struct rp_catalog_settings s;
+
+	assert_int_equal(settings_of("q", NULL).durability, RP_QUEUE_MEMORY);
+	enter_raft_mode();
+	rp_catalog_resolve(&catalog, rp_span_of("q"), &s);
+	assert_false(s.is_defined);
+	assert_memory_equal(&s.policy, &rp_queue_policy_automatic, sizeof(s.policy));
+	assert_true(settings_of("q", &configured).is_automatic);
+	assert_int_equal(settings_of("here-1", NULL).durability, RP_QUEUE_MEMORY);
+
+	put("q", "{\"durability\":\"disk\"}");
+	assert_false(settings_of("q", NULL).is_automatic);
+	put("q", "{\"durability\":\"memory\"}");
+	assert_int_equal(settings_of("q", NULL).durability, RP_QUEUE_MEMORY);
+}
+
+static void test_a_dead_letter_queue_inherits_from_automatic_sources(void **state)
+{
+	static const char names[] = "{\"dead_letter\":\"dead\"}";
+	static const struct rp_queue_policy names_policy = {.match = "or*", .dead_letter = "dead"};
+	static const struct {
+		const char *key;
+		const struct rp_queue_policy *policy;
+	} sources[] = {{"orders", NULL}, {"or*", NULL}, {NULL, &names_policy}};
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(sources); i++) {
+		struct rp_queue_policy dead;
+
+		enter_raft_mode();
+		put("de*", "{\"durability\":\"memory\"}");
+		if (sources[i].key)
+			put(sources[i].key, names);
+		assert_true(settings_of("dead", sources[i].policy).is_automatic);
+
+		/* A source with one copy does not take the default copies away. */
+		put("single", "{\"dead_letter\":\"dead\",\"durability\":\"disk\",\"copies\":1}");
+		dead = settings_of("dead", sources[i].policy);
+		assert_false(dead.is_automatic);
+		assert_int_equal(rp_queue_policy_copies(&dead, 5), 3);
+		rp_catalog_fini(&catalog);
+	}
+	enter_raft_mode();
+	put("orders", "{\"dead_letter\":\"here-dead\"}");
+	assert_int_equal(settings_of("here-dead", NULL).durability, RP_QUEUE_MEMORY);
+}
+
 static void test_too_many_sources_put_a_dead_letter_queue_on_disk(void **state)
 {
 	char name[16];
@@ -542,6 +601,10 @@ int main(void)
 			test_inheritance_combines_definitions_patterns_and_policies, teardown),
 		cmocka_unit_test_teardown(
 			test_too_many_sources_put_a_dead_letter_queue_on_disk, teardown),
+		cmocka_unit_test_teardown(
+			test_a_queue_without_a_named_durability_resolves_to_disk, teardown),
+		cmocka_unit_test_teardown(
+			test_a_dead_letter_queue_inherits_from_automatic_sources, teardown),
 		cmocka_unit_test_teardown(test_a_quota_keeps_its_usage, teardown),
 		cmocka_unit_test_teardown(test_snapshots_never_change, teardown),
 		cmocka_unit_test_teardown(

@@ -124,10 +124,8 @@ static bool has_size_limit(const struct rp_queue_policy *policy)
 
 /* Overwrites the options of a stream with the queue's settings that are in force. */
 static void report_policy(
-	json_t *config, const struct rp_queue_policy *in_force, unsigned replicas_max)
+	json_t *config, const struct rp_queue_policy *policy, unsigned replicas_max)
 {
-	const struct rp_queue_policy stored = rp_queue_policy_with_storage(in_force);
-	const struct rp_queue_policy *policy = replicas_max > 0 ? &stored : in_force;
 	bool is_on_disk = policy->durability == RP_QUEUE_DISK;
 
 	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
@@ -333,8 +331,11 @@ static void update_storage(json_t *value, const struct nats_stream_change *c)
 		json_object_del(value, "min_copies");
 		return;
 	}
-	/* The update lowers the queue's own durability, or raises the one in force. */
-	if (asked < own || asked > c->in_force.durability)
+	/*
+	 * The update lowers the queue's own durability, or raises the one in force. A queue with the
+	 * options of a stream is not automatic, so its definition must name the durability.
+	 */
+	if (asked < own || asked > c->in_force.durability || c->in_force.is_automatic)
 		set_field(value, RP_FIELD_durability, asked);
 	if (copies != rp_queue_policy_copies(&c->in_force, c->replicas_max))
 		set_field(value, RP_FIELD_copies, copies);

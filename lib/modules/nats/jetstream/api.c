@@ -422,9 +422,12 @@ static bool check_subjects(
 static bool changes_storage(
 	const struct nats_call *call, const struct nats_definition *old, const json_t *config)
 {
+	const struct rp_nats_config *c = &call->nats->config;
+
 	/* A pattern or a policy may have put a stream on disk that asks for memory. */
 	if (!nats_string_is(config, "storage", "file"))
-		return rp_definition_policy(stored_stream(call)).durability == RP_QUEUE_DISK;
+		return rp_definition_policy(stored_stream(call)).durability == RP_QUEUE_DISK ||
+		       c->policy(c->ctx, nats_span(call->stream)).is_automatic;
 	return old->subject_count > 0 && !nats_string_is(old->config, "storage", "file");
 }
 

@@ -510,7 +510,7 @@ const queue = {
 		card(`Queued ${lower(words.items)}`, !messages.hidden && el("span.muted", `Select a ${words.item} to trace it`), messageTable(q, messages)),
 		card("Definition", el("span.muted", "Change it with ", el("code", "ringpostctl queue set")), table([
 			["Setting", "mono", s => s.name], ["Value", "text", s => s.value], ["Source", "text", s => s.source], ["Meaning", "wrap.muted", s => s.help],
-		], settings.filter(s => s.source !== "default"), "Every setting has its default.")),
+		], settings.filter(s => !["default", "limits.queue_bytes"].includes(s.source)), "Every setting has its default.")),
 		card("Counters on the dispatcher", null, table([
 			["Counter", "mono", c => c.name], ["Value", "number", c => count(c.value)], ["Meaning", "wrap.muted", c => c.text],
 		], q.counters.filter(c => c.value > 0), "All counters are zero.")),

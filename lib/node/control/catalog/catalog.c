@@ -93,8 +93,8 @@ bool control_queue_is_durable(const struct control_catalog *c, struct rp_span qu
 	struct rp_queue_policy policy = control_queue_policy(c, queue);
 	struct rp_durable_record record;
 
-	if (rp_queue_policy_is_automatic(&policy))
-		return c->env->raft->kv && rp_durable_record_find(c->env->raft->kv, queue, &record);
+	if (policy.is_automatic)
+		return rp_durable_record_find(c->env->raft->kv, queue, &record);
 	return policy.durability != RP_QUEUE_MEMORY;
 }
 

@@ -415,6 +415,18 @@ static bool check_dead_letter(
 	return chain_ends(r, rp_span_of(target));
 }
 
+/* Returns true if a definition names a durable storage, or leaves its queues automatic. */
+static bool stores_messages(const struct rp_catalog *catalog, const struct rp_definition *d)
+{
+	struct rp_catalog_settings s;
+
+	if (rp_definition_policy(d).durability)
+		return true;
+	/* A pattern matches its own text, which here stands for the pattern's queues. */
+	rp_catalog_resolve(catalog, d->key.path, &s);
+	return s.policy.is_automatic;
+}
+
 /* Refuses to give a durable queue a dead-letter queue that cannot inherit the durability. */
 static bool check_heir(
 	struct run *r, const struct rp_definition *old, const struct rp_definition *d)
@@ -423,15 +435,14 @@ static bool check_heir(
 	char local[RP_NAME_BYTES_MAX + 1];
 	const struct rp_definition *own;
 
-	if (!rp_definition_policy(d).durability || !target[0])
+	if (!target[0] || !rp_conf_pattern_has_local_queue(r->env->conf, target, local))
 		return true;
-	if (old && rp_definition_policy(old).durability &&
-		strcmp(old->dead_letter ?: "", target) == 0)
+	if (!stores_messages(&r->after, d))
+		return true;
+	if (old && stores_messages(r->before, old) && strcmp(old->dead_letter ?: "", target) == 0)
 		return true;
 	own = rp_catalog_find(&r->after, rp_span_of(target));
 	if (own && (own->set & 1u << RP_FIELD_durability))
-		return true;
-	if (!rp_conf_pattern_has_local_queue(r->env->conf, target, local))
 		return true;
 	return rp_definition_fail(r->error,
 		"dead_letter: the queue \"%.64s\" is under local_prefix, and cannot be as durable as "
@@ -587,8 +598,6 @@ static bool check_copies(
 	if (policy.durability || (r->env->raft->kv && d->key.kind == RP_DEFINITION_PATTERN))
 		return true;
 	resolve(r, d->key.name, &s);
-	if (r->env->raft->kv && rp_queue_policy_is_automatic(&s.policy))
-		return true;
 	return s.policy.durability ||
 	       rp_definition_fail(r->error,
 		       "%s: a memory queue has no copies; also set durability to \"replicated\" or \"disk\"",
