@@ -339,7 +339,9 @@ static int predict_storage(struct client *c, const struct restore_queues *r, str
 	/* A restore of selected queues keeps the cluster's own definition of a queue. */
 	if (!is_defined || r->selection_count == 0)
 		rp_settings_resolve(definitions, q->name, &added);
-	/* The default storage does not apply if the cluster has a source that names a durability. */
+	/*
+	 * The default storage does not apply if the cluster has a source that names a durability.
+	 */
 	if (added.policy.is_automatic && !is_automatic &&
 		!(added.inherited & 1u << RP_FIELD_durability)) {
 		added.policy.durability = RP_QUEUE_MEMORY;

@@ -699,7 +699,8 @@ bool rp_catalog_may_be_automatic(const struct rp_catalog *c, struct rp_span queu
 {
 	if (!c->has_raft || rp_queue_is_temporary(queue))
 		return false;
-	return !c->prefixes || rp_policy_queue_may_leave(c->prefixes, queue, /* same_zone= */ false);
+	return !c->prefixes ||
+	       rp_policy_queue_may_leave(c->prefixes, queue, /* same_zone= */ false);
 }
 
 static void make_automatic(struct rp_catalog_settings *out)
@@ -735,7 +736,8 @@ void rp_catalog_resolve(
 		merge_configured(out, c, queue);
 	if (out->sources[RP_FIELD_durability])
 		out->policy.sets_durability = true;
-	if (!rp_queue_policy_names_durability(&out->policy) && rp_catalog_may_be_automatic(c, queue))
+	if (!rp_queue_policy_names_durability(&out->policy) &&
+		rp_catalog_may_be_automatic(c, queue))
 		make_automatic(out);
 	out->policy.quota = rp_catalog_quota(c, queue);
 	out->is_defined |= out->policy.quota != NULL;

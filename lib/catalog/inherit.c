@@ -23,7 +23,7 @@
 struct search {
 	const struct rp_catalog *catalog;
 	struct rp_queue_policy *storage; /* Receives the strongest values. */
-	bool may_be_automatic;		 /* The dead-letter queue can inherit the default storage. */
+	bool may_be_automatic; /* The dead-letter queue can inherit the default storage. */
 	int64_t work_left;
 	/* The dead-letter queues between the present queue and the start, which end a cycle. */
 	struct rp_span chain[RP_DEAD_LETTER_CHAIN_MAX];
@@ -112,7 +112,9 @@ static void raise_storage_to_definition(const struct search *s, const struct rp_
 	raise_storage(s, &source);
 }
 
-/* Takes the storage of the queues whose only source is a pattern or a policy without a durability. */
+/*
+ * Takes the storage of the queues whose only source is a pattern or a policy without a durability.
+ */
 static void raise_storage_to_default(const struct search *s, struct rp_queue_policy p)
 {
 	struct rp_queue_policy source = rp_queue_policy_automatic;

@@ -51,11 +51,11 @@ struct rp_queue_policy {
 	bool default_copies;
 	bool sets_durability; /**< A source of the settings names the durability, even as memory. */
 	/**
-	 * Only in resolved settings: the durability is RP_QUEUE_DISK because no source names one. The
-	 * queue stays in memory until its first message or task, and its jobs always do.
+	 * Only in resolved settings: the durability is RP_QUEUE_DISK because no source names one.
+	 * The queue stays in memory until its first message or task, and its jobs always do.
 	 */
 	bool is_automatic;
-	bool is_stream;	      /**< The queue's own definition has NATS subjects. */
+	bool is_stream;	       /**< The queue's own definition has NATS subjects. */
 	bool is_being_removed; /**< The queue's own definition has RP_DEFINITION_REMOVING. */
 	/**
 	 * In a policy of the configuration, a glob pattern. The first policy that matches applies.

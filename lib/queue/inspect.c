@@ -14,6 +14,7 @@
 #include <queue/order/message_group.h>
 #include <queue/ready/pool.h>
 #include <queue/ready/ready.h>
+#include <queue/redelivery/poison.h>
 #include <queue/redelivery/requeue.h>
 #include <queue/relay/publisher.h>
 #include <queue/relay/subscriber.h>
@@ -79,7 +80,7 @@ static uint64_t delay_left_ns(const struct state *s, const struct log_ref *r)
 	if (message_is_orphan(r))
 		return 0;
 	if (e)
-		return e->state == ENTRY_DELAYED ? time_until(s->qs, e->until_ns) : 0;
+		return e->state == ENTRY_DELAYED ? poison_delay_left_ns(e) : 0;
 	if (desc->state == DESC_DELAYED)
 		return time_until(s->qs, desc->until_ns);
 	/* The policy's delay leaves a message in DESC_READY, and depends only on its age. */
@@ -357,6 +358,7 @@ static void describe_state(struct state *s, struct rp_queue_info *info)
 {
 	const struct backlog *b = &s->backlog;
 	uint32_t delayed = count_delayed_plain(s);
+	const struct entry *culprit = poison_worst_culprit(s);
 	const struct rp_list *n;
 
 	info->depth = backlog_depth(s);
@@ -384,6 +386,10 @@ static void describe_state(struct state *s, struct rp_queue_info *info)
 	info->paused = s->policy->paused;
 	info->waits_for = oldest_wait_cause(s);
 	info->oldest_deliveries = oldest_deliveries(s);
+	if (culprit) {
+		info->poison_id = culprit->id;
+		info->poison_deliveries = culprit->deliveries;
+	}
 	rp_list_foreach (n, &s->consumers.all) {
 		const struct consumer *c = rp_list_entry(n, struct consumer, link);
 		struct unacked_times t = unacked_times(c);

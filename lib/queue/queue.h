@@ -684,6 +684,9 @@ struct rp_queue_info {
 	uint64_t unacked_oldest_ns; /**< The age of the oldest unacked delivery, or 0. */
 	/** The most deliveries among the oldest messages, if repeated. */
 	uint32_t oldest_deliveries;
+	/** A message that keeps crashing its consumers, and its deliveries so far. Otherwise 0. */
+	uint64_t poison_id;
+	uint32_t poison_deliveries;
 	uint32_t group_count; /**< The named message groups with a ready or unacked message. */
 	bool paused;
 	/**

@@ -770,6 +770,8 @@ static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
 	k->end = reason == RP_QUEUE_END_DRAINING ? SIM_END_DRAINING : SIM_END_OTHER;
 	if (reason == RP_QUEUE_END_QUOTA)
 		k->end = SIM_END_QUOTA;
+	if (reason == RP_QUEUE_END_OUTPUTS_LOST)
+		k->end = SIM_END_OUTPUTS_LOST;
 	socket_set_state(&k->socket, SOCKET_ENDED);
 }
 

@@ -164,6 +164,8 @@ enum sim_end {
 	SIM_END_DRAINING, /**< The node drains or stops. */
 	SIM_END_CRASHED,  /**< The node's process has ended. */
 	SIM_END_QUOTA,	  /**< A quota has refused the consumer. */
+	/** The consumer has resumed at response chunks that are no longer kept. */
+	SIM_END_OUTPUTS_LOST,
 	SIM_END_OTHER,
 };
 

@@ -179,6 +179,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "A delivery from {{ $labels.queue }} has had no ack and no response chunk for {{ $value | humanizeDuration }}"}
+      - alert: RingpostPoisonMessage
+        expr: max by (queue, id) (ringpost_queue_poison_deliveries) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Message {{ $labels.id }} of {{ $labels.queue }} keeps crashing its consumers; fix them and end its pause with ringpostctl parked requeue, or delete it with ringpostctl queue remove"}
       - alert: RingpostJobsFailing
         # A fault, such as a response with the status 500, has the code OK, so no job counts twice.
         # A handler's own code usually blames the input, and counts only if nearly all jobs fail.

@@ -98,7 +98,7 @@ static enum rp_queue_problem problem_of(const struct step *s, const struct rp_qu
 		return RP_QUEUE_PROBLEM_FAILING;
 	if (refuses && (depth * 10 >= q->depth_max * 9ull || bytes * 10 >= q->bytes_max * 9))
 		return RP_QUEUE_PROBLEM_NEARLY_FULL;
-	if (q->oldest_deliveries >= POISON_DELIVERIES)
+	if (q->poison_id != 0 || q->oldest_deliveries >= POISON_DELIVERIES)
 		return RP_QUEUE_PROBLEM_POISON;
 	if (q->parked > 0)
 		return RP_QUEUE_PROBLEM_PARKED;

@@ -116,7 +116,8 @@ static const struct rp_queue_policy *storage_policy(const struct durable_queue *
 	/*
 	 * Only the dispatcher of the memory queue knows whether an automatic queue needs a record.
 	 */
-	if (policy->is_automatic && dq->record.version == 0 && !dq->copy && !has_memory_state(dq->q))
+	if (policy->is_automatic && dq->record.version == 0 && !dq->copy &&
+		!has_memory_state(dq->q))
 		return &in_memory;
 	return policy;
 }

@@ -629,6 +629,23 @@ static struct finding *report_saturated(
 	return x;
 }
 
+static struct finding *report_crashes(struct findings *all, const struct rp_datapath_view_row *row)
+{
+	const struct rp_queue_info *q = &row->queue;
+	const char *word = shell_word(row->name);
+	struct finding *x = report(all, false, "poison_message",
+		"message %" PRIu64 " of queue \"%s\" keeps crashing its consumers; it has been "
+		"delivered %u times, and pauses for up to 15 minutes after each crash",
+		q->poison_id, ESCAPED(row->name), q->poison_deliveries);
+
+	REMEDY(x,
+		"fix the consumers, and end the pause with `ringpostctl parked requeue %s %" PRIu64
+		"`, or discard the message with `ringpostctl queue remove %s %" PRIu64
+		"`; a policy with deliveries_max parks such messages by itself",
+		word, q->poison_id, word, q->poison_id);
+	return x;
+}
+
 static struct finding *report_trials(struct findings *all, const struct rp_datapath_view_row *row)
 {
 	const struct rp_queue_info *q = &row->queue;
@@ -779,6 +796,8 @@ static void report_queue(struct findings *all, struct rp_ranking_row *row)
 		x = report_saturated(all, &row->row);
 	} else if (row->score == RP_QUEUE_PROBLEM_UNMATCHED) {
 		x = report_unmatched(all, &row->row);
+	} else if (row->score == RP_QUEUE_PROBLEM_POISON && q->poison_id != 0) {
+		x = report_crashes(all, &row->row);
 	} else if (row->score == RP_QUEUE_PROBLEM_POISON) {
 		x = report(all, false, "poison_message",
 			"a message of queue \"%s\" has been delivered %u times without an ack",

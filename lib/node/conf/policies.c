@@ -43,7 +43,7 @@ static bool policy_sets_durability(const struct rp_conf *conf, unsigned index)
 
 void rp_conf_set_policies(const struct rp_conf *conf, struct rp_catalog *catalog)
 {
-	struct rp_queue_policy policies[RP_ARRAY_SIZE(conf->queues.policies)];
+	struct rp_queue_policy policies[RP_ARRAY_SIZE(conf->queues.policies)] = {0};
 	bool has_prefixes = conf->local_prefix.count > 0 || conf->zone_prefix.count > 0;
 
 	for (unsigned i = 0; i < conf->queues.policies_count; i++) {

@@ -245,6 +245,11 @@ static void add_one_queue(
 	rp_metrics_add(m, RP_METRIC_queue_silent, labels, i->silent_ns);
 	if (v->details)
 		add_details(m, name, i, v->details);
+	if (i->poison_id == 0)
+		return;
+	snprintf(labels, sizeof(labels), "queue=\"%s\",shard=\"%u\",id=\"%" PRIu64 "\"", name,
+		shard, i->poison_id);
+	rp_metrics_add(m, RP_METRIC_queue_poison_deliveries, labels, i->poison_deliveries);
 }
 
 /** The values of the label `reason`, one table for each metric that has the label. */

@@ -59,6 +59,10 @@ enum entry_state {
 #define CRASHES_MAX 3u
 /** The width of the counters that share a word of an entry with its flags. */
 #define ENTRY_COUNTER_BITS 29
+/** The widths of the three counters that a culprit has in that place. */
+#define ENTRY_PAUSE_BITS 14
+#define ENTRY_PAUSES_BITS 4
+#define ENTRY_ACKS_BITS (ENTRY_COUNTER_BITS - ENTRY_PAUSE_BITS - ENTRY_PAUSES_BITS)
 
 /**
  * The side entry of a message that needs more state than a descriptor has. queue/ready writes
@@ -91,11 +95,17 @@ struct entry {
 			uint32_t is_idempotent : 1;  /**< The job may run again after a crash. */
 			uint32_t is_culprit : 1;     /**< See redelivery/poison.h. */
 		};
-		/** For a culprit: the low bits of backlog.acks at its first crash as one. */
-		uint32_t acks_at_crash : ENTRY_COUNTER_BITS;
+		/* For a culprit. */
+		struct {
+			/** The low bits of consumers_connected_ns() at the end of the pause. */
+			uint32_t pause_end : ENTRY_PAUSE_BITS;
+			uint32_t pauses : ENTRY_PAUSES_BITS; /**< The pauses so far, at least 1. */
+			/** The low bits of backlog.acks at the last crash. */
+			uint32_t acks_at_crash : ENTRY_ACKS_BITS;
+		};
 	};
 	uint8_t state : 3; /**< An enum entry_state. */
-	/** The backoffs after a rejection by all consumers or a crash, up to BACKOFFS_MAX. */
+	/** The backoffs after a rejection by all consumers, up to BACKOFFS_MAX. */
 	uint8_t backoffs : 3;
 	/** The crashes of consumers that had the message, up to CRASHES_MAX. See trial.h. */
 	uint8_t crashes : 2;
@@ -151,8 +161,8 @@ struct delay {
 };
 
 /**
- * queue/consumer writes `unrecorded`. queue/redelivery writes `served_ns` and `detach_id`.
- * queue/transfer writes `copied_id`.
+ * queue/consumer writes `unrecorded`. queue/redelivery writes `served_ns`, `detach_id` and
+ * `culprit_id`. queue/transfer writes `copied_id`.
  */
 struct backlog {
 	struct log log;
@@ -201,6 +211,8 @@ struct backlog {
 	struct log *lender;	    /**< Receives the log when the state ends, or is NULL. */
 	struct log *returned;	    /**< The lender, until marks_detach() has ended, or NULL. */
 	uint64_t detach_id;	    /**< The next message for marks_detach(). */
+	/** The culprit with the most pauses, which may have gone. 0 until there has been one. */
+	uint64_t culprit_id;
 };
 
 /**

@@ -28,49 +28,23 @@ void entry_assume_deliveries(struct entry *e, uint32_t count)
 	e->deliveries = RP_MAX(e->deliveries, count);
 }
 
-void entry_count_task_crash(struct entry *e, uint32_t limit)
+void entry_set_failures(struct entry *e, uint32_t failures, uint8_t crashes)
 {
-	e->failures++;
-	e->crashes = e->failures + 1 >= limit ? CRASHES_OF_SUSPECT : 0;
-}
-
-void entry_count_crash(struct entry *e, uint32_t limit, bool counts)
-{
-	bool is_job = e->kind == ENTRY_JOB;
-
-	if (entry_task(e)) {
-		entry_count_task_crash(e, limit);
-		return;
-	}
-	e->crashes = RP_MIN(e->crashes + 1u, CRASHES_MAX);
-	/* The message has probably also caused the crashes in which it was not alone. */
-	if (counts)
-		e->failures = RP_MAX(e->failures + 1, (uint32_t)e->crashes);
-	/*
-	 * The requester must not get the reason of an earlier reject as the cause of the failure.
-	 */
-	if (is_job)
-		vector_free(e->owner->memory, &e->reason);
-}
-
-void entry_count_refusal(struct entry *e)
-{
-	e->failures++;
-	/* A worker may reject a job without running it, which proves nothing about the job. */
-	if (e->kind == ENTRY_PLAIN) {
-		e->crashes = 0;
+	e->failures = failures;
+	e->crashes = crashes;
+	if (e->kind == ENTRY_PLAIN && crashes == 0)
 		e->is_culprit = false;
-	}
 }
 
 static uint32_t low_bits_of_acks(uint32_t acks)
 {
-	return acks & ((1u << ENTRY_COUNTER_BITS) - 1);
+	return acks & ((1u << ENTRY_ACKS_BITS) - 1);
 }
 
-void entry_blame(struct entry *e, uint32_t acks)
+void entry_blame(struct entry *e, uint32_t pauses, uint32_t acks)
 {
 	e->is_culprit = true;
+	e->pauses = RP_MIN(RP_MAX(pauses, 1u), (1u << ENTRY_PAUSES_BITS) - 1);
 	e->acks_at_crash = low_bits_of_acks(acks);
 }
 
@@ -127,11 +101,6 @@ void entry_restore_history(struct entry *e, const struct frame_entry *in, struct
 	e->backoffs = RP_MIN(in->backoffs, BACKOFFS_MAX);
 	e->outcome = in->outcome;
 	e->crashes = RP_MIN(in->crashes, CRASHES_MAX);
-	if (in->blame != BLAME_NONE && e->kind == ENTRY_PLAIN) {
-		uint32_t acks = e->owner->backlog.acks;
-
-		entry_blame(e, in->blame == BLAME_OTHERS_SUCCEED ? acks - 1 : acks);
-	}
 	e->rejectors.length = 0;
 	if (rejectors.length > 0)
 		rp_span_write(vector_append(memory, &e->rejectors, rejectors.length), rejectors);

@@ -2,18 +2,19 @@
 #pragma once
 
 /*
- * The history of a message: its deliveries, failures, crashes and rejections. redelivery/requeue.h
- * decides what follows from the history.
+ * The history of a message: its deliveries, failures, crashes and rejections. For example, a
+ * message that a consumer has retried, and that a second consumer had among others when it crashed,
+ * has two deliveries, one failure and one crash. redelivery/fate.h decides what follows.
  *
  * Only the shard's thread may call these functions.
  */
 
 #include <queue/backlog/backlog.h>
 
-/** What is known against a plain message; see redelivery/poison.h. Frames contain the numbers. */
+/** Whether a plain message is a culprit; see redelivery/poison.h. Frames contain the numbers. */
 enum blame {
 	BLAME_NONE,
-	BLAME_UNPROVEN,	      /**< The message is a culprit, but the workers may be at fault. */
+	BLAME_UNPROVEN,	      /**< The message is a culprit, and yields to other messages. */
 	BLAME_OTHERS_SUCCEED, /**< Another message has been acked since the culprit's crash. */
 };
 
@@ -26,23 +27,23 @@ void entry_undo_delivery(struct entry *e);
 /** Notes that a message has had at least `count` deliveries, perhaps by another dispatcher. */
 void entry_assume_deliveries(struct entry *e, uint32_t count);
 
-/**
- * Counts a crash as one of a task's `limit` attempts. If only one attempt is left, the task becomes
- * a suspect, so that the crash of another task cannot fail this one.
- */
-void entry_count_task_crash(struct entry *e, uint32_t limit);
-
-/**
- * Notes that a message has been in a crash. `limit` is the message's limit of failures, or 0.
- * `counts` says that the message is to blame.
- */
-void entry_count_crash(struct entry *e, uint32_t limit, bool counts);
-
-/** Notes that a consumer has survived a message, but has not accepted the message. */
-void entry_count_refusal(struct entry *e);
+/** Sets the counts after a failed delivery. A message that is no suspect is no culprit either. */
+void entry_set_failures(struct entry *e, uint32_t failures, uint8_t crashes);
 
 /** Makes a plain message a culprit. `acks` is the value of backlog.acks at the crash. */
-void entry_blame(struct entry *e, uint32_t acks);
+void entry_blame(struct entry *e, uint32_t pauses, uint32_t acks);
+
+/** Sets entry.pause_end of a culprit. */
+static inline void entry_set_pause_end(struct entry *e, uint32_t pause_end)
+{
+	e->pause_end = pause_end;
+}
+
+/** Makes a culprit a mere suspect, whose next crash begins the shortest pause. */
+static inline void entry_forget_blame(struct entry *e)
+{
+	e->is_culprit = false;
+}
 
 /** Returns what was known against a message when backlog.acks had the value `acks`. */
 enum blame entry_blame_at(const struct entry *e, uint32_t acks);
@@ -62,6 +63,6 @@ void entry_count_backoff(struct entry *e);
 /** Keeps the reason that a client has given for a failure, cut to RP_QUEUE_REASON_BYTES_MAX. */
 void entry_keep_reason(struct entry *e, struct rp_span text);
 
-/** Copies the history from a transfer into an entry. */
+/** Copies the history from a transfer into an entry, apart from the blame. */
 void entry_restore_history(struct entry *e, const struct frame_entry *in, struct rp_span rejectors,
 	struct rp_span reason);

@@ -216,6 +216,9 @@ struct confirmation {
 	struct frame_confirm frame;
 };
 
+/** No enum failure reaches this number. */
+#define FAILURE_KINDS_MAX 12
+
 struct rp_queues {
 	struct rp_queues_config config;
 	const struct rp_queue_ops *ops;
@@ -341,6 +344,8 @@ struct rp_queues {
 	uint64_t inherited_until_ns;
 	uint64_t peers_changed_ns; /**< When a peer or this node has last come or gone. */
 	uint64_t peer_lost_ns;	   /**< When a serving peer has last gone, or 0. */
+	/** For each enum failure: the time up to which the log's limit is used; see cause.h. */
+	uint64_t failures_logged_until_ns[FAILURE_KINDS_MAX];
 	/** The state of ownership_defend(). */
 	struct {
 		bool uses_raft;

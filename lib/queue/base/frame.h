@@ -321,6 +321,7 @@ struct RP_PACKED frame_merged_key {
 struct RP_PACKED frame_entry {
 	uint64_t id;
 	uint64_t delay_ns;
+	/** For a culprit, `backoffs` is the number of its pauses. */
 	uint32_t deliveries, failures, backoffs, rejector_count;
 	uint8_t state, outcome, crashes, group_bytes;
 	uint8_t folded; /**< The sender has the state in the descriptor, and no entry. */

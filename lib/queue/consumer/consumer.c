@@ -361,6 +361,20 @@ static bool is_attracting(const struct consumer *c)
 	return c->state == CONSUMER_ACTIVE && !c->is_on_edge;
 }
 
+uint64_t consumers_connected_ns(const struct state *s)
+{
+	return s->consumers.connected_base_ns + (s->consumers.active > 0 ? s->qs->now_ns : 0);
+}
+
+static void consumers_count_active(struct state *s, int delta)
+{
+	uint64_t connected_ns = consumers_connected_ns(s);
+
+	s->consumers.active += (uint32_t)delta;
+	s->consumers.connected_base_ns =
+		connected_ns - (s->consumers.active > 0 ? s->qs->now_ns : 0);
+}
+
 void consumer_set_state(struct consumer *c, enum consumer_state state)
 {
 	static const uint8_t successors[] = {
@@ -380,7 +394,7 @@ void consumer_set_state(struct consumer *c, enum consumer_state state)
 	if (consumer_is_attached(c))
 		rp_hmap_remove(&s->qs->consumers, &c->by_attach);
 	if (c->state == CONSUMER_ACTIVE)
-		s->consumers.active--;
+		consumers_count_active(s, -1);
 	s->consumers.attracting -= is_attracting(c);
 
 	c->state = state;
@@ -388,7 +402,7 @@ void consumer_set_state(struct consumer *c, enum consumer_state state)
 	if (consumer_is_attached(c))
 		rp_hmap_add(&s->qs->consumers, &c->by_attach, c->attach_id);
 	if (c->state == CONSUMER_ACTIVE)
-		s->consumers.active++;
+		consumers_count_active(s, 1);
 	s->consumers.attracting += is_attracting(c);
 	consumer_leave_line(c);
 	consumer_place_in_pool(c);
@@ -421,13 +435,7 @@ void consumer_detach(struct consumer *c, enum consumer_state state, uint64_t wai
 
 	RP_ASSERT(state == CONSUMER_SUSPECT || state == CONSUMER_DETACHED);
 	consumer_set_state(c, state);
-	consumer_note_loss(c);
 	queue_timer_set(qs, &c->timer, qs->now_ns + wait_ns);
-}
-
-void consumer_note_loss(struct consumer *c)
-{
-	c->acks_at_loss = c->owner->backlog.acks;
 }
 
 void consumer_suspect(struct consumer *c)

@@ -49,8 +49,10 @@ enum failure {
 	FAILURE_CRASHED,     /**< The client has disconnected and has not come back. */
 	FAILURE_LOST,	     /**< The client may still be working on the message. */
 	FAILURE_NODE_LOST,   /**< Likewise, and a node is to blame and not the client. */
+	FAILURE_REPLACED,    /**< Likewise, and a new client has taken the consumer's uuid. */
 	FAILURE_REJECT,	     /**< The client wants another consumer to get the message. */
-	FAILURE_RETRY,	     /**< The client asked for a retry, or the ack timeout passed. */
+	FAILURE_RETRY,	     /**< The client asked for a retry. */
+	FAILURE_TIMEOUT,     /**< The ack timeout has passed. */
 	FAILURE_DISCARD,     /**< The client asked to discard the message. */
 	FAILURE_PARK,	     /**< The client asked to park the message. */
 };
@@ -112,7 +114,6 @@ struct consumer {
 	bool leaves_orphans;   /**< A closed consumer's client may still be at work elsewhere. */
 	uint64_t last_node;    /**< The node that a closed consumer was on. */
 	enum failure failure;  /**< Why a closed consumer loses its messages. */
-	uint32_t acks_at_loss; /**< The value of backlog.acks when the client went missing. */
 	uint64_t begun_event;  /**< A client that has left may have begun the jobs up to here. */
 	uint64_t next_event;
 	uint64_t end_event;  /**< The credit of a consumer that pulls; see struct rp_queue_pull. */
@@ -161,6 +162,8 @@ struct consumers {
 	/** The settings of the policy that the last review has applied, or is applying. */
 	uint32_t prefetch;
 	uint64_t ack_timeout_ns;
+	/** consumers_connected_ns(), less the present time while `active` is not 0. */
+	uint64_t connected_base_ns;
 	bool has_faults; /**< A consumer has had a fault, so the acks of plain messages matter. */
 	bool has_new_policy;  /**< `review` has yet to apply the policy to some consumers. */
 	bool waits_for_large; /**< The last message that was offered to a stream is large. */
@@ -183,6 +186,9 @@ void consumers_on_reset(struct state *s);
  * @return True if the review has ended. Otherwise the function has woken the queue.
  */
 bool consumers_review(struct state *s);
+
+/** Returns the total time for which the queue has had an active consumer at this dispatcher. */
+uint64_t consumers_connected_ns(const struct state *s);
 
 /** Returns the consumer with this uuid, or NULL. */
 struct consumer *consumer_find(const struct state *s, const uint8_t uuid[RP_UUID_BYTES]);
@@ -264,9 +270,6 @@ bool consumer_has_arrived(const struct consumer *c);
  * @param wait_ns The time after which the consumer's timer fires.
  */
 void consumer_detach(struct consumer *c, enum consumer_state state, uint64_t wait_ns);
-
-/** Records the acks of the queue at the moment at which the client goes missing. */
-void consumer_note_loss(struct consumer *c);
 
 /** Detaches a consumer whose subscriber has lost contact, if the consumer is still attached. */
 void consumer_suspect(struct consumer *c);

@@ -29,6 +29,13 @@ struct consumer;
 /** Event numbers skip a random gap, so that the numbers of two dispatchers are unlikely to meet. */
 #define EVENT_GAP_MIN (1ull << 20)
 #define EVENT_GAP_MAX (1ull << 30)
+/**
+ * A consumer's first gap is longer by a random number of laps. A lap leaves the low bits of a
+ * number alone, which are all that a mark has. The numbers stay far below 2^53, as JSON readers
+ * need.
+ */
+#define EVENT_LAP ((WAIT_DETAIL_MAX + 1ull) * RP_QUEUE_EVENT_STRIDE)
+#define EVENT_FIRST_LAPS (1u << 13)
 /** Lies before every real event, so that no resume sends such a run. */
 #define RUN_ADOPTED_EVENT 0
 

@@ -3,12 +3,14 @@
 /* Counts, finds, purges and cancels messages within the work budget. See scan.h. */
 
 #include <model/subject.h>
+#include <queue/backlog/history.h>
 #include <queue/dispatch/common.h>
 #include <queue/dispatch/job.h>
 #include <queue/dispatch/scan.h>
 #include <queue/dispatch/task_retry.h>
 #include <queue/journal.h>
 #include <queue/redelivery/orphan.h>
+#include <queue/redelivery/poison.h>
 
 /* The number of messages that one purge or search visits. Other commands run in between. */
 #define VISITS_MAX 4096
@@ -281,15 +283,35 @@ static bool concerns_outcomes(uint8_t act)
 /* Finds the first message of a purge's range that the purge's kind applies to. */
 static bool purge_seek(struct state *s, const struct rp_queue_purge *range, struct log_ref *r)
 {
+	/* A requeue also ends the pauses of culprits, which have no index. */
+	bool may_pause = range->act == RP_QUEUE_REQUEUE_PARKED && s->backlog.culprit_id != 0;
+	bool visits_all = range->act == RP_QUEUE_REMOVE_ANY || may_pause;
 	bool is_found;
 
-	if (range->act == RP_QUEUE_REMOVE_ANY || concerns_outcomes(range->act))
+	if (visits_all || concerns_outcomes(range->act))
 		is_found = log_seek(&s->backlog.log, range->first_id, r);
 	else
 		is_found = backlog_seek_parked(s, range->first_id, r);
-	if (is_found && range->act == RP_QUEUE_REMOVE_ANY)
+	if (is_found && visits_all)
 		log_pass_outcomes(r);
 	return is_found && log_id(r) < range->end_id;
+}
+
+/* Requeues a parked message, or ends the pause of a culprit. Returns false for any other item. */
+static bool requeue_item(struct state *s, const struct log_ref *r)
+{
+	struct entry *e = desc_entry(log_desc(r));
+
+	if (message_is_parked(r)) {
+		backlog_unpark(s, r);
+		return true;
+	}
+	if (!e || !poison_is_waiting(e))
+		return false;
+	entry_forget_blame(e);
+	entry_ready_at(e, s->qs->now_ns);
+	entry_record(e);
+	return true;
 }
 
 /* Applies the act of a purge to the item at `r`. Returns false if the act leaves the item alone. */
@@ -311,11 +333,10 @@ static bool purge_item(struct state *s, const struct log_ref *r, uint8_t act, st
 	matches = apply_filter(s, r, filter);
 	if (!matches)
 		return false;
-	message_revoke(s, r);
 	if (act == RP_QUEUE_REQUEUE_PARKED)
-		backlog_unpark(s, r);
-	else
-		backlog_discard(s, r, RP_QUEUE_PURGED);
+		return requeue_item(s, r);
+	message_revoke(s, r);
+	backlog_discard(s, r, RP_QUEUE_PURGED);
 	return true;
 }
 

@@ -29,12 +29,33 @@ static bool attach_is_superseded(
 	return attach->again || age_ns > present_age_ns;
 }
 
+/*
+ * Returns true if a resume at `from` could repeat a delivery that must happen only once. A client
+ * that is a whole gap behind has had no event of the consumer's present range. The client may be a
+ * restarted worker with the same uuid, whose fresh start has not reached this dispatcher, and whose
+ * predecessor has begun the work. Such a client must retry until the consumer has timed out.
+ */
+static bool attach_may_repeat_work(const struct consumer *c, uint64_t from)
+{
+	/* The worker of an SDK never passes its uuid on to another process. */
+	if (c->settings.recovers || c->settings.names_deliveries)
+		return false;
+	if (from == 0 || from + EVENT_GAP_MIN > c->next_event)
+		return false;
+	return consumer_may_have_last_delivery(c);
+}
+
 /* Returns a valid event number that lies a random distance behind `event`. */
 static uint64_t event_after_gap(struct rp_queues *qs, uint64_t event)
 {
 	uint64_t gap = EVENT_GAP_MIN + rp_rand_below(&qs->rand, EVENT_GAP_MAX - EVENT_GAP_MIN);
 	uint64_t after = event + gap;
 
+	/*
+	 * A restarted worker could otherwise get its predecessor's numbers from another dispatcher.
+	 */
+	if (event < EVENT_GAP_MIN)
+		after += rp_rand_below(&qs->rand, EVENT_FIRST_LAPS) * EVENT_LAP;
 	return after - after % RP_QUEUE_EVENT_STRIDE;
 }
 
@@ -57,6 +78,19 @@ static bool needs_greeting(const struct consumer *c, bool is_same_subscription)
 	return !is_same_subscription && c->kept.revoked > 0;
 }
 
+/* Returns why a consumer that cannot resume at `from` loses its messages. */
+static enum failure failure_of_restart(const struct consumer *c, uint64_t from)
+{
+	/* The client has been with another dispatcher, or the consumer's node has gone. */
+	if (from > 0 || (c->state == CONSUMER_SUSPECT && !c->is_evicted))
+		return FAILURE_NODE_LOST;
+	/*
+	 * A new client after a disconnect means that the earlier one has crashed. In any other
+	 * case, an earlier client may still be working on the messages.
+	 */
+	return c->state == CONSUMER_DETACHED ? FAILURE_CRASHED : FAILURE_REPLACED;
+}
+
 /*
  * Requeues the messages of a consumer that cannot resume at `from`, and starts a new range of event
  * numbers. Returns the consumer as consumer_restart() does.
@@ -64,15 +98,10 @@ static bool needs_greeting(const struct consumer *c, bool is_same_subscription)
 static struct consumer *attach_afresh(struct consumer *c, uint64_t from)
 {
 	struct state *s = c->owner;
-	/*
-	 * A new client after a disconnect means that the earlier one has crashed. In any other
-	 * case, an earlier client may still be working on the messages.
-	 */
-	bool has_crashed = from == 0 && c->state == CONSUMER_DETACHED;
 	/* 0 means a new client, and 1 a subscription that has had no event yet. */
 	bool has_foreign_events = from > 1;
 
-	c = consumer_restart(c, has_crashed ? FAILURE_CRASHED : FAILURE_NODE_LOST);
+	c = consumer_restart(c, failure_of_restart(c, from));
 	consumer_start_events(c, event_after_gap(s->qs, RP_MAX(from, c->next_event)));
 	/* A consumer that pulls is greeted at every attach. */
 	if (c->settings.pull)
@@ -153,7 +182,8 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node,
 	 */
 	if (is_same && from == 0)
 		from = 1;
-	if (replaces && attach_is_superseded(c, attach, age_ns)) {
+	if (replaces &&
+		(attach_is_superseded(c, attach, age_ns) || attach_may_repeat_work(c, from))) {
 		subscription_send_ended(s, node, attach->attach_id, RP_QUEUE_END_UNAVAILABLE);
 		return RP_Q_OK;
 	}

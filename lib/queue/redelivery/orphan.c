@@ -7,6 +7,7 @@
 #include <queue/consumer/send.h>
 #include <queue/journal.h>
 #include <queue/ready/group.h>
+#include <queue/redelivery/cause.h>
 #include <queue/redelivery/orphan.h>
 #include <queue/redelivery/requeue.h>
 
@@ -120,13 +121,14 @@ void message_revoke(struct state *s, const struct log_ref *r)
 static void orphan_expire(struct entry *e)
 {
 	struct state *s = e->owner;
-	bool has_deadline = e->wait.kind == WAIT_DEADLINE;
-	enum failure why = has_deadline ? FAILURE_RETRY : FAILURE_LOST;
+	/* orphan_set_deadline() also gives a deadline to a message that has no ack timeout. */
+	bool has_timeout = s->policy->ack_timeout_ns > 0 || entry_group(e);
+	bool has_timed_out = e->wait.kind == WAIT_DEADLINE && has_timeout;
+	enum failure why = has_timed_out ? FAILURE_TIMEOUT : FAILURE_NODE_LOST;
 
-	if (has_deadline)
+	if (has_timed_out)
 		STATE_COUNT(s, ack_timeouts, 1);
-	TRACE(s, e->id, 1, .step = "returned",
-		.why = has_deadline ? "ack timeout" : "the consumer was lost",
+	TRACE(s, e->id, 1, .step = "returned", .why = failure_text(why),
 		.deliveries = e->deliveries);
 	if (entry_task(e))
 		task_note_unanswered(e, why);

@@ -2,31 +2,49 @@
 #pragma once
 
 /*
- * Tells a poison message from a bad deployment, for plain messages without a deliveries_max.
+ * Keeps a plain message without a deliveries_max from crashing its workers without a break.
  *
- * A suspect (health/trial.h) that is alone on a consumer at a crash becomes a *culprit*. Workers
- * that crash on every message make culprits too, so that proves nothing yet. A culprit therefore
- * *yields*: it stays delayed while other messages can go first. An ack of another message shows
- * that the workers are sound, and the culprit's next crash alone parks it.
+ * Suppose that the only worker of a queue crashes on a corrupt image, and that its supervisor needs
+ * five minutes to restart it. Once the image has crashed the worker alone as a suspect
+ * (health/trial.h), the image is a *culprit*, and pauses for 1 s, 2 s, 4 s and so on. A pause runs
+ * only while the queue has a consumer, so the worker spends each pause on the other messages.
  *
- * A delayed retry holds back the messages that must follow it, so yielding breaks no promised
- * order. Parking would, so a message in a strict order is never parked. Neither is a message of a
- * JetStream consumer, whose client has chosen max_deliver.
+ * A broken host, a bad release and a short-lived worker make culprits of good messages, and no rule
+ * can tell those from the image. A culprit is therefore never given up. After its pause, a culprit
+ * also *yields*: it stays delayed while other messages can go first, until one of them is acked.
  *
- * A transfer moves the blame. A failover forgets it, as it does the crashes.
+ * A delayed retry holds back the messages that must follow it, so a pause breaks no promised order.
+ * Such a culprit pauses for at most a minute, with or without a consumer.
+ *
+ * A transfer moves the pause. A failover forgets the crashes, and ends a pause within a minute.
  *
  * Only the shard's thread may call these functions.
  */
 
 #include <queue/consumer/consumer.h>
 
-/** How often a culprit that yields checks whether its turn has come. */
-#define POISON_POLL_NS RP_NS_PER_S
+/** Makes a message a culprit, and begins its next pause. The caller requeues the message. */
+void poison_begin_pause(struct entry *e);
+
+/** Makes a message that a transfer has brought a culprit again, with the rest of its pause. */
+void poison_restore(struct entry *e, const struct frame_entry *in);
+
+/** Returns true if an entry is a culprit that pauses or yields. */
+static inline bool poison_is_waiting(const struct entry *e)
+{
+	return e->kind == ENTRY_PLAIN && e->is_culprit && e->state == ENTRY_DELAYED &&
+	       !entry_is_orphan(e);
+}
+
+/** Returns the rest of a delayed entry's delay, if the queue has a consumer from now on. */
+uint64_t poison_delay_left_ns(const struct entry *e);
 
 /**
- * Returns true if a suspect must be parked, because its crash alone at `c` has proved it poison.
+ * Handles the timer of an entry for which poison_is_waiting() is true.
+ *
+ * @return False if the message has to be requeued now. Otherwise the message stays delayed.
  */
-bool poison_is_proven(const struct consumer *c, const struct entry *e);
+bool poison_prolong(struct entry *e);
 
-/** Returns true if an entry whose delay has ended is a culprit that has to wait for others. */
-bool poison_must_yield(const struct entry *e);
+/** Returns the culprit that has paused most often, if that was often enough to report, or NULL. */
+const struct entry *poison_worst_culprit(struct state *s);

@@ -12,11 +12,13 @@
 #include <queue/journal.h>
 #include <queue/ready/group.h>
 #include <queue/ready/ready.h>
+#include <queue/redelivery/cause.h>
+#include <queue/redelivery/fate.h>
 #include <queue/redelivery/poison.h>
 #include <queue/redelivery/requeue.h>
 #include <queue/state.h>
 
-/* The backoff of a message that every consumer has rejected, or that is a culprit (poison.h). */
+/* The backoff of a message that every consumer has rejected. */
 #define MESSAGE_BACKOFF_NS_MIN RP_NS_PER_S
 #define MESSAGE_BACKOFF_NS_MAX (60 * RP_NS_PER_S)
 /* The backoff of a task, before the jitter. */
@@ -25,8 +27,6 @@
 #define TASK_BACKOFF_DOUBLINGS_MAX 7u
 /* Recalls form a series if they are at most this many accept_ns, plus dead_after_ns, apart. */
 #define RECALL_SERIES_PERIODS 3
-
-/* ---- Taking a message from its consumer ---- */
 
 /* ---- Requeueing ---- */
 
@@ -152,24 +152,6 @@ void consumers_review_list(struct state *s, struct ready_list *list)
 
 /* ---- Failed deliveries ---- */
 
-/* Returns true if the client is out of reach, and may still be working. */
-static bool failure_is_loss(enum failure why)
-{
-	return why == FAILURE_LOST || why == FAILURE_NODE_LOST;
-}
-
-/* Returns true if the consumer has vanished, possibly because of one of its messages. */
-static bool failure_is_crash(enum failure why)
-{
-	return why == FAILURE_CRASHED || failure_is_loss(why);
-}
-
-/* Returns true if a consumer that is alive has not accepted this very message. */
-static bool failure_is_refusal(enum failure why)
-{
-	return why == FAILURE_REJECT || why == FAILURE_RETRY;
-}
-
 /* Returns the lower of two limits, of which 0 stands for none. */
 static uint32_t lower_limit(uint32_t a, uint32_t b)
 {
@@ -187,20 +169,6 @@ static uint32_t failure_limit(const struct consumer *c, const struct entry *e)
 	return e && entry_task(e) ? lower_limit(limit, e->task->attempts) : limit;
 }
 
-/* Returns true if a failed delivery counts against the message's deliveries_max. */
-static bool failure_counts(
-	const struct consumer *c, const struct entry *e, enum failure why, bool was_only_message)
-{
-	if (failure_is_refusal(why))
-		return true;
-	if (!failure_is_crash(why))
-		return false;
-	if (entry_task(e))
-		return true;
-	/* A limit of 1 allows no redelivery, whichever message is to blame. */
-	return was_only_message || failure_limit(c, e) == 1;
-}
-
 uint64_t task_backoff_ns(const struct entry *e)
 {
 	uint32_t doublings = RP_MIN(e->failures, TASK_BACKOFF_DOUBLINGS_MAX);
@@ -209,17 +177,6 @@ uint64_t task_backoff_ns(const struct entry *e)
 	if (!entry_task(e))
 		return 0;
 	return longest_ns - rp_rand_below(&e->owner->qs->rand, longest_ns / 2);
-}
-
-/* Returns true if a message for which a failure has just been counted gets no further delivery. */
-static bool has_reached_limit(const struct consumer *c, const struct entry *e, enum failure why)
-{
-	uint32_t limit = failure_limit(c, e);
-
-	if (limit > 0)
-		return e->failures >= limit;
-	/* By default, only crashes are limited. Those of a plain message never get here. */
-	return failure_is_crash(why) && e->crashes == CRASHES_MAX;
 }
 
 /*
@@ -271,115 +228,111 @@ static void entry_exhaust(const struct consumer *c, struct entry *e)
 		entry_park(e);
 }
 
-/* Counts the failed attempt of a task, unless the worker has merely given the task back. */
-static void count_failed_attempt(const struct entry *e, enum failure why)
+/* Gives its next state to an entry whose failure has been counted. `c` is NULL for an orphan. */
+static void apply_fate(const struct consumer *c, struct entry *e, enum fate fate)
 {
-	bool is_given_back =
-		why == FAILURE_UNDELIVERED || why == FAILURE_RETURNED || why == FAILURE_LEFT;
-
-	if (entry_task(e) && !is_given_back)
-		task_count_attempt(e->owner, /* has_failed= */ true);
-}
-
-/* Gives its next state to a message whose failure is recorded. `counts` is failure_counts(). */
-static void decide_after_failure(
-	const struct consumer *c, struct entry *e, enum failure why, bool counts)
-{
-	bool is_exhausted = counts && has_reached_limit(c, e, why);
-	bool is_job = e->kind == ENTRY_JOB;
-
-	if (is_job && failure_is_loss(why)) {
-		entry_discard(e, entry_loss_outcome(e, RP_QUEUE_WORKER_LOST));
-	} else if (why == FAILURE_CRASHED && runs_at_most_once(c, e)) {
-		entry_discard(e, RP_QUEUE_WORKER_LOST);
-	} else if (why == FAILURE_DISCARD) {
-		entry_discard(e, RP_QUEUE_REJECTED);
-	} else if (why == FAILURE_PARK) {
-		entry_park(e);
-	} else if (is_exhausted) {
-		entry_exhaust(c, e);
-	} else if (is_job && failure_is_refusal(why) && is_rejected_by_all(e)) {
-		/* The requester is waiting, so a job gets no backoff. */
-		entry_discard(e, RP_QUEUE_REJECTED);
-	} else if (e->has_reply) {
-		/* Only the reply queue knows whether the worker has already sent a chunk. */
+	switch (fate) {
+	case FATE_REQUEUE:
+		consumers_requeue(e);
+		break;
+	case FATE_PAUSE:
+		poison_begin_pause(e);
+		consumers_requeue(e);
+		break;
+	case FATE_FENCE:
 		entry_set_state(e, ENTRY_FENCING);
-	} else {
-		consumers_requeue(e);
+		break;
+	case FATE_PARK:
+		entry_park(e);
+		break;
+	case FATE_EXHAUSTED:
+		entry_exhaust(c, e);
+		break;
+	case FATE_REJECTED:
+		entry_discard(e, RP_QUEUE_REJECTED);
+		break;
+	case FATE_CANCELLED:
+		entry_discard(e, RP_QUEUE_CANCELLED);
+		break;
+	case FATE_WORKER_CRASHED:
+		entry_discard(e, RP_QUEUE_WORKER_LOST);
+		break;
+	case FATE_WORKER_AWAY:
+		entry_discard(e, entry_loss_outcome(e, RP_QUEUE_WORKER_LOST));
+		break;
 	}
 }
 
-/* Works as requeue_failed() for a crash with a plain message that has no limit on its failures. */
-static void requeue_unlimited(
-	const struct consumer *c, struct entry *e, enum failure why, bool was_only_message)
+/* Returns the facts about a failed delivery that do not depend on its consumer. */
+static struct failed_delivery describe_failure(const struct entry *e, enum failure why)
 {
-	/* The loss of a node says nothing about the message. */
-	if (why == FAILURE_NODE_LOST) {
-		consumers_requeue(e);
-		return;
-	}
-	entry_count_crash(e, /* limit= */ 0, was_only_message);
-	if (!was_only_message || !entry_is_suspect(e)) {
-		consumers_requeue(e);
-	} else if (poison_is_proven(c, e)) {
-		entry_keep_reason(e, rp_span_of("the message seems to crash its workers"));
-		entry_exhaust(c, e);
-	} else {
-		entry_blame(e, c->acks_at_loss);
-		entry_hold_until(e, begin_backoff(e));
-		consumers_requeue(e);
-	}
+	struct failed_delivery f = {.why = why,
+		.item = entry_task(e) ? ITEM_TASK : ITEM_MESSAGE,
+		.failures = e->failures,
+		.crashes = e->crashes,
+		.is_cancelled = e->cancelled,
+		.has_reply = e->has_reply};
+
+	if (e->kind == ENTRY_JOB)
+		f.item = ITEM_JOB;
+	/* The search costs work, and its result matters only for a job or a task. */
+	if (f.item != ITEM_MESSAGE && (why == FAILURE_REJECT || why == FAILURE_RETRY))
+		f.has_other_worker = entry_has_consumer(e, entry_rejectors(e));
+	return f;
 }
 
 /*
- * Records a failed delivery in an entry that `c` has just released, and requeues, parks or discards
- * the message. `was_only_message` says that the consumer had no other message.
+ * Decides on a failed delivery, adds the failure to the history of the entry, and requeues, parks
+ * or discards the message. `c` has just released the entry, or is NULL for an orphan.
  */
-static void requeue_failed(
-	const struct consumer *c, struct entry *e, enum failure why, bool was_only_message)
+static void end_failed_delivery(
+	const struct consumer *c, struct entry *e, const struct failed_delivery *f)
 {
-	bool counts = failure_counts(c, e, why, was_only_message);
-	bool is_undone = why == FAILURE_UNDELIVERED || why == FAILURE_RETURNED;
+	const struct fate_decision d = fate_decide(f);
+	bool is_refused = failure_is_refusal(f->why) || f->why == FAILURE_RETURNED;
 
-	/* The job has already ended for its requester, and has only occupied the worker's slot. */
-	if (e->cancelled) {
-		entry_discard(e, RP_QUEUE_CANCELLED);
-		return;
-	}
-	/* A delivery that no handler has begun does not count. */
-	if (is_undone)
+	failure_report(c, e, f->why, d.fate);
+	entry_set_failures(e, d.failures, d.crashes);
+	if (d.undoes_delivery) {
+		/*
+		 * The call of FATE_FENCE then names the earlier attempt, and fences no later one.
+		 */
 		entry_undo_delivery(e);
+		/* A task gets a backoff only with a failed attempt. */
+		if (f->why == FAILURE_REJECT)
+			entry_hold_until(e, e->owner->qs->now_ns);
+	} else if (f->item == ITEM_TASK && f->why != FAILURE_LEFT) {
+		task_count_attempt(e->owner, /* has_failed= */ true);
+	}
+	/*
+	 * The requester must not get the reason of an earlier reject as the cause of the failure.
+	 */
+	if (f->item == ITEM_JOB && failure_is_crash(f->why))
+		entry_keep_reason(e, (struct rp_span){0});
+	/* This outcome applies if the reply queue refuses the redelivery. */
+	entry_plan_outcome(e, is_refused ? RP_QUEUE_REJECTED : RP_QUEUE_WORKER_LOST);
 	/*
 	 * The message stays pending for the consumer group, unless the member has left on purpose,
 	 * as all members do when the group is deleted.
 	 */
-	if (c->group && e->deliveries > 0 && why != FAILURE_LEFT)
+	if (c && c->group && e->deliveries > 0 && f->why != FAILURE_LEFT && !e->cancelled)
 		entry_join_group(e, c->group);
-	/*
-	 * A faulty worker may have sent a chunk nevertheless, so the reply queue is asked. The call
-	 * names the attempt before this one, and thus does not fence the next delivery.
-	 */
-	if (why == FAILURE_RETURNED && e->has_reply) {
-		entry_plan_outcome(e, RP_QUEUE_REJECTED);
-		entry_set_state(e, ENTRY_FENCING);
-		return;
-	}
-	if (is_undone) {
-		consumers_requeue(e);
-		return;
-	}
-	if (failure_is_crash(why) && e->kind == ENTRY_PLAIN && failure_limit(c, e) == 0) {
-		requeue_unlimited(c, e, why, was_only_message);
-		return;
-	}
-	if (failure_is_crash(why))
-		entry_count_crash(e, failure_limit(c, e), counts);
-	else if (failure_is_refusal(why))
-		entry_count_refusal(e);
-	count_failed_attempt(e, why);
-	/* This outcome applies if the reply queue refuses the redelivery. */
-	entry_plan_outcome(e, failure_is_refusal(why) ? RP_QUEUE_REJECTED : RP_QUEUE_WORKER_LOST);
-	decide_after_failure(c, e, why, counts);
+	apply_fate(c, e, d.fate);
+}
+
+/*
+ * Ends the failed delivery of an entry that `c` has just released. `was_only_message` says that the
+ * consumer had no other message.
+ */
+static void requeue_failed(
+	const struct consumer *c, struct entry *e, enum failure why, bool was_only_message)
+{
+	struct failed_delivery f = describe_failure(e, why);
+
+	f.limit = failure_limit(c, e);
+	f.was_alone = was_only_message;
+	f.may_rerun = !runs_at_most_once(c, e);
+	end_failed_delivery(c, e, &f);
 }
 
 /* Returns what the failed delivery of a job means for the health of its worker. */
@@ -458,31 +411,33 @@ union mark_wait delivery_wait(const struct run *run, const struct log_ref *r)
 	return wait;
 }
 
+/*
+ * Returns the limit on the failures of an orphan. Its consumer's own limit is unknown, so only the
+ * wait says whether this delivery is the last.
+ */
+static uint32_t orphan_limit(const struct entry *e)
+{
+	uint32_t limit;
+
+	if (e->wait.is_last)
+		return e->failures + 1;
+	if (!entry_task(e))
+		return 0;
+	limit = lower_limit(e->owner->policy->deliveries_max, e->task->attempts);
+	return RP_MAX(limit, e->failures + 2);
+}
+
 void orphan_fail(struct entry *e, enum failure why, uint64_t delay_ns)
 {
-	bool is_undone = why == FAILURE_UNDELIVERED || why == FAILURE_RETURNED;
-	bool is_exhausted = e->wait.is_last && !is_undone;
+	struct failed_delivery f = describe_failure(e, why);
 
+	f.limit = orphan_limit(e);
+	/* A lost worker may have had other messages, but a last delivery counts anyway. */
+	f.was_alone = e->wait.is_last;
+	f.is_overdue = e->wait.kind == WAIT_DEADLINE;
 	entry_hold_until(
 		e, e->owner->qs->now_ns + group_retry_ns(e->group, e->deliveries, delay_ns));
-	/* A lost worker may have had other messages, so only a task or a last delivery counts. */
-	if (is_undone)
-		entry_undo_delivery(e);
-	else if (failure_is_crash(why) && entry_task(e))
-		entry_count_task_crash(
-			e, lower_limit(e->owner->policy->deliveries_max, e->task->attempts));
-	else if (failure_is_refusal(why) || is_exhausted)
-		entry_count_refusal(e);
-	count_failed_attempt(e, why);
-
-	if (why == FAILURE_DISCARD)
-		entry_discard(e, RP_QUEUE_REJECTED);
-	else if (why == FAILURE_PARK)
-		entry_park(e);
-	else if (is_exhausted)
-		entry_exhaust(/* c= */ NULL, e);
-	else
-		consumers_requeue(e);
+	end_failed_delivery(/* c= */ NULL, e, &f);
 }
 
 /* Returns the time until which a lost consumer's client keeps a message, which may have passed. */
@@ -518,7 +473,7 @@ static void consumer_leave_orphan(struct entry *e, uint64_t until_ns)
 
 void task_note_unanswered(const struct entry *e, enum failure why)
 {
-	if (why == FAILURE_RETRY)
+	if (why == FAILURE_TIMEOUT)
 		task_set_error(e->owner, e->task,
 			rp_span_of(rp_process_code_name(RP_PROCESS_DEADLINE_EXCEEDED)),
 			rp_span_of(
@@ -531,23 +486,16 @@ void task_note_unanswered(const struct entry *e, enum failure why)
 
 /*
  * Requeues the unacked messages of a run from `id` on. The run may be freed. `was_only_message`
- * lets a crash of the consumer count against the message; see failure_counts(). Returns false if
+ * lets a crash of the consumer count against the message; see fate.h. Returns false if
  * the work budget has run out, so that the run still has some of these messages.
  */
 static bool run_fail(struct run *run, uint64_t id, enum failure why, bool was_only_message)
 {
-	static const char *const causes[] = {
-		[FAILURE_UNDELIVERED] = "the client did not read",
-		[FAILURE_LEFT] = "the consumer left",
-		[FAILURE_CRASHED] = "the consumer disconnected",
-		[FAILURE_LOST] = "the consumer was lost",
-		[FAILURE_NODE_LOST] = "the consumer was lost",
-		[FAILURE_RETRY] = "ack timeout",
-	};
 	const struct consumer *c = run->consumer;
 	struct state *s = c->owner;
 	/* After an ack timeout, the client still believes that it has the message. */
-	bool revoke = why == FAILURE_RETRY;
+	bool revoke = why == FAILURE_TIMEOUT;
+	bool is_unanswered = why == FAILURE_TIMEOUT || failure_is_crash(why);
 	struct log_ref r;
 
 	while (run_seek(run, id, &r)) {
@@ -559,9 +507,9 @@ static bool run_fail(struct run *run, uint64_t id, enum failure why, bool was_on
 		if (until_ns > s->qs->now_ns) {
 			consumer_leave_orphan(e, until_ns);
 		} else {
-			TRACE(s, e->id, 1, .step = "returned", .why = causes[why], .consumer = c,
-				.deliveries = e->deliveries);
-			if (entry_task(e) && failure_counts(c, e, why, was_only_message)) {
+			TRACE(s, e->id, 1, .step = "returned", .why = failure_text(why),
+				.consumer = c, .deliveries = e->deliveries);
+			if (entry_task(e) && is_unanswered) {
 				task_note_unanswered(e, why);
 				entry_hold_until(e, s->qs->now_ns + task_backoff_ns(e));
 			}
@@ -603,7 +551,7 @@ static bool run_time_out(struct run *run)
 {
 	struct consumer *c = run->consumer;
 	uint32_t unacked_before = c->unacked;
-	bool is_done = run_fail(run, run->first_id, FAILURE_RETRY, /* was_only_message= */ true);
+	bool is_done = run_fail(run, run->first_id, FAILURE_TIMEOUT, /* was_only_message= */ true);
 
 	STATE_COUNT(c->owner, ack_timeouts, unacked_before - c->unacked);
 	return is_done;
@@ -691,8 +639,6 @@ static void consumer_note_failure(struct consumer *c, enum failure why)
 {
 	c->failure = why;
 	c->had_one_message = c->unacked == 1;
-	if (consumer_is_attached(c))
-		consumer_note_loss(c);
 }
 
 /* Returns why a consumer that is losing all its runs loses this one. */
@@ -829,6 +775,22 @@ void consumer_return(struct consumer *c, uint64_t first_event)
 	consumer_block(c, first_event);
 	work_allow(s->qs);
 	consumers_requeue_leaving(s);
+}
+
+bool consumer_may_have_last_delivery(const struct consumer *c)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &c->runs) {
+		const struct run *run = run_of(n);
+		const struct entry *e = run->kind == RUN_ENTRY ? run_entry(run) : NULL;
+
+		if (!run_has_messages(run) || run->first_event >= c->unseen_event)
+			continue;
+		if (delivery_is_last(c, e) || (e && runs_at_most_once(c, e)))
+			return true;
+	}
+	return false;
 }
 
 /*

@@ -3,7 +3,8 @@
 
 /*
  * The ways in which a consumer loses a message: a reject, an ack timeout, a recall, and the end of
- * the consumer. This module decides whether such a message is requeued, parked or discarded.
+ * the consumer. Suppose that a consumer with three messages crashes. consumer_close() takes each
+ * message back, collects the facts for fate.h, and then requeues, parks or discards the message.
  *
  * Requeueing all messages of a consumer can exceed the work budget. The consumer then waits on
  * consumers.leaving, and the queue delivers nothing until that list is empty, so that no newer
@@ -89,6 +90,12 @@ void consumer_return(struct consumer *c, uint64_t first_event);
  * the consumer has caught up, has disconnected, or has not been recalled for a while.
  */
 uint32_t consumer_recalls(const struct consumer *c);
+
+/**
+ * Returns true if a consumer's client may have got a delivery that must not be repeated: a job that
+ * runs at most once, or the last delivery that a limit permits.
+ */
+bool consumer_may_have_last_delivery(const struct consumer *c);
 
 /**
  * Requeues the messages of a consumer whose client starts afresh.

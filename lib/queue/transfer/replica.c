@@ -10,6 +10,7 @@
 #include <queue/dispatch/session.h>
 #include <queue/journal.h>
 #include <queue/redelivery/marks.h>
+#include <queue/redelivery/poison.h>
 #include <queue/transfer/replica.h>
 
 #define ENCODE_BYTES 65536
@@ -263,10 +264,10 @@ static void send_entry(struct state *s, const struct replica *to, const struct e
 		sizeof(*out) + e->rejectors.length + group.length + reason.length);
 	*out = (struct frame_entry){
 		.id = e->id,
-		.delay_ns = time_left(s, e->until_ns),
+		.delay_ns = poison_delay_left_ns(e),
 		.deliveries = e->deliveries,
 		.failures = e->failures,
-		.backoffs = e->backoffs,
+		.backoffs = e->is_culprit ? e->pauses : e->backoffs,
 		.rejector_count = (uint32_t)(e->rejectors.length / RP_UUID_BYTES),
 		.state = e->state,
 		.outcome = e->outcome,
@@ -694,8 +695,11 @@ static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp
 	e = backlog_entry(s, &r);
 	entry_restore_history(e, in, rejectors, rest);
 	restore_group(e, group);
+	entry_hold_until(e, restored_ready_ns(e, in));
+	if (in->blame != BLAME_NONE && e->kind == ENTRY_PLAIN)
+		poison_restore(e, in);
 	/* An entry starts as ready or delayed. An assigned entry gets its state from its run. */
-	entry_ready_at(e, restored_ready_ns(e, in));
+	entry_ready_at(e, e->until_ns);
 	if (in->state == ENTRY_DISCARDING || in->state == ENTRY_FENCING ||
 		in->state == ENTRY_PARKED)
 		entry_set_state(e, in->state);

@@ -169,6 +169,17 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, queue: hung}
             exp_annotations: {summary: A delivery from hung has had no ack and no response chunk for 30m 0s}
+  - name: a message that keeps crashing its consumers
+    interval: 1m
+    input_series:
+      - {series: 'ringpost_queue_poison_deliveries{instance="a",queue="images",id="4294967297"}', values: 5+1x10}
+      - {series: 'ringpost_queue_poison_deliveries{instance="a",queue="mail",id="4294967298"}', values: _x7 5x2 stale}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: RingpostPoisonMessage
+        exp_alerts:
+          - exp_labels: {severity: warning, queue: images, id: "4294967297"}
+            exp_annotations: {summary: "Message 4294967297 of images keeps crashing its consumers; fix them and end its pause with ringpostctl parked requeue, or delete it with ringpostctl queue remove"}
   - name: capabilities, groups and affinity
     interval: 1m
     input_series:

@@ -119,7 +119,7 @@ bool checker_is_undisturbed(const struct message *m)
 
 static bool is_strict(const struct message *m)
 {
-	return checker_is_undisturbed(m) && !m->meets_late;
+	return checker_is_undisturbed(m) && !m->meets_late && !m->job.may_lack_chunks;
 }
 
 static struct queue_history *history_of(const struct queue *q)
@@ -733,7 +733,21 @@ static bool was_isolated(unsigned node, const struct message *m)
 
 static bool may_have_been_parked(const struct message *m)
 {
-	return m->park_sent || history_of(m->queue)->may_park || m->has_lost_consumer;
+	return m->park_sent || history_of(m->queue)->may_park;
+}
+
+void checker_check_parking(struct rp_span key)
+{
+	const struct message *m = checker_message(key);
+
+	EXPECT(!m || may_have_been_parked(m), "parked: message %u is parked without a cause",
+		m ? m->number : 0);
+}
+
+/* Returns true if a delivery's count proves that the delivery is later than the last known one. */
+static bool has_next_count(const struct message *m, const struct sim_delivery *d)
+{
+	return d->attempt > m->attempt || (d->attempt == m->attempt && m->was_rejected);
 }
 
 static void check_strict_delivery(const struct message *m, const struct sim_delivery *d)
@@ -743,7 +757,7 @@ static void check_strict_delivery(const struct message *m, const struct sim_deli
 	counts.puts_strict += m->attempt == 0;
 	EXPECT(m->attempt == 0 || m->released,
 		"G2, G3: message %u was delivered twice without a failure", m->number);
-	EXPECT(d->attempt > m->attempt || (may_have_been_parked(m) && m->unparked),
+	EXPECT(has_next_count(m, d) || (may_have_been_parked(m) && m->unparked),
 		"G2: message %u has delivery count %u after %u", m->number, d->attempt, m->attempt);
 	EXPECT(now_ns() + MS >= m->put_ns + m->attributes.delay_ms * MS,
 		"message %u was delivered before the end of its delay", m->number);
@@ -882,7 +896,7 @@ static bool was_overtaken_by_ack(
 	 * The outcome proves that this delivery had begun before the cancellation. Between two slow
 	 * nodes, its first arrival can take longer than IN_FLIGHT_NS.
 	 */
-	if (d->attempt == m->cancelled_attempt && d->attempt > m->attempt)
+	if (d->attempt == m->cancelled_attempt && has_next_count(m, d))
 		return true;
 	return was_stalled(consumer, d) && (!is_strict(m) || is_task(m));
 }
@@ -1009,6 +1023,12 @@ void checker_on_requeue(struct message *m, unsigned consumer)
 	m->job.may_fail = true;
 }
 
+void checker_on_task_rejection(struct message *m)
+{
+	m->was_rejected = true;
+	m->last_delivery = (struct milestone){0};
+}
+
 void checker_on_requeued(struct message *m)
 {
 	if (is_durable(m) && !is_job(m) && !m->requeued_ns)
@@ -1068,7 +1088,6 @@ void checker_on_consumer_lost(unsigned consumer)
 		bool had_message = m->attempt > 0 && m->consumer == consumer;
 
 		m->job.is_interrupted |= had_message && !m->released;
-		m->has_lost_consumer |= had_message;
 		m->released |= had_message;
 		m->job.may_fail |= had_message;
 		/* The crash does not count if the consumer had other messages too. */
@@ -1083,9 +1102,24 @@ void checker_on_consumer_stalled(unsigned consumer, uint64_t until_ns)
 	checker.stalled_until_ns[consumer] = until_ns;
 }
 
+uint64_t checker_stalls_end_ns(void)
+{
+	uint64_t end_ns = 0;
+
+	for (unsigned i = 0; i < CONSUMERS_MAX; i++)
+		end_ns = RP_MAX(end_ns, checker.stalled_until_ns[i]);
+	return end_ns;
+}
+
 void checker_on_consumer_ended(unsigned consumer, enum sim_end reason)
 {
 	NOTE("consumer %u is disconnected with reason %d", consumer, reason);
+	/* The requester has resumed too far back, and knows that its open jobs may lack chunks. */
+	if (reason == SIM_END_OUTPUTS_LOST) {
+		FOR_MESSAGES (m)
+			m->job.may_lack_chunks |= is_job(m) && !m->job.has_inbox;
+		return;
+	}
 	/* A node that has taken a queue beyond its quota refuses consumers, as if it were down. */
 	if (reason == SIM_END_QUOTA && scenario.quota_bytes)
 		checker_on_failure();

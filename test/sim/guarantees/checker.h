@@ -45,9 +45,10 @@ struct job_history {
 	bool is_endless; /**< Under load, the handler of an SDK is silent until it is cancelled. */
 	uint8_t ticket_author; /**< The delivery count in the requester's ticket, or 0. */
 	bool is_cancelled;
-	uint64_t failed_ns; /**< When the requester has learned of the failure, or 0. */
-	bool must_survive;  /**< G12 applies. */
-	unsigned handlers;  /**< The handlers of SDKs that run, and have not been cancelled. */
+	bool may_lack_chunks; /**< The requester was told that its reply queue has lost chunks. */
+	uint64_t failed_ns;   /**< When the requester has learned of the failure, or 0. */
+	bool must_survive;    /**< G12 applies. */
+	unsigned handlers;    /**< The handlers of SDKs that run, and have not been cancelled. */
 	enum { JOB_OPEN, JOB_SUCCEEDED, JOB_FAILED, JOB_ABANDONED } state;
 };
 
@@ -81,12 +82,12 @@ struct message {
 
 	uint32_t attempt; /**< The delivery count of the last delivery, or 0. */
 	unsigned consumer;
-	bool released;		/**< That consumer has given the message up, or has disappeared. */
-	bool has_lost_consumer; /**< A consumer has disappeared with the message. */
-	bool is_poison;		/**< The message crashes every consumer that begins it. */
+	bool released; /**< That consumer has given the message up, or has disappeared. */
+	/** A worker has rejected the task, whose next delivery may have the same count. */
+	bool was_rejected;
+	bool is_poison; /**< The message crashes every consumer that begins it. */
 	/** The crashes of the workers of a job, or those that a plain message has caused. */
 	unsigned crashes;
-	bool has_crashed_member; /**< The last such crash was that of a consumer group's member. */
 	unsigned acks_open;
 	bool may_leave; /**< A client has asked for something that removes the message. */
 	bool acked;
@@ -244,6 +245,15 @@ void checker_on_late_retry(struct message *m, unsigned consumer);
 
 /** Reports a confirmed retry, which the consumer has asked for with the time `due_ns` or later. */
 void checker_on_retried(struct message *m, uint64_t due_ns, bool is_late);
+
+/** Reports that a worker rejects a task, which uses an attempt only if no other worker is left. */
+void checker_on_task_rejection(struct message *m);
+
+/** Checks that a message that a dispatcher has parked has a cause which the manual lists. */
+void checker_check_parking(struct rp_span key);
+
+/** Returns the time at which the last stall of a consumer ends. */
+uint64_t checker_stalls_end_ns(void);
 
 /** Reports that a consumer parks a message, which must not have been parked before. */
 void checker_on_park(struct message *m, unsigned consumer);

@@ -72,5 +72,8 @@ void clients_unpark_all(void);
  */
 struct message *clients_put_plain(const struct queue *q, bool is_poison);
 
-/** Returns true if a queue has the members of a consumer group. */
-bool clients_form_group(const struct queue *q);
+/** Makes the first `count` consumers of a queue crash on every message, and cures all others. */
+void clients_break(const struct queue *q, unsigned count);
+
+/** Makes each consumer exit soon after an ack, without a farewell, or ends that. */
+void clients_set_short_lived(bool on);

@@ -5,6 +5,7 @@
 #include "checker.h"
 #include "clients.h"
 #include "cold_starts.h"
+#include "stops.h"
 #include "world.h"
 
 #define POLL_NS (10 * MS)
@@ -115,6 +116,12 @@ static unsigned shut_down(enum shutdown shutdown, unsigned members)
 		if (shutdown == POWER_FAILURE)
 			world_crash(node);
 		await_exit(node);
+	}
+	/* A node whose drain lasts for seconds has in effect stopped after the others. */
+	for (unsigned node = 0, stopped = orderly; shutdown == AT_ONCE && node < NODES_MAX;
+		node++) {
+		if (stops_is_straggler(node, stopped))
+			orderly &= ~(1u << node);
 	}
 	/* A node that reaches no majority exits without its stop positions. */
 	return has_lost_connection ? 0 : orderly;

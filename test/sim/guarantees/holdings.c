@@ -41,3 +41,16 @@ void holdings_list(const struct rp_queues *qs, struct rp_span name,
 			fn(ctx, run->first_id, run->first_event);
 	}
 }
+
+void holdings_list_parked(
+	const struct rp_queues *qs, struct rp_span name, void (*fn)(struct rp_span key))
+{
+	const struct queue *q = directory_find(qs, name, rp_queue_hash(name.data, name.length));
+	struct log *log = &q->roles->state->backlog.log;
+	struct log_ref r;
+
+	for (bool more = log_seek(log, 0, &r); more; more = log_next(log, &r)) {
+		if (message_is_parked(&r) && r.segment->data)
+			fn(log_summary(&r).key);
+	}
+}

@@ -15,3 +15,7 @@ void holdings_list(const struct rp_queues *qs, struct rp_span name,
 /** Returns true if a consumer is attached to this dispatcher, and has all its slots free. */
 bool holdings_are_empty(
 	const struct rp_queues *qs, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES]);
+
+/** Calls `fn` with the key of each parked message of a queue, unless that key is only on disk. */
+void holdings_list_parked(
+	const struct rp_queues *qs, struct rp_span name, void (*fn)(struct rp_span key));

@@ -29,7 +29,7 @@
  *   faults.c      injects the faults
  *   cold_starts.c shuts the cluster down, and starts it without one node
  *   node_loss.c   loses exactly one node under running jobs
- *   poison.c      ends some seeds with a poison message or a bad deployment
+ *   poison.c      ends some seeds with a poison message, or with consumers that crash
  *   main.c        runs the phases of each seed
  */
 
@@ -245,6 +245,8 @@ static void run_phases(void)
 			run_for(SURPLUS_NS);
 		/* Once a second, a shard checks its disk's space and frees its spare buffers. */
 		run_for(has_raft() ? SEC + POLL_NS : 0);
+		/* A probe that waits for a stalled worker could exceed wait_max_ms. */
+		run_for(RP_MAX(checker_stalls_end_ns(), now_ns()) - now_ns());
 		checker_on_probes();
 		clients_probe();
 		if (await_quiet() && scenario.has_sick_workers)

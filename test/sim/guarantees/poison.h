@@ -9,8 +9,8 @@
 #include <stdbool.h>
 
 /**
- * Gives a suitable queue either a poison message or a bad deployment. The cluster must be healthy
- * and without work. Returns false if the scenario has no such queue, and otherwise leaves messages
- * that are harmless now, some of which may be parked.
+ * Gives a suitable queue a poison message, or consumers that crash for another reason. The cluster
+ * must be healthy and without work. Returns false if the scenario has no such queue, and otherwise
+ * leaves messages that are harmless now, some of which may pause.
  */
 bool poison_run(void);

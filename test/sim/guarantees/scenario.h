@@ -165,7 +165,10 @@ static inline bool reruns_jobs(unsigned consumer)
 	X(jobs_shed, "jobs that failed with OVERLOADED")                        \
 	X(jobs_returned, "jobs that a worker without a free slot returned")     \
 	X(jobs_poison, "poison jobs that were given up")                        \
-	X(messages_poison, "poison messages that were parked")                  \
+	X(messages_poison, "poison messages that kept crashing consumers")      \
+	X(broken_workers, "pools with a single broken worker")                  \
+	X(short_lives, "pools of short-lived workers")                          \
+	X(rolling_fixes, "pools that were fixed one worker at a time")          \
 	X(bad_deployments, "backlogs on which every consumer crashed")          \
 	X(trials, "trials of suspected messages")                               \
 	X(workers_hung, "workers that hung")                                    \

@@ -9,12 +9,15 @@
 /* The daemon's values for a call to all peers. */
 #define PING_RETRY_NS (50 * MS)
 #define PING_TIMEOUT_NS (8 * SEC)
+/* A node stores its stop positions within this time. */
+#define STORE_NS (500 * MS)
 
 static struct guarded_node {
 	unsigned index;
 	struct rp_stop_guard guard;
 	struct rp_stop_survey *pinging; /* The survey that waits for the peers, or NULL. */
 	uint64_t ping_due_ns, ping_deadline_ns;
+	uint64_t leaving_ns; /* When the node has begun to leave, or 0. */
 } nodes[NODES_MAX];
 
 static bool is_connected(void *ctx, uint64_t peer)
@@ -120,7 +123,20 @@ bool stops_leave(void *unused, unsigned node)
 {
 	if (!harness.nodes[node].raft)
 		return true;
+	nodes[node].leaving_ns = nodes[node].leaving_ns ?: now_ns();
 	return rp_stop_guard_leave(&nodes[node].guard, now_ns());
+}
+
+bool stops_is_straggler(unsigned node, unsigned stopped)
+{
+	for (unsigned other = 0; other < NODES_MAX; other++) {
+		uint64_t gone_ns = nodes[other].guard.leave_by_ns;
+
+		if ((stopped >> other & 1) && gone_ns &&
+			gone_ns < nodes[node].leaving_ns + STORE_NS)
+			return true;
+	}
+	return false;
 }
 
 const struct rp_stop_report *stops_report(unsigned node)

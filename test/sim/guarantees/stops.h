@@ -19,6 +19,13 @@ uint64_t stops_run(unsigned node);
 /** Implements sim_hooks.leave with rp_stop_guard_leave(). */
 bool stops_leave(void *unused, unsigned node);
 
+/**
+ * Returns true if a node has begun to leave so late that another node had stopped waiting for it.
+ *
+ * @param stopped Has a bit for each node that was told to stop at the same moment.
+ */
+bool stops_is_straggler(unsigned node, unsigned stopped);
+
 /** Calls rp_stop_guard_intend(), if a node has a Raft member. */
 void stops_intend(unsigned node, enum rp_stop_kind kind, bool is_firm);
 

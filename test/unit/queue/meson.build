@@ -2,7 +2,7 @@
 queue_cluster = declare_dependency(
 	link_with: static_library('queue_cluster', 'cluster.c', dependencies: dep_queue_check),
 	include_directories: include_directories('.'), dependencies: dep_queue_check)
-foreach t : ['behaviour', 'budget', 'crowd', 'dispatch', 'fit', 'health', 'inspect', 'log', 'memory', 'overload', 'peer', 'reader', 'recovery', 'saturation', 'schedule', 'share', 'slots', 'state', 'tenant', 'trial', 'workload']
+foreach t : ['behaviour', 'budget', 'crowd', 'dispatch', 'fate', 'fit', 'health', 'inspect', 'log', 'memory', 'overload', 'peer', 'reader', 'recovery', 'saturation', 'schedule', 'share', 'slots', 'state', 'tenant', 'trial', 'workload']
 	test('unit/queue/' + t,
 		executable('queue_' + t + '_test', t + '_test.c', dependencies: [queue_cluster, dep_cmocka]),
 		kwargs: unit_test)

@@ -286,15 +286,59 @@ static void start_with_messages(struct rp_queue_policy p)
 	run.restarts = run.puts_messages = true;
 }
 
-static void test_a_poison_message_is_parked_after_its_neighbours(void **state)
+/* Ends the pauses of all culprits, as `ringpostctl parked requeue` does. */
+static void requeue_all(unsigned node)
+{
+	const struct rp_queue_purge purge = {.end_id = UINT64_MAX, .act = RP_QUEUE_REQUEUE_PARKED};
+
+	cluster_submit(c, node, "q", RP_QUEUE_PURGE,
+		(struct rp_span){(const uint8_t *)&purge, sizeof(purge)}, text(""), NULL, NULL);
+	cluster_run(c, SEC / 2);
+}
+
+/* Lets the only worker leave on purpose. */
+static void stop_worker(void)
+{
+	workers[run.worker_count].is_alive = false;
+	cluster_unsubscribe(c, 0, "q", run.worker_count, RP_QUEUE_CLOSE_LEFT);
+}
+
+static void test_a_poison_message_pauses_for_up_to_15_minutes(void **state)
 {
 	start_with_messages((struct rp_queue_policy){0});
 	put("Xaaa");
 	add_worker("");
-	cluster_run(c, 120 * SEC);
+	cluster_run(c, 30 * SEC);
 	assert_int_equal(run.finished['a'], 3);
-	assert_int_equal(info(0).parked, 1);
-	assert_int_equal(run.crashes, 4);
+	/* The pauses of 1 s to 512 s are over. */
+	cluster_run(c, 1200 * SEC);
+	assert_int_equal(run.crashes, 2 + 1 + 10);
+	cluster_run(c, 3 * (900 * SEC + GONE_NS));
+	assert_int_equal(run.crashes, 2 + 1 + 10 + 3);
+	assert_int_equal(given_up(), 0);
+	assert_int_equal(info(0).poison_deliveries, run.crashes);
+	assert_int_equal(info(0).counters.redeliveries_worker_crashed, 3 * 2 + run.crashes);
+
+	requeue_all(0);
+	assert_int_equal(run.crashes, 2 + 1 + 10 + 3 + 1);
+	assert_int_equal(info(0).poison_id, 0);
+}
+
+static void test_a_pause_runs_only_while_a_consumer_is_connected(void **state)
+{
+	start_with_messages((struct rp_queue_policy){0});
+	put("X");
+	add_worker("");
+	/* The crash after the pause of 32 s begins one of 64 s. */
+	while (run.crashes < 2 + 6)
+		cluster_run(c, SEC);
+	stop_worker();
+	cluster_run(c, 3000 * SEC);
+	add_worker("");
+	cluster_run(c, 63 * SEC);
+	assert_int_equal(run.crashes, 2 + 6);
+	cluster_run(c, 2 * SEC);
+	assert_int_equal(run.crashes, 2 + 7);
 }
 
 static void test_a_culprit_waits_while_others_can_go_first(void **state)
@@ -304,15 +348,14 @@ static void test_a_culprit_waits_while_others_can_go_first(void **state)
 	add_worker("");
 	cluster_run(c, GONE_NS);
 	assert_int_equal(run.crashes, 2);
-	/* No worker is there when the backoff ends, and the culprit is the oldest message. */
-	run.restarts = false;
-	workers[run.worker_count].is_alive = false;
-	cluster_unsubscribe(c, 0, "q", run.worker_count, RP_QUEUE_CLOSE_LEFT);
-	put("a");
+	/* The worker is busy when the pause ends, and the culprit is the oldest message. */
+	put("La");
 	cluster_run(c, 100 * SEC);
+	stop_worker();
 	add_worker("");
 	cluster_run(c, SEC / 2);
-	assert_int_equal(run.finished['a'], 1);
+	assert_int_equal(run.crashes, 2);
+	assert_int_equal(workers[run.worker_count].running, 1);
 }
 
 static void test_a_bad_deployment_parks_nothing(void **state)
@@ -342,26 +385,32 @@ static void test_a_poison_message_keeps_its_place_in_a_strict_order(void **state
 	assert_int_equal(run.finished['a'], 1);
 	assert_int_equal(run.finished['o'], 0);
 	assert_int_equal(given_up(), 0);
+	/* The pauses of such a message end at a minute. */
+	run.crashes = 0;
+	cluster_run(c, 10 * (60 * SEC + GONE_NS));
+	assert_int_equal(run.crashes, 10);
 }
 
-static void test_the_blame_moves_with_the_queue(void **state)
+static void test_a_pause_moves_with_the_queue(void **state)
 {
-	start(2, (struct rp_queue_policy){.prefetch = 1});
-	run.puts_messages = true;
+	start(2, (struct rp_queue_policy){0});
+	run.restarts = run.puts_messages = true;
 	put("X");
-	crash_twice("");
-	put("a");
+	add_worker("");
+	/* The crash after the pause of 128 s begins one of 256 s. */
+	while (run.crashes < 2 + 8)
+		cluster_run(c, SEC);
+	stop_worker();
 	cluster_run(c, GONE_NS);
-	assert_true(info(0).local);
 	cluster_set_mode(c, 0, RP_QUEUES_DRAINING);
 	cluster_run(c, 2 * SEC);
 	assert_true(info(1).local);
-	run.restarts = true;
+	assert_int_not_equal(info(1).poison_id, 0);
 	add_worker_at(1, "");
-	cluster_run(c, 60 * SEC);
-	assert_int_equal(run.finished['a'], 1);
-	assert_int_equal(info(1).parked, 1);
-	assert_int_equal(run.crashes, 3);
+	cluster_run(c, 250 * SEC);
+	assert_int_equal(run.crashes, 2 + 8);
+	cluster_run(c, 500 * SEC);
+	assert_int_equal(run.crashes, 2 + 9);
 }
 
 /* Runs two poison messages among four others on one worker, which always gets the whole bundle. */
@@ -574,13 +623,14 @@ int main(void)
 			test_only_idempotent_jobs_outlive_a_poison_neighbour, stop),
 		cmocka_unit_test_teardown(
 			test_a_removed_worker_fails_its_jobs_and_returns_the_rest, stop),
+		cmocka_unit_test_teardown(test_a_poison_message_pauses_for_up_to_15_minutes, stop),
 		cmocka_unit_test_teardown(
-			test_a_poison_message_is_parked_after_its_neighbours, stop),
+			test_a_pause_runs_only_while_a_consumer_is_connected, stop),
 		cmocka_unit_test_teardown(test_a_culprit_waits_while_others_can_go_first, stop),
 		cmocka_unit_test_teardown(test_a_bad_deployment_parks_nothing, stop),
 		cmocka_unit_test_teardown(
 			test_a_poison_message_keeps_its_place_in_a_strict_order, stop),
-		cmocka_unit_test_teardown(test_the_blame_moves_with_the_queue, stop),
+		cmocka_unit_test_teardown(test_a_pause_moves_with_the_queue, stop),
 		cmocka_unit_test(test_the_neighbours_of_poison_messages_survive),
 		cmocka_unit_test_teardown(test_a_limit_of_one_allows_no_redelivery, stop),
 		cmocka_unit_test_teardown(test_a_first_crash_holds_up_nobody, stop),

@@ -332,8 +332,8 @@ static void update_storage(json_t *value, const struct nats_stream_change *c)
 		return;
 	}
 	/*
-	 * The update lowers the queue's own durability, or raises the one in force. A queue with the
-	 * options of a stream is not automatic, so its definition must name the durability.
+	 * The update lowers the queue's own durability, or raises the one in force. A queue with
+	 * the options of a stream is not automatic, so its definition must name the durability.
 	 */
 	if (asked < own || asked > c->in_force.durability || c->in_force.is_automatic)
 		set_field(value, RP_FIELD_durability, asked);
