@@ -226,6 +226,7 @@ struct rp_durable_config {
 	 * refills. May be NULL if refills have no limit.
 	 */
 	uint64_t *refill_clock_ns;
+	uint64_t free_bytes; /**< The free space of the disk at the start, or 0 if unknown. */
 };
 
 /* The flags of a node's place. */

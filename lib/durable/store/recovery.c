@@ -10,7 +10,8 @@
  *
  * - An incomplete last group is a write that was never confirmed. The group is ignored.
  * - Index bytes or files that the log does not name come from an interrupted checkpoint. The bytes
- *   are ignored, and the files are deleted before anything is written.
+ *   are ignored. The files are deleted before anything is written, unless they are many and the
+ *   disk has plenty of space.
  * - A log file before the head's first file is a deletion that a power failure has undone. The file
  *   is deleted, and not replayed.
  * - A damaged change, manifest or commit, or half of the head, loses nothing.
@@ -41,6 +42,12 @@
 #define FILE_NUMBER_LIMIT (UINT64_MAX / 2)
 /* The first checkpoint deletes the replayed log files after this time. */
 #define FIRST_CHECKPOINT_NS RP_NS_PER_S
+/* A deletion can take milliseconds, so a start tries to avoid more than this many. */
+#define FEW_DELETIONS 256
+/* Even a small file occupies this much of the disk. */
+#define FILE_BYTES_MIN 4096
+/* A disk has plenty of space if it could take the files of a checkpoint this many times. */
+#define PLENTY_FACTOR 8
 
 /* A file that exists. */
 struct found {
@@ -459,6 +466,35 @@ static void load_indexes(struct recovery *r)
 	r->store->is_reading_index = false;
 }
 
+static bool is_unfinished(const struct found *found, uint64_t last_used)
+{
+	return is_file_of_queue(found) && found->entry.file.number > last_used;
+}
+
+/*
+ * Returns true if the next checkpoint should delete the unfinished files, so that the node serves
+ * sooner. An interrupted checkpoint can leave two files for each of thousands of queues.
+ */
+static bool deletions_can_wait(const struct recovery *r, uint64_t last_used)
+{
+	uint64_t count = 0, bytes = 0;
+
+	foreach_found (found, r) {
+		if (!is_unfinished(found, last_used))
+			continue;
+		count++;
+		bytes += found->entry.bytes + FILE_BYTES_MIN;
+	}
+	if (count <= FEW_DELETIONS)
+		return false;
+	/* The recovery itself may have to store the whole write-ahead log. */
+	foreach_found (found, r) {
+		if (found->entry.file.kind == RP_DURABLE_LOG)
+			bytes += found->entry.bytes;
+	}
+	return bytes < r->store->config.free_bytes / PLENTY_FACTOR;
+}
+
 /*
  * Deletes the files of an interrupted checkpoint or start, which are newer than all files in use.
  * Each failed start would otherwise leave less space for the next one.
@@ -471,10 +507,15 @@ static void remove_unfinished(struct recovery *r)
 		if (found->is_taken)
 			last_used = RP_MAX(last_used, found->entry.file.number);
 	}
+	if (deletions_can_wait(r, last_used)) {
+		RP_LOG(RP_LOG_QUEUE, RP_LOG_INFO,
+			"the files of an interrupted checkpoint will be deleted in the background");
+		return;
+	}
 	foreach_found (found, r) {
 		bool is_worthless;
 
-		if (!is_file_of_queue(found) || found->entry.file.number <= last_used)
+		if (!is_unfinished(found, last_used))
 			continue;
 		is_worthless = inspect_leftover(r, found);
 		if (!is_worthless || r->error)

@@ -148,6 +148,22 @@ def test_reports_cover_more_queues_than_one_loop_iteration_visits(start):
     assert "would keep" in second.run_ctl("safe-to-stop", status=1).stdout
 
 
+def test_a_start_does_not_wait_for_the_deletion_of_many_files(start):
+    c = start(make_cluster(1))
+    node, = c.nodes
+    fill(node, "q", 1)
+    c.kill()
+    folder = pathlib.Path(node.data, "queues/1-of-1")
+    unfinished = [folder / f"{number:08x}-{number:016x}-{number:012}.index" for number in range(1000, 1300)]
+    for path in unfinished:
+        path.touch()
+    c.start()
+    node.wait_log("will be deleted in the background")
+    assert drain(c, "q") == [0]
+    wait_until("the files are gone", lambda: not any(path.exists() for path in unfinished))
+    assert node.stat("durable_files_set_aside") == 0
+
+
 def shard_thread(node):
     tasks = pathlib.Path(f"/proc/{node.process.pid}/task")
     thread, = (int(task.name) for task in tasks.iterdir() if "worker" in (task / "comm").read_text())

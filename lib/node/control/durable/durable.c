@@ -8,6 +8,7 @@
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/statvfs.h>
 
 #include <dataplane/shard/shard.h>
 #include <model/restore_key.h>
@@ -294,6 +295,14 @@ static int open_files(struct control_durable *d, struct control_error *error)
 	return d->files ? 0 : -errno;
 }
 
+/* Returns the free space of a directory's file system, or 0 if that is unknown. */
+static uint64_t free_bytes_of(const char *path)
+{
+	struct statvfs fs;
+
+	return statvfs(path, &fs) == 0 ? (uint64_t)fs.f_bavail * fs.f_frsize : 0;
+}
+
 /* Recovers the durable queues of a shard, and adds those queues to the shard's loop. */
 static int open_shard(struct control_durable *d, uint32_t index, struct control_error *error)
 {
@@ -301,7 +310,8 @@ static int open_shard(struct control_durable *d, uint32_t index, struct control_
 	const struct rp_durable_config config = {.owner = control_raft_disk(d->env->member),
 		.file_bytes = rp_durable_files_file_bytes(d->files),
 		.scrub_ns = SCRUB_NS,
-		.refill_clock_ns = &d->refill_clock_ns};
+		.refill_clock_ns = &d->refill_clock_ns,
+		.free_bytes = free_bytes_of(d->env->conf->data_dir)};
 	struct rp_shard *shard = d->env->config.shards[index];
 	struct durable_shard *s = &d->shards[index];
 	const struct rp_protocol protocol = {
