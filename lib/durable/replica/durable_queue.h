@@ -300,10 +300,7 @@ static inline bool has_memory_state(const struct queue *q)
  */
 static inline bool has_nothing_to_store(const struct state *s)
 {
-	if (!s || !s->is_automatic || s->backlog.log.live > s->backlog.job_count)
-		return false;
-	return s->backlog.log.live == 0 ||
-	       rp_catalog_has_version(s->qs->catalog, TRANSIENT_JOBS_VERSION);
+	return s && s->is_automatic && s->backlog.log.live <= s->backlog.job_count;
 }
 
 /** Creates and stores an empty copy for the record of a queue that has no copy. */
