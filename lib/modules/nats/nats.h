@@ -171,6 +171,10 @@ struct rp_nats_settings {
 	bool verifies_certificates; /**< With TLS, a client must present a certificate. */
 	/** The listener refuses new connections, and closes the others when they are quiet. */
 	bool lame_duck;
+	/**
+	 * The cluster may have nodes of 0.10, for which a stream's replicas are its exact copies.
+	 */
+	bool has_older_peers;
 	bool alone; /**< No other node serves, so a client cannot resume its jobs elsewhere. */
 };
 
@@ -185,7 +189,8 @@ struct rp_nats_write {
 	uint64_t version; /**< The version of the catalog against which the shard has checked. */
 	uint32_t count;
 	struct rp_nats_change *changes;
-	const char *author; /**< From rp_audit_actor(), or NULL if the node itself writes. */
+	bool expects_no_record; /**< The changes are wrong for a queue that has gone to disk. */
+	const char *author;	/**< From rp_audit_actor(), or NULL if the node itself writes. */
 };
 
 struct rp_nats_config {
@@ -321,8 +326,9 @@ void rp_nats_find_ignored(struct rp_definition *d);
  * Completes rp_nats_config.write(). After a success, the changes must already have been passed to
  * rp_nats_set_catalog().
  *
- * @param rc 0; -ESTALE if the version was out of date, so that nothing was written; -EPERM if the
- *   changes are invalid or the store is full; or -EIO.
+ * @param rc 0; -ESTALE if the version was out of date, so that nothing was written; likewise
+ *   -EEXIST if the queue has a record that the write does not expect; -EPERM if the changes are
+ *   invalid or the store is full; or -EIO.
  * @param reason For -EPERM and -EIO, the error text for the client.
  */
 void rp_nats_write_done(struct rp_nats_write *write, int rc, const char *reason);

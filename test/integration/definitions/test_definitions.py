@@ -242,7 +242,7 @@ def test_races(start):
     c = start(SmallCluster())
     at_once(create, range(9))
     assert Client(c.nodes[0].nats).must(f"{API}CONSUMER.NAMES.S")["total"] == 9
-    assert set(c.nodes[0].definition("S")) == {"subjects", "stream", "durability", "copies", "reply_to"}
+    assert set(c.nodes[0].definition("S")) == {"subjects", "stream", "durability", "reply_to"}
 
 
 def test_conflicts(start):

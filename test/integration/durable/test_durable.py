@@ -349,6 +349,7 @@ def test_nats(start):
     """A stream's storage type and replica count select the durability, and the stream survives a drain or a failover."""
     c = start(make_cluster(3))
     assert "error" in connect(c.nodes[0].nats).add_stream("T", storage="file", num_replicas=5)
+    c.nodes[0].define("F1", copies=1)
     for name, storage, replicas, policy in (("M1", "memory", 1, None), ("M2", "memory", 2, "replicated"),
                                             ("F1", "file", 1, "disk"), ("F3", "file", 3, "disk"),
                                             ("S", "memory", 3, "replicated")):
@@ -357,7 +358,7 @@ def test_nats(start):
         if policy:
             assert len(wait_state(c, name)["copies"]) == replicas
         assert view(c, name).get("durability") == policy
-    # A file and one replica are the defaults of the client libraries.
+    # A drain moves the only copy.
     drain_and_exit(dispatcher(c, "F1"))
     assert insist(c, f"{API}STREAM.INFO.F1")["state"]["messages"] == 1
     c.start()

@@ -153,7 +153,7 @@ def test_a_start_does_not_wait_for_the_deletion_of_many_files(start):
     node, = c.nodes
     fill(node, "q", 1)
     c.kill()
-    folder = pathlib.Path(node.data, "queues/1-of-1")
+    folder = pathlib.Path(node.data, "queues/copies")
     unfinished = [folder / f"{number:08x}-{number:016x}-{number:012}.index" for number in range(1000, 1300)]
     for path in unfinished:
         path.touch()

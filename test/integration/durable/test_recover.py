@@ -155,6 +155,7 @@ def test_damaged_messages_are_counted(start):
 def test_unseen_copy_is_kept(start):
     """A recovery without a copy names the silent node, which sets its copy aside when it returns."""
     c = start(make_cluster(3))
+    c.nodes[0].define("S", copies=1)
     fill(c, "S", range(COUNT))
     holder = wait_served(c, ["S"])
     other = c.others(holder)[0]

@@ -124,6 +124,7 @@ def test_copies(enter):
     first, second, small = c.nodes
     wait_readyz(c)
     client = bulk.Client(first)
+    first.define("single", copies=1)
     client.create("single")
     client.create("large", "memory", 3)
     client.fill("single", 1)

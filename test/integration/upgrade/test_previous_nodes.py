@@ -15,6 +15,7 @@ from integration.upgrade.previous_release import VERSION
 from integration.upgrade.test_gates import check_mixed_cluster
 from integration.upgrade.test_version import EXIT_VERSION, wait_finish
 from modules.nats.job_clients import outcome, worker
+from modules.nats.test_replicas import declare
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.xdist_group("previous-release")]
 
@@ -93,6 +94,15 @@ def pair(start):
 @pytest.mark.parametrize("order", [list, reversed], ids=["old dispatcher", "new dispatcher"])
 def test_mixed_cluster(pair, order):
     check_mixed_cluster(*order(pair))
+
+
+def test_a_stream_can_be_declared_at_both_releases(pair):
+    """A node of 0.10 refuses to create a stream again whose queue has more copies than the request has replicas."""
+    old, new = pair
+    for name, nodes in ("a", (new, old, new)), ("b", (old, new, old)):
+        for node in nodes:
+            assert declare(node, name) == ("file", 1)
+            wait_until("both nodes have the stream", lambda: old.definition(name) == new.definition(name))
 
 
 @pytest.mark.parametrize("is_dispatcher_old", [True, False])

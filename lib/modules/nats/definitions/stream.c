@@ -122,12 +122,9 @@ static bool has_size_limit(const struct rp_queue_policy *policy)
 	return policy->depth_max || policy->bytes_max;
 }
 
-/* Overwrites the options of a stream with the queue's settings that are in force. */
-static void report_policy(
-	json_t *config, const struct rp_queue_policy *policy, unsigned replicas_max)
+/* Overwrites the limits of a stream with the queue's settings that are in force. */
+static void report_limits(json_t *config, const struct rp_queue_policy *policy)
 {
-	bool is_on_disk = policy->durability == RP_QUEUE_DISK;
-
 	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
 		const struct rp_queue_field *f = &rp_queue_fields[i];
 
@@ -138,9 +135,6 @@ static void report_policy(
 	if (has_size_limit(policy) || policy->drop_oldest)
 		json_object_set_new(
 			config, "discard", json_string(policy->drop_oldest ? "old" : "new"));
-	json_object_set_new(config, "storage", json_string(is_on_disk ? "file" : "memory"));
-	nats_set_number(
-		config, "num_replicas", rp_queue_policy_copies(policy, RP_MAX(replicas_max, 1u)));
 }
 
 /* Returns the configuration that the fields `stream` and `subjects` of a value give, or NULL. */
@@ -156,6 +150,8 @@ static json_t *stored_config(const json_t *value, const char *name, struct nats_
 	json_object_update(request, json_object_get(value, "stream"));
 	json_object_del(request, "created");
 	json_object_del(request, "subjects");
+	/* nats_storage_report() adds this option. */
+	json_object_del(request, "num_replicas");
 	if (subjects)
 		json_object_set(request, "subjects", subjects);
 	config = nats_stream_config(request, name, 0, error);
@@ -186,11 +182,15 @@ json_t *nats_stream_record(const struct rp_definition *d, const struct rp_queue_
 {
 	json_t *value = load_value(d, d->ignored);
 	json_t *config = stored_config(value, (const char *)d->key.path.data, error);
+	json_t *requests = nats_storage_requests(value);
 	json_t *record;
 
-	if (config)
-		report_policy(config, in_force, replicas_max);
+	if (config) {
+		report_limits(config, in_force);
+		nats_storage_report(config, requests, in_force, replicas_max);
+	}
 	record = record_new(json_object_get(value, "stream"), config);
+	json_decref(requests);
 	json_decref(value);
 	return record;
 }
@@ -216,15 +216,6 @@ json_t *nats_consumer_record(const struct rp_definition *d, struct nats_error *e
 
 /* ---- From a configuration to a definition ---- */
 
-/* Sets a field of a definition to a number, or to the choice with that index. */
-static void set_field(json_t *value, enum rp_queue_field_index index, uint64_t number)
-{
-	const struct rp_queue_field *f = &rp_queue_fields[index];
-
-	json_object_set_new(value, f->name,
-		f->choices ? json_string(f->choices[number]) : json_integer((json_int_t)number));
-}
-
 /* Sets, keeps or removes the field for one numeric limit of a stream. */
 static void define_limit(
 	json_t *value, const struct nats_stream_change *c, enum rp_queue_field_index index)
@@ -237,18 +228,12 @@ static void define_limit(
 	if (asked > 0) {
 		/* A value that repeats the one in force may be inherited, and so is not written. */
 		if (c->is_new || asked != rp_queue_field_number(f, &c->in_force))
-			set_field(value, index, asked);
+			nats_set_field(value, index, asked);
 		return;
 	}
 	/* Only an update lifts a limit. A queue that becomes a stream keeps its own. */
 	if (!c->is_new && nats_positive(value, f->name))
 		json_object_del(value, f->name);
-}
-
-/* Returns the fields that the queue's own definition has set so far. */
-static struct rp_queue_policy old_policy(const struct nats_stream_change *c)
-{
-	return c->old ? rp_definition_policy(c->old) : (struct rp_queue_policy){0};
 }
 
 /*
@@ -261,18 +246,18 @@ static void define_overflow(json_t *value, const struct nats_stream_change *c)
 	bool drops = nats_string_is(c->config, "discard", "old");
 	bool has_limit =
 		nats_positive(c->config, "max_msgs") || nats_positive(c->config, "max_bytes");
-	const struct rp_queue_policy old = old_policy(c);
+	const struct rp_queue_policy old = nats_old_policy(c);
 	bool had_limit = has_size_limit(&old);
 
 	if (has_limit) {
 		if (c->is_new || drops != c->in_force.drop_oldest)
-			set_field(value, RP_FIELD_overflow, drops);
+			nats_set_field(value, RP_FIELD_overflow, drops);
 	} else if (had_limit && !c->is_new) {
 		/* The update lifts the last limit, and the field goes with that limit. */
 		json_object_del(value, "overflow");
 	} else if (!drops && c->in_force.drop_oldest) {
 		/* The client may always forbid the loss that a pattern or a policy allows. */
-		set_field(value, RP_FIELD_overflow, /* number= */ false);
+		nats_set_field(value, RP_FIELD_overflow, /* number= */ false);
 	}
 }
 
@@ -283,62 +268,6 @@ static void define_limits(json_t *value, const struct nats_stream_change *c)
 			define_limit(value, c, i);
 	}
 	define_overflow(value, c);
-}
-
-/* Returns the durability that the configuration of a stream asks for. A higher value is safer. */
-static unsigned asked_durability(const json_t *config)
-{
-	if (nats_string_is(config, "storage", "file"))
-		return RP_QUEUE_DISK;
-	return nats_positive(config, "num_replicas") > 1 ? RP_QUEUE_REPLICATED : RP_QUEUE_MEMORY;
-}
-
-/* Returns the durability that the queue's own definition has had so far. */
-static unsigned own_durability(const struct nats_stream_change *c)
-{
-	return old_policy(c).durability;
-}
-
-/* Sets the storage of a new stream, which never makes an existing queue less safe. */
-static void define_new_storage(json_t *value, const struct nats_stream_change *c)
-{
-	unsigned copies = (unsigned)nats_positive(c->config, "num_replicas");
-	unsigned asked = asked_durability(c->config);
-	const struct rp_queue_policy old = old_policy(c);
-
-	if (asked == RP_QUEUE_MEMORY)
-		return;
-	/* If the queue is as durable as asked already, it keeps at least its present copies. */
-	if (asked > own_durability(c))
-		set_field(value, RP_FIELD_durability, asked);
-	else
-		copies = RP_MAX(copies, rp_queue_policy_copies(&old, c->replicas_max));
-	set_field(value, RP_FIELD_copies, copies);
-}
-
-/* Updates the storage of a stream. A value that only repeats the one in force is not written. */
-static void update_storage(json_t *value, const struct nats_stream_change *c)
-{
-	unsigned copies = (unsigned)nats_positive(c->config, "num_replicas");
-	unsigned asked = asked_durability(c->config);
-	unsigned own = own_durability(c);
-
-	if (asked == RP_QUEUE_MEMORY) {
-		if (own == RP_QUEUE_MEMORY)
-			return;
-		json_object_del(value, "durability");
-		json_object_del(value, "copies");
-		json_object_del(value, "min_copies");
-		return;
-	}
-	/*
-	 * The update lowers the queue's own durability, or raises the one in force. A queue with
-	 * the options of a stream is not automatic, so its definition must name the durability.
-	 */
-	if (asked < own || asked > c->in_force.durability || c->in_force.is_automatic)
-		set_field(value, RP_FIELD_durability, asked);
-	if (copies != rp_queue_policy_copies(&c->in_force, c->replicas_max))
-		set_field(value, RP_FIELD_copies, copies);
 }
 
 /* Returns true if the field `stream` cannot have this option, because another field has it. */
@@ -402,13 +331,12 @@ json_t *nats_stream_definition(
 	json_t *created = json_object_get(json_object_get(before, "stream"), "created");
 	json_t *subjects = json_object_get(c->config, "subjects");
 	json_t *options = other_options(c->config);
+	json_t *old_requests = nats_storage_requests(before);
+	json_t *requests = json_copy(old_requests);
 	json_t *value = json_copy(before);
 
 	define_limits(value, c);
-	if (c->is_new)
-		define_new_storage(value, c);
-	else
-		update_storage(value, c);
+	nats_storage_define(value, requests, c);
 	if (subjects)
 		json_object_set(value, "subjects", subjects);
 	/* So far, `value` still has the old field `stream`. */
@@ -416,8 +344,12 @@ json_t *nats_stream_definition(
 		*difference = compare_options(options, before);
 	else
 		*difference = NATS_STREAM_DIFFERS;
+	if (*difference == NATS_STREAM_SAME && !json_equal(requests, old_requests))
+		*difference = NATS_STREAM_EQUIVALENT;
+	json_object_update_new(options, requests);
 	json_object_set(options, "created", created ? created : now);
 	json_object_set_new(value, "stream", options);
+	json_decref(old_requests);
 	json_decref(before);
 	json_decref(now);
 	return value;
@@ -532,7 +464,7 @@ static bool check_stream(
 
 	json_object_foreach(options, name, member)
 	{
-		if (has_own_field(name))
+		if (has_own_field(name) && !nats_storage_is_request(name, member))
 			return rp_definition_fail(text,
 				"stream: %s belongs in another field of the definition; remove the option",
 				name);

@@ -10,6 +10,7 @@
  */
 
 #include <modules/nats/definitions/schema_priv.h>
+#include <modules/nats/definitions/storage_priv.h>
 
 /** The size of "STREAM.CONSUMER" with its NUL. */
 #define NATS_KEY_BYTES (2 * RP_NAME_BYTES_MAX + 2)
@@ -32,16 +33,6 @@ json_t *nats_stream_record(const struct rp_definition *d, const struct rp_queue_
 
 /** Returns the record of a consumer group in the same form, or NULL with an error. */
 json_t *nats_consumer_record(const struct rp_definition *d, struct nats_error *error);
-
-/** A client's request to create or to update a stream. */
-struct nats_stream_change {
-	json_t *config;			 /**< A result of nats_stream_config(). */
-	const struct rp_definition *old; /**< The queue's definition, or NULL. */
-	struct rp_queue_policy in_force;
-	unsigned replicas_max;
-	/** The queue is not a stream yet, so an option that is unset leaves its field alone. */
-	bool is_new;
-};
 
 enum nats_stream_difference {
 	NATS_STREAM_SAME,

@@ -72,6 +72,7 @@ struct nats_call {
 	struct rp_nats_write write;
 	char actor[RP_AUDIT_ACTOR_BYTES];     /* Names the client in the log. */
 	bool (*then)(struct nats_call *call); /* Runs after the write, like method.run(). */
+	bool has_gone_to_disk; /* A write has found that the stream's automatic queue is on disk. */
 	/* For stream_delete(). */
 	bool removes;	  /* The queue has to be removed. */
 	bool has_removed; /* The first removal is done, so the definition can be deleted. */
@@ -424,6 +425,10 @@ static bool changes_storage(
 {
 	const struct rp_nats_config *c = &call->nats->config;
 
+	/* The stream has asked for memory before, whatever storage its queue has. */
+	if (nats_string_is(config, "storage", "memory") &&
+		nats_string_is(old->config, "storage", "memory"))
+		return false;
 	/* A pattern or a policy may have put a stream on disk that asks for memory. */
 	if (!nats_string_is(config, "storage", "file"))
 		return rp_definition_policy(stored_stream(call)).durability == RP_QUEUE_DISK ||
@@ -456,7 +461,7 @@ static bool check_stream_change(
 	/* A queue without subjects is not yet a stream that a creation could collide with. */
 	bool exists = old && old->subject_count > 0;
 
-	if (is_durable) {
+	if (is_durable || call->has_gone_to_disk) {
 		const char *why =
 			rp_rights_check_durable(call->conn->client.rights, nats_span(call->stream));
 
@@ -560,6 +565,9 @@ static bool stream_define(struct nats_call *call, bool update)
 		.in_force = nats->config.policy(nats->config.ctx, nats_span(call->stream)),
 		.old = old ? stored_stream(call) : NULL,
 		.is_new = !old || (is_plain_queue && !update),
+		.is_update = update,
+		.has_gone_to_disk = call->has_gone_to_disk,
+		.has_older_peers = nats->settings.has_older_peers,
 	};
 	bool converted_retention = convert_retention(call);
 	enum nats_stream_difference difference;
@@ -586,6 +594,8 @@ static bool stream_define(struct nats_call *call, bool update)
 			delete_consumers(call);
 		if (difference != NATS_STREAM_SAME)
 			change_add(call, call->stream, value);
+		call->write.expects_no_record =
+			nats_storage_depends_on_record(&change) && !call->has_gone_to_disk;
 		/* The response has the values in force, which are known after the write. */
 		call->then = stream_describe;
 	}
@@ -1491,7 +1501,10 @@ static bool may_attempt_again(const struct nats_call *call)
 	return call->attempts < ATTEMPTS_MAX && (call->conn->client.rights || call->has_removed);
 }
 
-/* Continues a call whose write has met a newer catalog, and has changed nothing. */
+/*
+ * Continues a call whose write has met a newer catalog or a queue's record, and has changed
+ * nothing.
+ */
 static void on_write_stale(struct nats_call *call)
 {
 	call->attempts++;
@@ -1536,12 +1549,14 @@ void rp_nats_write_done(struct rp_nats_write *write, int rc, const char *reason)
 
 	nats_set_writing(call->nats, /* is_writing= */ false);
 	changes_free(call);
+	if (rc == -EEXIST)
+		call->has_gone_to_disk = true;
 	/* A failed deletion of an inactive consumer is repeated by nats_presence_next_expired(). */
 	if (!call->conn)
 		nats_api_expiry_free(call->nats);
 	else if (rc == 0)
 		advance(call);
-	else if (rc == -ESTALE)
+	else if (rc == -ESTALE || rc == -EEXIST)
 		on_write_stale(call);
 	else
 		on_write_failed(call, rc, reason);
