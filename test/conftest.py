@@ -166,13 +166,13 @@ def cluster_arguments(request):
 
 @pytest.fixture
 def cluster(request, start):
-    """Two nodes in broadcast mode that have joined."""
+    """Two nodes with data directories that have joined. The marker `cluster(in_memory=True)` selects broadcast mode."""
     return start(Cluster(**cluster_arguments(request)))
 
 
 @pytest.fixture
 def node(request, start):
-    """A single node that is ready."""
+    """A single node with a data directory that is ready. The marker `cluster(in_memory=True)` takes the directory away."""
     return start(Cluster(**{**cluster_arguments(request), "nodes": 1})).nodes[0]
 
 
@@ -209,7 +209,7 @@ def freeze(sandbox):
 
 @pytest.fixture
 def ringpostd(enter):
-    """A ringpostd in memory, with otherwise default options and no configuration file."""
+    """A ringpostd with default options and no configuration file."""
     return enter(Ringpostd())
 
 

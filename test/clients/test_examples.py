@@ -67,7 +67,7 @@ def test_the_node_task_worker(enter, start):
 def test_examples_outlast_a_rolling_restart(enter, start, tmp_path):
     commands = available({"python": python, "go": go, "node": node, "c": c}, tmp_path)
     languages = set(commands)
-    cluster = start(with_listeners(Cluster(nodes=3, resume_ms=None)))
+    cluster = start(with_listeners(Cluster(nodes=3, resume_ms=None, in_memory=True)))
     sent = {language: ["two pizzas"] for language in languages}
 
     def start_etcd_program(language):

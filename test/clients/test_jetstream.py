@@ -122,7 +122,7 @@ def test_cli(start):
 def test_all_clients_through_a_drain_and_a_crash(enter, start):
     commands = available({**LIBRARIES, "cli": lambda: nats_tool("nats")})
     cli = commands.pop("cli", None)
-    cluster = start(make_cluster(3))
+    cluster = start(make_cluster(3, in_memory=True))
     for (name, command), node in zip(commands.items(), itertools.cycle(cluster.nodes)):
         run(*command, "basics", f"nats://{node.nats}", f"basics-{name}")
     if cli:

@@ -94,7 +94,7 @@ def test_mixed_sizes_reach_fast_and_slow_readers(enter, layout):
             run(program, scenario, *addresses, timeout=STALL_S)
 
     program = toolchains.go_build(HERE / "load")
-    cluster = with_sockets(make_cluster(nodes=1 if layout == "node" else 2))
+    cluster = with_sockets(make_cluster(nodes=1 if layout == "node" else 2, in_memory=True))
     cluster.resume_ms = None
     producer, consumer = cluster.nodes[0], cluster.nodes[-1]
     for n in cluster.nodes:

@@ -24,7 +24,7 @@ pytestmark = DOWNLOADS
 @pytest.fixture(params=[1, 2], ids=["one_node", "two_nodes"])
 def ends(request, start):
     """The client's node and the workers' node. Neither may see a protocol error."""
-    nodes = start(make_cluster(request.param, 'as_workqueue: ["*"]')).nodes
+    nodes = start(make_cluster(request.param, 'as_workqueue: ["*"]', in_memory=request.param > 1)).nodes
     yield nodes[0], nodes[-1]
     assert sum(n.stat("nats_protocol_errors") for n in nodes) == 0
 

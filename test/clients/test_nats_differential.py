@@ -208,7 +208,8 @@ def compare_operations(theirs, ours, rng, count):
 
 def test_traffic_differs_only_as_documented():
     for nodes in (1, 2):
-        with nats_server() as theirs, make_cluster(nodes, limits={"message_bytes": PAYLOAD_BYTES}) as cluster:
+        cluster = make_cluster(nodes, limits={"message_bytes": PAYLOAD_BYTES}, in_memory=nodes > 1)
+        with nats_server() as theirs, cluster:
             cluster.join()
             sides = Side(theirs), Side(*(n.nats for n in cluster.nodes))
             if nodes == 1:

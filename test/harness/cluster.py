@@ -67,6 +67,8 @@ class Watch:
 
 
 class Node:
+    member_id = None  # ready() learns the id.
+
     def __init__(self, cluster, index, config):
         self.cluster, self.index = cluster, index
         self.dir = os.path.join(cluster.dir, f"n{index}")
@@ -75,6 +77,9 @@ class Node:
         self.port = free_port()
         self.link_port = free_port()
         self.client = f"127.0.0.1:{self.port}"
+        self.name = f"n{index}"
+        self.peer_url = f"{cluster.peer_scheme}://127.0.0.1:{free_port()}"
+        self.data = os.path.join(self.dir, "data")
         self.prefix = []  # Words that precede every command, for example to enter a network namespace.
         self.launcher = []  # Words that precede only the daemon, for example to run it under valgrind.
         self.program = None  # The path of a daemon that replaces ringpostd.
@@ -87,7 +92,9 @@ class Node:
 
     @property
     def node_id(self):
-        """The id that the node derives from its UUID. Records have it in decimal."""
+        """The id that the node derives from its UUID, or from initial_cluster. Records have it in decimal."""
+        if self.member_id and self.cluster.has_initial_cluster():
+            return self.member_id
         bits = uuid.UUID(self.uuid).int
         return bits >> 64 ^ bits & (1 << 64) - 1
 
@@ -99,10 +106,8 @@ class Node:
     def write_config(self):
         c = self.cluster
         lines = [
-            f"node: {self.uuid}",
-            f"name: n{self.index}",
-            # members.py has the nodes with a data directory.
-            'data_dir: ""',
+            f"name: {self.name}",
+            'data_dir: ""' if c.in_memory else f"data_dir: {self.data}",
             f"listen_client_urls: http://{self.client}",
             f"admin_socket: {self.admin}",
             f"shards: {{idle: adaptive, cpus: '{build.shard_cpus()}'}}",
@@ -111,7 +116,8 @@ class Node:
             # The same applies to the default NATS port.
             'nats: {listen: ""}',
         ]
-        if len(c.nodes) > 1:
+        lines += [f"initial_cluster: {c.initial_cluster()}" if c.has_initial_cluster() else f"node: {self.uuid}"]
+        if len(c.nodes) > 1 and c.in_memory:
             lines += [f"cluster: {c.uuid}",
                       "initial_advertise_peer_urls: "
                       + ",".join(f"http://{n.client}" for n in c.nodes)]
@@ -262,18 +268,26 @@ class Node:
     def ready(self):
         """Returns true if the node accepts writes. Until then its status names no leader."""
         r = self.etcdctl("endpoint", "status", "-w", "json", check=False)
-        return r.returncode == 0 and json.loads(r.stdout)[0]["Status"].get("leader", 0) != 0
+        if r.returncode != 0:
+            return False
+        status = json.loads(r.stdout)[0]["Status"]
+        self.member_id = status["header"]["member_id"]
+        return status.get("leader", 0) != 0
 
 
 class Cluster:
     """A group of nodes on this host. `port` is "memif", "vhost" or None (kernel sockets).
 
     `config` holds extra options for every node. `resume_ms` is shorter than the daemon's default so that tests wait
-    less; None keeps the default.
+    less; None keeps the default. Each node has a data directory, as it does by default. With `in_memory`, the nodes
+    have none, and several nodes run in broadcast mode.
     """
 
-    def __init__(self, nodes=2, port=None, impair="", config=None, resume_ms=SHORT_RESUME_MS, ipv6=False):
+    peer_scheme = "http"
+
+    def __init__(self, nodes=2, port=None, impair="", config=None, resume_ms=SHORT_RESUME_MS, ipv6=False, in_memory=False):
         need("etcdctl")
+        self.in_memory = in_memory
         self.port, self.impair, self.resume_ms, self.ipv6 = port, impair, resume_ms, ipv6
         self.dir = tempfile.mkdtemp(prefix="ringpost-")
         self.uuid = str(uuid.uuid4())
@@ -286,6 +300,12 @@ class Cluster:
     def section(name, values, extra):
         values = {**values, **extra.get(name, {})}
         return [f"{name}:"] + [f"  {k}: {v}" for k, v in values.items()]
+
+    def has_initial_cluster(self):
+        return len(self.nodes) > 1 and not self.in_memory
+
+    def initial_cluster(self):
+        return ",".join(f"{n.name}={n.peer_url}" for n in self.nodes)
 
     def device(self, index):
         sock = os.path.join(self.dir, "port.sock")

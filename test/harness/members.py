@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs ringpostd processes in Raft mode. The classes extend those of cluster.py."""
+"""Runs Raft clusters whose members a test adds, crashes and restores. The classes extend those of cluster.py."""
 import base64
 import contextlib
 import json
@@ -20,12 +20,6 @@ ONE_SHARD_MEMORY = {"dpdk": {"hugepages": "off", "memory_mib": 80}}
 
 
 class Member(Node):
-    def __init__(self, cluster, index, config):
-        super().__init__(cluster, index, config)
-        self.name = f"n{index}"
-        self.peer_url = f"{cluster.peer_scheme}://127.0.0.1:{free_port()}"
-        self.data = os.path.join(self.dir, "data")
-
     def write_config(self):
         c = self.cluster
         options = {
@@ -127,9 +121,6 @@ class RaftCluster(Cluster):
         self.nodes.append(self.member_class(self, self.created, {**self.config, **config}))
         self.created += 1
         return self.nodes[-1]
-
-    def initial_cluster(self):
-        return ",".join(f"{n.name}={n.peer_url}" for n in self.nodes)
 
     def endpoints(self):
         return ",".join(n.client for n in self.nodes)

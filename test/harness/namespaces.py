@@ -110,10 +110,14 @@ def mac(index):
 
 
 class NamespaceCluster(Cluster):
-    """Node i has the address 10.98.0.{i+1} in `spaces[i]`. A bridge in the namespace `hub` connects the nodes."""
+    """Node i has the address 10.98.0.{i+1} in `spaces[i]`. A bridge in the namespace `hub` connects the nodes.
+
+    The nodes run in broadcast mode. PartitionedCluster is the same with data directories.
+    """
 
     def __init__(self, nodes, config=None, **options):
         super().__init__(nodes=nodes, config=config, **options)
+        self.in_memory = not isinstance(self, RaftCluster)
         self.hub = Namespace("hub")
         self.spaces = [Namespace(i) for i in range(nodes)]
         self.network = contextlib.ExitStack()

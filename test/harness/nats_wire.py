@@ -193,9 +193,10 @@ def with_listeners(cluster, options=""):
     return cluster
 
 
-def make_cluster(nodes=1, options="", resume_ms=SHORT_RESUME_MS, **config):
+def make_cluster(nodes=1, options="", resume_ms=SHORT_RESUME_MS, in_memory=False, **config):
     """Returns a cluster whose nodes have three shards, so that most queues are not on their client's shard."""
-    return with_listeners(Cluster(nodes=nodes, config={"shards": THREE_SHARDS, **config}, resume_ms=resume_ms), options)
+    cluster = Cluster(nodes=nodes, config={"shards": THREE_SHARDS, **config}, resume_ms=resume_ms, in_memory=in_memory)
+    return with_listeners(cluster, options)
 
 
 def with_auth(cluster):

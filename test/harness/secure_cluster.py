@@ -12,13 +12,17 @@ from harness import build
 from harness.certificates import Authority
 from harness.cluster import Cluster
 from harness.common import WAIT_S, run, write_private
+from harness.members import RaftCluster
 
 PASSWORD = "s3cr3t-pw"
 
 
 class SecureCluster(Cluster):
+    """A single node has a data directory, and several nodes run in broadcast mode."""
+
     def __init__(self, nodes=3, config=None):
         super().__init__(nodes=nodes, config={"stop": {"grace_ms": 100}, "health": {"grace_ms": 0}, **(config or {})})
+        self.in_memory = nodes > 1 and not isinstance(self, RaftCluster)
         self.authority = Authority(self.dir)
         self.ca, self.token = self.authority.cert, None
         password = write_private(f"{self.dir}/root-password", PASSWORD)
@@ -37,7 +41,8 @@ class SecureCluster(Cluster):
         """Issues a node's certificates, and gives the node its https peer URLs."""
         self.issue(node, "server.pem")
         self.issue(node, "peer.pem")
-        node.extra["initial_advertise_peer_urls"] = ",".join(n.client for n in self.nodes)
+        if self.in_memory:
+            node.extra["initial_advertise_peer_urls"] = ",".join(n.client for n in self.nodes)
 
     def issue(self, node, name, address="127.0.0.1", days=400):
         """Replaces one of a node's certificates. `address` may be several addresses, separated by commas."""

@@ -17,6 +17,9 @@ from harness.common import WAIT_S, need, run, wait_log_written
 from harness.ports import free_port
 from harness.servers import Server
 
+# The flags of a Ringpostd without a data directory. Its revisions start at 1, as those of etcd do.
+IN_MEMORY = ("--data-dir=", "--kv-initial-revision", "1")
+
 
 class ApiServer(Server):
     """A server of the etcd API on a loopback port. With `tls`, a client's SSLContext, the port speaks TLS."""
@@ -98,15 +101,14 @@ class ApiServer(Server):
 
 
 class Ringpostd(ApiServer):
-    """A ringpostd in memory, without a configuration file. Its revisions start at 1, as those of etcd do."""
+    """A ringpostd without a configuration file, whose default data directory is in the server's folder."""
 
     program = "ringpostd"
     # The node loses whatever the test has left in the queues.
     clean_statuses = (0, EXIT_MESSAGES_LOST)
 
     def command(self):
-        return [build.program("ringpostd"), "--listen-client-urls", self.url, "--kv-initial-revision", "1",
-                "--default-data-dir=", *self.flags]
+        return [build.program("ringpostd"), "--listen-client-urls", self.url, *self.flags]
 
 
 class Etcd(ApiServer):

@@ -161,8 +161,8 @@ def wait_synced(*nodes):
 class AuthCluster(Cluster):
     """Nodes with auth.required, unless `required` is false. The other keywords are options of every node."""
 
-    def __init__(self, nodes=1, required=True, port=None, auth=None, **config):
-        super().__init__(nodes=nodes, port=port, config={"stop": {"grace_ms": 100}, **config})
+    def __init__(self, nodes=1, required=True, port=None, auth=None, in_memory=False, **config):
+        super().__init__(nodes=nodes, port=port, config={"stop": {"grace_ms": 100}, **config}, in_memory=in_memory)
         self.password_file = write_private(os.path.join(self.dir, "root-password"), PASSWORD + "\n")
         requirement = {"required": True, "root_password_file": self.password_file} if required else {}
         for n in self.nodes:

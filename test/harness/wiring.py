@@ -80,8 +80,11 @@ def ping(address, size=56, count=10):
 
 
 def wired_cluster(ports, **config):
-    """Returns a cluster with NATS listeners, in which node i has the port ports[i], or that list of ports."""
-    cluster = nats_wire.with_listeners(Cluster(nodes=len(ports), port="wired", config=config))
+    """Returns a cluster with NATS listeners, in which node i has the port ports[i], or that list of ports.
+
+    Several nodes run in broadcast mode.
+    """
+    cluster = nats_wire.with_listeners(Cluster(nodes=len(ports), port="wired", config=config, in_memory=len(ports) > 1))
     for node, port in zip(cluster.nodes, ports):
         node.extra["ports"] = json.dumps(port if isinstance(port, list) else [port])
     return cluster

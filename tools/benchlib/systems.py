@@ -37,12 +37,12 @@ def open_ways_in(node):
 
 
 def configure(nodes, port, config):
-    """Returns a cluster.Cluster that has not started, with the daemon's default memory.
+    """Returns a cluster.Cluster that has not started, with the daemon's default memory and no data directory.
 
     The gRPC fallback is off, so that only the intended links can carry messages.
     """
     defaults = {'dpdk': '{hugepages: auto}', 'stop': '{grace_ms: 0}', 'deliver': '{grpc_fallback: false}'}
-    return Cluster(nodes, port, config={**defaults, **(config or {})}, resume_ms=None)
+    return Cluster(nodes, port, config={**defaults, **(config or {})}, resume_ms=None, in_memory=True)
 
 
 @contextlib.contextmanager

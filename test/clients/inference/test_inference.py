@@ -78,7 +78,7 @@ class Pool:
     def __init__(self, enter, start, python, port):
         self.enter, self.python, self.port = enter, python, port
         self.program = http_proxy.program()
-        self.nodes = start(with_listeners(Cluster())).nodes
+        self.nodes = start(with_listeners(Cluster(in_memory=True))).nodes
         self.doors = [enter(FrontDoor(self.program, node.nats, f"--model={MODEL}=chat", "--wait=10m")) for node in self.nodes]
         self.relay = self.start_relay(port)
 

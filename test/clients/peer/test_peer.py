@@ -159,7 +159,7 @@ def strangers(messages, cluster):
     stranger.stop()
 
 
-@pytest.mark.cluster(config={"shards": THREE_SHARDS})
+@pytest.mark.cluster(config={"shards": THREE_SHARDS}, in_memory=True)
 def test_python_node_takes_part(cluster, messages):
     a, b = cluster.nodes
     peer = wire.Peer(messages, uuid.UUID(cluster.uuid), pathlib.Path(cluster.secret).read_bytes())
@@ -174,7 +174,7 @@ def test_python_node_takes_part(cluster, messages):
     peer.stop()
 
 
-@pytest.mark.cluster(config={"links": {"dead_after_ms": 60000, "handshake_grace_ms": 120000}})
+@pytest.mark.cluster(config={"links": {"dead_after_ms": 60000, "handshake_grace_ms": 120000}}, in_memory=True)
 def test_python_node_dials_links(cluster, messages):
     node = cluster.nodes[0]
     # The node with the lower id dials.

@@ -219,7 +219,8 @@ CASES = [streaming, sizes, headers, errors, deadlines, cancellation, slots, exac
 @pytest.mark.parametrize("requester", DRIVERS)
 def test_pairings(start, requester):
     commands = {requester: DRIVERS[requester](), **available(DRIVERS)}
-    cluster = start(with_sockets(with_listeners(Cluster(config={"shards": THREE_SHARDS}, resume_ms=LONG_RESUME_MS))))
+    cluster = Cluster(config={"shards": THREE_SHARDS}, resume_ms=LONG_RESUME_MS, in_memory=True)
+    start(with_sockets(with_listeners(cluster)))
     near, far = cluster.nodes
     for worker_side in [*((worker, far) for worker in commands), (requester, near)]:
         print(f"the worker is {worker_side[0]}, at node {worker_side[1].index}")

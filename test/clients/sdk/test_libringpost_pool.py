@@ -19,7 +19,7 @@ def command():
 
 
 def test_a_hung_handler_keeps_its_slot(enter, start, command):
-    near, far = start(with_sockets(Cluster())).nodes
+    near, far = start(with_sockets(Cluster(in_memory=True))).nodes
     requester, gate = enter(Requester(command, near.socket)), Gate()
     # This worker has no slots yet, and keeps the queue on its node.
     other = enter(Worker(command, near.socket, "q", slots=0))

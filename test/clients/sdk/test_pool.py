@@ -74,7 +74,8 @@ def commands(worker):
 
 def verbs(worker):
     # A slow machine can stall a worker, which then sends `sync`. A job that is running at a tick gets its ticket.
-    return [verb for verb, *_ in commands(worker) if verb not in ("open", "sync", "ticket")]
+    # The Go SDK asks a node with a data directory to report the loss of its leader.
+    return [verb for verb, *_ in commands(worker) if verb not in ("open", "sync", "ticket", "leader")]
 
 
 def name_of(worker):

@@ -149,7 +149,7 @@ def test_python_reconnects_with_renewed_tls_files(enter, start, ca, tmp_path):
 
 
 def test_a_client_leaves_a_frozen_node_for_an_announced_one(enter, start, freeze, sdk):
-    cluster = start(with_listeners(Cluster(nodes=2)))
+    cluster = start(with_listeners(Cluster(nodes=2, in_memory=True)))
     own, other = cluster.nodes
     watcher = connect(own.nats)
     wait_until("the node announces its peer", lambda: watcher.flush() or len(watcher.infos[-1]["connect_urls"]) == 2)

@@ -110,7 +110,7 @@ def test_jobs_outlast_a_rolling_restart(enter, start, sdk, how):
         wait_until(f"{count} jobs have succeeded", lambda: load.succeeded() >= count, 2 * WAIT_S)
 
     command, workers = DRIVERS[sdk](), []
-    cluster = start(with_listeners(Cluster(nodes=3, resume_ms=None)))
+    cluster = start(with_listeners(Cluster(nodes=3, resume_ms=None, in_memory=True)))
     wait_announced(cluster)
     for node in cluster.nodes:
         deploy(node)
@@ -144,7 +144,7 @@ def test_jobs_outlast_a_rolling_restart(enter, start, sdk, how):
 @pytest.mark.parametrize("sdk", ["python", "go"])
 def test_a_stopping_node_confirms_a_slow_publish(enter, start, freeze, sdk):
     config = {"links": {"dead_after_ms": 30000}, "stop": {"grace_ms": 60000}}
-    cluster = start(with_listeners(Cluster(nodes=2, resume_ms=None, config=config)))
+    cluster = start(with_listeners(Cluster(nodes=2, resume_ms=None, config=config, in_memory=True)))
     dispatcher, stopping = cluster.nodes
     command = DRIVERS[sdk]()
     wait_announced(cluster)

@@ -226,7 +226,7 @@ def test_a_late_resume_ends_neither_a_worker_nor_a_caller(lone):
 
 def test_one_of_two_live_workers_with_the_same_token_ends(enter, start, sdk):
     """The second worker resumes at once, at either of two nodes."""
-    nodes = start(with_listeners(Cluster(nodes=2))).nodes
+    nodes = start(with_listeners(Cluster(nodes=2, in_memory=True))).nodes
     proxy = enter(Proxy(nodes[0].nats))
     worker = enter(Worker(DRIVERS[sdk](), proxy.url, "q"))
     wait_until("the worker has a session", lambda: b".open " in proxy.seen[DOWN])
@@ -252,7 +252,7 @@ class FullNode:
 
     def __init__(self, enter, start, sdk):
         limits = {"queue_memory_bytes": 32 * MIB, "message_bytes": 8 * MIB}
-        cluster = with_listeners(Cluster(nodes=3, config={"limits": limits}))
+        cluster = with_listeners(Cluster(nodes=3, config={"limits": limits}, in_memory=True))
         self.pool = Pool(enter, sdk, wait_recovery(start(cluster)))
         self.home, self.full, self.victim = cluster.nodes
         self.worker = self.pool.worker(self.home, slots=1)

@@ -46,7 +46,7 @@ def test_units(arm64, prefixes):
 @pytest.mark.long
 @pytest.mark.parametrize("emulated, port", [(2, "memif"), (1, "vhost")], ids=["arm64", "mixed"])
 def test_job_across_a_dpdk_link(arm64, start, emulated, port):
-    cluster = Cluster(port=port, resume_ms=None)
+    cluster = Cluster(port=port, resume_ms=None, in_memory=True)
     for node in cluster.nodes[:emulated]:
         emulate(arm64, node)
     a, b = start(cluster).nodes

@@ -135,7 +135,7 @@ def test_cpp_nodes_link_and_their_driver_registers_interrupts_through_the_librar
     program = installed.compile("ringpost-node", "cpp", "c++", "-std=c++11", *STRICT, source,
                                 last=["-Wl,--no-as-needed,-ljemalloc"])
     use_as_ringpostd(program, tmp_path)
-    cluster = start(Cluster(nodes=2, port="memif"))
+    cluster = start(Cluster(nodes=2, port="memif", in_memory=True))
     first, second = cluster.nodes
     assert urllib.request.urlopen(f"http://{second.client}/embedded", timeout=WAIT_S).read() == b"from C++"
 

@@ -12,7 +12,7 @@ def members(node):
 
 
 def test_announcement_and_removal(enter):
-    c = Cluster(nodes=3)
+    c = Cluster(nodes=3, in_memory=True)
     a, b, d = c.nodes
     for n in (a, b):
         n.extra["initial_advertise_peer_urls"] = f"http://{a.client},http://{b.client}"

@@ -101,13 +101,14 @@ def large_values(a, b):
 
 
 @pytest.mark.cluster(config={"local_prefix": "/local/", "local_prefix_except": "/local/shared/", "max_request_bytes": "8 MiB",
-                             "limits": {"message_bytes": "4 MiB"}})
+                             "limits": {"message_bytes": "4 MiB"}}, in_memory=True)
 def test_two_nodes(cluster):
     watches(*cluster.nodes)
     coordination(cluster.nodes[0])
     large_values(*cluster.nodes)
 
 
+@pytest.mark.cluster(in_memory=True)
 def test_single_node(node):
     """One node is not restricted, starts above its previous run, and refuses options that would do nothing."""
     assert "held" in node.etcdctl("lock", "mutex", "echo", "held").stdout

@@ -21,7 +21,7 @@ def round_trip(producer, host, watch, queue, value):
 @pytest.mark.parametrize("offset_s", [7200, -7200], ids=["ahead", "behind"])
 def test_corrected_clock(start, offset_s):
     # The periodic sync is too rare to help, so the recovery has to start its own.
-    c = Cluster(config={"health": "{grace_ms: 0}", "repl": "{sync_s: 3600}"})
+    c = Cluster(config={"health": "{grace_ms: 0}", "repl": "{sync_s: 3600}"}, in_memory=True)
     a, b = c.nodes
     clock = FalseClock(a)
     start(c)

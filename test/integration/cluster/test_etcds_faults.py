@@ -23,6 +23,7 @@ def serves_a_queue(node):
     delete(node, w.wait("hello"))
 
 
+@pytest.mark.cluster(in_memory=True)
 def test_forwarded_ack_on_dispatcher(cluster):
     """A forwarded message can be acked on the dispatcher's own node.
 
@@ -46,6 +47,7 @@ def remote_consumer(queue, dispatcher, node):
     return w
 
 
+@pytest.mark.cluster(in_memory=True)
 def test_consumer_dead_before_ack(cluster):
     """The unacked messages of a dead consumer are redelivered. etcds lost them or kept them forever."""
     a, b = cluster.nodes
@@ -59,7 +61,7 @@ def test_consumer_dead_before_ack(cluster):
         assert messages(*cluster.running()) == 0
 
 
-@pytest.mark.cluster(nodes=3)
+@pytest.mark.cluster(nodes=3, in_memory=True)
 def test_registry_of_an_unreachable_node(cluster, freeze):
     """A node that was unreachable catches up with the registry's writes and deletes. In etcds it stayed stale."""
     a, b, d = cluster.nodes
@@ -80,6 +82,7 @@ def test_registry_of_an_unreachable_node(cluster, freeze):
     assert delete(b, new.wait("by the one that was away")) == 1
 
 
+@pytest.mark.cluster(in_memory=True)
 def test_ack_after_a_move(cluster):
     """An ack removes the right message after the queue has moved.
 
@@ -106,6 +109,7 @@ def test_ack_after_a_move(cluster):
     assert messages(a, b) == 0 and w.lines().count("PUT") == 6
 
 
+@pytest.mark.cluster(in_memory=True)
 def test_delete_that_looks_like_an_ack(node):
     """Deleting an ordinary key never acks a message. etcds took any key ending in /<number>/<key> for an ack."""
     w = node.watch(consumer_key("jobs"))
@@ -125,7 +129,7 @@ def test_delete_that_looks_like_an_ack(node):
     assert messages(node) == 0
 
 
-@pytest.mark.cluster(config={"readonly_prefix": "locked/"})
+@pytest.mark.cluster(config={"readonly_prefix": "locked/"}, in_memory=True)
 def test_forged_x_peer(cluster):
     """The x-peer metadata gives a client no privileges.
 
@@ -145,7 +149,7 @@ def test_forged_x_peer(cluster):
     assert a.stat("etcd_peer_unauthenticated") >= before + 3
 
 
-@pytest.mark.cluster(nodes=3, config={"links": {"dead_after_ms": 15000}, "repl": "{ack_ms: 500}"})
+@pytest.mark.cluster(nodes=3, config={"links": {"dead_after_ms": 15000}, "repl": "{ack_ms: 500}"}, in_memory=True)
 def test_hung_peer_and_a_put(cluster, freeze):
     """A hung peer delays a put only by repl.ack_ms. In etcds a put waited for every peer indefinitely."""
     a, b, d = cluster.nodes
@@ -158,6 +162,7 @@ def test_hung_peer_and_a_put(cluster, freeze):
         wait_value(n, "key", "value")
 
 
+@pytest.mark.cluster(in_memory=True)
 def test_slow_peer_recovers(cluster, freeze):
     """A peer that timed out comes online again by itself. In etcds it stayed down until a restart."""
     a, b = cluster.nodes
@@ -173,7 +178,7 @@ def test_slow_peer_recovers(cluster, freeze):
 
 def test_first_node_alone():
     """The first node of a cluster serves clients without its peers. In etcds it waited for a peer to sync with."""
-    c = Cluster(nodes=3)
+    c = Cluster(nodes=3, in_memory=True)
     a, b, d = c.nodes
     a.start()
     wait_until("the node serves alone", a.ready)

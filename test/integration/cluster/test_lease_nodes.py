@@ -2,6 +2,7 @@
 """Tests leases in a cluster of two nodes: expiry, keep-alives at another node, and adoption after a crash."""
 import time
 
+import pytest
 from etcd3.etcdrpc import rpc_pb2 as pb
 from etcd3.etcdrpc import rpc_pb2_grpc as stubs
 
@@ -101,6 +102,7 @@ def adoption(a, b):
     wait_value(b, "orphan", "")
 
 
+@pytest.mark.cluster(in_memory=True)
 def test_leases_on_two_nodes(cluster):
     a, b = cluster.nodes
     old_lease = grant(a, LONG_S)

@@ -178,7 +178,7 @@ def parted(a, b):
     assert keep.process.poll() is None
 
 
-@pytest.mark.cluster(config={"repl": "{sync_s: 1}"})
+@pytest.mark.cluster(config={"repl": "{sync_s: 1}"}, in_memory=True)
 def test_prefixes_and_zones(cluster):
     for step in (local, apart, readonly, zones, labels, parted):
         step(*cluster.nodes)

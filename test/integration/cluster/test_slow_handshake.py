@@ -12,7 +12,7 @@ HANDSHAKE_S = 5
 
 
 def test_a_handshake_outlasts_the_timeouts_for_a_silent_host(enter, ca):
-    cluster = secure_links(Cluster(nodes=3, config={"election_timeout": 1000}), ca)
+    cluster = secure_links(Cluster(nodes=3, config={"election_timeout": 1000}, in_memory=True), ca)
     starved = cluster.nodes.pop()
     listener = enter(socket.create_server(("127.0.0.1", urllib.parse.urlsplit(starved.peer_url).port)))
     listener.settimeout(WAIT_S)

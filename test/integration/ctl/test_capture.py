@@ -214,7 +214,7 @@ def node_stops(node, reasons):
 @pytest.mark.parametrize("ipv6", [False, pytest.param(True, marks=pytest.mark.long)], ids=["ipv4", "ipv6"])
 def test_capture(start, ipv6):
     need("tshark", "capinfos")
-    a, b = start(Cluster(port="memif", ipv6=ipv6)).nodes
+    a, b = start(Cluster(port="memif", ipv6=ipv6, in_memory=True)).nodes
     traffic = Traffic(a, b)
     both_ways(a, b, traffic)
     filters(a, traffic)

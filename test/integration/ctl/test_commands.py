@@ -298,7 +298,7 @@ def tools(a):
         leave_out("the filters", "jq is not installed")
 
 
-@pytest.mark.cluster(nodes=3, config={"shards": {"idle": "adaptive", "cpus": "0,1,0"}})
+@pytest.mark.cluster(nodes=3, config={"shards": {"idle": "adaptive", "cpus": "0,1,0"}}, in_memory=True)
 def test_commands(cluster):
     a, b, c = cluster.nodes
     consumers, watches = work(a, b, c)

@@ -21,7 +21,8 @@ from harness.shell import Shell, wait_for_exit
 @pytest.fixture
 def sh(request, start):
     """A shell at one node, or at as many as the test's parameter says."""
-    return Shell(start(Cluster(getattr(request, "param", 1), resume_ms=30000, config={"auth": {"bcrypt_cost": 4}})))
+    nodes = getattr(request, "param", 1)
+    return Shell(start(Cluster(nodes, resume_ms=30000, config={"auth": {"bcrypt_cost": 4}}, in_memory=nodes > 1)))
 
 
 @pytest.mark.core

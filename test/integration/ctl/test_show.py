@@ -66,7 +66,7 @@ def show_neighbours(a, b):
 
 @pytest.mark.parametrize("ipv6", [False, True], ids=["ipv4", "ipv6"])
 def test_show(start, ipv6):
-    a, b = start(Cluster(port="memif", ipv6=ipv6)).nodes
+    a, b = start(Cluster(port="memif", ipv6=ipv6, in_memory=True)).nodes
     w = b.watch(consumer_key("jobs"))
     a.wait_dispatcher("jobs")
     for digit in "1234":

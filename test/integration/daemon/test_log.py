@@ -13,7 +13,7 @@ import pytest
 
 from harness import crashes
 from harness.common import WAIT_S, wait_until
-from harness.standalone import Ringpostd
+from harness.standalone import IN_MEMORY, Ringpostd
 
 pytestmark = pytest.mark.core
 
@@ -22,7 +22,7 @@ class StalledLog(Ringpostd):
     """A node whose standard output and error take nothing, from before its start until read_until()."""
 
     def __init__(self, kind):
-        super().__init__("--dpdk-hugepages=off")
+        super().__init__("--dpdk-hugepages=off", *IN_MEMORY)
         self.text = b""
         if kind == "terminal":
             self.reader, self.writer = pty.openpty()

@@ -209,7 +209,7 @@ def peers(a, b):
     wait_until("the key written during the separation has replicated", lambda: at_b.get("apart") == b"1")
 
 
-@pytest.mark.cluster(resume_ms=None)
+@pytest.mark.cluster(resume_ms=None, in_memory=True)
 def test_options(cluster):
     a, b = cluster.nodes
     kv = Client(a)

@@ -120,7 +120,7 @@ def test_notifications(enter, tmp_path):
 @pytest.mark.parametrize("log_format", ["text", "json"])
 def test_journal_priorities(start, log_format):
     """Each line for the journal has the priority of its level. A node that only inherits the variable adds none."""
-    c = Cluster(config={"log_format": log_format})
+    c = Cluster(config={"log_format": log_format}, in_memory=True)
     service, redirected = c.nodes
     service.launcher = AS_SERVICE
     redirected.launcher = ["env", "JOURNAL_STREAM=1:1"]

@@ -391,7 +391,7 @@ def test_permissions(node):
 
 def test_broadcast(start):
     """Without data_dir the definitions reach every node too, and durability is refused."""
-    a, b = start(make_cluster(nodes=2)).nodes
+    a, b = start(make_cluster(nodes=2, in_memory=True)).nodes
     writer, client = User(a), connect(b.nats)
     assert "needs Raft mode" in writer.put(PREFIX + "q", '{"durability":"disk"}').error
     assert "has no copies" in writer.put(PREFIX + "q*", '{"copies":2}').error

@@ -459,7 +459,7 @@ def test_find_trace_and_remove_messages(host):
 
 def test_inspect_and_capture_a_link(start, tmp_path):
     need("tshark")
-    node = start(Cluster(port="memif")).nodes[0]
+    node = start(Cluster(port="memif", in_memory=True)).nodes[0]
     env = dict(os.environ, PATH=f"{os.path.dirname(build.program('ringpostctl'))}:{os.environ['PATH']}",
                RINGPOSTCTL_ENDPOINTS=node.client, RINGPOSTCTL_COMMAND_TIMEOUT=f"{WAIT_S}s")
     assert "10.77.0.2" in sh(block(TROUBLE, "show neighbours"), env=env)

@@ -17,6 +17,7 @@ import pytest
 from harness import build, timing
 from harness.cluster import consumer_key
 from harness.common import WAIT_S, b64, run, wait_until
+from harness.standalone import IN_MEMORY, Ringpostd
 
 pytestmark = pytest.mark.core
 
@@ -345,9 +346,11 @@ def slow_reader(server):
 
 
 @timing.has_bounds
-def test_gateway(etcd, ringpostd):
+def test_gateway(enter, etcd, ringpostd):
     same_responses(ringpostd, etcd)
     for step in (health_pages, metrics, http_requests, pipelining, closing_a_connection_cancels_its_watches, watches,
-                 newer_than_etcd_3_4, limits, node_records, past_events_need_no_timer, consumer, slow_reader):
+                 newer_than_etcd_3_4, limits, node_records, past_events_need_no_timer, consumer):
         step(ringpostd)
     assert ringpostd.stop() == 0
+    # Raft's log would take as much memory as the buffered events.
+    slow_reader(enter(Ringpostd(*IN_MEMORY)))

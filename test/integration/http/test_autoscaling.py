@@ -77,7 +77,8 @@ def test_no_result_without_the_nodes(rig, freeze):
 
 
 def test_no_result_without_the_queues_node(enter, program, start, freeze):
-    rig = Rig(enter, program, start(with_listeners(Cluster(nodes=2, config={"links": {"dead_after_ms": 600000}}))))
+    cluster = Cluster(nodes=2, config={"links": {"dead_after_ms": 600000}}, in_memory=True)
+    rig = Rig(enter, program, start(with_listeners(cluster)))
     door, prometheus = rig.door("--queue=chat"), scrape(rig)
     waiting = Call(door, "/q/chat/")
     wait_demand(prometheus, 1)

@@ -71,7 +71,7 @@ def wait_requests(servers, targets):
 
 @pytest.mark.parametrize("mode", ["broadcast", pytest.param("raft", marks=pytest.mark.long)])
 def test_no_request_fails_while_all_nodes_and_relays_restart(enter, program, start, mode):
-    cluster = make_raft_cluster(3) if mode == "raft" else with_listeners(Cluster(nodes=3))
+    cluster = make_raft_cluster(3) if mode == "raft" else with_listeners(Cluster(nodes=3, in_memory=True))
     cluster.resume_ms = None
     rig = Rig(enter, program, start(cluster))
     wait_announced(cluster)
@@ -102,7 +102,7 @@ def test_no_request_fails_while_all_nodes_and_relays_restart(enter, program, sta
 
 
 def test_a_crashed_dispatcher_fails_only_its_waiting_requests(enter, program, start):
-    rig = Rig(enter, program, start(with_listeners(Cluster(nodes=3, resume_ms=None))))
+    rig = Rig(enter, program, start(with_listeners(Cluster(nodes=3, resume_ms=None, in_memory=True))))
     own, victim, survivor = rig.cluster.nodes
     wait_announced(rig.cluster)
     # The relay of "q" fails over and revives its queue, whereas "unserved" gets no new dispatcher.

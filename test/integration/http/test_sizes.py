@@ -23,7 +23,7 @@ UPLOADS = 16
 @pytest.mark.parametrize("mib, config", [
     (8, {}), pytest.param(32, {"limits": {"message_bytes": "33 MiB"}}, marks=pytest.mark.long)])
 def test_the_largest_bodies_and_results_cross_nodes(enter, program, start, mib, config):
-    rig = Rig(enter, program, start(with_listeners(Cluster(nodes=2, resume_ms=None, config=config))))
+    rig = Rig(enter, program, start(with_listeners(Cluster(nodes=2, resume_ms=None, config=config, in_memory=True))))
     server, door = rig.server(), rig.door("--queue=python", "--queue=go", node=rig.cluster.nodes[1])
     body, padding = b"- echo\n".ljust(mib * MIB, b"x"), "p" * 30000
     fields = {"X-Padding": padding, **Script(whole(200, body, f"X-Padding: {padding}")).fields}

@@ -36,7 +36,7 @@ def is_ejected_soon(node, name):
 
 
 def test_a_failing_worker_is_ejected(start):
-    a, b = start(make_cluster(2, queues=LONG_JOBS)).nodes
+    a, b = start(make_cluster(2, queues=LONG_JOBS, in_memory=True)).nodes
     healthy, requester = Worker(b.nats, "llm"), Client(a.nats)
     wait_until("the healthy worker has attached", lambda: rows(a))
     first = requester.start("$RP.JOB.llm")

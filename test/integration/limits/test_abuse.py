@@ -124,7 +124,7 @@ def floods_have_arrived(node):
 @pytest.mark.parametrize("seconds", [11, pytest.param(60, marks=pytest.mark.long)])
 def test_floods(start, seconds):
     attacks.allow_many_sockets()
-    c = AuthCluster(2, limits={"client_memory_bytes": BUDGET, "connections": CONNECTIONS})
+    c = AuthCluster(2, limits={"client_memory_bytes": BUDGET, "connections": CONNECTIONS}, in_memory=True)
     node, peer = start(nats_wire.with_listeners(libringpost.with_sockets(c), f"memory_bytes: {NATS_BUDGET}")).nodes
     bystander = Bystander(node, peer)
     bystander.root.add_user("tenant", readwrite=["/q/hostile"])

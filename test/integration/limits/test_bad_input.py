@@ -98,7 +98,7 @@ def test_own_tcp_stack(netns, start, rng):
     ip("link", "set", "dpdk", "up")
     ip("addr", "add", "10.78.0.9/24", "dev", "kernel")
     run("ethtool", "-K", "kernel", "tx", "off")
-    c = Cluster()
+    c = Cluster(in_memory=True)
     a, b = c.nodes
     a.extra["ports"] = [{"device": f"net_vhost0,iface={c.dir}/port.sock", "ipv4": "10.77.0.1/24"},
                         {"device": "net_af_packet0,iface=dpdk", "ipv4": f"{PORT_ADDRESS}/24"}]

@@ -82,7 +82,7 @@ def make_cluster(setup, largest, ca):
                     "election_timeout": 5000, "heartbeat_interval": 100}
         cluster = RaftCluster(count, options, "https" if "tls" in setup else "http")
     else:
-        cluster = Cluster(count, config=options)
+        cluster = Cluster(count, config=options, in_memory=True)
     cluster.port = "vhost" if "port" in setup else None
     for n in cluster.nodes:
         n.nats = f"127.0.0.1:{free_port()}"

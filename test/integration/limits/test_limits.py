@@ -172,7 +172,7 @@ def revoke_all(root, user):
 
 def test_leases(started):
     """Leases take only a share of the quota, for each user and in total, also after they are revoked."""
-    node, anonymous = started(quota_backend_bytes=QUOTA, repl="{tombstone_s: 3600}")
+    node, anonymous = started(quota_backend_bytes=QUOTA, repl="{tombstone_s: 3600}", in_memory=True)
     root, alice, bob = enable_auth(node)
     assert 0 < grant_all(alice) < QUOTA // 16 // 256
     assert "too many leases" in alice.unary("/v3lockpb.Lock/Lock", field(1, b"m")).error
@@ -386,7 +386,7 @@ def test_gateway_calls_share_no_pool(started):
 
 def test_link_handshakes(started):
     # Only a node of a cluster listens for links.
-    node, c = started(limits="{handshakes: 8}", cluster=uuid.uuid4())
+    node, c = started(limits="{handshakes: 8}", cluster=uuid.uuid4(), in_memory=True)
     patient = connect(node.link_port, "127.0.0.2")
     hog = [connect(node.link_port) for _ in range(40)]
     assert select.select([hog[20]], [], [], WAIT_S)[0], "the node kept more handshakes than its limit"
@@ -466,7 +466,8 @@ def test_framing(started):
 def test_an_idle_node_returns_freed_memory(started):
     if build.is_sanitized():
         skip("a sanitizer has its own allocator")
-    node, user = started()
+    # Raft's log would keep the values until its next snapshot.
+    node, user = started(in_memory=True)
     before = attacks.memory(node)
     for i in range(12):
         attacks.put_in_txns(user, [field(1, b"k/%d/%d" % (i, j)) + field(2, bytes(4000)) for j in range(1000)])

@@ -144,7 +144,7 @@ def pass_messages(source, target, queue, count):
 
 
 @pytest.mark.long
-@pytest.mark.cluster(port="vhost", config={"limits": "{queue_bytes: 1 GiB, queue_memory_bytes: 32 MiB}"})
+@pytest.mark.cluster(port="vhost", config={"limits": "{queue_bytes: 1 GiB, queue_memory_bytes: 32 MiB}"}, in_memory=True)
 def test_memory_full(cluster):
     """Unconsumed queues use up a node's memory. Other queues keep working, consumers connect, and a peer rejoins."""
     a, b = cluster.nodes

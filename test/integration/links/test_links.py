@@ -28,7 +28,7 @@ def long(*values):
 def make_cluster(port, k=2):
     # The rings of a memif port with four links need more memory than a test's node has by default.
     return Cluster(port=port, config={"shards": '{idle: adaptive, cpus: "0,1,0,1"}', "links": {"per_peer": k},
-                                      "dpdk": "{hugepages: off, memory_mib: 256}"})
+                                      "dpdk": "{hugepages: off, memory_mib: 256}"}, in_memory=True)
 
 
 def bundle_of(node):
@@ -128,7 +128,7 @@ def test_bundle_with_tls(start, ca, port):
 def test_sixteen_shards(start):
     """The nodes have more links than virtio-user has queues, and still pass the largest message of the defaults."""
     config = {"shards": {"cpus": ",".join("01" * 8)}, "links": {"per_peer": 16}, "deliver": {"grpc_fallback": False}}
-    c = start(with_listeners(Cluster(port="vhost", config=config)))
+    c = start(with_listeners(Cluster(port="vhost", config=config, in_memory=True)))
     for n in c.nodes:
         assert "_bytes" not in n.reload()
     exchange_on_link(c, "large", [8 * MIB] * 2)

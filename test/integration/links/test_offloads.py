@@ -45,7 +45,8 @@ def send(sender, receiver, queue, large):
 
 def test_port_follows_its_peer():
     """One node keeps running while its peer restarts with other options."""
-    c = Cluster(port="vhost", config={"stop": "{grace_ms: 0}", "deliver": "{grpc_fallback: false}"}, resume_ms=100)
+    c = Cluster(port="vhost", config={"stop": "{grace_ms: 0}", "deliver": "{grpc_fallback: false}"}, resume_ms=100,
+                in_memory=True)
     # The dialing end starts without a peer, so its device cannot tell the stack which offloads exist.
     c.nodes[VIRTIO].start()
     wait_until("the port waits for its peer", lambda: "waiting for the peer" in c.nodes[VIRTIO].log_text())

@@ -83,7 +83,7 @@ def play(cluster):
     pytest.param({"port": "vhost", "config": FOUR_SHARDS}, id="shards", marks=pytest.mark.core),
     pytest.param({"port": "memif", "ipv6": True}, id="memif6")])
 def test_delivery(start, options):
-    play(start(Cluster(**options)))
+    play(start(Cluster(**options, in_memory=True)))
 
 
 def send_many_sizes(a, b):

@@ -12,7 +12,8 @@ SMALL_BYTES, LARGE_BYTES = 15000, 80000
 
 def make_cluster(*windows_kib):
     """Returns two nodes that have not started. They use only their DPDK link, and never give up on a frozen peer."""
-    cluster = with_sockets(Cluster(port="vhost", config={"links": {"dead_after_ms": 600000}, "stop": {"grace_ms": 0}}))
+    config = {"links": {"dead_after_ms": 600000}, "stop": {"grace_ms": 0}}
+    cluster = with_sockets(Cluster(port="vhost", config=config, in_memory=True))
     for node, window_kib in zip(cluster.nodes, windows_kib):
         node.extra["deliver"] = {"window_kib": window_kib, "grpc_fallback": "false"}
     return cluster

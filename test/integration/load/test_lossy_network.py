@@ -36,7 +36,7 @@ FULL = Size({"messages": 100000, "large": 50, "rate": 9000, "in_flight": 1000}, 
 def make_cluster(port, fallback, dead_after_ms):
     config = {"deliver": f"{{grpc_fallback: {str(fallback).lower()}}}", "dpdk": "{hugepages: off, memory_mib: 448}",
               "links": {"dead_after_ms": dead_after_ms}}
-    return Cluster(nodes=2, port=port, impair=IMPAIR, config=config)
+    return Cluster(nodes=2, port=port, impair=IMPAIR, config=config, in_memory=True)
 
 
 class Growth:

@@ -23,7 +23,7 @@ each_victim = pytest.mark.parametrize("victim", [0, 1])
 def make_cluster(port, hugepages):
     # A node that gets no CPU for dead_after_ms counts as dead, and its unacked messages are delivered twice.
     return Cluster(nodes=2, port=port, config={"dpdk": f"{{hugepages: {hugepages}, memory_mib: 320}}",
-                                               "links": {"dead_after_ms": 4000}, "stop": "{grace_ms: 1000}"})
+                                               "links": {"dead_after_ms": 4000}, "stop": "{grace_ms: 1000}"}, in_memory=True)
 
 
 def files_of(node):

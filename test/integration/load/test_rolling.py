@@ -47,7 +47,7 @@ def upgrade(c, load, node):
 
 
 # A node that gets no CPU for dead_after_ms counts as dead, and its unacked messages are delivered twice.
-@pytest.mark.cluster(nodes=3, config={"dpdk": "{hugepages: off, memory_mib: 320}", "links": {"dead_after_ms": 8000}})
+@pytest.mark.cluster(nodes=3, config={"dpdk": "{hugepages: off, memory_mib: 320}", "links": {"dead_after_ms": 8000}}, in_memory=True)
 def test_a_rolling_upgrade_loses_and_duplicates_nothing(cluster, start_load):
     load = start_load(cluster.nodes, roam=True, rate=300, queues=QUEUES, in_flight=100, hold_ms=300, drain_ms=30000)
     wait_traffic(load, cluster.nodes)

@@ -19,7 +19,7 @@ MESSAGES = 5000
 def c(request, start):
     """Three nodes with kernel sockets, or two nodes with a DPDK port."""
     config = {"shards": '{idle: adaptive, cpus: "0,1"}', "dpdk": "{hugepages: off, memory_mib: 320}", "links": LINKS}
-    return start(Cluster(nodes=2 if request.param else 3, port=request.param, config=config))
+    return start(Cluster(nodes=2 if request.param else 3, port=request.param, config=config, in_memory=True))
 
 
 def new_secret(path):

@@ -29,7 +29,7 @@ MINUTE_S = 6
 @pytest.fixture
 def rig(enter, start):
     """A Rig with two nodes. The relays use the first node, and start_door() uses the second."""
-    return Rig(enter, http_proxy.program(), start(with_listeners(Cluster(nodes=2, resume_ms=None))))
+    return Rig(enter, http_proxy.program(), start(with_listeners(Cluster(nodes=2, resume_ms=None, in_memory=True))))
 
 
 def start_door(rig, *queues):

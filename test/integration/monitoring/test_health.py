@@ -68,7 +68,7 @@ def test_no_link(enter):
             device = super().device(index)
             return device if self.plugged or index == 0 else device.replace("port.sock", "other.sock")
 
-    c = enter(Unplugged(port="memif", config=CONFIG))
+    c = enter(Unplugged(port="memif", config=CONFIG, in_memory=True))
     for n in c.nodes:
         assert "port 0 (net_memif0" in expect(n, "degraded", "port_down", "peer_without_link")
     c.plugged = True
@@ -79,7 +79,7 @@ def test_no_link(enter):
     assert "health: port_down ended" in c.nodes[0].log_text()
 
 
-@pytest.mark.cluster(config={**CONFIG, "local_prefix": "/local/"})
+@pytest.mark.cluster(config={**CONFIG, "local_prefix": "/local/"}, in_memory=True)
 def test_cut_off(cluster, freeze):
     """The only peer stops responding. Afterwards a drain fails the readiness check."""
     a, b = cluster.nodes
@@ -96,7 +96,7 @@ def test_cut_off(cluster, freeze):
 
 def test_wrong_secret(enter):
     """One of three nodes has another secret. Only that node fails the readiness check."""
-    c = Cluster(nodes=3, config=CONFIG)
+    c = Cluster(nodes=3, config=CONFIG, in_memory=True)
     odd = c.nodes[2]
     odd.extra["links"] = {"secret_file": write_private(f"{c.dir}/other-secret", "x" * 48)}
     enter(c)
@@ -107,7 +107,7 @@ def test_wrong_secret(enter):
 
 def test_duplicate_id(enter):
     """Two of three nodes share an id. A second address of one node is not mistaken for a duplicate."""
-    c = Cluster(nodes=3, config=CONFIG)
+    c = Cluster(nodes=3, config=CONFIG, in_memory=True)
     a, b, twin = c.nodes
     twin.uuid = b.uuid
     # The two processes must not share the runtime directory that DPDK derives from the UUID.
@@ -127,7 +127,7 @@ def test_duplicate_id(enter):
         expect(n, "ready")
 
 
-@pytest.mark.cluster(config={**CONFIG, "limits": "{queue_memory_bytes: 8 MiB}"})
+@pytest.mark.cluster(config={**CONFIG, "limits": "{queue_memory_bytes: 8 MiB}"}, in_memory=True)
 def test_memory_low(node):
     """A queue without consumers fills the message memory, until an operator purges the queue."""
     for i in range(100):
@@ -139,7 +139,7 @@ def test_memory_low(node):
     expect(node, "ready")
 
 
-@pytest.mark.cluster(config=CONFIG)
+@pytest.mark.cluster(config=CONFIG, in_memory=True)
 def test_dispatcher_lost(cluster):
     """A survivor counts the queues of a node that crashes, but not those of a node that stops in order."""
     a, b = cluster.nodes

@@ -9,7 +9,8 @@ from harness.queue_client import Client
 def test_live_bytes_follow_the_data_and_omit_the_thread_caches(start, monkeypatch):
     # With these options, the control thread's cache keeps all the values after the node has freed them.
     monkeypatch.setenv("MALLOC_CONF", "tcache_nslots_large:1000,tcache_gc_incr_bytes:1073741824")
-    node = start(Cluster(nodes=1)).nodes[0]
+    # Raft's log would keep the values until its next snapshot.
+    node = start(Cluster(nodes=1, in_memory=True)).nodes[0]
     if build.is_sanitized():
         assert "heap_live_bytes" not in node.stats()
         return

@@ -22,7 +22,7 @@ class Site:
     operator use the last node."""
 
     def __init__(self, start, nodes=2):
-        self.cluster = start(Cluster(nodes=nodes, config={"stop": "{grace_ms: 100}"}))
+        self.cluster = start(Cluster(nodes=nodes, config={"stop": "{grace_ms: 100}"}, in_memory=nodes > 1))
         self.first, self.last = self.cluster.nodes[0], self.cluster.nodes[-1]
         self.client = Client(self.first)
 

@@ -249,7 +249,7 @@ def test_browser(enter, start):
 
 
 @pytest.mark.long
-@pytest.mark.cluster(port="vhost")
+@pytest.mark.cluster(port="vhost", in_memory=True)
 def test_ports(enter, cluster):
     """The nodes are joined as in the quickstart. The page shows their traffic, and then a cable that drops every frame."""
     b = enter(Browser())

@@ -82,7 +82,7 @@ def site(request, netns, start, ca):
         play_host("hosts", *(f"{address}/24" for address in strangers.addresses))
         cluster = wired_cluster([{"device": f"net_af_packet0,iface=nic{i}", "ipv4": f"10.77.0.{i + 1}/24"} for i in range(2)])
     else:
-        strangers, cluster = Strangers("127.0.1"), Cluster()
+        strangers, cluster = Strangers("127.0.1"), Cluster(in_memory=True)
     peer, node = sorted(secure_links(cluster, ca).nodes, key=lambda n: n.node_id)
     address, link_port = (f"10.77.0.{node.index + 1}", 7400) if request.param == "port" else ("127.0.0.1", node.link_port)
     node.extra["nats"] = {"listen": f"{address}:{NATS_PORT}", "tls": True}

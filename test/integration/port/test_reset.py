@@ -38,7 +38,7 @@ def test_kernel_interface(netns, start, kind):
 
 @pytest.mark.parametrize("kind", ["memif", "vhost"])
 def test_both_ends_of_a_virtual_cable(start, kind):
-    cluster = start(nats_wire.with_listeners(Cluster(nodes=2, port=kind)))
+    cluster = start(nats_wire.with_listeners(Cluster(nodes=2, port=kind, in_memory=True)))
     for node in cluster.nodes:
         node.wait_stat("link_bundles_up", 1)
         reset(node)

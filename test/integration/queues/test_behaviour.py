@@ -184,7 +184,7 @@ def test_delivery(cluster):
 @pytest.mark.core
 @pytest.mark.cluster(config={
     "limits": {"queue_memory_bytes": "32 MiB"}, "health": {"grace_ms": 1000},
-    "queues": {"policies": [{"match": "ring", "overflow": "drop-oldest"}, {"match": "work", "dead_letter": "hog1"}]}})
+    "queues": {"policies": [{"match": "ring", "overflow": "drop-oldest"}, {"match": "work", "dead_letter": "hog1"}]}}, in_memory=True)
 def test_fairness(node, kv):
     """A node that one producer has filled still serves small queues, waiting consumers, dead letters and drop-oldest."""
     large = bytes(200000)

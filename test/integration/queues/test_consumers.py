@@ -87,7 +87,7 @@ def test_vanished_host(netns, start, freeze):
         assert "has not answered for 8 s" in node.log_text()
 
 
-@pytest.mark.cluster(resume_ms=100)
+@pytest.mark.cluster(resume_ms=100, in_memory=True)
 def test_settings(cluster, freeze):
     """Settings outlive the connection, also at another node and across a restart of that node."""
     a, b = cluster.nodes
@@ -205,7 +205,7 @@ def test_drain_exit(cluster):
         a.stop()
 
 
-@pytest.mark.cluster(config={"queues": "{policies: [{match: late, delay_ms: 600000}]}"})
+@pytest.mark.cluster(config={"queues": "{policies: [{match: late, delay_ms: 600000}]}"}, in_memory=True)
 def test_stop_status(node, freeze):
     """Only a stop that loses messages exits with a status other than 0."""
     w = node.watch(consumer_key("jobs"))
@@ -283,6 +283,6 @@ def test_txn(node):
     assert b"SUCCESS" in txn("go", "get k", "put /q/jobs/p/1 a").stdout and depth(node, "jobs") == 1
     assert b"must all be puts" in txn("go", "put /q/jobs/p/2 a", "del /q/jobs/1/1").stderr
     assert b"cannot mix" in txn("go", "put /q/jobs/p/2 a", "put k v").stderr
-    assert b"a txn cannot write a queue or consumer record" in txn("go", f"put {consumer_key('jobs')} ;prefetch=1").stderr
+    assert b"with records of queues" in txn("go", f"put {consumer_key('jobs')} ;prefetch=1").stderr
     assert depth(node, "jobs") == 1
     assert b"SUCCESS" in txn("go", "put /q/jobs/p/2 a", "put /q/jobs/p/3 a").stdout and depth(node, "jobs") == 3

@@ -37,7 +37,7 @@ def settings(node, queue):
     return dict(field.partition("=")[::2] for field in node.value(f"/q/{queue}").split(";")[1:])
 
 
-@pytest.mark.cluster(port="vhost")
+@pytest.mark.cluster(port="vhost", in_memory=True)
 def test_stop_and_takeover(cluster):
     a, b = cluster.nodes
     put_many(a, "waits", range(READY))
@@ -79,7 +79,7 @@ def test_stop_and_takeover(cluster):
 
 
 @pytest.mark.long
-@pytest.mark.cluster(nodes=3)
+@pytest.mark.cluster(nodes=3, in_memory=True)
 def test_pin(cluster):
     """A pinned queue moves once its only consumer has been at another node for 30 s, and no message is unacked.
 

@@ -67,7 +67,7 @@ def test_other_kinds_of_nodes_are_named_and_stay(start):
     c = start(SmallCluster(**DEFAULT_TIMES))
     edge = create_edge(c)
     c.start(edge)
-    first, second = start(Cluster()).nodes
+    first, second = start(Cluster(in_memory=True)).nodes
     with faults.stuttering(edge.process, second.process):
         time.sleep(WATCH_S)
         wait_until("doctor names the edge node", lambda: ("stuttering", edge.name) in findings(c.nodes[0]))

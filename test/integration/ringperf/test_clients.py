@@ -24,7 +24,7 @@ def at(port):
 @pytest.fixture
 def pair(start):
     """Two nodes whose `socket` serves libringpost."""
-    c = Cluster(nodes=2, config={"queues": "{policies: [{match: full, depth_max: 65536}]}"})
+    c = Cluster(nodes=2, config={"queues": "{policies: [{match: full, depth_max: 65536}]}"}, in_memory=True)
     return start(with_sockets(c)).nodes
 
 

@@ -34,7 +34,7 @@ def test_each_client_has_a_connection(node, protocol, counter, per_job):
 
 @pytest.mark.parametrize("size, response_size", [(100_000, 64), (64, 100_000)])
 def test_workers_at_another_node_with_a_response_size(start, size, response_size):
-    cluster, port = Cluster(nodes=2), free_port()
+    cluster, port = Cluster(nodes=2, in_memory=True), free_port()
     for n in cluster.nodes:
         n.extra["nats"] = {"listen": f"127.0.0.{n.index + 1}:{port}"}
     near, far = start(cluster).nodes

@@ -70,7 +70,8 @@ def test_job_ttl_max_ms(node, durability):
 
 @pytest.mark.parametrize("limits", [{"queue_bytes": 4 * MIB}, {"queue_depth": 40}, {"queue_memory_bytes": 8 * MIB}], ids=str)
 def test_the_largest_group_is_refused_first(start, limits):
-    node, = start(with_listeners(Cluster(nodes=1, config={"limits": limits}))).nodes
+    # Messages on disk would not fill the memory.
+    node, = start(with_listeners(Cluster(nodes=1, config={"limits": limits}, in_memory="queue_memory_bytes" in limits))).nodes
     data = bytes(100 * KIB)
     assert 0 < len(refusals(node, 100, data, {"Ringpost-Group": "large"})) < 75
     assert not refusals(node, 5, data, {"Ringpost-Group": "small"})

@@ -81,7 +81,7 @@ def test_required(single_node):
 
 def test_restart_alone(start, freeze):
     """A restarted node serves no client before its first sync, and no anonymous client if it then runs alone."""
-    c = start(AuthCluster(nodes=2, links={"dead_after_ms": 6000}))
+    c = start(AuthCluster(nodes=2, links={"dead_after_ms": 6000}, in_memory=True))
     a, b = c.nodes
     root = User(a, "root")
     root.add_user("alice", readwrite=["k"])
@@ -109,7 +109,7 @@ def test_restart_alone(start, freeze):
 
 def test_cluster_enable(start):
     """AuthEnable is refused in a cluster. A single node allows it with a warning, and then takes no peers."""
-    c = start(AuthCluster(nodes=2, required=False))
+    c = start(AuthCluster(nodes=2, required=False, in_memory=True))
     a, b = c.nodes
     User(a).add_user("root")
     assert "auth.required and auth.root_password_file" in User(a).post("auth/enable").error
@@ -133,7 +133,7 @@ def test_cluster_enable(start):
 
 def test_mixed_cluster(enter):
     """Nodes that differ in auth.required do not become peers, so users do not replicate between them."""
-    c = AuthCluster(nodes=2)
+    c = AuthCluster(nodes=2, in_memory=True)
     a, b = c.nodes
     b.extra["auth"] = "{bcrypt_cost: 4}"
     enter(c)
@@ -148,7 +148,7 @@ def test_mixed_cluster(enter):
 
 def test_open_streams(start):
     """Every kind of open stream ends when its user loses the permission, at whichever node that happens."""
-    c = start(AuthCluster(nodes=2, repl="{single_endpoint: true}"))
+    c = start(AuthCluster(nodes=2, repl="{single_endpoint: true}", in_memory=True))
     a, b = c.nodes
     root = User(a, "root")
     root.ok("lock/lock", name=b64("/e/lock"), lease=root.ok("lease/grant", TTL=600)["ID"])
@@ -390,7 +390,7 @@ def prove(client, c, secret=None):
 
 def test_peer_options(start, ca):
     """A node refuses options and members that would leave peer traffic less protected than configured."""
-    c = AuthCluster(nodes=2)
+    c = AuthCluster(nodes=2, in_memory=True)
     a, b = c.nodes
     secure_links(c, ca)
     cluster, secret = f"--cluster={c.uuid}", f"--links-secret-file={c.secret}"
@@ -412,7 +412,7 @@ def test_peer_options(start, ca):
 
 def test_peer_identity(start):
     """The cluster secret grants access to the services Peer and PeerAdmin only, and nothing else does."""
-    c = start(AuthCluster(nodes=2))
+    c = start(AuthCluster(nodes=2, in_memory=True))
     a, mark = c.nodes[0], [("x-peer", "4711")]
     peer = User(a)
     assert "the secret is wrong" in prove(peer, c, b"wrong").error
@@ -441,7 +441,7 @@ def test_peer_identity(start):
 
 def test_peer_names(start, ca):
     """A certificate that the CA made for another host works neither on a link nor on a peer's URL."""
-    c = AuthCluster(nodes=2)
+    c = AuthCluster(nodes=2, in_memory=True)
     a, b = c.nodes
     secure_links(c, ca)
     cert, key = ca.issue("other", names="IP:10.9.9.9")
@@ -551,7 +551,7 @@ def test_url_from_a_file(start, tmp_path):
 
 def test_every_member_logs_changes_of_users_and_roles(start):
     """The log of the node that made a change may be in an intruder's hands. A node that was down logs what it has missed."""
-    a, b = start(AuthCluster(nodes=2)).nodes
+    a, b = start(AuthCluster(nodes=2, in_memory=True)).nodes
     root = User(a, "root")
 
     def applied(node):
@@ -615,7 +615,7 @@ def test_audit_log(single_node):
 
 def test_bulk_calls(start):
     """The log names the user of every call that destroys or reads out data, on each node that takes part."""
-    a, b = start(nats_wire.with_listeners(AuthCluster(nodes=2))).nodes
+    a, b = start(nats_wire.with_listeners(AuthCluster(nodes=2, in_memory=True))).nodes
 
     def audited(node, line):
         log = re.sub(r"127\.0\.0\.1:\d+", "HOST", re.sub(r"through node (n\d) \(\w+\)", r"through \1", node.log_text()))

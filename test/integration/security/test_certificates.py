@@ -140,7 +140,7 @@ def revoke_last(c, ca):
 
 def test_revoked_peer(enter, ca, tmp_path):
     """In broadcast mode, a revoked node loses its links and its peers."""
-    c = secure_links(Cluster(nodes=3, config={"stop": "{grace_ms: 100}"}), ca)
+    c = secure_links(Cluster(nodes=3, config={"stop": "{grace_ms: 100}"}, in_memory=True), ca)
     *others, last = c.nodes
     for n in others:
         n.extra["tls"] = {**peer_files(ca, n, ca.publish_revocations()), "ca_file": ca.cert}
@@ -172,7 +172,7 @@ def test_certificate_on_a_port(netns, enter, ca, tmp_path, host, names, is_accep
     """No certificate has its port's address. gRPC has a certificate for all hosts, so that only the links can refuse."""
     (tmp_path / "hosts").write_text("127.0.0.3 second.example.com\n")
     run("mount", "--bind", tmp_path / "hosts", "/etc/hosts")
-    c = secure_links(Cluster(port="vhost", config={"stop": {"grace_ms": 0}}), ca)
+    c = secure_links(Cluster(port="vhost", config={"stop": {"grace_ms": 0}}, in_memory=True), ca)
     ca.issue("node", names="IP:127.0.0.1,IP:127.0.0.2,IP:127.0.0.3,DNS:second.example.com")
     urls = [f"https://{own}:2380" for own in ("127.0.0.2", host)]
     for n, url, own_names in zip(c.nodes, urls, ("IP:127.0.0.2", names)):

@@ -15,7 +15,7 @@ def assert_keys_replicate(a, b):
 
 def test_wrong_secret(enter, tmp_path):
     """A node with another secret is refused, over gRPC and on links."""
-    c = Cluster(config={"stop": {"grace_ms": 100}})
+    c = Cluster(config={"stop": {"grace_ms": 100}}, in_memory=True)
     a, b = c.nodes
     b.extra["links"] = {"secret_file": write_private(tmp_path / "other", os.urandom(48).hex())}
     enter(c)
@@ -31,14 +31,14 @@ def test_wrong_secret(enter, tmp_path):
 
 def test_no_secret(start):
     """Without a secret, the configured addresses are trusted and a warning is logged."""
-    a, b = start(Cluster(config={"links": {"secret_file": '""'}})).nodes
+    a, b = start(Cluster(config={"links": {"secret_file": '""'}}, in_memory=True)).nodes
     assert "links.secret_file" in a.log_text()
     assert_keys_replicate(a, b)
 
 
 def test_other_cluster():
     """A node of another cluster is refused, and the refusal is logged."""
-    c = Cluster()
+    c = Cluster(in_memory=True)
     a, b = c.nodes
     a.start()
     c.uuid = str(uuid.uuid4())
@@ -56,7 +56,7 @@ def test_other_cluster():
 
 def test_tls(start, ca):
     """Clients and peers share one listener with TLS."""
-    c = Cluster()
+    c = Cluster(in_memory=True)
     for n in c.nodes:
         n.client = f"https://{n.client}"
     for n in c.nodes:

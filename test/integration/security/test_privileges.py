@@ -82,7 +82,7 @@ def test_files_of_another_user(start):
 @pytest.mark.parametrize("port, user, client_capabilities", [("memif", "root", DAC_OVERRIDE), ("vhost", "nobody", 0)])
 def test_redial(start, port, user, client_capabilities):
     """The client of a port connects to a restarted server."""
-    c = Cluster(port=port, config={"user": user} if user == "nobody" else {})
+    c = Cluster(port=port, config={"user": user} if user == "nobody" else {}, in_memory=True)
     server, client = c.nodes
     if user == "nobody":
         give_to_nobody(c.dir, c.secret, server.dir, client.dir)

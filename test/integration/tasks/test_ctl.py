@@ -208,6 +208,7 @@ def test_failover(raft_cluster):
     assert sh.ctl("task", "result", "sh", "late") == b"late\n"
 
 
+@pytest.mark.cluster(in_memory=True)
 def test_a_stop_reports_the_lost_outcomes(node):
     sh = Shell(node.cluster)
     sh.ctl("task", "submit", "reports", "x", "--id", "a")

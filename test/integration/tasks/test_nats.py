@@ -43,7 +43,7 @@ def start_wait(client, id_):
 
 
 def test_a_task_crosses_nodes_with_data_and_a_result_of_the_largest_size(start):
-    a, b = start(make_cluster(2)).nodes
+    a, b = start(make_cluster(2, in_memory=True)).nodes
     submitter, reader, w = connect(a.nats), connect(b.nats), Worker(b.nats, "q")
     data = os.urandom(submitter.infos[0]["max_payload"])
     assert json.loads(submit(submitter, "large", data).data) == {"id": "large", "created": True}
@@ -84,7 +84,7 @@ def test_a_blank_error_does_not_look_like_a_success(start):
 
 
 def test_outcomes_fill_no_backlog_and_stop_no_job(start):
-    node, = start(make_cluster(limits={"queue_memory_bytes": "512 MiB"})).nodes
+    node, = start(make_cluster(limits={"queue_memory_bytes": "512 MiB"}, in_memory=True)).nodes
     node.etcdctl("put", "/ringpost/queues/q", json.dumps({"depth_max": 3}))
     client, w = connect(node.nats), Worker(node.nats, "q")
     for number in range(300):

@@ -19,7 +19,7 @@ def wait_progress(client, id_, value):
 
 @pytest.mark.core
 def test_readers_at_every_node_see_the_last_value_of_a_burst(start):
-    a, b = start(make_cluster(2)).nodes
+    a, b = start(make_cluster(2, in_memory=True)).nodes
     near, far = connect(a.nats), connect(b.nats)
     submit(near, "film")
     b.wait_dispatcher("q")

@@ -128,7 +128,7 @@ def test_every_task_ends_in_a_quota_that_waiting_tasks_have_filled(node):
 
 
 def test_half_of_a_node_stops_only_the_tenant_with_the_most_outcomes(start):
-    node, = start(make_cluster(limits={"queue_memory_bytes": 2 * LIMIT})).nodes
+    node, = start(make_cluster(limits={"queue_memory_bytes": 2 * LIMIT}, in_memory=True)).nodes
     assert run_until_refused(node, "large") == 16
     client, session = connect(node.nats), task_worker(node, 1)
     for id_ in "ab":

@@ -146,7 +146,7 @@ def test_a_reply_decides_about_the_retry(node):
 
 @pytest.mark.parametrize("replies_elsewhere", [False, True])
 def test_a_drain_waits_for_a_task(start, replies_elsewhere):
-    here, there = start(make_cluster(2)).nodes
+    here, there = start(make_cluster(2, in_memory=True)).nodes
     client, w = connect(there.nats), Worker(here.nats, "q")
     submit(client, "a")
     task = w.job()

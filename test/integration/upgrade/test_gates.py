@@ -142,7 +142,7 @@ def test_broadcast_mode_negotiates_for_each_link(start):
         publish_across(a, b, "newer")
         return next_release.used(a) == next_release.used(b) == {"frame"}
 
-    c = Cluster(3)
+    c = Cluster(3, in_memory=True)
     a, b, older = c.nodes
     next_release.use(a)
     next_release.use(b)

@@ -29,7 +29,7 @@ def test_conformance(start, driver):
     """An old requester works with a new worker, and a new requester with an old worker."""
     old = driver.split()[0]
     commands = {old: OLD_DRIVERS[driver](), "new": DRIVERS["python"]()}
-    cluster = start(with_sockets(with_listeners(Cluster(resume_ms=LONG_RESUME_MS))))
+    cluster = start(with_sockets(with_listeners(Cluster(resume_ms=LONG_RESUME_MS, in_memory=True))))
     near, far = cluster.nodes
     for requester, worker in ((old, "new"), ("new", old)):
         with Pairing(commands, cluster, (requester, near), (worker, far)) as pairing:

@@ -108,7 +108,7 @@ def test_a_stream_can_be_declared_at_both_releases(pair):
 @pytest.mark.parametrize("is_dispatcher_old", [True, False])
 def test_a_job_runs_at_most_once_in_a_mixed_cluster(start, is_dispatcher_old):
     """Both releases obey the other's at_most_once, and let an idempotent job run again."""
-    c = make_cluster(2)
+    c = make_cluster(2, in_memory=True)
     use_previous(c.nodes[0])
     old, new = start(c).nodes
     home = old if is_dispatcher_old else new

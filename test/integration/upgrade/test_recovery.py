@@ -53,7 +53,7 @@ def test_jobs_of_both_releases_outlive_their_dispatcher(enter, start, sdk):
 
 def test_the_way_back_in_broadcast_mode(enter, start):
     """Without Raft the cluster version can fall, and the jobs of this release continue on the previous one."""
-    cluster = start(with_listeners(Cluster(nodes=3, resume_ms=None)))
+    cluster = start(with_listeners(Cluster(nodes=3, resume_ms=None, in_memory=True)))
     pool, gate = Pool(enter, "go", wait_recovery(cluster)), Gate()
     worker, requester = pool.worker(cluster.nodes[0], slots=1), pool.requester(cluster.nodes[0])
     running = pool.hold(requester, gate)

@@ -189,7 +189,7 @@ def test_cluster_of_a_release_before_0_6(start):
 
 
 def test_broadcast_mode(start):
-    c = Cluster(2)
+    c = Cluster(2, in_memory=True)
     new, old = c.nodes
     next_release.use(new)
     start(c)

@@ -252,7 +252,7 @@ def test_monitoring(tmp_path):
     need("prometheus", "promtool")
     names, own = metric_names.stable(), free_port()
     cluster = Cluster(nodes=2, port="memif", config={
-        "dpdk": "{hugepages: off, telemetry: true}"})
+        "dpdk": "{hugepages: off, telemetry: true}"}, in_memory=True)
     cluster.nodes[0].extra["metrics"] = f'{{listen: "127.0.0.1:{own}"}}'
     with cluster:
         cluster.join()

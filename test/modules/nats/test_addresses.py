@@ -83,7 +83,7 @@ def test_the_default_listener_follows_the_client_urls(start, ca):
 
 
 def test_nodes_on_one_host_compete_for_the_default_port(start):
-    cluster = Cluster(nodes=3, config={"nats": DEFAULT})
+    cluster = Cluster(nodes=3, config={"nats": DEFAULT}, in_memory=True)
     wide = cluster.nodes[2]
     wide.extra["nats"] = '{listen: "0.0.0.0:4300"}'
     start(cluster)
@@ -107,7 +107,7 @@ def test_nodes_on_one_host_compete_for_the_default_port(start):
 
 
 def test_the_loopback_address_of_a_peer_on_another_host_is_told_to_nobody(start):
-    cluster = Cluster(nodes=3)
+    cluster = Cluster(nodes=3, in_memory=True)
     for node, nats in zip(cluster.nodes, ('{listen: "0.0.0.0:4300"}', '{listen: "192.0.2.2:4301"}', DEFAULT)):
         node.client, node.extra["nats"] = f"192.0.2.{node.index + 1}:2379", nats
     start(cluster)
@@ -140,7 +140,7 @@ def test_two_ports_and_localhost_at_once(start):
 def cluster_on_both_networks(nodes):
     add_switch()
     play_host("switch", "10.91.0.9/24")
-    cluster = Cluster(nodes=nodes, port="wired")
+    cluster = Cluster(nodes=nodes, port="wired", in_memory=nodes > 1)
     for i, node in enumerate(cluster.nodes, 1):
         cable(f"nic{i}")
         node.extra.update(ports=[{"device": f"net_af_packet0,iface=nic{i}", "ipv4": f"10.91.0.{i}/24"}],
@@ -223,7 +223,7 @@ def test_the_only_shard_of_a_port_has_all_memory(start):
 
 
 def test_a_node_with_several_addresses_is_reached_from_other_nodes(start):
-    cluster = Cluster(nodes=2)
+    cluster = Cluster(nodes=2, in_memory=True)
     for node in cluster.nodes:
         node.extra["nats"] = {"listen": [f"127.0.0.1:430{node.index}", f"192.0.2.1:430{node.index}"]}
     start(cluster)

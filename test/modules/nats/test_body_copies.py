@@ -120,7 +120,7 @@ def core_message(near, far):
 def test_no_body_is_copied_more_often_than_one_of_1_mb(start_counted, connect, nodes, shards):
     config = {"shards": json.dumps({"idle": "adaptive", "cpus": shards}), "max_request_bytes": 9 * MIB,
               "limits": {"message_bytes": 9 * MIB}}
-    cluster = start_counted(make_cluster(nodes, **config))
+    cluster = start_counted(make_cluster(nodes, in_memory=True, **config))
     run = connect(cluster.nodes[0], cluster.nodes[-1])
 
     def copies(size):

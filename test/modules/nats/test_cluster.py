@@ -33,7 +33,7 @@ def wait_urls(client, nodes):
 
 
 def test_a_drain_repeats_no_message_and_streams_outlive_their_dispatcher(start):
-    a, b, c = start(make_cluster(3)).nodes
+    a, b, c = start(make_cluster(3, in_memory=True)).nodes
     worker, producer = connect(a.nats), connect(b.nats)
     worker.add_queue("s", ack_wait=HOUR)
     assert not worker.fetch("s", no_wait=True)
@@ -71,7 +71,7 @@ def test_a_drain_repeats_no_message_and_streams_outlive_their_dispatcher(start):
 
 
 def test_max_ack_pending_and_the_advisory_span_nodes_and_a_drain(start):
-    cluster = start(make_cluster(3))
+    cluster = start(make_cluster(3, in_memory=True))
     clients = [connect(n.nats) for n in cluster.nodes]
     clients[2].subscribe("$JS.EVENT.ADVISORY.>", sid="advisories")
     clients[0].add_queue("s", max_ack_pending=2, max_deliver=2, ack_wait=HOUR)
@@ -99,7 +99,7 @@ def test_sequence_numbers_name_messages_after_the_queue_has_moved(start):
         reply = worker.request(f"{API}STREAM.MSG.GET.s", request)
         return base64.b64decode(reply["message"]["data"]) if "message" in reply else error_of(reply)
 
-    near, far = start(make_cluster(2)).nodes
+    near, far = start(make_cluster(2, in_memory=True)).nodes
     producer, worker, stranger = connect(near.nats), connect(far.nats), connect(far.nats)
     producer.add_stream("s", allow_direct=True)
     producer.add_consumer("s", ack_wait=HOUR)
@@ -226,14 +226,14 @@ def check_push_sequence(near, far):
 
 
 def test_push_consumers_span_nodes(start):
-    near, far = start(make_cluster(2)).nodes
+    near, far = start(make_cluster(2, in_memory=True)).nodes
     check_push_group(near, far)
     check_push_sequence(near, far)
 
 
 @pytest.mark.long
 def test_a_consumer_expires_only_when_no_node_uses_it(start):
-    near, far = start(make_cluster(2)).nodes
+    near, far = start(make_cluster(2, in_memory=True)).nodes
     admin, worker = connect(near.nats), connect(far.nats)
     used = ("pull", "push", "work")
     for stream in (*used, "idle"):

@@ -173,7 +173,7 @@ def check_churn(one, two):
 
 
 def test_interest_follows_churn_zones_silence_restarts_and_drains(start, freeze):
-    cluster = make_cluster(2, links={"dead_after_ms": 3000}, local_prefix="[/nats/local.]")
+    cluster = make_cluster(2, links={"dead_after_ms": 3000}, local_prefix="[/nats/local.]", in_memory=True)
     one, two = cluster.nodes
     two.extra["shards"] = '{idle: adaptive, cpus: "0,1"}'
     start(cluster)

@@ -155,7 +155,7 @@ def check_etcd(a, b):
 def test_jobs_cross_nodes(start):
     policies = [{"match": "brief", "job_ttl_ms": 50}, {"match": "lost", "resume_ms": 100}]
     cluster = make_cluster(2, resume_ms=LONG_RESUME_MS, links={"dead_after_ms": 60000}, queues={"policies": policies},
-                           stop={"grace_ms": 100})
+                           stop={"grace_ms": 100}, in_memory=True)
     a, b = start(cluster).nodes
     for check in (check_requests, check_resume, check_etcd, check_backpressure):
         check(a, b)
@@ -182,7 +182,7 @@ def test_a_poison_job_kills_three_workers_and_spares_its_neighbour(start):
 
 
 def test_only_an_idempotent_job_outlives_a_plain_worker(start):
-    a, b = start(make_cluster(2)).nodes
+    a, b = start(make_cluster(2, in_memory=True)).nodes
     c = Client(a.nats)
     assert "must be true or false" in outcome(c, c.start("$RP.JOB.q", b"", {"Ringpost-Idempotent": "yes"}))
     first = Worker(b.nats, "q")
@@ -203,7 +203,7 @@ def test_only_an_idempotent_job_outlives_a_plain_worker(start):
 
 
 def test_a_stopping_node_waits_for_the_jobs_that_cannot_resume(start):
-    a, b = start(make_cluster(2, stop={"grace_ms": 60000})).nodes
+    a, b = start(make_cluster(2, stop={"grace_ms": 60000}, in_memory=True)).nodes
     c, w, s = Client(a.nats), Worker(a.nats, "q"), requester(a.nats)
     sid = c.start("$RP.JOB.q")
     job = w.job()

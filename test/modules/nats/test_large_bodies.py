@@ -101,7 +101,7 @@ def test_sent_bodies_do_not_stay_in_the_transmit_ring(start_on_nic):
 
 
 def test_a_link_sends_a_burst_of_jobs_without_a_copy(start):
-    cluster = start(with_listeners(Cluster(nodes=2, port="vhost")))
+    cluster = start(with_listeners(Cluster(nodes=2, port="vhost", in_memory=True)))
     near, far = cluster.nodes
     near.wait_stat("link_bundles_up", 1)
     client = Client(near.nats)

@@ -44,7 +44,7 @@ def start_child():
 
 
 def test_a_frozen_worker_gets_no_jobs_until_it_wakes_up(start, start_child):
-    a, b = start(make_cluster(2)).nodes
+    a, b = start(make_cluster(2, in_memory=True)).nodes
     child, c = start_child(b), Client(a.nats)
     assert call(c, "$RP.JOB.q", headers=LONG) == b"child"
     with frozen(child):
@@ -70,7 +70,7 @@ def test_the_job_of_a_stale_worker_goes_to_no_other_worker(start, start_child):
 
 def test_a_pause_moves_with_the_inbox_and_ends_a_job_that_keeps_others_waiting(start):
     policies = [{"match": "q", "ack_timeout_ms": 500}]
-    a, b = start(make_cluster(2, resume_ms=LONG_RESUME_MS, queues={"policies": policies})).nodes
+    a, b = start(make_cluster(2, resume_ms=LONG_RESUME_MS, queues={"policies": policies}, in_memory=True)).nodes
     r, w = requester(a.nats), worker(b.nats, "q", slots=1)
     r.command("submit.1.600000.q")
     id_, _ = w.job()
@@ -100,7 +100,7 @@ def announce(sender, receiver):
 
 
 def test_errors_from_another_node_earn_no_more_than_an_equal_share(start):
-    a, b = start(make_cluster(2)).nodes
+    a, b = start(make_cluster(2, in_memory=True)).nodes
     c, busy, broken = Client(a.nats), Client(a.nats), Client(b.nats)
     busy.subscribe("work", "g")
     broken.subscribe("work", "g")
@@ -124,7 +124,7 @@ def test_errors_from_another_node_earn_no_more_than_an_equal_share(start):
 
 def test_signs_of_life_while_a_large_put_waits(start):
     """The node reads nothing meanwhile, not even the PINGs with which an SDK decides whether the node is dead."""
-    near, far = start(make_cluster(2, links={"dead_after_ms": 600000})).nodes
+    near, far = start(make_cluster(2, links={"dead_after_ms": 600000}, in_memory=True)).nodes
     Client(far.nats).must("$RP.PUB.q", "first")
     near.wait_dispatcher("q")
     client = Client(near.nats)

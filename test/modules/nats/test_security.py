@@ -24,7 +24,8 @@ from modules.nats.streams import SIZES
 
 def make_auth_cluster(nodes=1, options="", **config):
     from harness import libringpost
-    return libringpost.with_sockets(with_listeners(AuthCluster(nodes, shards=THREE_SHARDS, **config), options))
+    cluster = AuthCluster(nodes, shards=THREE_SHARDS, in_memory=nodes > 1, **config)
+    return libringpost.with_sockets(with_listeners(cluster, options))
 
 
 def as_user(name):

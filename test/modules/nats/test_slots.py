@@ -97,14 +97,14 @@ def check_many_cancellations(a, b):
 
 
 def test_a_worker_says_what_it_can_take(start):
-    a, b = start(make_cluster(2, resume_ms=LONG_RESUME_MS)).nodes
+    a, b = start(make_cluster(2, resume_ms=LONG_RESUME_MS, in_memory=True)).nodes
     check_busy_slot(a, b)
     check_return_and_reject(a, b)
     check_many_cancellations(a, b)
 
 
 def test_a_job_of_an_at_most_once_worker_does_not_survive_its_crash(start):
-    a, b = start(make_cluster(2)).nodes
+    a, b = start(make_cluster(2, in_memory=True)).nodes
     r, other = requester(a.nats), exact_worker(a, slots=0)
     b.wait_dispatcher("q")
     w = worker(b.nats, "q", slots=3, abilities=["exact_slots", "at_most_once"])

@@ -350,7 +350,7 @@ def nothing_is_left(*twins):
 def twins(enter, start):
     """Two twins that reach each other."""
     need_library("hiredis")
-    cluster = Cluster(nodes=2, port="memif")
+    cluster = Cluster(nodes=2, port="memif", in_memory=True)
     pair = [Twin(7 + node.index, node, enter(VolatileRedis())) for node in cluster.nodes]
     start(cluster)
     wait_serving(*pair)

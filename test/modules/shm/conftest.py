@@ -14,6 +14,6 @@ def nodes(start):
     By default a node has three shards, so that most queues are not on their client's shard.
     """
     def start_nodes(count=1, required=False, shm=None, **config):
-        cluster = AuthCluster(count, required, **{"shards": nats_wire.THREE_SHARDS, **config})
+        cluster = AuthCluster(count, required, **{"shards": nats_wire.THREE_SHARDS, "in_memory": count > 1, **config})
         return start(nats_wire.with_listeners(with_sockets(cluster, **(shm or {})))).nodes
     return start_nodes

@@ -455,6 +455,7 @@ def test_restart(nodes):
     client.take("CONNECTED")
     producer.take("WRITABLE")
     producer.put("q", "after")
+    client.ack(client.take("MESSAGE", consumer=consumer, value=b"before"))
     client.ack(client.take("MESSAGE", consumer=consumer, value=b"after"))
     assert node.stop() == 0 and not os.path.exists(node.socket)
     assert "stopped" in client.take("DISCONNECTED", "UNAVAILABLE").reason

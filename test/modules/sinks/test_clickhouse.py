@@ -156,7 +156,7 @@ def check_sink_record(node, writer):
 
 def test_a_node_with_a_url_writes_and_another_takes_over(ch, start):
     create(ch, "shared")
-    c = Cluster(nodes=3)
+    c = Cluster(nodes=3, in_memory=True)
     plain, *sinks = c.nodes
     for n in sinks:
         n.extra["clickhouse_url"] = ch.url
@@ -182,7 +182,7 @@ def test_only_the_unconfirmed_inserts_of_a_stopped_node_are_duplicated(ch, proxy
     create(ch, "merged", "ReplacingMergeTree")
     create(ch, "plain")
     config = {"clickhouse_url": f"http://127.0.0.1:{proxy.port}", "clickhouse": "{batch_ms: 50, batch_rows: 100, in_flight: 2}"}
-    writer, other = start(Cluster(nodes=2, config=config)).nodes
+    writer, other = start(Cluster(nodes=2, config=config, in_memory=True)).nodes
     proxy.lose = 1 << 30
     for table in ("merged", "plain"):
         flood(writer, f"ch:{table}", 1000)

@@ -313,7 +313,7 @@ def test_an_outage_loses_and_duplicates_no_row(pg, node, seconds, rate):
 
 def test_another_node_continues_when_the_writer_stops(pg, start):
     config = {"postgres": json.dumps({"url": pg.url, "upsert": "load=public.load:id"})}
-    writer, other = start(Cluster(nodes=2, config=config)).nodes
+    writer, other = start(Cluster(nodes=2, config=config, in_memory=True)).nodes
     flood(writer, "load", 6000)
     writer.stop()
     wait_query(pg, "select count(*) from load", 6000)
@@ -321,7 +321,8 @@ def test_another_node_continues_when_the_writer_stops(pg, start):
 
 
 def test_updates_stay_in_order_while_drains_move_the_queue(pg, start):
-    c = start(Cluster(nodes=2, config={"postgres": json.dumps({"url": pg.url, "upsert": "conf=public.conf:name"})}))
+    config = {"postgres": json.dumps({"url": pg.url, "upsert": "conf=public.conf:name"})}
+    c = start(Cluster(nodes=2, config=config, in_memory=True))
     for turn, node in enumerate(2 * c.nodes):
         put(node, "conf", [("k", json.dumps({"name": "k", "value": str(300 * turn + i)})) for i in range(300)])
         node.ctl("drain")

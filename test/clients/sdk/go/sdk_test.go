@@ -64,7 +64,8 @@ func newProxy(t *testing.T) *proxy {
 func (p *proxy) Write(data []byte) (int, error) {
 	p.frozen.RLock()
 	defer p.frozen.RUnlock()
-	if bytes.Contains(data, []byte("PUB ")) {
+	// Each connection asks its node to report the loss of its leader.
+	if bytes.Count(data, []byte("PUB ")) > bytes.Count(data, []byte("PUB $RP.C.0.leader")) {
 		p.hasPublished.Store(true)
 	}
 	if bytes.Contains(data, []byte(".progress.")) {
