@@ -418,7 +418,7 @@ def test_refusals():
         assert "restore needs an empty" in ctl(node, "restore", "file", status=1)
         assert view(c, "q0")["messages"] == 1
     good = pathlib.Path("file").read_bytes()
-    with Cluster(nodes=1) as c:
+    with Cluster(nodes=1, in_memory=True) as c:
         c.join()
         assert "need Raft mode" in ctl(c.nodes[0], "restore", "file", status=1)
         assert Client(c.nodes[0]).get("key") is None

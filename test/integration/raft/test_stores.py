@@ -167,7 +167,7 @@ def test_foreign_snapshot(start, etcd, tmp_path):
     restore(clean, local_prefix="/app/")
     assert node.exit_status() == EXIT_START and "such as /app/k" in node.log_text()
 
-    plain, = start(Cluster(nodes=1)).nodes
+    plain, = start(Cluster(nodes=1, in_memory=True)).nodes
     assert "has 3 keys under" in plain.run_ctl("restore", lossy, endpoints=plain.client, status=1).stderr
     assert not plain.value("/app/k")
     assert "3 keys were not restored" in plain.run_ctl("restore", "--accept-loss", lossy).stdout
