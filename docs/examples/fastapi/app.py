@@ -24,7 +24,7 @@ class Document(BaseModel):
 def load():
     model.load()
 
-@app.batch(size=16, queue="embeddings")    # serves only jobs, so its queue stays in memory
+@app.batch(size=16, idempotent=True, queue="embeddings")    # serves only jobs, so its queue stays in memory
 def embed(texts: list[str]) -> list[list[float]]:
     return model.embed(texts)
 

@@ -34,7 +34,7 @@ def load():
     model.load()
 
 
-@app.batch(size=16, time_limit=TIME_LIMIT_S)
+@app.batch(size=16, idempotent=True, time_limit=TIME_LIMIT_S)
 def embed(texts: list[str]) -> list[tuple[int, list[float]]]:
     vectors = model.embed(texts)
     if "crash" in texts:

@@ -148,11 +148,11 @@ def test_every_kind_of_function_works_with_every_kind_of_caller(app, serve):
     async def awaited(a: int, *, b: int = 10) -> int:
         return a + b
 
-    @app.batch(size=4)
+    @app.batch(size=4, idempotent=True)
     def batch(numbers: list[int]) -> list[int]:
         return [number + 10 for number in numbers]
 
-    @app.batch(size=4)
+    @app.batch(size=4, idempotent=True)
     async def awaited_batch(numbers: list[int]) -> list[int]:
         return [number + 10 for number in numbers]
 
@@ -263,12 +263,12 @@ def test_a_wrong_definition_is_refused(app):
         with pytest.raises(TypeError, match=text):
             app.function(function)
     with pytest.raises(TypeError, match="must be a list"):
-        app.batch(size=2)(single)
+        app.batch(size=2, idempotent=True)(single)
     app.function(single)
     with pytest.raises(ValueError, match="already has"):
         app.function(single)
     with pytest.raises(ValueError, match="queue of its own"):
-        app.batch(size=2, name="batch", queue="tasks")(lambda items: items)
+        app.batch(size=2, idempotent=True, name="batch", queue="tasks")(lambda items: items)
 
 
 def test_failures_reach_the_caller_and_the_log(app, serve, caplog, capfd):
@@ -335,9 +335,9 @@ def test_an_exception_means_the_same_in_every_kind_of_function(app, serve):
     async def await_batch(names):
         return [fail(name) for name in names]
 
-    functions = [app.function(fail), app.function(await_failure), app.batch(size=4)(await_batch),
-                 app.batch(size=4, name="raising")(lambda names: [fail(name) for name in names]),
-                 app.batch(size=4, name="returning")(lambda names: [errors[name]() for name in names])]
+    functions = [app.function(fail), app.function(await_failure), app.batch(size=4, idempotent=True)(await_batch),
+                 app.batch(size=4, idempotent=True, name="raising")(lambda names: [fail(name) for name in names]),
+                 app.batch(size=4, idempotent=True, name="returning")(lambda names: [errors[name]() for name in names])]
     serve(app)
     tasks = {(f.name, name): f.options(attempts=2).submit(name) for name in OUTCOMES for f in functions}
     for (function, name), task in tasks.items():
@@ -707,15 +707,82 @@ def test_a_stopping_worker_still_runs_the_batches_of_its_own_functions(ringpost_
     assert process.wait(WAIT_S) == 0
 
 
-def test_sys_exit_in_a_thread_lets_the_other_queues_finish(ringpost_node, worker, tmp_path):
+def test_sys_exit_fails_only_its_call(app, serve):
+    @app.function(attempts=1)
+    def leave(status: int) -> int:
+        return sys.exit(status) if status else 0
+
+    @app.function
+    def stream(status: int) -> Iterator[int]:
+        yield leave(status)
+
+    @app.function
+    async def awaited(status: int) -> int:
+        return leave(status)
+
+    @app.function
+    async def gathered(status: int) -> int:
+        return sum(await asyncio.gather(awaited(status), asyncio.to_thread(leave, status)))
+
+    batch = app.batch(size=2, idempotent=True, name="batch")(lambda statuses: list(map(leave, statuses)))
+    serve(app)
+    for call in (leave.call, awaited.call, gathered.call, batch.call, lambda status: sum(stream.stream(status)),
+                 lambda status: leave.submit(status).result(WAIT_S)):
+        with fails_with(codes.WORKER_ERROR, "sys.exit(7)"):
+            call(7)
+        assert call(0) == 0
+
+
+def test_a_worker_outlives_sys_exit_in_a_thread(ringpost_node, worker):
     process = worker("--slots", "1")
-    healthy = programs.gated.submit(str(tmp_path / "gate"))
-    has_begun(tmp_path / "gate")
-    with fails_with(codes.WORKER_ERROR, "sys.exit(7)"):
-        programs.leave.call()
-    (tmp_path / "gate").touch()
-    assert healthy.result(WAIT_S) == 1
-    assert process.wait(WAIT_S) == 7
+    for _ in range(2):
+        with fails_with(codes.WORKER_ERROR, "sys.exit(7)"):
+            programs.leave.call()
+    process.terminate()
+    assert process.wait(WAIT_S) == 0
+
+
+@in_a_worker
+def test_an_old_worker_passes_on_a_call_with_a_new_field(app, serve, rp):
+    @dataclasses.dataclass
+    class Old:
+        account: int
+
+    @dataclasses.dataclass
+    class New(Old):
+        dry_run: bool = False
+
+    @app.function
+    def close(requests: list[Old]) -> str:
+        return "deleted"
+
+    @ringpost.App().function(name="close")
+    def newer(requests: list[New]) -> str:
+        raise NotImplementedError
+
+    serve(app)
+    assert newer.call([New(account=1)]) == "deleted"
+    with fails_with(codes.REJECTED, "no field requests.dry_run"):
+        newer.call([New(account=1), New(account=2, dry_run=True)])
+    plain = b'{"requests": [{"account": 1, "dry_run": true}]}'
+    assert rp.call("tasks", plain, headers={"Content-Type": "application/json; function=close"}) == b'"deleted"'
+
+
+@in_a_worker
+def test_a_refused_result_fails_its_task_for_good_but_only_for_a_python_caller(app, serve, rp):
+    class Scan(Page):
+        pass
+
+    @app.function
+    def scan() -> Page:
+        return Scan(1)
+
+    serve(app)
+    task = scan.submit()
+    with fails_with(codes.WORKER_ERROR, "result: a Scan would arrive as a Page; name Scan in the hint"):
+        task.result(WAIT_S)
+    assert task.status().attempt == 1
+    assert json.loads(rp.call("tasks", b"{}", headers={"Content-Type": "application/json; function=scan"}))["number"] == 1
 
 
 @with_both_kinds_of_slot
@@ -754,7 +821,7 @@ def test_a_deployment_that_adds_a_function_fails_nothing(ringpost_node, worker, 
 class Batches:
     """A batch function whose runs wait for a permit each, and which fails on the item "bad" and refuses some others."""
 
-    def __init__(self, app, node, is_async=False, **options):
+    def __init__(self, app, node, is_async=False, idempotent=True):
         def upper(texts: list[str]) -> list[str]:
             self.seen.append(list(texts))
             assert self.permits.acquire(timeout=WAIT_S)
@@ -766,7 +833,7 @@ class Batches:
 
         returned = {"fail": ringpost.Fail("EMPTY", "no text"), "error": KeyError("no text"), "exit": SystemExit(2)}
         self.seen, self.permits = [], threading.Semaphore(0)
-        self.function = app.batch(size=3, attempts=1, **options)(awaited_upper if is_async else upper)
+        self.function = app.batch(size=3, idempotent=idempotent, attempts=1)(awaited_upper if is_async else upper)
         self.barrier = app.function(name="barrier")(lambda: None)
         node.serve(app)
 
@@ -807,11 +874,11 @@ def test_a_returned_exception_fails_only_its_item_and_repeats_nothing(app, ringp
     (int | ringpost.Fail, 7, b"7"), (bytes | Exception, b"raw", b"raw"), (int | None | KeyError | ringpost.Retry, None, b"null"),
     (Annotated[bytes | ringpost.Fail, "note"], b"raw", b"raw"), (TypeAliasType("Checked", bytes | ringpost.Fail), b"raw", b"raw")])
 def test_the_exceptions_in_the_hint_of_a_batch_do_not_change_its_results(app, hint, value, data):
-    @app.batch(size=2)
+    @app.batch(size=2, idempotent=True)
     def pick(wanted: list[bool]) -> list[hint]:
         return [value if item else ringpost.Fail("UNWANTED") for item in wanted]
 
-    assert pick._definition.result_of(value) == data
+    assert pick._definition.signature.result.encode(value) == data
     with ringpost.testing.in_process(app):
         assert pick.call(True) == value
         with fails_with("UNWANTED"):
@@ -836,7 +903,7 @@ def test_a_cancelled_item_harms_no_other(app, ringpost_node, is_async):
 def test_the_items_of_a_failed_batch_run_again_unchanged(app, ringpost_node):
     sizes, gate = [], threading.Event()
 
-    @app.batch(size=2, attempts=1)
+    @app.batch(size=2, idempotent=True, attempts=1)
     def turn(pages: list[Page]) -> list[int]:
         sizes.append(len(pages))
         assert gate.wait(WAIT_S)
@@ -877,7 +944,7 @@ def test_exit_grace_of_a_client_defaults_to_30_s(client):
 
 
 def test_only_the_slow_item_of_an_async_batch_exceeds_the_time_limit(app, ringpost_node):
-    @app.batch(size=3, time_limit=0.5)
+    @app.batch(size=3, idempotent=True, time_limit=0.5)
     async def upper(texts: list[str]) -> list[str]:
         if "hang" in texts:
             await asyncio.Event().wait()
@@ -908,7 +975,7 @@ def test_a_stuck_batch_ends_its_worker_and_fails_only_the_guilty_item(ringpost_n
 
 def test_a_batch_with_the_wrong_number_of_results_fails(app):
     with ringpost.testing.in_process(app), fails_with(codes.WORKER_ERROR, "0 results for 1 items"):
-        app.batch(size=2, name="lose")(lambda items: []).call(1)
+        app.batch(size=2, idempotent=True, name="lose")(lambda items: []).call(1)
 
 
 class Table:
@@ -923,13 +990,13 @@ class Table:
 @pytest.mark.parametrize("result", [{1}, frozenset([1]), {1: 1}, {1: 1}.keys(), "a", b"a", bytearray(1), Table()])
 def test_a_batch_must_not_return_what_would_mix_up_its_results(app, result):
     with ringpost.testing.in_process(app), fails_with(codes.WORKER_ERROR, f"must return a list, not {type(result).__name__}"):
-        app.batch(size=2, name="mix")(lambda items: result).call(1)
+        app.batch(size=2, idempotent=True, name="mix")(lambda items: result).call(1)
 
 
 @pytest.mark.parametrize("convert", [tuple, iter, numpy.array, lambda items: (item for item in items)])
 def test_a_batch_may_return_anything_that_has_the_order_of_its_items(app, convert):
     with ringpost.testing.in_process(app):
-        assert app.batch(size=2, name="keep")(lambda items: convert(items)).call(7) == 7
+        assert app.batch(size=2, idempotent=True, name="keep")(lambda items: convert(items)).call(7) == 7
 
 
 def test_the_stub_of_a_generator_streams(app, ringpost_node):
@@ -947,10 +1014,83 @@ def test_the_stub_of_a_generator_streams(app, ringpost_node):
     assert list(words.stream("two pizzas")) == ["two", "pizzas"]
 
 
-def test_a_batch_function_refuses_at_most_once(app):
-    app.batch(size=2, name="pairs")(lambda items: items)
-    with pytest.raises(ValueError, match=r"at_most_once cannot hold for pairs\(\)"):
-        app.work(at_most_once=True)
+def test_a_batch_function_must_say_whether_it_is_idempotent(app):
+    with pytest.raises(TypeError, match="needs idempotent=True or idempotent=False.*side effects"):
+        app.batch(size=2)
+
+
+@pytest.mark.parametrize("idempotent", [True, False])
+def test_a_worker_cannot_contradict_its_batch_function(app, idempotent):
+    app.batch(size=2, idempotent=idempotent, name="pairs")(lambda items: items)
+    with pytest.raises(ValueError, match=rf"at_most_once={idempotent} cannot hold for pairs\(\)"):
+        app.work(at_most_once=idempotent)
+
+
+@in_a_worker
+@pytest.mark.parametrize("idempotent", [True, False])
+@pytest.mark.parametrize("fault", [ValueError, SystemExit])
+def test_the_worker_says_whether_the_jobs_of_a_failed_batch_run_again(app, serve, rp, tmp_path, idempotent, fault):
+    runs, gate = tmp_path / "runs", tmp_path / "gate"
+
+    @app.batch(size=4, idempotent=idempotent, attempts=1)
+    def charge(cards: list[str]) -> list[str]:
+        with runs.open("a") as file:
+            print(*sorted(cards), file=file)
+        programs.wait_for(gate)
+        if "secret" in cards:
+            raise fault(cards)
+        return cards
+
+    barrier = app.function(name="barrier")(lambda: None)
+    serve(app)
+    charge.submit("first")
+    has_begun(gate)
+    headers = {"Content-Type": "application/json; function=charge"}
+    jobs = [rp.stream(charge.queue, b'{"item": "%b"}' % card, headers=headers, timeout=WAIT_S) for card in (b"good", b"secret")]
+    rp.call("tasks", b"{}", headers={"Content-Type": "application/json; function=barrier"})
+    task = charge.submit("task")
+    wait_until(lambda: task.status().state == "running")
+    barrier.call()  # The worker has read the earlier deliveries.
+    gate.touch()
+    assert task.result(WAIT_S) == "task"
+    if idempotent:
+        assert list(jobs.pop(0)) == [b'"good"']
+    for job in jobs:
+        with pytest.raises(ringpost.JobError, match=codes.WORKER_ERROR) as failure:
+            list(job)
+        assert ("secret" in failure.value.reason) == idempotent
+    repeated = ["good", "secret", "task"] if idempotent else ["task"]
+    assert runs.read_text().splitlines() == ["first", "good secret task", *repeated]
+
+
+@pytest.mark.parametrize("function", [programs.repeatable, programs.unrepeatable], ids=lambda function: function.name)
+def test_the_worker_says_whether_the_jobs_of_a_batch_survive_its_death(rp, worker, tmp_path, function):
+    process = worker()
+    job = rp.stream(function.queue, json.dumps({"item": str(tmp_path / "gate")}).encode(), timeout=WAIT_S,
+                    headers={"Content-Type": f"application/json; function={function.name}"})
+    has_begun(tmp_path / "gate")
+    process.kill()
+    process.wait()
+    (tmp_path / "gate").touch()
+    worker()
+    with contextlib.nullcontext() if function is programs.repeatable else fails_with(codes.WORKER_LOST):
+        assert list(job) == [b"1"]
+
+
+def test_a_job_that_must_not_run_twice_fails_with_its_slow_batch(app, ringpost_node):
+    runs = []
+
+    @app.batch(size=3, idempotent=False, time_limit=0.5)
+    async def hang(texts: list[str]) -> list[str]:
+        runs.extend(texts)
+        await asyncio.Event().wait()
+
+    async def call_all():
+        return await asyncio.gather(*map(hang.options(timeout=WAIT_S).acall, "abc"), return_exceptions=True)
+
+    ringpost_node.serve(app)
+    assert [(error.code, "time limit" in error.reason) for error in asyncio.run(call_all())] == [(codes.DEADLINE_EXCEEDED, True)] * 3
+    assert sorted(runs) == ["a", "b", "c"]
 
 
 def test_hooks_wrap_a_run_in_its_own_thread(serve):

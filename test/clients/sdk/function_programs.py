@@ -40,11 +40,15 @@ def leave() -> None:
     raise SystemExit(7)
 
 
-@app.batch(size=4, time_limit=2)
+@app.batch(size=4, idempotent=True, time_limit=2)
 def gated_batch(paths: list[str]) -> list[int]:
     for path in paths:
         wait_for(path)
     return [len(paths)] * len(paths)
+
+
+repeatable = app.batch(size=2, idempotent=True, name="repeatable")(gated_batch.__wrapped__)
+unrepeatable = app.batch(size=2, idempotent=False, name="unrepeatable")(gated_batch.__wrapped__)
 
 
 @app.function(attempts=1)

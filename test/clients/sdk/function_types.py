@@ -29,22 +29,22 @@ async def awaited_words(text: str) -> AsyncIterator[bytes]:
     yield text.encode()
 
 
-@app.batch(size=16)
+@app.batch(size=16, idempotent=True)
 def lengths(texts: list[str]) -> list[int]:
     return [len(text) for text in texts]
 
 
-@app.batch(size=16)
+@app.batch(size=16, idempotent=True)
 async def awaited_lengths(texts: list[str]) -> list[int]:
     return [len(text) for text in texts]
 
 
-@app.batch(size=16)
+@app.batch(size=16, idempotent=True)
 def checked_lengths(texts: list[str]) -> list[int | ringpost.Fail]:
     return [len(text) or ringpost.Fail("EMPTY") for text in texts]
 
 
-@app.batch(size=16)
+@app.batch(size=16, idempotent=True)
 async def optional_words(texts: list[str]) -> list[str | None | Exception | ringpost.Retry]:
     return [text or None for text in texts]
 

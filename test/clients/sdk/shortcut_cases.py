@@ -7,6 +7,7 @@ import json
 import math
 import random
 import unittest.mock
+import uuid
 from decimal import Decimal
 from typing import Annotated, Any, Literal
 
@@ -15,6 +16,7 @@ import pydantic
 import pytest
 from ringpost import _codec
 
+Size = enum.Enum("Size", {"SMALL": "a", "LARGE": 12})
 TEXTS = ["", "a", "12", "null", "NaN", "-Infinity", "$", "$bytes", "$$float", '"$', "\u20ac\n", "true"]
 LEAVES = [
     (int, [0, -7, 2**63, 10**30]), (float, [0.1, -0.0, 1e22, 5e-324, 3, math.nan, math.inf, -math.inf]), (str, TEXTS),
@@ -23,10 +25,12 @@ LEAVES = [
     (Annotated[str, pydantic.Field(max_length=2)], ["a", "\u20ac\u20ac"])]
 OTHER_LEAVES = [
     (bytes, [b"", b"\xff"]), (pydantic.SecretStr, [pydantic.SecretStr("a")]), (Decimal, [Decimal("0.10")]),
-    (datetime.date, [datetime.date(2020, 2, 29)]), (set[float], [{math.inf}, {1.5}]),
+    (datetime.datetime, [datetime.datetime(2020, 1, 1, tzinfo=datetime.timezone(datetime.timedelta(seconds=s))) for s in (0, 61)]),
+    (Size, list(Size)), (uuid.UUID, [uuid.UUID(int=1)]), (datetime.date, [datetime.date(2020, 2, 29)]), (set[float], [{math.inf}, {1.5}]),
     (Any, [1, {"$bytes": "a"}, [b"\xff", (math.nan,)], {"a": [{"b": 1.5}]}, numpy.int64(2**62 + 1), [[[[[[[b""]]]]]]]])]
 # Any of these may stand where another type belongs.
-STRAYS = [*TEXTS, None, True, -1, 1.0, 1.5, 1e30, 2 * 10**308, 10**5000, math.nan, b"a", b"\xff", "\ud800", [], (1,), {}, {1: 2},
+STRAYS = [*TEXTS, datetime.datetime(2020, 1, 1), 2**53 + 1,
+          None, True, -1, 1.0, 1.5, 1e30, 2 * 10**308, 10**5000, math.nan, b"a", b"\xff", "\ud800", [], (1,), {}, {1: 2},
           {"$float": "NaN"}, Decimal("1.5"), pydantic.SecretStr("a"), numpy.float32(0.1), numpy.float64(math.inf),
           numpy.int64(2**62 + 1), numpy.bool_(True), numpy.array([1.0]), numpy.array([[1, 2]]), object(),
           enum.Enum("Letter", {"A": "a"}, type=str).A, enum.IntEnum("Level", "ONE").ONE, bytearray(b"a")]
@@ -102,7 +106,8 @@ def test_the_shortcuts_change_no_byte_value_or_error(seed):
     for _ in range(150):
         hint, make = random_hint(rng, rng.randrange(4))
         samples = [(make(), as_foreign_json(make())) for _ in range(20)]
-        with unittest.mock.patch.multiple(_codec, plain_schema=lambda schema: None, _may_have=lambda value, classes: True):
+        with unittest.mock.patch.multiple(_codec, plain_schema=lambda *_, **__: None, is_loose=lambda schemas: False,
+                                          _may_have=lambda *_: True):
             signature = signature_of(hint)
             expected = [outcomes(signature, *sample) for sample in samples]
         signature = signature_of(hint)
@@ -125,17 +130,22 @@ class Row(pydantic.BaseModel):
     tags: dict[str, list[str]] = {}
 
 
+@dataclasses.dataclass
+class Event:
+    at: datetime.datetime
+
+
 @pytest.mark.parametrize("hint, value", [
-    (list[Row], [Row(id=1), Row(id=2, score=0.5, tags={"a": ["NaN"]})]), (tuple[Row, Row], (Row(id=1), Row(id=2))),
-    (list[list[float]], [[0.5]]), (Any, {"a": [1, None, {"b": 0.5}]})], ids=str)
+    (list[Row], [Row(id=1), Row(id=2, score=0.5, tags={"a": ["NaN"]})]), (Event, Event(datetime.datetime(2020, 1, 1))),
+    (list[dict[str, Any]], [{"a": [[[[[[[1]]]]]]]}]), (list[list[float]], [[0.5]]), (Any, {"a": [1, None, {"b": 0.5}]})], ids=str)
 def test_an_ordinary_value_is_not_walked(hint, value):
     signature = signature_of(hint)
-    with unittest.mock.patch.multiple(_codec, _tagged=None, _without_numpy=None):
+    with unittest.mock.patch.multiple(_codec, _tagged=None, _without_numpy=None, change=None):
         assert signature.decode(*signature.encode((value,), {})) == {"value": value}
 
 
 @pytest.mark.parametrize("data", [b"", b"[]", b"{}", b'{"value":1,"other":1}', b'{"value":1}}', b'{"value":"a","value":1}'])
 def test_the_shortcut_takes_the_same_calls(data):
-    with unittest.mock.patch.object(_codec, "plain_schema", lambda schema: None):
+    with unittest.mock.patch.object(_codec, "plain_schema", lambda *_, **__: None):
         expected = outcome(signature_of(int).decode, data, False)
     assert outcome(signature_of(int).decode, data, False) == expected

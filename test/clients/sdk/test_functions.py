@@ -51,7 +51,7 @@ def test_pyright(checkers, tmp_path):
 
 
 @pytest.mark.parametrize("cases", [pytest.param("function_cases.py", marks=pytest.mark.core), "worker_cases.py", "codec_cases.py",
-                                   "shortcut_cases.py", "stream_cases.py"])
+                                   "shortcut_cases.py", "stream_cases.py", "value_cases.py"])
 def test_cases(cases):
     run_cases(cases, "-k", "not busy_pool")
 

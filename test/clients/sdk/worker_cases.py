@@ -385,7 +385,7 @@ def test_only_the_item_that_hangs_a_child_exceeds_the_time_limit(worker):
 def test_an_invalid_item_does_not_disturb_its_batch(worker):
     worker("--processes", "1", "--queue", "fragile")
     a, b = queue_behind_a_gate("a", "b")
-    invalid = ringpost.App().batch(size=4, name="fragile", queue="fragile")(lambda items: items).submit(7)
+    invalid = ringpost.App().batch(size=4, idempotent=True, name="fragile", queue="fragile")(lambda items: items).submit(7)
     programs.note("gate")
     with fails_with(codes.INVALID_ARGUMENT):
         invalid.result(WAIT_S)

@@ -162,7 +162,7 @@ def infer(size: int) -> None:
         raise failure from error
 
 
-@app.batch(size=8, queue="batches", attempts=1)
+@app.batch(size=8, idempotent=True, queue="batches", attempts=1)
 def embed(items: list[int]) -> list[int]:
     wait_for("gate")
     infer(len(items))
@@ -185,11 +185,11 @@ def misbehave(items: list[str]) -> list[tuple[int, bool]]:
     return [(os.getpid(), hasattr(per_thread, "has_run_hook"))] * len(items)
 
 
-fragile = app.batch(size=4, name="fragile", queue="fragile", attempts=1)(misbehave)
-hasty = app.batch(size=4, name="hasty", queue="hasty", attempts=1, time_limit=3)(misbehave)
+fragile = app.batch(size=4, idempotent=True, name="fragile", queue="fragile", attempts=1)(misbehave)
+hasty = app.batch(size=4, idempotent=True, name="hasty", queue="hasty", attempts=1, time_limit=3)(misbehave)
 
 
-@app.batch(size=4, queue="outer", attempts=1)
+@app.batch(size=4, idempotent=True, queue="outer", attempts=1)
 def outer(items: list[str]) -> list[int]:
     note("began")
     wait_for("gate")
@@ -208,7 +208,7 @@ def predict(token: int) -> int:
     return os.getpid()
 
 
-@app.batch(size=4, queue="checked", attempts=1)
+@app.batch(size=4, idempotent=True, queue="checked", attempts=1)
 def checked(tokens: list[int]) -> list[int | Exception]:
     """Returns what predict() raises."""
     def outcome(token):

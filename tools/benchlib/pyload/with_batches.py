@@ -8,7 +8,7 @@ from loops import QUEUE, TIMEOUT_S, Load, expect, in_rounds, in_threads
 app = ringpost.App()
 
 
-@app.batch(size=16, queue=QUEUE)
+@app.batch(size=16, idempotent=True, queue=QUEUE)
 def echo(texts: list[str]) -> list[str]:
     return texts
 

@@ -66,7 +66,7 @@ def _add_arguments(worker: argparse.ArgumentParser) -> None:
     worker.add_argument("--name", help="what operators see (default: HOST:PID)")
     worker.add_argument("--at-most-once", action=argparse.BooleanOptionalAction,
                         help="if this worker crashes, fail its calls that are not idempotent, so that they never run twice "
-                             "(default: on, except for batch functions)")
+                             "(default: on, except for idempotent batch functions)")
     worker.add_argument("--exit-if-stuck", type=float, metavar="SECONDS",
                         help="exit with status 1 if a function still runs this long after a cancellation or a timeout")
     worker.add_argument("--exit-grace", type=float, metavar="SECONDS",

@@ -35,6 +35,8 @@ Start = TypeVar("Start", bound=Callable[[], object])
 # What a batch function may return in an item's place. pyright removes only the classes that are named here.
 _ItemError = _protocol.Fail | _protocol.Reject | _protocol.JobError | _protocol.Retry | Exception | BaseException
 
+# Python's own error for a missing argument would not explain the choice.
+_UNDECLARED: Any = object()
 # The apps that have a client. That client's thread outlives the last other reference, and must end before the interpreter.
 _apps: set["App"] = set()
 # The closed clients of this process's ancestors, whose finalizers would act on file descriptors that are shared.
@@ -191,25 +193,31 @@ class App:
 
         return decorate if function is None else decorate(function)
 
-    def batch(self, *, size: int, name: str | None = None, queue: str | None = None, time_limit: float | None = None,
-              attempts: int | None = None, keep: float | None = None, idempotent: bool = False) -> _BatchDecorator:
-        """Adds a function that takes a list of items and returns a list of their results, as `@app.batch(size=16)`.
+    def batch(self, *, size: int, idempotent: bool = _UNDECLARED, name: str | None = None, queue: str | None = None,
+              time_limit: float | None = None, attempts: int | None = None, keep: float | None = None) -> _BatchDecorator:
+        """Adds a function that maps a list of items to a list of their results, as `@app.batch(size=16, idempotent=True)`.
 
         Callers pass single items. A worker, or each of its child processes, runs one batch at a time, of the items that
-        wait, and never waits for more. A batch that fails is repeated item by item, so the function must tolerate a
-        second run of an item. To fail one item without that cost, return an exception in its place.
+        wait, and never waits for more. To fail one item and not its whole batch, return an exception in its place.
 
         Args:
             size: The largest number of items in a batch.
+            idempotent: Required. True lets the jobs of all callers run again: one by one if their batch fails, and in another
+                worker if theirs dies. With False, those jobs fail. The tasks of a failed batch always run again one by one.
             queue: A queue that no other function has. The default is the app's queue, a hyphen and the function's name.
-            name, time_limit, attempts, keep, idempotent: As for function(). The time limit applies to each run.
+            name, time_limit, attempts, keep: As for function(). The time limit applies to each run.
         """
         _protocol.check_integer("size", size, 1, SLOTS_MAX // 2)
+        if idempotent is _UNDECLARED:
+            raise TypeError("@app.batch needs idempotent=True or idempotent=False, because one bad item can fail a whole batch. "
+                            "True runs the jobs of a failed batch again one by one, so that only the bad item fails; choose it if "
+                            "an item may run twice, as in a model. False fails all those jobs; choose it if the function has side "
+                            "effects that must not be repeated")
         defaults = _call_defaults(attempts, keep, idempotent)
 
         def decorate(function: Callable[..., Any]) -> Any:
             own_queue = f"{self.queue}-{function_name(function, name)}" if queue is None else queue
-            definition = Definition(function, name, own_queue, self._hooks, time_limit, size)
+            definition = Definition(function, name, own_queue, self._hooks, time_limit, size, idempotent)
             return BatchFunction(self._add(definition), self._backend, defaults)
 
         return decorate
@@ -255,7 +263,7 @@ class App:
             queues: The queues to serve. The default is all queues of the app's functions.
             slots: The number of functions that run at a time for each queue. A batch function sets its own slots.
             capabilities, name, exit_if_stuck: As for Client.work(), which also has the exceptions.
-            at_most_once: As for Client.work(). The default is True for all but batch functions, whose items can run again.
+            at_most_once: As for Client.work(). The default is True, except for idempotent batch functions.
             exit_grace: The seconds for which the exit after a stuck function waits for the other functions. The default is
                 the app's longest time limit, and at least 30.
 

@@ -5,7 +5,8 @@ Each item is an ordinary delivery with a slot and a handler, which waits for the
 when an earlier batch ends, so an idle worker adds no delay, and a busy worker's batches grow by themselves.
 
 A batch that fails, crashes or hangs does not tell which item is the cause, so its items run again one by one. They wait
-for that in this worker, because the queue could tell another worker of the suspicion only by using up an attempt.
+for that in this worker, because the queue could tell another worker of the suspicion only by using up an attempt. A job
+fails instead, unless the worker's function is idempotent.
 """
 import asyncio
 import collections
@@ -13,14 +14,14 @@ import contextvars
 from concurrent.futures import ThreadPoolExecutor
 from typing import cast
 
-from . import _exit
+from . import _exit, codes
 from ._connection import TICK_S
 from ._definition import Definition, Outcomes
-from ._failures import NotBegun, Raised, TimeLimitExceeded, drop_tracebacks, text_of
+from ._failures import NotBegun, Raised, Reported, TimeLimitExceeded, drop_tracebacks, text_of
 from ._job import Job
 from ._log import log
 from ._processes import Child, Pool
-from ._protocol import Retry
+from ._protocol import JobError, Retry
 from ._slots import SLOTS_MAX, Slots
 
 # How long a function may keep running after its time limit before it counts as stuck, unless exit_if_stuck is set.
@@ -204,7 +205,8 @@ class Batcher:
         await asyncio.wait([run], timeout=limit_s)
         if limit_s is not None and not run.done():
             await self._enforce(limit_s, batch.jobs, run)
-        await asyncio.wait([run])
+            await asyncio.wait([run])
+            return Raised(TimeLimitExceeded(limit_s)) if run.cancelled() else run.result()
         return Raised(asyncio.CancelledError()) if run.cancelled() else run.result()
 
     async def _enforce(self, limit_s: float, jobs: list[Job], run: asyncio.Future[Outcomes | Raised]) -> None:
@@ -216,7 +218,7 @@ class Batcher:
             error = Retry(reason=f"a batch of {len(jobs)} items has exceeded the time limit of {limit_s:g} s")
         if not run.done():
             for job in jobs:
-                job._expire(error)
+                job._expire(error if len(jobs) == 1 or self._may_repeat(job) else TimeLimitExceeded(limit_s))
 
     def _distribute(self, batch: _Batch, outcome: Outcomes | Raised) -> None:
         wanted = [item for item in batch.items if not item.outcome.done()]
@@ -225,16 +227,34 @@ class Batcher:
                 item.settle(result)
         elif not wanted:
             drop_tracebacks(outcome.error)
-        elif len(batch.items) == 1 or isinstance(outcome.error, (SystemExit, KeyboardInterrupt)):
+        elif len(batch.items) == 1 or isinstance(outcome.error, KeyboardInterrupt):
             for item in wanted:
                 item.settle(outcome)
         else:
-            log.warning("%s() has failed on a batch of %d items (%s); repeating the items one by one",
-                        self._definition.name, len(batch.items), text_of(outcome.error, with_type=True))
+            suspects = [item for item in wanted if self._may_repeat(item.job)]
+            log.warning("%s() has failed on a batch of %d items (%s); %s", self._definition.name, len(batch.items),
+                        text_of(outcome.error, with_type=True),
+                        "repeating the items one by one" if suspects == wanted else "its jobs fail, and its tasks run one by one",
+                        exc_info=None if suspects == wanted or isinstance(outcome.error, Reported) else outcome.error)
             drop_tracebacks(outcome.error)
             for item in reversed(wanted):
-                item.is_suspect = True
-                self._waiting.appendleft(item)
+                if item in suspects:
+                    item.is_suspect = True
+                    self._waiting.appendleft(item)
+                else:
+                    item.settle(Raised(self._shared_failure(outcome.error)))
+
+    def _may_repeat(self, job: Job) -> bool:
+        """Returns false for a job that must run at most once. A task or a message may always run again."""
+        return job.key is not None or self._definition.repeats_jobs
+
+    def _shared_failure(self, cause: BaseException) -> JobError:
+        """Returns the error for a job whose batch has failed. The text of the cause may quote another caller's input."""
+        name = self._definition.name
+        if isinstance(cause, TimeLimitExceeded):
+            return JobError(codes.DEADLINE_EXCEEDED, f"the job's batch has exceeded the time limit of {name}()")
+        return JobError(codes.WORKER_ERROR, f"the job's batch has failed, and {name}() is not idempotent; the worker's log has "
+                                            "the cause")
 
     def _cancel(self, run: asyncio.Future[Outcomes | Raised]) -> None:
         # A cancelled future would hide that its thread still runs.

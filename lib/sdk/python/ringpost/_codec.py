@@ -1,40 +1,58 @@
 # SPDX-License-Identifier: Apache-2.0
 """Converts a function's arguments and results by their type hints. docs/reference/python-sdk.md has the format.
 
-This is the only module that needs pydantic. Pydantic's own JSON follows the configuration of each model, and by default
-turns NaN into null and refuses bytes that are not UTF-8. So pydantic converts only between the hinted types and plain
-Python values, and this module writes the two kinds of value that JSON lacks as tagged objects. Most values need no tag, and
-_plain.py finds the shortcuts for those.
+There is one rule between two Python ends: the sender reads its own JSON as the receiver will, and refuses a value that would
+not come back equal. A call of such a sender is *exact*, and so is its result. Any other caller gets pydantic's lax rules.
+
+Pydantic's own JSON follows the configuration of each model, and by default turns NaN into null and refuses bytes that are
+not UTF-8. So pydantic converts only between the hinted types and plain Python values, and this module writes the two kinds of
+value that JSON lacks as tagged objects. Most values need no tag and no comparison, and _plain.py finds the shortcuts for those.
 """
 import base64
 import collections
 import collections.abc
 import contextlib
+import datetime
+import decimal
+import enum
 import inspect
 import json
 import math
+import operator
+import pathlib
 import re
 import sys
 import types
 import typing
+import uuid
 from collections.abc import Callable, Iterator, Mapping
 from typing import Annotated, Any
 
 import pydantic
 import pydantic_core
 
-from ._plain import dump_schema, leaf_types, plain_schema
+from ._changes import SECRETS, change, misreading
+from ._columns import LEAVES, Column, field_names
+from ._numpy import from_numpy, is_numpy, numpy_types
+from ._plain import Contents, contents, dump_schema, is_loose, plain_schema
 from ._protocol import Mismatch, UnknownArgument
-from ._unions import Unions
+from ._shapes import Shape, has_function, is_from_application, parts
+from ._unset import mark_unset, restore_unset, unknown_field, with_marks, with_tabs, without_marks
+
+if tuple(map(int, pydantic.VERSION.split(".")[:2])) < (2, 12):
+    raise ImportError(f"pydantic has the version {pydantic.VERSION}")
+
+T = typing.TypeVar("T")
 
 # A tag has one dollar sign. An application's object that looks like a tag gets a further one for the journey.
 _TAG = re.compile(r"\$+(bytes|float)")
 _SCALARS = frozenset((str, int, bool, type(None)))
-_JSON_LEAVES = _SCALARS | {float}
+# Where the hint is Any, these values lose nothing as JSON.
+_LOSSLESS = (str, int, float, bytes, datetime.date, datetime.time, datetime.timedelta, decimal.Decimal, uuid.UUID, enum.Enum,
+             pathlib.PurePath)
 _SEQUENCES = (list, tuple, set, frozenset, collections.deque, Iterator)
-_SECRETS = (pydantic.Secret, pydantic.SecretStr, pydantic.SecretBytes)
 # _tagged() changes the values of these types, or looks into them.
-_WALKED = (dict, bytes, bytearray, *_SEQUENCES, *_SECRETS)
+_WALKED = (dict, bytes, bytearray, *_SEQUENCES, *SECRETS)
 _STREAMS = (collections.abc.Iterator, collections.abc.Iterable, collections.abc.Generator, collections.abc.AsyncIterator,
             collections.abc.AsyncIterable, collections.abc.AsyncGenerator)
 _LISTS = (list, collections.abc.Sequence, collections.abc.Iterable)
@@ -46,8 +64,20 @@ _FAULTS_SHOWN = 3
 _FAULTS_DESCRIBED_MAX = 1000
 # The types of pydantic's core schemas that have the option fail_fast.
 _COLLECTIONS = ("list", "tuple", "set", "frozenset", "dict")
+# What pydantic raises for a value that it cannot dump.
+_UNWRITABLE = (ValueError, TypeError, AttributeError, RecursionError)
+# The types of pydantic's errors for a member that has no field.
+_UNKNOWN_MEMBER = ("extra_forbidden", "unexpected_keyword_argument")
 # The name of the only argument in a call of a batch function.
 ITEM = "item"
+
+
+class _Input(typing.NamedTuple):
+    """The JSON of a value as the application has passed it."""
+
+    text: bytes
+    # The text parses to the same value, so the receiver's validators get what the sender's have got.
+    is_unchanged: bool
 
 
 class Codec:
@@ -59,22 +89,25 @@ class Codec:
         # A value that travels alone needs no JSON around it.
         self.is_bytes = _without_annotations(hint) is bytes
         try:
-            adapter: pydantic.TypeAdapter[Any] = pydantic.TypeAdapter(hint)
+            adapter: pydantic.TypeAdapter[Any] = pydantic.TypeAdapter(_eager(hint))
             adapter.rebuild()
         except pydantic.PydanticUserError as error:
             if error.code == "typed-dict-version":
                 raise TypeError(f"{function}(): {field}: before Python 3.12, import TypedDict from typing_extensions") from error
             raise TypeError(f"{function}(): {field} has the type {hint!r}, which cannot be sent as JSON; use a model, a "
                             "dataclass or plain types, such as the id of a database row") from error
-        self._unions = Unions(adapter.core_schema)
-        if self._unions.certain_clash:
-            raise TypeError(f"{function}(): {field}: {self._unions.certain_clash}")
+        schemas = list(parts([adapter.core_schema], {}))
+        self._shape = Shape.of(adapter.core_schema)
+        self.has_records = self._shape.has_records
+        self.has_functions = any(map(has_function, schemas))
         self._validator = pydantic_core.SchemaValidator(_failing_fast(adapter.core_schema))
         self._serializer = adapter.serializer
         # Such a hint may have its own way to send an array.
-        self._has_own_serializer = _has_own_serializer(adapter.core_schema)
+        self._has_own_serializer = any(map(_is_own_serializer, schemas))
+        self._is_loose = is_loose(schemas)
         self.plain_schema = plain_schema(adapter.core_schema)
-        self._dumps = pydantic_core.SchemaValidator(_failing_fast(dump_schema(self.plain_schema))) if self.plain_schema else None
+        checkable = plain_schema(adapter.core_schema, with_standard_types=True)
+        self._dumps = pydantic_core.SchemaValidator(_failing_fast(dump_schema(checkable))) if checkable else None
 
     def from_plain(self, value: object) -> Any:
         """Returns a value of the hinted type."""
@@ -86,58 +119,196 @@ class Codec:
         # Within the `except`, the exception would keep all faults as its context.
         raise Mismatch(f"{self._function}(): {faults}")
 
-    def to_json(self, value: object) -> bytes:
-        """Checks a value, and returns its JSON."""
-        # Pydantic would read each of numpy's numbers as a float, which rounds a large integer.
-        if "numpy" in sys.modules and not self._has_own_serializer and _may_have(value, _SEQUENCES):
-            with contextlib.suppress(RecursionError):  # The serializer reports a value that contains itself.
-                value = _without_numpy(value)
-        if type(value) in (list, dict) and (text := self._json_of_dump(value, is_converted=False)):
-            return text
-        valid = self.from_plain(value)
-        try:
-            plain = self._serializer.to_python(valid, by_alias=False, round_trip=True, warnings=False)
-            if type(plain) in _SCALARS and type(valid) in _SCALARS:
-                return pydantic_core.to_json(plain)
-            if text := self._json_of_dump(plain, is_converted=True):
-                return text
-            text = _tagged_json(plain)
-        except (ValueError, TypeError, AttributeError, RecursionError) as error:
-            raise Mismatch(f"{self._function}(): {self._field} cannot be sent as JSON: {error}") from None
-        # Pydantic trusts the fields of an instance, and cannot read everything that it writes.
-        if type(valid) not in _SCALARS:
-            received = self.from_plain(_parse(text, self._field))
-            unions = self._unions
-            if unions.can_clash and (clash := unions.clash(valid, received) or unions.captured_dict(value, valid)):
-                raise Mismatch(f"{self._function}(): {self._field}: {clash}")
-        return text
+    def from_exact_call(self, plain: object, marked: object) -> Any:
+        """Works as from_plain(), but raises UnknownArgument in place of dropping a field that the caller has set.
 
-    def encode(self, value: object) -> bytes:
+        `marked` is the same JSON with its marks, which no validator has seen.
+        """
+        if not self.has_records:
+            return self.from_plain(plain)
+        try:
+            value = self.from_plain(plain)
+        except Mismatch as error:
+            value = self._from_other_version(marked, error)
+        if path := unknown_field(self._field, self._shape, value, marked):
+            raise UnknownArgument(f"{self._function}() has no field {path} on this worker")
+        self.restore_unset(value, marked)
+        return value
+
+    def restore_unset(self, value: object, marked: object) -> None:
+        """Gives a value's models the set fields of their originals."""
+        if self.has_records:
+            restore_unset(self._shape, value, marked)
+
+    def to_json(self, value: object, is_exact: bool = True) -> bytes:
+        """Checks a value, and returns its JSON. Raises Mismatch."""
+        if type(value) in _SCALARS and not (self.has_functions or self._has_own_serializer) and self.from_plain(value) is value:
+            if type(value) is not int or value.bit_length() < _FLOAT_DIGITS_MAX:
+                return self._written(pydantic_core.to_json, value)
+        if self._is_loose and (text := self._json_of_loose(value)):
+            return text
+        if "numpy" in sys.modules and not self._has_own_serializer and not self._has_only_instances(value):
+            value = _with_own_numbers(value)
+        if type(value) in (list, dict, float) and not self.has_records and (text := self._json_of_plain(value)):
+            return text
+        # A validator may change its input.
+        given = _json_of_input(value) if is_exact and self.has_functions else None
+        valid = self.from_plain(value)
+        if is_exact and valid is not value:
+            self._check_conversion(valid, value)
+        text, is_certain = self._written(self._json_of_valid, valid, is_exact)
+        if is_certain or not (fault := self._fault_of(text, valid, is_exact)):
+            return text
+        if is_exact and (other := self._other_json(valid, given)):
+            return other
+        raise Mismatch(f"{self._function}(): {fault}")
+
+    def encode(self, value: object, is_exact: bool = True) -> bytes:
         """Checks a value that travels alone, and returns its bytes."""
-        return bytes(self.from_plain(value)) if self.is_bytes else self.to_json(value)
+        if not self.is_bytes:
+            return self.to_json(value, is_exact)
+        valid = bytes(self.from_plain(value))
+        if not (is_exact and self.has_functions):
+            return valid
+        # The receiver runs the hint's validators too.
+        for data in valid, value.encode() if isinstance(value, str) else value:
+            with contextlib.suppress(Exception):
+                if isinstance(data, (bytes, bytearray)) and self.from_plain(data) == valid:
+                    return bytes(data)
+        raise Mismatch(f"{self._function}(): {self._field} would arrive with another value; the receiver runs the validators "
+                       "again, so let them return their own output unchanged")
 
     def decode(self, data: bytes) -> Any:
         """Undoes encode()."""
+        if self.is_bytes:
+            return self.from_plain(data)
+        value = self._from_json(data)
+        if self.has_records and b"\t" in data:
+            with contextlib.suppress(Mismatch):  # The tabs of a worker in another language mean nothing.
+                self.restore_unset(value, _parse(with_marks(data), self._field))
+        return value
+
+    def _from_json(self, data: bytes) -> Any:
         if self.plain_schema and _is_plain_json(data):
             try:
                 return self._validator.validate_json(data, strict=False, by_alias=True, by_name=True)
             except pydantic.ValidationError:
                 pass  # The long way describes the fault.
-        return self.from_plain(data if self.is_bytes else _parse(data, f"{self._function}(): {self._field}"))
+        return self.from_plain(_parse(data, f"{self._function}(): {self._field}"))
 
-    def _json_of_dump(self, dump: object, is_converted: bool) -> bytes | None:
-        """Returns the JSON of a dump that needs no tag and that a receiver is certain to accept, and otherwise None.
+    def _from_other_version(self, marked: object, mismatch: Mismatch) -> Any:
+        """Reads an argument that does not fit, in case the cause is a member for which this version has no field."""
+        def validate(extra: typing.Literal["ignore", "forbid"]) -> Any:
+            return self._validator.validate_python(without_marks(marked), strict=False, by_alias=True, by_name=True, extra=extra)
 
-        A value without models is its own dump, apart from conversions such as that of an int to a float.
-        """
+        with contextlib.suppress(pydantic.ValidationError):
+            return validate("ignore")
+        try:
+            validate("forbid")
+        except pydantic.ValidationError as error:
+            faults = error.errors() if error.error_count() <= _FAULTS_DESCRIBED_MAX else []
+            if any(fault["type"] in _UNKNOWN_MEMBER for fault in faults):
+                mismatch = UnknownArgument(f"{mismatch}, and the call has a field that is unknown on this worker")
+        raise mismatch from None
+
+    def _has_only_instances(self, value: object) -> bool:
+        """Returns true for an instance of a hinted model or dataclass, and for a list of such instances."""
+        if type(value) is list:
+            return bool(self._shape.items.records) and self._shape.items.records.keys() >= set(map(type, value))
+        return type(value) in self._shape.records
+
+    def _column(self, value: object, other: object) -> Column:
+        return Column(self._field, self._shape, [value], [other])
+
+    def _written(self, write: Callable[..., T], *arguments: object) -> T:
+        try:
+            return write(*arguments)
+        except _UNWRITABLE as error:
+            raise Mismatch(f"{self._function}(): {self._field} cannot be sent as JSON: {error}") from None
+
+    def _check_conversion(self, valid: object, given: object) -> None:
+        """Raises Mismatch if the sender's own check has lost a part of the given value."""
+        if type(valid) is type(given) is list and len(valid) == len(given) and all(map(operator.is_, valid, given)):
+            return
+        if fault := misreading(self._column(valid, given)):
+            raise Mismatch(f"{self._function}(): {fault}")
+        if self.has_records and (path := unknown_field(self._field, self._shape, valid, given, is_given=True)):
+            raise Mismatch(f"{self._function}(): {path}: the hint has no such field; remove the key, or let the class say "
+                           'extra="ignore"')
+
+    def _json_of_loose(self, value: object) -> bytes | None:
+        """Returns the JSON of a value that is certain to lose nothing under a loose hint, and otherwise None."""
+        found = contents(value)
+        if found is None or found.has_mixed_keys or not found.keys <= {str, int}:
+            return None
+        if not all(issubclass(kind, _LOSSLESS) and not issubclass(kind, numpy_types()) for kind in found.leaves - LEAVES):
+            return None
+        text = self._written(_tagged_json, self.from_plain(value), found)
+        return None if _has_long_number(text) else text
+
+    def _json_of_plain(self, value: object) -> bytes | None:
+        """Returns the JSON of a value without records that needs no tag and is certain to arrive equal, and otherwise None."""
         if self._dumps is None:
             return None
         try:
-            converted = self._dumps.validate_python(dump, strict=True)
-            text = pydantic_core.to_json(dump if is_converted else converted)
+            # The check converts an int to a float.
+            text = pydantic_core.to_json(self._dumps.validate_python(value, strict=True))
         except ValueError:
             return None
         return None if _may_have_tag(text) else text
+
+    def _json_of_valid(self, valid: object, is_exact: bool) -> tuple[bytes, bool]:
+        """Returns the JSON of a checked value, and whether that JSON is certain to be rebuilt as an equal value."""
+        dump, is_plain = self._dump(valid)
+        if is_exact and self.has_records:
+            is_plain &= mark_unset(self._shape, valid, dump)
+        if is_plain and not _may_have_tag(text := pydantic_core.to_json(dump)):
+            return with_tabs(text), True
+        return with_tabs(_tagged_json(dump)), False
+
+    def _dump(self, valid: object) -> tuple[Any, bool]:
+        """Returns a value's dump, and whether the dump has passed as plain. Pydantic trusts the fields of an instance."""
+        if self._dumps:
+            try:
+                dump = self._serializer.to_python(valid, by_alias=False, round_trip=True, warnings="error")
+                self._dumps.validate_python(dump, strict=True)
+                return dump, True
+            except ValueError:
+                pass  # The comparison describes the fault.
+        return self._serializer.to_python(valid, by_alias=False, round_trip=True, warnings=False), False
+
+    def _fault_of(self, text: bytes, valid: object, is_exact: bool = True, is_first_dump: bool = True) -> str | None:
+        """Reads JSON as the receiver will, and describes how the outcome differs from the checked value."""
+        try:
+            received = self.from_plain(_parse(text, self._field))
+        except Mismatch as error:
+            return (f"{str(error).removeprefix(f'{self._function}(): ')}, as the receiver would read it; give each field a "
+                    "value of its hinted type, and let the validators accept their own output")
+        except Exception as error:
+            return f"{self._field}: a validator would raise {type(error).__name__} in the receiver; let it accept its own output"
+        if not is_exact:
+            return None
+        if self.has_records and (b"\t" in text or self._has_own_serializer):
+            marked = _parse(with_marks(text), self._field)
+            if path := unknown_field(self._field, self._shape, received, marked):
+                return f"{path}: the hint has no such field, which a serializer has added; let the class say extra=\"ignore\""
+            self.restore_unset(received, marked)
+        return change(self._column(valid, received), is_first_dump)
+
+    def _other_json(self, valid: object, given: "_Input | None") -> bytes | None:
+        """Returns other JSON for a value whose dump would not arrive equal, or None if there is none."""
+        texts = []
+        if self.has_records:
+            # Pydantic does not check a default, so a validator may refuse or change the value of an unset field.
+            with contextlib.suppress(*_UNWRITABLE):
+                texts.append(_tagged_json(self._serializer.to_python(
+                    valid, by_alias=False, round_trip=True, warnings=False, exclude_unset=True)))
+        # A validator that cannot be repeated runs once if the receiver gets what the application has passed.
+        if given and not unknown_field(self._field, self._shape, valid, _parse(given.text, self._field)):
+            if given.is_unchanged:
+                return given.text
+            texts.append(given.text)
+        return next((text for text in texts if not self._fault_of(text, valid, is_first_dump=False)), None)
 
     def _describe(self, error: pydantic.ValidationError) -> str:
         # A model has its own validator, which continues after a fault.
@@ -173,6 +344,8 @@ class Signature:
         self._required = {field: parameter for field, parameter in parameters.items() if parameter.default is parameter.empty}
         self._positional = [field for field, parameter in parameters.items() if parameter.kind != parameter.KEYWORD_ONLY]
         self._first = next(iter(parameters), "")
+        self._has_records = any(codec.has_records for codec in self._codecs.values())
+        self._has_functions = any(codec.has_functions for codec in self._codecs.values())
         self._plain_calls = self._validator_of_plain_calls()
         # A generator's result is one of its items, and a batch's result is that of one item.
         self.result = Codec(name, "result", result)
@@ -188,26 +361,41 @@ class Signature:
         members = [b'"%b":%b' % (field.encode(), self._codecs[field].to_json(value)) for field, value in arguments.items()]
         return b"{%b}" % b",".join(members), False
 
-    def decode(self, data: bytes, is_raw: bool) -> dict[str, Any]:
+    def decode(self, data: bytes, is_raw: bool, is_exact: bool = True) -> dict[str, Any]:
         """Returns the arguments of a call. Raises Mismatch."""
         if is_raw and not (self._first and self._codecs[self._first].is_bytes):
             raise Mismatch(f"{self._name}(): the first parameter is not bytes; send the arguments as application/json")
+        checks_fields = is_exact and self._has_records and not is_raw
         if self._plain_calls and _is_plain_json(data):
             try:
-                arguments: dict[str, Any] = self._plain_calls.validate_json(data, strict=False, by_alias=True, by_name=True)
-                return arguments
+                arguments: dict[str, Any] = self._plain_calls.validate_json(
+                    data, strict=False, by_alias=True, by_name=True, extra="forbid" if checks_fields else None)
             except pydantic.ValidationError:
                 pass  # The long way describes the fault.
-        members = {self._first: data} if is_raw else _parse(data or b"{}", f"{self._name}(): the data")
-        if not isinstance(members, dict):
-            raise Mismatch(f"{self._name}(): the data must be a JSON object with the arguments by name")
+            else:
+                if checks_fields and b"\t" in data:
+                    for field, marked in self._members_of(with_marks(data)).items():
+                        if field in arguments:
+                            self._codecs[field].restore_unset(arguments[field], marked)
+                return arguments
+        members = {self._first: data} if is_raw else self._members_of(data)
         for field in members:
             if field not in self._codecs:
                 raise UnknownArgument(f"{self._name}() has no argument {field!r} on this worker")
         for field in self._required:
             if field not in members:
                 raise Mismatch(f"{self._name}(): {field}: the argument is missing")
-        return {field: self._codecs[field].from_plain(value) for field, value in members.items()}
+        if not checks_fields:
+            return {field: self._codecs[field].from_plain(value) for field, value in members.items()}
+        # A validator may change its input.
+        marks = self._members_of(with_marks(data)) if self._has_functions or b"\t" in data else members
+        return {field: self._codecs[field].from_exact_call(value, marks[field]) for field, value in members.items()}
+
+    def _members_of(self, data: bytes) -> dict[str, Any]:
+        members = _parse(data or b"{}", f"{self._name}(): the data")
+        if not isinstance(members, dict):
+            raise Mismatch(f"{self._name}(): the data must be a JSON object with the arguments by name")
+        return members
 
     def _validator_of_plain_calls(self) -> pydantic_core.SchemaValidator | None:
         """Returns a validator for the object with all arguments, or None unless each hint is plain."""
@@ -238,6 +426,13 @@ class Signature:
 
 def _without_annotations(hint: Any) -> Any:
     return typing.get_args(hint)[0] if typing.get_origin(hint) is Annotated else hint
+
+
+def _eager(hint: Any) -> Any:
+    """Returns list[T] for Iterable[T], whose elements pydantic would check only while the function reads them."""
+    if typing.get_origin(hint) is collections.abc.Iterable:
+        return types.GenericAlias(list, typing.get_args(hint) or Any)
+    return hint
 
 
 def _without_exceptions(hint: Any) -> Any:
@@ -275,62 +470,57 @@ def _failing_fast(schema: Any) -> Any:
     return copy
 
 
-def _has_own_serializer(schema: Any) -> bool:
-    """Returns true if a function of the application serializes any part of a core schema."""
-    if type(schema) is list:
-        return any(map(_has_own_serializer, schema))
-    if type(schema) is not dict:
-        return False
-    serialization = schema.get("serialization")
-    function = serialization.get("function") if isinstance(serialization, dict) else None
-    if function and not str(getattr(function, "__module__", "")).startswith("pydantic."):
-        return True
-    return any(map(_has_own_serializer, schema.values()))
+def _is_own_serializer(schema: Mapping[str, Any]) -> bool:
+    """Returns true if a function of the application serializes the values of a core schema."""
+    function = schema.get("serialization", {}).get("function")
+    return function is not None and is_from_application(function)
 
 
-def _numpy_types() -> tuple[Any, ...]:
-    # The module is absent, or lacks its types while another thread imports it.
-    numpy = sys.modules.get("numpy")
-    return getattr(numpy, "generic", ()), getattr(numpy, "ndarray", ())
-
-
-def _is_numpy(value: object) -> bool:
-    return isinstance(value, _numpy_types())
-
-
-def _may_have(value: object, classes: tuple[Any, ...]) -> bool:
+def _may_have(value: object, classes: tuple[Any, ...], found: Contents | None = None) -> bool:
     """Returns false if a value's lists, tuples and dicts have no instance of these classes or of numpy's."""
-    if type(value) in _JSON_LEAVES:
+    if type(value) in LEAVES:
         return False
-    kinds = leaf_types(value)
-    if kinds is None:
+    found = found or contents(value)
+    if found is None:
         return True
-    return not kinds <= _JSON_LEAVES and any(issubclass(kind, (classes, _numpy_types())) for kind in kinds)
+    return any(issubclass(kind, (classes, numpy_types())) for kind in (found.leaves | found.keys) - LEAVES)
 
 
-def _from_numpy(value: Any) -> Any:
-    """Converts a scalar or an array. tolist() alone keeps a long double, and turns nanoseconds into an integer."""
-    nearest = {"f": "float64", "c": "complex128"}.get(value.dtype.kind)
-    if value.dtype.name.endswith("[ns]"):
-        nearest = value.dtype.name.replace("[ns]", "[us]")
-    return (value.astype(nearest, copy=False) if nearest else value).tolist()
+def _json_of_input(value: object) -> _Input | None:
+    """Returns None for a value with instances, whose validators have already run, or with iterators."""
+    found = contents(value)
+    if found is None or any(field_names(kind) is not None or issubclass(kind, Iterator) for kind in found.leaves):
+        return None
+    try:
+        text = _tagged_json(value, found)
+        return _Input(text, found.leaves <= LEAVES and _parse(text, "the value") == value)
+    except _UNWRITABLE:
+        return None
+
+
+def _with_own_numbers(value: object) -> object:
+    """Removes numpy's types, because pydantic would read each of their numbers as a float, which rounds a large integer."""
+    if _may_have(value, _SEQUENCES):
+        with contextlib.suppress(RecursionError):  # The serializer reports a value that contains itself.
+            return _without_numpy(value)
+    return value
 
 
 def _without_numpy(value: Any) -> Any:
     """Returns a value with Python's numbers and lists in place of numpy's scalars and arrays."""
     kind = type(value)
-    if kind in _JSON_LEAVES:
+    if kind in LEAVES:
         return value
     if kind is dict:
         return {_without_numpy(key): _without_numpy(member) for key, member in value.items()}
     if kind in _SEQUENCES:
         return kind(map(_without_numpy, value))
-    return _from_numpy(value) if _is_numpy(value) else value
+    return from_numpy(value) if is_numpy(value) else value
 
 
-def _tagged_json(plain: object) -> bytes:
+def _tagged_json(plain: object, found: Contents | None = None) -> bytes:
     """Returns the JSON of a plain value, with its tags."""
-    if not _may_have(plain, _WALKED):
+    if not _may_have(plain, _WALKED, found):
         text = pydantic_core.to_json(plain)
         if not (_may_have_tag(text) or b"NaN" in text or b"Infinity" in text):
             return text
@@ -344,11 +534,14 @@ def _may_have_tag(text: bytes) -> bool:
 
 def _is_plain_json(text: bytes) -> bool:
     """Returns true if pydantic may validate a text directly. It would take an integer beyond the floats for infinity."""
-    if len(text) > _FLOAT_DIGITS_MAX:
-        match = _SHORT_NUMBERS.match(text)
-        if match is None or len(text) - match.end() > _FLOAT_DIGITS_MAX:
-            return False
-    return not _may_have_tag(text)
+    return not _has_long_number(text) and not _may_have_tag(text)
+
+
+def _has_long_number(text: bytes) -> bool:
+    if len(text) <= _FLOAT_DIGITS_MAX:
+        return False
+    match = _SHORT_NUMBERS.match(text)
+    return match is None or len(text) - match.end() > _FLOAT_DIGITS_MAX
 
 
 def _tagged(value: Any) -> Any:
@@ -366,10 +559,10 @@ def _tagged(value: Any) -> Any:
         return {"$bytes": base64.b64encode(value).decode()}
     if isinstance(value, _SEQUENCES):
         return [_tagged(element) for element in value]
-    if isinstance(value, _SECRETS):
+    if isinstance(value, SECRETS):
         return _tagged(value.get_secret_value())  # The function would otherwise get asterisks.
-    if _is_numpy(value):
-        return _tagged(_from_numpy(value))
+    if is_numpy(value):
+        return _tagged(from_numpy(value))
     return value
 
 

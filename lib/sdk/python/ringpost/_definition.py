@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 # The function's name is a parameter of the content type, because that header passes every way into a queue.
 _JSON = "application/json"
 _RAW = "application/octet-stream"
+# The parameter of an exact call, as _codec.py defines that.
+_EXACT = "; exact=1"
 _NAME = re.compile(r"[A-Za-z0-9_.-]{1,100}")
 _NAME_PARAMETER = re.compile(r';\s*function="?([^";\s]+)', re.IGNORECASE)
 
@@ -30,14 +32,15 @@ class Definition:
     """A function with its settings. The methods that run the function need a context of their own."""
 
     def __init__(self, function: Callable[..., Any], name: str | None, queue: str, hooks: Sequence[Hook],
-                 time_limit_s: float | None, batch_size: int = 0) -> None:
-        """`batch_size` is 0 for a function that takes no batches."""
+                 time_limit_s: float | None, batch_size: int = 0, repeats_jobs: bool = False) -> None:
+        """`batch_size` is 0 for a function that takes no batches. `repeats_jobs` is true for an idempotent batch function."""
         self.function = function
         self.name = function_name(function, name)
         self.queue = check_name("queue", queue)
         self.hooks = hooks
         self.time_limit_s = None if time_limit_s is None else check_timeout(time_limit_s, "time_limit")
         self.batch_size = batch_size
+        self.repeats_jobs = repeats_jobs
         # A decorator's plain wrapper passes on the coroutine or the generator of the function within.
         layers = (function, inspect.unwrap(function))
         self.is_async = any(inspect.iscoroutinefunction(f) or inspect.isasyncgenfunction(f) for f in layers)
@@ -58,7 +61,7 @@ class Definition:
         try:
             from ._codec import Signature
         except ImportError as error:
-            raise ImportError("functions need pydantic 2.11 or later; install the package as 'ringpost[functions]'") from error
+            raise ImportError("functions need pydantic 2.12 or later; install the package as 'ringpost[functions]'") from error
         return Signature(self.function, self.name, self.is_generator, self.batch_size > 0)
 
     def request(self, args: tuple[object, ...], kwargs: dict[str, object],
@@ -68,21 +71,22 @@ class Definition:
         headers: dict[str, str] = {}
         for hook in self.hooks:
             hook.add_headers(headers)
-        return data, {**headers, **own_headers, "content-type": f"{_RAW if is_raw else _JSON}; function={self.name}"}
+        return data, {**headers, **own_headers, "content-type": f"{_RAW if is_raw else _JSON}; function={self.name}{_EXACT}"}
 
     def arguments_of(self, job: Job) -> dict[str, Any]:
         """Returns the arguments of a call. Raises BadCall."""
+        content_type = _content_type(job)
         try:
-            return self.signature.decode(job.data, _content_type(job).lower().startswith(_RAW))
+            return self.signature.decode(job.data, content_type.lower().startswith(_RAW), content_type.endswith(_EXACT))
         except UnknownArgument as error:
             raise newer_call(str(error)) from None
         except Mismatch as error:
             raise BadCall(codes.INVALID_ARGUMENT, str(error)) from None
 
-    def result_of(self, value: object) -> bytes:
+    def result_of(self, value: object, job: Job) -> bytes:
         """Returns the bytes of a result. A wrong result allows no retry, which would repeat the function's side effects."""
         try:
-            return self.signature.result.encode(value)
+            return self.signature.result.encode(value, _content_type(job).endswith(_EXACT))
         except TypeError as error:
             raise BadResult(codes.WORKER_ERROR, str(error)) from None
 
@@ -114,28 +118,28 @@ class Definition:
 
     def _call(self, is_in_process: bool, job: Job) -> bytes:
         with running(self.run_of((job,), is_in_process), self.hooks):
-            return self.result_of(self.function(**self.arguments_of(job)))
+            return self.result_of(self.function(**self.arguments_of(job)), job)
 
     async def _acall(self, is_in_process: bool, job: Job) -> bytes:
         async with arunning(self.run_of((job,), is_in_process), self.hooks):
-            return self.result_of(await self.function(**self.arguments_of(job)))
+            return self.result_of(await self.function(**self.arguments_of(job)), job)
 
     def _stream(self, is_in_process: bool, job: Job) -> Iterator[bytes]:
         with running(self.run_of((job,), is_in_process), self.hooks):
             with contextlib.closing(self.function(**self.arguments_of(job))) as values:
                 job._values = values
                 for value in values:
-                    yield self._chunk_of(value)
+                    yield self._chunk_of(value, job)
 
     async def _astream(self, is_in_process: bool, job: Job) -> AsyncIterator[bytes]:
         async with arunning(self.run_of((job,), is_in_process), self.hooks):
             async with contextlib.aclosing(self.function(**self.arguments_of(job))) as values:
                 async for value in values:
-                    yield self._chunk_of(value)
+                    yield self._chunk_of(value, job)
 
-    def _chunk_of(self, value: object) -> bytes:
+    def _chunk_of(self, value: object, job: Job) -> bytes:
         # The line feed separates the values for a caller that gets the chunks joined.
-        return self.result_of(value) + (b"" if self.signature.result.is_bytes else b"\n")
+        return self.result_of(value, job) + (b"" if self.signature.result.is_bytes else b"\n")
 
     def _items_of(self, jobs: Sequence[Job]) -> tuple[dict[Job, object], dict[Job, bytes | Raised]]:
         """Returns the items of the valid jobs of a batch, and the errors of the others."""
@@ -152,18 +156,18 @@ class Definition:
         outcomes: dict[Job, bytes | Raised] = {}
         for job, value in zip(jobs, self._values_of(result, len(jobs))):
             try:
-                outcomes[job] = self._outcome_of(value)
+                outcomes[job] = self._outcome_of(value, job)
             except Exception as error:
                 outcomes[job] = Raised(error)
         return outcomes
 
-    def _outcome_of(self, value: object) -> bytes | Raised:
+    def _outcome_of(self, value: object, job: Job) -> bytes | Raised:
         if isinstance(value, Exception):
             return Raised(value)
         # An exception such as SystemExit or CancelledError would act on more than its item.
         if isinstance(value, BaseException):
             return Raised(RuntimeError(f"{self.name}() has returned {value!r} for the item"))
-        return self.result_of(value)
+        return self.result_of(value, job)
 
     def _values_of(self, result: Any, count: int) -> list[object]:
         # A set has no order, and the others would yield their keys, characters, bytes or the columns of a table.

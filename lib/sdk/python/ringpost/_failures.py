@@ -43,7 +43,7 @@ class Reported(Exception):
 
 
 class Exited(Reported):
-    """Stands for a call of sys.exit() in a child process."""
+    """Stands for a call of sys.exit() in a child process, or under in_process()."""
 
 
 class ReportedFail(Reported):

@@ -5,20 +5,22 @@ The stand-in gets the same bytes and headers as a node, and runs the same handle
 """
 import asyncio
 import collections
+import contextlib
 import contextvars
 import math
-from collections.abc import AsyncGenerator, Coroutine
+from collections.abc import AsyncGenerator, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple, TypeVar, cast
 
 from . import codes
 from ._client import Client
 from ._definition import Definition, Outcomes, called_name
-from ._failures import Raised, code_and_reason
+from ._failures import Exited, Raised, code_and_reason, text_of
 from ._job import Job
 from ._log import log
 from ._protocol import TaskFailed, client_error
 from ._starts import PendingHooks
+from ._subtasks import contain_exits
 from ._tasks import TaskStatus
 
 T = TypeVar("T")
@@ -176,24 +178,35 @@ class _Task:
 
 
 def _run_blocking(definition: Definition, job: Job, chunks: list[bytes]) -> None:
-    if definition.batch_size:
-        chunks.append(_only_result(definition.run_batch([job], is_in_process=True)))
-        return
-    result: Any = definition.handler(is_in_process=True)(job)
-    for chunk in result if definition.is_generator else [result]:
-        chunks.append(chunk)
+    with _exit_as_failure():
+        if definition.batch_size:
+            chunks.append(_only_result(definition.run_batch([job], is_in_process=True)))
+            return
+        result: Any = definition.handler(is_in_process=True)(job)
+        for chunk in result if definition.is_generator else [result]:
+            chunks.append(chunk)
 
 
 async def _run_async(definition: Definition, job: Job, chunks: list[bytes]) -> None:
-    if definition.batch_size:
-        chunks.append(_only_result(await definition.arun_batch([job], is_in_process=True)))
-        return
-    result: Any = definition.handler(is_in_process=True)(job)
-    if definition.is_generator:
-        async for chunk in result:
-            chunks.append(chunk)
-    else:
-        chunks.append(await result)
+    contain_exits()
+    with _exit_as_failure():
+        if definition.batch_size:
+            chunks.append(_only_result(await definition.arun_batch([job], is_in_process=True)))
+            return
+        result: Any = definition.handler(is_in_process=True)(job)
+        if definition.is_generator:
+            async for chunk in result:
+                chunks.append(chunk)
+        else:
+            chunks.append(await result)
+
+
+@contextlib.contextmanager
+def _exit_as_failure() -> Iterator[None]:
+    try:
+        yield
+    except SystemExit as error:
+        raise Exited(text_of(error, with_type=False)) from error
 
 
 def _only_result(outcomes: Outcomes) -> bytes:

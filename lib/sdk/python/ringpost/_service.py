@@ -18,6 +18,7 @@ from ._protocol import check_capabilities
 from ._readiness import Readiness
 from ._slots import Slots, check_slots
 from ._starts import StartHook
+from ._subtasks import contain_exits
 from ._worker import Route, Worker
 
 
@@ -30,7 +31,7 @@ class ServiceOptions(NamedTuple):
     name: str | None = None
     processes: ProcessSettings | None = None
     readiness: Readiness | None = None
-    # None stands for True, except in the queue of a batch function.
+    # None stands for True, except in the queue of an idempotent batch function.
     at_most_once: bool | None = None
 
 
@@ -39,8 +40,8 @@ class Service:
 
     def __init__(self, client: Client, queues: dict[str, list[Definition]], hooks: Sequence[StartHook],
                  options: ServiceOptions) -> None:
-        if options.at_most_once:
-            _refuse_batches(queues)
+        if options.at_most_once is not None:
+            _check_batches(queues, options.at_most_once)
         self._client = client
         self._queues = queues
         self._options = options
@@ -58,6 +59,8 @@ class Service:
     async def run(self) -> None:
         """Works until the client has stopped the workers. Raises StartError, or the exceptions of Client.work()."""
         with self._resources:
+            if any(definition.is_async for definitions in self._queues.values() for definition in definitions):
+                contain_exits()
             for queue, definitions in self._queues.items():
                 self._add_worker(queue, definitions)
             tasks = [self._spawn(self._run_worker(worker, pool)) for worker, pool in self._workers.items()]
@@ -91,7 +94,7 @@ class Service:
         routes = {definition.name: _route(definition, batcher, pool) for definition in definitions}
         if self._pending_hooks and queue in self._own_queues:
             slots = self._after_hooks(slots)
-        at_most_once = batcher is None if options.at_most_once is None else options.at_most_once
+        at_most_once = not definitions[0].repeats_jobs if options.at_most_once is None else options.at_most_once
         worker = self._client._add_worker(queue, _router(routes), slots, self._capabilities, options.name, options.exit_rule,
                                           at_most_once)
         worker.stops_last = batcher is not None
@@ -153,16 +156,18 @@ class Service:
         return any(worker.is_stopping() for worker in self._workers)
 
 
-def _refuse_batches(queues: dict[str, list[Definition]]) -> None:
+def _check_batches(queues: dict[str, list[Definition]], at_most_once: bool) -> None:
+    """Raises ValueError if the worker's option contradicts what a batch function declares."""
     for queue, (definition, *_) in queues.items():
-        if definition.batch_size:
-            raise ValueError(f"at_most_once cannot hold for {definition.name}(), because the items of a failed batch run again; "
-                             f"serve the queue {queue} from another worker")
+        if definition.batch_size and definition.repeats_jobs == at_most_once:
+            raise ValueError(f"at_most_once={at_most_once} cannot hold for {definition.name}(), which has "
+                             f"idempotent={definition.repeats_jobs}; serve the queue {queue} from another worker")
 
 
 def _route(definition: Definition, batcher: Batcher | None, pool: Pool | None) -> Route:
     """Returns how a function runs. A batcher and a pool enforce the time limit themselves."""
-    route = functools.partial(Route, label=f"the function {definition.name}()")
+    # A function often wraps a script or argparse, whose sys.exit() concerns only one input.
+    route = functools.partial(Route, label=f"the function {definition.name}()", may_exit=False)
     if batcher:
         return route(batcher.handle, is_blocking=False)
     if pool and not definition.is_async:

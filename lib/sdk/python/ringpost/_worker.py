@@ -74,6 +74,8 @@ class Route(NamedTuple):
     label: str = "the handler"
     # The seconds after which the handler is cancelled, and its delivery fails for good.
     time_limit_s: float | None = None
+    # A call of sys.exit() stops the worker. Otherwise that call only fails its delivery.
+    may_exit: bool = True
 
 
 # The route of a response that only ends its delivery.
@@ -946,7 +948,7 @@ class Worker(Session):
 
     def _on_failure(self, response: Response, error: BaseException) -> None:
         cause = only_cause(error)
-        is_exit = isinstance(cause, (SystemExit, KeyboardInterrupt))
+        is_exit = isinstance(cause, KeyboardInterrupt) or (isinstance(cause, SystemExit) and response.route.may_exit)
         is_cancellation = response.job.cancelled and isinstance(cause, _CANCELLATIONS)
         # Nobody but the log learns why a plain message or a cancelled job has failed.
         has_reader = (response.job.key is None or response.is_task) and not response.job.cancelled
