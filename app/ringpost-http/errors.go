@@ -18,6 +18,7 @@ const (
 	codeNotFound        = ringpost.CodeNotFound
 	codeTooSlow         = "TOO_SLOW"
 	codeClientGone      = "CLIENT_GONE"
+	codeKeyReused       = "KEY_REUSED"
 	// codeOfWorker stands for a worker's own code in the metrics, whose labels must be bounded.
 	codeOfWorker = "OTHER"
 )
@@ -76,7 +77,7 @@ func failureOf(err error) *failure {
 
 // label returns the code for the metrics.
 func (f *failure) label() string {
-	if f.status == http.StatusUnprocessableEntity {
+	if f.status == http.StatusUnprocessableEntity && f.code != codeKeyReused {
 		return codeOfWorker
 	}
 	return f.code

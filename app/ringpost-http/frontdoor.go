@@ -82,7 +82,7 @@ func (x *exchange) serve() error {
 		return nil
 	}
 	// The authentication removes every field that contains the API key, and a client may build a name from its key.
-	x.taskNames = x.request.Header["Idempotency-Key"]
+	x.taskNames = x.request.Header[idempotencyKeyField]
 	x.key, err = x.door.authenticate(x.request)
 	if err != nil {
 		return err

@@ -4,6 +4,9 @@
 //
 // The front door keeps nothing about a task. The task's id in the queue is a hash of the URL's parts and of the name of
 // the API key. Every front door therefore finds the task, and the same URL leads another key to another id.
+//
+// The queue keeps the fingerprint of a request that has an Idempotency-Key. Without API keys, that fingerprint is also the
+// secret in the query of the task's URL.
 
 package main
 
@@ -11,6 +14,7 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
+	"crypto/subtle"
 	"errors"
 	"fmt"
 	"net/http"
@@ -23,8 +27,10 @@ import (
 )
 
 const (
-	tasksPath      = "/tasks/"
-	taskStateField = "Ringpost-Task-State"
+	tasksPath           = "/tasks/"
+	taskStateField      = "Ringpost-Task-State"
+	idempotencyKeyField = "Idempotency-Key"
+	secretParameter     = "secret"
 	// taskWaitMax limits `Prefer: wait`.
 	taskWaitMax = time.Minute
 	// The results for all keys share one connection to a node, and a fetch cannot be cancelled. So each key has at most this
@@ -86,6 +92,11 @@ func (x *exchange) submitTask(kind taskKind, job *submission) error {
 	for _, option := range job.options {
 		options = append(options, option)
 	}
+	var fingerprint uint64
+	if len(x.taskNames) > 0 {
+		fingerprint = x.fingerprint(kind, name, job.body)
+		options = append(options, ringpost.WithFingerprint(fingerprint))
+	}
 	if kind == relayedTask {
 		options = append(options, ringpost.WithHeader(timeoutHeader, job.timeout.String()))
 	}
@@ -96,17 +107,66 @@ func (x *exchange) submitTask(kind taskKind, job *submission) error {
 	ctx, release := x.untilRevoked(x.request.Context())
 	defer release()
 	// A client also needs the URL after a failure that leaves the outcome unknown.
-	location := tasksPath + string(kind) + "/" + url.PathEscape(x.queue) + "/" + url.PathEscape(name)
-	x.writer.Header().Set("Location", location)
-	if _, err := client.Submit(ctx, x.queue, job.data, options...); err != nil {
+	x.writer.Header().Set("Location", x.taskURL(kind, name, fingerprint))
+	task, err := client.Submit(ctx, x.queue, job.data, options...)
+	if err == nil && fingerprint != 0 && !task.Created {
+		fingerprint, err = checkRepetition(ctx, task, fingerprint)
+	}
+	if err == errKeyReused {
+		x.writer.Header().Del("Location")
+	}
+	if err != nil {
 		if context.Cause(ctx) == errRevoked {
 			return errRevoked
 		}
 		return x.failureOfCall(err)
 	}
+	location := x.taskURL(kind, name, fingerprint)
+	x.writer.Header().Set("Location", location)
 	x.writer.Header().Set("Preference-Applied", respondAsync)
 	x.writeJSON(http.StatusAccepted, map[string]any{"id": name, "url": location})
 	return nil
+}
+
+var errKeyReused = refuse(http.StatusUnprocessableEntity, codeKeyReused,
+	"the Idempotency-Key belongs to a request with another method, path, body or credentials; use the URL that the first "+
+		"request has got, or give a new request a new key")
+
+// checkRepetition returns the fingerprint of a known task, unless the task is that of another request. A task has no
+// fingerprint if a front door or a cluster of 0.10 has created the task.
+func checkRepetition(ctx context.Context, task *ringpost.Task, fingerprint uint64) (uint64, error) {
+	status, err := task.Status(ctx)
+	if err == nil && status.Fingerprint != 0 && status.Fingerprint != fingerprint {
+		return 0, errKeyReused
+	}
+	return status.Fingerprint, err
+}
+
+// taskURL returns the path and the query of a task. The fingerprint may be 0.
+func (x *exchange) taskURL(kind taskKind, name string, fingerprint uint64) string {
+	path := tasksPath + string(kind) + "/" + url.PathEscape(x.queue) + "/" + url.PathEscape(name)
+	if secret := x.secretOf(fingerprint); secret != "" {
+		return path + "?" + secretParameter + "=" + secret
+	}
+	return path
+}
+
+// secretOf returns the secret that the URL of a task needs, which may be empty.
+func (x *exchange) secretOf(fingerprint uint64) string {
+	if x.key != anonymous || fingerprint == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%016x", fingerprint)
+}
+
+// statusOf returns the status of the task at the request's URL. Without its secret, a task counts as unknown.
+func (x *exchange) statusOf(task *ringpost.Task) (ringpost.TaskStatus, error) {
+	status, err := task.Status(x.request.Context())
+	secret := x.secretOf(status.Fingerprint)
+	if secret != "" && subtle.ConstantTimeCompare([]byte(secret), []byte(x.request.URL.Query().Get(secretParameter))) == 0 {
+		return ringpost.TaskStatus{}, errUnknownTask
+	}
+	return status, err
 }
 
 // routeToTask handles /tasks/KIND/QUEUE/NAME.
@@ -129,7 +189,7 @@ func (x *exchange) routeToTask(rest string) error {
 	case http.MethodGet:
 		return x.getTask(task, kind, name)
 	case http.MethodDelete:
-		status, err := deleteTask(x.request.Context(), task)
+		status, err := x.deleteTask(task)
 		if err != nil {
 			return x.failureOfCall(err)
 		}
@@ -141,8 +201,9 @@ func (x *exchange) routeToTask(rest string) error {
 }
 
 // deleteTask cancels an unfinished task or forgets a finished one, and returns the task's last status.
-func deleteTask(ctx context.Context, task *ringpost.Task) (ringpost.TaskStatus, error) {
-	status, err := task.Status(ctx)
+func (x *exchange) deleteTask(task *ringpost.Task) (ringpost.TaskStatus, error) {
+	ctx := x.request.Context()
+	status, err := x.statusOf(task)
 	if err != nil {
 		return status, err
 	}
@@ -175,7 +236,7 @@ func parseTaskPath(rest string) (kind taskKind, queue, name string, isValid bool
 
 // getTask answers with the stored response or the error of a finished task, and otherwise with the task's state.
 func (x *exchange) getTask(task *ringpost.Task, kind taskKind, name string) error {
-	status, err := task.Status(x.request.Context())
+	status, err := x.statusOf(task)
 	if wait := takeWait(x.request.Header); err == nil && !status.State.IsFinal() && wait > 0 {
 		result, waitErr := x.awaitResult(task, wait)
 		if waitErr == nil {
@@ -184,7 +245,7 @@ func (x *exchange) getTask(task *ringpost.Task, kind taskKind, name string) erro
 		if x.isRevoked() {
 			return errRevoked
 		}
-		status, err = task.Status(x.request.Context())
+		status, err = x.statusOf(task)
 	}
 	switch {
 	case err != nil:
@@ -320,14 +381,16 @@ func (x *exchange) addTaskFields(header http.Header) {
 	}
 }
 
+var errUnknownTask = refuse(http.StatusNotFound, codeNotFound,
+	"the task is unknown, has expired, or belongs to another API key; check the URL, or submit the request again")
+
 // failureOfCall describes the error of a call about a task.
 func (x *exchange) failureOfCall(err error) error {
 	if x.request.Context().Err() != nil {
 		return errClientGone
 	}
 	if failure, ok := errors.AsType[*ringpost.JobError](err); ok && failure.Code == ringpost.CodeNotFound {
-		return refuse(http.StatusNotFound, codeNotFound,
-			"the task is unknown, has expired, or belongs to another API key; check the URL, or submit the request again")
+		return errUnknownTask
 	}
 	return err
 }

@@ -66,10 +66,15 @@ bool rp_attributes_take(struct rp_attributes *a, struct rp_span *rest)
 	return priority_read(a, h->priority);
 }
 
+static enum rp_task_state task_state_of(const struct rp_task_header *h)
+{
+	return h->state & ~RP_TASK_HAS_FINGERPRINT;
+}
+
 static bool task_keep_is_valid(const struct rp_task_header *h)
 {
 	if (h->keep_ms == 0)
-		return h->state == RP_TASK_WAITING;
+		return task_state_of(h) == RP_TASK_WAITING;
 	return h->keep_ms >= RP_TASK_KEEP_MS_MIN && h->keep_ms <= RP_TASK_KEEP_MS_MAX;
 }
 
@@ -80,9 +85,9 @@ static bool task_header_is_valid(const struct rp_task_header *h)
 		return false;
 	if (!task_keep_is_valid(h))
 		return false;
-	if (h->state == RP_TASK_WAITING)
+	if (task_state_of(h) == RP_TASK_WAITING)
 		return h->last_attempt == 0 && h->code_bytes == 0;
-	return rp_task_is_finished(h->state) && h->state < RP_TASK_STATE_COUNT;
+	return rp_task_is_finished(task_state_of(h)) && task_state_of(h) < RP_TASK_STATE_COUNT;
 }
 
 /* Removes the reason of a failure with an input from `rest`. Returns false if it is malformed. */
@@ -98,6 +103,16 @@ static bool task_reason_read(struct rp_task_fields *task, struct rp_span *rest)
 	return task->reason.data && bytes <= RP_QUEUE_REASON_BYTES_MAX;
 }
 
+/* Removes the fingerprint of a task from `rest`. Returns false if it is malformed. */
+static bool task_fingerprint_read(struct rp_task_fields *task, struct rp_span *rest)
+{
+	const void *bytes = span_take(rest, sizeof(task->fingerprint));
+
+	if (bytes)
+		memcpy(&task->fingerprint, bytes, sizeof(task->fingerprint));
+	return task->fingerprint != 0;
+}
+
 /* Removes the task part from `rest`. Returns false if that part is malformed. */
 static bool task_part_read(struct rp_fields *out, struct rp_span *rest)
 {
@@ -110,11 +125,13 @@ static bool task_part_read(struct rp_fields *out, struct rp_span *rest)
 		.max_bytes = h->max_bytes,
 		.keep_ms = h->keep_ms,
 		.submitter = h->submitter,
-		.state = h->state,
+		.state = task_state_of(h),
 		.last_attempt = h->last_attempt,
 		.code.length = h->code_bytes & ~RP_TASK_HAS_INPUT,
 		.has_input = h->code_bytes & RP_TASK_HAS_INPUT,
 	};
+	if ((h->state & RP_TASK_HAS_FINGERPRINT) && !task_fingerprint_read(&out->task, rest))
+		return false;
 	out->task.code.data = span_take(rest, out->task.code.length);
 	if (!out->task.code.data)
 		return false;
@@ -206,6 +223,8 @@ size_t rp_fields_size(const struct rp_fields *f)
 			 f->attributes.affinity.length;
 	if (rp_fields_have_task(f))
 		bytes += sizeof(struct rp_task_header) + f->task.code.length;
+	if (f->task.fingerprint)
+		bytes += sizeof(f->task.fingerprint);
 	if (f->task.has_input)
 		bytes += sizeof(uint16_t) + f->task.reason.length;
 	if (f->is_idempotent)
@@ -224,11 +243,14 @@ static uint8_t *task_part_write(uint8_t *out, const struct rp_task_fields *task)
 		.max_bytes = task->max_bytes,
 		.attempts = task->attempts,
 		.last_attempt = task->last_attempt,
-		.state = (uint8_t)task->state,
+		.state = (uint8_t)task->state | (task->fingerprint ? RP_TASK_HAS_FINGERPRINT : 0),
 		.code_bytes =
 			(uint8_t)task->code.length | (task->has_input ? RP_TASK_HAS_INPUT : 0),
 	};
-	out = rp_span_write(out + sizeof(struct rp_task_header), task->code);
+	out += sizeof(struct rp_task_header);
+	if (task->fingerprint)
+		out = mempcpy(out, &task->fingerprint, sizeof(task->fingerprint));
+	out = rp_span_write(out, task->code);
 	if (!task->has_input)
 		return out;
 	memcpy(out, &reason_bytes, sizeof(reason_bytes));

@@ -9,8 +9,8 @@
  *
  *   RP_MESSAGE_JOB         struct rp_job_header, and the metadata of model/job_meta.h
  *   RP_MESSAGE_ATTRIBUTES  struct rp_attributes_header, the group and the affinity key
- *   RP_MESSAGE_TASK        struct rp_task_header, the code of an outcome's error and, with
- *                          RP_TASK_HAS_INPUT, the reason after its 16-bit length
+ *   RP_MESSAGE_TASK        struct rp_task_header, any 64-bit fingerprint, the code of an outcome's
+ *                          error and, with RP_TASK_HAS_INPUT, the reason after its 16-bit length
  *   RP_MESSAGE_HEADERS     for each header: the lengths of the name and of the value as 16-bit
  *                          integers, the name and the value
  *
@@ -77,6 +77,9 @@ static inline bool rp_task_is_finished(enum rp_task_state state)
 
 /** A flag in rp_task_header.code_bytes; see rp_task_fields.has_input. */
 #define RP_TASK_HAS_INPUT 0x80
+/** A flag in rp_task_header.state, and the cluster version from which a task may have that flag. */
+#define RP_TASK_HAS_FINGERPRINT 0x80
+#define RP_TASK_FINGERPRINT_VERSION 11
 
 struct RP_PACKED rp_task_header {
 	uint64_t submitter, keep_ms;
@@ -91,7 +94,8 @@ struct rp_task_fields {
 	uint32_t max_bytes; /**< The size limit of the result. */
 	/** From RP_TASK_KEEP_MS_MIN to _MAX. In an unfinished task, 0 selects the defaults. */
 	uint64_t keep_ms;
-	uint64_t submitter; /**< See rp_task_user(). */
+	uint64_t submitter;   /**< See rp_task_user(). */
+	uint64_t fingerprint; /**< A number of the submitter that reports repeat, or 0. */
 
 	/* Only an outcome has the fields below. Its value is the result, or the error's reason. */
 	enum rp_task_state state; /**< A state for which rp_task_is_finished() is true. */

@@ -388,7 +388,7 @@ enum rp_qstatus rp_task_result_read(
 #define RP_TASK_JSON_BYTES_MAX                                                         \
 	(RP_JSON_STRING_BYTES_MAX(RP_MESSAGE_KEY_BYTES_MAX + RP_TASK_ERROR_BYTES_MAX + \
 				  RP_TASK_PROGRESS_BYTES_MAX) +                        \
-		160)
+		200)
 
 /**
  * Writes the JSON members `id`, `state`, `attempt` and, if the task has an error, `error`

@@ -45,6 +45,7 @@ bool rp_task_report_read(struct rp_task_report *out, struct rp_span data)
 		return false;
 	out->state = h->state;
 	out->attempt = h->attempt;
+	out->fingerprint = h->fingerprint;
 	out->code = (struct rp_span){span_take(&data, h->code_bytes), h->code_bytes};
 	out->reason = (struct rp_span){span_take(&data, h->reason_bytes), h->reason_bytes};
 	out->progress = (struct rp_span){span_take(&data, h->progress_bytes), h->progress_bytes};

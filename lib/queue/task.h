@@ -104,6 +104,7 @@ struct RP_PACKED rp_task_report_header {
 	uint8_t code_bytes;
 	uint8_t state;
 	uint16_t progress_bytes;
+	uint64_t fingerprint;
 	RP_GROWN_FIELD;
 };
 
@@ -115,6 +116,7 @@ struct rp_task_report {
 	struct rp_span progress; /**< Empty unless the task runs, and the asker wants the value. */
 	struct rp_span result;	 /**< Empty without RP_TASK_WANT_RESULT. */
 	uint32_t result_bytes;	 /**< The size of the result, whether included or not. */
+	uint64_t fingerprint;	 /**< 0 if the task has none, and in a listing. */
 };
 
 /**

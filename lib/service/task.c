@@ -7,6 +7,7 @@
  * a command too: the queue engine times the wait, and asks again after a move or a failover.
  */
 
+#include <inttypes.h>
 #include <stdio.h>
 
 #include <service/service_priv.h>
@@ -121,6 +122,9 @@ uint8_t *rp_task_json_write(uint8_t *out, struct rp_span id, const struct rp_tas
 	p = rp_json_string_write(p, id);
 	p += sprintf((char *)p, ",\"state\":\"%s\",\"attempt\":%u",
 		rp_task_state_word(report->state), report->attempt);
+	/* Many parsers of JSON would round such a number. */
+	if (report->fingerprint)
+		p += sprintf((char *)p, ",\"fingerprint\":\"%" PRIu64 "\"", report->fingerprint);
 	if (report->progress.length > 0) {
 		p = rp_span_write(p, rp_span_of(",\"progress\":"));
 		p = rp_json_string_write(p, report->progress);

@@ -76,6 +76,7 @@ static void append_report(struct state *s, const struct rp_task_report *report)
 		.code_bytes = (uint8_t)report->code.length,
 		.state = (uint8_t)report->state,
 		.progress_bytes = (uint16_t)report->progress.length,
+		.fingerprint = report->fingerprint,
 	};
 
 	found_append(s->qs, &header, sizeof(header));
@@ -96,7 +97,8 @@ static struct rp_task_report report_of(
 	struct rp_task_report report = {.state = fields.state,
 		.attempt = fields.last_attempt,
 		.code = fields.code,
-		.reason = fields.reason};
+		.reason = fields.reason,
+		.fingerprint = fields.fingerprint};
 
 	if (log_desc(r)->state != DESC_KEPT) {
 		report.state = backlog_task_state(r);

@@ -81,7 +81,7 @@ struct new_outcome outcome_encode(struct state *s, const struct log_ref *r,
 	enum rp_queue_outcome cause, uint32_t attempt, struct rp_span result)
 {
 	uint8_t encoded_fields[sizeof(struct rp_attributes_header) + sizeof(struct rp_task_header) +
-			       RP_TASK_CODE_BYTES_MAX + sizeof(uint16_t) +
+			       sizeof(uint64_t) + RP_TASK_CODE_BYTES_MAX + sizeof(uint16_t) +
 			       RP_QUEUE_REASON_BYTES_MAX];
 	const struct ending ending = ending_of(task_at(s, r), cause, result);
 	struct rp_message m = {.key = log_summary(r).key, .value = ending.value};

@@ -180,6 +180,16 @@ func WithAttempts(attempts int) TaskOption {
 	return attribute("Attempts", strconv.Itoa(attempts), checkRange("the number of attempts", attempts, 1, attemptsMax))
 }
 
+// WithFingerprint stores a number from 1 to 2^63 with a new task, such as a hash of its data. [Task.Status] reports the
+// number, so the submitter of a known id can tell whether the task is the one that it means.
+func WithFingerprint(fingerprint uint64) TaskOption {
+	var err error
+	if fingerprint == 0 || fingerprint > 1<<63 {
+		err = errorf(CodeInvalidArgument, "the fingerprint is %d, but must be from 1 to 2^63", fingerprint)
+	}
+	return attribute("Fingerprint", strconv.FormatUint(fingerprint, 10), err)
+}
+
 // WithKeep sets how long the queue keeps a task's outcome and id. The time is from 1 s to 366 days. By default, a
 // success is kept for an hour and any other outcome for a day.
 func WithKeep(keep time.Duration) TaskOption {

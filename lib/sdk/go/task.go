@@ -40,6 +40,8 @@ type TaskStatus struct {
 	Error   *JobError // the last error of the task, or nil
 	// Progress is the last value of [Job.SetProgress] while the task runs, and otherwise empty.
 	Progress string
+	// Fingerprint is the number of [WithFingerprint], or 0.
+	Fingerprint uint64 `json:",string"`
 }
 
 // A Task refers to a message that keeps its outcome. Any number of goroutines can use a Task at the same time.

@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Requests with `Prefer: respond-async`, which become tasks, and the URLs of those tasks."""
+import hashlib
 import json
 import select
 
 import psutil
+import pytest
 
 from clients.programs import DOWNLOADS
 from harness.common import MIB, WAIT_S, wait_until
@@ -153,6 +155,77 @@ def test_a_task_belongs_to_the_name_of_its_key(rig, tmp_path):
     assert len(server.requests()) == 2 and "secret-of" not in str(server.requests())
     for name in ("..", "a b", "x" * 256):
         assert fetch(door, "/q/q/", {"Idempotency-Key": name, **ASYNC, **key("bob")}).error == (400, "INVALID_ARGUMENT")
+
+
+def form(boundary, text="pizza"):
+    body = f'--{boundary}\r\nContent-Disposition: form-data; name="dish"\r\n\r\n{text}\r\n--{boundary}--\r\n'
+    return {"Content-Type": f"multipart/form-data; boundary={boundary}"}, body
+
+
+@pytest.mark.parametrize("has_keys", [False, True])
+def test_an_idempotency_key_refuses_another_request(rig, tmp_path, has_keys):
+    def refuses_the_others():
+        others = [("/q/q/b", {}, "pizza", "POST"), ("/q/q/a?b", {}, "pizza", "POST"), ("/q/q/a", {}, "salad", "POST"),
+                  ("/q/q/a", {}, "pizza", "PUT")]
+        for field in () if has_keys else ("Authorization", "Cookie", "X-Auth-Token"):
+            others.append(("/q/q/a", {field: "of bob"}, "pizza", "POST"))
+        for target, changed, body, method in others:
+            reply = fetch(door, target, {**ASYNC, **fields, **changed}, body, method)
+            assert (reply.error, reply.fields["Location"]) == ((422, "KEY_REUSED"), None), (target, changed, body, method)
+        assert submit(door, "/q/q/a", {**fields, "X-Request-Id": "retry"}, "pizza") == url
+
+    door = rig.door(*[write_keys(tmp_path / "keys", [{"name": "alice", "queues": ["q"]}])] * has_keys)
+    fields = {"Idempotency-Key": "order-17", **key("alice")}
+    url = submit(door, "/q/q/a", fields, "pizza")
+    refuses_the_others()
+    server = rig.server()
+    assert outcome(door, url, key("alice")).result == OK
+    refuses_the_others()
+    assert len(server.requests()) == 1
+
+
+def test_a_repetition_may_have_another_boundary_but_no_other_function(rig):
+    def post(target, fields, body):
+        return fetch(door, target, {**ASYNC, "Idempotency-Key": "order-17", **fields}, body).status
+
+    door = rig.door()
+    for target in "/q/q/", "/jobs/q":
+        assert [post(target, *request) for request in (form("one"), form("another"), form("one", "salad"))] == [202, 202, 422]
+    door = rig.door("--queue=functions")
+    assert [post("/jobs/functions", {"Content-Type": f"application/json; function={name}"}, "{}")
+            for name in ("charge", "refund")] == [202, 422]
+
+
+def test_without_keys_only_the_whole_url_reaches_a_task(rig):
+    rig.server()
+    door = rig.door()
+    url, other = (submit(door, "/q/q/", {"Idempotency-Key": name}) for name in ("order-17", "order-18"))
+    assert outcome(door, url).result == OK
+    for guess in "/tasks/q/q/order-17", other.replace("order-18", "order-17"):
+        assert [fetch(door, guess, WAIT, method=method).error for method in ("GET", "DELETE")] == [(404, "NOT_FOUND")] * 2
+    assert fetch(door, url).result == OK
+
+
+def test_a_task_without_a_fingerprint_keeps_its_url(rig):
+    """The front door of 0.10 has submitted its tasks in this way."""
+    task = "http-" + hashlib.sha256(b'jobs "" "order-17"').hexdigest()[:32]
+    rig.node.run_ctl("task", "submit", "q", "--id", task, "a echo")
+    door = rig.door()
+    assert submit(door, "/jobs/q", {"Idempotency-Key": "order-17"}, "a echo") == "/tasks/jobs/q/order-17"
+    assert rig.node.run_ctl("task", "list", "q").stdout.count("http-") == 1
+    assert state(fetch(door, "/tasks/jobs/q/order-17")) == (202, "waiting", 0)
+
+
+def test_a_fingerprint_outlasts_a_restart_of_its_node(enter, program, start):
+    rig = Rig(enter, program, start(make_raft_cluster(1)))
+    door = rig.door()
+    urls = [submit(door, "/jobs/q", {"Idempotency-Key": name}, "pizza") for name in ("waiting", "cancelled")]
+    assert fetch(door, urls[1], method="DELETE").status == 200
+    rig.node.kill()
+    rig.node.start()
+    wait_until("the queue is back", lambda: [fetch(door, url).status for url in urls] == [202, 410])
+    for name in "waiting", "cancelled":
+        assert fetch(door, "/jobs/q", {**ASYNC, "Idempotency-Key": name}, "salad").error == (422, "KEY_REUSED")
 
 
 def test_each_idempotency_key_names_one_task(rig, tmp_path):
