@@ -29,6 +29,8 @@ class Member(Node):
             "shards": {"idle": "adaptive", "cpus": build.shard_cpus()}, "dpdk": {"hugepages": "off"},
             "links": {"listen": self.link_port, "secret_file": c.secret}, "auth": {"bcrypt_cost": 4},
             **self.extra}
+        if c.peer_scheme == "https" and "links" not in self.extra:
+            options["links"]["tls"] = False
         with open(os.path.join(self.dir, "config.yml"), "w", encoding="utf-8") as f:
             json.dump(options, f)
 

@@ -204,6 +204,7 @@ static bool config_has_name_constraints(const mbedtls_x509_crt *crt)
 static int config_verify(void *ctx, mbedtls_x509_crt *crt, int depth, uint32_t *flags)
 {
 	const struct rp_tls_config *c = ctx;
+	const char *usage = c->server ? MBEDTLS_OID_CLIENT_AUTH : MBEDTLS_OID_SERVER_AUTH;
 
 	/* As in etcd, an expired list still revokes its entries and rejects nothing else. */
 	*flags &= ~(uint32_t)(MBEDTLS_X509_BADCRL_EXPIRED | MBEDTLS_X509_BADCRL_FUTURE);
@@ -217,6 +218,9 @@ static int config_verify(void *ctx, mbedtls_x509_crt *crt, int depth, uint32_t *
 	/* mbedtls cannot read critical name constraints, and would ignore the others. */
 	if (depth > 0 && config_has_name_constraints(crt))
 		*flags |= MBED_BADCERT_CONSTRAINTS;
+	/* mbedtls checks the extended key usage only in the peer's own certificate. */
+	if (depth > 0 && mbedtls_x509_crt_check_extended_key_usage(crt, usage, strlen(usage)) != 0)
+		*flags |= MBEDTLS_X509_BADCERT_EXT_KEY_USAGE;
 	return 0;
 }
 

@@ -225,14 +225,29 @@ static bool verify_has_alias(X509_STORE_CTX *store)
 	return s->address_alias && X509_check_host(cert, s->address_alias, 0, flags, NULL) == 1;
 }
 
+/*
+ * Returns true if the current certificate is that of an authority with anyExtendedKeyUsage, which
+ * etcd accepts and OpenSSL does not. Any other extended key usage restricts what a CA may issue.
+ */
+static bool verify_is_unrestricted_authority(X509_STORE_CTX *store)
+{
+	X509 *cert = X509_STORE_CTX_get_current_cert(store);
+
+	if (X509_STORE_CTX_get_error_depth(store) == 0)
+		return false;
+	if (!(X509_get_extension_flags(cert) & EXFLAG_XKUSAGE))
+		return false;
+	return X509_get_extended_key_usage(cert) & XKU_ANYEKU;
+}
+
 /* Returns true if the current finding of OpenSSL is no reason to reject the chain. */
 static bool verify_is_harmless(X509_STORE_CTX *store)
 {
 	switch (X509_STORE_CTX_get_error(store)) {
 	case X509_V_ERR_INVALID_PURPOSE:
-		/* The extended key usage of an authority restricts nothing. */
-		return X509_STORE_CTX_get_error_depth(store) > 0;
+		return verify_is_unrestricted_authority(store);
 	case X509_V_ERR_IP_ADDRESS_MISMATCH:
+		/* Only a session that dials an edge node has an alias. */
 		return verify_has_alias(store);
 	default:
 		return false;

@@ -484,10 +484,26 @@ const char *rp_conf_peer_fault(const struct rp_conf *conf, const struct rp_conf_
 	return NULL;
 }
 
-static void warn_of_plaintext_links(const struct checker *c)
+static bool is_set(const struct checker *c, struct conf_at at)
 {
-	report_option(c, RP_CONF_WARNING, at_option("links", "tls"),
-		"the peer URLs are https, but links carry messages in plaintext; set links.tls to encrypt them");
+	return conf_origin(c->conf, at)->kind != CONF_FROM_DEFAULT;
+}
+
+static bool has_https_url(const struct rp_conf_list *list)
+{
+	for (unsigned i = 0; i < list->count; i++) {
+		if (strcasestr(list->items[i], "https://"))
+			return true;
+	}
+	return false;
+}
+
+bool rp_conf_has_https_peers(const struct rp_conf *conf)
+{
+	if (conf->data_dir[0] != '\0' && has_https_url(&conf->listen_peer_urls))
+		return true;
+	return has_https_url(&conf->initial_cluster) ||
+	       has_https_url(&conf->initial_advertise_peer_urls);
 }
 
 static void check_peer_tls(
@@ -512,8 +528,6 @@ static void check_peer_tls(
 		report_option(c, RP_CONF_WARNING, urls,
 			"tls.peer_ca_file is set, but %u of %u peer URLs are plaintext; use https URLs",
 			count - https, count);
-	else if (count > 0)
-		warn_of_plaintext_links(c);
 }
 
 bool rp_conf_needs_stored_auth(const struct rp_conf *conf)
@@ -571,6 +585,10 @@ static void check_links(const struct checker *c)
 				       !conf->tls.peer_ca_file[0]))
 		report_option(c, RP_CONF_ERROR, at_option("links", "tls"),
 			"TLS needs certificates; set tls.peer_cert_file, tls.peer_key_file and tls.peer_ca_file");
+	/* No default would do, because a rolling restart cannot change the option. */
+	if (rp_conf_has_https_peers(conf) && !is_set(c, at_option("links", "tls")))
+		report_option(c, RP_CONF_ERROR, at_option("links", "tls"),
+			"missing, and https peer URLs alone leave the messages in plaintext; set true on all nodes at once to encrypt them, or false to join nodes that run without the option");
 	check_peer_tls(c, peers, count);
 	if (count > 0 && conf->cluster[0] == '\0')
 		report_option(c, RP_CONF_WARNING, at_option("", "cluster"),
@@ -775,11 +793,6 @@ void conf_derive_defaults(struct rp_conf *conf, bool embedded)
 	derive_ecn(conf);
 }
 
-static bool is_set(const struct checker *c, struct conf_at at)
-{
-	return conf_origin(c->conf, at)->kind != CONF_FROM_DEFAULT;
-}
-
 uint64_t rp_conf_nats_clients_in_memory(const struct rp_conf *conf)
 {
 	/* An idle client with a requester and a worker takes less than this. */
@@ -914,12 +927,10 @@ static void check_peer_listeners(const struct checker *c)
 {
 	struct rp_conf *conf = c->conf;
 	struct rp_conf_endpoint e;
-	bool has_https = false;
 
 	for (unsigned i = 0; rp_conf_peer_listener(conf, i, &e); i++) {
 		const char *fault = rp_conf_peer_fault(conf, &e);
 
-		has_https |= e.tls;
 		if (e.is_unix)
 			fault = "a unix socket cannot serve other members; give host:port";
 		if (e.tls && conf->tls.peer_cert_file[0] == '\0')
@@ -932,8 +943,6 @@ static void check_peer_listeners(const struct checker *c)
 			e.port + LINK_PORT_OFFSET <= UINT16_MAX)
 			conf->links.listen = (uint16_t)(e.port + LINK_PORT_OFFSET);
 	}
-	if (has_https && !conf->links.tls)
-		warn_of_plaintext_links(c);
 }
 
 static void check_raft(const struct checker *c)

@@ -538,6 +538,9 @@ unsigned rp_conf_peers(const struct rp_conf *conf, struct rp_conf_endpoint *peer
  */
 const char *rp_conf_peer_fault(const struct rp_conf *conf, const struct rp_conf_endpoint *peer);
 
+/** Returns true if an option names an https URL for this node as a peer, or for another peer. */
+bool rp_conf_has_https_peers(const struct rp_conf *conf);
+
 /**
  * Parses a CPU list such as "1-3,5", keeping the order in which the CPUs are written.
  *

@@ -13,6 +13,7 @@
 #include <base/util/bytes.h>
 #include <base/util/log.h>
 #include <node/control/control_priv.h>
+#include <node/control/security/self_handshake.h>
 #include <node/control/server/credentials.h>
 
 static void on_ring(void *ctx, uint32_t events)
@@ -188,4 +189,14 @@ void rp_control_check_options(const struct rp_conf *conf, struct rp_conf_report 
 void rp_control_check_credentials(const struct rp_conf *conf, struct rp_conf_report *report)
 {
 	control_credentials_check(conf, report);
+}
+
+void rp_control_check_own_certificate(const struct rp_conf *conf, struct rp_conf_report *report)
+{
+	char cause[512], error[sizeof(cause) + sizeof("; " CONTROL_CERTIFICATE_REMEDY)];
+
+	if (control_self_handshake_unnamed(conf, cause, sizeof(cause)) == 0)
+		return;
+	snprintf(error, sizeof(error), "%s; " CONTROL_CERTIFICATE_REMEDY, cause);
+	rp_conf_report_failure(report, RP_EXIT_START, error);
 }

@@ -79,3 +79,11 @@ void rp_control_check_options(const struct rp_conf *conf, struct rp_conf_report 
  * @param report Receives an error for each fault.
  */
 void rp_control_check_credentials(const struct rp_conf *conf, struct rp_conf_report *report);
+
+/**
+ * Verifies the node's certificates as a peer with the same CA would. Any thread may call the
+ * function, which blocks.
+ *
+ * @param report Receives an error if the peers would refuse the node.
+ */
+void rp_control_check_own_certificate(const struct rp_conf *conf, struct rp_conf_report *report);

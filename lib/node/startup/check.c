@@ -120,6 +120,8 @@ void rp_node_check(struct rp_conf *conf, struct rp_conf_report *report)
 	struct rp_conf_plan plan;
 
 	node_check_inputs(conf, report);
+	if (report->exit_code == RP_EXIT_OK)
+		rp_control_check_own_certificate(conf, report);
 	rp_conf_host_read(&host, conf);
 	if (awaits_service_directory(conf))
 		rp_conf_report_warning(report,

@@ -62,6 +62,7 @@ def test_tls(start, ca):
     for n in c.nodes:
         n.extra.update(tls=ca.server_options(peer_ca_file=ca.cert), listen_client_urls=n.client,
                        initial_advertise_peer_urls=",".join(m.client for m in c.nodes))
+        n.flags = [*n.flags, "--links-tls=false"]
     os.environ["ETCDCTL_CACERT"] = ca.cert
     a, b = start(c).nodes
     assert_keys_replicate(a, b)

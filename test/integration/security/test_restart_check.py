@@ -12,8 +12,9 @@ import time
 
 import pytest
 
+from harness import build
 from harness.certificates import Authority
-from harness.common import wait_until, write_private
+from harness.common import run, wait_until, write_private
 from harness.members import ONE_SHARD_MEMORY, RaftCluster
 from harness.secure_cluster import SecureCluster
 
@@ -106,6 +107,26 @@ def test_a_new_cluster_names_the_missing_usage(enter, ca, usage):
         for text in n.log_text(), n.run_ctl("doctor", status=1).stdout:
             assert "purpose" in text and "serverAuth and clientAuth" in text
             assert "start every node" not in text
+
+
+def test_https_peer_urls_need_a_choice_for_the_links(ca):
+    node = RaftCluster(2, {**ONE_SHARD_MEMORY, "tls": ca.peer_options()}, peer_scheme="https").nodes[0]
+    node.extra["links"] = {"listen": node.link_port, "secret_file": node.cluster.secret}
+    status, messages = node.check_config()
+    assert status != 0 and "links.tls: missing" in messages
+    assert "links.tls: missing" in run(build.program("ringpostd"), "--config", "config.yml", cwd=node.dir, status=status).stderr
+    for node.extra["links"]["tls"] in True, False:
+        assert node.check_config() == (0, "")
+
+
+@pytest.mark.parametrize("has_tls_links", [True, False])
+def test_check_config_finds_a_certificate_from_a_ca_for_servers(ca, has_tls_links):
+    node = RaftCluster(2, {**ONE_SHARD_MEMORY, "tls": ca.peer_options()}, peer_scheme="https").nodes[0]
+    node.extra["links"] = {"listen": node.link_port, "secret_file": node.cluster.secret, "tls": has_tls_links}
+    ca.openssl("req", "-x509", "-key", "ca.key", "-out", "ca.pem", "-subj", "/CN=test-ca", "-addext", "extendedKeyUsage=serverAuth")
+    status, messages = node.check_config()
+    assert status != 0
+    assert all(text in messages for text in ("peers would refuse the certificate", "node.pem", "purpose", "each of its CAs"))
 
 
 def test_certificates(members, ca, tmp_path):

@@ -164,6 +164,30 @@ static int try_links(const struct rp_conf *conf, const struct rp_node_record *se
 	return -EACCES;
 }
 
+int control_self_handshake_unnamed(const struct rp_conf *conf, char *error, size_t error_size)
+{
+	/* The first trial stands for the peer URLs, and the second one for the links. */
+	struct trial trials[] = {
+		{conf, &rp_tls_openssl, .uses_client_url = conf->data_dir[0] == '\0'},
+		{conf, &rp_tls_openssl},
+	};
+	const bool is_used[] = {rp_conf_has_https_peers(conf), conf->links.tls};
+
+	if (!rp_conf_is_clustered(conf) || conf->tls.peer_ca_file[0] == '\0')
+		return 0;
+	for (size_t i = 0; i < RP_ARRAY_SIZE(trials); i++) {
+		bool has_failed = is_used[i] && !trial_run(&trials[i]);
+
+		trial_close(&trials[i]);
+		if (has_failed) {
+			snprintf(error, error_size, "peers would refuse the certificate %s: %s",
+				trials[i].faulty_file, trials[i].cause);
+			return -EACCES;
+		}
+	}
+	return 0;
+}
+
 int control_self_handshake(const struct rp_conf *conf, const struct rp_node_record *self,
 	const char *peer_url, char *error, size_t error_size)
 {

@@ -10,7 +10,7 @@
 
 /** The remedy for a failure of control_self_handshake(). */
 #define CONTROL_CERTIFICATE_REMEDY \
-	"install a current certificate from the CA in tls.peer_ca_file that names this node, and is valid for both servers and clients (serverAuth and clientAuth)"
+	"install a current certificate from the CA in tls.peer_ca_file that names this node, and is valid for both servers and clients (serverAuth and clientAuth), as each of its CAs must be"
 
 /**
  * Makes the node's TLS handshakes with itself, in memory. The handshakes test the dates, the
@@ -23,3 +23,9 @@
  */
 int control_self_handshake(const struct rp_conf *conf, const struct rp_node_record *self,
 	const char *peer_url, char *error, size_t error_size);
+
+/**
+ * Works as control_self_handshake(), but omits the test of the names, because only a running node
+ * knows its addresses.
+ */
+int control_self_handshake_unnamed(const struct rp_conf *conf, char *error, size_t error_size);

@@ -148,7 +148,7 @@ static void chains(void **state)
 
 static void usages(void **state)
 {
-	struct test_cert server, client, agreement, narrow_ca, leaf;
+	struct test_cert server, client, agreement;
 
 	ISSUE(&server, &ca, .extended_usage = "serverAuth", .usage = "digitalSignature");
 	ISSUE(&client, &ca, .extended_usage = "clientAuth", .usage = "digitalSignature");
@@ -163,9 +163,46 @@ static void usages(void **state)
 		assert_false(rp_tls_open(shake(&p, (struct check){wrong[i], .by_client = i == 1})));
 		pair_close(&p);
 	}
-	ISSUE(&narrow_ca, NULL, .extended_usage = "serverAuth");
-	ISSUE(&leaf, &narrow_ca);
-	ACCEPTS(&leaf, &narrow_ca);
+}
+
+static bool accepts(struct check c)
+{
+	struct pair p;
+	bool is_open = rp_tls_open(shake(&p, c));
+
+	pair_close(&p);
+	return is_open;
+}
+
+/* As in etcd, the extended key usage of each CA in a chain restricts the peer's certificate. */
+static void usages_of_authorities(void **state)
+{
+	static const struct {
+		const char *usage;
+		bool admits_clients, admits_servers;
+	} cases[] = {
+		{"serverAuth", false, true},
+		{"clientAuth", true, false},
+		{"serverAuth,clientAuth", true, true},
+		{"anyExtendedKeyUsage", true, true},
+		{"codeSigning", false, false},
+	};
+	struct test_cert root, middle, leaf;
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(cases); i++) {
+		ISSUE(&root, NULL, .extended_usage = cases[i].usage);
+		ISSUE(&leaf, &root);
+		assert_int_equal(accepts((struct check){&leaf, &root}), cases[i].admits_clients);
+		assert_int_equal(accepts((struct check){&leaf, &root, .by_client = true}),
+			cases[i].admits_servers);
+
+		ISSUE(&middle, &ca, .constraints = "CA:TRUE", .extended_usage = cases[i].usage);
+		ISSUE(&leaf, &middle);
+		append(&leaf, &middle);
+		assert_int_equal(accepts((struct check){&leaf}), cases[i].admits_clients);
+		assert_int_equal(
+			accepts((struct check){&leaf, .by_client = true}), cases[i].admits_servers);
+	}
 }
 
 static bool openssl_loads(const struct test_cert *cert)
@@ -410,6 +447,7 @@ int main(void)
 		cmocka_unit_test(validity),
 		cmocka_unit_test(chains),
 		cmocka_unit_test(usages),
+		cmocka_unit_test(usages_of_authorities),
 		cmocka_unit_test(strength),
 		cmocka_unit_test(names),
 		cmocka_unit_test(name_constraints),
