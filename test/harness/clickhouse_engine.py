@@ -19,6 +19,7 @@ engine_lock = threading.Lock()
 class Handler(http.server.BaseHTTPRequestHandler):
     def respond(self, status, body):
         self.send_response(status)
+        self.send_header("X-ClickHouse-Server-Display-Name", "engine")
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)

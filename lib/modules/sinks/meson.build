@@ -7,12 +7,12 @@ sinks_module_deps = [dep_sink, dep_control]
 if dep_curl.found()
 	lib_clickhouse = static_library('rp_clickhouse',
 		'clickhouse/batch.c', 'clickhouse/clickhouse.c', 'clickhouse/http.c', 'clickhouse/outcome.c',
-		'clickhouse/protocol.c', 'clickhouse/row.c',
-		dependencies: [dep_sink, dep_curl],
+		'clickhouse/protocol.c', 'clickhouse/range.c', 'clickhouse/row.c', 'clickhouse/schema.c',
+		dependencies: [dep_sink, dep_curl, dep_jansson],
 		c_args: control_plane_args,
 		override_options: unity_options,
 	)
-	dep_clickhouse = declare_dependency(link_with: lib_clickhouse, dependencies: [dep_sink, dep_curl])
+	dep_clickhouse = declare_dependency(link_with: lib_clickhouse, dependencies: [dep_sink, dep_curl, dep_jansson])
 	sinks_module_sources += 'clickhouse/driver.c'
 	sinks_module_deps += dep_clickhouse
 endif

@@ -53,7 +53,9 @@ static void urls(void **state)
 {
 	const struct ch_http_response login_page = {.status = 200, .body = "<html>"};
 	const struct ch_http_response settings = {.status = 200,
-		.body = "insert_deduplication_token\ninput_format_parallel_parsing\nwait_for_async_insert\n"};
+		.has_own_header = true,
+		.body = "insert_deduplication_token\ninput_format_parallel_parsing\nwait_for_async_insert\n"
+			"date_time_input_format\n24.8.1.5\n"};
 	struct rp_clickhouse c = {0};
 	char *url;
 
@@ -61,8 +63,10 @@ static void urls(void **state)
 		ch_url_parse("http://u%40x:p%3Aq@127.0.0.1:8123", &c.url, &c.user, &c.password), 0);
 	assert_string_equal(c.user, "u@x");
 	assert_string_equal(c.password, "p:q");
-	assert_false(ch_settings_parse(&login_page, &c.settings));
-	assert_true(ch_settings_parse(&settings, &c.settings));
+	assert_false(ch_settings_parse(&login_page, &c.settings, &c.dialect));
+	assert_true(ch_settings_parse(&settings, &c.settings, &c.dialect));
+	assert_int_equal(c.dialect.version, CH_VERSION(24, 8));
+	assert_true(c.dialect.guesses_formats && !c.dialect.counts_seconds);
 	url = ch_insert_url(&c, "`d`.`t&x`", "tok");
 	assert_string_equal(url,
 		"http://127.0.0.1:8123/?query=INSERT+INTO+%60d%60.%60t%26x%60+FORMAT+JSONEachRow&"
@@ -118,11 +122,15 @@ static void outcomes(void **state)
 	};
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(cases); i++) {
-		const struct ch_http_response a = {
-			.status = cases[i].status, .error = "", .body = cases[i].body};
+		const struct ch_http_response a = {.status = cases[i].status,
+			.error = "",
+			.body = cases[i].body,
+			.has_own_header = true};
 
 		assert_int_equal(ch_outcome_of(&a), cases[i].outcome);
 	}
+	assert_int_equal(ch_outcome_of(&(struct ch_http_response){.status = 200, .body = ""}),
+		CH_OUTCOME_UNKNOWN);
 }
 
 static void batches_halve_down_to_the_row(void **state)

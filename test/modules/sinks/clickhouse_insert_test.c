@@ -86,7 +86,8 @@ static void conn_close(struct conn *k)
 static void conn_answer(struct conn *k, int status, const char *body)
 {
 	char text[512];
-	int n = snprintf(text, sizeof(text), "HTTP/1.1 %d x\r\nContent-Length: %zu\r\n\r\n%s",
+	int n = snprintf(text, sizeof(text),
+		"HTTP/1.1 %d x\r\nX-ClickHouse-Query-Id: 1\r\nContent-Length: %zu\r\n\r\n%s",
 		status, strlen(body), body);
 
 	k->waits = false;
@@ -133,6 +134,8 @@ static void on_request(struct conn *k, char *body)
 		k->r->authorized++;
 	if (memmem(url, (size_t)(url_end - url), "system.settings", 15))
 		conn_answer(k, 200, k->r->settings);
+	else if (memmem(url, (size_t)(url_end - url), "DESCRIBE", 8))
+		conn_answer(k, 200, "a\tUInt32\n");
 	else
 		on_insert(k, url, (size_t)(url_end - url), body);
 }
@@ -381,7 +384,7 @@ static void a_batch_is_full_by_rows_by_bytes_or_by_time(void **state)
 	assert_int_equal(r.acks[0], 1);
 	/* Each batch is acked with one call. */
 	assert_int_equal(r.ack_calls, 4);
-	assert_int_equal(r.authorized, 5);
+	assert_int_equal(r.authorized, 9);
 	assert_int_equal(rp_clickhouse_counters(r.c)->rows, 6);
 	assert_false(rp_clickhouse_busy(r.c));
 	end(&r);

@@ -4,7 +4,7 @@ test('modules/sinks/backoff',
 test('modules/sinks/host', executable('sinks_host_test', 'host_test.c',
 	dependencies: [dep_modules, dep_cmocka, dep_mempool_ring]), kwargs: unit_test)
 if dep_curl.found()
-	foreach t : ['clickhouse_batch', 'clickhouse_insert', 'clickhouse_row']
+	foreach t : ['clickhouse_batch', 'clickhouse_insert', 'clickhouse_range', 'clickhouse_row']
 		test('modules/sinks/' + t,
 			executable(t + '_test', t + '_test.c', dependencies: [dep_clickhouse, dep_steady_clock, dep_cmocka]),
 			kwargs: unit_test)

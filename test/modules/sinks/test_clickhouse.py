@@ -1,7 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """The ClickHouse sink, against a real server."""
 import contextlib
+import http.server
 import json
+import threading
+import urllib.request
 
 import pytest
 
@@ -98,6 +101,46 @@ def test_rows_wait_for_a_missing_table_or_column(ch, node):
     assert ch.query("SELECT max(id) FROM later") == "2"
     ch.query("ALTER TABLE later ADD COLUMN more UInt32")
     wait_query(ch, "SELECT count(), sum(more) FROM later", "4\t1")
+
+
+class ReverseProxy(http.server.BaseHTTPRequestHandler):
+    """The server's `fault` is None, "no route", "no route for inserts" or "no headers"."""
+
+    def do_POST(self):
+        rows, fault = self.rfile.read(int(self.headers["Content-Length"])), self.server.fault
+        headers, body = [], b""
+        if fault != "no route" and not (fault == "no route for inserts" and rows):
+            with urllib.request.urlopen(self.server.url + self.path, rows) as response:
+                headers, body = response.headers.items(), response.read()
+        self.send_response(200)
+        for name, value in headers:
+            if name.startswith("X-ClickHouse-") and fault != "no headers":
+                self.send_header(name.lower(), value)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+
+@pytest.mark.parametrize("fault", ["no route", "no route for inserts", "no headers"])
+def test_only_clickhouse_confirms_an_insert(ch, start, enter, fault):
+    front = enter(http.server.ThreadingHTTPServer(("127.0.0.1", 0), ReverseProxy))
+    front.url, front.fault = ch.url, None
+    threading.Thread(target=front.serve_forever, daemon=True).start()
+    table = fault.replace(" ", "_")
+    create(ch, table)
+    node, = start(Cluster(nodes=1, config={"clickhouse_url": f"http://127.0.0.1:{front.server_port}"})).nodes
+    put(node, f"ch:{table}", [("a", '{"id": 1}')])
+    wait_depth(node, f"ch:{table}", 0)
+
+    front.fault = fault
+    put(node, f"ch:{table}", [("b", '{"id": 2}')])
+    wait_until("a retry has failed", lambda: node.stat("clickhouse_failures") >= 2)
+    wait_logged(node, "no X-ClickHouse- header")
+    assert (depth(node, f"ch:{table}"), ch.query(f"SELECT count() FROM {table}")) == (1, "1")
+    front.fault = None
+    wait_depth(node, f"ch:{table}", 0)
+    assert ch.query(f"SELECT count() FROM {table}") == "2"
+    front.shutdown()
 
 
 def test_a_lost_response_repeats_the_same_block(ch, node, proxy):

@@ -87,6 +87,49 @@ def test_an_unknown_enum_value_is_refused(ch, start):
     assert ch.query("SELECT count() FROM t") == "18"
 
 
+# A type, the values that it stores as they are, and the values that the server would change.
+RANGES = [
+    ("UInt32", [0, 4294967295], [5_000_000_000, "5000000000", -1]), ("Int8", [-128, 127], [-129, 128]),
+    ("UInt64", [2**64 - 1], [2**64]), ("Nullable(Int16)", [None, 32767], [32768]),
+    ("Array(Array(Nullable(UInt8)))", [[[255, None], []]], [[[1], [2, 256]]]), ("Tuple(String, UInt8)", [["300", 3]], [["a", 300]]),
+    ("Date", ["2105-12-31", "2024-02-29"], ["2200-01-01", "1969-12-31", "2026-02-30"]),
+    ("DateTime('UTC')", ["2105-12-31 23:59:59"], [1_799_000_000_000, -1, "5000000000", "2107-01-01 00:00:00", "1969-12-31 23:59:59"]),
+    ("Float32", [0.5], [])]
+NEWER_RANGES = [
+    ("UInt256", [2**256 - 1], [2**256]), ("Date", ["2149-06-06"], ["2149-06-07", 70000]), ("Date32", ["1800-01-01"], [5_000_000]),
+    ("DateTime('UTC')", ["2106-02-07 06:28:15"], ["2106-02-07 06:28:16", "Jan 5 2200", 1.799e12]),
+    ("DateTime64(3, 'UTC')", ["9999-12-31 23:59:59.999"], [1_799_000_000_000]), ("Enum8('a' = 1)", ["a"], [257]),
+    ("Map(UInt8, Int8)", [{"255": 127}], [{"256": 1}, {"1": 128}]), ("Time", ["999:59:59"], [3_600_000]),
+    ("Tuple(a String, `b c` UInt8)", [{"a": "300", "b c": 3}], [{"b c": 300}])]
+
+
+@both
+def test_a_value_outside_its_range_is_refused(ch, version, start):
+    ranges = RANGES + (NEWER_RANGES if version is CurrentClickHouse else [])
+    columns = ", ".join(f"c{i} {kind}" for i, (kind, _, _) in enumerate(ranges))
+    ch.query(f"CREATE TABLE t (id UInt32, {columns}) ENGINE = MergeTree ORDER BY id")
+    good, bad = ([(f"c{i}", value) for i, values in enumerate(ranges) for value in values[side]] for side in (1, 2))
+    node = start_node(start, ch.url)
+    put_backlog(node, [{"id": i, column: value} for i, (column, value) in enumerate(good + bad)])
+    wait_until("the values are refused", lambda: node.stat("clickhouse_rows_refused") == len(bad))
+    wait_query(ch, "SELECT count() FROM t", len(good))
+    rows = map(json.loads, ch.query("SELECT * FROM t ORDER BY id FORMAT JSONEachRow").splitlines())
+    # The old server quotes its largest integers.
+    assert [str(row[column]) for (column, _), row in zip(good, rows)] == [str(value) for _, value in good]
+    assert "column c0 is outside the range of UInt32" in node.log_text()
+
+
+@both
+def test_the_ranges_follow_a_change_of_the_table(ch, start):
+    node = start_node(start, ch.url)
+    for kind, stored in ("UInt8", "1"), ("UInt16", "301"), ("UInt8", "1"):
+        ch.query("DROP TABLE IF EXISTS t")
+        ch.query(f"CREATE TABLE t (id {kind}) ENGINE = MergeTree ORDER BY id")
+        put_backlog(node, [{"id": 300}, {"id": 1}])
+        wait_query(ch, "SELECT sum(id) FROM t", stored)
+    assert node.stat("clickhouse_rows_refused") == 2
+
+
 @both
 def test_an_unclear_error_refuses_a_message_only_after_a_later_success(ch, start):
     ch.query("CREATE TABLE t (id UInt32, checked UInt8 MATERIALIZED throwIf(id < 5)) ENGINE = MergeTree ORDER BY id")

@@ -67,6 +67,19 @@ def test_a_pooled_session_keeps_nothing_of_the_sink(pg, enter, start):
     assert pooler.query("select count(*) from pg_locks where locktype = 'advisory'") == "0"
 
 
+@pytest.mark.parametrize("default, expected", [("off", "on"), ("remote_apply", "remote_apply")])
+def test_a_commit_is_synchronous(pg, enter, start, default, expected):
+    """A deferred trigger sees the setting with which its transaction commits."""
+    pg.query(f"""alter database postgres set synchronous_commit = {default};
+        create function note() returns trigger language plpgsql as
+            $$ begin insert into refunds values (new.id, current_setting('synchronous_commit')); return null; end $$;
+        create constraint trigger noting after insert on orders initially deferred for each row execute function note()""")
+    pooler = enter(PgBouncer(pg, sessions=1))
+    write(start_node(start, pooler.url), pg, 1)
+    assert pg.query("select text from refunds") == expected
+    assert pooler.query("show synchronous_commit") == default
+
+
 def test_a_new_leader_leaves_the_transaction_of_an_application_alone(pg, enter, start):
     pooler = enter(PgBouncer(pg))
     c = start_members(start, pooler.url, nodes=1)

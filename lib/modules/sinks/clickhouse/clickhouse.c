@@ -5,7 +5,8 @@
  *
  * A message passes through these steps:
  * - on_message() appends the value to the open batch of its queue.
- * - on_run() sends a batch that is full or old enough, as one INSERT.
+ * - on_run() takes a batch that is full or old enough, and asks for the columns of its table.
+ * - on_described() refuses the messages that are out of range, and sends the rest as one INSERT.
  * - on_inserted() acks the batch, retries the batch, or halves the batch to find an invalid row.
  *   enum rp_sink_suspicion describes what follows an error that may not be the row's.
  *
@@ -452,6 +453,18 @@ static void batch_failed(struct ch_batch *b, enum ch_outcome outcome, const char
 	}
 }
 
+static void batch_set_sending(struct ch_batch *b, bool is_sending)
+{
+	struct rp_clickhouse *c = b->q->c;
+
+	b->state = is_sending ? CH_BATCH_SENDING : CH_BATCH_READY;
+	b->q->sending = is_sending;
+	if (is_sending)
+		c->sending++;
+	else
+		c->sending--;
+}
+
 static void on_inserted(void *ctx, const struct ch_http_response *a)
 {
 	struct ch_batch *b = ctx;
@@ -461,9 +474,7 @@ static void on_inserted(void *ctx, const struct ch_http_response *a)
 	char why[CH_ERROR_SIZE];
 
 	b->request = NULL;
-	b->state = CH_BATCH_READY;
-	c->sending--;
-	q->sending = false;
+	batch_set_sending(b, false);
 	if (outcome == CH_OUTCOME_DONE) {
 		batch_done(b);
 	} else if (!q->consumer || b->generation != q->generation) {
@@ -479,23 +490,89 @@ static void on_inserted(void *ctx, const struct ch_http_response *a)
 	schedule_run(c);
 }
 
-static void batch_send(struct ch_batch *b)
+/* Starts a request for a batch, and frees `url`. */
+static void batch_post(struct ch_batch *b, char *url, struct rp_span body, ch_http_response_fn done)
 {
 	struct rp_clickhouse *c = b->q->c;
-	char token[96], *url;
 
-	b->state = CH_BATCH_SENDING;
+	b->request = ch_http_post(
+		c->http, url, c->user, c->password, body, c->timeout_ns / RP_NS_PER_MS, done, b);
+	free(url);
+	RP_ASSERT(b->request != NULL);
+	batch_set_sending(b, true);
+}
+
+static void batch_insert(struct ch_batch *b)
+{
+	char token[96];
+
 	b->sent = true;
 	b->q->last_count = b->count;
 	b->q->last_length = b->body.length;
 	ch_batch_token(b, token, sizeof(token));
-	url = ch_insert_url(c, b->q->table, token);
-	b->request = ch_http_post(c->http, url, c->user, c->password, rp_bytebuf_span(&b->body),
-		c->timeout_ns / RP_NS_PER_MS, on_inserted, b);
-	free(url);
-	RP_ASSERT(b->request != NULL);
-	c->sending++;
-	b->q->sending = true;
+	batch_post(b, ch_insert_url(b->q->c, b->q->table, token), rp_bytebuf_span(&b->body),
+		on_inserted);
+}
+
+/* Refuses and removes the messages that the server would store with other values. */
+static void batch_refuse_misfits(struct ch_batch *b, const char *description)
+{
+	struct ch_type schema = ch_schema_parse(description, &b->q->c->dialect);
+	char why[CH_ERROR_SIZE];
+
+	for (struct ch_row *r = b->rows; r < b->rows + b->count; r++) {
+		struct ch_misfit misfit;
+
+		if (r->withdrawn ||
+			ch_rows_fit(&schema, (struct rp_span){b->body.data + r->offset, r->length},
+				&misfit))
+			continue;
+		snprintf(why, sizeof(why),
+			"the value for the column %s is outside the range of %s; correct the value, or widen the column",
+			misfit.column, misfit.type_name);
+		r->withdrawn = true;
+		b->withdrawn++;
+		/* After a change of the table, even a retry must omit the row. */
+		b->sent = false;
+		refuse(b->q, r->message_id, why);
+	}
+	ch_type_fini(&schema);
+	if (!b->sent)
+		ch_batch_remove_withdrawn(b);
+}
+
+static void on_described(void *ctx, const struct ch_http_response *a)
+{
+	struct ch_batch *b = ctx;
+	struct ch_queue *q = b->q;
+	char why[CH_ERROR_SIZE];
+
+	b->request = NULL;
+	batch_set_sending(b, false);
+	schedule_run(q->c);
+	if (!q->consumer || b->generation != q->generation) {
+		batch_end(b);
+	} else if (!ch_response_is_ok(a)) {
+		ch_error_format(a, why);
+		batch_failed(b, CH_OUTCOME_RETRY, why);
+	} else if (b->url_changes == q->c->url_changes) {
+		batch_refuse_misfits(b, a->body);
+		if (b->count > 0)
+			batch_insert(b);
+		else
+			batch_end(b);
+	}
+}
+
+/*
+ * Each insert follows a description of its table, which can have changed since the last insert.
+ * That query also shows that the server's confirmation will be recognized, before any row is
+ * stored.
+ */
+static void batch_send(struct ch_batch *b)
+{
+	b->url_changes = b->q->c->url_changes;
+	batch_post(b, ch_describe_url(b->q->c, b->q->table), (struct rp_span){0}, on_described);
 }
 
 /*
@@ -547,7 +624,7 @@ static void on_detected(void *ctx, const struct ch_http_response *a)
 
 	c->detection = NULL;
 	c->counters.probes++;
-	c->has_settings = ch_settings_parse(a, &c->settings);
+	c->has_settings = ch_settings_parse(a, &c->settings, &c->dialect);
 	if (c->has_settings) {
 		c->detection_failures = 0;
 	} else {
@@ -799,6 +876,7 @@ void rp_clickhouse_set_url(struct rp_clickhouse *c, const char *url)
 	ch_http_cancel(c->detection);
 	c->detection = NULL;
 	c->has_settings = false;
+	c->url_changes++;
 	c->detection_at_ns = c->detection_failures = 0;
 	rp_list_foreach (n, &c->queues)
 		rp_list_entry(n, struct ch_queue, node)->next_ns = 0;

@@ -12,6 +12,7 @@
 #include <base/util/list.h>
 #include <modules/sinks/clickhouse/clickhouse.h>
 #include <modules/sinks/clickhouse/http_priv.h>
+#include <modules/sinks/clickhouse/schema_priv.h>
 
 #define CH_ERROR_SIZE 400
 
@@ -21,14 +22,16 @@ struct ch_queue;
 struct ch_row {
 	uint64_t message_id;
 	size_t offset, length; /**< Position in ch_batch.body, including the newline. */
-	/** The queue took the message back, so the sink must not ack it. */
+	/**
+	 * The queue took the message back, or the sink has refused it, so the sink must not ack it.
+	 */
 	bool withdrawn;
 };
 
 enum ch_batch_state {
-	CH_BATCH_OPEN,	/**< Collecting rows. */
-	CH_BATCH_READY, /**< Complete, and waiting to be sent. */
-	CH_BATCH_SENDING,
+	CH_BATCH_OPEN,	  /**< Collecting rows. */
+	CH_BATCH_READY,	  /**< Complete, and waiting to be sent. */
+	CH_BATCH_SENDING, /**< The table is being described, or the rows are being inserted. */
 };
 
 /** The rows of one INSERT. */
@@ -51,6 +54,7 @@ struct ch_batch {
 	 */
 	uint32_t repeats_left;
 	enum rp_sink_suspicion suspicion; /**< Only a batch of one message is ever suspected. */
+	uint32_t url_changes; /**< That of the sink when the table's description was requested. */
 	/** The HTTP request while the state is CH_BATCH_SENDING. */
 	struct ch_http_request *request;
 };
@@ -89,13 +93,15 @@ struct rp_clickhouse {
 	const struct rp_sink_host *host;
 	struct ch_http *http;
 	char *url, *user, *password, *database;
+	uint32_t url_changes; /**< A description from an earlier URL is of no use. */
 	uint64_t node, timeout_ns;
 	struct rp_clickhouse_limits limits;
 	struct rp_list queues;
 	uint32_t sending, acking;
 	bool paused;
 	bool has_settings; /**< The query for the server's optional settings has succeeded. */
-	uint32_t settings; /**< The result of ch_settings_parse(). */
+	uint32_t settings; /**< This and `dialect` are the results of ch_settings_parse(). */
+	struct ch_dialect dialect;
 	struct ch_http_request *detection;
 	uint32_t detection_failures;
 	uint64_t detection_at_ns;
@@ -116,6 +122,9 @@ enum ch_outcome {
 	/** A row, the batch's size or the server is the cause; halve the batch, and then probe. */
 	CH_OUTCOME_UNCLEAR,
 };
+
+/** Returns true for a success from ClickHouse itself. A proxy without a route may send 200 too. */
+bool ch_response_is_ok(const struct ch_http_response *a);
 
 /** Classifies the response to an insert by its HTTP status and ClickHouse error code. */
 enum ch_outcome ch_outcome_of(const struct ch_http_response *a);
@@ -147,6 +156,9 @@ int ch_url_parse(const char *text, char **url, char **user, char **password);
  */
 char *ch_insert_url(const struct rp_clickhouse *c, const char *table, const char *token);
 
+/** Builds the URL of the query for a table's columns. The caller frees the result. */
+char *ch_describe_url(const struct rp_clickhouse *c, const char *table);
+
 /**
  * Builds the URL of the query that detects the server's optional settings. The caller frees the
  * result.
@@ -159,7 +171,8 @@ char *ch_detection_url(const struct rp_clickhouse *c);
  * @param settings Receives a bit for each optional setting that the server has.
  * @return False if the query has failed, or the response is not ClickHouse's.
  */
-bool ch_settings_parse(const struct ch_http_response *a, uint32_t *settings);
+bool ch_settings_parse(
+	const struct ch_http_response *a, uint32_t *settings, struct ch_dialect *dialect);
 
 /**
  * Creates an empty, open batch for the queue's current consumer. The caller links the batch into a

@@ -21,6 +21,7 @@
 
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
+#include <base/util/bytebuf.h>
 #include <base/util/ca_file.h>
 #include <base/util/list.h>
 
@@ -43,8 +44,7 @@ struct ch_http_request {
 	CURLU *root; /**< The URL of the liveness check. */
 	struct rp_loop_timer check_timer;
 	struct ch_http_request *check; /**< The liveness check in progress, or NULL. */
-	size_t length;
-	char body[CH_HTTP_BODY_MAX];
+	struct rp_bytebuf body;	       /**< That of the response. */
 	char error[CURL_ERROR_SIZE];
 };
 
@@ -71,10 +71,21 @@ static void request_free(struct ch_http_request *r)
 	curl_multi_remove_handle(r->h->multi, r->easy);
 	curl_easy_cleanup(r->easy);
 	curl_slist_free_all(r->headers);
+	rp_bytebuf_free(&r->body);
 	free(r);
 }
 
 /* ---- libcurl's multi-socket interface ---- */
+
+static bool has_own_header(CURL *easy)
+{
+	static const char prefix[] = "X-ClickHouse-";
+	struct curl_header *header = curl_easy_nextheader(easy, CURLH_HEADER, -1, NULL);
+
+	while (header && !curl_strnequal(header->name, prefix, strlen(prefix)))
+		header = curl_easy_nextheader(easy, CURLH_HEADER, -1, header);
+	return header != NULL;
+}
 
 /* Calls the callback of each completed request, and frees the request. */
 static void finish_all(struct ch_http *h)
@@ -91,7 +102,9 @@ static void finish_all(struct ch_http *h)
 			continue;
 		curl_easy_getinfo(m->easy_handle, CURLINFO_PRIVATE, (char **)&r);
 		curl_easy_getinfo(m->easy_handle, CURLINFO_RESPONSE_CODE, &a.status);
-		a.body = r->body;
+		rp_bytebuf_append(&r->body, "", 1);
+		a.body = (const char *)r->body.data;
+		a.has_own_header = has_own_header(r->easy);
 		a.error = "";
 		if (rc != CURLE_OK) {
 			a.status = 0;
@@ -181,14 +194,13 @@ static int socket_wanted(CURL *easy, curl_socket_t fd, int what, void *ctx, void
 	return 0;
 }
 
-/* Stores the beginning of the response body and discards the rest. */
 static size_t on_body(char *data, size_t size, size_t count, void *ctx)
 {
 	struct ch_http_request *r = ctx;
-	size_t n = RP_MIN(size * count, sizeof(r->body) - 1 - r->length);
 
-	memcpy(r->body + r->length, data, n);
-	r->length += n;
+	if (r->body.length + size * count > CH_HTTP_BODY_MAX)
+		return 0;
+	rp_bytebuf_append(&r->body, data, size * count);
 	return size * count;
 }
 

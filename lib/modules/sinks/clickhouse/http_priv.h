@@ -9,8 +9,10 @@
 #include <base/loop/loop.h>
 #include <modules/sinks/sink.h>
 
-/** Size of the buffer for a response body, which is enough for an error message. */
-#define CH_HTTP_BODY_MAX 65536
+/**
+ * A request fails if its response is longer. The limit is enough for the description of any table.
+ */
+#define CH_HTTP_BODY_MAX (16u << 20)
 
 struct ch_http;
 struct ch_http_request;
@@ -19,8 +21,9 @@ struct ch_http_request;
 struct ch_http_response {
 	long status;	   /**< HTTP status, or 0 if no complete response arrived. */
 	const char *error; /**< libcurl's error if the status is 0, otherwise "". */
-	const char *body;  /**< NUL-terminated, and possibly truncated. */
+	const char *body;  /**< NUL-terminated. */
 	bool has_timed_out;
+	bool has_own_header; /**< The response has one of ClickHouse's own headers. */
 };
 typedef void (*ch_http_response_fn)(void *ctx, const struct ch_http_response *a);
 

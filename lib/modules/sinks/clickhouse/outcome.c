@@ -75,6 +75,11 @@ static bool lacks_column(unsigned long code, const char *text)
 	return code == 16 || (code == 10 && strstr(text, "Tuple doesn't have element"));
 }
 
+bool ch_response_is_ok(const struct ch_http_response *a)
+{
+	return a->status == 200 && a->has_own_header;
+}
+
 enum ch_outcome ch_outcome_of(const struct ch_http_response *a)
 {
 	const char *text = exception_of(a);
@@ -82,8 +87,8 @@ enum ch_outcome ch_outcome_of(const struct ch_http_response *a)
 	/* The table has accepted the rows, and the error may be one of the view's own query. */
 	bool is_of_view = text && strstr(text, "while pushing to view");
 
-	/* The response to an insert has no body, unlike the login page of a proxy. */
-	if (a->status == 200 && a->body[0] == '\0')
+	/* The response to an insert has no body, and a failure after the headers has one. */
+	if (ch_response_is_ok(a) && a->body[0] == '\0')
 		return CH_OUTCOME_DONE;
 	/* Status 413 is a proxy's limit on the size of a request. */
 	if (!text)
@@ -113,6 +118,9 @@ void ch_error_format(const struct ch_http_response *a, char text[CH_ERROR_SIZE])
 		snprintf(text, CH_ERROR_SIZE, "%s", a->error);
 	else if (exception)
 		snprintf(text, CH_ERROR_SIZE, "%.*s", length, line);
+	else if (a->status == 200 && !a->has_own_header)
+		snprintf(text, CH_ERROR_SIZE,
+			"the response has the HTTP status 200, but no X-ClickHouse- header, and so is not from ClickHouse; check clickhouse_url, and let a proxy pass those headers on");
 	else
 		snprintf(text, CH_ERROR_SIZE,
 			"the response has the HTTP status %ld, and is not from ClickHouse: %.*s",

@@ -134,6 +134,9 @@ static char *url_end(CURLU *u)
 
 #define SKIP_UNKNOWN_FIELDS "input_format_skip_unknown_fields"
 #define SKIP_UNKNOWN_KEYS "input_format_json_ignore_unknown_keys_in_named_tuple"
+/* The detection returns these names only if they give a server its struct ch_dialect. */
+#define TIME_FORMAT "date_time_input_format"
+#define TIME_IN_TICKS "input_format_read_datetime_number_as_raw_value"
 
 /** The settings of an insert. A server refuses a setting that it does not know. */
 static const struct insert_setting {
@@ -217,6 +220,16 @@ char *ch_insert_url(const struct rp_clickhouse *c, const char *table, const char
 	return url_end(u);
 }
 
+char *ch_describe_url(const struct rp_clickhouse *c, const char *table)
+{
+	CURLU *u = url_begin(c);
+	char *query = rp_format("DESCRIBE TABLE %s FORMAT TabSeparated", table);
+
+	query_add(u, "query", query);
+	free(query);
+	return url_end(u);
+}
+
 char *ch_detection_url(const struct rp_clickhouse *c)
 {
 	CURLU *u = url_begin(c);
@@ -228,27 +241,40 @@ char *ch_detection_url(const struct rp_clickhouse *c)
 	fputs("SELECT name FROM system.settings WHERE name IN (", f);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(insert_settings); i++)
 		fprintf(f, "%s'%s'", i > 0 ? ", " : "", insert_settings[i].name);
-	fputs(") FORMAT TabSeparated", f);
+	fputs(") OR (name = '" TIME_FORMAT "' AND value != 'basic')", f);
+	fputs(" OR (name = '" TIME_IN_TICKS "' AND value IN ('0', 'false'))", f);
+	fputs(" UNION ALL SELECT version() AS name FORMAT TabSeparated", f);
 	fclose(f);
 	query_add(u, "query", query);
 	free(query);
 	return url_end(u);
 }
 
-bool ch_settings_parse(const struct ch_http_response *a, uint32_t *settings)
+static bool line_is(const char *line, const char *name)
+{
+	return strcspn(line, "\n") == strlen(name) && strncmp(line, name, strlen(name)) == 0;
+}
+
+bool ch_settings_parse(
+	const struct ch_http_response *a, uint32_t *settings, struct ch_dialect *dialect)
 {
 	const char *line = a->body;
 
-	if (a->status != 200 || line[strspn(line, "abcdefghijklmnopqrstuvwxyz_\n")] != '\0')
+	if (!ch_response_is_ok(a) || strstr(line, "Exception"))
 		return false;
 	*settings = 0;
+	*dialect = (struct ch_dialect){0};
 	while (*line != '\0') {
 		size_t length = strcspn(line, "\n");
+		char *end;
+		unsigned long major = strtoul(line, &end, 10);
 
+		if (*end == '.')
+			dialect->version = (uint32_t)CH_VERSION(major, strtoul(end + 1, NULL, 10));
+		dialect->guesses_formats |= line_is(line, TIME_FORMAT);
+		dialect->counts_seconds |= line_is(line, TIME_IN_TICKS);
 		for (size_t i = 0; i < RP_ARRAY_SIZE(insert_settings); i++) {
-			const char *name = insert_settings[i].name;
-
-			if (strlen(name) == length && memcmp(line, name, length) == 0)
+			if (line_is(line, insert_settings[i].name))
 				*settings |= 1u << i;
 		}
 		line += length + (line[length] == '\n');

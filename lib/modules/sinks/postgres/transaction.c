@@ -25,11 +25,16 @@
 
 /** The first key of the advisory locks, which spells "rpst". */
 #define LOCK_CLASS "1919972212"
-/** The format takes the suffix of the lock's function, and the second key of the lock. */
-#define SETUP                                                              \
-	"select set_config('statement_timeout', '50s', true), "            \
-	"set_config('lock_timeout', '10s', true), "                        \
-	"set_config('idle_in_transaction_session_timeout', '20s', true), " \
+/**
+ * The format takes the suffix of the lock's function, and the second key of the lock. Each value of
+ * synchronous_commit but `off` waits for the disk, and stays as it is.
+ */
+#define SETUP                                                                           \
+	"select set_config('statement_timeout', '50s', true), "                         \
+	"set_config('lock_timeout', '10s', true), "                                     \
+	"set_config('idle_in_transaction_session_timeout', '20s', true), "              \
+	"set_config('synchronous_commit', "                                             \
+	"coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true), " \
 	"pg_advisory_xact_lock%s(" LOCK_CLASS ", %u)"
 /** The commands before the first value: "begin" and SETUP. */
 #define SETUP_COMMANDS 2
