@@ -159,6 +159,7 @@ def arrival(hint, value, received_hint=None, is_exact=True):
     (Won | Lost, Lost(51)), (Paid | Error, Error.DECLINED), (list[Paid | Error], [Error.DECLINED]),
     (str | Path, Path("a")), (str | date, date(2020, 1, 1)), (tuple[Any, str | date], (1, date(2020, 1, 1))),
     (list[int] | tuple[int, ...], (1,)), (pydantic.SecretStr | str, "a"), (date, datetime(2020, 1, 1)),
+    (date | collections.defaultdict[str, int], datetime(2020, 1, 1)), (list | frozenset[str], frozenset("a")),
     (date | datetime, datetime(2020, 1, 1)), (Charge | dict, {"cents": 5, "note": "n"})], ids=str)
 def test_a_value_that_would_change_its_class_is_not_sent(hint, value):
     app, function = echo(hint)
@@ -257,6 +258,23 @@ def test_a_worker_refuses_only_an_unknown_field_that_is_set(new, old, nested_hin
     assert "waiter" not in repr(arrival(hint, nested(hint, new(cents=5)), nested_hint(old)))
     with pytest.raises(UnknownArgument, match=r"no field value[.\w]*\.waiter"):
         arrival(hint, nested(hint, new(cents=5, waiter="Ann")), nested_hint(old))
+
+
+@pytest.mark.parametrize("change", [lambda order: order.tags.append("dry"), lambda order: setattr(order.pet, "kind", "rex")])
+def test_a_field_that_was_changed_in_place_stays_unset_but_is_not_dropped(change):
+    class Pet(pydantic.BaseModel):
+        kind: str = ""
+
+    class Order(Tip):
+        tags: list[str] = pydantic.Field(default_factory=list)
+        pet: Pet = Pet()
+
+    order = Order(cents=5)
+    assert arrival(Order, order, Charge) == Charge(cents=5)
+    change(order)
+    assert (arrival(Order, order), arrival(Order, order).model_fields_set) == (order, {"cents"})
+    with pytest.raises(UnknownArgument, match=r"no field value\.(tags|pet)"):
+        arrival(Order, order, Charge)
 
 
 def test_a_worker_refuses_a_renamed_field_as_unknown():

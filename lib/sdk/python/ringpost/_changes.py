@@ -57,18 +57,20 @@ def misreading(root: Column) -> str | None:
     """
     for column in walk(root):
         kind, given, shape = type(column.ones[0]), type(column.others[0]), column.shape
-        if shape.functions:
+        if shape.functions - {"function-after"}:
             continue  # The application's validators convert as they like.
-        if kind is given:
+        if (given, kind) == (int, float) and "float" in shape.types:
+            if any(float(number) != number for number in column.others):
+                return f"{column.path} is an int that a float would round; hint it as int | float"
+        elif (given, kind) == (datetime.datetime, datetime.date) and "date" in shape.types:
+            return f"{column.path}: a datetime would arrive as a date; pass its date(), or hint it as datetime"
+        elif shape.functions:
+            continue
+        elif kind is given:
             if issubclass(kind, Mapping) and not shape.typed_dicts and not _have_equal_lengths(column):
                 return f"{column.path} has two keys that would become one; use keys of the hinted type"
             if kind in shape.records and (found := change(column._replace(ones=column.others, others=column.ones))):
                 return found  # The class validates its instances again.
-        elif (given, kind) == (int, float):
-            if column.ones != column.others:
-                return f"{column.path} is an int that a float would round; hint it as int | float"
-        elif (given, kind) == (datetime.datetime, datetime.date):
-            return f"{column.path}: a datetime would arrive as a date; pass its date(), or hint it as datetime"
         elif kind not in _BUILT_IN and _fits(given, column):
             return _other_class(column, given, kind)
     return None
@@ -211,7 +213,7 @@ def _is_equal(one: Any, other: Any) -> bool:
         # Such a class, as that of a lock in a private attribute, has no value to compare.
         return one is other or not (isinstance(one, enum.Enum) or callable(one))
     try:
-        if isinstance(one, Set) and one != other:
+        if isinstance(one, Set) and isinstance(other, Set) and one != other:
             return sorted(map(repr, one)) == sorted(map(repr, other))  # NaN is in no other set.
         return bool(one == other or (one != one and other != other))
     except (ValueError, TypeError, RuntimeError, ArithmeticError):

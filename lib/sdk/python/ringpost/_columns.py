@@ -107,8 +107,8 @@ def _unequal_fields(column: Column, names: tuple[str, ...], seen: set[int]) -> I
     if type(one) is not type(other):
         return names
     # A private attribute may lead back to its model.
-    if getattr(one, PRIVATE, None) and id(one) not in seen:
-        seen.add(id(one))
+    if getattr(one, PRIVATE, None) is not None and not seen.issuperset(map(id, column.ones)):
+        seen.update(map(id, column.ones))
         names += (PRIVATE,)
     if len(column.ones) > 1:
         return names

@@ -14,6 +14,7 @@ Schema = Mapping[str, Any]
 _RECORDS = ("model", "dataclass", "typed-dict")
 # The attribute with the extra fields of a model.
 EXTRA = "__pydantic_extra__"
+_MUTABLE = (*_RECORDS, "any", "definition-ref")
 _BUILT_IN = {"str": str, "bytes": bytes, "int": int, "dict": dict, "list": list, "tuple": tuple}
 _ANY: Schema = {"type": "any"}
 # With these entries, a schema leaves the same value to other schemas.
@@ -52,6 +53,18 @@ class Record:
         self.keys = frozenset(self.fields).union(*self.aliases.values())
         declared = dataclasses.fields(schema["cls"]) if schema["type"] == "dataclass" else ()
         self.constants = {field.name: field.default for field in declared if field.default is not dataclasses.MISSING}
+
+    @functools.cached_property
+    def mutable_defaults(self) -> dict[str, object]:
+        """The defaults that a caller can change in place, such as lists and models. A factory runs only once for this."""
+        defaults = {}
+        for name, field in self.fields.items():
+            schema = field["schema"]
+            if schema["type"] != "default" or schema.get("default_factory_takes_data"):
+                continue
+            if any(part["type"] in _MUTABLE or "items_schema" in part or "values_schema" in part for part in parts([schema], {})):
+                defaults[name] = schema["default_factory"]() if "default_factory" in schema else schema["default"]
+        return {name: default for name, default in defaults.items() if default is not None}
 
 
 class Shape:
@@ -187,6 +200,8 @@ def has_function(schema: Schema) -> bool:
 
 def is_from_application(function: object) -> bool:
     """Returns false for the functions with which pydantic handles the standard types."""
+    if isinstance(function, functools.partial):
+        function = function.func
     return not str(getattr(function, "__module__", "")).startswith("pydantic.")
 
 

@@ -4,6 +4,9 @@
 An unset field travels with its value, which may be a generated one. The unset members of an object come last, and a tab
 precedes the first of them. Any other reader takes the tab for white space, whereas a further member would break the models
 that forbid or keep extra fields. Within this process, a member with the key MARK stands for the tab.
+
+A caller can also change an unset field in place, as with `order.tags.append()`, and no worker may then drop that field. Such
+members stand between the set and the other unset members, behind two tabs, for which the key CHANGED stands.
 """
 import operator
 import secrets
@@ -13,26 +16,30 @@ from typing import Any
 from ._columns import Column, field_names, walk
 from ._shapes import Record, Shape
 
-# No application has this key, which never leaves the process.
-MARK = secrets.token_hex(8)
+# No application has these keys, which never leave the process.
+MARK, CHANGED = secrets.token_hex(8), secrets.token_hex(8)
 _FIELDS_SET = operator.attrgetter("__pydantic_fields_set__")
-_MEMBER = b'"%b":0,' % MARK.encode()
+_TAB, _TWO_TABS = (b'"%b":0,' % key.encode() for key in (MARK, CHANGED))
+# A dump, the key of a mark, and the members that follow that mark.
+_Mark = tuple[dict[str, Any], str, list[str]]
 
 
 def with_tabs(text: bytes) -> bytes:
     """Turns the JSON of a marked dump into the form that travels."""
-    return text.replace(_MEMBER, b"\t")
+    return text.replace(_TAB, b"\t").replace(_TWO_TABS, b"\t\t")
 
 
 def with_marks(text: bytes) -> bytes:
     """Undoes with_tabs(). A string has no raw tab, and a tab that indents follows a line feed."""
-    return text.replace(b'{\t"', b'{%b"' % _MEMBER).replace(b',\t"', b',%b"' % _MEMBER)
+    if b"\t\t" in text:
+        text = text.replace(b'{\t\t"', b'{%b"' % _TWO_TABS).replace(b',\t\t"', b',%b"' % _TWO_TABS)
+    return text.replace(b'{\t"', b'{%b"' % _TAB).replace(b',\t"', b',%b"' % _TAB)
 
 
 def without_marks(plain: Any) -> Any:
     """Returns a copy of parsed JSON without its marks."""
     if type(plain) is dict:
-        return {key: without_marks(member) for key, member in plain.items() if key != MARK}
+        return {key: without_marks(member) for key, member in plain.items() if key not in (MARK, CHANGED)}
     return list(map(without_marks, plain)) if type(plain) is list else plain
 
 
@@ -42,7 +49,7 @@ def mark_unset(shape: Shape, value: object, dump: object) -> bool:
     A member that only a serializer of the application has added counts as unset, because no receiver has a field for it.
     """
     is_named = True
-    marks: list[tuple[dict[str, Any], list[str]]] = []
+    marks: list[_Mark] = []
     for _, shape, values, dumps, _, _ in _records(shape, value, dump):
         record = shape.records.get(type(values[0]))
         if record is None:
@@ -50,8 +57,8 @@ def mark_unset(shape: Shape, value: object, dump: object) -> bool:
         elif type(dumps[0]) is dict and not record.is_root:
             marks += _unset_members(record, values, dumps)
     # The walk pairs the members of dicts by their order, so the dumps change only now.
-    for members, names in marks:
-        members[MARK] = 0
+    for members, key, names in marks:
+        members[key] = 0
         for name in names:
             members[name] = members.pop(name)
     return is_named
@@ -63,9 +70,9 @@ def restore_unset(shape: Shape, value: object, marked: object) -> None:
         record = shape.records.get(type(values[0]))
         if record and record.is_model and not record.is_root and type(sources[0]) is dict:
             for model, members in zip(values, sources):
-                if MARK in members:
+                if (first := CHANGED if CHANGED in members else MARK) in members:
                     keys = list(members)
-                    model.__pydantic_fields_set__.difference_update(keys[keys.index(MARK):])
+                    model.__pydantic_fields_set__.difference_update(keys[keys.index(first):])
 
 
 def unknown_field(name: str, shape: Shape, value: object, source: object, is_given: bool = False) -> str | None:
@@ -90,7 +97,7 @@ def unknown_field(name: str, shape: Shape, value: object, source: object, is_giv
             for key in members:
                 if key == MARK:
                     break
-                if key not in known and key not in kept:
+                if key != CHANGED and key not in known and key not in kept:
                     return f"{name}{path}.{key if isinstance(key, str) and key.isidentifier() else repr(key)}"
     return None
 
@@ -102,8 +109,8 @@ def _records(shape: Shape, value: object, other: object) -> Iterable[tuple[str, 
     return walk(Column("", shape, [value], [other]), only_records=True)
 
 
-def _unset_members(record: Record, values: list[Any], dumps: list[Any]) -> list[tuple[dict[str, Any], list[str]]]:
-    """Returns each dump that has unset members, with their keys."""
+def _unset_members(record: Record, values: list[Any], dumps: list[Any]) -> list[_Mark]:
+    """Returns the marks for the dumps of one class, in the order in which the marks stand."""
     if not record.is_model:
         if not record.constants and not record.has_serializer:
             return []
@@ -112,12 +119,24 @@ def _unset_members(record: Record, values: list[Any], dumps: list[Any]) -> list[
         return []
     else:
         names = [[name for name in members if name not in given] for given, members in zip(map(_FIELDS_SET, values), dumps)]
-    return [pair for pair in zip(dumps, names) if pair[1]]
+    marks = []
+    if record.is_model and (defaults := record.mutable_defaults):
+        for value, members, unset in zip(values, dumps, names):
+            if changed := [name for name in unset if name in defaults and not _is_default(getattr(value, name), defaults[name])]:
+                marks.append((members, CHANGED, changed))
+                unset[:] = [name for name in unset if name not in changed]
+    return marks + [(members, MARK, unset) for members, unset in zip(dumps, names) if unset]
 
 
 def _is_unset(record: Record, instance: object, name: str) -> bool:
     """Judges a member in the dump of a dataclass, which does not remember its arguments."""
     if name not in record.constants:
         return name not in record.fields
-    value, default = getattr(instance, name), record.constants[name]
-    return value is default or (type(value) is type(default) and (value == default) is True)
+    return _is_default(getattr(instance, name), record.constants[name])
+
+
+def _is_default(value: object, default: object) -> bool:
+    try:
+        return value is default or (type(value) is type(default) and bool(value == default))
+    except (ValueError, RuntimeError):
+        return False  # An array or a tensor has no truth value.
