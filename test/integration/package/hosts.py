@@ -40,7 +40,7 @@ mount -t tmpfs run /run
 umount --lazy /sys/fs/cgroup; mount -t cgroup2 cgroup /sys/fs/cgroup
 export SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1
 exec systemd-nspawn --boot --register=no --keep-unit --link-journal=no --resolv-conf=off --directory=root \
-    --network-namespace-path=$PWD/network "$@"
+    --network-namespace-path=$PWD/network --bind=$PWD/lib:/var/lib "$@"
 """
 ENV = {name: roots.ENV[name] for name in ("PATH", "HOME", "LC_ALL", "DEBIAN_FRONTEND")}
 MARKS = [pytest.mark.long, pytest.mark.downloads, pytest.mark.timeout(7200), pytest.mark.xdist_group(SUITE)]
@@ -53,6 +53,8 @@ class Host:
         self.site, self.name, self.space = site, name, space
         self.folder, self.cgroup = site.work / name, site.work / "cgroups" / space.name
         run("install", "-d", "-m", "755", *(self.folder / part for part in ("upper", "upper/etc", "work", "root")))
+        # The doctor warns about a data directory on an overlay.
+        run("cp", "-a", site.work / "base/var/lib", self.folder / "lib")
         names = "".join(f"{other} {known}\n" for known, other in ADDRESSES.items() if other != address)
         files = roots.Root(self.folder / "upper")
         # Debian's installer maps a host's own name to a loopback address.

@@ -78,6 +78,13 @@ def test_pods_allow_for_the_whole_stop(grace_s, stop_s):
     assert template({"stopGraceSeconds": grace_s})["spec"]["terminationGracePeriodSeconds"] == stop_s
 
 
+@pytest.mark.parametrize("values", [{}, DEVICE])
+def test_the_volume_stays_accessible_when_the_user_changes(values):
+    """The daemon creates files without rights for the group, which only a recursive change repairs."""
+    context = template(values)["spec"]["securityContext"]
+    assert (context["fsGroup"], context["fsGroupChangePolicy"]) == (10001, "Always")
+
+
 def test_device_resources():
     assert template(DEVICE)["spec"]["containers"][0]["resources"]["limits"] == {"example.com/nic": "1", "hugepages-2Mi": "1Gi"}
 

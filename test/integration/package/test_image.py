@@ -153,6 +153,10 @@ def test_the_nodes_of_compose_are_open_on_purpose(tmp_path):
         assert dump["auth"]["allow_unauthenticated"]
 
 
+def test_the_data_directory_is_a_volume():
+    assert f"\nVOLUME {DEFAULTS['data']}\n" in CONTAINERFILE.read_text().partition(" AS node\n")[2]
+
+
 def test_published_ports():
     services = yaml.safe_load(COMPOSE_FILE.read_text())["services"].values()
     assert {port.split(":")[0] for service in services for port in service.get("ports", ())} == {"127.0.0.1"}

@@ -50,7 +50,8 @@ securityContext:
   runAsNonRoot: {{ empty $device }}
   runAsGroup: 10001
   fsGroup: 10001
-  fsGroupChangePolicy: OnRootMismatch
+  {{- /* The user depends on the device, and reaches the files of the other user only through the group. */}}
+  fsGroupChangePolicy: Always
   seccompProfile:
     type: RuntimeDefault
 {{- with .Values.image.pullSecrets }}
