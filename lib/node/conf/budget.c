@@ -197,6 +197,11 @@ static double store_unit_cost(const struct rp_conf *conf)
 	return store_and_snapshot + raft_log_and_second_store;
 }
 
+static uint64_t queue_memory_bytes_min(const struct rp_conf *conf)
+{
+	return RP_MAX(BUDGET_BYTES_MIN, QUEUE_MESSAGES_MIN * required_message_bytes(conf));
+}
+
 /* Describes the terms of the formula. No term is marked as derived. */
 static void list_budgets(const struct rp_conf *conf, struct budget all[BUDGET_COUNT])
 {
@@ -206,7 +211,7 @@ static void list_budgets(const struct rp_conf *conf, struct budget all[BUDGET_CO
 	bool has_shm = conf->shm.socket[0] != '\0';
 
 	all[BUDGET_QUEUES] = bytes_budget("limits", "queue_memory_bytes", with_waste, 8);
-	all[BUDGET_QUEUES].value_min = RP_MAX(BUDGET_BYTES_MIN, QUEUE_MESSAGES_MIN * message_bytes);
+	all[BUDGET_QUEUES].value_min = queue_memory_bytes_min(conf);
 
 	all[BUDGET_CLIENTS] = bytes_budget("limits", "client_memory_bytes", with_working_memory, 2);
 	all[BUDGET_CLIENTS].used_min = client_memory_bytes_min(conf);
@@ -259,6 +264,22 @@ static bool is_budget_set(const struct rp_conf *conf, const struct budget *b)
 	return conf_origin(conf, b->option)->kind != CONF_FROM_DEFAULT;
 }
 
+/*
+ * Returns the highest default of the message memory under `ulimit -d` and `-v`. These limits also
+ * count memory that is not resident, so they are no subject of the formula.
+ */
+static uint64_t default_queue_memory_bytes_max(const struct rp_conf *conf)
+{
+	const struct conf_fit *fit = &conf->memory->fit;
+	uint64_t left_bytes =
+		fit->process_limit_bytes - RP_MIN(fit->process_limit_bytes, fit->fixed_bytes);
+
+	if (fit->process_limit_bytes == 0)
+		return UINT64_MAX;
+	return RP_MAX(
+		left_bytes / HOST_QUEUE_MEMORY_DIVISOR / MIB * MIB, queue_memory_bytes_min(conf));
+}
+
 /* Marks the budgets that still have their ordinary defaults as derived. */
 static void mark_defaults(struct rp_conf *conf, struct budget all[BUDGET_COUNT])
 {
@@ -267,7 +288,8 @@ static void mark_defaults(struct rp_conf *conf, struct budget all[BUDGET_COUNT])
 		b->value_max = value_of(conf, b);
 		conf_origin(conf, b->option)->derived = b->is_derived;
 	}
-	all[BUDGET_QUEUES].value_max = all[BUDGET_QUEUES].option.entry->max;
+	all[BUDGET_QUEUES].value_max =
+		RP_MIN(all[BUDGET_QUEUES].option.entry->max, default_queue_memory_bytes_max(conf));
 }
 
 /* Sets the derived budgets to their values at `level`. */
@@ -448,8 +470,9 @@ static void grow_divided_budgets(struct rp_conf *conf)
 
 /*
  * Raises the default memory for messages on a large host. Kept outcomes of tasks need that space.
+ * The limits of the process may lower that default instead.
  */
-static void grow_with_host(struct rp_conf *conf)
+static void fit_to_host(struct rp_conf *conf)
 {
 	const struct conf_at option = {.entry = conf_find("limits", "queue_memory_bytes")};
 	const struct conf_origin *origin = conf_origin(conf, option);
@@ -458,7 +481,8 @@ static void grow_with_host(struct rp_conf *conf)
 	if (origin->kind != CONF_FROM_DEFAULT || origin->has_default_flag)
 		return;
 	bytes = RP_MIN(bytes, HOST_QUEUE_MEMORY_BYTES_MAX);
-	conf->limits.queue_memory_bytes = RP_MAX(conf->limits.queue_memory_bytes, bytes);
+	bytes = RP_MAX(bytes, conf->limits.queue_memory_bytes);
+	conf->limits.queue_memory_bytes = RP_MIN(bytes, default_queue_memory_bytes_max(conf));
 }
 
 bool rp_conf_budgets_fit(struct rp_conf *conf, const struct rp_conf_host *host,
@@ -470,13 +494,14 @@ bool rp_conf_budgets_fit(struct rp_conf *conf, const struct rp_conf_host *host,
 	*fit = (struct conf_fit){
 		.limit_bytes = host->memory_limit_bytes,
 		.host_bytes = host->memory_total_bytes,
+		.process_limit_bytes = host->process_limit_bytes,
 		.fixed_bytes = fixed_bytes_of(conf, plan),
 		.shards = plan->shards_count,
 	};
 	require_message_bytes(conf, report);
 	list_budgets(conf, all);
 	if (fit->limit_bytes == 0) {
-		grow_with_host(conf);
+		fit_to_host(conf);
 		grow_divided_budgets(conf);
 		conf_derive_message_bytes(conf);
 		check_host(conf, all, host->memory_total_bytes, report);
@@ -497,7 +522,7 @@ void rp_conf_budgets_refit(
 
 	next->memory->fit = running->memory->fit;
 	if (!has_limit)
-		grow_with_host(next);
+		fit_to_host(next);
 	queue_memory_bytes = next->limits.queue_memory_bytes;
 	require_message_bytes(next, report);
 	list_budgets(next, all);

@@ -163,6 +163,8 @@ struct conf_block {
 struct conf_fit {
 	uint64_t limit_bytes; /**< The cgroup's memory limit, or 0. */
 	uint64_t host_bytes;  /**< The host's memory, or 0 if that is unknown. */
+	/** The lower of `ulimit -d` and `-v`, or 0. */
+	uint64_t process_limit_bytes;
 	uint64_t fixed_bytes; /**< The terms of the formula that are not budgets. */
 	uint64_t level;	      /**< The level of the derived budgets; see budget.c. */
 	unsigned shards;

@@ -4,6 +4,7 @@
 #include <limits.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/resource.h>
 #include <unistd.h>
 
 #include <node/conf/plan.h>
@@ -168,6 +169,17 @@ void rp_conf_host_read_tree(struct rp_conf_host *host, const struct rp_conf *con
 	host->memory_limit_bytes = rp_host_cgroup_memory_bytes(root);
 }
 
+static uint64_t read_process_limit_bytes(void)
+{
+	struct rlimit data, space;
+	rlim_t lower;
+
+	if (getrlimit(RLIMIT_DATA, &data) < 0 || getrlimit(RLIMIT_AS, &space) < 0)
+		return 0;
+	lower = RP_MIN(data.rlim_cur, space.rlim_cur);
+	return lower == RLIM_INFINITY ? 0 : lower;
+}
+
 void rp_conf_host_read(struct rp_conf_host *host, const struct rp_conf *conf)
 {
 	cpu_set_t affinity, permitted;
@@ -177,4 +189,5 @@ void rp_conf_host_read(struct rp_conf_host *host, const struct rp_conf *conf)
 	if (rp_cpus_permitted(&permitted) < 0)
 		permitted = affinity;
 	rp_conf_host_read_tree(host, conf, "", &affinity, &permitted);
+	host->process_limit_bytes = read_process_limit_bytes();
 }

@@ -38,7 +38,8 @@ struct rp_conf_host {
 	struct rp_hugepages hugepages;
 	uint64_t memory_free_bytes; /**< ordinary memory that is available to processes */
 	uint64_t memory_total_bytes;
-	uint64_t memory_limit_bytes; /**< the cgroup's limit, or 0 if there is none */
+	uint64_t memory_limit_bytes;  /**< the cgroup's limit, or 0 if there is none */
+	uint64_t process_limit_bytes; /**< the lower of `ulimit -d` and `-v`, or 0 without either */
 	/** the node is running and will release its memory, so a shortage proves nothing */
 	bool is_node_running;
 };
