@@ -16,11 +16,12 @@
 #include <durable/replica/place.h>
 #include <durable/replica/remote.h>
 #include <durable/replica/serve.h>
+#include <queue/transfer/target.h>
 
 /* A tenant's outcomes may always take this fraction of the disk's overdraft. */
 #define SPARE_DIVISOR 16
-/* A put that waits for a place among the durable queues tries again after this time. */
-#define CROWDED_RETRY_NS (50 * RP_NS_PER_MS)
+/* A put that waits for a place among the durable queues, or for a move, then tries again. */
+#define PUT_RETRY_NS (50 * RP_NS_PER_MS)
 
 static bool has_epoch_ended(const struct durable_queue *dq)
 {
@@ -166,15 +167,64 @@ static enum rp_qstatus await_place(const struct state *s)
 		__atomic_store_n(&budget->crowded_ns, s->qs->now_ns, __ATOMIC_RELAXED);
 	else if (s->qs->now_ns >= crowded_ns + s->qs->config.dead_after_ns)
 		return RP_Q_DURABLE_LIMIT;
-	queue_wake_by(s->qs, s->queue, s->qs->now_ns + CROWDED_RETRY_NS);
+	queue_wake_by(s->qs, s->queue, s->qs->now_ns + PUT_RETRY_NS);
 	return RP_Q_STALL;
+}
+
+static bool has_sick_disk(const struct rp_durable *d)
+{
+	if (d->store.disk.failed || disk_refuses_puts(&d->store))
+		return true;
+	return place_has(d, d->qs->config.node, RP_PLACE_SLOW | RP_PLACE_FULL);
+}
+
+/* Returns a peer that could take a memory queue now and convert it, or 0. */
+static uint64_t find_sound_node(const struct state *s)
+{
+	const uint32_t unfit = RP_PLACE_SLOW | RP_PLACE_FULL | RP_PLACE_STOPPING | RP_PLACE_BEHIND |
+			       RP_PLACE_WRONG_CLOCK;
+	const struct rp_durable_settings *settings = &s->qs->durable->settings;
+
+	/* The hash selects the first node, and so spreads the queues. */
+	for (uint64_t i = 0; i < settings->node_count; i++) {
+		uint64_t index = (queue_hash(s->queue) + i) % settings->node_count;
+
+		if (!(settings->places[index].flags & unfit) &&
+			target_may_receive(s->qs, s->queue, settings->nodes[index]))
+			return settings->nodes[index];
+	}
+	return 0;
+}
+
+/*
+ * Asks the engine to move a memory queue from this node's sick disk to a node that then converts
+ * it. Returns true if the put has to wait for that, and false if this node converts the queue.
+ */
+static bool escape_sick_disk(struct state *s)
+{
+	struct rp_queues *qs = s->qs;
+	struct escape *escape = &s->escape;
+	uint64_t limit_ns = qs->config.dead_after_ns;
+
+	escape->node = 0;
+	/* Without Raft, two sick nodes would not learn of each other, and pass the queue around. */
+	if (!has_sick_disk(qs->durable) || !qs->durable->settings.has_leader)
+		return false;
+	/* An attempt that has failed is followed by a pause of the same length. */
+	if (escape->until_ns == 0 || qs->now_ns >= escape->until_ns + limit_ns)
+		escape->until_ns = qs->now_ns + limit_ns;
+	if (qs->now_ns < escape->until_ns)
+		escape->node = find_sound_node(s);
+	if (escape->node)
+		queue_wake_by(qs, s->queue, qs->now_ns + PUT_RETRY_NS);
+	return escape->node != 0;
 }
 
 /*
  * Returns RP_Q_OK if a put may convert an automatic queue now. A conversion that is bound to end in
  * a refusal does not start, so the queue's jobs stay independent of Raft and of the disks.
  */
-static enum rp_qstatus check_conversion(const struct state *s, uint64_t bytes, enum memory_use use)
+static enum rp_qstatus check_conversion(struct state *s, uint64_t bytes, enum memory_use use)
 {
 	const struct rp_durable *d = s->qs->durable;
 	const struct rp_quota *quota = s->policy->quota;
@@ -187,6 +237,8 @@ static enum rp_qstatus check_conversion(const struct state *s, uint64_t bytes, e
 		return RP_Q_OK;
 	if (!has_enough_disks(s, bytes))
 		return RP_Q_DISK_FULL;
+	if (escape_sick_disk(s))
+		return RP_Q_STALL;
 	return has_place(d, s->queue) ? RP_Q_OK : await_place(s);
 }
 

@@ -124,6 +124,11 @@ struct state {
 	struct clearing *clearing;
 	struct command_progress *progress; /**< NULL unless a command has been interrupted. */
 	uint64_t pin_node; /**< A node that has asked for the queue to be pinned there, or 0. */
+	/** The move away from a sick disk that lib/durable asks for before a conversion. */
+	struct escape {
+		uint64_t node;	   /**< The target, or 0. */
+		uint64_t until_ns; /**< The end of the last attempt, or 0. */
+	} escape;
 	uint64_t sweep_ns; /**< The next time to compact the log and expire sessions and keys. */
 	/** The search for a node that has the memory for the queue; see transfer/target.h. */
 	struct search {

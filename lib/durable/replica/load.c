@@ -259,6 +259,7 @@ void load_memory_state(struct durable_queue *dq)
 	s->asks_journal = true;
 	/* Only the record decides where a durable queue is. */
 	s->pin_node = 0;
+	s->escape.node = 0;
 	store_window(s);
 	ownership_take(s->qs, q, leader->epoch, /* pinned= */ false);
 }

@@ -975,6 +975,10 @@ static uint64_t choose_better_node(struct rp_queues *qs, struct queue *q, struct
 {
 	const struct consumer *c;
 
+	if (qs->now_ns >= s->escape.until_ns)
+		s->escape.node = 0;
+	if (s->escape.node)
+		return s->escape.node;
 	review_pin_request(qs, q, s);
 	/* A queue stays with its local consumers, even if another node has asked for it. */
 	if (s->consumers.local > 0)
@@ -1028,8 +1032,11 @@ static void place_queue(struct rp_queues *qs, struct queue *q)
 	t = transfer_new(qs, dispatcher_state(qs, q));
 	t->to.node = node;
 	if (!is_draining) {
-		/* The queue is pinned at the target only if the target has asked for that. */
-		t->grant.pinned = t->state->pin_node == node;
+		/*
+		 * The queue is pinned at a target that has asked for that. After an escape, the pin
+		 * keeps the consumers from attracting the queue back before its conversion.
+		 */
+		t->grant.pinned = node == t->state->pin_node || node == t->state->escape.node;
 		if (q->pinned)
 			COUNT(qs, q, pins, 1);
 	}

@@ -45,6 +45,8 @@ static inline bool transfer_is_settled(const struct rp_queues *qs, const struct 
 		return false;
 	if (!s)
 		return true;
+	if (s->escape.node)
+		return false;
 	/* A queue moves to a node that has asked for it, or to its consumers if none is here. */
 	return !s->pin_node && (s->consumers.local > 0 || s->consumers.attracting == 0);
 }

@@ -254,3 +254,32 @@ def test_ten_thousand_queues_keep_a_message_each(start, nodes):
     c.restart()
     for name in names[::500]:
         assert drain(c, name) == [0]
+
+
+@pytest.mark.parametrize("fault", ["full", "slow"])
+def test_one_sick_disk_of_three_fails_no_first_put(start, fault):
+    """The queue with the worker begins on the sick node, and so do the new queues."""
+    c = start(bulk.make_cluster_with_faulty_disks(tmpfs=fault == "full", election_timeout=1000, heartbeat_interval=100))
+    sick, sound, _ = c.nodes
+    sound.define("named", durability="disk")
+    fill(sound, "old", 1)
+    wait_state(c, "old")
+    client, worker = connect(sick.nats), Worker(sick.nats, "q")
+    run_job(client, worker)
+    if fault == "full":
+        faults.fill_disk(sick, free_bytes=0)
+    else:
+        faults.slow_down_disk(sick, 300)
+
+    def is_known():
+        fill(sound, "old", 1)
+        return {"full": "disk_full", "slow": "slow_disk"}[fault] in sick.conditions() and view(c, "old")["state"] == "degraded"
+    wait_until("the cluster has noticed the disk", is_known)
+    run_task(client, worker, "task")
+    run_job(client, worker)
+    for name in "new", "named":
+        fill(sick, name, 1)
+        assert drain(c, name) == [0]
+    for name in "q", "new":
+        assert c.member(wait_state(c, name, "degraded")["dispatcher"]) is not sick
+    assert sick.stat("queue_transfers_in") == 0
