@@ -170,7 +170,7 @@ lib_folders = [
 	'net/ip', 'net/tcp', 'net/port', 'net/ktcp',
 	'kv/mvcc', 'kv/snapshot',
 	'cluster/link', 'cluster/deliver', 'cluster/membership', 'cluster/broadcast', 'cluster/raft', 'cluster/storage',
-	'queue', 'service', 'durable',
+	'queue', 'service', 'durable', 'durable/files',
 	'api/http', 'api/grpc', 'api/gateway', 'api/rpc', 'api/auth', 'api/etcd', 'api/peer', 'api/services',
 	'dataplane/ring', 'dataplane/shard',
 	'node/conf', 'node/queue_proxy', 'node/raft_adapter', 'node/metrics', 'node/admin', 'node/control',

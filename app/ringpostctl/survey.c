@@ -14,7 +14,7 @@
 #include <base/util/bytebuf.h>
 #include <base/util/log.h>
 #include <cluster/storage/storage.h>
-#include <durable/files.h>
+#include <durable/files/files.h>
 #include <durable/placement/registry.h>
 #include <node/conf/conf.h>
 

@@ -539,7 +539,7 @@ void rp_durable_check_stop(struct rp_durable *d, uint64_t now_ns, struct rp_stop
 	X(messages_missing, "Damaged messages and keys on this node that await a repair")          \
 	X(copies_unreadable, "Copies with a file that this node cannot read at present")           \
 	X(disk_full, "Shards that refuse puts to queues on disk because the disk is full")         \
-	X(disk_failed, "Shards whose message log has failed; restart the node after the repair")
+	X(disk_failed, "Shards whose message log has failed; see `ringpostctl doctor`")
 
 /** The values of the counters and gauges. */
 struct rp_durable_stats {

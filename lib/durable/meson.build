@@ -7,7 +7,7 @@ lib_durable = static_library('rp_durable',
 	'replica/inbox.c', 'replica/leader.c', 'replica/lifecycle.c', 'replica/load.c', 'replica/loss.c', 'replica/place.c', 'replica/record.c',
 	'replica/refill.c', 'replica/remote.c', 'replica/repair.c', 'replica/serve.c', 'replica/space.c', 'replica/transient.c',
 	'placement/intent.c', 'placement/placement.c', 'placement/plan.c', 'placement/registry.c', 'placement/safety.c',
-	'describe.c', 'durable.c', 'files.c', 'hooks.c', 'survey.c', 'walk.c',
+	'describe.c', 'durable.c', 'hooks.c', 'survey.c', 'walk.c',
 	# The checksums use the CRC32 instruction, which DPDK requires anyway.
 	c_args: host_machine.cpu_family() == 'x86_64' ? ['-msse4.2'] : [],
 	c_pch: 'store/pch.h',

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Faults of running nodes: frozen processes, lost packets, wrong clocks, and slow or full disks."""
 import contextlib
+import errno
 import glob
 import os
 import pathlib
@@ -141,3 +142,21 @@ def hung_disks(*nodes):
     finally:
         for node in nodes:
             slow_down_disk(node, 0)
+
+
+def allow_failing_syncs(node):
+    """Prepares a node that has not started for failing_syncs()."""
+    node.launcher = ["env", f"LD_PRELOAD={build.built('test/integration/durable/libfailing_sync.so')}"]
+
+
+@contextlib.contextmanager
+def failing_syncs(*nodes, path="/queues/", error=errno.EIO):
+    """Fails the syncs of the files whose path contains a text until the block ends. The path of syncfs() is "syncfs"."""
+    rules = [pathlib.Path(node.dir, "failing-sync") for node in nodes]
+    try:
+        for rule in rules:
+            rule.write_text(f"{error} {path}")
+        yield
+    finally:
+        for rule in rules:
+            rule.unlink()

@@ -124,7 +124,8 @@ def test_every_module_is_listed_and_tested():
 @pytest.mark.parametrize("folder", divided)
 def test_parts(folder):
     position = {tree.LIB / part: i for i, part in enumerate(tree.parts(folder))}
-    assert set(position) == {path for path in (tree.LIB / folder).iterdir() if path.is_dir()}
+    layers = {tree.LIB / name for name in table}
+    assert set(position) == {path for path in (tree.LIB / folder).iterdir() if path.is_dir()} - layers
     calls = tree.call_graph(folder)
     faults = []
     for path in tree.folder_files(folder, "*.c", "*.h"):

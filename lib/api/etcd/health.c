@@ -121,12 +121,18 @@ static void probe_reply(struct rp_http_request *request, struct probe *p)
 
 static void on_livez(struct rp_http_request *request, void *ctx)
 {
+	struct rp_etcd_service *e = ctx;
+	struct rp_api_status status = {0};
 	struct probe probe = {0};
 
 	if (!only_get(request))
 		return;
+	e->backend->status(e->backend->ctx, &status);
 	/* Reads are served from memory, so any response proves that reads work. */
 	probe_add(&probe, "serializable_read", NULL);
+	if (status.needs_restart)
+		probe_add(
+			&probe, "message_log", "a write has failed, and only a restart cures that");
 	probe_reply(request, &probe);
 }
 

@@ -127,7 +127,8 @@ struct rp_api_status {
 	uint32_t error_count;
 	const char *unhealthy; /**< NULL, or the reason why /health must report a failure. */
 	bool draining;	       /**< /readyz fails, so that load balancers send no new clients. */
-	bool refilling; /**< /readyz fails, so that an orchestrator restarts no other node. */
+	bool refilling;	    /**< /readyz fails, so that an orchestrator restarts no other node. */
+	bool needs_restart; /**< /livez fails, because a message log has failed. */
 	const struct rp_api_condition *conditions;
 	uint32_t condition_count;
 };

@@ -30,6 +30,8 @@
 #define VERIFY_S 120
 /* LMDB's own table of free pages. */
 #define FREE_DBI 0
+/* The pages of the trees that a write copies, besides those of its entries. */
+#define TREE_BYTES (32 << 10)
 
 uint64_t rp_storage_free_bytes(const struct rp_storage *s)
 {
@@ -228,6 +230,57 @@ const char *storage_log_verify(struct rp_storage *s)
 	return verdict == VERDICT_INTACT ? NULL : STORAGE_LOG " is truncated or corrupt";
 }
 
+/* ---- the headroom ---- */
+
+/*
+ * Allocates the file's blocks up to `end`, without changing its size. Returns false only for a lack
+ * of space, so the log does without a headroom if the file system cannot reserve one.
+ */
+static bool allocate_up_to(struct rp_storage *s, off_t end)
+{
+	int fd = -1;
+
+	mdb_env_get_fd(s->env, &fd);
+	if (fallocate(fd, FALLOC_FL_KEEP_SIZE, s->log_bytes, end - s->log_bytes) != 0 &&
+		(errno == ENOSPC || errno == EDQUOT))
+		return false;
+	s->allocated_bytes = end;
+	return true;
+}
+
+void storage_log_reserve(struct rp_storage *s, uint64_t headroom_bytes)
+{
+	struct stat st = {0};
+
+	s->headroom_bytes = (off_t)headroom_bytes;
+	if (!allocate_up_to(s, s->log_bytes + s->headroom_bytes)) {
+		fstatat(s->directory_fd, STORAGE_LOG, &st, 0);
+		s->allocated_bytes = RP_MAX(s->log_bytes, st.st_blocks * S_BLKSIZE);
+	}
+	s->usable_bytes = (s->log_bytes + s->allocated_bytes) / 2;
+}
+
+/* Returns false if a write could only grow the log into the space of the next start. */
+static bool make_space(struct rp_storage *s, const struct rp_raft_write *w)
+{
+	off_t kept_bytes = s->allocated_bytes - s->usable_bytes;
+	off_t end = s->log_bytes + TREE_BYTES;
+
+	for (uint32_t i = 0; i < w->count; i++)
+		end += w->entries[i]->length;
+	if (end <= s->usable_bytes)
+		return true;
+	if (allocate_up_to(s, end + s->headroom_bytes)) {
+		s->usable_bytes = end + s->headroom_bytes / 2;
+		return true;
+	}
+	/* A disk that is almost full may still have the space for this one write. */
+	if (!allocate_up_to(s, end + kept_bytes))
+		return false;
+	s->usable_bytes = end;
+	return true;
+}
+
 /* ---- writing ---- */
 
 /* Deletes the entries from `from` up to, but not including, `end`. */
@@ -290,6 +343,9 @@ int storage_log_write(struct rp_storage *s, const void *request, uint64_t *bytes
 	/* LMDB would fault on a file that has been truncated, and not notice a deleted one. */
 	if (file_bytes(s) < s->log_bytes)
 		return -ESTALE;
+	*bytes = (uint64_t)s->log_bytes;
+	if (!make_space(s, request))
+		return -ENOSPC;
 	while ((status = commit(s, request, &id)) == MDB_MAP_FULL) {
 		mdb_env_info(s->env, &info);
 		if ((status = mdb_env_set_mapsize(s->env, 2 * info.me_mapsize)) != 0)

@@ -102,8 +102,14 @@ bool rp_storage_load(
 void rp_storage_damage_text(
 	const struct rp_storage *s, const char *what, char error[RP_STORAGE_ERROR_BYTES]);
 
-/** Frees the loaded contents, and starts the threads. Returns 0 or -errno. */
-int rp_storage_start(struct rp_storage *s);
+/**
+ * Frees the loaded contents, and starts the threads.
+ *
+ * @param headroom_bytes The space to allocate behind the end of the log. A run leaves half of that
+ *   space to the next start, which can then write on a full disk.
+ * @return 0 or -errno.
+ */
+int rp_storage_start(struct rp_storage *s, uint64_t headroom_bytes);
 
 /** Returns a descriptor that is readable when rp_storage_poll() has results. */
 int rp_storage_fd(const struct rp_storage *s);

@@ -35,7 +35,10 @@ struct rp_storage {
 	struct rp_storage_identity identity;
 	MDB_env *env;
 	MDB_dbi dbi;
-	off_t log_bytes; /**< the size of the log's file after the last write */
+	off_t log_bytes;      /**< the size of the log's file after the last write */
+	off_t headroom_bytes; /**< the argument of rp_storage_start() */
+	/** how far the log's file has its blocks, and how many of those this run may fill */
+	off_t allocated_bytes, usable_bytes;
 	/* The loaded contents. */
 	MDB_txn *reading;
 	struct rp_span *entries;
@@ -56,6 +59,9 @@ int storage_log_load(struct rp_storage *s, struct rp_raft_stored *out);
 
 /** Frees the loaded state, entries and snapshot. */
 void storage_unload(struct rp_storage *s);
+
+/** Allocates the headroom of an open log, or finds what an earlier run has left of it. */
+void storage_log_reserve(struct rp_storage *s, uint64_t headroom_bytes);
 
 /** Performs the struct rp_raft_write `request` durably. Returns 0 or -errno. */
 int storage_log_write(struct rp_storage *s, const void *request, uint64_t *bytes);

@@ -192,11 +192,12 @@ void storage_worker_stop(struct storage_worker *w)
 	w->started = false;
 }
 
-int rp_storage_start(struct rp_storage *s)
+int rp_storage_start(struct rp_storage *s, uint64_t headroom_bytes)
 {
 	int status;
 
 	storage_unload(s);
+	storage_log_reserve(s, headroom_bytes);
 	s->event_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
 	if (s->event_fd < 0)
 		return -errno;

@@ -256,6 +256,7 @@ bool rp_stop_is_safe(const struct rp_stop_check *check, struct rp_stop_reasons *
 {
 	reasons->obstacle[0] = '\0';
 	reasons->warning[0] = '\0';
+	reasons->messages_lost = check->messages_lost;
 	check_raft(&check->cluster, reasons);
 	/* The answer names one obstacle, and Raft comes first. */
 	if (check->blocking.count > 0 && !reasons->obstacle[0])

@@ -110,6 +110,7 @@ struct rp_stop_reasons {
 	 * be drained.
 	 */
 	bool has_immovable_queue;
+	uint64_t messages_lost; /**< The messages in memory that even a safe stop would lose. */
 };
 
 /** Adds a queue to a check. `queue` is borrowed for the call. */

@@ -69,6 +69,8 @@ int rp_control_run(struct rp_control *ctl)
 		}
 		rp_ring_flush(ctl->env.end);
 	}
+	if (control_durable_report(ctl->env.durable)->is_restarting)
+		return RP_EXIT_SERVE;
 	return ctl->env.raft->exit_status;
 }
 

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 control_deps = [dep_admin, dep_conf, dep_queue_proxy, dep_raft_adapter, dep_shard, dep_services, dep_gateway, dep_grpc, dep_tls, dep_metrics, dep_port, dep_ring,
-		dep_proto, dep_storage, dep_snapshot]
+		dep_proto, dep_durable_files, dep_storage, dep_snapshot]
 lib_control = static_library('rp_control',
 	'assembly.c', 'control.c', 'operations.c',
 	'core/component.c', 'core/key_space.c', 'core/module.c', 'core/phase.c', 'core/queue_proxy_host.c', 'core/server_limits.c', 'core/snapshots.c',
@@ -14,7 +14,7 @@ lib_control = static_library('rp_control',
 	'clients/etcd_backend.c', 'clients/listeners.c', 'clients/local_client.c', 'clients/logins.c',
 	'clients/peer_service.c', 'clients/raft_backend.c',
 	'monitor/health.c', 'monitor/metrics.c',
-	'lifecycle/admin_backend.c', 'lifecycle/drain.c', 'lifecycle/housekeeping.c', 'lifecycle/reload.c', 'lifecycle/restart_check.c', 'lifecycle/stop.c',
+	'lifecycle/admin_backend.c', 'lifecycle/drain.c', 'lifecycle/failure_exit.c', 'lifecycle/housekeeping.c', 'lifecycle/reload.c', 'lifecycle/restart_check.c', 'lifecycle/stop.c',
 	c_args: control_plane_args,
 	# Otherwise catalog/catalog.h of this folder would hide that of lib/catalog.
 	implicit_include_directories: false,

@@ -5,17 +5,19 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <ftw.h>
+#include <linux/magic.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
+#include <sys/statfs.h>
 #include <unistd.h>
 
 #include <cmocka.h>
 
 #include <base/util/log.h>
-#include <durable/files.h>
+#include <durable/files/files.h>
 #include <durable/format/format.h>
 
 #define OWNER 0x1122334455667788ull
@@ -25,19 +27,28 @@ static const struct rp_durable_file data_file = {RP_DURABLE_DATA, .uid = 7, .num
 static char directory[64], error[1024];
 static struct rp_durable_files *files;
 static unsigned file_syncs, file_system_syncs, reports;
-static int sync_result;
+static int sync_result, syncfs_result;
+static long file_system_type;
 
-/* These two functions replace those of the C library. */
+/* These three functions replace those of the C library. */
 int fdatasync(int fd)
 {
 	file_syncs++;
+	errno = EIO;
 	return sync_result;
 }
 
 int syncfs(int fd)
 {
 	file_system_syncs++;
-	return sync_result;
+	errno = EIO;
+	return sync_result != 0 ? sync_result : syncfs_result;
+}
+
+int fstatfs(int fd, struct statfs *fs)
+{
+	*fs = (struct statfs){.f_type = file_system_type};
+	return 0;
 }
 
 static void on_recovering(void *ctx, uint64_t bytes)
@@ -132,7 +143,8 @@ static int prepare(void **state)
 	strcpy(directory, "/tmp/ringpost-files-XXXXXX");
 	assert_non_null(mkdtemp(directory));
 	assert_int_equal(chdir(directory), 0);
-	sync_result = 0;
+	sync_result = syncfs_result = 0;
+	file_system_type = EXT4_SUPER_MAGIC;
 	return !reopen(1);
 }
 
@@ -170,6 +182,31 @@ static void many_files_share_one_sync(void **state)
 	assert_int_equal(sync_all(), 0);
 	assert_int_equal(file_syncs + file_system_syncs, 0);
 	assert_true(reports > 0);
+}
+
+static void other_file_systems_sync_each_file(void **state)
+{
+	file_system_type = FUSE_SUPER_MAGIC;
+	assert_true(reopen(1));
+	file_syncs = file_system_syncs = 0;
+	write_queues(100);
+	assert_int_equal(perform(RP_DURABLE_SYNC, data_file, NULL, 0), 0);
+	assert_int_equal(file_syncs, 100);
+	assert_int_equal(file_system_syncs, 0);
+
+	/* The error of a file that has been closed since fails the next sync. */
+	sync_result = -1;
+	write_queues(9);
+	sync_result = 0;
+	assert_int_equal(sync_all(), -EIO);
+}
+
+static void an_error_of_syncfs_makes_the_own_files_decide(void **state)
+{
+	syncfs_result = -1;
+	write_queues(100);
+	assert_int_equal(sync_all(), 0);
+	assert_int_equal(file_syncs, 100);
 }
 
 static void a_failed_sync_stops_all_writes(void **state)
@@ -266,6 +303,8 @@ int main(void)
 #define TEST(name) cmocka_unit_test_setup_teardown(name, prepare, finish)
 	const struct CMUnitTest tests[] = {
 		TEST(many_files_share_one_sync),
+		TEST(other_file_systems_sync_each_file),
+		TEST(an_error_of_syncfs_makes_the_own_files_decide),
 		TEST(a_failed_sync_stops_all_writes),
 		TEST(zeros_are_written_only_ahead_of_the_log),
 		TEST(a_file_that_is_set_aside_replaces_no_other),

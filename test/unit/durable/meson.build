@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 foreach name : ['files', 'format', 'plan', 'safety']
 	test('unit/durable/' + name,
-		executable('durable_' + name + '_test', name + '_test.c', dependencies: [dep_durable, dep_cmocka]), kwargs: unit_test)
+		executable('durable_' + name + '_test', name + '_test.c', dependencies: [dep_durable_files, dep_cmocka]), kwargs: unit_test)
 endforeach
 
 durable_sim_disk = declare_dependency(

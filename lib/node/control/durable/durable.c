@@ -21,6 +21,8 @@
 /* A write that takes this long makes the disk count as slow for SLOW_MEMORY_NS. */
 #define SLOW_WRITE_NS RP_NS_PER_S
 #define SLOW_MEMORY_NS (30 * RP_NS_PER_S)
+/* Shorter than a tick of the Raft adapter, so that each tick can start the maintenance. */
+#define MAINTENANCE_PAUSE_NS (900 * RP_NS_PER_MS)
 /* A cluster before this version may return to a release that handles only so many queues. */
 #define MANY_QUEUES_VERSION 11
 #define FEW_QUEUES_MAX 16384u
@@ -112,6 +114,29 @@ static void watch_writes(struct control_durable *d)
 	} else if (now_ns >= d->slow_until_ns) {
 		d->report.slow_ns = 0;
 	}
+}
+
+static void *maintenance_main(void *files)
+{
+	rp_durable_files_maintain(files);
+	return NULL;
+}
+
+/* Starts the maintenance of the files on a thread, unless the last one is still running. */
+static void maintain_files(struct control_durable *d)
+{
+	uint64_t now_ns = rp_loop_now_ns(d->env->loop);
+
+	rp_durable_files_set_copies(d->files, d->report.stats.copies);
+	d->report.log_state = rp_durable_files_log_state(d->files);
+	if (d->has_maintainer && pthread_tryjoin_np(d->maintainer, NULL) == 0)
+		d->has_maintainer = false;
+	if (d->has_maintainer || now_ns < d->maintain_ns)
+		return;
+	if (!rp_durable_files_need_maintenance(d->files))
+		return;
+	d->maintain_ns = now_ns + MAINTENANCE_PAUSE_NS;
+	d->has_maintainer = pthread_create(&d->maintainer, NULL, maintenance_main, d->files) == 0;
 }
 
 /* ---- The control thread's end ---- */
@@ -254,6 +279,7 @@ static void run_raft_adapter(void *ctx)
 	d->report.clock_error_s = control_raft_clocks(d->env->member)->error_s;
 	d->report.awaits_clock = awaits_clock(d);
 	watch_writes(d);
+	maintain_files(d);
 }
 
 void control_durable_update(struct control_durable *d)
@@ -367,10 +393,18 @@ static void durable_fini(void *ctx)
 		s->threads = NULL;
 		rp_raft_adapter_shard_close(&s->end);
 	}
+	if (d->has_maintainer)
+		pthread_join(d->maintainer, NULL);
 	rp_durable_files_close(d->files);
 	rp_raft_adapter_close(&d->raft_adapter);
 	rp_loop_task_cancel(&d->task);
 	rp_loop_timer_cancel(&d->timer);
+}
+
+void control_durable_note_restart(struct control_durable *d)
+{
+	rp_durable_files_note_restart(d->files);
+	d->report.is_restarting = true;
 }
 
 struct control_durable *control_durable_create(struct control_env *env)

@@ -11,6 +11,7 @@
  *   durable_restore.c  implements Admin.Space and Admin.Place
  */
 
+#include <durable/files/files.h>
 #include <node/control/cluster/peers.h>
 #include <node/control/raft/raft.h>
 #include <node/raft_adapter/raft_adapter.h>
@@ -26,6 +27,8 @@ struct control_durable_report {
 	uint32_t write_us, others_write_us;
 	int64_t clock_error_s; /**< See clock_guard.error_s. */
 	bool awaits_clock;     /**< The node has not used its copies since its start. */
+	enum rp_durable_log_state log_state;
+	bool is_restarting; /**< The node is stopping because a message log has failed. */
 };
 
 struct control_durable;
@@ -43,6 +46,9 @@ extern const struct control_component control_durable_component;
  * so that the shards know before a client's first request arrives.
  */
 void control_durable_update(struct control_durable *d);
+
+/** Records that the node stops because a message log has failed. */
+void control_durable_note_restart(struct control_durable *d);
 
 /** Registers the methods of durable_admin.c and durable_restore.c. Returns 0 or -errno. */
 int control_durable_admin_register(struct control_durable *d, struct rp_admin *admin);

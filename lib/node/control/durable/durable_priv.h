@@ -3,6 +3,8 @@
 
 /* The state that the files of durable.h share. */
 
+#include <pthread.h>
+
 #include <node/admin/admin.h>
 #include <node/control/durable/durable.h>
 #include <node/control/durable/io_threads.h>
@@ -33,7 +35,10 @@ struct control_durable {
 	struct rp_loop_timer timer;
 	uint64_t slow_until_ns;
 	struct rp_admin_crowding crowding;
-	uint64_t prefix_ns; /**< The earliest time of the next search for `crowding.prefix`. */
+	uint64_t prefix_ns;  /**< The earliest time of the next search for `crowding.prefix`. */
+	bool has_maintainer; /**< The thread `maintainer` has not been joined. */
+	pthread_t maintainer;
+	uint64_t maintain_ns; /**< The earliest start of the next maintenance. */
 };
 
 /** Registers Admin.Space and Admin.Place. Returns 0 or an error of admin_add_methods(). */

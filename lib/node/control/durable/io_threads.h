@@ -5,8 +5,8 @@
  * The I/O threads of one shard, one for each enum rp_durable_worker.
  *
  * The shard sends a thread DISK_BATCH on that thread's own ring. The thread performs the batch
- * (durable/files.h), and responds with DISK_DONE on the shard's ring for helper threads. A thread
- * that waits for free space sends DISK_FULL on the same ring.
+ * (durable/files/files.h), and responds with DISK_DONE on the shard's ring for helper threads. A
+ * thread that waits for free space sends DISK_FULL on the same ring.
  *
  * Neither ring can overflow, even if the shard has stopped. A worker has at most one batch at a
  * time, and a shard has at most one unread DISK_FULL. So a thread's ring needs one slot, and the
@@ -14,7 +14,7 @@
  */
 
 #include <dataplane/ring/ring.h>
-#include <durable/files.h>
+#include <durable/files/files.h>
 
 #define IO_THREADS_MESSAGES_MAX (RP_DURABLE_WORKER_COUNT + 1)
 

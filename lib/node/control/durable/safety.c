@@ -30,14 +30,12 @@ struct control_safety {
 	struct rp_list calls;
 };
 
-/*
- * A call of Admin.SafeToStop after the restart check. The call asks the guard, and then makes
- * a forecast.
- */
+/* A call of control_safety_ask(), which asks the guard, and then makes a forecast. */
 struct safety_call {
 	struct rp_list link;
 	struct control_safety *safety;
-	struct rp_grpc_call *call; /* NULL after a cancellation. */
+	control_safety_fn done; /* NULL after a cancellation. */
+	void *ctx;
 	struct rp_stop_question question;
 	struct rp_stop_reasons reasons;
 	struct rp_queue_forecast forecast;
@@ -143,7 +141,7 @@ uint64_t control_safety_messages_lost(struct control_safety *s)
 	return check.messages_lost;
 }
 
-/* ---- Admin.SafeToStop ---- */
+/* ---- Questions ---- */
 
 static void call_free(struct safety_call *open)
 {
@@ -154,35 +152,12 @@ static void call_free(struct safety_call *open)
 	free(open);
 }
 
-/* Adds the faults of the restart check. The first error replaces another obstacle. */
-static void add_restart_faults(
-	struct rp_stop_reasons *reasons, const struct rp_restart_report *report)
-{
-	for (const struct rp_restart_fault *f = report->faults; f < report->faults + report->count;
-		f++) {
-		char *text = f->is_error ? reasons->obstacle : reasons->warning;
-
-		if (f->is_error || text[0] == '\0')
-			snprintf(text, RP_STOP_TEXT_BYTES, "%s; %.160s", f->message, f->remedy);
-		if (f->is_error)
-			return;
-	}
-}
-
-/* Responds unless the call has been cancelled, and frees the call. */
+/* Answers unless the call has been cancelled, and frees the call. */
 static void call_finish(struct safety_call *open)
 {
-	Ringpost__V1__SafeToStopReply reply = RINGPOST__V1__SAFE_TO_STOP_REPLY__INIT;
-
-	add_restart_faults(&open->reasons, admin_restart_report(open->safety->admin));
-	reply.node = open->safety->env->config.self.node;
-	reply.safe = open->reasons.obstacle[0] == '\0';
-	reply.obstacle = open->reasons.obstacle;
-	reply.warning = open->reasons.warning;
-	if (open->call) {
-		rp_grpc_call_set_user(open->call, NULL);
-		admin_reply(open->call, &reply.base);
-	}
+	open->reasons.messages_lost += open->forecast.stranded_messages;
+	if (open->done)
+		open->done(open->ctx, &open->reasons);
 	call_free(open);
 }
 
@@ -211,7 +186,7 @@ static void continue_forecast(void *ctx)
 		.forecast = &open->forecast};
 
 	_Static_assert(RP_QUEUE_MISFIT_TEXT_BYTES <= RP_STOP_TEXT_BYTES, "the text must fit");
-	if (!open->call || open->shard == s->env->snapshots->shard_count) {
+	if (!open->done || open->shard == s->env->snapshots->shard_count) {
 		rp_queue_misfit_text(&open->forecast.misfit, open->reasons.obstacle);
 		call_finish(open);
 		return;
@@ -232,21 +207,72 @@ static void on_answer(struct rp_stop_question *question, const struct rp_stop_re
 		continue_forecast(open);
 }
 
-static void on_restart_checked(struct rp_grpc_call *call, uint64_t unused, void *ctx)
+static struct safety_call *call_new(struct control_safety *s, control_safety_fn done, void *ctx)
 {
-	struct control_safety *s = ctx;
 	struct safety_call *open = rp_zalloc(sizeof(*open));
 
 	open->safety = s;
-	open->call = call;
+	open->done = done;
+	open->ctx = ctx;
 	open->question.done = on_answer;
 	rp_loop_timer_setup(&open->timer, continue_forecast, open);
 	rp_list_push_back(&s->calls, &open->link);
-	rp_grpc_call_set_user(call, open);
-	if (s->is_running)
-		rp_stop_guard_ask(&s->guard, &open->question);
+	return open;
+}
+
+static void call_start(struct safety_call *open)
+{
+	if (open->safety->is_running)
+		rp_stop_guard_ask(&open->safety->guard, &open->question);
 	else
 		continue_forecast(open);
+}
+
+void control_safety_ask(struct control_safety *s, control_safety_fn done, void *ctx)
+{
+	call_start(call_new(s, done, ctx));
+}
+
+/* ---- Admin.SafeToStop ---- */
+
+/* Adds the faults of the restart check. The first error replaces another obstacle. */
+static void add_restart_faults(
+	struct rp_stop_reasons *reasons, const struct rp_restart_report *report)
+{
+	for (const struct rp_restart_fault *f = report->faults; f < report->faults + report->count;
+		f++) {
+		char *text = f->is_error ? reasons->obstacle : reasons->warning;
+
+		if (f->is_error || text[0] == '\0')
+			snprintf(text, RP_STOP_TEXT_BYTES, "%s; %.160s", f->message, f->remedy);
+		if (f->is_error)
+			return;
+	}
+}
+
+/* A control_safety_fn whose `ctx` is the gRPC call. */
+static void respond(void *ctx, const struct rp_stop_reasons *answer)
+{
+	Ringpost__V1__SafeToStopReply reply = RINGPOST__V1__SAFE_TO_STOP_REPLY__INIT;
+	struct rp_grpc_call *call = ctx;
+	const struct safety_call *open = rp_grpc_call_user(call);
+	struct rp_stop_reasons reasons = *answer;
+
+	add_restart_faults(&reasons, admin_restart_report(open->safety->admin));
+	reply.node = open->safety->env->config.self.node;
+	reply.safe = reasons.obstacle[0] == '\0';
+	reply.obstacle = reasons.obstacle;
+	reply.warning = reasons.warning;
+	rp_grpc_call_set_user(call, NULL);
+	admin_reply(call, &reply.base);
+}
+
+static void on_restart_checked(struct rp_grpc_call *call, uint64_t unused, void *ctx)
+{
+	struct safety_call *open = call_new(ctx, respond, call);
+
+	rp_grpc_call_set_user(call, open);
+	call_start(open);
 }
 
 static void on_call(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
@@ -261,7 +287,7 @@ static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *
 	struct safety_call *open = rp_grpc_call_user(call);
 
 	if (open)
-		open->call = NULL;
+		open->done = NULL;
 }
 
 int control_safety_admin_register(struct control_safety *s, struct rp_admin *admin)

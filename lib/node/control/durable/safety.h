@@ -41,6 +41,16 @@ void control_safety_update(struct control_safety *safety);
  */
 uint64_t control_safety_messages_lost(struct control_safety *safety);
 
+/** Receives the answer of control_safety_ask(), which is valid during the call. */
+typedef void (*control_safety_fn)(void *ctx, const struct rp_stop_reasons *reasons);
+
+/**
+ * Asks what a stop would do to Raft and to all queues now, as Admin.SafeToStop does.
+ *
+ * @param done Called once with `ctx`, unless the node stops first.
+ */
+void control_safety_ask(struct control_safety *safety, control_safety_fn done, void *ctx);
+
 /** Registers Admin.SafeToStop. Returns 0 or -errno. */
 int control_safety_admin_register(struct control_safety *safety, struct rp_admin *admin);
 

@@ -3,6 +3,7 @@
 /* Runs the periodic work of the control thread; see housekeeping.h. */
 
 #include <base/util/log.h>
+#include <node/control/lifecycle/failure_exit.h>
 #include <node/control/lifecycle/housekeeping.h>
 
 #define PORT_CHECK_NS (100 * RP_NS_PER_MS)
@@ -11,6 +12,7 @@ struct control_housekeeping {
 	struct control_env *env;
 
 	struct rp_loop_timer second_timer, port_timer;
+	struct failure_exit failure_exit;
 };
 
 static void on_second(void *ctx)
@@ -21,6 +23,7 @@ static void on_second(void *ctx)
 	control_tls_check(h->env->tls);
 	control_peers_review_loss(h->env->peers);
 	control_health_check(h->env->health);
+	failure_exit_review(&h->failure_exit);
 	control_broadcast_warn(h->env->members);
 	control_policy_check_zones(h->env->policy);
 	rp_loop_timer_in(h->env->loop, &h->second_timer, RP_NS_PER_S);
@@ -41,6 +44,7 @@ static int housekeeping_init(void *ctx, struct control_error *error)
 {
 	struct control_housekeeping *h = ctx;
 
+	h->failure_exit.env = h->env;
 	rp_loop_timer_setup(&h->second_timer, on_second, h);
 	rp_loop_timer_setup(&h->port_timer, on_port_timer, h);
 	rp_loop_timer_in(h->env->loop, &h->second_timer, RP_NS_PER_S);

@@ -470,6 +470,21 @@ static void check_peers(struct control_health *h)
 			"them; check the firewall and the name server for its outgoing connections");
 }
 
+/* Returns what becomes of a failed message log, and the remedy. */
+static const char *failed_log_outlook(
+	const struct control_health *h, enum rp_durable_log_state state)
+{
+	if (state == RP_DURABLE_LOG_FULL)
+		return "the disk has no space for a restart; free more than queues.disk_reserve_bytes";
+	if (state == RP_DURABLE_LOG_RELAPSED)
+		return "a restart in the last ten minutes has not cured that; repair or replace the disk";
+	if (state != RP_DURABLE_LOG_CURABLE)
+		return "the disk still fails; repair or replace the disk";
+	if (!h->env->config.process_exits)
+		return "the disk works again; restart the program";
+	return "the node exits for a restart once that is safe and loses no message in memory; see the log and `ringpostctl safe-to-stop`";
+}
+
 static void check_durable(struct control_health *h)
 {
 	const struct control_durable_report *d = control_durable_report(h->env->durable);
@@ -482,7 +497,7 @@ static void check_durable(struct control_health *h)
 	/* The reserve is for copies, of which an edge node has none. */
 	if (s->disk_full > 0 && !h->env->conf->edge)
 		report(h, CONTROL_CONDITION_disk_full, 0,
-			"the disk of data_dir %.200s has no free space beyond queues.disk_reserve_bytes, so queues on disk do without this node or refuse puts; consume messages or free space",
+			"the disk of data_dir %.200s has no free space beyond queues.disk_reserve_bytes, or has reached a quota or its last inodes, so queues on disk do without this node or refuse puts; consume messages or free space",
 			h->env->conf->data_dir);
 	if (d->write_us != 0)
 		report(h, CONTROL_CONDITION_slow_disk, 0,
@@ -494,8 +509,8 @@ static void check_durable(struct control_health *h)
 			d->slow_ns / RP_NS_PER_MS, h->env->conf->data_dir);
 	if (s->disk_failed > 0)
 		report(h, CONTROL_CONDITION_disk_failed, 0,
-			"a write to the message log in %.200s has failed; repair the disk and restart the node",
-			h->env->conf->data_dir);
+			"a write to the message log in %.200s has failed, and %s",
+			h->env->conf->data_dir, failed_log_outlook(h, d->log_state));
 	else if (s->copies_unreadable > 0)
 		report(h, CONTROL_CONDITION_disk_failed, 0,
 			"the files of %ju durable queues in %.200s cannot be read, and the log says why; check the disk and the permissions",
@@ -817,8 +832,19 @@ const char *control_health_state(const struct control_health *h)
 	return h->active_kind_count > 0 ? "degraded" : "ready";
 }
 
+static bool needs_restart(const struct control_health *h)
+{
+	enum rp_durable_log_state state = control_durable_report(h->env->durable)->log_state;
+
+	if (state == RP_DURABLE_LOG_SOUND || state == RP_DURABLE_LOG_FULL)
+		return false;
+	/* Restarts that cure nothing would only take a voter from the other members. */
+	return state == RP_DURABLE_LOG_CURABLE || h->env->raft->status->voters <= 1;
+}
+
 void control_health_status(const struct control_health *h, struct rp_api_status *status)
 {
+	status->needs_restart = needs_restart(h);
 	status->conditions = h->active_kinds;
 	status->condition_count = h->active_kind_count;
 }

@@ -25,6 +25,8 @@
 #define LEAVE_NS (2 * RP_NS_PER_S)
 /* The work for watchers that have fallen behind, in versions per run. */
 #define STEP_BUDGET 4096
+#define HEADROOM_BYTES_MIN (UINT64_C(1) << 20)
+#define HEADROOM_BYTES_MAX (UINT64_C(16) << 20)
 
 /** The number of buckets for the duration of log writes. The bounds double from 1 ms. */
 #define RAFT_WRITE_BUCKETS 14
@@ -443,6 +445,13 @@ static void member_reload(void *ctx, const struct rp_conf *next)
 	rp_kv_set_limits(h->view.kv, rp_kv_quota_bytes(h->view.kv), next->max_txn_ops);
 }
 
+/* Returns the space in the log for a start on a full disk, which claims each durable queue. */
+static uint64_t headroom_bytes_of(const struct rp_conf *c)
+{
+	return RP_MAX(
+		RP_MIN(c->queues.disk_reserve_bytes / 8, HEADROOM_BYTES_MAX), HEADROOM_BYTES_MIN);
+}
+
 static int member_init(void *ctx, struct control_error *error)
 {
 	struct control_raft *h = ctx;
@@ -473,7 +482,8 @@ static int member_init(void *ctx, struct control_error *error)
 	if (h->env->config.has_cluster && !control_secret(h->env->secrets).data)
 		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
 			"raft: without links.secret_file, whoever reaches listen_peer_urls can act as a member");
-	if ((status = rp_storage_start(h->data->storage)) != 0)
+	status = rp_storage_start(h->data->storage, headroom_bytes_of(h->env->conf));
+	if (status != 0)
 		return status;
 	control_raft_kick(h);
 	return rp_loop_fd_add(

@@ -95,7 +95,7 @@ static void fill(void)
 	struct rp_storage *s = open_loaded();
 	char bytes[4];
 
-	assert_int_equal(rp_storage_start(s), 0);
+	assert_int_equal(rp_storage_start(s, 1 << 20), 0);
 	assert_int_equal(entries_write(s, 1, 1, 30), 0);
 	assert_int_equal(entries_write(s, 5, 20, 2), 0);
 	assert_int_equal(entries_write(s, 5, 22, 1), 0);
@@ -186,7 +186,7 @@ static void an_old_copy_of_the_log_is_refused(void **state)
 	snprintf(command, sizeof(command), "cp %s %s/old", path_of("log.mdb"), directory);
 	assert_int_equal(system(command), 0);
 	s = open_loaded();
-	assert_int_equal(rp_storage_start(s), 0);
+	assert_int_equal(rp_storage_start(s, 1 << 20), 0);
 	assert_int_equal(entries_write(s, 5, 23, 1), 0);
 	assert_int_equal(truncate(path_of("log.mdb"), 8192), 0);
 	assert_int_equal(entries_write(s, 5, 24, 1), -ESTALE);

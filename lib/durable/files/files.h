@@ -9,6 +9,8 @@
  *   GENERATION-of-SHARDS/SHARD.range       the head of that log
  *   GENERATION-of-SHARDS/SHARD.head        the version of the format
  *   GENERATION-of-SHARDS/ballast           space that is released when the disk is full
+ *   GENERATION-of-SHARDS/SHARD.spare-N     a next file for that log, for use on a full disk
+ *   GENERATION-of-SHARDS/restarted         its time is that of the last exit for a failed log
  *   copies/HASH-UID-NUMBER.log             the messages of a queue
  *   copies/HASH-UID-NUMBER.index           the index of a queue
  *
@@ -82,8 +84,39 @@ int rp_durable_files_perform(struct rp_durable_files *files, uint32_t shard,
 bool rp_durable_files_run(struct rp_durable_files *files, uint32_t shard,
 	enum rp_durable_worker worker, struct rp_durable_io *batch, uint32_t count);
 
-/** Maintains the ballast, and returns the disk's free bytes. Any thread may call this function. */
+/**
+ * Returns the disk's free bytes, and releases the ballast if the disk is almost full. The result is
+ * below the reserve at a limit of any kind, such as a quota. Any thread may call this function.
+ */
 uint64_t rp_durable_files_free_bytes(struct rp_durable_files *files);
+
+/** Reports the number of the node's copies, whose checkpoints need free inodes. Any thread. */
+void rp_durable_files_set_copies(struct rp_durable_files *files, uint64_t count);
+
+/** Returns true if rp_durable_files_maintain() has work. Any thread may call this function. */
+bool rp_durable_files_need_maintenance(const struct rp_durable_files *files);
+
+/**
+ * Allocates the reserve again, and tests whether a limit or a fault of the disk has ended. The
+ * function can block for long, so it needs a thread of its own. Call it about once a second.
+ */
+void rp_durable_files_maintain(struct rp_durable_files *files);
+
+/** The state of the message logs. Only a restart brings a failed log back. */
+enum rp_durable_log_state {
+	RP_DURABLE_LOG_SOUND,
+	RP_DURABLE_LOG_FULL,   /**< A log has failed, and the disk has no space for a start. */
+	RP_DURABLE_LOG_BROKEN, /**< A log has failed, and a start would fail too. */
+	/** A log has failed again, soon after a restart for that cause. */
+	RP_DURABLE_LOG_RELAPSED,
+	RP_DURABLE_LOG_CURABLE, /**< A log has failed, and the disk works again. */
+};
+
+/** Returns the state that was found last. Any thread may call this function. */
+enum rp_durable_log_state rp_durable_files_log_state(const struct rp_durable_files *files);
+
+/** Records that the node exits for a failed log, so that the next run recognizes a relapse. */
+void rp_durable_files_note_restart(struct rp_durable_files *files);
 
 /**
  * Returns the duration of the longest write to a write-ahead log since the previous call, including
