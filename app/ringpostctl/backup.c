@@ -329,10 +329,10 @@ static int save_keys(struct backup *b)
 	static const struct rp_grpc_client_ops ops = {
 		.on_message = on_snapshot_chunk, .on_finish = on_snapshot_end};
 	struct client *c = b->client;
-	const struct rp_grpc_header token = {"token", c->token};
+	const struct rp_grpc_header headers[] = {{"ringpost-backup", "1"}, {"token", c->token}};
 	uint64_t patience_ns = backup_patience_ns(c);
 	struct rp_grpc_client_call *rpc = rp_grpc_channel_call(c->channel,
-		"/etcdserverpb.Maintenance/Snapshot", &token, c->token != NULL, RP_NEVER, &ops, b);
+		"/etcdserverpb.Maintenance/Snapshot", headers, c->token ? 2 : 1, RP_NEVER, &ops, b);
 
 	RP_ASSERT(rpc != NULL);
 	rp_grpc_client_call_send(rpc, "", 0);

@@ -93,7 +93,7 @@ struct rp_grpc_client_call *call_start(struct client *c, const char *path,
 	const ProtobufCMessage *request, uint64_t deadline_ns, rp_grpc_unary_fn done, void *ctx)
 {
 	struct rp_grpc_client_call *rpc;
-	struct rp_grpc_header headers[4];
+	struct rp_grpc_header headers[5];
 	size_t header_count = 0;
 	char node[24];
 	size_t length = protobuf_c_message_get_packed_size(request);
@@ -109,6 +109,8 @@ struct rp_grpc_client_call *call_start(struct client *c, const char *path,
 		headers[header_count++] = (struct rp_grpc_header){"ringpost-node", node};
 	if (c->restores)
 		headers[header_count++] = (struct rp_grpc_header){"ringpost-restore", "1"};
+	if (c->acts_as_root)
+		headers[header_count++] = (struct rp_grpc_header){"ringpost-as-root", "1"};
 	if (c->accepts_loss)
 		headers[header_count++] = (struct rp_grpc_header){"ringpost-accept-loss", "1"};
 	rpc = rp_grpc_channel_unary(

@@ -71,6 +71,8 @@ struct client {
 	 * The txns write back saved keys, which the node then stores without judging them again.
 	 */
 	bool restores;
+	/** Calls without a token act as root if the endpoint is the admin socket. */
+	bool acts_as_root;
 	/** The removal of a member may strand the last copy of a durable queue. */
 	bool accepts_loss;
 	/** The time for each call unless --command-timeout is given; 0 selects 5 s. */

@@ -217,6 +217,7 @@ static int option_store(struct options *o, const struct entry *e, char *value)
 		{"--id", NULL, &o->task_id},
 		{"--dry-run", &o->dry_run},
 		{"--accept-loss", &o->accept_loss},
+		{"--without-messages", &o->without_messages},
 		{"--local", &o->local},
 		{"--wait", &o->wait},
 		{"--fail-fast", &o->fail_fast},

@@ -30,7 +30,7 @@ struct options {
 	char *node;
 	bool local;
 
-	bool json, exact, reset, sum, exit, force, dry_run, accept_loss;
+	bool json, exact, reset, sum, exit, force, dry_run, accept_loss, without_messages;
 	bool details; /**< --long */
 	bool all, outcomes;
 	uint32_t count;

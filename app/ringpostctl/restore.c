@@ -9,11 +9,15 @@
  * The restore of a whole backup keeps its *stage* in a key, the *marker*, from its first write to
  * its last. The marker lets a repeated command continue in a cluster that is no longer empty. A
  * restore of selected queues needs no marker, because it only adds what the cluster lacks.
+ *
+ * The users and the state of authentication come first, so that no stranger sees restored data.
  */
 
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <libgen.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -30,10 +34,12 @@
 #include <base/util/glob.h>
 #include <base/util/units.h>
 #include <catalog/definition.h>
+#include <cluster/storage/etcd_folder.h>
 #include <kv/snapshot/bolt.h>
 #include <etcdserverpb/lease.pb-c.h>
 #include <etcdserverpb/rpc.pb-c.h>
 #include <leasepb/lease.pb-c.h>
+#include <model/omitted_queues.h>
 #include <model/record.h>
 #include <model/restore_key.h>
 #include <mvccpb/kv.pb-c.h>
@@ -61,9 +67,9 @@
 /* What the restore of a whole backup does next. */
 enum stage {
 	STAGE_NONE, /* The cluster has no marker. */
-	STAGE_KEYS,
+	STAGE_KEYS, /* Also the users, the roles and the state of authentication. */
 	STAGE_MESSAGES,
-	STAGE_END, /* The quotas, the definitions with too many copies, the users and the roles. */
+	STAGE_END, /* The quotas, and the definitions with too many copies. */
 	STAGE_COUNT
 };
 
@@ -91,7 +97,8 @@ struct keys {
 	bool broken;
 	/* A node has saved the keys, so all keys under the internal prefixes are records. */
 	bool is_backup;
-	unsigned cluster_version; /* 0 in a file of etcd. */
+	unsigned cluster_version;			   /* 0 in a file of etcd. */
+	char omitted_queues[RP_OMITTED_QUEUES_TEXT_BYTES]; /* Empty if the snapshot lacks none. */
 	struct restore_auth auth;
 };
 
@@ -158,6 +165,8 @@ static bool on_meta(void *ctx, struct rp_span key, struct rp_span value)
 
 	if (rp_span_equal(key, rp_span_of(RP_CLUSTER_VERSION_SNAPSHOT_KEY)))
 		k->cluster_version = (unsigned)rp_read_be64(&r);
+	else if (rp_span_is(key, RP_OMITTED_QUEUES_KEY) && !k->is_backup)
+		rp_omitted_queues_describe(value, k->omitted_queues);
 	return true;
 }
 
@@ -619,27 +628,22 @@ static int interrupted(void)
 static int restore_snapshot(struct client *c, struct keys *k)
 {
 	size_t without_lease = 0;
-	int rc;
 
-	if (!is_empty(c))
+	if (!is_empty(c) || restore_auth_prepare(c, &k->auth) != 0)
 		return 1;
+	if (restore_auth(c, &k->auth, /* resumes= */ false) != 0) {
+		fputs("ringpostctl: no key was restored\n", stderr);
+		return 1;
+	}
 	c->restores = true;
 	grant_all(c, k, &without_lease);
-	rc = put_range(c, k, 0, k->count);
-	if (rc == 0) {
-		print_key_summary(k, without_lease);
-		rc = restore_auth(c, &k->auth, /* resumes= */ false);
-	}
-	if (rc != 0) {
+	if (put_range(c, k, 0, k->count) != 0) {
 		fputs("ringpostctl: the restore is incomplete; remove the cause, and restore into a new cluster\n",
 			stderr);
 		return 1;
 	}
-	if (!k->auth.enabled || restore_auth_enable(c) == 0)
-		return 0;
-	fputs("ringpostctl: everything is restored, but auth is still off; run `etcdctl auth enable`\n",
-		stderr);
-	return 1;
+	print_key_summary(k, without_lease);
+	return 0;
 }
 
 /* ---- a whole backup ---- */
@@ -748,10 +752,12 @@ static int run_stages(struct client *c, struct keys *k, struct restore_queues *r
 	if (nodes == 0)
 		return 1;
 	first_obstacle = move_obstacles_last(k, nodes);
+	if (stage == STAGE_NONE && marker_write(c, r, STAGE_KEYS) != 0)
+		return 1;
+	if (restore_auth(c, &k->auth, /* resumes= */ stage != STAGE_NONE) != 0)
+		return 1;
 	c->restores = true;
 	if (stage <= STAGE_KEYS) {
-		if (marker_write(c, r, STAGE_KEYS) != 0)
-			return 1;
 		grant_all(c, k, &without_lease);
 		if (put_first_keys(c, k, first_obstacle, nodes) != 0)
 			return 1;
@@ -766,10 +772,7 @@ static int run_stages(struct client *c, struct keys *k, struct restore_queues *r
 	if (put_range(c, k, first_obstacle, k->count) != 0)
 		return 1;
 	print_key_summary(k, without_lease);
-	if (restore_auth(c, &k->auth, /* resumes= */ stage != STAGE_NONE) != 0)
-		return 1;
-	/* Later calls would need a login, so the node deletes the marker when it enables auth. */
-	return k->auth.enabled ? restore_auth_enable(c) : marker_delete(c);
+	return marker_delete(c);
 }
 
 static int restore_whole(struct client *c, struct keys *k, struct restore_queues *r)
@@ -778,7 +781,7 @@ static int restore_whole(struct client *c, struct keys *k, struct restore_queues
 
 	if (marker_read(c, r, &stage) != 0 || restore_queues_list(c, r) != 0)
 		return 1;
-	if (check_cluster(c, r, stage) != 0)
+	if (check_cluster(c, r, stage) != 0 || restore_auth_prepare(c, &k->auth) != 0)
 		return 1;
 	if (stage != STAGE_END && prepare_queues(c, k, r) != 0)
 		return 1;
@@ -972,6 +975,13 @@ static int restore_contents(
 	if (!k->is_backup && r->selection_count > 0)
 		return file_error(path,
 			"a snapshot has no queues to select; omit the names, or give a backup");
+	if (k->omitted_queues[0] != '\0' && !c->options->without_messages) {
+		fprintf(stderr,
+			"ringpostctl: %s: the snapshot lacks the unfinished messages and tasks of the queues %s; restore a file of `ringpostctl backup` instead, or add --without-messages to restore empty queues\n",
+			path, k->omitted_queues);
+		return 1;
+	}
+	c->acts_as_root = true;
 	if (client_connect(c) != 0 || check_version(c, path, k->cluster_version) != 0)
 		return 1;
 	if (!k->is_backup)
@@ -1079,6 +1089,16 @@ static int restore_input(struct client *c, const char *name, int fd)
 	return rc;
 }
 
+/* Returns true if a file is member/snap/db of a directory in which etcd has run. */
+static bool is_database_of_etcd(const char *path)
+{
+	char real[PATH_MAX];
+
+	if (!realpath(path, real) || strcmp(strrchr(real, '/'), "/db") != 0)
+		return false;
+	return rp_etcd_folder_origin(dirname(dirname(real))) == RP_ETCD_FOLDER_USED;
+}
+
 int restore(struct client *c, const struct options *o)
 {
 	const char *path = o->argv[0];
@@ -1086,6 +1106,9 @@ int restore(struct client *c, const struct options *o)
 
 	if (strcmp(path, BACKUP_STANDARD_STREAM) == 0)
 		return restore_input(c, "standard input", STDIN_FILENO);
+	if (is_database_of_etcd(path))
+		return file_error(path,
+			"this is the database of a server of etcd, which can lack the last writes; start etcd, run `etcdctl snapshot save FILE`, and restore that file");
 	fd = open(path, O_RDONLY | O_CLOEXEC);
 	if (fd < 0)
 		return file_error(path, strerror(errno));

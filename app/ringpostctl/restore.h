@@ -21,6 +21,9 @@ struct restore_auth {
 	struct Authpb__User **users;
 	size_t role_count, user_count;
 	bool enabled, broken;
+	bool was_enabled; /**< The cluster has had authentication on before this command. */
+	/** The user as whom the command logs in once it has turned authentication on, or NULL. */
+	const struct Authpb__User *login;
 };
 
 /**
@@ -39,20 +42,22 @@ int restore_auth_read(struct restore_auth *a, const struct rp_bolt_file *f, cons
 int restore_auth_check(struct client *c);
 
 /**
- * Adds the roles and users to the node, and prints a summary.
+ * Checks that the command can continue after it has turned authentication on, if the snapshot asks
+ * for that. The function changes nothing in the cluster.
  *
- * @param resumes An interrupted restore may have added some of them. Without this flag, a node that
- *   already has roles or users other than root is left unchanged, and `a->enabled` is cleared.
- * @return 0, or 1 after printing the failure.
+ * @return 0, or 1 after printing the refusal.
  */
-int restore_auth(struct client *c, struct restore_auth *a, bool resumes);
+int restore_auth_prepare(struct client *c, struct restore_auth *a);
 
 /**
- * Enables authentication. With `c->restores`, the node deletes RP_RESTORE_KEY in the same commit.
+ * Adds the prepared roles and users to the node, turns authentication on if the snapshot has it on,
+ * and prints a summary. No key and no message may have been restored before.
  *
+ * @param resumes An interrupted restore may have added some of them. Without this flag, a node that
+ *   already has roles or users other than root keeps those instead.
  * @return 0, or 1 after printing the failure.
  */
-int restore_auth_enable(struct client *c);
+int restore_auth(struct client *c, const struct restore_auth *a, bool resumes);
 
 /** Frees the users and roles that restore_auth_read() decoded. */
 void restore_auth_free(struct restore_auth *a);

@@ -5,6 +5,7 @@
  * Auth service. Passwords are transferred as their bcrypt hashes.
  */
 
+#include <crypt.h>
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -13,8 +14,11 @@
 #include <mbedtls/base64.h>
 
 #include <authpb/auth.pb-c.h>
+#include <base/util/alloc.h>
 #include <etcdserverpb/auth.pb-c.h>
+#include <ringpost/v1/admin.pb-c.h>
 
+#include "keys.h"
 #include "restore.h"
 
 #define AUTH(method) "/etcdserverpb.Auth/" method
@@ -144,13 +148,16 @@ static int restore_role(struct client *c, const Authpb__Role *role)
 
 /*
  * Adds a user with the password hash and the roles. A user without a hash is added without a
- * password, and so is a user whose password is empty.
+ * password, and so is a user whose password is empty. An existing user keeps its password, unless
+ * the command is about to log in as that user.
  */
-static int restore_user(struct client *c, const Authpb__User *user)
+static int restore_user(struct client *c, const Authpb__User *user, bool is_login)
 {
 	Etcdserverpb__AuthUserAddRequest add = ETCDSERVERPB__AUTH_USER_ADD_REQUEST__INIT;
 	Etcdserverpb__AuthUserGrantRoleRequest grant =
 		ETCDSERVERPB__AUTH_USER_GRANT_ROLE_REQUEST__INIT;
+	Etcdserverpb__AuthUserChangePasswordRequest change =
+		ETCDSERVERPB__AUTH_USER_CHANGE_PASSWORD_REQUEST__INIT;
 	Authpb__UserAddOptions no_password = AUTHPB__USER_ADD_OPTIONS__INIT;
 	unsigned char hash[HASH_TEXT_BYTES];
 	char *name = text_of(user->name);
@@ -177,6 +184,11 @@ static int restore_user(struct client *c, const Authpb__User *user)
 	/* For any other failure, the second attempt prints the cause. */
 	if (a.failed && !exists_already(&a))
 		rc = call_empty(c, AUTH("UserAdd"), &add.base);
+	if (is_login && exists_already(&a)) {
+		change.name = name;
+		change.hashedpassword = add.hashedpassword;
+		rc = call_empty(c, AUTH("UserChangePassword"), &change.base);
+	}
 	for (size_t i = 0; rc == 0 && i < user->n_roles; i++) {
 		grant.role = user->roles[i];
 		rc = call_empty(c, AUTH("UserGrantRole"), &grant.base);
@@ -226,8 +238,91 @@ int restore_auth_check(struct client *c)
 	return has != 0;
 }
 
-int restore_auth(struct client *c, struct restore_auth *a, bool resumes)
+/* Returns true if the node says that the client uses the admin socket. */
+static bool is_on_admin_socket(struct client *c)
 {
+	Ringpost__V1__DurableQueuesRequest q = RINGPOST__V1__DURABLE_QUEUES_REQUEST__INIT;
+	Ringpost__V1__DurableQueuesReply *r = NULL;
+	struct response a;
+	bool is_admin_socket;
+
+	call_silently(c, "/ringpost.v1.Admin/DurableQueues", &q.base, &a);
+	if (!a.failed)
+		r = ringpost__v1__durable_queues_reply__unpack(NULL, a.length, a.data);
+	is_admin_socket = r && r->admin_socket;
+	ringpost__v1__durable_queues_reply__free_unpacked(r, NULL);
+	free(a.data);
+	return is_admin_socket;
+}
+
+/* Returns the saved user with a name if that user has the role root, and otherwise NULL. */
+static const Authpb__User *find_administrator(const struct restore_auth *a, const char *name)
+{
+	for (size_t i = 0; i < a->user_count; i++) {
+		const Authpb__User *user = a->users[i];
+
+		if (!rp_span_is(span_of(user->name), name))
+			continue;
+		for (size_t k = 0; k < user->n_roles; k++) {
+			if (strcmp(user->roles[k], "root") == 0)
+				return user;
+		}
+	}
+	return NULL;
+}
+
+static bool has_password(const Authpb__User *user, const char *password)
+{
+	struct crypt_data *scratch = rp_zalloc(sizeof(*scratch));
+	char *saved = text_of(user->password);
+	const char *hash = crypt_rn(password, saved, scratch, sizeof(*scratch));
+	/* A node gives a user with an empty password no login. */
+	bool matches = password[0] != '\0' && hash && strcmp(hash, saved) == 0;
+
+	free(saved);
+	free(scratch);
+	return matches;
+}
+
+int restore_auth_prepare(struct client *c, struct restore_auth *a)
+{
+	Etcdserverpb__AuthStatusRequest q = ETCDSERVERPB__AUTH_STATUS_REQUEST__INIT;
+	Etcdserverpb__AuthStatusResponse *status = call_unpack(
+		c, AUTH("AuthStatus"), &q.base, &etcdserverpb__auth_status_response__descriptor);
+
+	if (!status)
+		return 1;
+	a->was_enabled = status->enabled;
+	etcdserverpb__auth_status_response__free_unpacked(status, NULL);
+	/* A cluster with auth on keeps its root, with whose rights the command works already. */
+	if (!a->enabled || a->was_enabled || is_on_admin_socket(c))
+		return 0;
+	a->login = c->user ? find_administrator(a, c->user) : NULL;
+	if (a->login && has_password(a->login, c->password))
+		return 0;
+	fprintf(stderr,
+		"ringpostctl: the file has auth on, and %s; nothing was restored; give --user root with the password from the time of the file, or use the node's admin_socket\n",
+		a->login ? "has another password for that user"
+			 : "the restore must log in as one of its users with the role root");
+	return 1;
+}
+
+/* Turns authentication on, and logs in unless the admin socket spares the command that. */
+static int enable(struct client *c, const struct restore_auth *a)
+{
+	Etcdserverpb__AuthEnableRequest q = ETCDSERVERPB__AUTH_ENABLE_REQUEST__INIT;
+
+	if (call_empty(c, AUTH("AuthEnable"), &q.base) != 0)
+		return 1;
+	if (!a->login)
+		return 0;
+	c->logged_in = false;
+	return client_connect(c);
+}
+
+int restore_auth(struct client *c, const struct restore_auth *a, bool resumes)
+{
+	const bool turns_on = a->enabled && !a->was_enabled;
 	size_t users = 0;
 	int has, rc = 0;
 	bool has_root;
@@ -237,32 +332,33 @@ int restore_auth(struct client *c, struct restore_auth *a, bool resumes)
 	has = has_auth(c, &has_root);
 	if (has < 0)
 		return 1;
+	if (has > 0 && !resumes && turns_on) {
+		fputs("ringpostctl: the file has auth on, but the node has other users or roles and auth off, so the keys would be open; delete those users and roles, or turn auth on first\n",
+			stderr);
+		return 1;
+	}
 	if (has > 0 && !resumes) {
 		printf("skipped %zu users and %zu roles, because the node already has users or roles\n",
 			a->user_count, a->role_count);
-		a->enabled = false;
 		return 0;
 	}
 	for (size_t i = 0; rc == 0 && i < a->role_count; i++)
 		rc = restore_role(c, a->roles[i]);
 	for (size_t i = 0; rc == 0 && i < a->user_count; i++) {
+		bool is_login = a->users[i] == a->login;
+
 		/* A user root from an interrupted restore may still lack its roles. */
-		if (has_root && !resumes && is_root(a->users[i]->name)) {
+		if (has_root && !resumes && !is_login && is_root(a->users[i]->name)) {
 			puts("skipped the user root, because the node already has that user");
 			continue;
 		}
-		rc = restore_user(c, a->users[i]);
+		rc = restore_user(c, a->users[i], is_login);
 		users++;
 	}
+	if (rc == 0 && turns_on)
+		rc = enable(c, a);
 	if (rc == 0)
 		printf("restored %zu users and %zu roles; auth is %s\n", users, a->role_count,
-			a->enabled || c->token ? "on" : "off");
+			a->enabled || a->was_enabled ? "on" : "off");
 	return rc;
-}
-
-int restore_auth_enable(struct client *c)
-{
-	Etcdserverpb__AuthEnableRequest enable = ETCDSERVERPB__AUTH_ENABLE_REQUEST__INIT;
-
-	return call_empty(c, AUTH("AuthEnable"), &enable.base);
 }

@@ -4,6 +4,5 @@
 /**
  * The ordinary key that exists while the restore of a whole backup is unfinished. `ringpostctl
  * restore` keeps its progress in the value, and the nodes start no automatic rebalance meanwhile.
- * An AuthEnable of that command deletes the key.
  */
 #define RP_RESTORE_KEY "/ringpost-restore"

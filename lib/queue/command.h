@@ -249,6 +249,7 @@ struct RP_PACKED rp_queue_counts {
 	uint32_t redelivered; /**< Those among them that have been delivered more than once. */
 	uint64_t first_id;    /**< The oldest message, or 0. */
 	uint64_t first_age_ns;
+	uint32_t requested_jobs; /**< The examined jobs that have a requester. */
 	RP_GROWN_FIELD;
 };
 

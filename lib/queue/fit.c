@@ -82,8 +82,8 @@ static void forecast_add_queue(
 	}
 	/* The queue has no peer to go to, regardless of size. */
 	if (!best)
-		return;
-	if (bytes <= best_bytes)
+		forecast->stranded_messages += q->roles->state->backlog.log.live;
+	else if (bytes <= best_bytes)
 		best->space.used_bytes += bytes;
 	else
 		target_note_misfit(&forecast->misfit, q, best->node, best_bytes);

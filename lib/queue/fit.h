@@ -38,6 +38,7 @@ struct RP_PACKED rp_queue_space {
 /** A drain on paper, which visits the shards in turn. The caller starts with a zeroed struct. */
 struct rp_queue_forecast {
 	struct rp_queue_misfit misfit; /**< The result. */
+	uint64_t stranded_messages; /**< The messages of the queues that have no peer to go to. */
 
 	uint32_t next_index; /**< The next queue of the present shard. */
 	bool has_peers;

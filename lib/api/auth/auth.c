@@ -64,6 +64,7 @@ struct rp_auth *rp_auth_create(struct rp_rpc *rpc, void (*recheck)(void *ctx), v
 
 	RP_ASSERT(auth != NULL);
 	auth->rpc = rpc;
+	auth->admin_listener = -1;
 	auth->hash_key = rp_hash_key_random();
 	auth->recheck = recheck;
 	auth->recheck_ctx = ctx;

@@ -75,6 +75,14 @@ int rp_auth_enforce(struct rp_auth *auth, const char *root_password);
 /** Refuses the requests of this node's clients to turn authentication off. */
 void rp_auth_keep_enabled(struct rp_auth *auth);
 
+/**
+ * Lets the callers on admin_socket act as root, in the calls that ask for that with the header
+ * ringpost-as-root. A restore thus continues after it has turned authentication on.
+ *
+ * @param listener The number that rp_grpc_server_listen() has returned.
+ */
+void rp_auth_trust_listener(struct rp_auth *auth, int listener);
+
 /** Logs a warning for each stored user who has the role root, and for a stored user root. */
 void rp_auth_warn_about_administrators(const struct rp_auth *auth);
 

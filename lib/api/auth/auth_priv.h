@@ -112,6 +112,7 @@ struct rp_auth {
 	/** Receives every commit of the store. */
 	struct rp_kv_hook hook;
 	bool enabled;
+	int admin_listener; /**< See rp_auth_trust_listener(); -1 for none. */
 	bool keeps_enabled; /**< See rp_auth_keep_enabled(). */
 	/** The bcrypt hash from rp_auth_enforce(). NULL if clients may turn authentication off. */
 	char *root_hash;

@@ -16,6 +16,20 @@
 
 #define BEARER "Bearer "
 
+void rp_auth_trust_listener(struct rp_auth *auth, int listener)
+{
+	auth->admin_listener = listener;
+}
+
+/* File permissions protect admin_socket, whose users administer the whole cluster. */
+static bool acts_as_root(const struct rp_auth *auth, struct rp_grpc_call *call)
+{
+	if (auth->admin_listener < 0 ||
+		rp_http_conn_listener(rp_grpc_call_conn(call)) != auth->admin_listener)
+		return false;
+	return rp_grpc_call_metadata(call, "ringpost-as-root", NULL) != NULL;
+}
+
 void auth_identify_user(
 	struct rp_auth *auth, struct rp_grpc_call *call, struct rp_api_caller *caller)
 {
@@ -28,6 +42,11 @@ void auth_identify_user(
 	text = rp_grpc_call_metadata(call, "token", &length);
 	if (!text)
 		text = rp_grpc_call_metadata(call, "authorization", &length);
+	if (!text && acts_as_root(auth, call)) {
+		caller->user = AUTH_ROOT;
+		caller->auth_revision = auth->revision;
+		return;
+	}
 	if (!text) {
 		cn = auth->rpc->config.client_cert_auth ? rp_grpc_call_peer_cn(call) : NULL;
 		if (cn) {

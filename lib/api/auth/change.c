@@ -112,8 +112,6 @@ void auth_change_propose(struct auth_change *d, bool new_revision, const char *f
 		op->value.data = (uint8_t *)text;
 		op->value.length = (size_t)snprintf(text, 24, "%" PRIu64, auth->revision + 1);
 	}
-	t->success = d->companion;
-	t->success_count = d->companion ? 1 : 0;
 	t->system = d->ops;
 	t->system_count = d->count;
 	auth->rpc->backend->propose(auth->rpc->backend->ctx, t, change_done, d->c);

@@ -9,27 +9,10 @@
 
 #include <base/util/log.h>
 #include <etcdserverpb/auth.pb-c.h>
-#include <model/restore_key.h>
 
 #include "service_priv.h"
 
 /* ---- enable, disable, status ---- */
-
-/*
- * Returns the delete of RP_RESTORE_KEY for a call of `ringpostctl restore`, and otherwise NULL. The
- * command cannot delete the key after auth is on, because a backup has no password to log in with.
- * After an earlier delete, an interruption would leave a finished restore with auth off.
- */
-static const struct rp_kv_op *end_of_restore(struct auth_call *c)
-{
-	struct rp_kv_op *op;
-
-	if (!rp_grpc_call_metadata(c->base.call, "ringpost-restore", NULL))
-		return NULL;
-	op = rp_arena_alloc(&c->base.arena, sizeof(*op));
-	*op = (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del.key = rp_span_of(RP_RESTORE_KEY)};
-	return op;
-}
 
 AUTH_HANDLER(enable, AuthEnableRequest, auth_enable_request, true)
 {
@@ -40,10 +23,7 @@ AUTH_HANDLER(enable, AuthEnableRequest, auth_enable_request, true)
 								     : NULL;
 	struct auth_change d = auth_change_begin(c, AUTH_CHANGES_MAX);
 
-	d.companion = end_of_restore(c);
-	if (auth->enabled && d.companion) {
-		auth_change_propose(&d, false, "finished a restore");
-	} else if (auth->enabled) {
+	if (auth->enabled) {
 		auth_change_none(c);
 	} else if (refusal) {
 		auth_refuse(c, refusal);

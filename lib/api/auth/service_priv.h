@@ -71,10 +71,6 @@ struct auth_change {
 	/** An array in the arena of the call, with `count` of `size` entries in use. */
 	struct rp_kv_system_op *ops;
 	uint32_t count, size;
-	/**
-	 * An operation on an ordinary key, which is committed together with the change, or NULL.
-	 */
-	const struct rp_kv_op *companion;
 };
 
 /**

@@ -24,6 +24,7 @@
 #include <etcdserverpb/rpc.pb-c.h>
 #include <kv/mvcc/lease.h>
 #include <leasepb/lease.pb-c.h>
+#include <model/omitted_queues.h>
 
 #include "convert_priv.h"
 #include "sliced_priv.h"
@@ -64,6 +65,7 @@ struct etcd_snapshot {
 	struct etcd_sliced sliced;
 	struct rp_list link; /* In rp_etcd_service.snapshots. */
 	struct rp_api_login login;
+	struct rp_api_survey *survey; /* NULL unless the request waits for the queues. */
 	/* References to the versions for the bucket "key". */
 	struct rp_kv_dump dump;
 	struct rp_arena arena; /* Holds the bytes of `pairs`. */
@@ -301,6 +303,8 @@ static bool snapshot_release(struct etcd_sliced *sliced, int64_t *work)
 
 static void snapshot_free(struct etcd_snapshot *s)
 {
+	if (s->survey)
+		s->sliced.e->backend->cancel_survey(s->survey);
 	s->sliced.e->snapshot_count--;
 	rp_list_remove(&s->link);
 	etcd_sliced_free(&s->sliced);
@@ -411,6 +415,33 @@ void etcd_snapshots_recheck(struct rp_etcd_service *e)
 	}
 }
 
+static void on_surveyed(void *ctx, struct rp_span omitted_queues)
+{
+	struct etcd_snapshot *s = ctx;
+
+	s->survey = NULL;
+	if (omitted_queues.length > 0)
+		memcpy(pair_add(s, BUCKET_META, RP_OMITTED_QUEUES_KEY,
+			       strlen(RP_OMITTED_QUEUES_KEY), omitted_queues.length),
+			omitted_queues.data, omitted_queues.length);
+	etcd_sliced_start(&s->sliced);
+}
+
+/* Starts a snapshot, which must first name the queues whose items it omits. */
+static void snapshot_start(struct etcd_snapshot *s)
+{
+	const struct rp_api_backend *backend = s->sliced.e->backend;
+
+	if (!backend->survey_queues) {
+		etcd_sliced_start(&s->sliced);
+	} else if (rp_grpc_call_metadata(s->sliced.call, "ringpost-backup", NULL)) {
+		backend->on_backup(backend->ctx);
+		etcd_sliced_start(&s->sliced);
+	} else {
+		s->survey = backend->survey_queues(backend->ctx, on_surveyed, s);
+	}
+}
+
 static void on_snapshot(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
@@ -444,7 +475,7 @@ static void on_snapshot(struct rp_grpc_call *call, const uint8_t *data, size_t l
 	RP_ASSERT(mbedtls_md_setup(&s->sha, mbedtls_md_info_from_type(MBEDTLS_MD_SHA256), 0) == 0);
 	mbedtls_md_starts(&s->sha);
 	rp_grpc_call_set_user(call, s);
-	etcd_sliced_start(&s->sliced);
+	snapshot_start(s);
 }
 
 static void on_snapshot_space(struct rp_grpc_call *call, void *ctx)

@@ -22,6 +22,7 @@
 #include <model/key.h>
 #include <model/policy.h>
 
+struct rp_api_survey;
 struct rp_service;
 
 /** The etcd version that the node reports. Clients choose their features by this version. */
@@ -98,6 +99,9 @@ struct rp_api_lease_time {
 
 /** Receives the response of a lease's owner, which is valid only during the call. */
 typedef void (*rp_api_lease_fn)(void *done_ctx, const struct rp_api_lease_time *time);
+
+/** Receives a list as in model/omitted_queues.h, which is valid only during the call. */
+typedef void (*rp_api_survey_fn)(void *done_ctx, struct rp_span omitted_queues);
 
 /** One node of the cluster, as Cluster.MemberList shows the node. */
 struct rp_api_member {
@@ -233,6 +237,18 @@ struct rp_api_backend {
 
 	/** Returns the cluster version that a snapshot records. May be NULL. */
 	uint8_t (*cluster_version)(void *ctx);
+	/**
+	 * Finds the durable queues whose items a snapshot omits. NULL if the node has no such
+	 * queues, and the next two callbacks are then unused.
+	 *
+	 * @param done Called once with `done_ctx`, but never before the function has returned.
+	 * @return A handle, which is valid until `done` runs.
+	 */
+	struct rp_api_survey *(*survey_queues)(void *ctx, rp_api_survey_fn done, void *done_ctx);
+	/** Ends a survey without a call of its `done`. */
+	void (*cancel_survey)(struct rp_api_survey *survey);
+	/** Reports a snapshot that is part of a backup, and therefore omits nothing. */
+	void (*on_backup)(void *ctx);
 	/** Returns true if the node has peers. NULL means that the node is standalone. */
 	bool (*has_peers)(void *ctx);
 	/**

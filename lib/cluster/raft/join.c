@@ -47,6 +47,18 @@ bool rp_join_sees_leader(const struct rp_join *j, uint64_t now_ns)
 	return false;
 }
 
+bool rp_join_has_peer_accepted_omission(const struct rp_join *j)
+{
+	for (const struct rp_join_peer *p = j->peers; p < j->peers + j->peer_count; p++) {
+		bool is_member =
+			p->answer.kind != RP_JOIN_SILENT && p->answer.kind != RP_JOIN_EMPTY;
+
+		if (is_member || p->answer.accepts_omission)
+			return true;
+	}
+	return false;
+}
+
 /* Returns a peer that is a member of a cluster other than `cluster`, or NULL. */
 static const struct rp_join_peer *member_outside(
 	const struct rp_join *j, const uint8_t *cluster, uint64_t now_ns)
@@ -189,7 +201,8 @@ struct rp_join_decision rp_join_decide(const struct rp_join *j, uint64_t now_ns)
 
 struct rp_join_answer rp_join_answer_empty(const struct rp_join *j)
 {
-	struct rp_join_answer answer = {RP_JOIN_EMPTY, .is_edge = j->self.is_edge};
+	struct rp_join_answer answer = {
+		RP_JOIN_EMPTY, .is_edge = j->self.is_edge, .accepts_omission = j->accepts_omission};
 
 	/* A new node would take the answer "empty" for an agreement to found the cluster again. */
 	if (j->has_old_data)
@@ -391,6 +404,9 @@ void rp_join_answer_encode(const struct rp_join_answer *answer, struct rp_bytebu
 	rp_raft_put8(b, answer->is_learner);
 	rp_raft_put_text(b, answer->reason);
 	rp_raft_put8(b, answer->is_edge);
+	/* Releases up to 0.10 end here, which means false. */
+	if (answer->accepts_omission)
+		rp_raft_put8(b, true);
 }
 
 bool rp_join_answer_decode(struct rp_span bytes, struct rp_join_answer *out)
@@ -405,6 +421,7 @@ bool rp_join_answer_decode(struct rp_span bytes, struct rp_join_answer *out)
 	out->is_learner = rp_read_u8(&r);
 	strcpy(out->reason, rp_raft_read_text(&r, RP_JOIN_REASON_BYTES));
 	out->is_edge = rp_read_u8(&r);
+	out->accepts_omission = rp_reader_left(&r) > 0 && rp_read_u8(&r);
 	r.bad |= out->kind == RP_JOIN_RESERVED && out->member == 0;
 	return !r.bad && out->kind <= RP_JOIN_REFUSED;
 }

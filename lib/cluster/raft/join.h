@@ -68,6 +68,8 @@ struct rp_join_answer {
 	bool is_learner; /**< `member` waits for an operator's promotion */
 	bool is_edge;	 /**< `member`, or else the peer that is new too, is an edge node */
 	char reason[RP_JOIN_REASON_BYTES];
+	/** the value of rp_join.accepts_omission at a peer that is new too */
+	bool accepts_omission;
 };
 
 /* ---- the new node ---- */
@@ -78,6 +80,8 @@ struct rp_join {
 	bool may_found; /**< false if the configuration only allows the node to join */
 	/** the node has a restored snapshot, which another cluster would lack */
 	bool has_snapshot;
+	/** the node's operator accepts that the snapshot lacks the messages of its queues */
+	bool accepts_omission;
 	/** the node is a member with old data, and its peers are the other voters */
 	bool has_old_data;
 	uint32_t peer_count;
@@ -128,6 +132,9 @@ struct rp_join_decision rp_join_decide(const struct rp_join *j, uint64_t now_ns)
 
 /** Returns true if a peer has recently answered as a member of a cluster with a leader. */
 bool rp_join_sees_leader(const struct rp_join *j, uint64_t now_ns);
+
+/** Returns true if a peer has `accepts_omission`, or has started as a member. */
+bool rp_join_has_peer_accepted_omission(const struct rp_join *j);
 
 /** Writes why the node waits. The remedy follows the last semicolon. */
 void rp_join_explain(const struct rp_join *j, uint64_t now_ns, char text[RP_JOIN_TEXT_BYTES]);

@@ -21,6 +21,8 @@
 
 #include "storage_priv.h"
 
+#define GITIGNORE ".gitignore"
+#define GITIGNORE_NEW ".gitignore.new"
 #define LOCK "lock"
 #define QUEUES "queues"
 #define TOKEN "cluster-token"
@@ -369,6 +371,17 @@ char *rp_storage_token_settle(struct rp_storage *s, const char *configured)
 	return token;
 }
 
+void rp_storage_hide_from_git(struct rp_storage *s)
+{
+	if (faccessat(s->directory_fd, GITIGNORE, F_OK, AT_SYMLINK_NOFOLLOW) != 0)
+		file_write(s, GITIGNORE_NEW, GITIGNORE, "*\n", 2);
+}
+
+bool rp_storage_has_queues(const struct rp_storage *s)
+{
+	return faccessat(s->directory_fd, QUEUES "/copies", F_OK, 0) == 0;
+}
+
 static int identity_write(struct rp_storage *s, const struct rp_storage_identity *identity)
 {
 	struct rp_bytebuf b = {0};
@@ -391,6 +404,7 @@ bool rp_storage_init(struct rp_storage *s, const struct rp_storage_identity *ide
 	int status;
 
 	unlinkat(s->directory_fd, TOKEN, 0);
+	unlinkat(s->directory_fd, STORAGE_IMPORT_ENDED, 0);
 	if (rp_storage_is_of_edge(s))
 		unlinkat(s->directory_fd, STORAGE_SNAPSHOT, 0);
 	/* An interrupted start may have left half of the file. */
@@ -428,7 +442,7 @@ static int chown_tree(int parent_fd, const char *name, uid_t user, gid_t group, 
 int rp_storage_chown(const char *path, uid_t user, gid_t group)
 {
 	static const char *const names[] = {
-		LOCK, IDENTITY, TOKEN, STORAGE_LOG, STORAGE_SNAPSHOT, QUEUES};
+		GITIGNORE, LOCK, IDENTITY, TOKEN, STORAGE_LOG, STORAGE_SNAPSHOT, QUEUES};
 	int status = 0, fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 	struct stat st;
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-lib_storage = static_library('rp_storage', 'directory.c', 'log.c', 'writer.c',
+lib_storage = static_library('rp_storage', 'directory.c', 'etcd_folder.c', 'log.c', 'volume.c', 'writer.c',
 	include_directories: inc_lib, dependencies: [dep_raft, dep_lmdb, dep_threads],
 	c_args: control_plane_args,
 )

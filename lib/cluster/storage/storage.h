@@ -82,6 +82,20 @@ bool rp_storage_is_of_edge(const struct rp_storage *s);
  */
 char *rp_storage_token_settle(struct rp_storage *s, const char *configured);
 
+/**
+ * Gives the directory a .gitignore that covers all files, unless it has one. A failure is ignored.
+ */
+void rp_storage_hide_from_git(struct rp_storage *s);
+
+/** Returns true if the directory has the files of durable queues. */
+bool rp_storage_has_queues(const struct rp_storage *s);
+
+/**
+ * Describes a file system that does not outlast a reboot or a container, such as "tmpfs, which a
+ * reboot erases". Returns a static text, or NULL if the directory is on any other file system.
+ */
+const char *rp_storage_volatility(const struct rp_storage *s);
+
 /** Creates the files of a new directory. Returns false on failure, with a message in `error`. */
 bool rp_storage_init(struct rp_storage *s, const struct rp_storage_identity *identity,
 	char error[RP_STORAGE_ERROR_BYTES]);

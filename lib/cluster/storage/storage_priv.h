@@ -8,6 +8,7 @@
 
 #include <cluster/storage/storage.h>
 
+#define STORAGE_IMPORT_ENDED "import-ended"
 #define STORAGE_LOG "log.mdb"
 #define STORAGE_SNAPSHOT "snapshot"
 #define STORAGE_SNAPSHOT_NEW "snapshot.new"

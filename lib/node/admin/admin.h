@@ -80,6 +80,9 @@ struct rp_admin_reload {
 	struct rp_conf_changes changes;
 };
 
+/** Receives a warning of Admin.Diagnose. The remedy follows the last semicolon of `text`. */
+typedef void (*rp_admin_warning_fn)(void *arg, const char *check, const char *text);
+
 /** The operations that the service needs. Every callback receives config.ctx. */
 struct rp_admin_ops {
 	/** Schedules a run of the queue proxy, after the service has given the queue proxy work. */
@@ -90,6 +93,8 @@ struct rp_admin_ops {
 	struct rp_admin_node_state (*node_state)(void *ctx);
 	/** Yields the next active condition, or returns false. *cursor starts at 0. */
 	bool (*next_condition)(void *ctx, uint32_t *cursor, struct rp_admin_condition *out);
+	/** Calls `fn` with `arg` for each warning about the node's data and its backups. */
+	void (*list_data_warnings)(void *ctx, rp_admin_warning_fn fn, void *arg);
 	/** Describes server `i` of the Raft configuration, or returns false after the last one. */
 	bool (*raft_server)(void *ctx, uint32_t i, struct rp_raft_server *out);
 	/** Counts this dispatcher's queues whose copies must share a rack, and names one. */

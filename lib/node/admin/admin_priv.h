@@ -86,6 +86,9 @@ static inline struct rp_admin_node_state admin_node_state(struct rp_admin *admin
 	return admin->ops->node_state(admin->ctx);
 }
 
+/** Returns true if a call has arrived on admin_socket. */
+bool admin_is_on_admin_socket(const struct rp_admin *admin, struct rp_grpc_call *call);
+
 /** Registers Admin.DurableQueues, Admin.Export and Admin.Import. Returns 0 or -errno. */
 int admin_backup_register(struct rp_admin *admin);
 /**

@@ -55,6 +55,7 @@ static void on_durable_queues(
 		return;
 	end[PREFIX_BYTES - 1]++;
 	r.raft = admin->config.keys != NULL;
+	r.admin_socket = admin_is_on_admin_socket(admin, call);
 	if (r.raft)
 		count = rp_kv_record_page(admin->config.keys, record_key(from, q->after), true,
 			(struct rp_span){end, PREFIX_BYTES}, records, NAMES_MAX);

@@ -101,19 +101,29 @@ static bool stops_some_queues(const char *condition)
 	return strcmp(condition, "queue_offline") == 0 || strcmp(condition, "peer_version") == 0;
 }
 
-/* The message of a health condition ends with a semicolon and the remedy. */
+/* Adds a finding whose text ends with a semicolon and the remedy. */
+static void report_with_remedy(
+	struct findings *all, bool is_error, const char *check, const char *text)
+{
+	const char *last = strrchr(text, ';');
+	int length = (int)(last ? (size_t)(last - text) : strlen(text));
+	struct finding *x = report(all, is_error, check, "%.*s", length, text);
+
+	REMEDY(x, "%s", last ? last + 1 + (last[1] == ' ') : "see the node's log");
+}
+
+static void on_data_warning(void *all, const char *check, const char *text)
+{
+	report_with_remedy(all, /* is_error= */ false, check, text);
+}
+
 static void check_conditions(struct rp_admin *admin, struct findings *all)
 {
 	struct rp_admin_condition c;
 
-	for (uint32_t cursor = 0; admin->ops->next_condition(admin->ctx, &cursor, &c);) {
-		const char *last = strrchr(c.message, ';');
-		int length = (int)(last ? (size_t)(last - c.message) : strlen(c.message));
-		bool is_error = c.fails_readiness || stops_some_queues(c.name);
-		struct finding *x = report(all, is_error, c.name, "%.*s", length, c.message);
-
-		REMEDY(x, "%s", last ? last + 1 + (last[1] == ' ') : "see the node's log");
-	}
+	for (uint32_t cursor = 0; admin->ops->next_condition(admin->ctx, &cursor, &c);)
+		report_with_remedy(
+			all, c.fails_readiness || stops_some_queues(c.name), c.name, c.message);
 	/* The drain of a node that is stopping ends by itself, and cannot be undone. */
 	if (admin_node_state(admin).draining && !admin_node_state(admin).stopping) {
 		struct finding *x = report(all, false, "draining",
@@ -253,8 +263,8 @@ static void check_restore(struct rp_admin *admin, struct findings *all)
 		marker.deleted)
 		return;
 	x = report(all, false, "restore_unfinished",
-		"the restore of a backup has not ended, so messages and users may be missing, auth may "
-		"be off, and no automatic rebalance starts");
+		"the restore of a backup has not ended, so keys, messages and users may be missing, "
+		"and no automatic rebalance starts");
 	REMEDY(x,
 		"%srepeat `ringpostctl restore` with the same file unless it is running, or give up "
 		"the rest of the backup with `etcdctl del " RP_RESTORE_KEY "`",
@@ -1172,6 +1182,7 @@ static void diagnose_reply(
 	check_users(admin, all, admin_scan_users(scan));
 	check_upgrade(admin, all);
 	check_restore(admin, all);
+	admin->ops->list_data_warnings(admin->ctx, on_data_warning, all);
 	check_definitions(admin, all);
 	check_certificates(admin, all);
 	check_nats_addresses(admin, all);

@@ -37,13 +37,19 @@ static bool admits_monitor(const char *method)
 	return false;
 }
 
+bool admin_is_on_admin_socket(const struct rp_admin *admin, struct rp_grpc_call *call)
+{
+	return admin->trusted_listener >= 0 &&
+	       rp_http_conn_listener(rp_grpc_call_conn(call)) == admin->trusted_listener;
+}
+
 int admin_check_access(struct rp_admin *admin, struct rp_grpc_call *call, const char *method,
 	struct rp_api_login *login, const char **message)
 {
 	const struct rp_http_conn *conn = rp_grpc_call_conn(call);
 
 	/* File permissions protect admin_socket. A unix socket for clients is not exempt. */
-	if (admin->trusted_listener >= 0 && rp_http_conn_listener(conn) == admin->trusted_listener)
+	if (admin_is_on_admin_socket(admin, call))
 		return RP_GRPC_OK;
 	if (rp_auth_is_enabled(rp_api_auth(admin->config.api)))
 		return rp_auth_check_admin(rp_api_auth(admin->config.api), call, login,

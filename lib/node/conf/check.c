@@ -907,7 +907,8 @@ static void check_without_data_dir(const struct checker *c)
 {
 	static const char *const names[][2] = {{"", "listen_peer_urls"},
 		{"", "initial_cluster_state"}, {"", "initial_cluster_token"},
-		{"", "force_new_cluster"}, {"", "restore_accept_loss"}, {"", "heartbeat_interval"},
+		{"", "force_new_cluster"}, {"", "restore_accept_loss"},
+		{"", "restore_without_messages"}, {"", "heartbeat_interval"},
 		{"", "snapshot_count"}, {"", "rack"}, {"queues", "durable_max"},
 		{"queues", "disk_reserve_bytes"}, {"queues", "rebalance_s"},
 		{"queues", "stop_wait_s"}, {"queues", "refill_bytes_per_s"},

@@ -14,6 +14,10 @@
 /** Each port may be a bond of four NICs. */
 #define RP_CONF_NICS_MAX (RP_CONF_PORTS_MAX * 4)
 
+/** The warning for rp_conf_plan.lacks_disk_cpu. */
+#define RP_CONF_TEXT_DISK_CPU \
+	"polling shards occupy every CPU on which the threads for data_dir may run, so each sync waits for the scheduler; leave a CPU out of shards.cpus for those threads and shards.control_cpu, or set shards.idle to adaptive"
+
 struct rp_conf_cpu {
 	uint16_t id;
 	uint16_t core; /**< the lowest CPU id among the SMT siblings */
@@ -63,8 +67,9 @@ struct rp_conf_plan {
 	cpu_set_t floating_cpus; /**< if not empty, shards are not pinned but share these CPUs */
 	cpu_set_t control_cpus;	 /**< where the control thread may run */
 	bool poll;		 /**< shards never sleep */
-	bool per_peer_auto;	 /**< links.per_peer was auto, so a peer may choose another value */
-	bool over_tcp;		 /**< links use our TCP stack, and otherwise kernel sockets */
+	bool lacks_disk_cpu; /**< the node has data_dir, and shards poll on all `control_cpus` */
+	bool per_peer_auto;  /**< links.per_peer was auto, so a peer may choose another value */
+	bool over_tcp;	     /**< links use our TCP stack, and otherwise kernel sockets */
 
 	bool hugepages;
 	bool hugepages_optional; /**< the node starts without them if another process takes them */

@@ -267,6 +267,21 @@ static int home_node(const struct resolver *r)
 	return cpu ? cpu->numa_node : host->cpus[0].numa_node;
 }
 
+/* The threads that write to data_dir inherit the affinity of the control thread. */
+static void check_disk_cpu(struct resolver *r)
+{
+	struct rp_conf_plan *plan = r->plan;
+	cpu_set_t left = plan->control_cpus;
+
+	if (!plan->poll || r->conf->data_dir[0] == '\0' || CPU_COUNT(&left) == 0)
+		return;
+	for (unsigned i = 0; i < plan->shards_count; i++)
+		CPU_CLR(plan->shard_cpus[i], &left);
+	plan->lacks_disk_cpu = CPU_COUNT(&left) == 0;
+	if (plan->lacks_disk_cpu)
+		report(r, RP_CONF_WARNING, "shards.cpus", RP_CONF_TEXT_DISK_CPU);
+}
+
 static void resolve_cpus(struct resolver *r)
 {
 	struct rp_conf_shards *s = &r->conf->shards;
@@ -291,6 +306,7 @@ static void resolve_cpus(struct resolver *r)
 	else if (require_cpu(r, "shards.control_cpu", s->control_cpu))
 		CPU_SET(s->control_cpu, &plan->control_cpus);
 	check_shard_cpus(r);
+	check_disk_cpu(r);
 }
 
 /* ---- memory ---- */

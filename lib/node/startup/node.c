@@ -766,6 +766,7 @@ static int create_control(struct rp_node *n, const struct failure *f)
 		.reconfigured = n->process.reconfigured,
 		.no_signals = n->process.no_signals,
 		.process_exits = n->process.exits,
+		.lacks_disk_cpu = n->plan.lacks_disk_cpu,
 		.events = n->process.events,
 		.has_cluster = rp_conf_is_clustered(n->conf),
 		.data = n->data,

@@ -37,6 +37,20 @@ static uint32_t saved_counts(const struct log_ref *r)
 }
 
 /*
+ * Returns true for a job with a requester. The requester gets the outcome or learns of the loss, so
+ * a restore could only run the job a second time, for nobody.
+ */
+static bool is_requested_job(struct rp_span bytes)
+{
+	const struct rp_message m = rp_message_read(bytes.data);
+	struct rp_fields fields;
+
+	if (!(m.flags & RP_MESSAGE_JOB))
+		return false;
+	return rp_fields_read(&fields, &m) && job_has_requester(&m, &fields);
+}
+
+/*
  * Appends a live message, which must be in memory, to the page. The message follows a struct
  * rp_queue_saved with its state, whose times are converted to the wall clock so that another node
  * can use them.
@@ -54,6 +68,8 @@ static void export_message(struct state *s, const struct log_ref *r, struct rp_q
 
 	/* A cancelled job only occupies its worker's slot. */
 	if (e && e->cancelled)
+		return;
+	if (is_requested_job(bytes))
 		return;
 	/* An expired outcome, or a replaced task, only waits for its removal. */
 	if (desc->state == DESC_KEPT && desc->until_ns <= s->qs->now_ns)
@@ -339,6 +355,9 @@ static enum rp_qstatus import_page(
 
 		RP_ASSERT(saved);
 		m = rp_message_read(bytes.data);
+		/* The backups of releases up to 0.10 have such jobs. */
+		if (is_requested_job(bytes))
+			continue;
 		if (!backlog_has_better_task(s, &m))
 			import_message(s, saved, bytes);
 	}

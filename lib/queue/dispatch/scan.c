@@ -92,8 +92,11 @@ static void stat_message(struct state *s, const struct log_ref *r, struct rp_spa
 	struct command_progress *progress)
 {
 	struct rp_queue_counts *stat = &progress->stat;
+	const struct entry *e = entry_if_any(r);
 	bool matches;
 
+	if (e && e->has_reply)
+		stat->requested_jobs++;
 	if (!message_is_stored(r))
 		return;
 	matches = apply_filter(s, r, filter);

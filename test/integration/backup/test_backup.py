@@ -21,8 +21,10 @@ from harness.common import MIB, b64, run, wait_until
 from harness.durable import DISK, body, dispatcher, drain, fill, number_of, view, wait_state
 from harness.members import DEFINITIONS, SmallCluster
 from harness.ports import free_port
-from harness.queue_client import DELETE, Client, Consumer
-from harness.users import PASSWORD, User
+from harness.protobuf import field
+from harness.queue_client import Client, Consumer
+from harness.users import NO_USER, PASSWORD, User
+from modules.nats.job_clients import Worker
 
 DEADLINE_S = 120
 HOUR_MS = 3600000
@@ -131,7 +133,7 @@ def restore_until_call(node, calls):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.settimeout(DEADLINE_S)
         address = f"127.0.0.1:{listener.getsockname()[1]}"
-        process = subprocess.Popen(node.ctl_command("restore", "file", endpoints=address))
+        process = subprocess.Popen(node.ctl_command("--user", f"root:{PASSWORD}", "restore", "file", endpoints=address))
         near, far = listener.accept()[0], socket.create_connection(node.client.split(":"))
     responder = threading.Thread(target=respond, daemon=True)
     with near, far, near.makefile("rb") as requests:
@@ -288,8 +290,7 @@ def test_contents():
             kv = consumer.take()
             assert kv.key.endswith(key)
             Client(node).delete(kv.key)
-        worker = Consumer("answered").start(node)
-        assert worker.take().key == worker.take(DELETE).key
+        assert not view(c, "answered").get("messages")
         c.restart()
         for name in ("large", "states", "jobs", "S"):
             dispatcher(c, name)
@@ -600,26 +601,84 @@ def test_resume():
         assert node.post("auth/role/list", {})["roles"] == ["other"]
 
 
-def test_kill_at_every_call():
-    """A restore that is killed before each of its calls in turn ends with the messages, the users, and auth on."""
+def save_with_auth():
+    """Saves the backup "file" and the snapshot "snapshot" of a node with auth on."""
     with running(1) as (c, node):
+        node.put("secret", "salaries")
+        root = User(node).enable_auth()
+        root.add_user("app", readwrite=["/q/"])
+        node.etcdctl("--user", f"root:{PASSWORD}", "snapshot", "save", "snapshot")
+        root.ok("auth/disable")
         node.define("q", **DISK)
         fill(node, "q", 3)
-        User(node).enable_auth().add_user("app", readwrite=["/q/"])
+        User(node).ok("auth/enable")
         ctl(node, "--user", f"root:{PASSWORD}", "backup", "file")
+
+
+@pytest.mark.parametrize("file", ["file", "snapshot"])
+def test_password_of_the_file(file):
+    """The password is checked before any change. It replaces that of a root who has had no auth to use it for."""
+    save_with_auth()
+    with running(1) as (c, node):
+        User(node).ok("auth/user/add", name="root", password="other")
+        for login in [], ["--user", "root:other"], ["--user", f"app:{PASSWORD}"]:
+            assert "nothing was restored" in ctl(node, *login, "restore", file, status=1)
+        assert node.get(MARKER) is None and node.get("secret") is None and "roles" not in node.post("auth/role/list", {})
+        ctl(node, "--user", f"root:{PASSWORD}", "restore", file)
+        assert User(node).get("secret").error and User(node, "root").get("secret")["kvs"]
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_admin_socket_needs_no_password(nodes):
+    save_with_auth()
+    with running(nodes) as (c, node):
+        node.run_ctl("restore", "file", "q")
+        assert not User(node).get("secret").error and drain(c, "q") == [0, 1, 2]
+    with running(nodes) as (c, node):
+        assert "auth is on" in node.run_ctl("restore", "file").stdout
+        root = User(node, "root")
+        assert root.get("secret")["kvs"] and "kvs" not in root.get(MARKER) and view(c, "q")["messages"] == 3
+        # The header with which the command acts as root is worthless at any other endpoint.
+        assert NO_USER in User(node).unary("/etcdserverpb.KV/Range", field(1, "secret"), [("ringpost-as-root", "1")]).error
+
+
+def test_jobs_that_a_drain_has_moved_are_not_saved():
+    with running(3) as (c, node):
+        fill(node, "q", 1)
+        drain(c, "q")
+        old = dispatcher(c, "q")
+        other = c.others(old)[0]
+        worker, client = Worker(other.nats, "q"), nats_wire.connect(other.nats)
+        for _ in range(3):
+            client.start("$RP.JOB.q", b"charge", {"Ringpost-Timeout-Ms": HOUR_MS})
+        worker.job()
+        old.run_ctl("drain")
+        assert view(c, "q")["messages"] == 3
+        assert " 0 messages" in ctl(other, "backup", "file")
+
+
+def test_kill_at_every_call():
+    """A restore that is killed before each of its calls in turn shows a stranger nothing, and ends with all data."""
+    def read_marker():
+        user = User(node, "root") if User(node).get(MARKER).error else User(node)
+        return user.get(MARKER).get("kvs", [{}])[0].get("value")
+
+    save_with_auth()
     with running(1) as (c, node):
         calls, marker = 0, None
         while restore_until_call(node, calls):
             calls += 1
             assert calls < 200
-            if node.get(MARKER) == marker:
+            assert "kvs" not in User(node).get("secret")
+            assert User(node).get("secret").error or not view(c, "q")
+            if read_marker() == marker:
                 continue
             if marker is None:
                 assert "restore_unfinished" in ctl(node, "doctor", "-j", status=None)
                 # A user that an operator adds meanwhile does not keep the saved users out.
                 User(node).add_user("operator")
             # The command skips the finished stages, so the count begins again.
-            calls, marker = 0, node.get(MARKER)
+            calls, marker = 0, read_marker()
         assert User(node).get("key").error
         root = User(node, "root")
         assert "kvs" not in root.ok("kv/range", key=b64(MARKER))

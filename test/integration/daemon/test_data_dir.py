@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the data directory of a node whose options name none."""
+import os
 import pathlib
 import uuid
 
 import pytest
 import yaml
 
-from harness import build
-from harness.common import run, wait_until
+from harness import build, volumes
+from harness.common import need, run, wait_until
 from harness.members import EXIT_START
 from harness.namespaces import sh
 from harness.ports import free_port
@@ -42,6 +43,39 @@ def test_keys_and_authentication_outlast_a_crash(enter):
     assert f"the existing directory {data}\n" in node.log_text()
     assert "user name is empty" in node.etcdctl("get", "colour", status=1).stderr
     assert node.etcdctl("--user=root:secret", "get", "colour").stdout == "colour\nblue\n"
+
+
+def doctor(node):
+    return run(build.program("ringpostctl"), "--endpoints", node.client, "doctor", status=None).stdout
+
+
+def test_git_ignores_only_the_default_directory(enter):
+    need("git")
+    for node, is_listed in (enter(Bare()), False), (enter(Bare("--data-dir=named.data")), True):
+        run("git", "init", "--quiet", node.dir)
+        assert (".data/" in run("git", "status", "--short", cwd=node.dir).stdout) == is_listed
+
+
+@pytest.mark.parametrize("kind", ["tmpfs", "overlay", "ext4"])
+def test_a_volatile_file_system_is_named(enter, tmp_path, kind):
+    folder = volumes.mount(tmp_path / "memory", "-t", "tmpfs", "none")
+    if kind == "ext4":
+        folder = volumes.create(folder / "a volume", "ext4", 200)
+    if kind == "overlay":
+        sh("mkdir lower upper work", cwd=folder)
+        layers = f"lowerdir={folder}/lower,upperdir={folder}/upper,workdir={folder}/work"
+        folder = volumes.mount(tmp_path / "layers", "-t", "overlay", "-o", layers, "none")
+    node = enter(Bare(f"--data-dir={folder}/data"))
+    for text in node.log_text(), doctor(node):
+        assert (f"/data is on {kind}" in text) == ("put data_dir on a volume" in text) == (kind != "ext4")
+
+
+def test_shards_that_poll_on_every_cpu_are_reported(enter, tmp_path):
+    cpu = min(os.sched_getaffinity(0))
+    flags, text = ["--shards-idle=poll", f"--shards-cpus={cpu}", f"--shards-control-cpu={cpu}"], "the threads for data_dir"
+    assert text in ringpostd(tmp_path, *flags, "--dry-run").stderr
+    assert text not in ringpostd(tmp_path, *flags, "--data-dir=", "--dry-run").stderr
+    assert text in doctor(enter(Bare(*flags)))
 
 
 def test_a_node_in_memory_creates_nothing(enter):

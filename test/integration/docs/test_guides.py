@@ -19,7 +19,7 @@ BACKUP, BROADCAST, RAFT = "how-to/backup.md", "how-to/broadcast-mode.md", "how-t
 SECURITY, SINKS, TROUBLE = "how-to/security.md", "how-to/sinks.md", "how-to/troubleshooting.md"
 # Gives a host its own /etc, /run and /var/lib, with what the package and systemd would create there.
 BOOT = """
-mount -t tmpfs -o mode=755 run /run; mount -t tmpfs -o mode=755 lib /var/lib
+mount -t tmpfs -o mode=755 run /run; mount --bind "$(mktemp -d -p "$0" .lib-XXXXXX)" /var/lib; chmod 755 /var/lib
 mkdir -m 755 /run/upper /run/work
 mount -t overlay -o lowerdir=/etc,upperdir=/run/upper,workdir=/run/work etc /etc
 mount --mkdir -t tmpfs -o mode=755 config /etc/ringpost
@@ -38,7 +38,7 @@ class Host:
 
     def __init__(self, space, hub, address, folder):
         self.space, self.hub, self.address, self.service = space, hub, address, SERVICE
-        self.init = subprocess.Popen([*space.prefix, "sh", "-ec", BOOT], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        self.init = subprocess.Popen([*space.prefix, "sh", "-ec", BOOT, folder], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         assert self.init.stdout.readline() == b"booted\n"
         self.shell = ["nsenter", f"--target={self.init.pid}", "--mount", "--net", "env", "-i", f"--chdir={folder}",
                       f"PATH={folder}/bin:{os.environ['PATH']}", "RUNTIME_DIRECTORY=/run/ringpost",

@@ -22,8 +22,8 @@ def revision(server):
     return int(post(server, "/v3/kv/range", {"key": b64("x")})["header"]["revision"])
 
 
-def restore(server, file, status=0):
-    return run(build.program("ringpostctl"), "--endpoint", server.client, "restore", file, status=status)
+def restore(server, file, *login, status=0):
+    return run(build.program("ringpostctl"), "--endpoint", server.client, *login, "restore", file, status=status)
 
 
 def fill(server, rng):
@@ -115,7 +115,7 @@ def auth_stays_on(source, target, file):
     post(source, "/v3/auth/user/grant", {"user": "root", "role": "root"})
     post(source, "/v3/auth/enable", {})
     source.etcdctl("--user", "root:pw", "snapshot", "save", file)
-    assert "restored 3 users and 1 roles; auth is on" in restore(target, file).stdout
+    assert "restored 3 users and 1 roles; auth is on" in restore(target, file, "--user", "root:pw").stdout
     status, data = target.post("/v3/kv/range", {"key": b64("big")})
     assert status == 400 and "user name is empty" in data["error"]
     target.etcdctl("--user", "ann:secret", "put", "abc", "1")

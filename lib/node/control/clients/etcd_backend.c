@@ -12,6 +12,7 @@
 #include <model/key.h>
 #include <node/control/clients/etcd_backend.h>
 #include <node/control/clients/peer_service.h>
+#include <node/control/durable/omissions.h>
 #include <node/control/monitor/health.h>
 #include <node/control/clients/raft_backend.h>
 
@@ -145,6 +146,22 @@ static uint8_t backend_cluster_version(void *ctx)
 	return control_cluster_version(b->env);
 }
 
+/* ---- snapshots ---- */
+
+static struct rp_api_survey *backend_survey_queues(void *ctx, rp_api_survey_fn done, void *done_ctx)
+{
+	struct control_etcd_backend *b = ctx;
+
+	return omissions_survey(b->env, done, done_ctx);
+}
+
+static void backend_on_backup(void *ctx)
+{
+	struct control_etcd_backend *b = ctx;
+
+	omissions_on_backup(b->env);
+}
+
 /* ---- broadcast mode ---- */
 
 /*
@@ -256,6 +273,10 @@ static int backend_init(void *ctx, struct control_error *error)
 		.member_update = backend_member_update,
 		.status = backend_status,
 		.cluster_version = backend_cluster_version,
+		.survey_queues =
+			b->env->raft->kv && b->env->config.shards ? backend_survey_queues : NULL,
+		.cancel_survey = omissions_cancel,
+		.on_backup = backend_on_backup,
 		.has_peers = backend_has_peers,
 		.coordination_unsafe = backend_coordination_unsafe,
 		.synced = backend_synced,

@@ -94,6 +94,7 @@ int control_listeners_open(
 			return rc;
 		}
 		rp_admin_trust_listener(admin, rc);
+		rp_auth_trust_listener(rp_api_auth(control_api(l->env->services)), rc);
 		rp_grpc_server_trust_listener(control_server(l->env->services), rc);
 	}
 	return 0;

@@ -53,8 +53,9 @@ struct rp_control_config {
 	 * May be NULL.
 	 */
 	void (*reconfigured)(const struct rp_conf *conf);
-	bool process_exits; /**< the process exits as soon as the node is destroyed */
-	bool no_signals;    /**< do not handle SIGTERM, SIGINT and SIGHUP */
+	bool process_exits;  /**< the process exits as soon as the node is destroyed */
+	bool no_signals;     /**< do not handle SIGTERM, SIGINT and SIGHUP */
+	bool lacks_disk_cpu; /**< as in struct rp_conf_plan */
 	struct rp_control_events events;
 	struct rp_node_record self; /**< the record that this node publishes to its peers */
 	uint8_t cluster_uuid[RP_UUID_BYTES];

@@ -2,6 +2,8 @@
 
 /* Implements struct rp_admin_ops by calling the components. */
 
+#include <node/conf/plan.h>
+#include <node/control/durable/omissions.h>
 #include <node/control/lifecycle/admin_backend.h>
 #include <node/control/cluster/force_admin.h>
 #include <node/control/cluster/upgrade_admin.h>
@@ -59,6 +61,20 @@ static bool next_condition(void *ctx, uint32_t *cursor, struct rp_admin_conditio
 	struct control_admin_backend *b = ctx;
 
 	return control_health_next(b->env->health, cursor, out);
+}
+
+static void list_data_warnings(void *ctx, rp_admin_warning_fn fn, void *arg)
+{
+	const struct control_admin_backend *b = ctx;
+	const char *directory_warning = control_raft_directory_warning(b->env->member);
+	char text[OMISSIONS_WARNING_BYTES];
+
+	if (directory_warning[0] != '\0')
+		fn(arg, "volatile_data_dir", directory_warning);
+	if (b->env->config.lacks_disk_cpu)
+		fn(arg, "no_cpu_for_disk", RP_CONF_TEXT_DISK_CPU);
+	if (b->env->raft->kv && omissions_warning(b->env, text))
+		fn(arg, "snapshots_only", text);
 }
 
 static bool raft_server(void *ctx, uint32_t i, struct rp_raft_server *out)
@@ -158,6 +174,7 @@ static const struct rp_admin_ops admin_ops = {
 	.now = now,
 	.node_state = node_state,
 	.next_condition = next_condition,
+	.list_data_warnings = list_data_warnings,
 	.raft_server = raft_server,
 	.shared_racks = shared_racks,
 	.crowding = crowding,

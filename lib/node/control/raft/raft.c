@@ -123,6 +123,8 @@ static void on_disk(void *ctx, uint32_t events)
 				control_now(h->env));
 			control_kick(h->env->host);
 		}
+		if (log.status == 0)
+			raft_data_end_import(h->data, h->env->conf);
 		rp_raft_written(h->raft, log.status, now_ns);
 	}
 	if (snapshot.done && snapshot.status != 0 &&
@@ -583,6 +585,11 @@ const struct clock_guard *control_raft_clocks(const struct control_raft *h)
 uint64_t control_raft_disk(const struct control_raft *h)
 {
 	return rp_storage_identity(h->data->storage)->disk;
+}
+
+const char *control_raft_directory_warning(const struct control_raft *h)
+{
+	return h->data ? h->data->warning : "";
 }
 
 bool control_raft_take_leader_lost(struct control_raft *h)

@@ -99,6 +99,9 @@ const struct clock_guard *control_raft_clocks(const struct control_raft *member)
 /** Returns the identity of the data directory. */
 uint64_t control_raft_disk(const struct control_raft *member);
 
+/** Returns why data_dir is in a volatile place, with the remedy after a semicolon, or "". */
+const char *control_raft_directory_warning(const struct control_raft *member);
+
 /** Returns true once for each lasting loss of the leader. */
 bool control_raft_take_leader_lost(struct control_raft *member);
 

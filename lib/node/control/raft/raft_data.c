@@ -126,6 +126,15 @@ static bool found(struct rp_control_data *d, const struct rp_conf *conf,
 	if (restored.version > RP_CLUSTER_VERSION_MAX)
 		return version_check(d, conf, restored.version, error);
 	d->import_version = restored.version;
+	memcpy(d->omitted_queues, restored.omitted_queues, sizeof(d->omitted_queues));
+	if (restored.is_etcd_directory) {
+		snprintf(error, RP_STORAGE_ERROR_BYTES,
+			"data_dir %s: the folder member is that of a server of etcd, and its database can lack the last writes; start etcd with that directory, run `etcdctl snapshot save FILE` and `etcdutl snapshot restore FILE --data-dir NEW` (etcdctl with etcd 3.4), and give this node the directory NEW",
+			conf->data_dir);
+		return false;
+	}
+	if (!damage && d->import.length == 0 && rp_etcd_folder_exists(d->storage))
+		damage = "the folder member lacks that file";
 	if (damage || (restored.members > 1 && conf->initial_cluster.count == 0)) {
 		snprintf(error, RP_STORAGE_ERROR_BYTES,
 			"data_dir %s: cannot import member/snap/db: %s; %s", conf->data_dir,
@@ -171,6 +180,29 @@ static bool may_found(const struct rp_control_data *d, const struct rp_conf *con
 	return strcasecmp(conf->initial_cluster_state, "existing") != 0 || d->import.length > 0;
 }
 
+/*
+ * Returns true if the operator knows that a snapshot has no messages, or has brought their files.
+ */
+static bool accepts_omission(const struct rp_control_data *d, const struct rp_conf *conf)
+{
+	return conf->restore_without_messages || rp_storage_has_queues(d->storage);
+}
+
+/*
+ * Refuses a snapshot that lacks the items of its queues, unless this node or another founder
+ * accepts that.
+ */
+static bool omission_check(const struct rp_control_data *d, const struct rp_conf *conf,
+	bool has_peer_accepted, char *error)
+{
+	if (d->omitted_queues[0] == '\0' || has_peer_accepted || accepts_omission(d, conf))
+		return true;
+	snprintf(error, RP_STORAGE_ERROR_BYTES,
+		"data_dir %.200s: the restored snapshot lacks the unfinished messages and tasks of the queues %s; restore a file of `ringpostctl backup` instead, or set restore_without_messages to start with empty queues",
+		conf->data_dir, d->omitted_queues);
+	return false;
+}
+
 /* Makes the checks of a new member that need no contact with the peers, and fills `as_founder`. */
 static bool new_directory_prepare(
 	struct rp_control_data *d, const struct rp_conf *conf, char *error)
@@ -178,6 +210,9 @@ static bool new_directory_prepare(
 	const char *why = NULL;
 
 	if (!found(d, conf, &d->as_founder, error))
+		return false;
+	if (d->members.count == 1 &&
+		!omission_check(d, conf, /* has_peer_accepted= */ false, error))
 		return false;
 	if (!conf->edge && rp_storage_is_of_edge(d->storage))
 		why = "data_dir belongs to an edge node; set the option edge, or empty data_dir to start a permanent member";
@@ -240,6 +275,54 @@ static bool new_directory_settle(struct rp_control_data *d, const struct rp_conf
 
 /* ---- the directory ---- */
 
+/* Ends the import. Returns true if a folder has been renamed, and then `name` has its new name. */
+static bool end_import(
+	struct rp_control_data *d, const struct rp_conf *conf, char name[RP_ETCD_FOLDER_NAME_BYTES])
+{
+	int rc = rp_etcd_folder_end_import(d->storage, name);
+
+	d->has_import_ended = true;
+	if (rc != 0)
+		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
+			"raft: the node ignores %s/member from now on, but cannot rename that folder: %s; move the folder away",
+			conf->data_dir, strerror(-rc));
+	return rc == 0 && name[0] != '\0';
+}
+
+void raft_data_end_import(struct rp_control_data *d, const struct rp_conf *conf)
+{
+	char name[RP_ETCD_FOLDER_NAME_BYTES];
+
+	if (d->has_import_ended)
+		return;
+	if (end_import(d, conf, name))
+		RP_LOG(RP_LOG_REPL, RP_LOG_INFO,
+			"raft: the import has ended, and %s/member has become %s, which you may delete",
+			conf->data_dir, name);
+}
+
+/* Refuses a restored snapshot beside the data of a node, which would serve that data instead. */
+static bool late_snapshot_check(struct rp_control_data *d, const struct rp_conf *conf, char *error)
+{
+	char name[RP_ETCD_FOLDER_NAME_BYTES];
+
+	d->has_import_ended = rp_etcd_folder_has_import_ended(d->storage);
+	if (d->has_import_ended && rp_etcd_folder_exists(d->storage)) {
+		snprintf(error, RP_STORAGE_ERROR_BYTES,
+			"data_dir %s has a restored folder member beside this node's own data; to restore that snapshot, move everything else out of data_dir on all members, and to keep the data, move the folder member away",
+			conf->data_dir);
+		return false;
+	}
+	if (d->has_import_ended)
+		return true;
+	/* Releases up to 0.10 have left the folder in place after its import. */
+	if (end_import(d, conf, name))
+		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
+			"raft: %s/member counts as imported earlier, and has become %s; if you have just restored that snapshot, stop all members, move everything else out of data_dir, and rename the folder back",
+			conf->data_dir, name);
+	return true;
+}
+
 /* Loads a directory that has an identity, and tests that the directory belongs to this node. */
 static bool directory_load(struct rp_control_data *d, const struct rp_conf *conf, char *error)
 {
@@ -265,7 +348,7 @@ static bool directory_load(struct rp_control_data *d, const struct rp_conf *conf
 		return false;
 	}
 	if (known->origin == RP_STORAGE_JOINED || d->stored.state.length > 0)
-		return true;
+		return late_snapshot_check(d, conf, error);
 	/* A founder has stopped before its first write, and starts over. */
 	if (!found(d, conf, &fresh, error))
 		return false;
@@ -285,12 +368,29 @@ static void log_directory(const struct rp_control_data *d, const struct rp_conf 
 		realpath(conf->data_dir, path) ?: conf->data_dir);
 }
 
+/* Warns if the data will not outlast the host or the container. An edge node keeps nothing. */
+static void warn_of_volume(struct rp_control_data *d, const struct rp_conf *conf)
+{
+	const char *volatility = rp_storage_volatility(d->storage);
+
+	if (!volatility || conf->edge)
+		return;
+	snprintf(d->warning, sizeof(d->warning),
+		"data_dir %.400s is on %s, with all keys and confirmed messages; put data_dir on a volume or a disk",
+		conf->data_dir, volatility);
+	RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "%s", d->warning);
+}
+
 static bool directory_open(struct rp_control_data *d, const struct rp_conf *conf, char *error)
 {
 	d->storage = rp_storage_open(conf->data_dir, error);
 	if (!d->storage)
 		return false;
 	log_directory(d, conf);
+	warn_of_volume(d, conf);
+	/* The default directory lies in the working directory, which is often a project's. */
+	if (rp_conf_data_dir_is_default(conf) && conf->data_dir[0] != '/')
+		rp_storage_hide_from_git(d->storage);
 	if (rp_storage_identity(d->storage))
 		return directory_load(d, conf, error);
 	if (!new_directory_prepare(d, conf, error))
@@ -482,15 +582,22 @@ static int old_directory_wait(struct rp_control_data *d, const struct rp_conf *c
 static int new_directory_wait(struct rp_control_data *d, const struct rp_conf *conf,
 	const struct rp_control_wait *options, char *error)
 {
-	struct rp_join join = {
-		.may_found = may_found(d, conf), .has_snapshot = d->import.length > 0};
+	struct rp_join join = {.may_found = may_found(d, conf),
+		.has_snapshot = d->import.length > 0,
+		.accepts_omission = accepts_omission(d, conf)};
 	struct rp_join_decision decision;
 	int rc;
 
+	if (!omission_check(d, conf, /* has_peer_accepted= */ false, error))
+		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
+			"raft: the node will exit unless another founder has the option or the queues' files: %s",
+			error);
 	join_prepare(&join, &d->as_founder, &d->members, conf);
 	rc = raft_wait(conf, &d->members, options, &join, &decision, error);
 	if (rc != 0)
 		return rc;
+	if (!omission_check(d, conf, rp_join_has_peer_accepted_omission(&join), error))
+		return -EINVAL;
 	return new_directory_settle(d, conf, &decision, error) ? 0 : -EINVAL;
 }
 

@@ -7,7 +7,8 @@
  */
 
 #include <cluster/raft/join.h>
-#include <cluster/storage/storage.h>
+#include <cluster/storage/etcd_folder.h>
+#include <model/omitted_queues.h>
 #include <node/control/core/config.h>
 #include <node/metrics/metrics.h>
 
@@ -20,6 +21,10 @@ struct rp_control_data {
 	uint32_t founder_count;
 	struct rp_bytebuf import;
 	uint8_t import_version;
+	/** the queues whose items the import lacks, or "" */
+	char omitted_queues[RP_OMITTED_QUEUES_TEXT_BYTES];
+	bool has_import_ended;		      /**< raft_data_end_import() has nothing left to do */
+	char warning[RP_STORAGE_ERROR_BYTES]; /**< see control_raft_directory_warning() */
 	bool has_wrong_version; /**< the directory is refused for its cluster version */
 	/** the identity with which a new node would found */
 	struct rp_storage_identity as_founder;
@@ -32,6 +37,8 @@ struct raft_restored {
 	/** The keys under a prefix that the Raft store does not serve, and the first of them. */
 	uint32_t lost_keys;
 	char first_lost_key[64];
+	char omitted_queues[RP_OMITTED_QUEUES_TEXT_BYTES];
+	bool is_etcd_directory; /**< the database is that of an etcd member, and no snapshot */
 };
 
 /**
@@ -43,6 +50,9 @@ struct raft_restored {
  */
 const char *raft_restore_read(
 	const struct rp_conf *conf, struct rp_bytebuf *image, struct raft_restored *out);
+
+/** Renames the imported folder, if any. Call this function once the log has had its first write. */
+void raft_data_end_import(struct rp_control_data *d, const struct rp_conf *conf);
 
 /**
  * Asks the peers and serves the lobby until a new node may found or join a cluster.

@@ -26,6 +26,8 @@
 
 /* A revision is 8 bytes, '_' and 8 bytes. A tombstone has one more byte. */
 #define REVISION_BYTES 17
+/* A bbolt file is a multiple of this size, and a saved snapshot ends with a checksum. */
+#define SECTOR_BYTES 512
 
 /* A version of a key that the node cannot serve. */
 struct unserved {
@@ -39,7 +41,8 @@ struct restore {
 	struct unserved *unserved;
 	uint32_t unserved_count, unserved_size;
 	struct rp_bytebuf items;
-	int64_t revision, compacted;
+	int64_t revision, compacted, applied_index;
+	struct rp_span omitted_queues;
 	uint32_t members;
 	uint8_t version;
 	const char *kind; /* the part of a hidden key that precedes the name of a user or a role */
@@ -153,6 +156,10 @@ static bool on_meta(void *ctx, struct rp_span key, struct rp_span value)
 		x->compacted = RP_MAX(x->compacted, number_of(value));
 	else if (span_is(key, RP_CLUSTER_VERSION_SNAPSHOT_KEY))
 		x->version = (uint8_t)number_of(value);
+	else if (span_is(key, RP_OMITTED_QUEUES_KEY))
+		x->omitted_queues = value;
+	else if (span_is(key, "consistent_index"))
+		x->applied_index = number_of(value);
 	return true;
 }
 
@@ -218,6 +225,22 @@ static void losses_count(struct restore *x, struct raft_restored *out)
 	}
 }
 
+/* Returns true if etcd has run with the database, which has `bytes` bytes. */
+static bool is_etcd_directory(const struct rp_conf *conf, const struct restore *x, off_t bytes)
+{
+	enum rp_etcd_folder_origin origin;
+	char folder[PATH_MAX];
+
+	snprintf(folder, sizeof(folder), "%s/" RP_ETCD_FOLDER, conf->data_dir);
+	origin = rp_etcd_folder_origin(folder);
+	if (origin != RP_ETCD_FOLDER_UNKNOWN)
+		return origin == RP_ETCD_FOLDER_USED;
+	if (bytes % SECTOR_BYTES != 0)
+		return false;
+	/* etcd's log is in another directory. A restore applies one entry for each member. */
+	return x->applied_index > RP_MAX(RP_MAX(x->members, 1u), conf->initial_cluster.count);
+}
+
 const char *raft_restore_read(
 	const struct rp_conf *conf, struct rp_bytebuf *image, struct raft_restored *out)
 {
@@ -240,6 +263,8 @@ const char *raft_restore_read(
 	x.policy = rp_conf_prefix_policy(conf);
 	why = convert((struct rp_span){bytes, (size_t)st.st_size}, &x);
 	losses_count(&x, out);
+	rp_omitted_queues_describe(x.omitted_queues, out->omitted_queues);
+	out->is_etcd_directory = is_etcd_directory(conf, &x, st.st_size);
 	free(x.unserved);
 	rp_policy_destroy(x.policy);
 	munmap(bytes, (size_t)st.st_size);

@@ -364,6 +364,11 @@ void *rp_http_conn_user(const struct rp_http_conn *c)
 	return c->user;
 }
 
+int rp_http_conn_listener(const struct rp_http_conn *c)
+{
+	return 0;
+}
+
 const char *rp_http_conn_peer(const struct rp_http_conn *c)
 {
 	return "127.0.0.1:4711";
