@@ -11,7 +11,7 @@
 #include <base/util/arena.h>
 #include <modules/sinks/clickhouse/schema_priv.h>
 
-#define DEPTH_MAX 32
+#define TYPE_DEPTH_MAX 32
 #define DAY_S 86400
 /** A Time has up to 999:59:59. */
 #define TIME_MAX_S (1000 * 3600 - 1)
@@ -221,7 +221,7 @@ static struct ch_type type_parse(const char *text, const struct ch_dialect *dial
 {
 	const char *arguments;
 
-	if (!text || depth > DEPTH_MAX)
+	if (!text || depth > TYPE_DEPTH_MAX)
 		return (struct ch_type){0};
 	text += strspn(text, " \n");
 	arguments = text[word_length(text)] == '(' ? text + word_length(text) + 1 : NULL;
