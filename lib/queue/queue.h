@@ -220,7 +220,7 @@ struct rp_queue_delivery {
 		uint32_t number;      /**< For chunks: the number of the first within its job. */
 	};
 	uint32_t remaining; /**< For a member of a group: the messages that it has yet to get. */
-	/** For a consumer with exact slots: the queue's default prefetch for these messages. */
+	/** For a consumer with exact slots: the queue's prefetch, up to 65,534, or 0 if unset. */
 	uint16_t prefetch;
 
 	/* The fields below are zero unless the batch consists of chunks, which need no ack. */

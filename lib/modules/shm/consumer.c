@@ -60,7 +60,7 @@ static uint32_t on_deliver(
 {
 	struct shm_consumer *c = consumer_of(sub);
 	const struct shm_event event = {.type = SHM_MESSAGES,
-		.tag = d->prefetch,
+		.tag = d->prefetch ?: SHM_PREFETCH_UNSET,
 		.consumer = c->id,
 		.count = d->count,
 		.deliveries = d->deliveries,

@@ -875,14 +875,12 @@ static bool pass_chunks(struct rp_queues *qs, struct subscription *sub,
 	return true;
 }
 
-/* Returns the prefetch that applies to a batch if the consumer has set none. */
-static uint16_t default_prefetch(struct rp_queues *qs, const struct queue *q, struct rp_span batch)
+/* Returns rp_queue_delivery.prefetch. */
+static uint16_t queue_prefetch(struct rp_queues *qs, const struct subscription *sub)
 {
-	uint32_t configured = queue_policy(qs, q)->prefetch;
-
-	if (configured > 0)
-		return (uint16_t)RP_MIN(configured, (uint32_t)UINT16_MAX);
-	return rp_message_read(batch.data).flags & RP_MESSAGE_JOB ? 1 : PREFETCH_DEFAULT;
+	if (!sub->settings.exact_slots)
+		return 0;
+	return (uint16_t)RP_MIN(queue_policy(qs, sub->queue)->prefetch, (uint32_t)UINT16_MAX - 1);
 }
 
 /*
@@ -901,8 +899,7 @@ static bool pass_messages(struct rp_queues *qs, struct subscription *sub,
 		.batch = batch,
 		.memory_node = sub->queue->durable ? 0 : sub->queue->owner,
 		.remaining = d->remaining,
-		.prefetch =
-			sub->settings.exact_slots ? default_prefetch(qs, sub->queue, batch) : 0};
+		.prefetch = queue_prefetch(qs, sub)};
 	int rc = qs->ops->deliver(qs->ctx, sub->by_handle.key, &delivery);
 
 	if (rc < 0)

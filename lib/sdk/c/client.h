@@ -291,8 +291,8 @@ struct rp_client_subscription {
 	/**
 	 * A delivery keeps its slot until the program has ended the delivery, even after
 	 * RP_CLIENT_REVOKED or RP_CLIENT_DISCONNECTED; see rp_client_release(). Otherwise those
-	 * events free the slot at once. After a failover, the library returns the deliveries that
-	 * find no free slot, without an event.
+	 * events free the slot at once. The library returns a delivery that finds no free slot, as
+	 * after a failover, without an event.
 	 */
 	bool exact_slots;
 	bool not_ready; /**< The consumer starts with 0 slots; see rp_client_set_slots(). */
@@ -329,7 +329,8 @@ static inline struct rp_client_consumer *rp_client_subscribe(
 /**
  * Changes a consumer's prefetch, which is the number of a worker's slots. With 0 the consumer is
  * not ready, but keeps its messages and jobs, and still counts as a capable worker. Deliveries that
- * are already on their way still arrive; see rp_client_return(). The number survives a reconnect.
+ * are already on their way can still arrive; see rp_client_return(). The number survives a
+ * reconnect.
  *
  * @return 0, -EINVAL after rp_client_stop(), or -ENOTCONN if the node has ended the subscription.
  */

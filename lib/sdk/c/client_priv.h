@@ -53,7 +53,7 @@ struct client_job {
 struct client_delivery {
 	struct rp_hmap_node by_id;
 	uint64_t event;
-	bool is_lost;
+	bool is_lost, is_job;
 	bool is_fault; /**< The program has called rp_client_fault(). */
 };
 
@@ -94,6 +94,7 @@ struct rp_client_consumer {
 	struct rp_list surplus;	   /**< struct client_surplus, oldest first. */
 	/** The prefetch. Without `has_slots`, the queue's default applies. */
 	uint32_t slots;
+	uint32_t job_deliveries; /**< The jobs among `deliveries`. */
 	/** The lost deliveries, as of the event `busy_event`. */
 	uint32_t busy;
 	uint64_t busy_event;
@@ -215,17 +216,13 @@ void client_wake_node(struct rp_client *c, uint32_t moved);
 
 /** Adds the held delivery of the message `id`, which has none. Returns NULL without memory. */
 struct client_delivery *client_delivery_add(
-	struct rp_client_consumer *consumer, uint64_t id, uint64_t event);
+	struct rp_client_consumer *consumer, uint64_t id, uint64_t event, bool is_job);
 
 /** Makes the held delivery of the message `id` lost, if there is one. */
 void client_delivery_lose(struct rp_client_consumer *consumer, uint64_t id);
 
-/**
- * Returns true if the handlers of lost deliveries leave no slot for a further delivery.
- *
- * @param default_slots The queue's default prefetch for the delivery, or 0 if that is unknown.
- */
-bool client_slots_are_taken(const struct rp_client_consumer *consumer, uint32_t default_slots);
+/** Returns true if a consumer with exact slots has a free slot for the next message of `head`. */
+bool client_has_slot(const struct rp_client_consumer *consumer, const struct shm_event *head);
 
 /** Makes the next flush return a delivery that the program never gets. False without memory. */
 bool client_surplus_add(struct rp_client_consumer *consumer, uint64_t id, uint64_t event);

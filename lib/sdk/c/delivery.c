@@ -11,8 +11,9 @@
  * run, so the library reports the number of lost entries as `busy`. A message id has at most one
  * held entry, but can also have lost entries, because a message can return to the same consumer.
  *
- * A new dispatcher fills all slots before it has that report. The library returns the deliveries
- * that find no free slot, so that the program never has more deliveries than slots.
+ * A new dispatcher fills all slots before it has that report, and may take the late result of a
+ * lost delivery for that of its own. The library returns the deliveries that find no free slot, so
+ * that the program never has more deliveries than slots.
  */
 
 #include <stdlib.h>
@@ -55,6 +56,7 @@ static void delivery_free(struct rp_hmap_node *n, void *consumer)
 		k->busy--;
 		report_busy(k);
 	}
+	k->job_deliveries -= delivery_of(n)->is_job;
 	rp_hmap_remove(&k->deliveries, n);
 	free(delivery_of(n));
 }
@@ -76,13 +78,14 @@ static void delivery_lose(struct rp_hmap_node *n, void *consumer)
 }
 
 struct client_delivery *client_delivery_add(
-	struct rp_client_consumer *k, uint64_t id, uint64_t event)
+	struct rp_client_consumer *k, uint64_t id, uint64_t event, bool is_job)
 {
 	struct client_delivery *d = malloc(sizeof(*d));
 
 	if (!d)
 		return NULL;
-	*d = (struct client_delivery){.event = event};
+	*d = (struct client_delivery){.event = event, .is_job = is_job};
+	k->job_deliveries += is_job;
 	rp_hmap_add(&k->deliveries, &d->by_id, id);
 	return d;
 }
@@ -95,14 +98,18 @@ void client_delivery_lose(struct rp_client_consumer *k, uint64_t id)
 		delivery_lose(&d->by_id, k);
 }
 
-bool client_slots_are_taken(const struct rp_client_consumer *k, uint32_t default_slots)
+bool client_has_slot(const struct rp_client_consumer *k, const struct shm_event *head)
 {
-	/* The dispatcher counts all held deliveries, and so has found a slot. */
-	if (k->busy == 0)
-		return false;
+	/*
+	 * A consumer that has stopped, or is not ready, gets the deliveries that were on their way.
+	 */
 	if (k->has_slots)
-		return k->deliveries.count >= k->slots;
-	return default_slots > 0 && k->deliveries.count >= default_slots;
+		return k->slots == 0 || k->deliveries.count < k->slots;
+	if (head->tag != SHM_PREFETCH_UNSET)
+		return head->tag == 0 || k->deliveries.count < head->tag;
+	if (head->left_us && k->job_deliveries > 0)
+		return false;
+	return k->deliveries.count < SHM_PREFETCH_DEFAULT;
 }
 
 bool client_surplus_add(struct rp_client_consumer *k, uint64_t id, uint64_t event)

@@ -133,7 +133,7 @@ static bool remember(struct rp_client_consumer *k, const struct shm_event *head)
 {
 	if (head->left_us && !client_job_add(k, head->id))
 		return false;
-	return !k->exact_slots || client_delivery_add(k, head->id, head->event);
+	return !k->exact_slots || client_delivery_add(k, head->id, head->event, head->left_us != 0);
 }
 
 /* Returns up to `max` messages from the cursor. */
@@ -150,7 +150,7 @@ static unsigned read_messages(struct rp_client *c, struct rp_client_event *event
 	if (k && k->exact_slots) {
 		count = 1;
 		client_delivery_lose(k, head.id);
-		is_surplus = client_slots_are_taken(k, /* default_slots= */ head.tag);
+		is_surplus = !client_has_slot(k, &head);
 	}
 	if (is_surplus)
 		has_memory = client_surplus_add(k, head.id, head.event);

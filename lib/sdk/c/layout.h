@@ -261,7 +261,7 @@ enum shm_event_type {
 	SHM_RESULT = 1,
 	/**
 	 * `count` messages with consecutive ids from `id` on. For a consumer with exact slots,
-	 * `tag` is the queue's default prefetch for these messages, or 0 if that is unknown.
+	 * `tag` is the queue's prefetch or SHM_PREFETCH_UNSET. An older node sends 0.
 	 */
 	SHM_MESSAGES,
 	/** Message `id`, with its key. The id 0 says that the consumer has no message any more. */
@@ -270,6 +270,11 @@ enum shm_event_type {
 	SHM_OUTPUT,   /**< `count` chunks of the job `tag`, none of which is final. */
 	SHM_FRAGMENT, /**< The next part of a record of `id` bytes, which exceeds the ring. */
 };
+
+/** Stands for a queue that sets no prefetch. */
+#define SHM_PREFETCH_UNSET UINT16_MAX
+/** The slots of a consumer if nobody sets a prefetch. Only one of them can have a job. */
+#define SHM_PREFETCH_DEFAULT 256
 
 /** The difference between the event numbers of consecutive messages in a record. */
 #define SHM_EVENT_STRIDE 2

@@ -743,7 +743,7 @@ int rp_client_fault(struct rp_client_consumer *k, uint64_t id)
 	if (!d && k->exact_slots)
 		return 0;
 	if (!d)
-		d = client_delivery_add(k, id, 0);
+		d = client_delivery_add(k, id, 0, /* is_job= */ false);
 	if (!d)
 		return -ENOMEM;
 	d->is_fault = true;

@@ -44,3 +44,26 @@ def test_the_library_returns_the_surplus(start, slots, subscription, definition)
         api.release(job.consumer, job.id)
         api.flush(worker.handle)
         worker.take("MESSAGE", value=b"after", count=1)
+
+
+def test_a_late_ack_frees_no_slot_of_a_redelivery(start):
+    """The new dispatcher takes the acks of the first deliveries for those of its own, and sends further messages."""
+    def count_deliveries():
+        worker.poll(10)
+        return sum(event.type == "MESSAGE" for event in worker.events)
+
+    c = start(SmallCluster(3))
+    fill(c.nodes[0], "q", 4)
+    victim = dispatcher(c, "q")
+    home = c.others(victim)[0]
+    worker = Client(home.socket)
+    worker.subscribe("q", exact_slots=True, prefetch=2)
+    running = [worker.take("MESSAGE") for _ in range(2)]
+    c.kill(victim)
+    home.wait_stat("shm_delivered", 4)
+    for message in running:
+        assert api.ack(message.consumer, message.id) == 0
+    api.flush(worker.handle)
+    home.wait_stat("shm_delivered", 6)
+    wait_until("the surplus is back", lambda: count_deliveries() > 2 or sum(n.stat("queue_returns") for n in c.running()) >= 2)
+    assert count_deliveries() == 2
