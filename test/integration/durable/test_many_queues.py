@@ -93,7 +93,7 @@ def test_doctor_names_the_commonest_prefix(start):
     fill(node, "orders", 1)
     node.wait_stat("durable_queues", 15)
     assert "too_many_queues" not in findings(node)
-    assert not node.stats("ringpost_durable_crowding")
+    assert node.stat("durable_crowding_queues") == 0
 
     fill(node, "session-f3a9-77", 1)
     found = wait_finding(node, "too_many_queues")

@@ -481,7 +481,7 @@ void control_durable_metrics(struct control_durable *d, struct rp_metrics *m)
 	rp_metrics_add(m, RP_METRIC_durable_moves, "", d->raft_adapter.placement.moves_started);
 	rp_metrics_add(m, RP_METRIC_durable_queues_max, "", control_durable_queues_max(d));
 	if (!control_durable_crowding(d, &crowding))
-		return;
+		crowding = (struct rp_admin_crowding){0};
 	rp_metrics_label(prefix, sizeof(prefix), crowding.prefix);
 	snprintf(labels, sizeof(labels), "prefix=\"%s\"", prefix);
 	rp_metrics_add(m, RP_METRIC_durable_crowding_queues, labels, crowding.prefix_count);
