@@ -5,14 +5,17 @@ sinks_module_sources = ['module.c', 'driver.c', 'host.c']
 sinks_module_deps = [dep_sink, dep_control]
 
 if dep_curl.found()
+	# This file reads every row, and takes half the time without control_plane_args.
+	lib_clickhouse_range = static_library('rp_clickhouse_range', 'clickhouse/range.c', dependencies: [dep_sink, dep_jansson])
 	lib_clickhouse = static_library('rp_clickhouse',
 		'clickhouse/batch.c', 'clickhouse/clickhouse.c', 'clickhouse/http.c', 'clickhouse/outcome.c',
-		'clickhouse/protocol.c', 'clickhouse/range.c', 'clickhouse/row.c', 'clickhouse/schema.c',
-		dependencies: [dep_sink, dep_curl, dep_jansson],
+		'clickhouse/protocol.c', 'clickhouse/row.c', 'clickhouse/schema.c',
+		dependencies: [dep_sink, dep_curl],
 		c_args: control_plane_args,
 		override_options: unity_options,
 	)
-	dep_clickhouse = declare_dependency(link_with: lib_clickhouse, dependencies: [dep_sink, dep_curl, dep_jansson])
+	dep_clickhouse = declare_dependency(link_with: [lib_clickhouse, lib_clickhouse_range],
+		dependencies: [dep_sink, dep_curl, dep_jansson])
 	sinks_module_sources += 'clickhouse/driver.c'
 	sinks_module_deps += dep_clickhouse
 endif

@@ -129,12 +129,14 @@ static void on_insert(struct conn *k, const char *url, size_t url_length, const 
 static void on_request(struct conn *k, char *body)
 {
 	char *url = strchr(k->in, ' ') + 1, *url_end = strchr(url, ' ');
+	bool is_description = memmem(url, (size_t)(url_end - url), "DESCRIBE", 8);
 
-	if (strstr(k->in, "Authorization: Basic dTpw"))
+	/* The number of descriptions depends on the time between the inserts. */
+	if (!is_description && strstr(k->in, "Authorization: Basic dTpw"))
 		k->r->authorized++;
 	if (memmem(url, (size_t)(url_end - url), "system.settings", 15))
 		conn_answer(k, 200, k->r->settings);
-	else if (memmem(url, (size_t)(url_end - url), "DESCRIBE", 8))
+	else if (is_description)
 		conn_answer(k, 200, "a\tUInt32\n");
 	else
 		on_insert(k, url, (size_t)(url_end - url), body);
@@ -384,7 +386,7 @@ static void a_batch_is_full_by_rows_by_bytes_or_by_time(void **state)
 	assert_int_equal(r.acks[0], 1);
 	/* Each batch is acked with one call. */
 	assert_int_equal(r.ack_calls, 4);
-	assert_int_equal(r.authorized, 9);
+	assert_int_equal(r.authorized, 5);
 	assert_int_equal(rp_clickhouse_counters(r.c)->rows, 6);
 	assert_false(rp_clickhouse_busy(r.c));
 	end(&r);

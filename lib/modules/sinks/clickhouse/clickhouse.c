@@ -35,6 +35,8 @@
 #define INSERT_TIMEOUT_MS 600000
 /** The timeout of the query for the server's settings. */
 #define DETECTION_TIMEOUT_MS 20000
+/** How long the inserts of a busy queue share one description of their table. */
+#define DESCRIPTION_NS (100 * RP_NS_PER_MS)
 /** See ch_batch.repeats_left. */
 #define REPEATS_IN_DOUBT 3
 
@@ -205,6 +207,7 @@ static void on_message(void *ctx, const struct rp_sink_message *m)
 	struct ch_queue *q = ctx;
 	struct rp_clickhouse *c = q->c;
 	enum ch_row_kind row = ch_row_classify(m->value);
+	struct ch_misfit misfit;
 	struct ch_batch *b;
 
 	if (row == CH_ROW_EMPTY) {
@@ -225,6 +228,10 @@ static void on_message(void *ctx, const struct rp_sink_message *m)
 		b = open_batch(q);
 	}
 	ch_batch_add(b, m->message_id, m->value);
+	/*
+	 * Checked now, the message does not delay its insert. Only a new description can refuse it.
+	 */
+	b->rows[b->count - 1].fits = ch_rows_fit(&q->schema, m->value, &misfit);
 	q->pending++;
 	q->pending_bytes += m->value.length + 1;
 	if (b->count >= c->limits.batch_rows || b->body.length >= c->limits.batch_bytes)
@@ -435,6 +442,7 @@ static void batch_failed(struct ch_batch *b, enum ch_outcome outcome, const char
 {
 	struct rp_clickhouse *c = b->q->c;
 
+	b->q->description_ends_ns = 0;
 	c->counters.inserts_refused += outcome == CH_OUTCOME_INVALID_ROW;
 	if (outcome == CH_OUTCOME_RETRY || outcome == CH_OUTCOME_UNKNOWN ||
 		outcome == CH_OUTCOME_TOO_LARGE) {
@@ -514,18 +522,47 @@ static void batch_insert(struct ch_batch *b)
 		on_inserted);
 }
 
-/* Refuses and removes the messages that the server would store with other values. */
-static void batch_refuse_misfits(struct ch_batch *b, const char *description)
+/* Takes a table's description. After a change, all messages need a new check. */
+static void queue_set_description(struct ch_queue *q, const char *description)
 {
-	struct ch_type schema = ch_schema_parse(description, &b->q->c->dialect);
+	struct rp_list *n;
+
+	q->description_ends_ns = now_ns(q->c) + DESCRIPTION_NS;
+	if (q->description && strcmp(q->description, description) == 0)
+		return;
+	free(q->description);
+	q->description = rp_format("%s", description);
+	ch_type_fini(&q->schema);
+	q->schema = ch_schema_parse(description, &q->c->dialect);
+	rp_list_foreach (n, &q->batches) {
+		struct ch_batch *b = rp_list_entry(n, struct ch_batch, node);
+
+		for (uint32_t i = 0; i < b->count; i++)
+			b->rows[i].fits = false;
+	}
+}
+
+/* Forgets a table's description, because the server may now be another one. */
+static void queue_forget_description(struct ch_queue *q)
+{
+	free(q->description);
+	q->description = NULL;
+	q->description_ends_ns = 0;
+}
+
+/* Refuses and removes the messages that the server would store with other values. */
+static void batch_refuse_misfits(struct ch_batch *b)
+{
 	char why[CH_ERROR_SIZE];
 
 	for (struct ch_row *r = b->rows; r < b->rows + b->count; r++) {
 		struct ch_misfit misfit;
 
-		if (r->withdrawn ||
-			ch_rows_fit(&schema, (struct rp_span){b->body.data + r->offset, r->length},
-				&misfit))
+		if (r->withdrawn || r->fits)
+			continue;
+		r->fits = ch_rows_fit(&b->q->schema,
+			(struct rp_span){b->body.data + r->offset, r->length}, &misfit);
+		if (r->fits)
 			continue;
 		snprintf(why, sizeof(why),
 			"the value for the column %s is outside the range of %s; correct the value, or widen the column",
@@ -536,7 +573,6 @@ static void batch_refuse_misfits(struct ch_batch *b, const char *description)
 		b->sent = false;
 		refuse(b->q, r->message_id, why);
 	}
-	ch_type_fini(&schema);
 	if (!b->sent)
 		ch_batch_remove_withdrawn(b);
 }
@@ -556,7 +592,8 @@ static void on_described(void *ctx, const struct ch_http_response *a)
 		ch_error_format(a, why);
 		batch_failed(b, CH_OUTCOME_RETRY, why);
 	} else if (b->url_changes == q->c->url_changes) {
-		batch_refuse_misfits(b, a->body);
+		queue_set_description(q, a->body);
+		batch_refuse_misfits(b);
 		if (b->count > 0)
 			batch_insert(b);
 		else
@@ -564,13 +601,25 @@ static void on_described(void *ctx, const struct ch_http_response *a)
 	}
 }
 
+static bool batch_needs_description(const struct ch_batch *b)
+{
+	for (uint32_t i = 0; i < b->count; i++) {
+		if (!b->rows[i].fits)
+			return true;
+	}
+	return now_ns(b->q->c) >= b->q->description_ends_ns;
+}
+
 /*
- * Each insert follows a description of its table, which can have changed since the last insert.
- * That query also shows that the server's confirmation will be recognized, before any row is
- * stored.
+ * An insert follows a recent description of its table, which can change at any time. That query
+ * also precedes each retry, and shows that the sink can recognize the server's confirmation.
  */
 static void batch_send(struct ch_batch *b)
 {
+	if (!batch_needs_description(b)) {
+		batch_insert(b);
+		return;
+	}
 	b->url_changes = b->q->c->url_changes;
 	batch_post(b, ch_describe_url(b->q->c, b->q->table), (struct rp_span){0}, on_described);
 }
@@ -627,6 +676,8 @@ static void on_detected(void *ctx, const struct ch_http_response *a)
 	c->has_settings = ch_settings_parse(a, &c->settings, &c->dialect);
 	if (c->has_settings) {
 		c->detection_failures = 0;
+		rp_list_foreach (n, &c->queues)
+			queue_forget_description(rp_list_entry(n, struct ch_queue, node));
 	} else {
 		c->detection_at_ns = now_ns(c) + rp_sink_backoff_ns(++c->detection_failures);
 		ch_error_format(a, why);
@@ -710,6 +761,8 @@ static void queue_free(struct ch_queue *q)
 	while (!rp_list_empty(&q->ack_retries))
 		ack_free(rp_list_entry(q->ack_retries.next, struct ch_ack, node));
 	rp_list_unlink(&q->node);
+	ch_type_fini(&q->schema);
+	free(q->description);
 	free(q->table);
 	free(q);
 }

@@ -26,6 +26,7 @@ struct ch_row {
 	 * The queue took the message back, or the sink has refused it, so the sink must not ack it.
 	 */
 	bool withdrawn;
+	bool fits; /**< The message has passed the check against ch_queue.schema. */
 };
 
 enum ch_batch_state {
@@ -82,6 +83,10 @@ struct ch_queue {
 	char suspect_error[CH_ERROR_SIZE]; /**< The error that has caused the probes. */
 	char error[CH_ERROR_SIZE];
 	enum rp_clickhouse_obstacle obstacle;
+	/** The table's last description or NULL, and the ranges in that description. */
+	char *description;
+	struct ch_type schema;
+	uint64_t description_ends_ns; /**< From this time on, an insert needs a new description. */
 	char *table; /**< Quoted `db`.`table`, or NULL if the queue's name has no table. */
 	size_t name_length;
 	uint8_t name[RP_NAME_BYTES_MAX];

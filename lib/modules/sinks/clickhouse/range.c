@@ -32,7 +32,7 @@ struct token {
 	bool is_quoted;
 };
 
-static bool is_digit(uint8_t c)
+static inline bool is_digit(uint8_t c)
 {
 	return c >= '0' && c <= '9';
 }
@@ -45,6 +45,8 @@ static bool integer_fits(const struct ch_type *type, struct rp_span text)
 	const char *max = type->positive_max;
 	size_t digits = 0, max_digits;
 
+	if (text.length > 0 && text.length < type->max_digits && *at != '-')
+		return true;
 	if (at < end && (*at == '-' || *at == '+')) {
 		if (*at == '-')
 			max = type->negative_max;
@@ -79,16 +81,18 @@ static struct numbers numbers_of(const char *text)
 	struct numbers n = {0};
 
 	while (*text != '\0' && n.count < RP_ARRAY_SIZE(n.values)) {
-		if (!is_digit((uint8_t)*text)) {
-			text++;
-			continue;
-		}
+		unsigned digits = 0;
+		int64_t value = 0;
+
 		/* A longer number stays too large for any part of a date. */
-		for (; is_digit((uint8_t)*text); text++) {
-			if (++n.digits[n.count] <= UNIX_TIME_DIGITS)
-				n.values[n.count] = n.values[n.count] * 10 + (*text - '0');
+		for (; is_digit((uint8_t)text[digits]); digits++) {
+			if (digits < UNIX_TIME_DIGITS)
+				value = value * 10 + (text[digits] - '0');
 		}
-		n.count++;
+		text += digits ?: 1;
+		n.values[n.count] = value;
+		n.digits[n.count] = digits;
+		n.count += digits > 0;
 	}
 	return n;
 }
@@ -144,10 +148,8 @@ static bool quoted_number_fits(const struct ch_type *type, const char *text)
 static bool quoted_time_fits(const struct ch_type *type, const char *text)
 {
 	struct numbers n = numbers_of(text);
-	char *end;
 
-	strtod(text, &end);
-	if (n.count > 0 && *end == '\0')
+	if (n.count > 0 && n.count <= 2 && text[strspn(text, "+-.0123456789")] == '\0')
 		return quoted_number_fits(type, text);
 	if (type->kind == CH_KIND_TIME)
 		return n.values[0] <= type->max_s / 3600 && n.values[1] <= 59 && n.values[2] <= 59;
@@ -173,15 +175,18 @@ static bool time_fits(const struct ch_type *type, struct token t)
 {
 	size_t length = RP_MIN(t.text.length, (size_t)TIME_BYTES_MAX);
 	char text[TIME_BYTES_MAX + 1], *end;
-	double number;
+	double number = 0;
 
 	memcpy(text, t.text.data, length);
 	text[length] = '\0';
 	if (t.is_quoted)
 		return quoted_time_fits(type, text);
-	number = (double)strtoll(text, &end, 10);
+	for (end = text + (*text == '-'); is_digit((uint8_t)*end); end++)
+		number = number * 10 + (*end - '0');
 	if (end == text)
 		return true;
+	if (*text == '-')
+		number = -number;
 	/* A number with a fraction or an exponent never counts ticks. */
 	if (*end != '\0')
 		return seconds_fit(
@@ -191,43 +196,53 @@ static bool time_fits(const struct ch_type *type, struct token t)
 
 /* ---- The scan ---- */
 
-static bool is_separator(uint8_t c)
+static inline bool is_separator(uint8_t c)
 {
 	return c <= ' ' || c == ',' || c == ':';
 }
 
-static bool is_opening(uint8_t c)
+static inline bool is_opening(uint8_t c)
 {
 	return c == '{' || c == '[';
 }
 
-static bool is_closing(uint8_t c)
+static inline bool is_closing(uint8_t c)
 {
 	return c == '}' || c == ']';
 }
 
 /* Moves to the next value. At the end of an object or an array, passes it and returns false. */
-static bool cursor_next(struct cursor *c)
+static inline bool cursor_next(struct cursor *c)
 {
-	while (c->at < c->end && is_separator(*c->at))
-		c->at++;
-	if (c->at == c->end)
-		return false;
-	if (!is_closing(*c->at))
-		return true;
-	c->at++;
-	return false;
+	const uint8_t *at = c->at;
+	bool has_value;
+
+	while (at < c->end && is_separator(*at))
+		at++;
+	has_value = at < c->end && !is_closing(*at);
+	c->at = has_value || at == c->end ? at : at + 1;
+	return has_value;
+}
+
+/* Returns the closing quote of the string whose text begins at `text`, or `end`. */
+static inline const uint8_t *string_end(const uint8_t *text, const uint8_t *end)
+{
+	const uint8_t *quote = memchr(text, '"', (size_t)(end - text));
+
+	if (quote && quote[-1] != '\\')
+		return quote;
+	while (text < end && *text != '"')
+		text += *text == '\\' ? 2 : 1;
+	return RP_MIN(text, end);
 }
 
 /* Passes the value at the cursor, which is no object and no array. */
-static struct token cursor_token(struct cursor *c)
+static inline struct token cursor_token(struct cursor *c)
 {
 	const uint8_t *start = c->at, *at = start + 1;
 
 	if (*start == '"') {
-		while (at < c->end && *at != '"')
-			at += *at == '\\' ? 2 : 1;
-		at = RP_MIN(at, c->end);
+		at = string_end(at, c->end);
 		c->at = RP_MIN(at + 1, c->end);
 		return (struct token){{start + 1, (size_t)(at - start - 1)}, .is_quoted = true};
 	}

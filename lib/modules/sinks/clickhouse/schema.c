@@ -247,7 +247,7 @@ static struct ch_type type_parse(const char *text, const struct ch_dialect *dial
 		if (is_word(text, t->name))
 			return (struct ch_type){CH_KIND_INTEGER, t->name,
 				.positive_max = t->positive_max, .negative_max = t->negative_max,
-				.has_names = t->has_names};
+				.max_digits = strlen(t->positive_max), .has_names = t->has_names};
 	}
 	return time_parse(text, arguments, dialect);
 }

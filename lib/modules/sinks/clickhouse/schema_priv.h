@@ -50,6 +50,7 @@ struct ch_type {
 
 	/** An integer's largest magnitudes in decimal: above 0, and below 0. */
 	const char *positive_max, *negative_max;
+	size_t max_digits; /**< The length of `positive_max`. */
 	/** A string names an element of an Enum, even if it looks like a number. */
 	bool has_names;
 
