@@ -33,7 +33,7 @@
 	X(FEW_COPIES,                                                                                                                                                                                               \
 		"the durable queue has fewer than min_copies copies; start the missing nodes")                                                                                                                      \
 	X(OFFLINE,                                                                                                                                                                                                  \
-		"the durable queue is offline, because no reachable copy is known to be complete; see `ringpostctl copies`")                                                                                        \
+		"the durable queue is offline, because no reachable copy is known to be complete, or its disk has failed; see `ringpostctl copies` and `doctor`")                                                   \
 	X(DISK_FULL,                                                                                                                                                                                                \
 		"the disk of data_dir is full on a node with a copy, or has failed; consume messages, free more than queues.disk_reserve_bytes, see `ringpostctl doctor`, or accept losses with durability=memory") \
 	X(DURABLE_LIMIT,                                                                                                                                                                                            \

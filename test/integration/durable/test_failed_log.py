@@ -52,7 +52,9 @@ def test_a_lone_node_exits_once_the_disk_works_again(start):
         write_until_failed(node, node)
         wait_outlook(node, "the disk still fails")
         assert probe(node, "/livez") == 503
-        assert "disk" in node.refusal("/q/new/p/0")
+        wait_state(c, "q", "offline")
+        assert all("has failed" in node.refusal(f"/q/{name}/p/0") for name in ("q", "new"))
+        wait_until("doctor advises no loss", lambda: "resolve disk_failed" in findings(node)["queue_offline"]["remedy"])
     assert node.exit_status() == EXIT_SERVE
     c.start()
     assert probe(node, "/livez") == 200 and drain(c, "q") == list(range(5))

@@ -485,6 +485,16 @@ static const char *failed_log_outlook(
 	return "the node exits for a restart once that is safe and loses no message in memory; see the log and `ringpostctl safe-to-stop`";
 }
 
+/* Advises to accept a loss only if nothing else keeps the queues offline. */
+static const char *offline_remedy(const struct control_health *h, bool has_failed_log)
+{
+	if (has_failed_log)
+		return "resolve disk_failed first";
+	if (lacks_leader(h))
+		return "resolve no_leader first";
+	return "check the loss with `ringpostctl recover --all --dry-run`, and accept it with `ringpostctl recover --all --accept-loss`";
+}
+
 static void check_durable(struct control_health *h)
 {
 	const struct control_durable_report *d = control_durable_report(h->env->durable);
@@ -534,10 +544,7 @@ static void check_durable(struct control_health *h)
 	if (s->queues_offline > 0)
 		report(h, CONTROL_CONDITION_queue_offline, 0,
 			"%ju durable queues are offline; see `ringpostctl copies`, and start the missing nodes, or %s",
-			(uintmax_t)s->queues_offline,
-			lacks_leader(h)
-				? "resolve no_leader first"
-				: "check the loss with `ringpostctl recover --all --dry-run`, and accept it with `ringpostctl recover --all --accept-loss`");
+			(uintmax_t)s->queues_offline, offline_remedy(h, s->disk_failed > 0));
 }
 
 #define TEXT_BEHIND "this member is behind the Raft leader and refuses clients, because "
