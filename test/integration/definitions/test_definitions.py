@@ -428,7 +428,7 @@ def test_cli(node):
                                   ("set", "ttl", "expected FIELD=VALUE"), ("unset", "ttl", "ttl: no such field")):
         assert cause in node.run_ctl("queue", verb, "q", argument, status=None).stderr
     node.ctl("queue", "unset", "q", *own)
-    assert node.definition("q") is None and settings() == inherited
+    assert node.definition("q") is None and settings() == {**inherited, "bytes_max": (256 << 20, "limits.queue_bytes")}
     assert "ack_timeout_ms" in node.ctl("queue", "set", "--help")
 
 
