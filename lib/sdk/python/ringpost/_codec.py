@@ -46,6 +46,8 @@ T = typing.TypeVar("T")
 
 # A tag has one dollar sign. An application's object that looks like a tag gets a further one for the journey.
 _TAG = re.compile(r"\$+(bytes|float)")
+# The search for a single byte is much faster than that for a string.
+_TAB, _DOLLAR = b"\t$"
 _SCALARS = frozenset((str, int, bool, type(None)))
 # Where the hint is Any, these values lose nothing as JSON.
 _LOSSLESS = (str, int, float, bytes, datetime.date, datetime.time, datetime.timedelta, decimal.Decimal, uuid.UUID, enum.Enum,
@@ -107,6 +109,9 @@ class Codec:
         self._is_loose = is_loose(schemas)
         self.plain_schema = plain_schema(adapter.core_schema)
         checkable = plain_schema(adapter.core_schema, with_standard_types=True)
+        # A dump cannot tell a record from a dict in its place, or from another record. The serializer can, at some cost.
+        has_lookalikes = sum(schema["type"] in ("dict", "model", "dataclass") for schema in schemas) > 1
+        self._warnings: typing.Literal["error", False] = "error" if has_lookalikes else False
         self._dumps = pydantic_core.SchemaValidator(_failing_fast(dump_schema(checkable))) if checkable else None
 
     def from_plain(self, value: object) -> Any:
@@ -142,15 +147,20 @@ class Codec:
 
     def to_json(self, value: object, is_exact: bool = True) -> bytes:
         """Checks a value, and returns its JSON. Raises Mismatch."""
+        if self._dumps and type(value) in self._shape.records:
+            # An instance of a plain hint needs no conversion.
+            text, is_certain = self._written(self._json_of_valid, value, is_exact)
+            if is_certain:
+                return text
         if type(value) in _SCALARS and not (self.has_functions or self._has_own_serializer) and self.from_plain(value) is value:
             if type(value) is not int or value.bit_length() < _FLOAT_DIGITS_MAX:
                 return self._written(pydantic_core.to_json, value)
-        if self._is_loose and (text := self._json_of_loose(value)):
-            return text
+        if self._is_loose and (certain := self._json_of_loose(value)):
+            return certain
         if "numpy" in sys.modules and not self._has_own_serializer and not self._has_only_instances(value):
             value = _with_own_numbers(value)
-        if type(value) in (list, dict, float) and not self.has_records and (text := self._json_of_plain(value)):
-            return text
+        if type(value) in (list, dict, float) and not self.has_records and (certain := self._json_of_plain(value)):
+            return certain
         # A validator may change its input.
         given = _json_of_input(value) if is_exact and self.has_functions else None
         valid = self.from_plain(value)
@@ -183,9 +193,11 @@ class Codec:
         if self.is_bytes:
             return self.from_plain(data)
         value = self._from_json(data)
-        if self.has_records and b"\t" in data:
-            with contextlib.suppress(Mismatch):  # The tabs of a worker in another language mean nothing.
-                self.restore_unset(value, _parse(with_marks(data), self._field))
+        if self.has_records and _TAB in data:
+            try:
+                restore_unset(self._shape, value, pydantic_core.from_json(with_marks(data)))
+            except ValueError:
+                pass  # The tabs of a worker in another language mean nothing.
         return value
 
     def _from_json(self, data: bytes) -> Any:
@@ -270,7 +282,7 @@ class Codec:
         """Returns a value's dump, and whether the dump has passed as plain. Pydantic trusts the fields of an instance."""
         if self._dumps:
             try:
-                dump = self._serializer.to_python(valid, by_alias=False, round_trip=True, warnings="error")
+                dump = self._serializer.to_python(valid, by_alias=False, round_trip=True, warnings=self._warnings)
                 self._dumps.validate_python(dump, strict=True)
                 return dump, True
             except ValueError:
@@ -288,7 +300,7 @@ class Codec:
             return f"{self._field}: a validator would raise {type(error).__name__} in the receiver; let it accept its own output"
         if not is_exact:
             return None
-        if self.has_records and (b"\t" in text or self._has_own_serializer):
+        if self.has_records and (_TAB in text or self._has_own_serializer):
             marked = _parse(with_marks(text), self._field)
             if path := unknown_field(self._field, self._shape, received, marked):
                 return f"{path}: the hint has no such field, which a serializer has added; let the class say extra=\"ignore\""
@@ -373,7 +385,7 @@ class Signature:
             except pydantic.ValidationError:
                 pass  # The long way describes the fault.
             else:
-                if checks_fields and b"\t" in data:
+                if checks_fields and _TAB in data:
                     for field, marked in self._members_of(with_marks(data)).items():
                         if field in arguments:
                             self._codecs[field].restore_unset(arguments[field], marked)
@@ -388,7 +400,7 @@ class Signature:
         if not checks_fields:
             return {field: self._codecs[field].from_plain(value) for field, value in members.items()}
         # A validator may change its input.
-        marks = self._members_of(with_marks(data)) if self._has_functions or b"\t" in data else members
+        marks = self._members_of(with_marks(data)) if self._has_functions or _TAB in data else members
         return {field: self._codecs[field].from_exact_call(value, marks[field]) for field, value in members.items()}
 
     def _members_of(self, data: bytes) -> dict[str, Any]:
@@ -528,8 +540,7 @@ def _tagged_json(plain: object, found: Contents | None = None) -> bytes:
 
 
 def _may_have_tag(text: bytes) -> bool:
-    # The search for a single byte is much faster.
-    return b"$" in text and b'"$' in text
+    return _DOLLAR in text and b'"$' in text
 
 
 def _is_plain_json(text: bytes) -> bool:

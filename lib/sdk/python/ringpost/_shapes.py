@@ -134,6 +134,12 @@ class Shape:
                 for kind, record in self.records.items()}
 
     @functools.cached_property
+    def flat_models(self) -> set[type]:
+        """The models without further records, and without defaults that a caller can change. They are the usual arguments."""
+        return {kind for kind, record in self.records.items()
+                if record.is_model and not (record.is_root or self.nested_fields[kind] or record.mutable_defaults)}
+
+    @functools.cached_property
     def keys(self) -> "Shape":
         """The shape of a mapping's keys."""
         return self._inner(schema["keys_schema"] for schema in self.choices if "keys_schema" in schema)

@@ -31,7 +31,7 @@ def with_tabs(text: bytes) -> bytes:
 
 def with_marks(text: bytes) -> bytes:
     """Undoes with_tabs(). A string has no raw tab, and a tab that indents follows a line feed."""
-    if b"\t\t" in text:
+    if text.find(b"\t\t") >= 0:
         text = text.replace(b'{\t\t"', b'{%b"' % _TWO_TABS).replace(b',\t\t"', b',%b"' % _TWO_TABS)
     return text.replace(b'{\t"', b'{%b"' % _TAB).replace(b',\t"', b',%b"' % _TAB)
 
@@ -48,6 +48,13 @@ def mark_unset(shape: Shape, value: object, dump: object) -> bool:
 
     A member that only a serializer of the application has added counts as unset, because no receiver has a field for it.
     """
+    if type(value) in shape.flat_models and type(dump) is dict:
+        given: set[str] = _FIELDS_SET(value)
+        # model_copy() can set a field that the class lacks.
+        is_named = given.issubset(dump)
+        if len(given) < len(dump) or not is_named:
+            _move_behind(dump, MARK, [name for name in dump if name not in given])
+        return is_named
     is_named = True
     marks: list[_Mark] = []
     for _, shape, values, dumps, _, _ in _records(shape, value, dump):
@@ -57,22 +64,21 @@ def mark_unset(shape: Shape, value: object, dump: object) -> bool:
         elif type(dumps[0]) is dict and not record.is_root:
             marks += _unset_members(record, values, dumps)
     # The walk pairs the members of dicts by their order, so the dumps change only now.
-    for members, key, names in marks:
-        members[key] = 0
-        for name in names:
-            members[name] = members.pop(name)
+    for mark in marks:
+        _move_behind(*mark)
     return is_named
 
 
 def restore_unset(shape: Shape, value: object, marked: object) -> None:
     """Removes the fields that are marked in a value's parsed JSON from the set fields of its models."""
+    if type(value) in shape.flat_models and type(marked) is dict:
+        _remove_marked(value, marked)
+        return
     for _, shape, values, sources, _, _ in _records(shape, value, marked):
         record = shape.records.get(type(values[0]))
         if record and record.is_model and not record.is_root and type(sources[0]) is dict:
             for model, members in zip(values, sources):
-                if (first := CHANGED if CHANGED in members else MARK) in members:
-                    keys = list(members)
-                    model.__pydantic_fields_set__.difference_update(keys[keys.index(first):])
+                _remove_marked(model, members)
 
 
 def unknown_field(name: str, shape: Shape, value: object, source: object, is_given: bool = False) -> str | None:
@@ -100,6 +106,20 @@ def unknown_field(name: str, shape: Shape, value: object, source: object, is_giv
                 if key != CHANGED and key not in known and key not in kept:
                     return f"{name}{path}.{key if isinstance(key, str) and key.isidentifier() else repr(key)}"
     return None
+
+
+def _move_behind(members: dict[str, Any], key: str, names: list[str]) -> None:
+    if names:
+        members[key] = 0
+    for name in names:
+        members[name] = members.pop(name)
+
+
+def _remove_marked(model: Any, members: dict[str, Any]) -> None:
+    first = CHANGED if CHANGED in members else MARK
+    if first in members:
+        keys = list(members)
+        model.__pydantic_fields_set__.difference_update(keys[keys.index(first):])
 
 
 def _records(shape: Shape, value: object, other: object) -> Iterable[tuple[str, Shape, list[Any], list[Any], Any, Any]]:
