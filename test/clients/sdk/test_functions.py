@@ -63,7 +63,8 @@ def test_a_loading_worker_joins_a_busy_pool():
 
 def run_cases(cases, *options):
     """The cases need the installed SDK and its fixture, so the virtual environment's own pytest runs them."""
-    env = dict(os.environ, RINGPOSTD=build.program("ringpostd"), RINGPOSTCTL=build.program("ringpostctl"), PYTEST_ADDOPTS="")
+    env = dict(os.environ, RINGPOSTD=build.program("ringpostd"), RINGPOSTCTL=build.program("ringpostctl"), PYTEST_ADDOPTS="",
+               HYPOTHESIS_STORAGE_DIRECTORY=str(build.cache("hypothesis")))
     run(functions_python(), "-m", "pytest", "-c", os.devnull, "--noconftest", "-p", "no:cacheprovider", "--tb=short",
         HERE / "sdk" / cases, *options, env=env, timeout=900)
 
