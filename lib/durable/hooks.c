@@ -196,28 +196,34 @@ static uint64_t find_sound_node(const struct state *s)
 	return 0;
 }
 
+/* Lets a put wait while its queue leaves a sick disk. Returns false after the time limit. */
+static bool await_escape(struct state *s)
+{
+	struct rp_queues *qs = s->qs;
+	struct escape *escape = &s->escape;
+	uint64_t limit_ns = qs->config.dead_after_ns;
+
+	/* An attempt that has failed is followed by a pause of the same length. */
+	if (escape->until_ns == 0 || qs->now_ns >= escape->until_ns + limit_ns)
+		escape->until_ns = qs->now_ns + limit_ns;
+	if (qs->now_ns >= escape->until_ns)
+		return false;
+	queue_wake_by(qs, s->queue, qs->now_ns + PUT_RETRY_NS);
+	return true;
+}
+
 /*
  * Asks the engine to move a memory queue from this node's sick disk to a node that then converts
  * it. Returns true if the put has to wait for that, and false if this node converts the queue.
  */
 static bool escape_sick_disk(struct state *s)
 {
-	struct rp_queues *qs = s->qs;
-	struct escape *escape = &s->escape;
-	uint64_t limit_ns = qs->config.dead_after_ns;
-
-	escape->node = 0;
+	const struct rp_durable *d = s->qs->durable;
 	/* Without Raft, two sick nodes would not learn of each other, and pass the queue around. */
-	if (!has_sick_disk(qs->durable) || !qs->durable->settings.has_leader)
-		return false;
-	/* An attempt that has failed is followed by a pause of the same length. */
-	if (escape->until_ns == 0 || qs->now_ns >= escape->until_ns + limit_ns)
-		escape->until_ns = qs->now_ns + limit_ns;
-	if (qs->now_ns < escape->until_ns)
-		escape->node = find_sound_node(s);
-	if (escape->node)
-		queue_wake_by(qs, s->queue, qs->now_ns + PUT_RETRY_NS);
-	return escape->node != 0;
+	uint64_t node = has_sick_disk(d) && d->settings.has_leader ? find_sound_node(s) : 0;
+
+	s->escape.node = node != 0 && await_escape(s) ? node : 0;
+	return s->escape.node != 0;
 }
 
 /*
@@ -245,16 +251,21 @@ static enum rp_qstatus check_conversion(struct state *s, uint64_t bytes, enum me
 static enum rp_qstatus admit(
 	struct state *s, uint64_t bytes, uint64_t memory_bytes, enum memory_use use)
 {
+	enum rp_qstatus status;
+
 	/* The queue is automatic, or the limit on durable queues has prevented the conversion. */
 	if (!s->queue->durable) {
-		enum rp_qstatus status =
-			s->is_automatic ? check_conversion(s, bytes, use) : RP_Q_OK;
-
+		status = s->is_automatic ? check_conversion(s, bytes, use) : RP_Q_OK;
 		if (status != RP_Q_OK)
 			return status;
 		start_conversion(s);
 	}
-	return serve_admit(s, bytes, memory_bytes, use);
+	status = serve_admit(s, bytes, memory_bytes, use);
+	/* A new queue with a named durability can begin with a full disk, and then does without. */
+	if (status == RP_Q_DISK_FULL && use == MEMORY_NEW_WORK && s->backlog.log.live == 0 &&
+		has_enough_disks(s, bytes) && await_escape(s))
+		return RP_Q_STALL;
+	return status;
 }
 
 /* Implements journal_ops.space. Results may use a quarter of the disk's reserve. */

@@ -261,7 +261,7 @@ def test_one_sick_disk_of_three_fails_no_first_put(start, fault):
     """The queue with the worker begins on the sick node, and so do the new queues."""
     c = start(bulk.make_cluster_with_faulty_disks(tmpfs=fault == "full", election_timeout=1000, heartbeat_interval=100))
     sick, sound, _ = c.nodes
-    sound.define("named", durability="disk")
+    sound.define("named-*", durability="disk")
     fill(sound, "old", 1)
     wait_state(c, "old")
     client, worker = connect(sick.nats), Worker(sick.nats, "q")
@@ -277,7 +277,7 @@ def test_one_sick_disk_of_three_fails_no_first_put(start, fault):
     wait_until("the cluster has noticed the disk", is_known)
     run_task(client, worker, "task")
     run_job(client, worker)
-    for name in "new", "named":
+    for name in "new", *(f"named-{i}" for i in range(5)):
         fill(sick, name, 1)
         assert drain(c, name) == [0]
     for name in "q", "new":
