@@ -129,8 +129,8 @@ func (x *exchange) submitTask(kind taskKind, job *submission) error {
 }
 
 var errKeyReused = refuse(http.StatusUnprocessableEntity, codeKeyReused,
-	"the Idempotency-Key belongs to a request with another method, path, body or credentials; use the URL that the first "+
-		"request has got, or give a new request a new key")
+	"the Idempotency-Key belongs to a request with another method, path, content type, body or credentials; use the URL "+
+		"that the first request has got, or give a new request a new key")
 
 // checkRepetition returns the fingerprint of a known task, unless the task is that of another request. A task has no
 // fingerprint if a front door or a cluster of 0.10 has created the task.

@@ -37,7 +37,7 @@
 	X(DISK_FULL,                                                                                                                                                                                                \
 		"the disk of data_dir is full on a node with a copy, or has failed; consume messages, free more than queues.disk_reserve_bytes, see `ringpostctl doctor`, or accept losses with durability=memory") \
 	X(DURABLE_LIMIT,                                                                                                                                                                                            \
-		"the cluster has too many durable queues; remove those that `ringpostctl doctor` names, raise queues.durable_max, or accept losses with durability=memory")                                         \
+		"the cluster has too many durable queues; find the forgotten ones with `ringpostctl doctor`, raise queues.durable_max, or accept losses with durability=memory")                                    \
 	X(GAP, "an earlier chunk of the job is missing; send the chunks in the order of their numbers")                                                                                                             \
 	X(NOT_A_JOB, "the message is not a job with a reply queue, so it cannot have chunks")                                                                                                                       \
 	X(QUOTA_QUEUES,                                                                                                                                                                                             \
