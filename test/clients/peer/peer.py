@@ -20,7 +20,7 @@ from concurrent import futures
 
 import grpc
 
-VERSION, WINDOW = 9, 1 << 20
+VERSION, WINDOW = 10, 1 << 20
 PING, PONG, OPEN, OPENED, DATA = 1, 2, 3, 4, 5
 # The types of the queue frames.
 PUBLISH, ACK, ATTACH, DETACH = 1, 2, 14, 15
@@ -404,7 +404,7 @@ class Peer:
         self.server.start()
         self.merge(self.pb.ReplRecord(
             key=b"/_ringpost/node/%d" % self.node, stamp=int(time.time() * 1e6), node=self.node,
-            value=b"1;boot=%d;k=1;shards=1;name=python;oldest=9;newest=9;version=foreign" % self.boot))
+            value=b"1;boot=%d;k=1;shards=1;name=python;oldest=%d;newest=%d;version=foreign" % (self.boot, VERSION, VERSION)))
 
     def dial(self, address):
         other = Other(self, address)
