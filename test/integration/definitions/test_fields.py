@@ -424,7 +424,8 @@ def read_back(node, client, queue, fields):
     stored = {name: value for name, value in node.definition(queue).items() if name != "stream"}
     assert stored == {"subjects": [f"{queue}.>"], **fields}
     settings = node.ctl_json("queue", "show", queue, "-d", "0")["settings"]
-    shown = {name: (s["value"], s["source"]) for name, s in settings.items() if s["source"] != "default"}
+    defaults = ("default", "limits.queue_bytes")
+    shown = {name: (s["value"], s["source"]) for name, s in settings.items() if s["source"] not in defaults}
     assert shown == {name: (value, "definition") for name, value in stored.items()}
     assert client.must(f"{API}STREAM.INFO.{queue}")["config"].items() >= options_of(fields).items()
 
@@ -477,6 +478,7 @@ def test_fields(start, tmp_path):
     with c.crashed():
         for node in c.nodes:
             node.restore(tmp_path / "backup.db")
+            node.extra["restore_without_messages"] = True
     # A snapshot has no messages.
     kept.clear()
     check_before_and_after_failover(c)
