@@ -203,7 +203,8 @@ def test_turns(started):
         "HTTP/2": attacks.HTTP2 + cheap + b"".join(attacks.call(1001 + 2 * i, attacks.RANGE, scan, {}) for i in range(count)),
         "HTTP/1.1": attacks.post("/v3/kv/range", scan_json, {}) * count,
     }
-    node, c = started()
+    # On disk, the scans would also go on during the sync of the put.
+    node, c = started(in_memory=True)
     fill(c, 30000)
     for name, backlog in backlogs.items():
         base = ranges(node) + (500 if name == "HTTP/2" else 0)
