@@ -764,6 +764,9 @@ static void check_strict_delivery(const struct message *m, const struct sim_deli
 	if (d->attempt > 1 || m->queue->consumers > 1 || m->puts > 1 || is_job(m) ||
 		m->attributes.delay_ms)
 		return;
+	/* A task keeps its count after a rejection that has used no attempt. */
+	if (m->was_rejected)
+		return;
 	/* Other messages pass a task that waits for outcomes to leave. */
 	if (m->attempts > 0 && tasks_may_lack_space())
 		return;
