@@ -20,7 +20,7 @@ def test_the_next_entry_supplies_the_durability(start):
     policies = [{"match": "a-mail", "prefetch": 1}, {"match": "b-mail", "prefetch": 1}, {"match": "c-mail", "prefetch": 1},
                 {"match": "a-*", "durability": "disk"}, {"match": "b-*", "durability": "memory"}]
     node, = start(SmallCluster(1, queues={"policies": policies})).nodes
-    assert [storage_of(node, f"{name}-mail") for name in "abc"] == ["disk", "memory", "disk"]
+    assert [storage_of(node, f"{name}-mail") for name in "abc"] == ["disk", "memory", "automatic"]
     assert re.search(r"^durability +memory +configuration$", node.ctl("queue", "show", "b-mail"), re.M)
 
     node.kill()
