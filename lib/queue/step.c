@@ -80,6 +80,11 @@ static void step_all(struct rp_queues *qs, struct queue *q)
 	if (r->state && state_is_empty(r->state) && !transfer_is_copying(q)) {
 		transfer_discard_empty(r->state);
 		r->state = NULL;
+		/*
+		 * The loser of a split brain has nothing left to merge, and gets no further step.
+		 */
+		if (q->owner != qs->config.node && needs_transfer_step(qs, q))
+			transfer_step(qs, q);
 	}
 	/* The step may have changed the size of the queue, which the quota has to count. */
 	if (r->tenant && r->tenant->sum.quota)
