@@ -153,6 +153,11 @@ def test_killed(nodes):
     node.wait_stat("shm_connections", 1)
 
 
+def count_descriptors(process):
+    """Leaves out the files of the queues, which a node opens as it needs them."""
+    return process.num_fds() - len(process.open_files())
+
+
 @pytest.mark.sanitizer
 def test_corrupt(nodes):
     """A forged request ends its own connection, and random bytes harm nobody else. modules/shm/request has more forgeries."""
@@ -172,7 +177,7 @@ def test_corrupt(nodes):
 
     node.wait_stat("shm_connections", 1)
     process = psutil.Process(node.process.pid)
-    before, rng = process.num_fds(), random.Random(2)
+    before, rng = count_descriptors(process), random.Random(2)
     for i in range(300):
         raw = shm_wire.Raw(node.socket)
         shm_wire.scribble(raw, rng)
@@ -180,7 +185,7 @@ def test_corrupt(nodes):
             round_trip(good)
         raw.close()
     node.wait_stat("shm_connections", 1)
-    wait_until("the node has closed its descriptors", lambda: process.num_fds() <= before)
+    wait_until("the node has closed its descriptors", lambda: count_descriptors(process) <= before)
 
 
 @pytest.mark.sanitizer
