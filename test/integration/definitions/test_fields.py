@@ -433,7 +433,9 @@ def read_back(node, client, queue, fields):
 def cases():
     """Pairs each protocol with one setter. read_back() shows that all setters store the same definition."""
     for index, (name, (observe, fields)) in enumerate(EFFECTS.items()):
-        setters = [set_by_etcd, set_by_cli, set_by_nats] if NATS_NAMES[name] else [set_by_etcd, set_by_cli]
+        # A stream cannot ask for fewer copies than the default.
+        is_for_nats = NATS_NAMES[name] and name != "copies"
+        setters = [set_by_etcd, set_by_cli, set_by_nats] if is_for_nats else [set_by_etcd, set_by_cli]
         for position, protocol in enumerate((Etcd, JetStream, Library), index):
             setter = setters[position % len(setters)]
             yield Case(f"{name}-{setter.__name__}-{protocol.__name__}", observe, fields, setter, protocol)

@@ -48,7 +48,8 @@ def test_cases_of_go(start, tmp_path):
     toolchains.go(sources() / SDK_TESTS / "go", "test", "-vet=off", "-c", "-o", tmp_path / "cases")
     policies = [{"match": "impatient-*", "resume_ms": SHORT_RESUME_MS}, {"match": "timed-*", "ack_timeout_ms": 1000},
                 {"match": "letters", "dead_letter": "letters-dead"}]
-    node, = start(make_cluster(resume_ms=LONG_RESUME_MS, queues={"policies": policies})).nodes
+    # One old case takes the client's question about the Raft leader for a published message.
+    node, = start(make_cluster(resume_ms=LONG_RESUME_MS, queues={"policies": policies}, in_memory=True)).nodes
     run(tmp_path / "cases", "-test.timeout=5m", env={"RP_NATS": node.nats}, timeout=400)
 
 
