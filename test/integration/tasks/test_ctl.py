@@ -150,7 +150,8 @@ def test_status_page_of_a_worker_that_fails_every_task(node, enter):
     browser.open(f"http://{node.client}/ui#/queue?name=broken")
     browser.wait_text("25 newest failures")
     assert re.findall(r"film-(\d+)", browser.text()) == [str(number) for number in range(29, 4, -1)]
-    assert browser.evaluate("document.querySelectorAll('td .pill.green').length") == 0
+    # Only the queue's copy is shown as healthy.
+    assert browser.evaluate("[...document.querySelectorAll('td .pill.green')].map(p => p.textContent)") == ["dispatcher"]
     assert not browser.problems
 
 
