@@ -75,7 +75,7 @@ static bool has_place(const struct rp_durable *d, const struct queue *q)
 	return !is_at_queue_limit(d);
 }
 
-/* Returns true if a new queue has no record until its dispatcher converts it. */
+/* Returns true if a new queue gets no record before the conversion to a durable queue. */
 static bool begins_in_memory(const struct rp_queue_policy *policy)
 {
 	return policy->durability == RP_QUEUE_MEMORY || policy->is_automatic;
@@ -111,7 +111,7 @@ static enum route route(struct rp_queues *qs, struct queue *q, enum claim need, 
 	return route_by_record(q->durable, node, refusal);
 }
 
-/* Starts the conversion of a memory queue, unless the limit on durable queues forbids it. */
+/* Starts the conversion of a memory queue, unless the limit on durable queues is reached. */
 static void start_conversion(struct state *s)
 {
 	struct rp_durable *d = s->qs->durable;
@@ -178,7 +178,7 @@ static bool has_sick_disk(const struct rp_durable *d)
 	return place_has(d, d->qs->config.node, RP_PLACE_SLOW | RP_PLACE_FULL);
 }
 
-/* Returns a peer that could take a memory queue now and convert it, or 0. */
+/* Returns a peer that could take and convert a memory queue now, or 0. */
 static uint64_t find_sound_node(const struct state *s)
 {
 	const uint32_t unfit = RP_PLACE_SLOW | RP_PLACE_FULL | RP_PLACE_STOPPING | RP_PLACE_BEHIND |
@@ -196,7 +196,7 @@ static uint64_t find_sound_node(const struct state *s)
 	return 0;
 }
 
-/* Lets a put wait while its queue leaves a sick disk. Returns false after the time limit. */
+/* Lets a put wait while the queue leaves a sick disk. Returns false after the time limit. */
 static bool await_escape(struct state *s)
 {
 	struct rp_queues *qs = s->qs;

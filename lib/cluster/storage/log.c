@@ -30,7 +30,7 @@
 #define VERIFY_S 120
 /* LMDB's own table of free pages. */
 #define FREE_DBI 0
-/* The pages of the trees that a write copies, besides those of its entries. */
+/* The space for the tree pages that LMDB copies in each write, apart from the entries. */
 #define TREE_BYTES (32 << 10)
 
 uint64_t rp_storage_free_bytes(const struct rp_storage *s)

@@ -4,7 +4,7 @@
 
 #include <queue/redelivery/fate.h>
 
-/* Returns a decision that leaves the counts as they are. */
+/* Returns a decision that leaves the counts unchanged. */
 static struct fate_decision uncounted(const struct failed_delivery *f, enum fate fate)
 {
 	return (struct fate_decision){.fate = fate, .failures = f->failures, .crashes = f->crashes};
@@ -39,7 +39,7 @@ static struct fate_decision after_refusal(const struct failed_delivery *f)
 	if (f->why == FAILURE_REJECT && f->item == ITEM_TASK && f->has_other_worker)
 		return after_no_work(f, FATE_REQUEUE);
 	d.failures++;
-	/* The consumer has survived. A job may not have run, so its rejection proves nothing. */
+	/* The consumer has survived. A job may not have run, so a rejection proves nothing. */
 	if (f->item != ITEM_JOB)
 		d.crashes = 0;
 	if (is_at_limit(f, d.failures))
@@ -73,7 +73,7 @@ static struct fate_decision after_crash(const struct failed_delivery *f)
 	 */
 	if (!f->was_alone && f->limit != 1)
 		return d;
-	/* The item has probably also caused the crashes in which it was not alone. */
+	/* The item has probably also caused the earlier crashes, among other items. */
 	d.failures = RP_MAX(f->failures + 1, (uint32_t)d.crashes);
 	if (f->limit > 0) {
 		if (is_at_limit(f, d.failures))
@@ -120,7 +120,7 @@ struct fate_decision fate_decide(const struct failed_delivery *f)
 	case FAILURE_UNDELIVERED:
 		return after_no_work(f, FATE_REQUEUE);
 	case FAILURE_RETURNED:
-		/* A faulty worker may have sent a chunk of the job that it returns. */
+		/* A faulty worker may have sent a chunk of the returned job. */
 		return after_no_work(f, next_attempt(f));
 	case FAILURE_LEFT:
 		return uncounted(f, next_attempt(f));

@@ -4,7 +4,7 @@
 /*
  * Decides what becomes of a message, a task or a job whose delivery has failed.
  *
- * For example, a worker crashes while it runs the second of a task's three attempts:
+ * For example, a worker crashes during the second of a task's three attempts:
  *
  *	fate_decide(&(struct failed_delivery){
  *		.why = FAILURE_CRASHED, .item = ITEM_TASK, .failures = 1, .limit = 3});
@@ -12,7 +12,7 @@
  * The result is FATE_REQUEUE with 2 failures, and with the crashes of a suspect, so that the last
  * attempt runs alone on a worker. requeue.c collects the facts, and applies the result.
  *
- * The functions read nothing but their arguments, and any thread may call them.
+ * Any thread may call the functions, which read nothing but the arguments.
  */
 
 #include <queue/consumer/consumer.h>
@@ -36,26 +36,26 @@ struct failed_delivery {
 	bool has_other_worker;
 	/** The deadline of an orphan has passed, which counts as a failure whatever the cause. */
 	bool is_overdue;
-	bool is_cancelled; /**< The job has already ended for its requester. */
+	bool is_cancelled; /**< The job has already ended for the requester. */
 	bool has_reply;	   /**< The job has a reply queue. */
-	bool may_rerun;	   /**< The job may run again after its worker has crashed. */
+	bool may_rerun;	   /**< The job may run again after a worker's crash. */
 };
 
 enum fate {
 	FATE_REQUEUE,
 	/** Requeue the message after a pause, and behind the other messages; see poison.h. */
 	FATE_PAUSE,
-	/** Requeue the job if its reply queue confirms that the worker has sent no chunk. */
+	/** The job is requeued if the reply queue confirms that the worker has sent no chunk. */
 	FATE_FENCE,
 	FATE_PARK,	/**< The client has asked for that. A task fails instead. */
-	FATE_EXHAUSTED, /**< The item has reached its limit of failed deliveries. */
+	FATE_EXHAUSTED, /**< The item has reached the limit of failed deliveries. */
 	FATE_REJECTED,	/**< The client has failed the item for good, or nobody wants the job. */
 	FATE_CANCELLED, /**< The job has only occupied the worker's slot. */
-	FATE_WORKER_CRASHED, /**< The job fails, because it must not run again. */
-	FATE_WORKER_AWAY, /**< The job leaves the queue, but its worker may still be running it. */
+	FATE_WORKER_CRASHED, /**< The job must not run again, and fails. */
+	FATE_WORKER_AWAY,    /**< The job leaves the queue, but the worker may still be running. */
 };
 
-/** The fate of an item, and its counts after the failure. */
+/** The fate and the counts of an item after the failure. */
 struct fate_decision {
 	enum fate fate;
 	uint32_t failures;

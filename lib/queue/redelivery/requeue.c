@@ -228,7 +228,7 @@ static void entry_exhaust(const struct consumer *c, struct entry *e)
 		entry_park(e);
 }
 
-/* Gives its next state to an entry whose failure has been counted. `c` is NULL for an orphan. */
+/* Sets the next state of an entry whose failure has been counted. `c` is NULL for an orphan. */
 static void apply_fate(const struct consumer *c, struct entry *e, enum fate fate)
 {
 	switch (fate) {
@@ -263,7 +263,7 @@ static void apply_fate(const struct consumer *c, struct entry *e, enum fate fate
 	}
 }
 
-/* Returns the facts about a failed delivery that do not depend on its consumer. */
+/* Returns the facts about a failed delivery that do not depend on the consumer. */
 static struct failed_delivery describe_failure(const struct entry *e, enum failure why)
 {
 	struct failed_delivery f = {.why = why,
@@ -275,7 +275,7 @@ static struct failed_delivery describe_failure(const struct entry *e, enum failu
 
 	if (e->kind == ENTRY_JOB)
 		f.item = ITEM_JOB;
-	/* The search costs work, and its result matters only for a job or a task. */
+	/* The search costs work, and the result matters only for a job or a task. */
 	if (f.item != ITEM_MESSAGE && (why == FAILURE_REJECT || why == FAILURE_RETRY))
 		f.has_other_worker = entry_has_consumer(e, entry_rejectors(e));
 	return f;

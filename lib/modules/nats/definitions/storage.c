@@ -148,7 +148,7 @@ bool nats_storage_depends_on_record(const struct nats_stream_change *c)
 	return asked_durability(c->config) != RP_QUEUE_DISK;
 }
 
-/* Returns true if a queue stays on disk although its stream asks for memory. */
+/* Returns true if a queue stays on disk although the stream asks for memory. */
 static bool stays_on_disk(const json_t *requests, const struct nats_stream_change *c)
 {
 	if (c->is_new)

@@ -5,7 +5,7 @@
  *
  * A message passes through these steps:
  * - on_message() appends the value to the open batch of its queue.
- * - on_run() takes a batch that is full or old enough, and asks for the columns of its table.
+ * - on_run() takes a batch that is full or old enough, and asks for the table's columns.
  * - on_described() refuses the messages that are out of range, and sends the rest as one INSERT.
  * - on_inserted() acks the batch, retries the batch, or halves the batch to find an invalid row.
  *   enum rp_sink_suspicion describes what follows an error that may not be the row's.
@@ -35,7 +35,7 @@
 #define INSERT_TIMEOUT_MS 600000
 /** The timeout of the query for the server's settings. */
 #define DETECTION_TIMEOUT_MS 20000
-/** How long the inserts of a busy queue share one description of their table. */
+/** How long the inserts of a busy queue share one description of the table. */
 #define DESCRIPTION_NS (100 * RP_NS_PER_MS)
 /** See ch_batch.repeats_left. */
 #define REPEATS_IN_DOUBT 3
@@ -229,7 +229,7 @@ static void on_message(void *ctx, const struct rp_sink_message *m)
 	}
 	ch_batch_add(b, m->message_id, m->value);
 	/*
-	 * Checked now, the message does not delay its insert. Only a new description can refuse it.
+	 * An early check does not delay the insert. Only a new description can refuse a message.
 	 */
 	b->rows[b->count - 1].fits = ch_rows_fit(&q->schema, m->value, &misfit);
 	q->pending++;

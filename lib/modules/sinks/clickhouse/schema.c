@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Reads the types of a table's columns, and gives each type its range; see schema_priv.h. */
+/* Reads the types of a table's columns, and finds the range of each type; see schema_priv.h. */
 
 #include <ctype.h>
 #include <stdlib.h>
@@ -36,7 +36,7 @@ static const struct integer_type {
 		"170141183460469231731687303715884105728"},
 	{"Int256", "57896044618658097711785492504343953926634992332820282019728792003956564819967",
 		"57896044618658097711785492504343953926634992332820282019728792003956564819968"},
-	/* The server wraps the number of an element before it looks the element up. */
+	/* The server wraps an element's number before the lookup of the element. */
 	{"Enum8", "127", "128", .has_names = true},
 	{"Enum16", "32767", "32768", .has_names = true},
 };
@@ -102,7 +102,7 @@ static const char *next_argument(const char *at)
 	return NULL;
 }
 
-/* Copies a text without the backslashes of its escapes. The caller frees the result. */
+/* Copies a text without the backslashes of the escapes. The caller frees the result. */
 static char *unescaped(const char *text, size_t length)
 {
 	char *copy = rp_zalloc(length + 1), *out = copy;
@@ -132,7 +132,7 @@ static void part_add(struct ch_type *type, struct ch_type part, char *field)
 	type->parts[type->part_count++] = part;
 }
 
-/* Returns a container, or CH_KIND_OTHER if none of its parts has a range. */
+/* Returns a container, or CH_KIND_OTHER if no part has a range. */
 static struct ch_type pruned(struct ch_type type)
 {
 	for (uint32_t i = 0; i < type.part_count; i++) {
@@ -183,7 +183,7 @@ static struct ch_type time_parse(
 
 		for (int digits = *arguments - '0'; digits > 0; digits--)
 			ticks_per_s *= 10;
-		/* The column stores its ticks in 64 bits. */
+		/* The column stores the ticks in 64 bits. */
 		type.max_s = RP_MIN(type.max_s, INT64_MAX / ticks_per_s);
 		type.min_s = RP_MAX(type.min_s, INT64_MIN / ticks_per_s);
 		if (!dialect->counts_seconds)
@@ -195,7 +195,7 @@ static struct ch_type time_parse(
 static struct ch_type type_parse(
 	const char *text, const struct ch_dialect *dialect, unsigned depth);
 
-/* Returns a type whose arguments are its parts. Those of a tuple may have names. */
+/* Returns a type with one part for each argument. The parts of a tuple may have names. */
 static struct ch_type container_parse(
 	enum ch_kind kind, const char *arguments, const struct ch_dialect *dialect, unsigned depth)
 {
@@ -256,7 +256,7 @@ struct ch_type ch_schema_parse(const char *description, const struct ch_dialect 
 {
 	struct ch_type table = {.kind = CH_KIND_TUPLE};
 
-	/* Each line begins with a column's name and its type. */
+	/* Each line begins with a column's name and type. */
 	for (const char *line = description; *line != '\0';) {
 		size_t name_length = strcspn(line, "\t\n");
 		const char *at = line + name_length + (line[name_length] == '\t');

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Finds the queues that a snapshot omits, and warns of them; see omissions.h. */
+/* Finds and reports the queues that a snapshot omits; see omissions.h. */
 
 #include <stdio.h>
 
@@ -10,13 +10,13 @@
 #include <node/control/durable/omissions.h>
 #include <queue/service.h>
 
-/* A hidden key begins with a zero byte, so it is no C string. */
+/* A hidden key begins with a zero byte, and is therefore no C string. */
 #define HIDDEN_KEY(name)   \
 	((struct rp_span){ \
 		(const uint8_t *)RP_KV_HIDDEN_PREFIX name, sizeof(RP_KV_HIDDEN_PREFIX name) - 1})
 #define SNAPSHOT_KEY HIDDEN_KEY("saved/snapshot")
 #define BACKUP_KEY HIDDEN_KEY("saved/backup")
-/* A weekly backup silences the warning, and a single snapshot causes it for no longer. */
+/* A weekly backup silences the warning. The warning about a snapshot lasts as long. */
 #define RECENT_S (8 * INT64_C(86400))
 /* A survey ends after this time without an answer. A silent queue may have items. */
 #define SILENCE_NS (3 * RP_NS_PER_S)
