@@ -5,7 +5,8 @@ A benchmark is a module with these names:
 
   SECONDS                the default of args.seconds, with which the published results are measured
   TABLES                 a list of tables.Table, which has all text of the benchmark's report
-  measure(args, found)   makes args.runs runs, and passes the figures of each to found.add()
+  measure(args, found)   makes the runs that found.rounds() yields, and passes the figures of each to found.add()
+  RUNS                   optional: the least number of rounds, which is all that a row without a ratio gets
   PARTS                  optional: the names from which --only selects args.parts
   add_arguments(parser)  optional: adds further options
 

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Compares the latency and the rates of this build with those of another build, in alternating runs."""
+"""Compares the latency and the rates of this build with those of another build, in alternating rounds."""
 import argparse
 from pathlib import Path
 
 from . import common, jobs, latency, throughput
-from .tables import Row, Table
+from .tables import HIGHER, LOWER, Contest, Row, Table
 
-SECONDS = 2
+SECONDS = 1
 
 
 def sdk_rate(args):
@@ -24,8 +24,9 @@ PARTS = {
 }
 TABLES = [
     Table('Two builds', 'The set-ups are those of `tools/bench latency`, `jobs` and `throughput`.',
-          {'baseline': 'baseline', 'build': 'build', 'ratio': 'build / baseline'},
-          [Row(text, name, 'value', digits=3) for name, (text, _) in PARTS.items()]),
+          {'baseline': 'baseline', 'build': 'build'},
+          [Row(text, name, 'value', LOWER if name == 'idle' else HIGHER, digits=3) for name, (text, _) in PARTS.items()],
+          [Contest('build against baseline', 'build', ('baseline',))]),
 ]
 
 
@@ -36,19 +37,13 @@ def one_run(args, name, folder):
 
 
 def add_arguments(parser):
-    parser.set_defaults(runs=5)
     parser.add_argument('--baseline', type=Path, required=True, metavar='DIR', help='the build folder of the other version')
 
 
 def measure(args, found):
     if 'sdk' in args.parts:
         args.jobload = common.build_go('jobload', args.build)
-    sides = [('baseline', args.baseline.resolve()), ('build', args.build)]
-    for _ in range(args.runs):
-        for name in args.parts:
-            found.wait_until_quiet()
-            values = {side: one_run(args, name, folder) for side, folder in sides}
-            values['ratio'] = values['build'] / values['baseline']
-            for column, value in values.items():
-                found.add(f'{name}-{column}', {'value': value})
-        sides.reverse()
+    folders = {'baseline': args.baseline.resolve(), 'build': args.build}
+    for name, side in found.rounds([(name, side) for side in folders] for name in args.parts):
+        found.wait_until_quiet()
+        found.add(f'{name}-{side}', {'value': one_run(args, name, folders[side])})

@@ -18,7 +18,7 @@ RATES = {
     'replicated-jetstream': (3, ['--replicas=3'], ''),
     'disk-ringpost': (1, ['--file'], None),
     'disk-jetstream': (1, ['--file'], ''),
-    'disk-always': (1, ['--file'], 'jetstream {sync_interval: always}'),
+    'disk-always': (1, ['--file'], systems.SYNC_ALWAYS),
 }
 PARTS = [*RATES, 'failover-ringpost']
 
@@ -40,9 +40,10 @@ TABLES = [
 
 
 @contextlib.contextmanager
-def ringpost(nodes, **config):
+def ringpost(nodes, launcher=(), **config):
     c = RaftCluster(nodes, {'election_timeout': 1000, 'heartbeat_interval': 100, **config})
     for node in c.nodes:
+        node.launcher = launcher
         node.nats_port = free_port()
         node.extra['nats'] = {'listen': f'127.0.0.1:{node.nats_port}'}
     with c:
@@ -86,9 +87,9 @@ def failover():
 
 def measure(args, found):
     version = found.add_peer('nats-server', args.nats_server, '--version')
-    if 'disk-always' in args.parts and version < (2, 10):
-        raise common.Failed(f'{args.nats_server} lacks the option sync_interval; name version 2.10 or later with --nats-server')
+    if 'disk-always' in args.parts:
+        systems.require_sync_always(args.nats_server, version)
     args.workqueue = common.build_go('workqueue', args.build)
-    for name in args.parts * args.runs:
+    for name in found.rounds(results.by_row(args.parts)):
         found.wait_until_quiet()
         found.add(name, rates(args, name) if name in RATES else failover())

@@ -235,17 +235,17 @@ def measure_part(args, name):
 
 
 def groups(parts):
-    """Returns lists of the parts that run at the same time."""
+    """Returns the groups for the rounds. Each run of a group is a list of the parts that run at the same time."""
     pools = [name for name in parts if name.split('-')[1] in DURABILITIES]
-    return [*([name] for name in parts if name not in pools),
-            *(pools[first:first + POOLS_AT_ONCE] for first in range(0, len(pools), POOLS_AT_ONCE))]
+    return [*([[name] for name in row] for row in results.by_row([name for name in parts if name not in pools])),
+            *([pools[first:first + POOLS_AT_ONCE]] for first in range(0, len(pools), POOLS_AT_ONCE))]
 
 
 def measure(args, found):
     common.require_root()
     found.add_peer('nats-server', args.nats_server, '--version')
     args.load = common.build_go('failoverload', args.build)
-    for group in groups(args.parts) * args.runs:
+    for group in found.rounds(groups(args.parts)):
         found.wait_until_quiet()
         # Each part needs a process, because the namespaces are named after the process.
         with concurrent.futures.ProcessPoolExecutor(len(group)) as processes:

@@ -3,7 +3,6 @@
 import concurrent.futures
 import contextlib
 import functools
-import itertools
 import json
 import os
 import socket
@@ -346,8 +345,6 @@ def one_run(args, server, load, tls, has_shard_figures):
 
 
 def add_arguments(parser):
-    parser.add_argument('--side-runs', type=common.bounded(int, 1, 10000), metavar='RUNS',
-                        help='fewer runs for all but the closed loop of 512 clients and the part `large`')
     parser.add_argument('--baseline', type=Path, metavar='DIR', help="also measure the port of this build folder's node")
     parser.add_argument('--openssl', type=Path, metavar='DIR',
                         help='also measure large jobs with the libssl and libcrypto in this folder')
@@ -366,19 +363,16 @@ def measure(args, found):
     if args.baseline:
         found.add_peer('the baseline', str(args.baseline / 'app/ringpostd/ringpostd'), '--version')
         parts = {'baseline': BASELINE, **parts}
-    setups = [(name, kind, tls) for tls in (False, True) for name, part in parts.items() for kind in part.servers]
+    setups = [[(name, kind, tls) for kind in part.servers] for tls in (False, True) for name, part in parts.items()]
     if args.openssl:
         found.add_peer('the other OpenSSL', *with_libraries(args.openssl), *results.OPENSSL_VERSION_COMMAND)
         parts['openssl'] = OPENSSL
-        setups.append(('openssl', 'port', True))
+        setups.append([('openssl', 'port', True)])
     with tempfile.TemporaryDirectory(prefix='rpbench-') as folder:
         args.ca = Authority(folder)
         args.ca.issue('node', names=f'{NODE_NAMES},IP:{LINK_ADDRESSES[0]},IP:{LINK_ADDRESSES[1]},IP:{WORKERS_ADDRESS}')
-        for run, (name, kind, tls) in itertools.product(range(args.runs), setups):
-            loads = [load for load in parts[name].loads if load.name in MAIN_LOADS or run < (args.side_runs or args.runs)]
-            if not loads:
-                continue
+        for name, kind, tls in found.rounds(setups):
             found.wait_until_quiet()
             with STARTS[kind](args, name, tls) as server:
-                for load in loads:
+                for load in parts[name].loads:
                     found.add(f'{load.name}-{"tls-" if tls else ""}{kind}', one_run(args, server, load, tls, parts[name].shards > 0))

@@ -13,7 +13,7 @@ from harness.ports import free_port
 from . import ROOT, common, results, systems
 from .tables import LOWER, Contest, Row, Table
 
-RUNS, SECONDS = 5, 40
+SECONDS = 40
 SERVERS, FRONTS = 16, 4
 SERVICE_S, UTILIZATION = 0.1, 0.8
 QUEUE = 'pool'
@@ -188,9 +188,11 @@ def measure(args, found):
     found.add_peer('HAProxy', 'haproxy', '-v')
     args.program = build_program(args.build / 'bench-http')
     args.httpload = common.build_go('httpload', args.build)
-    for seed in range(args.runs):
-        for name in args.parts:
-            # The pools mostly sleep, whereas the other loads would compete for the CPUs.
-            groups = [PARTS[name].systems] if name == 'pool' else [(system,) for system in PARTS[name].systems]
-            for group in groups:
-                measure_together(args, found, name, group, seed)
+
+    def runs(name):
+        # The pools mostly sleep, whereas the other loads would compete for the CPUs.
+        together = [PARTS[name].systems] if name == 'pool' else [(system,) for system in PARTS[name].systems]
+        return [(name, names_of_systems) for names_of_systems in together]
+
+    for name, names_of_systems in found.rounds(map(runs, args.parts)):
+        measure_together(args, found, name, names_of_systems, found.rounds.index)

@@ -115,23 +115,31 @@ def prepare(args: argparse.Namespace, found: results.Results) -> None:
         found.add_peer('etcd', 'etcd', '--version')
 
 
-def measure_size(args: argparse.Namespace, found: results.Results, column: str, size: int) -> None:
-    # Several rows share a peer.
-    costs: dict[Way, float] = {}
+def rows_of_ways(args: argparse.Namespace, pairs: list[Pair], column: str) -> dict[Way, list[str]]:
+    """Returns the measurements to which each way contributes. Several rows can share a peer."""
+    names: dict[Way, list[str]] = {}
+    for pair in pairs:
+        names[pair.ours] = [f'{pair.ours}-{column}']
+        # Debian 12's nats-server cannot sync each write, so it is no fair peer for messages.
+        if pair.peer and not (pair.peer.kind == 'messages' and args.nats_version < (2, 10)):
+            names.setdefault(pair.peer, []).append(f'{pair.ours}-{column}-peer')
+    return names
+
+
+def groups(args: argparse.Namespace) -> list[list[tuple[Way, int, list[str]]]]:
+    """Returns a group of runs for each size and each peer, with the ways that are compared with that peer."""
+    by_peer: dict[Way, list[Pair]] = {}
     for pair in (pair for part in args.parts for pair in PARTS[part]):
-        for way, name in ((pair.ours, column), (pair.peer, f'{column}-peer')):
-            # Debian 12's nats-server cannot sync each write, so it is no fair peer for messages.
-            if not way or (way is pair.peer and way.kind == 'messages' and args.nats_version < (2, 10)):
-                continue
-            if way not in costs:
-                costs[way] = cpu_us(args, found, way, Shape.of(way.kind, size))
-            found.add(f'{pair.ours}-{name}', {'cpu': costs[way]})
+        by_peer.setdefault(pair.peer or pair.ours, []).append(pair)
+    return [[(way, size, names) for way, names in rows_of_ways(args, pairs, column).items()]
+            for column, size in zip(('small', 'large'), args.sizes) for pairs in by_peer.values()]
 
 
 def measure(args: argparse.Namespace, found: results.Results) -> None:
     prepare(args, found)
-    for _ in range(args.runs):
-        for column, size in zip(('small', 'large'), args.sizes):
-            measure_size(args, found, column, size)
-        for client in ('keys', 'etcd') if 'etcd' in args.parts else ():
-            found.add(f'lone-{client}', {'p50': lone_put_us(args, client)})
+    for way, size, names in found.rounds(groups(args)):
+        cost = cpu_us(args, found, way, Shape.of(way.kind, size))
+        for name in names:
+            found.add(name, {'cpu': cost})
+    for client in found.rounds([('keys', 'etcd')] if 'etcd' in args.parts else []):
+        found.add(f'lone-{client}', {'p50': lone_put_us(args, client)})

@@ -144,9 +144,10 @@ def measure_pool(args, found):
     with contextlib.ExitStack() as stack:
         servers = {way: stack.enter_context(start(args, WAYS[way])) for way in load.ways}
         threads = stack.enter_context(concurrent.futures.ThreadPoolExecutor())
-        for seed in range(args.runs):
+        for ways in found.rounds([[load.ways]]):
             found.wait_until_quiet()
-            runs = {way: threads.submit(one_run, args, load, WAYS[way], servers[way], seconds, seed) for way in load.ways}
+            seed = found.rounds.index
+            runs = {way: threads.submit(one_run, args, load, WAYS[way], servers[way], seconds, seed) for way in ways}
             for way, run in runs.items():
                 found.add(f'pool-{way}', run.result())
 
@@ -156,10 +157,9 @@ def measure(args, found):
     args.jobload = common.build_go('jobload', args.build)
     if 'python' in args.parts:
         args.python = common.install_sdk(args.build)
-    for _ in range(args.runs):
-        for name, way in ((name, way) for name in args.parts if name != 'pool' for way in PARTS[name].ways):
-            with start(args, WAYS[way]) as server:
-                found.wait_until_quiet()
-                found.add(f'{name}-{way}', one_run(args, PARTS[name], WAYS[way], server, args.seconds))
+    for name, way in found.rounds([(name, way) for way in PARTS[name].ways] for name in args.parts if name != 'pool'):
+        with start(args, WAYS[way]) as server:
+            found.wait_until_quiet()
+            found.add(f'{name}-{way}', one_run(args, PARTS[name], WAYS[way], server, args.seconds))
     if 'pool' in args.parts:
         measure_pool(args, found)

@@ -74,11 +74,10 @@ def measure(args, found):
     found.add_peer('etcd', 'etcd', '--version')
     programs = {'ringpost': str(args.build / 'app/ringpostd/ringpostd'), 'etcd': 'etcd'}
     client = str(common.build_go('client', args.build, parent='test/integration/raft'))
-    for _ in range(args.runs):
-        for server, program in programs.items():
-            with cluster(program, 3) as (endpoints, _):
-                for name in filter(RATES.__contains__, args.parts):
-                    found.wait_until_quiet()
-                    found.add(f'{name}-{server}', {'rate': float(common.sh(client, name, endpoints, str(args.seconds)))})
-            if 'lone' in args.parts:
-                found.add(f'lone-{server}', {'bytes': lone_put_bytes(program, client, int(LONE_PUTS * args.seconds))})
+    for name, server in found.rounds([(name, server) for server in programs] for name in args.parts):
+        if name == 'lone':
+            found.add(f'lone-{server}', {'bytes': lone_put_bytes(programs[server], client, int(LONE_PUTS * args.seconds))})
+            continue
+        with cluster(programs[server], 3) as (endpoints, _):
+            found.wait_until_quiet()
+            found.add(f'{name}-{server}', {'rate': float(common.sh(client, name, endpoints, str(args.seconds)))})

@@ -3,7 +3,7 @@
 from . import common, embedded, results, stalls, systems
 from .tables import HIGHER, LOWER, Contest, Row, Table
 
-RUNS, SECONDS = 5, 5
+SECONDS = 2
 STALLS_S = 0.5
 IDLE_JOBS_PER_S = 2000
 WINDOW = 256
@@ -68,7 +68,6 @@ PARTS = {'polling': polling, 'sleeping': sleeping}
 
 def measure(args, found):
     args.jobload = common.build_go('jobload', args.build)
-    for mode in args.parts * args.runs:
-        for link, port in PORTS.items():
-            found.wait_until_quiet()
-            found.add(f'{mode}-{link}', PARTS[mode](args, port))
+    for mode, link in found.rounds([(mode, link) for link in PORTS] for mode in args.parts):
+        found.wait_until_quiet()
+        found.add(f'{mode}-{link}', PARTS[mode](args, PORTS[link]))

@@ -57,7 +57,7 @@ def measure(args, found):
     found.add_peer('nats-server', args.nats_server, '--version')
     found.add_peer('Redis', 'redis-server', '--version')
     workqueue = common.build_go('workqueue', args.build)
-    for name in args.parts * args.runs:
+    for name in found.rounds([args.parts]):
         way = PARTS[name]
         with server(args, name) as port:
             found.wait_until_quiet()

@@ -11,8 +11,7 @@ from . import ROOT, chart, common, tables
 
 RESULTS, README = ROOT / 'docs/results', ROOT / 'README.md'
 SAMPLES = 'samples.json'
-READING = """A figure is the median of the runs, with their range in parentheses.
-[Performance](../reference/performance.md) says how to read and repeat the measurements."""
+READING = """Figures are [medians](../reference/performance.md#read-the-results), wins are bold, and † marks an uncertain ratio."""
 # In a finding, {BENCHMARK MEASUREMENT FIGURE} stands for the median of that figure in samples.json.
 PLACEHOLDER = re.compile(r'\{(\S+) (\S+) (\S+)\}')
 
@@ -57,7 +56,7 @@ PAGES = {
         'Tasks, messages and durable queues',
         'How fast is work that waits in a queue, compared with Celery, NATS JetStream and Redis Streams? '
         'No measurement on this page uses DPDK.',
-        ('tasks', 'durable', 'messages'),
+        ('tasks', 'durable', 'syncs', 'messages'),
         ('In a burst, Python functions run {tasks tasks-functions blocking_rate} [tasks](#tasks) a second, '
          'against {tasks tasks-celery blocking_rate} with Celery, and both sync each task to disk.',
          'With the defaults, a node [sustains](../how-to/sizing.md#how-many-tasks-a-second-can-a-node-sustain) about 3,500 '
@@ -144,8 +143,8 @@ def losses(sections):
             if rows:
                 items += [f'* {tables.link(table)}, {contest.text}', *rows]
     if not items:
-        return ['In no measured row was Ringpost behind in every run.']
-    return ['In these rows, Ringpost was behind in every run:', '', *items]
+        return ['In no measured row was Ringpost behind.']
+    return ['In these rows, Ringpost was behind:', '', *items]
 
 
 def render(page, records):

@@ -108,8 +108,7 @@ def measure(args, found):
     found.add_peer('HAProxy', 'haproxy', '-v')
     found.add_peer('nats-server', args.nats_server, '--version')
     args.python = common.install_sdk(args.build)
-    for _ in range(args.runs):
+    for part in found.rounds([part] for part in args.parts):
         with servers(args) as addresses:
-            for part in args.parts:
-                found.wait_until_quiet()
-                measure_part(args, found, addresses, PARTS[part])
+            found.wait_until_quiet()
+            measure_part(args, found, addresses, PARTS[part])

@@ -30,9 +30,9 @@ def one_run(args, port, service_us):
 
 
 def measure(args, found):
-    for service_us in SERVICES_US * args.runs:
-        for link, port in PORTS.items():
-            found.wait_until_quiet()
-            point = one_run(args, port, service_us)
-            found.add(f'{service_us}-{link}', {p: point['latency_us'][p] for p in PERCENTILES})
-        found.add(f'{service_us}-ideal', {p: point['ideal_latency_us'][p] for p in PERCENTILES})
+    for service_us, link in found.rounds([(service_us, link) for link in PORTS] for service_us in SERVICES_US):
+        found.wait_until_quiet()
+        point = one_run(args, PORTS[link], service_us)
+        found.add(f'{service_us}-{link}', {p: point['latency_us'][p] for p in PERCENTILES})
+        if link == 'kernel':
+            found.add(f'{service_us}-ideal', {p: point['ideal_latency_us'][p] for p in PERCENTILES})

@@ -11,21 +11,30 @@ import subprocess
 import sys
 from pathlib import Path
 
-from . import common, tables
+from . import common, paired, rounds, tables
 
 RUNS = 3
+LIMIT_S = 180
 SMOKE_S = 0.5
 OPENSSL_VERSION_COMMAND = (sys.executable, '-c', 'import ssl; print(ssl.OPENSSL_VERSION)')
 
 
 class Results:
-    def __init__(self, args):
-        self.args = args
+    def __init__(self, args, benchmark_tables):
+        self.args, self.tables = args, benchmark_tables
+        self.rounds = rounds.Rounds(args.runs, args.limit, self.ratios_of)
         self.values = {}
         self.peers = []
         self.quiet = common.Quiet()
 
+    def ratios_of(self, measurements: set[str]) -> list[paired.Ratio]:
+        comparisons = (tables.compare({'results': self.values}, row, contest)
+                       for table in self.tables for contest in table.contests for row in table.rows
+                       if tables.measurement(row, contest.ours) in measurements)
+        return [found.ratio for found in comparisons if found]
+
     def add(self, name, figures):
+        self.rounds.note(name)
         for figure, value in figures.items():
             self.values.setdefault(name, {}).setdefault(figure, []).append(round(value, 3))
         print(f'{name:24}', *(f'{figure}={tables.number(value, 3)}' for figure, value in figures.items()), flush=True)
@@ -46,6 +55,14 @@ class Results:
         """Precedes each timed run."""
         if not self.args.smoke:
             self.quiet.wait()
+
+
+def by_row(measurements: list[str]) -> list[list[str]]:
+    """Groups names of the form ROW-COLUMN for Results.rounds."""
+    groups: dict[str, list[str]] = {}
+    for name in measurements:
+        groups.setdefault(name.partition('-')[0], []).append(name)
+    return list(groups.values())
 
 
 @contextlib.contextmanager
@@ -92,8 +109,10 @@ def add_arguments(parser, benchmark):
         return text.split(',')
 
     parts = list(getattr(benchmark, 'PARTS', ()))
-    parser.set_defaults(runs=getattr(benchmark, 'RUNS', RUNS), seconds=benchmark.SECONDS, parts=parts)
-    parser.add_argument('--runs', type=common.bounded(int, 1, 10000), help='runs of each measurement (default %(default)s)')
+    parser.set_defaults(seconds=benchmark.SECONDS, parts=parts)
+    parser.add_argument('--runs', type=common.bounded(int, 1, 10000), help='make exactly so many rounds, however wide the intervals are')
+    parser.add_argument('--limit', type=common.bounded(float, 0, 86400), default=LIMIT_S, metavar='SECONDS',
+                        help="the time after which a row's interval may stay wider than 10 %% (default %(default)s)")
     if benchmark.SECONDS:
         parser.add_argument('--seconds', type=common.bounded(float, 0.1, 600), help='duration of a run (default %(default)s)')
     if parts:
@@ -108,7 +127,8 @@ def command_line(args, name):
     if args.smoke:
         return f'tools/bench {name} --smoke'
     duration = f' --seconds {args.seconds:g}' if args.seconds else ''
-    return f'tools/bench {name} --runs {args.runs}{duration}'
+    extent = f'--runs {args.runs}' if args.limit is None else f'--limit {args.limit:g}'
+    return f'tools/bench {name} {extent}{duration}'
 
 
 def run(args, name, benchmark):
@@ -116,9 +136,13 @@ def run(args, name, benchmark):
     common.require_programs({'etcdctl': 'etcd-client'})
     if args.smoke:
         args.runs, args.seconds = 1, SMOKE_S
+    if args.runs:
+        args.limit = None
+    else:
+        args.runs = getattr(benchmark, 'RUNS', RUNS)
     args.build = common.build(args.build)
     args.ringperf = str(args.build / 'app/ringperf/ringperf')
-    found = Results(args)
+    found = Results(args, benchmark.TABLES)
     benchmark.measure(args, found)
     conditions = dict(common.machine_facts(), command=command_line(args, name), peers=found.peers,
                       busy_runs=found.quiet.busy_runs)

@@ -6,12 +6,16 @@ import socket
 import subprocess
 import tempfile
 import urllib.request
+from collections.abc import Iterator, Sequence
 
 from harness.cluster import Cluster
 from harness.common import wait_until
 from harness.ports import free_port
 
+from .common import Failed
+
 START_S = 60
+SYNC_ALWAYS = 'jetstream {sync_interval: always}'
 SILENT = {'stdout': subprocess.DEVNULL, 'stderr': subprocess.DEVNULL}
 
 
@@ -57,7 +61,7 @@ def ringpost(nodes=1, port=None, config=None, prepare=None):
 
 
 @contextlib.contextmanager
-def nats_server(program, nodes=1, config=None):
+def nats_server(program, nodes=1, config=None, launcher=()):
     """Yields the client ports of a cluster of nats-servers with JetStream. `config` is the text of a configuration file."""
     clients, routes, monitors = ([free_port() for _ in range(nodes)] for _ in range(3))
     with contextlib.ExitStack() as stack:
@@ -72,17 +76,30 @@ def nats_server(program, nodes=1, config=None):
             if nodes > 1:
                 words += ['--cluster_name', 'bench', '--cluster', f'nats://127.0.0.1:{routes[i]}',
                           '--routes', ','.join(f'nats://127.0.0.1:{r}' for r in routes if r != routes[i])]
-            stack.enter_context(process(words))
+            stack.enter_context(process([*launcher, *words]))
         for port in monitors:
             wait_until('JetStream is ready',
                        lambda port=port: urllib.request.urlopen(f'http://127.0.0.1:{port}/healthz', timeout=5).read(), START_S)
         yield clients
 
 
+def require_sync_always(program: str, version: tuple[int, int]) -> None:
+    if version < (2, 10):
+        raise Failed(f'{program} lacks the option sync_interval; name version 2.10 or later with --nats-server')
+
+
 @contextlib.contextmanager
-def redis(*options):
+def redis(*options, launcher=()):
     """Yields the port of a Redis server. Without options, the server keeps its data in memory only."""
     port = free_port()
-    with process(['redis-server', '--bind', '127.0.0.1', '--port', str(port), '--save', '', *options]):
+    with process([*launcher, 'redis-server', '--bind', '127.0.0.1', '--port', str(port), '--save', '', *options]):
         wait_for_port('redis-server', port)
         yield port
+
+
+@contextlib.contextmanager
+def syncing_redis(launcher: Sequence[str] = ()) -> Iterator[int]:
+    """Yields the port of a Redis server that syncs each write before it responds."""
+    with tempfile.TemporaryDirectory(prefix='rpbench-') as folder:
+        with redis('--dir', folder, '--appendonly', 'yes', '--appendfsync', 'always', launcher=launcher) as port:
+            yield port

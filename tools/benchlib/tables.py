@@ -1,16 +1,22 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Formats the figures of a benchmark as tables, and decides which rows are losses."""
+"""Formats the figures of a benchmark as tables, with the ratios that decide which rows are wins and losses."""
+import math
 import re
 import statistics
 import typing
 
+from . import paired
+
 # Which values of a row are better.
 HIGHER, LOWER = 1, -1
+WIN, TIE, LOSS = 1, 0, -1
+# Follows a ratio whose interval is not narrow.
+WIDE = '†'
 MACHINE = ' Machine: {processor}; {memory}; {system}; DPDK {DPDK}.'
 
 
 class Row(typing.NamedTuple):
-    """A figure of the measurements NAME-COLUMN. Only a row with `better` can be a loss."""
+    """A figure of the measurements NAME-COLUMN. Only a row with `better` has ratios."""
     text: str
     name: str
     figure: str
@@ -19,10 +25,11 @@ class Row(typing.NamedTuple):
 
 
 class Contest(typing.NamedTuple):
-    """A column that loses a row if it is behind any of some other columns."""
+    """Compares a column in each row with the strongest of some other columns."""
     text: str
     ours: str
     peers: tuple
+    has_losses: bool = True    # false if the other columns are no competitors
 
 
 class Table(typing.NamedTuple):
@@ -41,40 +48,87 @@ def number(value, digits=2):
     return f'{rounded(value, digits):,.12g}'
 
 
+def measurement(row, column):
+    return f'{row.name}-{column}' if column else row.name
+
+
 def samples(record, row, column):
     """Returns the value of each run. The list is empty if the cell was not measured."""
-    name = f'{row.name}-{column}' if column else row.name
-    return record.get('results', {}).get(name, {}).get(row.figure, [])
+    return record.get('results', {}).get(measurement(row, column), {}).get(row.figure, [])
 
 
-def cell(record, row, column):
-    """Formats the median of the runs, with their range."""
+def cell(record, row, column, with_range=True):
+    """Formats the median of the runs."""
     values = samples(record, row, column)
     if not values:
         return '-'
     median, low, high = (number(pick(values), row.digits) for pick in (statistics.median, min, max))
-    return f'{median} ({low}–{high})' if len(values) > 1 else median
+    return f'{median} ({low}–{high})' if with_range and len(values) > 1 else median
 
 
-def is_behind(record, row, ours, peer):
-    """Compares two columns run by run, so that the machine's drift hides no steady loss. Only the printed digits count."""
-    our_scores, peer_scores = ([row.better * rounded(value, row.digits) for value in samples(record, row, column)]
-                               for column in (ours, peer))
-    runs = list(zip(our_scores, peer_scores))
-    return bool(runs) and all(our_score < peer_score for our_score, peer_score in runs)
+class Comparison(typing.NamedTuple):
+    peer: str
+    ratio: paired.Ratio
+    outcome: int    # WIN, TIE or LOSS
+
+
+def ratio_number(value: float) -> str:
+    """Formats a ratio, with steps of a hundredth on both sides of 1."""
+    return '∞' if math.isinf(value) else number(value, 3 if 1 <= value < 10 else 2)
+
+
+def outcome(ratio: paired.Ratio, better: int) -> int:
+    """A row is a tie if its interval includes 1. Only the printed digits count."""
+    if round(ratio.low, 2) > 1:
+        return WIN if better == HIGHER else LOSS
+    if round(ratio.high, 2) < 1:
+        return LOSS if better == HIGHER else WIN
+    return TIE
+
+
+def compare(record: dict, row: Row, contest: Contest) -> Comparison | None:
+    """Returns the comparison with the peer against which a row fares worst, or None if the row has no such pair."""
+    ours = samples(record, row, contest.ours)
+    if not ours or not row.better:
+        return None
+    ratios = {peer: paired.ratio(ours, samples(record, row, peer)) for peer in contest.peers if samples(record, row, peer)}
+    return min((Comparison(peer, ratio, outcome(ratio, row.better)) for peer, ratio in ratios.items()),
+               key=lambda found: (found.outcome, row.better * found.ratio.median), default=None)
+
+
+def ratio_cell(record: dict, row: Row, contest: Contest) -> str:
+    """Formats a row's ratio with its interval. A win is bold."""
+    found = compare(record, row, contest)
+    if not found:
+        return '-'
+    median, low, high = map(ratio_number, (found.ratio.median, found.ratio.low, found.ratio.high))
+    text = f'**{median}**' if found.outcome == WIN else median
+    if found.ratio.rounds > 1:
+        text += f' ({low}–{high})'
+    return text if found.ratio.is_narrow() else text + WIDE
 
 
 def losses(table, contest, record):
-    """Yields the description of each lost row, with the best of the peers that are ahead in that row."""
-    def median(row, column):
-        return statistics.median(samples(record, row, column))
-
-    for row in table.rows:
-        ahead = [peer for peer in contest.peers if is_behind(record, row, contest.ours, peer)]
-        if ahead:
-            best = max(ahead, key=lambda peer: row.better * median(row, peer))
-            ours, theirs = (number(median(row, column), row.digits) for column in (contest.ours, best))
+    """Yields the description of each lost row."""
+    for row in table.rows if contest.has_losses else ():
+        found = compare(record, row, contest)
+        if found and found.outcome == LOSS:
+            ours, theirs = (cell(record, row, column, with_range=False) for column in (contest.ours, found.peer))
             yield f'{row.text}: {ours} against {theirs}'
+
+
+def grid(table, record):
+    """Returns the headings, and then the cells of each row. Rows and columns without a measurement are left out."""
+    def figure_cell(row, column):
+        has_ratio = any(compare(record, row, contest) for contest in table.contests)
+        return cell(record, row, column, with_range=not has_ratio)
+
+    rows = [row for row in table.rows if any(samples(record, row, column) for column in table.columns)]
+    columns = [(heading, [figure_cell(row, column) for row in rows]) for column, heading in table.columns.items()]
+    columns += [(f'ratio, {contest.text}', [ratio_cell(record, row, contest) for row in rows])
+                for contest in table.contests]
+    columns = [(heading, cells) for heading, cells in columns if set(cells) != {'-'}]
+    return [[heading for heading, _ in columns], *zip((row.text for row in rows), *(cells for _, cells in columns))]
 
 
 def link(table):
@@ -100,12 +154,11 @@ def sections(pairs):
     lines, earlier = [], None
     for table, record in pairs:
         lines += [f'## {table.title}', '', table.method, '']
-        rows = [[row.text, *(cell(record, row, column) for column in table.columns)] for row in table.rows
-                if any(samples(record, row, column) for column in table.columns)]
+        headings, *rows = grid(table, record)
         if not rows:
             lines += ['This table has not been measured.', '']
             continue
-        lines += [f'| | {" | ".join(table.columns.values())} |', '|---' * len(rows[0]) + '|',
+        lines += [f'| | {" | ".join(headings)} |', '|---' * len(rows[0]) + '|',
                   *(f'| {" | ".join(cells)} |' for cells in rows), '', conditions(record['conditions'], earlier), '']
         earlier = record['conditions']
     return lines

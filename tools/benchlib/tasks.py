@@ -43,16 +43,18 @@ Four clients submit the same empty tasks, and the CPU time is that of the worker
 In a separate part, one client submits tasks that add {tasks_load.COMPUTE_STEPS:,} squares in Python.
 Celery's worker has `{' '.join(tasks_load.CELERY_PREFORK)}`."""
 TABLES = [
-    Table('Tasks', METHOD, {**SYSTEMS, 'ratio': 'functions / bytes'},
+    Table('Tasks', METHOD, SYSTEMS,
           [Row('tasks a second, blocking calls', 'tasks', 'blocking_rate', HIGHER),
-           Row('tasks a second, asyncio', 'tasks', 'rate'),
+           Row('tasks a second, asyncio', 'tasks', 'rate', HIGHER),
            Row('median time from submission to result, ms', 'tasks', 'ms', LOWER)],
-          [Contest('functions against Celery', 'functions', ('celery',))]),
-    Table('Threads and processes', POOLS_METHOD, {**POOLS, 'ratio': 'processes / threads'},
+          [Contest('functions against Celery', 'functions', ('celery',)),
+           Contest('functions against bytes', 'functions', ('ringpost',), has_losses=False)]),
+    Table('Threads and processes', POOLS_METHOD, POOLS,
           [Row("the worker's CPU time for an empty task, µs", 'pools', 'cpu_us', LOWER),
            Row('empty tasks a second', 'pools', 'rate', HIGHER),
            Row('computing tasks a second', 'pools', 'compute_rate', HIGHER)],
-          [Contest("processes against Celery's prefork pool", 'processes', ('prefork',))]),
+          [Contest("processes against Celery's prefork pool", 'processes', ('prefork',)),
+           Contest('processes against threads', 'processes', ('threads',), has_losses=False)]),
 ]
 
 
@@ -66,9 +68,8 @@ def server(system):
             if 'dispatcher' not in c.nodes[0].ctl('copies'):
                 raise common.Failed('the queue did not become a durable queue')
     else:
-        with tempfile.TemporaryDirectory(prefix='rpbench-') as folder:
-            with systems.redis('--dir', folder, '--appendonly', 'yes', '--appendfsync', 'always') as port:
-                yield f'redis://127.0.0.1:{port}'
+        with systems.syncing_redis() as port:
+            yield f'redis://127.0.0.1:{port}'
 
 
 @contextlib.contextmanager
@@ -154,15 +155,9 @@ def measure(args, found):
     found.add_peer('Celery', args.celery_python, '-c', 'import celery; print(celery.__version__)')
     found.add_peer('Redis', 'redis-server', '--version')
     args.sdk_python = common.install_sdk(args.build)
-    for _ in range(args.runs):
-        runs = {}
-        for system in ('celery', 'functions', 'ringpost'):
-            found.wait_until_quiet()
-            runs[system] = one_run(args, system)
-            found.add(f'tasks-{system}', runs[system])
-        found.add('tasks-ratio', {figure: value / runs['ringpost'][figure] for figure, value in runs['functions'].items()})
-        for pool in POOLS:
-            found.wait_until_quiet()
-            runs[pool] = one_pool_run(args, pool)
-            found.add(f'pools-{pool}', runs[pool])
-        found.add('pools-ratio', {figure: value / runs['threads'][figure] for figure, value in runs['processes'].items()})
+    for name in found.rounds([('celery', 'functions', 'ringpost'), list(POOLS)]):
+        found.wait_until_quiet()
+        if name in POOLS:
+            found.add(f'pools-{name}', one_pool_run(args, name))
+        else:
+            found.add(f'tasks-{name}', one_run(args, name))

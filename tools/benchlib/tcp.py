@@ -8,7 +8,7 @@ from .common import CLIENT_ADDRESS, SERVER_ADDRESS
 from .embedded import cpu_of
 from .tables import HIGHER, LOWER, Contest, Row, Table
 
-RUNS, SECONDS = 5, 5
+SECONDS = 1
 ECHO_BYTES, WRITE_BYTES = 64, 65536
 PORT = 7118
 
@@ -83,6 +83,6 @@ def measure(args, found):
     args.plain_socket = args.build / 'plain_socket'
     common.sh('cc', '-O3', '-march=native', str(Path(__file__).with_name('plain_socket.c')), '-o', str(args.plain_socket))
     with common.Veth() as veth:
-        for link in list(COLUMNS) * args.runs:
+        for link in found.rounds([list(COLUMNS)]):
             found.wait_until_quiet()
             found.add(f'tcp-{link}', PROGRAMS[link](args, veth, link))

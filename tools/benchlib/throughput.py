@@ -11,7 +11,7 @@ from .common import Failed
 from .embedded import PATIENCE_S
 from .tables import HIGHER, Row, Table
 
-RUNS, SECONDS = 5, 5
+RUNS, SECONDS = 5, 2
 KIB, MIB = 1 << 10, 1 << 20
 QUEUE = 'bench'
 IN_FLIGHT_BYTES = 4 * MIB
@@ -83,12 +83,10 @@ def queue_rate(args, size, tls, port_options=None):
 
 
 def measure_sizes(args, found):
-    for _ in range(args.runs):
-        for kib in SIZES_KIB:
-            for link, (_, tls, port_options) in LINKS.items():
-                found.wait_until_quiet()
-                rate = queue_rate(args, kib * KIB, tls, port_options)
-                found.add(f'{kib}k-{link}', {'gbit': rate})
+    for kib, link in found.rounds([(kib, link) for link in LINKS] for kib in SIZES_KIB):
+        _, tls, port_options = LINKS[link]
+        found.wait_until_quiet()
+        found.add(f'{kib}k-{link}', {'gbit': queue_rate(args, kib * KIB, tls, port_options)})
 
 
 @contextlib.contextmanager
@@ -118,10 +116,9 @@ def gbit_per_cpu_second(args, port):
 
 
 def measure_cpu(args, found):
-    for _ in range(args.runs):
-        for link, port in latency.PORTS.items():
-            found.wait_until_quiet()
-            found.add(f'cpu-{link}', {'gbit': gbit_per_cpu_second(args, port)})
+    for link, port in found.rounds([list(latency.PORTS.items())]):
+        found.wait_until_quiet()
+        found.add(f'cpu-{link}', {'gbit': gbit_per_cpu_second(args, port)})
 
 
 PARTS = {'sizes': measure_sizes, 'cpu': measure_cpu}

@@ -2,9 +2,11 @@
 """Checks that the commands of tools/bench work. The tests do not judge the results."""
 import json
 import shutil
+import sys
 
 import pytest
 
+from clients.programs import nats_tool
 from harness import build
 from harness.common import need, need_root, run, skip
 from integration.tools.commands import run_tool
@@ -57,6 +59,28 @@ def test_durable():
 
 @pytest.mark.long
 @pytest.mark.downloads
+def test_syncs(tmp_path):
+    need("redis-server")
+    figures = tmp_path / "figures.json"
+    bench("syncs", "--nats-server", nats_tool("nats-server"), "--baseline", build.folder(), "--json", figures)
+    found = json.loads(figures.read_text())["results"]
+    for column in ("go", "python", "redis", "jetstream", "baseline"):
+        assert found[f"slow-{column}"]["put_syncs"][0] >= 1, f"a put of {column} has bypassed the slow disk"
+        assert found[f"local-{column}"]["rate"][0] > 0
+    assert found["slow-three-jetstream"]["rate"][0] > 0
+
+
+@pytest.mark.parametrize("call", ["os.fsync(fd)", "os.fdatasync(fd)", "assert ctypes.CDLL(None).syncfs(fd) == 0"])
+def test_the_slow_disk_delays_each_kind_of_sync(monkeypatch, tmp_path, call):
+    monkeypatch.syspath_prepend(build.ROOT / "tools")
+    from benchlib import syncs
+    script = ("import ctypes, os, time; fd = os.memfd_create('file'); began = time.monotonic()\n"
+              f"{call}; print(time.monotonic() - began)")
+    assert float(run(syncs.build_slow_disk(tmp_path), 200000, sys.executable, "-c", script).stdout) >= 0.2
+
+
+@pytest.mark.long
+@pytest.mark.downloads
 def test_a_node_copies_a_body_once():
     need_root()
     need("ethtool", "valgrind")
@@ -68,6 +92,12 @@ def test_a_node_copies_a_body_once():
 @pytest.mark.long
 def test_compare():
     assert "| jobs a second across" in bench("compare", "--baseline", build.folder(), "--only", "closed")
+
+
+@pytest.mark.long
+@pytest.mark.downloads
+def test_noise():
+    assert "| trial 10 |" in bench("noise")
 
 
 def test_the_pages_and_the_chart_have_the_recorded_figures(tmp_path):
@@ -113,7 +143,7 @@ def test_the_findings_and_the_losses_follow_the_samples(tmp_path):
         "  * CPU time for a request, µs: 1,200 against 180",
         "* [Four front ends](#four-front-ends), against one HAProxy",
         "  * median latency, ms: 21 against 18"]
-    assert "| 1,200 (1,100–1,300) |" in page
+    assert "| 1,200 | 180 | 600 | 2,100 | - | 6.54 (1.12–6.86)† |" in page
 
 
 def test_a_failed_step_keeps_the_results_and_the_next_step_runs(tmp_path):

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs one end of a load with a Python client. The module with_CLIENT.py has the code for the client.
 
-    main.py CLIENT work|jobs|streams|tasks|messages URL SECONDS WINDOW SIZE CHUNKS
+    main.py CLIENT work|drain|jobs|streams|tasks|messages URL SECONDS WINDOW SIZE CHUNKS
 
 A worker echoes its work, prints "ready" and runs until it is killed. The other roles keep WINDOW operations running, check each
-response, and print their figures as JSON. The role `messages` is its own consumer.
+response, and print their figures as JSON. The role `messages` is its own consumer, and `drain` empties a backlog.
 """
 import importlib
 import sys

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 
 import ringpost
-from loops import QUEUE, TIMEOUT_S, Load, announce_worker, expect, in_tasks
+from loops import QUEUE, TIMEOUT_S, Load, Meter, announce_worker, expect, in_tasks
 
 
 def work(load: Load) -> None:
@@ -21,6 +21,26 @@ def work(load: Load) -> None:
             await rp.work(QUEUE, echo if load.chunks == 1 else repeat, slots=load.window)
 
     asyncio.run(serve())
+
+
+def drain(load: Load) -> None:
+    """Works on the backlog that syncload has stored, until its last message or the end of the time."""
+    async def run() -> None:
+        meter, count = Meter(load), 0
+
+        async def consume(job: ringpost.Job) -> None:
+            nonlocal meter, count
+            if count == 0:
+                meter = Meter(load)
+            count += 1
+            if job.data == b"last" or meter.is_over():
+                rp.stop()
+
+        async with ringpost.connect(load.url) as rp:
+            await rp.work(QUEUE, consume, slots=load.window)
+            meter.report(count)
+
+    asyncio.run(run())
 
 
 def measure(load: Load, operation: Callable[[ringpost.Client], Awaitable[None]]) -> None:
