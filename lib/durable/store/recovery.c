@@ -721,6 +721,19 @@ static void review_leftover(struct recovery *r, struct found *found)
 		set_aside(r, found);
 }
 
+/* Frees the summaries that an index has brought for messages which have been removed since. */
+static void drop_stale_summaries(struct copy *copy)
+{
+	struct log *log = copy->logs[SPACE_MESSAGES];
+
+	for (uint32_t i = 0; i < log->count; i++) {
+		const struct segment *segment = log->segments[i];
+
+		if (!segment->data && segment->live < segment->count)
+			log_page_out(log, copy_memory(copy), i);
+	}
+}
+
 /*
  * Reports the damage of a copy, and makes sure that no record counts on a copy that has lost ids.
  */
@@ -757,6 +770,7 @@ static void review_copy(struct recovery *r, struct copy *copy)
 	if (has_lost_ids && copy->name.length > 0)
 		store->stats.copies_damaged++;
 
+	drop_stale_summaries(copy);
 	account_estimate_takeover(copy);
 
 	/* The live bytes of the data files are final only now. */

@@ -411,7 +411,9 @@ void log_cache(struct log *log, struct memory *m, struct segment *s);
 /** Makes the account pay for a whole segment again. Does nothing unless the segment is cached. */
 void log_uncache(struct log *log, struct memory *m, struct segment *s);
 
-/** Frees the messages of a segment that is in memory, and keeps the descriptors. */
+/**
+ * Frees the messages of a segment, and keeps the descriptors and the summaries of the live ones.
+ */
 void log_page_out(struct log *log, struct memory *m, uint32_t position);
 
 /** Gives a segment that is paged out memory of the cache. The caller writes each live message. */
