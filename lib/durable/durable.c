@@ -42,6 +42,7 @@ struct rp_durable *rp_durable_create(struct rp_queues *qs, const struct rp_durab
 	RP_ASSERT(d != NULL);
 	d->qs = qs;
 	rp_list_init(&d->queues);
+	rp_list_init(&d->lingering);
 	rp_list_init(&d->walks);
 	rp_list_init(&d->review.walk.link);
 	rp_list_init(&d->count.walk.link);

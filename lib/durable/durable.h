@@ -48,6 +48,8 @@ struct rp_stop_check;
 #define RP_DURABLE_COPIES_MAX 5
 /** The largest number of nodes among which a dispatcher chooses copies. */
 #define RP_DURABLE_NODES_MAX 32
+/** A first delivery passes the uncommitted changes only while the oldest of them is younger. */
+#define RP_DURABLE_AHEAD_NS (120 * RP_NS_PER_MS)
 
 /** How a durable queue is stored. */
 struct rp_queue_storage {

@@ -172,6 +172,11 @@ int rp_service_report(
 	if (v->kind == RP_VERDICT_RESULT) {
 		rest = v->result;
 		request.buffer = v->buffer;
+		/*
+		 * A task's waiters make the dispatcher commit at once, and the worker need not
+		 * wait.
+		 */
+		request.is_unawaited = true;
 	} else {
 		rest = rp_task_error_write(error, v->code, v->reason);
 	}

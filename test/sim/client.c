@@ -241,7 +241,7 @@ int sim_put_with(struct sim *s, unsigned node, const char *queue, const char *ke
 }
 
 static int ack(struct sim_node *n, const char *queue, struct rp_queue_ack head, uint64_t id,
-	uint64_t token)
+	bool is_unawaited, uint64_t token)
 {
 	const struct rp_queue_range range = {id, 1};
 	struct request *r =
@@ -249,6 +249,7 @@ static int ack(struct sim_node *n, const char *queue, struct rp_queue_ack head, 
 
 	if (!r)
 		return -ENOTCONN;
+	r->command.is_unawaited = is_unawaited;
 	memcpy(r->bytes, &head, sizeof(head));
 	memcpy(r->bytes + sizeof(head), &range, sizeof(range));
 	return 0;
@@ -260,7 +261,16 @@ int sim_ack(struct sim *s, unsigned node, const char *queue, uint64_t id,
 	struct rp_queue_ack head = {0};
 
 	memcpy(head.consumer, uuid, RP_UUID_BYTES);
-	return ack(&s->nodes[node], queue, head, id, token);
+	return ack(&s->nodes[node], queue, head, id, /* is_unawaited= */ false, token);
+}
+
+int sim_ack_unawaited(struct sim *s, unsigned node, const char *queue, uint64_t id,
+	const uint8_t uuid[RP_UUID_BYTES], uint64_t token)
+{
+	struct rp_queue_ack head = {0};
+
+	memcpy(head.consumer, uuid, RP_UUID_BYTES);
+	return ack(&s->nodes[node], queue, head, id, /* is_unawaited= */ true, token);
 }
 
 static int send_command(struct sim_node *n, enum rp_queue_command type, const char *queue,
@@ -282,8 +292,8 @@ int sim_settle_late(struct sim *s, unsigned node, const char *queue, enum rp_que
 	struct sim_node *n = &s->nodes[node];
 
 	if (type == RP_QUEUE_ACK)
-		return ack(
-			n, queue, (struct rp_queue_ack){.flags = RP_QUEUE_ANY_CONSUMER}, id, token);
+		return ack(n, queue, (struct rp_queue_ack){.flags = RP_QUEUE_ANY_CONSUMER}, id,
+			/* is_unawaited= */ false, token);
 	return send_command(n, type, queue, message_command(type, ref, delay_ms), token);
 }
 

@@ -299,6 +299,10 @@ int sim_put_with(struct sim *s, unsigned node, const char *queue, const char *ke
 int sim_ack(struct sim *s, unsigned node, const char *queue, uint64_t id,
 	const uint8_t uuid[RP_UUID_BYTES], uint64_t token);
 
+/** Works as sim_ack() for a worker that does not wait for the result, as in the job protocol. */
+int sim_ack_unawaited(struct sim *s, unsigned node, const char *queue, uint64_t id,
+	const uint8_t uuid[RP_UUID_BYTES], uint64_t token);
+
 /** Retries the message `id` after `delay_ms`, or rejects the message if `delay_ms` is 0. */
 int sim_requeue(struct sim *s, unsigned node, const char *queue, uint64_t id,
 	const uint8_t uuid[RP_UUID_BYTES], uint32_t delay_ms, uint64_t token);

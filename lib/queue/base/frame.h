@@ -46,8 +46,14 @@ static inline struct frame_header frame_header_of(
 #define FRAME_COMMAND_DOUBTFUL 0x01
 /** Only the dispatcher of a durable queue may execute the command. */
 #define FRAME_COMMAND_DURABLE 0x02
-/** A later FRAME_CONFIRM may report the command's plain success. */
+/** A later FRAME_CONFIRM may report the command's plain success, or the commit may be late. */
 #define FRAME_COMMAND_UNAWAITED 0x04
+
+/** Returns true if a durable queue may postpone the commit of such a command that is unawaited. */
+static inline bool command_may_linger(uint8_t type)
+{
+	return type == RP_QUEUE_ACK || type == RP_QUEUE_FINISH;
+}
 
 struct RP_PACKED frame_command {
 	uint64_t from;	  /**< The publisher's queue id. */

@@ -82,7 +82,9 @@ struct message {
 
 	uint32_t attempt; /**< The delivery count of the last delivery, or 0. */
 	unsigned consumer;
-	bool released; /**< That consumer has given the message up, or has disappeared. */
+	uint64_t arrived_ns; /**< When that delivery reached the consumer's node. */
+	int64_t revision;    /**< The event number of that delivery. */
+	bool released;	     /**< That consumer has given the message up, or has disappeared. */
 	/** A worker has rejected the task, whose next delivery may have the same count. */
 	bool was_rejected;
 	bool is_poison; /**< The message crashes every consumer that begins it. */
@@ -224,6 +226,12 @@ void checker_on_put_result(struct message *m, const struct sim_result *result);
 /** Reports a delivery to a consumer at `node`. Returns NULL if the message was never put. */
 struct message *checker_on_delivery(
 	const struct queue *q, unsigned consumer, unsigned node, const struct sim_delivery *d);
+
+/**
+ * Checks how far the delivery of `m`, which has just been reported, is ahead of its consumer's
+ * committed acks. A `prefetch` of 0 is unknown.
+ */
+void checker_check_lead(const struct message *m, unsigned prefetch);
 
 /** Reports that a consumer is about to settle a message that the consumer may have lost. */
 void checker_on_late(struct message *m);

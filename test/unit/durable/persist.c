@@ -426,10 +426,9 @@ static void agree_on_deletions(const struct member *n)
 	}
 }
 
-unsigned persist_copies_differ(const char *queue, uint64_t id, bool expected)
+unsigned persist_copies_having(const char *queue, uint64_t id)
 {
 	const struct rp_durable_record *r = persist_record(queue);
-	bool needs_files = r->storage.durability == RP_QUEUE_DISK;
 	unsigned mask = 0;
 
 	for (unsigned i = 0; i < r->count; i++) {
@@ -437,9 +436,27 @@ unsigned persist_copies_differ(const char *queue, uint64_t id, bool expected)
 		const struct copy *copy = member ? copy_of(index_of(member), queue) : NULL;
 		struct log_ref ref;
 
+		if (copy && copy->incarnation == r->copy_set[i].incarnation &&
+			log_find(copy->logs[SPACE_MESSAGES], id, &ref))
+			mask |= 1u << index_of(member);
+	}
+	return mask;
+}
+
+unsigned persist_copies_differ(const char *queue, uint64_t id, bool expected)
+{
+	const struct rp_durable_record *r = persist_record(queue);
+	bool needs_files = r->storage.durability == RP_QUEUE_DISK;
+	unsigned having = persist_copies_having(queue, id);
+	unsigned mask = 0;
+
+	for (unsigned i = 0; i < r->count; i++) {
+		const struct member *member = member_find(r->copy_set[i].node);
+		const struct copy *copy = member ? copy_of(index_of(member), queue) : NULL;
+
 		if (!copy || copy->incarnation != r->copy_set[i].incarnation)
 			continue;
-		if (log_find(copy->logs[SPACE_MESSAGES], id, &ref) != expected)
+		if ((bool)(having & 1u << index_of(member)) != expected)
 			mask |= 1u << index_of(member);
 		/* After a failed write, the files may lack whatever the copy has in memory. */
 		if (needs_files && disk_of(index_of(member), span_of_text(queue))->has_failed)

@@ -209,6 +209,9 @@ bool persist_is_member(const char *queue, unsigned node);
  */
 unsigned persist_copies_differ(const char *queue, uint64_t id, bool expected);
 
+/** Returns a bit for each node whose copy is in the record of a queue, and has the message `id`. */
+unsigned persist_copies_having(const char *queue, uint64_t id);
+
 /**
  * Passes the key of each message in a node's copy of a queue to `visit`. A key that only the files
  * have is empty.

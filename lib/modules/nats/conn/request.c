@@ -92,6 +92,7 @@ static bool try_submit(struct nats_request *r)
 	const struct nats_command *c = &r->command;
 	struct rp_queue_request request = {
 		.type = c->type,
+		.is_unawaited = c->is_unawaited,
 		.name = c->queue,
 		.hash = c->hash,
 		.buffer = c->buffer,

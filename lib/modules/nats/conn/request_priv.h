@@ -16,6 +16,7 @@ typedef void nats_done_fn(const struct nats_request *request, const struct rp_qu
 /** A command. The spans are copied, except a `rest` that lies in `buffer`. */
 struct nats_command {
 	enum rp_queue_command type;
+	bool is_unawaited; /**< See rp_queue_request.is_unawaited. */
 	struct rp_span queue;
 	uint32_t hash;
 	struct rp_span head, rest; /**< The two parts of the body. */

@@ -69,6 +69,7 @@ static void batch_submit(struct rp_nats_conn *conn, struct nats_batch *b,
 {
 	nats_submit(conn, &(struct nats_command){
 				  .type = type,
+				  .is_unawaited = type == RP_QUEUE_ACK && b->replies.length == 0,
 				  .queue = b->definition->stream,
 				  .hash = b->definition->hash,
 				  .head = rp_bytebuf_span(&b->body),
