@@ -28,7 +28,7 @@
  *   newcomers.c   runs the nodes with an empty data directory, and allows only one cluster
  *   faults.c      injects the faults
  *   cold_starts.c shuts the cluster down, and starts it without one node
- *   node_loss.c   loses exactly one node under running jobs
+ *   node_loss.c   loses exactly one node under running jobs or under a backlog
  *   poison.c      ends some seeds with a poison message, or with consumers that crash
  *   main.c        runs the phases of each seed
  */
@@ -239,6 +239,10 @@ static void run_phases(void)
 	tasks_fill_quota();
 	clients_set_load(false);
 	neighbours_set_load(false);
+	if (node_loss_has_backlog() && await_quiet() && await_health()) {
+		node_loss_run_backlog();
+		await_health();
+	}
 	if (await_quiet() && await_health()) {
 		/* A surplus copy counts against the quota, which could then refuse the probes. */
 		if (scenario.quota_bytes && has_surplus_copy())

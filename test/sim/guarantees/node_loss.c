@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Loses one node under running jobs. See node_loss.h. */
+/* Loses one node under running jobs or under a backlog. See node_loss.h. */
 
 #include "clients.h"
 #include "node_loss.h"
@@ -30,6 +30,8 @@
 #define SETTLED_NS (12 * SEC)
 /* A slot may stand free beside a waiting job for this long. */
 #define IDLE_NS_MAX (2 * SEC)
+/* Consumers with a small prefetch need longer than RP_DURABLE_AHEAD_NS for so many messages. */
+#define BACKLOG 100
 
 static void set_cut_off(unsigned node, bool is_cut)
 {
@@ -171,4 +173,47 @@ void node_loss_run(void)
 	open = checker_open_survivor();
 	EXPECT(!open, "G12: job %u or its handler does not end after the loss of one node",
 		open->number);
+}
+
+/* Puts the backlog, and returns true once all of it is confirmed. */
+static bool put_backlog(const struct queue *q)
+{
+	const struct message *backlog[BACKLOG];
+	uint64_t end_ns = now_ns() + 10 * SEC;
+
+	for (unsigned i = 0; i < BACKLOG; i++)
+		backlog[i] = clients_put_plain(q, /* is_poison= */ false);
+	for (unsigned i = 0; i < BACKLOG; i++) {
+		while (!backlog[i]->confirmed && now_ns() < end_ns)
+			run_for(MS);
+	}
+	return now_ns() < end_ns;
+}
+
+bool node_loss_has_backlog(void)
+{
+	const struct queue *q = &scenario.queues[0];
+
+	if (scenario.level < LEVEL_ALL || scenario.corrupt || q->content != CONTENT_MESSAGES)
+		return false;
+	return q->durability != RP_QUEUE_MEMORY && !q->changing && !q->has_attributes;
+}
+
+void node_loss_run_backlog(void)
+{
+	const struct queue *q = &scenario.queues[0];
+	unsigned node;
+
+	if (!checker_has_space(2 * BACKLOG) || !put_backlog(q))
+		return;
+	node = world_dispatcher(q);
+	NOTE("node %u is cut off under a backlog", node);
+	counts.backlogs_interrupted++;
+	checker_on_failure();
+	set_cut_off(node, true);
+	run_for(random_below(SEC));
+	if (one_in(2))
+		world_crash(node);
+	run_for(random_below(DEFENDED_NS));
+	set_cut_off(node, false);
 }

@@ -227,6 +227,7 @@ static inline bool reruns_jobs(unsigned consumer)
 	X(removals, "removals of a queue")                                      \
 	X(removals_with_node_down, "removals while a copy's node was down")     \
 	X(messages_removed, "waiting messages that were removed")               \
+	X(backlogs_interrupted, "dispatchers cut off under a backlog")          \
 	X(deliveries_ahead, "deliveries that passed uncommitted acks")          \
 	X(set_changes, "changes of a set of copies")                            \
 	X(failovers, "failovers of durable queues")

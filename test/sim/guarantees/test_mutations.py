@@ -17,6 +17,7 @@ from sim.guarantees.mutant import build_mutant
 SIMULATOR = "test/sim/guarantees/sim_guarantees"
 UNIT_TEST = "test/unit/durable/durable_behaviour_test"
 OUTCOME_TEST = "test/unit/durable/durable_outcome_test"
+WAITS_TEST = "test/unit/durable/durable_waits_test"
 # Most mutations fail within 100 seeds, but a few need thousands.
 SEEDS = 30000
 # The simulator needs many minutes to find the rarest faults, so one case of UNIT_TEST must fail instead.
@@ -34,15 +35,24 @@ UNIT_CASES = {
     "a commit ignores the new set while a swap is open": "a_commit_waits_for_a_copy_that_an_open_proposal_adds",
     "a replicated queue shrinks to one copy before it is on disk": "a_replicated_queue_keeps_two_copies_until_it_is_on_disk",
     "an automatic queue falls back to memory on a full disk": "an_automatic_queue_refuses_what_a_full_disk_cannot_store",
+    "a job is redelivered although its worker may be alive": "an_idempotent_job_does_not_overlap_with_a_worker_that_is_cut_off",
 }
 # The same for OUTCOME_TEST. No simulated refill is large enough to be sent in several batches.
 OUTCOME_CASES = {
     "a copy loses its surplus items before it gets the missing ones":
         "an_in_sync_copy_never_lacks_both_a_task_and_its_outcome",
 }
+# The same for WAITS_TEST. These faults show only if a crash falls into the time of one sync.
+WAITS_CASES = {
+    "a delivery passes an earlier event of its consumer": "a_delivery_follows_a_held_redelivery_to_its_consumer",
+    "a last permitted delivery passes its record": "a_last_permitted_delivery_waits_for_its_record",
+    "a stored job passes the record of its start": "a_stored_job_waits_for_the_record_of_its_start",
+}
+CASES = {fault: (program, case)
+         for program, cases in ((UNIT_TEST, UNIT_CASES), (OUTCOME_TEST, OUTCOME_CASES), (WAITS_TEST, WAITS_CASES))
+         for fault, case in cases.items()}
 # The seeds that last exposed the rare faults are tried first. An outdated seed only costs time.
 LIKELY_SEEDS = {
-    "a job is redelivered although its worker may be alive": 334,
     "a worker adopts the deliveries that it has not named": 71,
     "a follower reports changes before their sync": 675,
     "a commit ignores the old set while a swap is open": 54,
@@ -395,8 +405,7 @@ def first_violation(mutant, guarantee, first, count):
 @pytest.mark.parametrize("guarantee, fault, name, original, replacement", MUTATIONS,
                          ids=[re.sub(r"\W+", "_", mutation[1]) for mutation in MUTATIONS])
 def test_mutation(tmp_path, guarantee, fault, name, original, replacement):
-    case = UNIT_CASES.get(fault) or OUTCOME_CASES.get(fault)
-    program = UNIT_TEST if fault in UNIT_CASES else OUTCOME_TEST if fault in OUTCOME_CASES else SIMULATOR
+    program, case = CASES.get(fault, (SIMULATOR, None))
     mutant = build_mutant(program, tmp_path, build.ROOT / "lib" / name, original, replacement)
     if case:
         assert f"[  FAILED  ] {case}" in run(mutant, case, status=1).stdout

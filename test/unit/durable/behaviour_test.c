@@ -13,6 +13,7 @@
 #include <base/util/log.h>
 #include <durable/replica/leader_state.h>
 #include <model/record.h>
+#include <queue/fields.h>
 
 #include "world.h"
 
@@ -1087,6 +1088,48 @@ static void an_automatic_queue_refuses_what_a_full_disk_cannot_store(void **stat
 	while (put_to(0, "q") == RP_Q_OK)
 		assert_true(put_count < 3000);
 	assert_int_equal(put_to(0, "q-new"), RP_Q_DISK_FULL);
+}
+
+static void a_first_put_shares_the_sync_that_creates_its_only_copy(void **state)
+{
+	prepare(1, RP_QUEUE_MEMORY);
+	start_all();
+	rp_catalog_set_cluster_version(
+		c->nodes[0].catalog, RP_CLUSTER_VERSION_MAX, /* has_raft= */ true);
+	persist.nodes[0].disk_latency_ns = 1000000 * SEC;
+	cluster_publish(c, 0, "q", &(struct rp_message){.key = text("1")}, on_done, NULL);
+	cluster_run(c, SEC);
+	/* The copy has the message before the record names the copy, but nothing is confirmed. */
+	assert_int_equal(persist_record("q")->count, 0);
+	assert_int_equal(persist_info(0, "q").messages, 1);
+	assert_false(done);
+	crash_all();
+	persist.nodes[0].disk_latency_ns = PERSIST_DISK_LATENCY_NS;
+	start_all();
+	done = false;
+	assert_int_equal(put_to(0, "q"), RP_Q_OK);
+}
+
+static void an_idempotent_job_does_not_overlap_with_a_worker_that_is_cut_off(void **state)
+{
+	const struct rp_fields fields = {
+		.job_id = 1, .ttl_us = 3600 * SEC / RP_NS_PER_US, .is_idempotent = true};
+	uint8_t encoded[RP_FIELDS_BYTES_MAX];
+	struct rp_message job = {.key = text("job"), .fields = {encoded, rp_fields_size(&fields)}};
+
+	job.flags = rp_fields_write(encoded, &fields);
+	prepare(3, RP_QUEUE_DISK);
+	start_all();
+	cluster_publish(c, 0, "q", &job, on_done, NULL);
+	assert_int_equal(await(), RP_Q_OK);
+	subscribe_without_acks(1);
+	cluster_run(c, SEC);
+	assert_int_equal(received, 1);
+	cluster_subscribe(c, 0, "q", 2, ++last_handle, 0, "");
+	c->cut[0][1] = c->cut[1][0] = true;
+	cluster_run(c, 30 * SEC);
+	assert_int_equal(received, 1);
+	assert_int_equal(cluster_totals(c, 0).counters.outcomes[RP_QUEUE_WORKER_LOST], 1);
 }
 
 static void an_open_proposal_keeps_its_node_from_starting_a_memory_queue(void **state)
@@ -2487,6 +2530,8 @@ int main(int argc, char **argv)
 		TEST(less_durability_keeps_the_window),
 		TEST(a_downgrade_keeps_its_dispatcher_if_raft_outruns_the_links),
 		TEST(an_automatic_queue_refuses_what_a_full_disk_cannot_store),
+		TEST(an_idempotent_job_does_not_overlap_with_a_worker_that_is_cut_off),
+		TEST(a_first_put_shares_the_sync_that_creates_its_only_copy),
 		TEST(an_open_proposal_keeps_its_node_from_starting_a_memory_queue),
 		TEST(a_node_that_sees_a_downgrade_late_leaves_the_memory_queue_alone),
 		TEST(a_record_that_ended_during_an_outage_leaves_no_epoch),

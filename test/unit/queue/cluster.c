@@ -163,6 +163,7 @@ void cluster_submit(struct cluster *c, unsigned node, const char *queue, enum rp
 	struct node *n = &c->nodes[node];
 	struct rp_queue_request request = {
 		.type = type,
+		.is_unawaited = c->is_unawaited,
 		.token = request_new(n, done, ctx),
 		.name = text(queue),
 		.hash = rp_queue_hash(queue, strlen(queue)),

@@ -114,6 +114,7 @@ struct cluster {
 	const char *quota_prefix; /**< The prefix of a quota on each node that starts, or NULL. */
 	uint64_t quota_bytes;	  /**< The `memory_bytes` of that quota. */
 	const char *user;	  /**< The user of the next subscriptions, or NULL. */
+	bool is_unawaited;	  /**< See rp_queue_request. Applies to the next commands. */
 	const char *local_queue;  /**< A queue that the zone policy keeps on each node, or NULL. */
 	unsigned edge_nodes;	  /**< A bit for each node that is an edge node. */
 	unsigned zone_crossings;  /**< The frames with messages that were sent to another zone. */
