@@ -11,6 +11,7 @@ from harness.common import need, run
 MODES = {
     "tcp": {
         "request and reply of 64 bytes, both ends": ("rr", 5000),
+        "request and reply of 64 bytes with checksum offloads, both ends": ("rr-offload", 5000),
         "full segment sent and received": ("stream", 5000),
     },
     "messages": {

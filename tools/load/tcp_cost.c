@@ -5,6 +5,7 @@
  *
  *   tcp_cost stream [SEGMENTS]      full segments one way; time per segment at each end
  *   tcp_cost rr [REQUESTS]          64-byte round trips; time for both ends together
+ *   tcp_cost rr-offload [REQUESTS]  the same with checksum offloads; includes a copy of each frame
  *   tcp_cost many [CONNECTIONS [SEGMENTS [ROW]]]
  *                                   like stream, with ROW segments on each connection in turn
  *   tcp_cost churn [CONNECTIONS]    connections opened and closed per second
@@ -52,7 +53,7 @@ struct end {
 };
 
 static struct end ends[2];
-static bool close_at_once, has_one_connection;
+static bool close_at_once, has_one_connection, has_offloads;
 static double ns_per_tick;
 static uint64_t start_tick, ns_per_tick_q32;
 
@@ -172,6 +173,8 @@ static void make_end(unsigned i, uint64_t now_ns)
 	struct rp_tcp_config c = {
 		.net = {.iface = {.mtu = 1500,
 				.rx_csum = true,
+				.tx_csum_ip = has_offloads,
+				.tx_csum_tcp = has_offloads,
 				.mac = {2, 0, 0, 0, 0, (uint8_t)i},
 				.addresses = {{.ip = RP_IP4(10, 0, 0, (uint8_t)(i + 1)),
 					.prefix_length = 24}}}},
@@ -200,6 +203,20 @@ static void make_end(unsigned i, uint64_t now_ns)
 		die("no stack");
 }
 
+/* Replaces each frame with a copy, as a NIC does, and drops the requests for checksums. */
+static void imitate_offloads(struct end *e, struct rte_mbuf **frames, unsigned count)
+{
+	for (unsigned i = 0; i < count; i++) {
+		struct rte_mbuf *copy = rte_pktmbuf_copy(frames[i], e->payloads, 0, UINT32_MAX);
+
+		if (!copy)
+			die("no buffer");
+		copy->ol_flags = 0;
+		rte_pktmbuf_free(frames[i]);
+		frames[i] = copy;
+	}
+}
+
 static void tx_all(struct end *e, uint64_t now_ns)
 {
 	struct rte_mbuf *burst[BURST];
@@ -208,6 +225,8 @@ static void tx_all(struct end *e, uint64_t now_ns)
 	do {
 		room = RP_MIN((unsigned)rp_port_tx_space(e->queue), (unsigned)BURST);
 		n = rp_tcp_tx(e->stack, burst, room);
+		if (has_offloads)
+			imitate_offloads(e, burst, n);
 		rp_port_tx_burst(e->queue, burst, n, now_ns);
 	} while (n == BURST);
 	rp_port_tx_flush(e->queue, now_ns);
@@ -221,6 +240,8 @@ static void iterate(unsigned i, void (*work)(struct end *e, uint64_t now_ns))
 	struct rte_mbuf *burst[BURST];
 	uint16_t n = rp_port_rx(e->queue, burst, BURST, now_ns);
 
+	for (unsigned k = 0; has_offloads && k < n; k++)
+		burst[k]->ol_flags = RTE_MBUF_F_RX_IP_CKSUM_GOOD | RTE_MBUF_F_RX_L4_CKSUM_GOOD;
 	if (n > 0)
 		rp_tcp_rx(e->stack, burst, n, now_ns);
 	if (work)
@@ -534,12 +555,13 @@ int main(int argc, char **argv)
 	}
 	ns_per_tick_q32 = (uint64_t)(ns_per_tick * 0x1p32);
 	start_tick = tick = rte_rdtsc();
-	has_one_connection = strcmp(what, "stream") == 0 || strcmp(what, "rr") == 0;
+	has_offloads = strcmp(what, "rr-offload") == 0;
+	has_one_connection = strcmp(what, "stream") == 0 || strcmp(what, "rr") == 0 || has_offloads;
 	make_ends();
 	CALLGRIND_START_INSTRUMENTATION;
 	if (strcmp(what, "stream") == 0) {
 		stream(n ? n : 2000000);
-	} else if (strcmp(what, "rr") == 0) {
+	} else if (strcmp(what, "rr") == 0 || has_offloads) {
 		rr(n ? n : 2000000);
 	} else if (strcmp(what, "many") == 0 && n <= CONNECTIONS_MAX - OPENING_MAX) {
 		connections = n ? (uint32_t)n : 10000;
@@ -549,7 +571,7 @@ int main(int argc, char **argv)
 		churn(n ? n : 1000000);
 		connections = 0;
 	} else {
-		die("expected stream, rr, many or churn; see tools/load/tcp_cost.c");
+		die("expected stream, rr, rr-offload, many or churn; see tools/load/tcp_cost.c");
 	}
 	close_all();
 	rest(20 * RP_NS_PER_MS);

@@ -184,6 +184,64 @@ static void the_same_bytes_with_checksum_offloads(void **state)
 	}
 }
 
+#define REQUEST_BYTES 64
+#define REQUESTS 500
+
+static void send_next_request(struct app *a)
+{
+	if (a->received == a->to_send && a->to_send < (uint64_t)REQUESTS * REQUEST_BYTES) {
+		a->to_send += REQUEST_BYTES;
+		app_pump(a);
+	}
+}
+
+static bool has_all_replies(void *ctx)
+{
+	const struct app *a = ctx;
+
+	return a->received == (uint64_t)REQUESTS * REQUEST_BYTES;
+}
+
+static void exchange(struct sim_config *c, struct record records[2])
+{
+	struct app a[2];
+	struct sim *s;
+
+	memset(records, 0, 2 * sizeof(*records));
+	c->tap = record;
+	c->tap_ctx = records;
+	s = sim_new(c);
+	for (unsigned i = 0; i < 2; i++) {
+		app_init(&a[i], s, i, 11, 11);
+		a[i].close = APP_CLOSE_NEVER;
+	}
+	a[0].to_send = a[0].chunk = REQUEST_BYTES;
+	a[0].on_data = send_next_request;
+	a[1].echo = true;
+	SIM_CHECK(s, app_listen(&a[1], 7, NULL) == 0);
+	SIM_CHECK(s, app_dial(&a[0], 7, NULL) == 0);
+	SIM_CHECK(s, sim_run(s, s->now_ns + 3000 * RP_NS_PER_S, has_all_replies, a));
+	SIM_CHECK(s, s->payload_sent[0] > a[0].sent);
+	sim_free(s);
+}
+
+/* With checksum offloads, a small segment is sent, and sent again, from its own mbuf. */
+static void the_same_small_segments_with_checksum_offloads(void **state)
+{
+	struct sim_config c = {.rtt_ns = MS, .seed = seed, .impair = {.drop = 0.05}};
+	struct record plain[2], offloaded[2];
+
+	exchange(&c, plain);
+	for (unsigned offloads = 1; offloads < 4; offloads++) {
+		for (unsigned i = 0; i < 2; i++) {
+			c.tcp[i].net.iface.tx_csum_ip = offloads & 1;
+			c.tcp[i].net.iface.tx_csum_tcp = offloads & 2;
+		}
+		exchange(&c, offloaded);
+		assert_memory_equal(plain, offloaded, sizeof(plain));
+	}
+}
+
 /* With a pool so small that allocations fail, the transfer still completes. */
 static void tso_without_mbufs(void **state)
 {
@@ -205,6 +263,7 @@ int main(void)
 		cmocka_unit_test(large_segments_with_losses),
 		cmocka_unit_test(merged_frames),
 		cmocka_unit_test(the_same_bytes_with_checksum_offloads),
+		cmocka_unit_test(the_same_small_segments_with_checksum_offloads),
 		cmocka_unit_test(tso_without_mbufs),
 	};
 
