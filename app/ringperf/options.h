@@ -45,6 +45,8 @@ enum perf_exit {
 #define PERF_FRAME_BYTES_MAX 9018
 /** The data room of an mbuf for messages and generated frames. */
 #define PERF_MBUF_BYTES 2048
+/** The data room of an mbuf for large messages on a port with TSO. */
+#define PERF_LARGE_MBUF_BYTES 32768
 
 /** How the clients of the mode fleet run jobs, in the order of the choices of --protocol. */
 enum perf_protocol { PERF_PROTOCOL_SESSION, PERF_PROTOCOL_REQUEST, PERF_PROTOCOL_CORE };

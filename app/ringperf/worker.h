@@ -37,6 +37,8 @@ struct perf_worker {
 	struct rp_ktcp *ktcp;	    /**< Kernel sockets, if there is no port. */
 	struct rp_transport *transport;
 	struct rte_mempool *pool; /**< Mbufs for messages. */
+	/** Mbufs for large messages, or NULL unless the stack has TSO. */
+	struct rte_mempool *large_pool;
 
 	/* The main thread sets `stop` to end the loop. */
 	atomic_bool stop;

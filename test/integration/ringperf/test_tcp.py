@@ -43,6 +43,15 @@ def test_the_data_arrives_unchanged(tmp_path, path, mode, loads):
             assert 0 < value["latency_us"]["raw"]["p50"] <= value["latency_us"]["raw"]["max"]
 
 
+@pytest.mark.parametrize("mode, size, connections", [("tcp-stream", 65536, 1), ("tcp-stream", 16384, 2000), ("tcp-rr", 40000, 4)])
+def test_large_messages_arrive_unchanged_with_tso(tmp_path, mode, size, connections):
+    listener, dialer = ends("vhost-offloads", tmp_path)
+    with server(mode, "--serve", "--sum", "--connections", connections, *listener):
+        value = result(mode, "--sum", "--size", size, "--connections", connections, *dialer, *BRIEF)
+    assert value["sums"]["sent"] == value["sums"]["received"] != 16 * "0"
+    assert value["ports"][0]["counters"]["tx_tso"] > 0
+
+
 @pytest.mark.parametrize("change", [lambda data: data[:-1] + bytes([data[-1] ^ 1]), lambda data: data[1024:] + data[:1024]],
                          ids=["bit", "order"])
 def test_the_checksum_finds_a_changed_reply(enter, change):
