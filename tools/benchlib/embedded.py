@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs two linked nodes inside two ringperf processes, so that each client runs on the lcore of a polling shard."""
+"""Runs linked nodes inside ringperf processes, so that each client runs on the lcore of a polling shard."""
 import contextlib
 import os
 
@@ -16,7 +16,7 @@ def cpu_of(index):
 
 
 @contextlib.contextmanager
-def pair(args, port):
+def nodes(args, count, port):
     """Yields a cluster.Cluster whose nodes have not started, and a function that starts a node.
 
     start(node, *words) returns the process of `ringperf *words`, which embeds the node, and which is killed at the end.
@@ -27,7 +27,7 @@ def pair(args, port):
         return stack.enter_context(results.reporting([args.ringperf, *words, '--connect-s', PATIENCE_S,
                                                      '--node-config', os.path.join(node.dir, 'config.yml')]))
 
-    cluster = systems.configure(2, port, {'log_level': 'error'})
+    cluster = systems.configure(count, port, {'log_level': 'error'})
     with contextlib.ExitStack() as stack:
         stack.push(cluster)
         yield cluster, start
@@ -36,7 +36,7 @@ def pair(args, port):
 def run_jobs(args, port, worker_words, requester_words):
     """Returns the report of `ringperf job`. The workers' node is the dispatcher."""
     job = ['job', '--queue', 'bench']
-    with pair(args, port) as (cluster, start):
+    with nodes(args, 2, port) as (cluster, start):
         dispatcher, other = cluster.nodes
         start(dispatcher, *job, '--serve', *worker_words)
         dispatcher.wait_dispatcher('bench')

@@ -85,7 +85,7 @@ PAGES = {
         'What does a DPDK port gain over kernel sockets, and what does one core carry? '
         '**No physical NIC was measured.** '
         'The DPDK link is a virtual cable, vhost/virtio-user, so a real network adds its own latency to each figure.',
-        ('tcp', 'latency', 'queueing', 'throughput', 'counts', 'fleet', 'bodies'),
+        ('tcp', 'latency', 'queueing', 'throughput', 'counts', 'fleet', 'bodies', 'aeron'),
         ("A round trip takes {tcp tcp-dpdk p50} µs with [Ringpost's TCP](#tcp-alone), "
          "against {tcp tcp-kernel p50} µs with the kernel's.",
          'One TCP connection carries {tcp tcp-dpdk gbit} Gbit/s, against {tcp tcp-kernel gbit} Gbit/s.',

@@ -17,8 +17,6 @@ from .tables import HIGHER, LOWER, Contest, Row, Table
 SECONDS = 1
 SYNC_MS = 5
 JOB_WORKERS, JOB_SLOTS = 4, 4
-# A sync takes no time of its own in this folder.
-MEMORY_FOLDER = '/dev/shm'
 
 
 class Part(typing.NamedTuple):
@@ -102,7 +100,7 @@ def serving(args: argparse.Namespace, part: Part, column: str) -> Iterator[Clien
     launcher = [str(args.slow_disk), str(SYNC_MS * 1000)] if part.is_slow else []
     with contextlib.ExitStack() as stack:
         if part.is_slow:
-            stack.enter_context(unittest.mock.patch.object(tempfile, 'tempdir', MEMORY_FOLDER))
+            stack.enter_context(unittest.mock.patch.object(tempfile, 'tempdir', systems.MEMORY_FOLDER))
         nodes = []
         if column == 'redis':
             ports = [stack.enter_context(systems.syncing_redis(launcher))]

@@ -15,6 +15,8 @@ from harness.ports import free_port
 from .common import Failed
 
 START_S = 60
+# The files of this folder are in memory, so a sync takes no time.
+MEMORY_FOLDER = '/dev/shm'
 SYNC_ALWAYS = 'jetstream {sync_interval: always}'
 SILENT = {'stdout': subprocess.DEVNULL, 'stderr': subprocess.DEVNULL}
 

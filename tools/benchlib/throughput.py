@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Measures messages through a queue between two nodes: Gbit/s by size, with and without TLS and TSO, and the CPU time."""
+import argparse
 import contextlib
 from pathlib import Path
 
@@ -14,7 +15,7 @@ from .tables import HIGHER, Row, Table
 RUNS, SECONDS = 5, 2
 KIB, MIB = 1 << 10, 1 << 20
 QUEUE = 'bench'
-IN_FLIGHT_BYTES = 4 * MIB
+IN_FLIGHT_BYTES, IN_FLIGHT_MESSAGES = 4 * MIB, 4096
 WARMUP_MS = 500
 # With these port options, every segment is a frame of its own.
 SINGLE_FRAMES = {'tso': 'off', 'lro': 'off'}
@@ -44,11 +45,15 @@ def gbit(messages, size):
     return messages * size * 8 / 1e9
 
 
+def window(size: int) -> int:
+    return min(IN_FLIGHT_BYTES // size, IN_FLIGHT_MESSAGES)
+
+
 def check_path(producer, messages, size, dpdk=True):
     """Raises Failed unless the producer's node has sent the messages to the other node over the intended link."""
     seen = producer.stats()
     # The confirmations of the last window may not have reached the producer's node.
-    least = {'queue_puts_forwarded': messages - IN_FLIGHT_BYTES // size, 'stream_link_sent_bytes': messages * size,
+    least = {'queue_puts_forwarded': messages - window(size), 'stream_link_sent_bytes': messages * size,
              **({'port_tx_bytes': messages * size} if dpdk else {})}
     short = {name: seen.get(name, 0) for name, bound in least.items() if seen.get(name, 0) < bound}
     if messages == 0 or short or seen['stream_fallback_sent_bytes'] > 0:
@@ -57,27 +62,35 @@ def check_path(producer, messages, size, dpdk=True):
 
 
 def load(size):
-    return ['--queue', QUEUE, '--size', size, '--window', IN_FLIGHT_BYTES // size, '--json']
+    return ['--queue', QUEUE, '--size', size, '--window', window(size), '--json']
 
 
-def queue_rate(args, size, tls, port_options=None):
+def consumer_words(args: argparse.Namespace) -> list[object]:
+    return ['consume', '--queue', QUEUE, '--seconds', args.seconds, '--warmup-ms', WARMUP_MS, '--json']
+
+
+def producer_words(size: int) -> list[object]:
+    return ['publish', *load(size), '--seconds', 3600]
+
+
+def queue_rate(args, size, tls, port_options=None, port='vhost'):
     """Returns the Gbit/s of bodies that reach the consumer, through a queue between two embedded nodes."""
-    with embedded.pair(args, 'vhost') as (cluster, start):
+    with embedded.nodes(args, 2, port) as (cluster, start):
         consumer, producer = cluster.nodes
         consumer.port_options = producer.port_options = port_options or {}
         if tls:
             secure_links(cluster, Authority(Path(cluster.dir) / 'ca'))
-        consuming = start(consumer, 'consume', '--queue', QUEUE, '--seconds', args.seconds, '--warmup-ms', WARMUP_MS, '--json')
+        consuming = start(consumer, *consumer_words(args))
         consumer.wait_dispatcher(QUEUE)
         # The first message begins the consumer's warm-up.
-        start(producer, 'publish', *load(size), '--seconds', 3600)
+        start(producer, *producer_words(size))
         report = results.read_report(consuming)
         if not report['good']:
             raise Failed('the consumer failed: %s' % report['rate'])
-        check_path(producer, report['rate']['done'], size)
+        check_path(producer, report['rate']['done'], size, port is not None)
         if port_options == SINGLE_FRAMES and producer.stat('port_tx_tso') > 0:
             raise Failed('the link has carried frames above the MTU')
-        if not port_options and producer.stat('port_tx_tso') == 0:
+        if port and not port_options and producer.stat('port_tx_tso') == 0:
             raise Failed('the link has not used TSO')
         return gbit(report['rate']['achieved'], size)
 

@@ -39,6 +39,7 @@ def contents(folder):
     ("queueing", [], "appliance.md", "jobs of 200 µs, median latency, µs"),
     ("throughput", [], "appliance.md", "64 KiB, Gbit/s for each core"),
     ("tcp", ["ip", "iperf3"], "appliance.md", "bulk transfer, Gbit/s"),
+    ("aeron", ["javac", "mvn"], "appliance.md", "one way, messages of 64 KiB, Gbit/s"),
     ("sizing", [], "cluster.md", "a queue on three disks"),
     ("keys", ["etcd"], "cluster.md", "bytes written for a lone put, with a large store"),
 ]])
