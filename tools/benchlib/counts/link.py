@@ -18,6 +18,7 @@ TOKEN_GAP_NS = 50_000
 SERVE, ONE_FOR_EACH_PERIOD = 'job --serve', 'job --rate 2000 --seconds 60 --warmup-ms 0'
 JOB = Scenario((SERVE, ONE_FOR_EACH_PERIOD), BODY)
 LARGE = Scenario((SERVE, ONE_FOR_EACH_PERIOD + ' --size 65536'), BODY)
+PIPELINED = Scenario((SERVE, 'job --window 256 --seconds 60 --warmup-ms 0'), BODY, tuple(range(0, lockstep.PERIOD_NS, 125_000)))
 TOKENS = Scenario((SERVE, 'job --chunks 1000'), BODY, tuple(range(0, lockstep.PERIOD_NS, 10_000)), TOKEN_GAP_NS)
 
 # docs/internals/wire-protocol.md describes the frames of a checked link.
@@ -32,11 +33,15 @@ def frame_names():
     return {int(number): name for name, number in re.findall(r'^(?:COMMAND|FRAME)\((\w+), (\d+)', table, re.M)}
 
 
-def frames_of(packet):
-    """Yields the names of the queue frames in a packet that consists of whole frames."""
+def payload_of(packet):
     ip = packet[ETHERNET_BYTES:]
     tcp = ip[IP_BYTES:int.from_bytes(ip[2:4], 'big')]
-    data = tcp[4 * (tcp[12] >> 4):]
+    return tcp[4 * (tcp[12] >> 4):]
+
+
+def frames_of(packet):
+    """Yields the names of the queue frames in a packet that consists of whole frames."""
+    data = payload_of(packet)
     while len(data) >= LINK_HEADER.size:
         kind, size = LINK_HEADER.unpack_from(data)
         body, data = data[LINK_HEADER.size:LINK_HEADER.size + size], data[LINK_HEADER.size + size:]
@@ -105,6 +110,20 @@ def count_job(args, scenario=JOB):
 def count_large_job(args):
     figures = count_job(args, LARGE)
     return {name: figures[name] for name in ('packets', 'instructions')}
+
+
+def count_pipelined_job(args):
+    turns = [turn for period in lockstep.run(args.ringperf, PIPELINED) for turn in period]
+    # Two packets can share a body, so the bodies are counted in each direction's stream.
+    streams = [b''.join(payload_of(packet) for turn in turns if turn.node == node for packet in turn.packets) for node in ROLES]
+    jobs = sum(stream.count(BODY) for stream in streams) // len(streams)
+    if jobs < 1000:
+        raise common.Failed(f'the link has carried only {jobs} jobs')
+    if args.profile:
+        for node, role in ROLES.items():
+            print(role)
+            profiles.print_per_job(sum((turn.code for turn in turns if turn.node == node), collections.Counter()), jobs)
+    return {'instructions': round(instructions_of(turns) / jobs)}
 
 
 def count_tokens(args):

@@ -77,3 +77,13 @@ def print_table(columns, name_of):
     print(*(f'{heading:>9}' for heading in columns))
     for name, row in sorted(rows.items(), key=lambda item: -item[1].total()):
         print(*(f'{row[heading]:9}' for heading in columns), '', name)
+
+
+def print_per_job(code, jobs):
+    """Prints the functions of {Place: instructions} with their instructions for one of so many jobs."""
+    functions = collections.Counter()
+    for place, count in code.items():
+        functions[place.function] += count
+    for function, count in functions.most_common():
+        if count >= jobs:
+            print(f'{count // jobs:9}  {function}')
