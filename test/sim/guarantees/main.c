@@ -3,12 +3,13 @@
 /*
  * Checks the guarantees of docs/reference/guarantees.md on simulated clusters with random faults.
  *
- *	sim_guarantees FIRST_SEED COUNT [--automatic | --corrupt | --digests | --mixed | --recovery]
+ *	sim_guarantees FIRST_SEED COUNT [OPTION]
  *
  * With a COUNT of 1, the program prints the history of the seed. With --corrupt, random bits of the
  * frames between nodes are flipped, and the nodes only have to survive. With --mixed, the clients
  * are those of mixed.h. With --recovery, only the seeds whose clients rejoin their jobs are run,
- * and with --automatic only those with automatic queues.
+ * and with --automatic only those with automatic queues. With --short-jobs, every seed has jobs,
+ * and most of them qualify for the fast path. --digests prints a digest of each seed's history.
  * Each file uses only the files above it:
  *
  *   scenario.c    draws the cluster and the queues of a seed
@@ -63,8 +64,8 @@
  */
 #define COVERING_SEEDS 400
 #define COVERING_SEEDS_MAX 4000
-/* The clients of a mixed scenario count only a few common events. */
-#define MIXED_COVERING_SEEDS 30
+/* The scenarios with mixed clients or short jobs need only a few common events. */
+#define FEW_COVERING_SEEDS 30
 #define POLL_NS (50 * MS)
 /* The time within which the cluster must recover. A rejected message can wait for a minute. */
 #define PATIENCE_NS (120 * SEC)
@@ -77,7 +78,7 @@
 /* Without any other fault, a sick pool runs for up to this time before each round. */
 #define SICK_NS (20 * SEC)
 
-static bool is_mixed, is_recovery_only, is_automatic_only;
+static bool is_mixed, is_recovery_only, is_automatic_only, has_short_jobs;
 static bool invariant_is_violated;
 static unsigned missing_events;
 
@@ -332,7 +333,7 @@ static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest
 	struct sim_hooks hooks = clients_init();
 	const char *leak;
 
-	scenario_draw(seed, verbose, corrupt, is_mixed);
+	scenario_draw(seed, verbose, corrupt, is_mixed, has_short_jobs);
 	*digest = 0;
 	if (is_automatic_only && !scenario.options.has_automatic_queues)
 		return true;
@@ -414,8 +415,10 @@ static void report_events(void (*report)(const char *event, uint64_t count))
 static bool lacks_events(uint64_t count)
 {
 	if (is_mixed)
-		return count >= MIXED_COVERING_SEEDS &&
+		return count >= FEW_COVERING_SEEDS &&
 		       !(counts.jobs_succeeded && counts.tasks_succeeded && counts.removals);
+	if (has_short_jobs)
+		return count >= FEW_COVERING_SEEDS && !counts.jobs_succeeded;
 	if (is_automatic_only)
 		return count >= COVERING_SEEDS && !counts.neighbours;
 	if (is_recovery_only)
@@ -441,10 +444,11 @@ int main(int argc, char **argv)
 	is_mixed = strcmp(option, "--mixed") == 0;
 	is_recovery_only = strcmp(option, "--recovery") == 0;
 	is_automatic_only = strcmp(option, "--automatic") == 0;
+	has_short_jobs = strcmp(option, "--short-jobs") == 0;
 	if (argc != 3 + (corrupt || is_mixed || is_automatic_only || is_recovery_only ||
-				prints_digests)) {
+				has_short_jobs || prints_digests)) {
 		fprintf(stderr,
-			"usage: sim_guarantees FIRST_SEED COUNT [--automatic | --corrupt | --digests | --mixed | --recovery]\n");
+			"usage: sim_guarantees FIRST_SEED COUNT [--automatic | --corrupt | --digests | --mixed | --recovery | --short-jobs]\n");
 		return 2;
 	}
 	first = strtoull(argv[1], NULL, 0);

@@ -55,6 +55,8 @@ extern struct scenario {
 	bool verbose;
 	bool corrupt;  /**< Frames are corrupted, so the nodes only have to survive. */
 	bool is_mixed; /**< The clients are those of mixed.h. */
+	/** Bursts of jobs arrive at idle workers, and most jobs end at once with a single chunk. */
+	bool has_short_jobs;
 	struct rp_rand rand;
 	struct sim *sim; /**< Set by world_create(). */
 
@@ -240,7 +242,7 @@ extern struct counts {
 } counts;
 
 /** Draws the scenario of a seed. */
-void scenario_draw(uint64_t seed, bool verbose, bool corrupt, bool is_mixed);
+void scenario_draw(uint64_t seed, bool verbose, bool corrupt, bool is_mixed, bool has_short_jobs);
 
 /** Prints a line of the history, with the simulated time. Use NOTE(). */
 __attribute__((format(printf, 1, 2))) void scenario_print(const char *format, ...);
