@@ -33,23 +33,32 @@ void rp_inbox_key_write(uint8_t out[RP_INBOX_KEY_BYTES], uint64_t job_id)
 	eight_digits_write(out + RP_INBOX_KEY_BYTES / 2, (uint32_t)job_id);
 }
 
+/* Reverses eight_digits_write(). Other bytes than such digits yield an arbitrary number. */
+static uint32_t eight_digits_read(const uint8_t *text)
+{
+	const uint64_t each_byte = 0x0101010101010101;
+	uint64_t digits;
+
+	memcpy(&digits, text, sizeof(digits));
+	digits = be64toh(digits);
+	/* Only a letter has bit 6, and its lower half is 9 below its value. */
+	digits = (digits & (0x0f * each_byte)) + 9 * ((digits >> 6) & each_byte);
+	digits = (digits | digits >> 4) & 0x00ff00ff00ff00ff;
+	digits = (digits | digits >> 8) & 0x0000ffff0000ffff;
+	return (uint32_t)(digits | digits >> 16);
+}
+
 uint64_t rp_inbox_key_read(struct rp_span key)
 {
-	uint64_t id = 0;
+	uint8_t expected[RP_INBOX_KEY_BYTES];
+	uint64_t id;
 
 	if (key.length != RP_INBOX_KEY_BYTES)
 		return 0;
-	for (size_t i = 0; i < key.length; i++) {
-		uint8_t c = key.data[i];
-
-		if (c >= '0' && c <= '9')
-			id = id << 4 | (uint64_t)(c - '0');
-		else if (c >= 'a' && c <= 'f')
-			id = id << 4 | (uint64_t)(c - 'a' + 10);
-		else
-			return 0;
-	}
-	return id;
+	id = (uint64_t)eight_digits_read(key.data) << 32;
+	id |= eight_digits_read(key.data + RP_INBOX_KEY_BYTES / 2);
+	rp_inbox_key_write(expected, id);
+	return memcmp(expected, key.data, sizeof(expected)) == 0 ? id : 0;
 }
 
 void rp_inbox_name_write(uint8_t out[RP_INBOX_NAME_BYTES], uint64_t node, uint64_t random)

@@ -2,6 +2,10 @@
 
 /* Tests the life of a NATS connection: the handshake, protocol errors, timeouts and limits. */
 
+#include <inttypes.h>
+
+#include <modules/nats/conn/output_priv.h>
+
 #include "dialogue.h"
 
 /* ---- The handshake ---- */
@@ -459,9 +463,31 @@ static void a_stall_of_the_node_is_not_the_silence_of_a_client(void **state)
 	assert_false(is_closed(c));
 }
 
+static void assert_decimal(uint64_t value)
+{
+	char expected[24], text[24] = "";
+
+	snprintf(expected, sizeof(expected), "%" PRIu64, value);
+	assert_int_equal(
+		nats_put_number((uint8_t *)text, value) - (uint8_t *)text, strlen(expected));
+	assert_string_equal(text, expected);
+}
+
+/* Every group of four digits appears at every place. */
+static void numbers_are_written_as_printf_writes_them(void **state)
+{
+	for (uint64_t group = 0; group < 10000; group++) {
+		for (uint64_t scale = 1; scale <= 1000000000000000; scale *= 10) {
+			assert_decimal(group * scale);
+			assert_decimal(group * scale - 1);
+		}
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
+		cmocka_unit_test(numbers_are_written_as_printf_writes_them),
 		DIALOGUE(info_describes_the_node_and_the_client),
 		DIALOGUE(a_change_during_the_handshake_is_announced_after_the_first_pong),
 		DIALOGUE(a_client_may_send_everything_at_once_and_hang_up),

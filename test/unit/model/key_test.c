@@ -13,6 +13,7 @@
 #include <errno.h>
 #include <cmocka.h>
 
+#include <model/inbox.h>
 #include <model/key.h>
 
 /* Returns the name of a key kind for failure messages. */
@@ -295,9 +296,30 @@ static void test_uuid(void **state)
 	assert_int_equal(rp_uuid_parse("0189abcd-1234-5678-9abc_def012345678", 36, a), -EINVAL);
 }
 
+/* Puts every byte at every place of a job's key. */
+static void test_inbox_keys(void **state)
+{
+	static const char digits[] = "0123456789abcdef";
+
+	for (unsigned place = 0; place < RP_INBOX_KEY_BYTES; place++) {
+		for (unsigned byte = 0; byte <= UINT8_MAX; byte++) {
+			const char *digit = memchr(digits, (int)byte, strlen(digits));
+			unsigned shift = 4 * (RP_INBOX_KEY_BYTES - 1 - place);
+			uint64_t id = 0xf123456789abcde0 & ~(0xfull << shift);
+			uint8_t key[RP_INBOX_KEY_BYTES];
+
+			rp_inbox_key_write(key, id);
+			key[place] = (uint8_t)byte;
+			assert_int_equal(rp_inbox_key_read((struct rp_span){key, sizeof(key)}),
+				digit ? id | (uint64_t)(digit - digits) << shift : 0);
+		}
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
+		cmocka_unit_test(test_inbox_keys),
 		cmocka_unit_test(test_grammar),
 		cmocka_unit_test(test_parts),
 		cmocka_unit_test(test_longest),
