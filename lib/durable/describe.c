@@ -373,7 +373,7 @@ uint64_t rp_durable_message_count(const struct rp_queues *qs)
 		const struct leader *leader = durable_queue_of(node)->leader;
 
 		if (leader && leader->state)
-			count += backlog_depth(leader->state);
+			count += backlog_depth(leader->state) + state_fast_jobs(leader->state);
 	}
 	return count;
 }

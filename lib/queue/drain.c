@@ -25,7 +25,7 @@
 /* Returns true if a local queue has nothing that would be lost with the state. */
 static bool has_no_work(const struct queue *q)
 {
-	const struct state *s = q->roles->state;
+	const struct state *s = queue_state(q);
 
 	if (!rp_list_empty(&q->roles->transfers))
 		return false;
@@ -44,8 +44,8 @@ static void drain_finish_queue(struct rp_queues *qs, struct queue *q)
 	bool is_local_memory_queue = q->ownership == OWNERSHIP_LOCAL && !q->durable;
 
 	if (is_local_memory_queue && has_no_work(q) && transfer_has_peer(qs)) {
-		if (q->roles->state)
-			state_free(q->roles->state, RP_QUEUE_ABANDONED);
+		if (queue_has_state(q))
+			state_free(queue_state(q), RP_QUEUE_ABANDONED);
 		q->roles->state = NULL;
 		ownership_release(qs, q);
 	}
@@ -56,7 +56,7 @@ static void drain_finish_queue(struct rp_queues *qs, struct queue *q)
 /* Counts a local queue of a draining node, which may be one that fits on no peer. */
 static void drain_count(struct rp_queues *qs, const struct queue *q)
 {
-	const struct state *s = q->roles->state;
+	const struct state *s = queue_state(q);
 
 	/* A queue that stays must not keep the unused queues from being woken. */
 	if (s && s->search.failure.node != 0 && !q->durable)
@@ -156,9 +156,9 @@ static bool client_delays_drain(const struct rp_queues *qs, const struct rp_list
 
 	if (q->ownership != OWNERSHIP_LOCAL)
 		return true;
-	if (!q->roles->state)
+	if (!queue_has_state(q))
 		return false;
-	c = consumer_find(q->roles->state, uuid);
+	c = consumer_find(queue_state(q), uuid);
 	return c && consumer_delays_drain(qs, c);
 }
 

@@ -3,7 +3,7 @@
 
 /* Small helpers that the files at the top of this folder share. */
 
-#include <queue/base/directory.h>
+#include <queue/dispatch/fast.h>
 
 /* A reusable vector that has grown beyond this size is freed after use. */
 #define VECTOR_KEEP_BYTES (256u << 10)
@@ -26,7 +26,7 @@ static inline struct queue *find_by_name(const struct rp_queues *qs, struct rp_s
 /* Returns the state of a queue that this node dispatches, or NULL. `q` may be NULL. */
 static inline struct state *state_if_local(const struct queue *q)
 {
-	return q && q->roles ? q->roles->state : NULL;
+	return q && q->roles ? queue_state(q) : NULL;
 }
 
 /* Empties a reusable vector, and frees the memory of a large vector. */

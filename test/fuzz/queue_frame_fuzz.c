@@ -12,6 +12,8 @@
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
 #include <base/util/log.h>
+#include <catalog/catalog.h>
+#include <model/inbox.h>
 #include <queue/check/check.h>
 #include <queue/queue.h>
 #include <queue/task.h>
@@ -161,6 +163,38 @@ static void task_action(struct side *s, enum action action, uint8_t value)
 	submit(s, type, body, (size_t)(end - body));
 }
 
+/* Submits three jobs, of which the last two form a run if the queue is on the other side. */
+static void submit_jobs(struct side *s)
+{
+	for (uint64_t id = 1; id <= 3; id++) {
+		const struct rp_fields f = {
+			.job_id = id, .ttl_us = 10000000, .meta.reply_to = SPAN("replies")};
+		uint8_t body[192], fields[96], key[RP_INBOX_KEY_BYTES], *end;
+		const struct rp_message job = {.key = {key, sizeof(key)},
+			.fields = {fields, rp_fields_size(&f)},
+			.flags = rp_fields_write(fields, &f) | RP_MESSAGE_JOB | RP_MESSAGE_RAW};
+
+		rp_inbox_key_write(key, id);
+		end = rp_span_write(body, RP_COMMAND_SPAN((struct rp_queue_publish){.count = 1}));
+		end = rp_message_write(end, &job);
+		submit(s, RP_QUEUE_PUBLISH, body, (size_t)(end - body));
+	}
+}
+
+/* Submits a run with the response to the first of those jobs. */
+static void submit_responses(struct side *s)
+{
+	const struct rp_message chunk = {.value = SPAN("value"), .flags = RP_MESSAGE_FINAL};
+	const struct rp_queue_run_item item = {.job_id = 1,
+		.attempt = 1,
+		.bytes = (uint16_t)(RP_INBOX_KEY_BYTES + rp_message_size(&chunk))};
+	uint8_t body[128], *end = rp_span_write(body, RP_COMMAND_SPAN(item));
+
+	rp_inbox_key_write(end, item.job_id);
+	end = rp_message_write(end + RP_INBOX_KEY_BYTES, &chunk);
+	submit(s, RP_QUEUE_RESPOND_RUN, body, (size_t)(end - body));
+}
+
 static void client_action(struct side *s, enum action action, uint8_t value)
 {
 	const struct rp_message message = {.key = SPAN("key"), .value = SPAN("value")};
@@ -174,6 +208,10 @@ static void client_action(struct side *s, enum action action, uint8_t value)
 		end = rp_message_write(end + sizeof(struct rp_queue_saved), &message);
 		submit(s, RP_QUEUE_IMPORT, body, (size_t)(end - body));
 		submit(s, RP_QUEUE_EXPORT, body, sizeof(struct rp_queue_export));
+	} else if (action == PUT && value == UINT8_MAX - 1) {
+		submit_jobs(s);
+	} else if (action == PUT && value == UINT8_MAX - 2) {
+		submit_responses(s);
 	} else if (action == PUT) {
 		*(struct rp_queue_publish *)body = (struct rp_queue_publish){.count = 1};
 		end = rp_message_write(body + sizeof(struct rp_queue_publish), &message);
@@ -244,6 +282,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 		.released = on_released,
 		.presence = on_presence,
 		.records_congested = on_records_congested};
+	static const struct rp_catalog catalog = {.cluster_version = RP_CLUSTER_VERSION_MAX};
 	struct rp_queue_budget budget = {.limit_bytes = 64u << 20};
 	struct rp_reader r = rp_reader_of(data, size);
 
@@ -267,6 +306,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 			.budget = &budget};
 
 		sides[i].qs = rp_queues_create(&config, &ops, &sides[i], now_ns);
+		rp_queues_set_catalog(sides[i].qs, &catalog);
 		sides[i].handle = sides[i].last_id = sides[i].out_bytes = 0;
 		rp_queues_set_node(sides[i].qs, 1, RP_NODE_ONLINE, now_ns);
 		rp_queues_set_node(sides[i].qs, 2, RP_NODE_ONLINE, now_ns);

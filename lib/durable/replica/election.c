@@ -277,7 +277,7 @@ static void create_record(struct durable_queue *dq)
 		next.uid = copy_uid(dq->copy);
 		next.claim = 0;
 		set_single_copy(dq, &next, RP_QUEUE_DISK, INCARNATION_LOST);
-	} else if (has_memory_state(dq->q) && !has_nothing_to_store(dq->q->roles->state)) {
+	} else if (has_memory_state(dq->q) && !has_nothing_to_store(queue_state(dq->q))) {
 		/* The state is the only copy, until the leader has made more. */
 		set_single_copy(dq, &next, RP_QUEUE_REPLICATED, next.claim);
 	} else if (place_count_reachable(dq) < next.storage.min_copies) {

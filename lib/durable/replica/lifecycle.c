@@ -97,7 +97,7 @@ static void leave_memory_queue(struct durable_queue *dq)
 	q->roles->awaits_record = false;
 	if (q->ownership == OWNERSHIP_LOCAL) {
 		ownership_release(dq->d->qs, q);
-		if (q->roles->state)
+		if (queue_has_state(q))
 			transfer_give_up(dq->d->qs, q);
 	}
 	/* A node that has just started can find an outdated record, and then needs this view. */
@@ -117,7 +117,7 @@ static bool has_won_conversion(const struct durable_queue *dq)
 		return false;
 	/* Since the proposal, the policy may have let messages in, or the disk may have failed. */
 	if (dq->record.count == 0 && dq->record.claim == dq->claim)
-		return has_nothing_to_store(dq->q->roles->state) && !store_of(dq)->disk.failed;
+		return has_nothing_to_store(queue_state(dq->q)) && !store_of(dq)->disk.failed;
 	/* The proposal has named the state with the claim as its incarnation. */
 	return record_has(&dq->record, self_of(dq), dq->claim);
 }

@@ -360,6 +360,14 @@ struct entry *backlog_entry(struct state *s, const struct log_ref *r);
 struct entry *backlog_open_job(struct state *s, const struct log_ref *r, struct rp_span key,
 	const struct rp_fields *fields);
 
+/**
+ * Appends a valid job that has been counted as enqueued, and works as backlog_open_job().
+ *
+ * @param r Receives the job's place in the log.
+ */
+struct entry *backlog_add_counted_job(
+	struct state *s, uint64_t id, struct rp_span job, uint64_t born_ns, struct log_ref *r);
+
 /** Returns how often a live message has been delivered. */
 static inline uint32_t message_deliveries(const struct log_ref *r)
 {

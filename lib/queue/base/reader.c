@@ -42,6 +42,16 @@ static size_t merged_key_tail(const void *item)
 	return ((const struct frame_merged_key *)item)->key_bytes;
 }
 
+static size_t run_item_tail(const void *item)
+{
+	return ((const struct rp_queue_run_item *)item)->bytes;
+}
+
+static size_t run_result_tail(const void *item)
+{
+	return ((const struct rp_queue_run_result *)item)->queue_bytes;
+}
+
 static size_t task_row_tail(const void *item)
 {
 	return rp_task_row_text_bytes(item);
@@ -51,6 +61,8 @@ static size_t task_row_tail(const void *item)
 #define TAIL_OF(item) _Generic((struct item *)NULL,	\
 	struct rp_queue_found *: found_tail,		\
 	struct frame_merged_key *: merged_key_tail,	\
+	struct rp_queue_run_item *: run_item_tail,	\
+	struct rp_queue_run_result *: run_result_tail,	\
 	struct rp_task_row_header *: task_row_tail,	\
 	default: NULL)
 /* clang-format on */

@@ -172,6 +172,12 @@ void consumer_inventory(struct check *c, const struct state *s);
  */
 void check_consumers(struct check *c, const struct state *s);
 
+/**
+ * Adds and checks the records of the fast path, after consumer_inventory(). The tally of a consumer
+ * gets the fast jobs in `references`, and those that have responded in `returned`.
+ */
+void check_fast(struct check *c, const struct state *s);
+
 /** Checks that a team counts its members by their health. */
 void check_team(struct check *c, const struct pool_set *set);
 

@@ -82,7 +82,10 @@ static void check_runs(
 {
 	const char *invariant = "a consumer counts its runs";
 	const struct run *cursors[] = {consumer->resend, consumer->timeout_cursor};
-	uint64_t unacked = 0, responded = 0, unwritten = 0, next_event = 0;
+	/* The consumer's fast jobs count like runs. */
+	uint64_t unacked = tally_of(c, consumer, TALLY_CONSUMER)->references;
+	uint64_t responded = tally_of(c, consumer, TALLY_CONSUMER)->returned;
+	uint64_t unwritten = 0, next_event = 0;
 
 	foreach_checked (run, c, &consumer->runs, struct run, link) {
 		CHECK(c, run->consumer == consumer, "a run belongs to its consumer");

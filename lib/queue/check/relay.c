@@ -19,7 +19,8 @@ static void add_command(struct check *c, const struct publisher *p, const struct
 		check_add_block(c, command, sizeof(*command) + sizeof(*body));
 		c->memory_bytes += body->buffer->size;
 	} else {
-		check_add_block(c, command, sizeof(*command) + command->body_bytes);
+		check_add_block(
+			c, command, command_block_bytes(command->type, command->body_bytes));
 	}
 	if (!command->job)
 		return;

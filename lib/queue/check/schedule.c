@@ -12,6 +12,7 @@ void schedule_inventory(struct check *c, const struct state *s)
 	check_charge_to(c, s->client_memory);
 	consumer_inventory(c, s);
 	check_charge_to(c, s->memory);
+	check_fast(c, s);
 	check_add_block(c, s->pass, sizeof(*s->pass));
 	ready_inventory(c, s);
 	order_inventory(c, s);

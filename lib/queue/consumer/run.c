@@ -45,12 +45,23 @@ static void run_memory_free(struct memory *memory, struct run *run)
 
 void run_append(struct consumer *c, struct run *run)
 {
+	/* The runs of the fast path's events have to come first. */
+	RP_ASSERT(c->owner->fast_events == 0);
 	run->consumer = c;
 	run->first_event = c->next_event;
 	rp_list_push_back(&c->runs, &run->link);
 	c->next_event += RP_QUEUE_EVENT_STRIDE * run->count;
 	if (!run_has_messages(run))
 		rp_list_push_back(&c->unwritten, &run->replay);
+}
+
+void run_append_sent(struct consumer *c, struct run *run, uint64_t first_event)
+{
+	uint64_t next_event = c->next_event;
+
+	c->next_event = first_event;
+	run_append(c, run);
+	c->next_event = next_event;
 }
 
 void run_fill(struct run *run, uint32_t count)

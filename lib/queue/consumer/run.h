@@ -153,6 +153,9 @@ struct run *run_new_notice(
 /** Gives the next events of a consumer to a run that is on no list. */
 void run_append(struct consumer *c, struct run *run);
 
+/** Works as run_append() for events that were sent without a run, after all of the runs. */
+void run_append_sent(struct consumer *c, struct run *run, uint64_t first_event);
+
 /** Gives `count` messages and their events to a consumer's last run, which was created empty. */
 void run_fill(struct run *run, uint32_t count);
 

@@ -378,16 +378,20 @@ static void record_unsuccessful(
 	}
 }
 
-void health_record(struct consumer *c, const struct run *run, enum delivery_result result)
+void health_record_success(struct consumer *c, uint64_t run_ns)
 {
 	if (!consumer_is_judged(c))
 		return;
-	if (result != DELIVERY_SUCCEEDED) {
-		record_unsuccessful(c, run, result);
-		return;
-	}
-	record_run_time(c, c->owner->qs->now_ns - run->since_ns);
+	record_run_time(c, run_ns);
 	record_successes(c, 1);
+}
+
+void health_record(struct consumer *c, const struct run *run, enum delivery_result result)
+{
+	if (result == DELIVERY_SUCCEEDED)
+		health_record_success(c, c->owner->qs->now_ns - run->since_ns);
+	else if (consumer_is_judged(c))
+		record_unsuccessful(c, run, result);
 }
 
 void health_record_task_time(struct consumer *c, uint64_t delivered_ns)

@@ -56,6 +56,9 @@ struct run;
  */
 void health_record(struct consumer *c, const struct run *run, enum delivery_result result);
 
+/** Works as health_record() for a job that has succeeded after `run_ns`. */
+void health_record_success(struct consumer *c, uint64_t run_ns);
+
 /**
  * Records that a consumer has acked `count` plain messages without a fault. The call is needed only
  * in a queue with consumers.has_faults.

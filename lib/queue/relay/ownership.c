@@ -654,7 +654,8 @@ void ownership_defend(struct rp_queues *qs, struct queue *q)
 	struct roles *r = q->roles;
 	uint32_t epoch;
 
-	if (r->defence_round == qs->defence.round || !r->state || q->owner != qs->config.node)
+	if (r->defence_round == qs->defence.round || !queue_has_state(q) ||
+		q->owner != qs->config.node)
 		return;
 	/* Raft decides about a durable queue, and only its requester's node claims an inbox. */
 	if (q->durable || q->is_inbox)

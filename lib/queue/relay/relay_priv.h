@@ -26,6 +26,7 @@
  *   dispatcher whether the requester has caught up.
  */
 
+#include <queue/relay/command_run.h>
 #include <queue/relay/ownership.h>
 #include <queue/relay/publisher.h>
 #include <queue/relay/subscriber.h>
@@ -68,6 +69,17 @@ struct command {
 	bool is_shared;	       /**< `body` is a struct shared_body. */
 	uint8_t body[];
 };
+
+/** The memory of a command that is a run, which has space for further items. */
+#define RUN_BLOCK_BYTES 4096
+
+/** Returns the size of the block of a command that stores `stored_bytes` in `body`. */
+static inline size_t command_block_bytes(uint8_t type, size_t stored_bytes)
+{
+	size_t bytes = sizeof(struct command) + stored_bytes;
+
+	return command_is_run(type) ? RP_MAX(bytes, (size_t)RUN_BLOCK_BYTES) : bytes;
+}
 
 /** The body of a large command, which stays in its buffer. */
 struct shared_body {

@@ -3,6 +3,7 @@
 /* The spaces of the peers, and the search for a transfer's target. See target.h. */
 
 #include <queue/base/admission.h>
+#include <queue/dispatch/fast.h>
 #include <queue/transfer/target.h>
 
 /* A shard asks a peer for the free space at most this often. */
@@ -130,7 +131,7 @@ void target_review_search(struct state *s)
 bool target_may_receive(const struct rp_queues *qs, const struct queue *q, uint64_t node)
 {
 	const struct peer *p = peer_find(qs, node);
-	const struct state *s = q->roles->state;
+	const struct state *s = queue_state(q);
 
 	if (!p || p->state != RP_NODE_ONLINE || !p->reachable)
 		return false;
@@ -161,7 +162,7 @@ static uint64_t pressure_of(const struct peer *p, uint64_t bytes)
 
 uint64_t target_choose(const struct rp_queues *qs, const struct queue *q)
 {
-	uint64_t bytes = q->roles->state ? target_needed_bytes(q->roles->state) : 0;
+	uint64_t bytes = queue_has_state(q) ? target_needed_bytes(queue_state(q)) : 0;
 	uint64_t best_node = 0, least_pressure = UINT64_MAX;
 
 	/* The hash selects the first peer, and so spreads the queues over equally full peers. */
@@ -205,7 +206,7 @@ bool target_next_round(struct state *s)
 void target_note_misfit(
 	struct rp_queue_misfit *misfit, const struct queue *q, uint64_t node, uint64_t free_bytes)
 {
-	uint64_t bytes = target_needed_bytes(q->roles->state);
+	uint64_t bytes = target_needed_bytes(queue_state_unpromoted(q));
 
 	misfit->count++;
 	if (bytes <= misfit->needed_bytes)

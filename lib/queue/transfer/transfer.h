@@ -36,7 +36,7 @@ void transfer_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node);
 /** Returns true if a local queue is certain to stay on this node, and therefore needs no step. */
 static inline bool transfer_is_settled(const struct rp_queues *qs, const struct queue *q)
 {
-	const struct state *s = q->roles->state;
+	const struct state *s = queue_state_unpromoted(q);
 
 	if (q->durable)
 		return true;

@@ -418,7 +418,9 @@ static bool lacks_events(uint64_t count)
 		return count >= FEW_COVERING_SEEDS &&
 		       !(counts.jobs_succeeded && counts.tasks_succeeded && counts.removals);
 	if (has_short_jobs)
-		return count >= FEW_COVERING_SEEDS && !counts.jobs_succeeded;
+		return count >= FEW_COVERING_SEEDS &&
+		       !(counts.jobs_fast > counts.jobs_promoted && counts.jobs_promoted &&
+			       counts.commands_in_runs);
 	if (is_automatic_only)
 		return count >= COVERING_SEEDS && !counts.neighbours;
 	if (is_recovery_only)

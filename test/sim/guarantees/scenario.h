@@ -188,6 +188,9 @@ static inline bool reruns_jobs(unsigned consumer)
 	X(transfers, "transfers of memory queues")                              \
 	X(split_brains, "merges after a split brain")                           \
 	X(resends, "events sent again after a resume")                          \
+	X(jobs_fast, "jobs on the fast path")                                   \
+	X(jobs_promoted, "promoted jobs")                                       \
+	X(commands_in_runs, "jobs and responses in runs")                       \
 	X(settlements_repeated, "lost results that settled a job")              \
 	X(settlements_forwarded, "settlements that waited or followed a queue") \
 	X(returns, "deliveries recalled from slow readers")                     \

@@ -325,6 +325,9 @@ static void count_events(unsigned node)
 		counts.returns += c.returns;
 		counts.ack_timeouts += c.ack_timeouts;
 		counts.trials += c.trials;
+		counts.jobs_fast += c.jobs_fast;
+		counts.jobs_promoted += c.jobs_promoted;
+		counts.commands_in_runs += c.commands_in_runs;
 		counts.settlements_repeated += c.settlements_repeated;
 		counts.settlements_forwarded += c.settlements_forwarded;
 		counts.ejections += c.ejections;

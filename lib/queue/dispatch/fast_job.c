@@ -1,0 +1,242 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The start, the success and the promotion of fast jobs. See fast_job.h. */
+
+#include <queue/backlog/history.h>
+#include <queue/base/stats.h>
+#include <queue/dispatch/fast_job.h>
+#include <queue/dispatch/publish.h>
+#include <queue/health/health.h>
+#include <queue/journal.h>
+#include <queue/redelivery/marks.h>
+#include <queue/schedule/deliver.h>
+
+/* These flags matter only to a job that finds no worker. */
+#define FAST_PUBLISH_FLAGS (RP_QUEUE_PUBLISH_FAIL_FAST | RP_QUEUE_PUBLISH_WAIT)
+
+static struct fast_job *fast_job_of(struct fast_record *record)
+{
+	return RP_CONTAINER_OF(record, struct fast_job, record);
+}
+
+static struct rp_span fast_job_message(const struct fast_job *job)
+{
+	return (struct rp_span){job->message, job->message_bytes};
+}
+
+static void fast_job_free(struct state *s, struct fast_job *job)
+{
+	memory_free(s->memory, job, sizeof(*job) + job->message_bytes);
+}
+
+/* Adds 1 or -1 job to the totals of its table, its worker and the shard. */
+static void fast_job_count(struct state *s, const struct fast_job *job, int sign)
+{
+	uint64_t bytes = (uint64_t)(sign * (int64_t)job->message_bytes);
+
+	s->fast->job_bytes += bytes;
+	s->qs->message_bytes += bytes;
+	s->qs->message_count += (uint64_t)sign;
+	consumer_count_job(job->worker, sign);
+}
+
+static void fast_job_remove(struct state *s, struct fast_job *job)
+{
+	fast_table_remove(s, &job->record);
+	rp_hmap_remove(&s->fast->by_message, &job->by_message);
+	fast_job_count(s, job, -1);
+}
+
+/* ---- The start ---- */
+
+/* Returns true if a batch that begins with `start` claims to be one small job. */
+static bool looks_like_fast_job(const struct rp_queue_publish *head, struct rp_span start)
+{
+	const struct rp_message_header *h = (const void *)start.data;
+
+	if (head->count != 1 || start.length < sizeof(*h) || (head->flags & ~FAST_PUBLISH_FLAGS))
+		return false;
+	if ((h->flags & ~RP_MESSAGE_HEADERS) != (RP_MESSAGE_JOB | RP_MESSAGE_RAW))
+		return false;
+	return h->value_bytes <= FAST_BODY_BYTES_MAX && h->fields_bytes <= FAST_BODY_BYTES_MAX;
+}
+
+/* Returns true if no rule of a queue applies to a job that is delivered at once and succeeds. */
+static bool queue_allows_fast_jobs(const struct state *s)
+{
+	const struct roles *r = s->queue->roles;
+
+	/* An interrupted publish has to continue on the path on which it began. */
+	if (s->phase != PHASE_SERVING || s->qs->mode != RP_QUEUES_SERVING || s->progress)
+		return false;
+	if (s->policy->quota || s->policy->wait_max_ns || r->trace_count > 0)
+		return false;
+	/* Only the first job of a queue creates the statistics. */
+	if (s->queue->is_temporary || !r->jobs)
+		return false;
+	/* Chunks and the outcomes of discarded tasks would take the next ids. */
+	if (!rp_list_empty(&s->replies.all) || !rp_list_empty(&s->backlog.calls_due))
+		return false;
+	/* The queue is being converted, or stores its jobs. */
+	if (s->queue->durable && !s->journal)
+		return false;
+	return !s->asks_journal || state_has_transient_jobs(s);
+}
+
+/* Returns true if a message is a valid job that needs no scheduling. Fills `fields` if so. */
+static bool qualifies(
+	const struct state *s, struct rp_span message, uint64_t age_ns, struct rp_fields *fields)
+{
+	uint64_t ttl_max_us = s->policy->job_ttl_max_ms * 1000;
+	struct rp_batch_summary summary;
+	struct rp_message m;
+	uint64_t ttl_ns;
+
+	if (!rp_batch_check(message, 1, &summary))
+		return false;
+	m = rp_message_read(message.data);
+	if (!rp_fields_read(fields, &m) || !job_has_requester(&m, fields))
+		return false;
+	if (fields->attributes.has_priority || fields->meta.need_count || fields->meta.wait_max_ms)
+		return false;
+	if (fields->meta.rejoin || m.value.length > s->qs->config.limits.value_bytes_max)
+		return false;
+	if (ttl_max_us && fields->ttl_us > ttl_max_us)
+		return false;
+	ttl_ns = fields->ttl_us * RP_NS_PER_US;
+	return ttl_ns > age_ns && fast_outlasts_record(ttl_ns - age_ns);
+}
+
+/* Returns true if a queue admits a further job beside its fast ones. */
+static bool fast_job_fits(const struct state *s, size_t bytes)
+{
+	return publish_fits_easily(
+		s, s->fast_count + 1, (s->fast ? s->fast->job_bytes : 0) + bytes);
+}
+
+bool fast_job_start(struct state *s, const struct rp_queue_publish *head, struct rp_span start,
+	struct rp_span rest, uint64_t age_ns)
+{
+	size_t bytes = start.length + rest.length;
+	struct rp_fields fields;
+	struct fast_table *table;
+	struct consumer *worker;
+	struct fast_job *job;
+	bool is_skipped;
+
+	if (!looks_like_fast_job(head, start) || rp_message_bytes(start.data) != bytes)
+		return false;
+	is_skipped = fast_table_skips_job(s);
+	if (is_skipped || !queue_allows_fast_jobs(s))
+		return false;
+	worker = consumers_choose_for_fast_job(s);
+	if (!worker || !fast_job_fits(s, bytes))
+		return false;
+	job = memory_alloc(s->memory, sizeof(*job) + bytes);
+	job->message_bytes = (uint32_t)bytes;
+	rp_span_write(rp_span_write(job->message, start), rest);
+	if (!qualifies(s, fast_job_message(job), age_ns, &fields) ||
+		!fast_table_has_space(s, fields.job_id)) {
+		fast_job_free(s, job);
+		return false;
+	}
+
+	job->worker = worker;
+	job->event = worker->next_event;
+	job->born_ns = s->qs->now_ns - age_ns;
+	job->ttl_ns = fields.ttl_us * RP_NS_PER_US;
+	job->has_responded = false;
+	table = fast_table_add(s, &job->record, fields.job_id);
+	rp_hmap_add(&table->by_message, &job->by_message, s->queue->next_id);
+	s->queue->next_id++;
+	s->fast_events++;
+	fast_job_count(s, job, 1);
+	STATE_COUNT(s, enqueued, 1);
+	STATE_COUNT(s, jobs_fast, 1);
+	consumer_deliver_fast_job(worker, job->by_message.key, fast_job_message(job), job->born_ns);
+	return true;
+}
+
+/* ---- The success ---- */
+
+bool fast_job_note_response(struct state *s, const struct rp_queue_job_responded *in)
+{
+	struct rp_hmap_node *n =
+		s->fast ? rp_hmap_find(&s->fast->by_message, in->message_id) : NULL;
+	struct fast_job *job;
+
+	if (!n)
+		return false;
+	job = RP_CONTAINER_OF(n, struct fast_job, by_message);
+	/* A fast job is in its first delivery. */
+	if (in->attempt == 1 && !job->has_responded)
+		job->has_responded = consumer_free_slot_of_job(job->worker);
+	return true;
+}
+
+/* Returns the fast job that a settlement names, or NULL. */
+static struct fast_job *fast_job_find(struct state *s, struct rp_span key, uint64_t job_id)
+{
+	struct fast_record *record = s->queue->is_inbox ? NULL : fast_table_find(s, job_id);
+
+	if (!record || !rp_span_equal(rp_message_read(fast_job_of(record)->message).key, key))
+		return NULL;
+	/* Of two jobs with one name, the older is settled first. */
+	if (s->backlog.job_count > 0 && backlog_find_job(s, key, job_id))
+		return NULL;
+	return fast_job_of(record);
+}
+
+bool fast_job_succeed(struct state *s, struct rp_span key, const struct rp_queue_job_settle *in)
+{
+	struct fast_job *job = fast_job_find(s, key, in->job.id);
+	struct job_stats *stats = s->queue->roles->jobs;
+	uint64_t run_ns;
+
+	if (!job)
+		return false;
+	run_ns = s->qs->now_ns - job->record.since_ns;
+	health_record_success(job->worker, run_ns);
+	run_time_record_ordinary(s, job->ttl_ns, run_ns);
+	times_record(&stats->run, run_ns);
+	if (in->first_chunk_us)
+		times_record(&stats->first_chunk, in->first_chunk_us * RP_NS_PER_US);
+	job_stats_count(stats, s->memory, RP_QUEUE_COMPLETED, (struct rp_span){0},
+		/* is_fault= */ false, s->qs->now_ns);
+	STATE_COUNT(s, outcomes[RP_QUEUE_COMPLETED], 1);
+
+	s->fast->successes++;
+	s->fast_events--;
+	fast_job_remove(s, job);
+	consumer_on_fast_success(job->worker, job->has_responded);
+	fast_job_free(s, job);
+	return true;
+}
+
+/* ---- The promotion ---- */
+
+/* Builds what publish_batch() and the delivery would have built, without counting it again. */
+static void fast_job_promote(struct state *s, struct fast_job *job)
+{
+	struct log_ref r;
+	struct entry *e;
+
+	fast_job_remove(s, job);
+	e = backlog_add_counted_job(
+		s, job->by_message.key, fast_job_message(job), job->born_ns, &r);
+	entry_count_delivery(e);
+	consumer_assign_sent(job->worker, e, job->event, job->record.since_ns, job->has_responded);
+	queue_timer_by(s->qs, &e->timer, job->record.since_ns + job_check_interval_ns(s));
+	if (s->journal)
+		marks_on_delivery(e->run, &r);
+	STATE_COUNT(s, jobs_promoted, 1);
+	work_spend(s->qs, RP_COST_ITEM);
+	fast_job_free(s, job);
+}
+
+void fast_jobs_promote(struct state *s)
+{
+	s->fast_events = 0;
+	while (!rp_list_empty(&s->fast->records))
+		fast_job_promote(s, fast_job_of(fast_table_oldest(s->fast)));
+}

@@ -1,0 +1,58 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Two nodes with one shard each, whose queue engines and services run on a virtual clock. Nothing
+ * happens outside pair_step(), so a test can act between any two frames.
+ */
+
+#include <queue/base/directory.h>
+#include <queue/service.h>
+#include <service/channel.h>
+
+#define PAIR_NODES 2
+
+struct pair_node {
+	uint64_t id;
+	struct rp_queues *qs;
+	struct rp_service *service;
+	struct rp_channel channel;
+	struct rp_queue_budget budget;
+	struct rp_catalog *catalog;
+	uint8_t frames[1 << 20]; /**< What the other node has yet to receive. */
+	size_t frame_bytes;
+	bool is_cut; /**< The frames of this node are lost. */
+};
+
+extern struct pair {
+	uint64_t now_ns;
+	uint8_t cluster_version;
+	struct pair_node nodes[PAIR_NODES];
+} pair;
+
+/** Starts both nodes. Without `is_fast`, they use neither the fast path nor runs. */
+void pair_start(bool is_fast);
+
+/** Frees both nodes, whose clients must have been closed. */
+void pair_stop(void);
+
+/** Lets a node work until it is idle, and checks its invariants. */
+void pair_poll(unsigned node);
+
+/** Passes the frames of a node to the other node, which then works. */
+void pair_step(unsigned from);
+
+/** Exchanges frames until both nodes are idle. No time passes. */
+void pair_settle(void);
+
+/** Lets time pass, in which both nodes work. */
+void pair_run(uint64_t for_ns);
+
+/** Loses the frames that are on their way, and resets the streams. */
+void pair_reset(void);
+
+/** Makes the nodes lose each other, or find each other again. */
+void pair_set_cut(bool is_cut);
+
+/** Gives both nodes one policy. */
+void pair_set_policy(const struct rp_queue_policy *policy);
