@@ -13,11 +13,14 @@
 /** Appends the CHANGE_POSITION of the last batch to `out`, without a checksum. */
 void commit_append_position(struct durable_queue *dq, struct vector *out);
 
-/**
- * Stores the pending changes as the next batch, and sends the batch to the followers. Acks that
- * nobody awaits first *linger* for a moment, because their own sync would delay the next put.
- */
+/** Stores the pending changes as the next batch, and sends the batch to the followers. */
 void commit_flush(struct durable_queue *dq);
+
+/**
+ * Flushes for the leader's step, and gives the new held frames their batch. Acks that nobody awaits
+ * first *linger* for a moment, because their own sync would delay the next put.
+ */
+void commit_flush_or_linger(struct durable_queue *dq);
 
 /** Stores the pending changes only in this node's copy, because the epoch is ending. */
 void commit_flush_locally(struct durable_queue *dq);

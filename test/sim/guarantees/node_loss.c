@@ -196,7 +196,9 @@ bool node_loss_has_backlog(void)
 
 	if (scenario.level < LEVEL_ALL || scenario.corrupt || q->content != CONTENT_MESSAGES)
 		return false;
-	return q->durability != RP_QUEUE_MEMORY && !q->changing && !q->has_attributes;
+	if (q->changing || q->has_attributes || q->sheds_tasks)
+		return false;
+	return q->durability != RP_QUEUE_MEMORY;
 }
 
 void node_loss_run_backlog(void)
