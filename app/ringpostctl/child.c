@@ -205,7 +205,7 @@ static size_t tail_length(const struct child *p)
 }
 
 /* Appends as much of the end of the tail as fits to the terminated `text`. */
-static void tail_append(const struct child *p, char *text, size_t size)
+static void tail_append(struct child *p, char *text, size_t size)
 {
 	size_t used = strlen(text), end = tail_length(p), start;
 
@@ -215,6 +215,7 @@ static void tail_append(const struct child *p, char *text, size_t size)
 	/* Skip the rest of a UTF-8 character that has lost its first byte. */
 	while (start < end && (p->tail[start] & 0xc0) == 0x80)
 		start++;
+	p->is_tail_cut = start > 0;
 	if (start < end)
 		snprintf(text + used, size - used, ": %.*s", (int)(end - start), p->tail + start);
 }

@@ -11,7 +11,7 @@
 #include <base/loop/loop.h>
 
 /** How much of the end of standard error a failure reports. */
-#define CHILD_TAIL_BYTES 1024
+#define CHILD_TAIL_BYTES 4096
 
 /** The `status` of a child that a signal has killed. */
 #define CHILD_KILLED (-1)
@@ -30,6 +30,7 @@ struct child {
 	uint64_t kill_ns; /**< The time for SIGKILL, or 0 unless the child is being stopped. */
 	/** Set by child_has_ended(): the exit status, or CHILD_KILLED after a signal. */
 	int status;
+	bool is_tail_cut; /**< Set by child_has_ended(): `failure` lacks the start of `tail`. */
 	char tail[CHILD_TAIL_BYTES + 1];
 };
 

@@ -126,6 +126,19 @@ void help_all(FILE *out)
 	}
 }
 
+void help_family(FILE *out, const char *word)
+{
+	size_t length = strlen(word);
+
+	fprintf(out, "usage: ringpostctl [OPTION...] %s COMMAND [ARGUMENT...]\n\n", word);
+	for (const struct line *l = lines; l->kind != END; l++) {
+		if (l->kind == COMMAND && strncmp(l->name, word, length) == 0 &&
+			l->name[length] == ' ')
+			print_summary(out, l);
+	}
+	fprintf(out, "\n`ringpostctl %s COMMAND --help` describes a command.\n", word);
+}
+
 static const struct line *command_at(int position)
 {
 	for (const struct line *l = lines;; l++) {

@@ -11,5 +11,8 @@ void help_overview(FILE *out);
 /** Prints the text of --help-all: every command with its options, and the global options. */
 void help_all(FILE *out);
 
+/** Prints a summary of each command that begins with a word, such as "task". */
+void help_family(FILE *out, const char *word);
+
 /** Prints the usage and the options of one command. `command` is a value of options.command. */
 void help_command(FILE *out, int command);

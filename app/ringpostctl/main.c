@@ -116,6 +116,8 @@ static void print_help(const struct options *o)
 		help_command(stdout, o->command);
 		if (commands[o->command] == queue_set)
 			settings_usage(stdout, o->help_all);
+	} else if (o->family) {
+		help_family(stdout, o->family);
 	} else if (o->help_all) {
 		help_all(stdout);
 	} else {

@@ -214,6 +214,8 @@ static int option_store(struct options *o, const struct entry *e, char *value)
 		{"--all", &o->all},
 		{"--outcomes", &o->outcomes},
 		{"--state", NULL, &o->task_state},
+		{"--code", NULL, &o->task_code},
+		{"--function", NULL, &o->task_function},
 		{"--id", NULL, &o->task_id},
 		{"--dry-run", &o->dry_run},
 		{"--accept-loss", &o->accept_loss},
@@ -469,7 +471,10 @@ static int on_positional(struct parser *p, char *word)
 		is_prefix |= strncmp(e->words, p->typed, length) == 0 && e->words[length] == ' ';
 		position++;
 	}
-	return is_prefix ? 0 : unknown_command(p->typed);
+	if (!is_prefix)
+		return unknown_command(p->typed);
+	p->o->family = word;
+	return 0;
 }
 
 /* Returns the option for a result of getopt_long() or for optopt, or NULL if it is unknown. */
@@ -542,10 +547,10 @@ int options_parse(struct options *o, int argc, char **argv)
 		rc = on_positional(&p, argv[i]);
 	if (rc != 0)
 		return rc;
-	if (!p.command && p.typed[0])
-		return unknown_command(p.typed);
 	if (o->help || o->help_all || o->version)
 		return 0;
+	if (!p.command && p.typed[0])
+		return unknown_command(p.typed);
 	if (!p.command) {
 		help_overview(stderr);
 		return 2;

@@ -21,6 +21,8 @@ struct options {
 	/** The command's position among the commands of commands.def, or -1 if there is none. */
 	int command;
 	bool help, help_all, version;
+	/** With --help, the word that begins several commands and is no command, such as "task". */
+	const char *family;
 	char *endpoints, *user, *password, *cacert, *cert, *key;
 	bool skip_verify;
 	/** the command line has the option, so the environment is ignored */
@@ -44,7 +46,7 @@ struct options {
 	int priority;	   /**< negative if the option was not given */
 	uint32_t delay_ms; /**< the --delay of a message or a job */
 	char *group, *affinity;
-	char *task_id, *task_state;
+	char *task_id, *task_state, *task_code, *task_function;
 	uint32_t attempts;
 	uint64_t keep_ns;
 	bool wait, fail_fast, idempotent, reruns_jobs;

@@ -85,7 +85,6 @@ static void line_tallies(const char *name, Ringpost__V1__Tally *const *list, siz
 static void show_jobs(const Ringpost__V1__QueueView *q)
 {
 	line_times("time to first chunk", q->first_chunk_times, q->n_first_chunk_times);
-	line_times("run time", q->run_times, q->n_run_times);
 	printf("%-22s %u ended, %u failed\n", "jobs in 5 minutes", q->recent_jobs,
 		q->recent_failures);
 	line_tallies("jobs by code", q->job_codes, q->n_job_codes);
@@ -171,6 +170,8 @@ static void show_print(const Ringpost__V1__QueueView *q)
 	line_ns("wait time, max", q->wait_max_ns);
 	line_times("wait time", q->wait_times, q->n_wait_times);
 	if (q->n_run_times > 0)
+		line_times("run time", q->run_times, q->n_run_times);
+	if (q->n_first_chunk_times > 0)
 		show_jobs(q);
 }
 

@@ -19,6 +19,7 @@
 #include "json.h"
 #include "keys.h"
 #include "table.h"
+#include "task_text.h"
 
 /** The default of --timeout, except for `task result`. */
 #define TIMEOUT_NS (30 * RP_NS_PER_S)
@@ -173,11 +174,6 @@ static int request_take_get(struct request *r, struct response *a)
 
 /* ---- output ---- */
 
-static const char *member_text(const json_t *object, const char *name)
-{
-	return json_string_value(json_object_get(object, name)) ?: "";
-}
-
 static bool task_is(const json_t *task, const char *state)
 {
 	return strcmp(member_text(task, "state"), state) == 0;
@@ -200,20 +196,11 @@ static int task_print_json(const struct request *r)
 /* Prints a task without its result. Returns 0 or 1. */
 static int task_print(const struct request *r)
 {
-	const json_t *error = json_object_get(r->task, "error");
-
 	json_object_del(r->task, "result");
 	json_object_del(r->task, "result_base64");
 	if (r->client->options->json)
 		return task_print_json(r);
-	printf("%-8s %s\n", "state", ESCAPED(member_text(r->task, "state")));
-	printf("%-8s %" JSON_INTEGER_FORMAT "\n", "attempt",
-		json_integer_value(json_object_get(r->task, "attempt")));
-	if (json_object_get(r->task, "progress"))
-		printf("%-8s %s\n", "progress", ESCAPED(member_text(r->task, "progress")));
-	if (error)
-		printf("%-8s %s: %s\n", "error", ESCAPED(member_text(error, "code")),
-			ESCAPED(member_text(error, "reason")));
+	task_status_print(r->task);
 	return 0;
 }
 
@@ -438,6 +425,9 @@ static json_t *task_of_view(const Ringpost__V1__TaskView *view)
 		json_object_set_new(task, "error",
 			json_pack("{s:o, s:o}", "code", json_text(view->code), "reason",
 				json_text(view->reason)));
+	if (view->frame[0] != '\0')
+		json_object_set_new(
+			json_object_get(task, "error"), "frame", json_text(view->frame));
 	return task;
 }
 
@@ -480,37 +470,63 @@ static void list_print(const json_t *tasks)
 		printf("%-*s  %-9s  %7" JSON_INTEGER_FORMAT "  %7s", id_width,
 			ESCAPED(member_text(task, "id")), ESCAPED(member_text(task, "state")),
 			json_integer_value(json_object_get(task, "attempt")), age);
-		if (json_object_get(task, "progress"))
+		if (json_object_get(task, "progress")) {
 			printf("  %s", ESCAPED(member_text(task, "progress")));
-		else if (error)
-			printf("  %s: %s", ESCAPED(member_text(error, "code")),
-				ESCAPED(member_text(error, "reason")));
+		} else if (error) {
+			fputs("  ", stdout);
+			task_error_print(error);
+		}
 		putchar('\n');
 	}
 }
 
+static bool has_filter(const struct options *o)
+{
+	return o->task_code || o->task_function;
+}
+
+static bool passes_filter(const struct options *o, const Ringpost__V1__TaskView *view)
+{
+	size_t length;
+
+	if (o->task_code && strcmp(view->code, o->task_code) != 0)
+		return false;
+	if (!o->task_function)
+		return true;
+	length = strlen(o->task_function);
+	return strncmp(view->id, o->task_function, length) == 0 && view->id[length] == ':';
+}
+
 /*
- * Appends the selected tasks to the array `tasks`, and stores the answering node. Returns 0 or 1.
+ * Appends up to `count_max` tasks that pass the filter to the array `tasks`, and stores the
+ * answering node. `state` may be empty. Returns 0 or 1.
  */
-static int list_fetch(struct client *c, json_t *tasks, uint64_t *node)
+static int list_fetch(
+	struct client *c, const char *state, uint32_t count_max, json_t *tasks, uint64_t *node)
 {
 	Ringpost__V1__TasksRequest q = RINGPOST__V1__TASKS_REQUEST__INIT;
-	uint32_t count_max = c->options->count ?: LIST_COUNT_DEFAULT;
+	bool is_cut = false;
 
 	q.queue = c->options->argv[0];
-	if (c->options->task_state)
-		q.state = c->options->task_state;
+	q.state = (char *)state;
 	do {
 		Ringpost__V1__TasksReply *m;
 
-		q.max = count_max - (uint32_t)json_array_size(tasks);
+		if (!has_filter(c->options))
+			q.max = count_max - (uint32_t)json_array_size(tasks);
 		m = scan_call(c, "/ringpost.v1.Admin/Tasks", &q.base,
 			&ringpost__v1__tasks_reply__descriptor);
 		if (!m)
 			return 1;
 		for (size_t i = 0; i < m->n_tasks; i++) {
-			json_t *task = task_of_view(m->tasks[i]);
+			json_t *task;
 
+			if (!passes_filter(c->options, m->tasks[i]))
+				continue;
+			is_cut = json_array_size(tasks) == count_max;
+			if (is_cut)
+				break;
+			task = task_of_view(m->tasks[i]);
 			json_object_set_new(
 				task, "age_ns", json_integer((json_int_t)m->tasks[i]->age_ns));
 			json_array_append_new(tasks, task);
@@ -519,7 +535,7 @@ static int list_fetch(struct client *c, json_t *tasks, uint64_t *node)
 		q.cursor = m->cursor;
 		ringpost__v1__tasks_reply__free_unpacked(m, NULL);
 	} while (q.cursor != 0 && json_array_size(tasks) < count_max);
-	if (q.cursor != 0)
+	if (is_cut || q.cursor != 0)
 		fprintf(stderr,
 			"ringpostctl: the list ends after %u tasks; raise --count for more\n",
 			count_max);
@@ -533,7 +549,8 @@ int task_list_command(struct client *c, const struct options *o)
 	int rc = queue_name_check(o->argv[0]) ?: client_connect(c);
 
 	if (rc == 0)
-		rc = list_fetch(c, tasks, &node);
+		rc = list_fetch(
+			c, o->task_state ?: "", o->count ?: LIST_COUNT_DEFAULT, tasks, &node);
 	if (rc == 0 && o->json) {
 		json_t *root = json_head("ringpost.task_list", node);
 
@@ -550,10 +567,20 @@ int task_list_command(struct client *c, const struct options *o)
 /* Prints the reply to an act of Admin.Task, and returns the exit status. */
 typedef int act_print_fn(const struct request *r, const Ringpost__V1__TaskReply *m);
 
+/* Calls Admin.Task for the task of a request. */
+static void act_call(struct request *r, const char *act, struct response *a)
+{
+	Ringpost__V1__TaskRequest q = RINGPOST__V1__TASK_REQUEST__INIT;
+
+	q.queue = (char *)r->queue;
+	q.id = (char *)r->id;
+	q.act = (char *)act;
+	request_call(r, "/ringpost.v1.Admin/Task", &q.base, a);
+}
+
 /* Runs an act of Admin.Task, which errors call `verb`. Returns the exit status. */
 static int act_run(struct client *c, const char *act, const char *verb, act_print_fn *print)
 {
-	Ringpost__V1__TaskRequest q = RINGPOST__V1__TASK_REQUEST__INIT;
 	Ringpost__V1__TaskReply *m;
 	struct response a;
 	struct request r;
@@ -561,10 +588,7 @@ static int act_run(struct client *c, const char *act, const char *verb, act_prin
 
 	if (rc != 0)
 		return rc;
-	q.queue = (char *)r.queue;
-	q.id = (char *)r.id;
-	q.act = (char *)act;
-	request_call(&r, "/ringpost.v1.Admin/Task", &q.base, &a);
+	act_call(&r, act, &a);
 	if (a.failed)
 		return request_fail(&r, verb, &a);
 	m = response_unpack(&a, &ringpost__v1__task_reply__descriptor);
@@ -610,6 +634,58 @@ static int forget_print(const struct request *r, const Ringpost__V1__TaskReply *
 	return m->changed ? task_print(r) : act_refuse(r, "cancel the task before you forget it");
 }
 
+/* Prints how many failed tasks are `done`, such as "retried". Returns 0 or 1. */
+static int count_print(const struct options *o, uint64_t node, uint32_t count, const char *done)
+{
+	json_t *root;
+
+	if (!o->json) {
+		printf("%u failed task%s %s\n", count, text_plural(count), done);
+		return 0;
+	}
+	root = json_head("ringpost.task", node);
+	json_object_set_new(root, "queue", json_text(o->argv[0]));
+	json_object_set_new(root, done, json_integer(count));
+	return json_print(root);
+}
+
+/* Retries a listed task, and counts the task if it was still a failure. Returns 0 or 1. */
+static int retry_listed(struct client *c, const json_t *task, uint32_t *count)
+{
+	struct request r = {
+		.client = c, .queue = c->options->argv[0], .id = member_text(task, "id")};
+	Ringpost__V1__TaskReply *m;
+	struct response a;
+
+	request_set_deadline(&r, TIMEOUT_NS);
+	act_call(&r, "retry", &a);
+	/* The outcome may have expired since the listing. */
+	if (a.failed)
+		return a.code == RP_GRPC_NOT_FOUND ? 0 : request_fail(&r, "retry", &a);
+	m = response_unpack(&a, &ringpost__v1__task_reply__descriptor);
+	if (!m)
+		return 1;
+	*count += m->changed;
+	ringpost__v1__task_reply__free_unpacked(m, NULL);
+	return 0;
+}
+
+/* The listing ends before the first retry, so a task that fails again is not retried twice. */
+static int retry_filtered(struct client *c, const struct options *o)
+{
+	json_t *tasks = json_array();
+	uint32_t count = 0;
+	uint64_t node = 0;
+	int rc = queue_name_check(o->argv[0]) ?: client_connect(c);
+
+	if (rc == 0)
+		rc = list_fetch(c, "failed", UINT32_MAX, tasks, &node);
+	for (size_t i = 0; rc == 0 && i < json_array_size(tasks); i++)
+		rc = retry_listed(c, json_array_get(tasks, i), &count);
+	json_decref(tasks);
+	return rc ?: count_print(o, node, count, "retried");
+}
+
 /* Runs an act of Admin.Clear on all failed tasks, which the output then calls `done`. */
 static int act_on_failures(
 	struct client *c, const struct options *o, const char *act, const char *done)
@@ -626,15 +702,7 @@ static int act_on_failures(
 		c, "/ringpost.v1.Admin/Clear", &q.base, &ringpost__v1__clear_reply__descriptor);
 	if (!m)
 		return 1;
-	if (o->json) {
-		json_t *root = json_head("ringpost.task", m->node);
-
-		json_object_set_new(root, "queue", json_text(q.queue));
-		json_object_set_new(root, done, json_integer(m->messages));
-		rc = json_print(root);
-	} else {
-		printf("%u failed task%s %s\n", m->messages, text_plural(m->messages), done);
-	}
+	rc = count_print(o, m->node, m->messages, done);
 	ringpost__v1__clear_reply__free_unpacked(m, NULL);
 	return rc;
 }
@@ -648,8 +716,11 @@ int task_retry_command(struct client *c, const struct options *o)
 {
 	bool has_id = o->argc > 1;
 
-	if (has_id == o->all)
-		return bad_usage("task retry: give either the id of a task or --all");
+	if (has_id == (o->all || has_filter(o)))
+		return bad_usage(
+			"task retry: give either the id of a task, or --all, --code or --function");
+	if (has_filter(o))
+		return retry_filtered(c, o);
 	if (o->all)
 		return act_on_failures(c, o, "retry", "retried");
 	return act_run(c, "retry", "retry", retry_print);

@@ -35,6 +35,8 @@
 #include "slot_report.h"
 
 #define CHUNK_BYTES_MAX 65536
+/** The space for the reason of a failed job: the status, and at least 1 KiB of standard error. */
+#define JOB_REASON_BYTES 1088
 /** The longest delay before a plain message is retried doubles from 1 s up to this limit. */
 #define BACKOFF_MS_MAX 60000
 /** The output of a task's command counts as progress at most this often. */
@@ -97,6 +99,7 @@ struct delivery {
 	bool owes_progress;
 	enum request request;
 	char *pending;
+	bool sends_traceback; /**< The child's standard error follows `pending`. */
 	struct rp_grpc_client_call *call;
 	uint64_t retry_ns;
 };
@@ -256,7 +259,7 @@ static enum verdict verdict_of(const struct delivery *d)
 /* Prepares the final chunk of a job, or the reject. Returns as asprintf() does. */
 static int job_report(struct delivery *d, enum verdict verdict, const char *failure)
 {
-	uint8_t reason[RP_JSON_STRING_BYTES_MAX(2 * CHILD_TAIL_BYTES) + 1];
+	uint8_t reason[RP_JSON_STRING_BYTES_MAX(JOB_REASON_BYTES) + 1];
 	/* The code WORKER_ERROR marks a fault by itself. */
 	const char *code = verdict == VERDICT_FAULT ? "WORKER_ERROR" : "COMMAND_FAILED";
 
@@ -386,7 +389,7 @@ static void delivery_read(struct delivery *d)
 {
 	uint8_t output[CHUNK_BYTES_MAX];
 	size_t length = child_read(&d->child, output, d->chunk_bytes_max);
-	char failure[2 * CHILD_TAIL_BYTES];
+	char failure[JOB_REASON_BYTES];
 	/* The dispatcher would cut off the end of a longer reason, which says the most. */
 	size_t failure_size = d->kind == KIND_JOB ? sizeof(failure) : RP_QUEUE_REASON_BYTES_MAX + 1;
 
@@ -407,6 +410,8 @@ static void delivery_read(struct delivery *d)
 		/* The next job can arrive before the node has confirmed the outcome. */
 		delivery_reap(d);
 		delivery_report(d, verdict_of(d), failure);
+		/* A reason that has the whole standard error says it all. */
+		d->sends_traceback = d->kind == KIND_TASK && d->child.is_tail_cut;
 	}
 }
 
@@ -457,7 +462,7 @@ static void delivery_send(struct delivery *d)
 	Etcdserverpb__DeleteRangeRequest ack = ETCDSERVERPB__DELETE_RANGE_REQUEST__INIT;
 	Etcdserverpb__PutRequest put = ETCDSERVERPB__PUT_REQUEST__INIT;
 	bool is_ack = d->request == REQUEST_ACK;
-	struct rp_bytebuf chunk_key = {0};
+	struct rp_bytebuf chunk_key = {0}, report = {0};
 
 	ack.key = put.key = d->key;
 	if (d->request == REQUEST_CHUNK) {
@@ -475,10 +480,19 @@ static void delivery_send(struct delivery *d)
 		put.value = bytes_of("extend");
 	else if (!is_ack)
 		put.value = bytes_of(d->pending);
+	if (d->request == REQUEST_WORD && d->sends_traceback) {
+		/* The frame between the two zero bytes is empty. */
+		rp_gateway_append(&report, d->pending, strlen(d->pending));
+		rp_gateway_append(&report, "\0\0", 2);
+		rp_gateway_append(&report, d->child.tail, strlen(d->child.tail));
+		RP_ASSERT(!report.bad);
+		put.value = (ProtobufCBinaryData){.data = report.data, .len = report.length};
+	}
 	/* The call has no deadline, because a put waits while the requester is behind. */
 	d->call = call_start(d->worker->consumer.client, is_ack ? KV_DELETE : KV_PUT,
 		is_ack ? &ack.base : &put.base, RP_NEVER, on_sent, d);
 	rp_bytebuf_free(&chunk_key);
+	rp_bytebuf_free(&report);
 }
 
 static void delivery_free(struct delivery *d)

@@ -27,6 +27,7 @@
 #define RP_MESSAGE_FINAL 0x02
 /**
  * The message is a final chunk that fails its job. The key is the code, and the body the reason.
+ * Without RP_MESSAGE_ENCODED, a frame and a traceback may follow the body, each after a zero byte.
  */
 #define RP_MESSAGE_FAILED 0x04
 /**
@@ -135,7 +136,12 @@ static inline struct rp_span rp_message_body(const struct rp_message *m)
 	size_t length = m->value.length;
 	uint32_t encoding_bytes;
 
-	if (!(m->flags & RP_MESSAGE_ENCODED) || length < sizeof(encoding_bytes))
+	if (!(m->flags & (RP_MESSAGE_ENCODED | RP_MESSAGE_FAILED)))
+		return m->value;
+	if (!(m->flags & RP_MESSAGE_ENCODED))
+		return (struct rp_span){
+			m->value.data, length ? strnlen((const char *)m->value.data, length) : 0};
+	if (length < sizeof(encoding_bytes))
 		return m->value;
 	length -= sizeof(encoding_bytes);
 	memcpy(&encoding_bytes, m->value.data + length, sizeof(encoding_bytes));

@@ -100,7 +100,7 @@ static bool task_reason_read(struct rp_task_fields *task, struct rp_span *rest)
 		return false;
 	memcpy(&bytes, length, sizeof(bytes));
 	task->reason = (struct rp_span){span_take(rest, bytes), bytes};
-	return task->reason.data && bytes <= RP_QUEUE_REASON_BYTES_MAX;
+	return task->reason.data && bytes <= RP_TASK_BRIEF_BYTES_MAX;
 }
 
 /* Removes the fingerprint of a task from `rest`. Returns false if it is malformed. */

@@ -14,6 +14,8 @@
  *   RP_MESSAGE_HEADERS     for each header: the lengths of the name and of the value as 16-bit
  *                          integers, the name and the value
  *
+ * An outcome has its history (task_history.h) in place of a list of headers.
+ *
  * The headers of an idempotent job begin with RP_IDEMPOTENT_HEADER, which the decoded list omits.
  * Release 0.9 stores and forwards that mark as any other header, so the mark needs no cluster
  * version.
@@ -74,6 +76,15 @@ static inline bool rp_task_is_finished(enum rp_task_state state)
 #define RP_TASK_ATTEMPTS_MAX UINT16_MAX
 /** The dispatcher keeps this much of the code of a task's error. */
 #define RP_TASK_CODE_BYTES_MAX ((size_t)64)
+/** The limits of the last frame of a failed handler, and of the end of its traceback. */
+#define RP_FRAME_TEXT_BYTES_MAX ((size_t)160)
+#define RP_TRACEBACK_BYTES_MAX ((size_t)4096)
+/** The size limit of a reason that a zero byte and a frame follow. */
+#define RP_TASK_BRIEF_BYTES_MAX (RP_QUEUE_REASON_BYTES_MAX + 1 + RP_FRAME_TEXT_BYTES_MAX)
+/**
+ * The cluster version from which outcomes have histories, and errors have frames and tracebacks.
+ */
+#define RP_TASK_HISTORY_VERSION 11
 
 /** A flag in rp_task_header.code_bytes; see rp_task_fields.has_input. */
 #define RP_TASK_HAS_INPUT 0x80
@@ -103,7 +114,7 @@ struct rp_task_fields {
 	struct rp_span code;
 	/** The value is the encoded task instead. Set in every failure. */
 	bool has_input;
-	struct rp_span reason; /**< The error's reason, with `has_input`. */
+	struct rp_span reason; /**< With `has_input`, a result of rp_task_error_brief(). */
 };
 
 /** The attributes that a dispatcher needs while a message waits. */

@@ -97,7 +97,7 @@ struct rp_queue_tally {
 struct rp_queue_details {
 	/** For the jobs that have ended, the times from the submission to the first chunk. */
 	struct rp_queue_times first_chunk;
-	struct rp_queue_times run; /**< The times for which deliveries of jobs occupied a slot. */
+	struct rp_queue_times run; /**< The times for which jobs and tasks occupied a slot. */
 	uint32_t code_count;	   /**< 0 unless rp_queue_info.has_jobs is set. */
 	uint32_t group_count, need_count;
 	/** A code. Empty without a failure, and after a fault with the code OK. */

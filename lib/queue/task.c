@@ -35,20 +35,32 @@ uint64_t rp_task_user(struct rp_span name)
 	return name.length > 0 ? rp_hash(&key, name.data, name.length) : 0;
 }
 
+/* Removes the reason and the frame of a report, which take `bytes` bytes, from checked data. */
+static void report_take_brief(struct rp_task_report *out, struct rp_span *data, size_t bytes)
+{
+	const struct rp_span brief = {span_skip(data, bytes), bytes};
+	const struct rp_task_error error = rp_task_error_of(out->code, brief);
+
+	out->reason = error.reason;
+	out->frame = error.frame;
+}
+
 bool rp_task_report_read(struct rp_task_report *out, struct rp_span data)
 {
 	const struct rp_task_report_header *h = span_take(&data, sizeof(*h));
 
 	if (!h || h->state >= RP_TASK_STATE_COUNT)
 		return false;
-	if (data.length < (size_t)h->code_bytes + h->reason_bytes + h->progress_bytes)
+	if (data.length <
+		(size_t)h->code_bytes + h->reason_bytes + h->progress_bytes + h->history_bytes)
 		return false;
 	out->state = h->state;
 	out->attempt = h->attempt;
 	out->fingerprint = h->fingerprint;
 	out->code = (struct rp_span){span_take(&data, h->code_bytes), h->code_bytes};
-	out->reason = (struct rp_span){span_take(&data, h->reason_bytes), h->reason_bytes};
+	report_take_brief(out, &data, h->reason_bytes);
 	out->progress = (struct rp_span){span_take(&data, h->progress_bytes), h->progress_bytes};
+	out->history = (struct rp_span){span_take(&data, h->history_bytes), h->history_bytes};
 	out->result = data;
 	out->result_bytes = h->result_bytes;
 	return data.length == 0 || data.length == h->result_bytes;
@@ -65,7 +77,7 @@ bool rp_task_row_take(struct rp_task_row *out, struct rp_span *rows)
 	out->report = (struct rp_task_report){
 		.state = h->state, .attempt = h->attempt, .result_bytes = h->result_bytes};
 	out->report.code = (struct rp_span){span_skip(rows, h->code_bytes), h->code_bytes};
-	out->report.reason = (struct rp_span){span_skip(rows, h->reason_bytes), h->reason_bytes};
+	report_take_brief(&out->report, rows, h->reason_bytes);
 	out->report.progress =
 		(struct rp_span){span_skip(rows, h->progress_bytes), h->progress_bytes};
 	return true;
@@ -107,28 +119,71 @@ struct rp_span rp_task_progress_cut(struct rp_span value)
 	return text_cut(value, RP_TASK_PROGRESS_BYTES_MAX);
 }
 
-struct rp_span rp_task_error_write(
-	uint8_t out[RP_TASK_ERROR_BYTES_MAX], struct rp_span code, struct rp_span reason)
+/* Returns at most the last `bytes_max` bytes of a text, without a part of a UTF-8 character. */
+static struct rp_span text_end(struct rp_span text, size_t bytes_max)
 {
-	uint8_t *end = rp_span_write(out, text_cut(code, RP_TASK_CODE_BYTES_MAX));
+	if (text.length <= bytes_max)
+		return text;
+	span_skip(&text, text.length - bytes_max);
+	while (text.length > 0 && (text.data[0] & 0xc0) == 0x80)
+		span_skip(&text, 1);
+	return text;
+}
 
-	*end = '\n';
-	end = rp_span_write(end + 1, text_cut(reason, RP_QUEUE_REASON_BYTES_MAX));
+/* Removes the start of a text and the first separator, and returns that start. */
+static struct rp_span text_take(struct rp_span *text, uint8_t separator)
+{
+	const uint8_t *end = text->length > 0 ? memchr(text->data, separator, text->length) : NULL;
+	struct rp_span start = *text;
+
+	*text = (struct rp_span){0};
+	if (!end)
+		return start;
+	*text = (struct rp_span){end + 1, start.length - (size_t)(end + 1 - start.data)};
+	start.length = (size_t)(end - start.data);
+	return start;
+}
+
+struct rp_task_error rp_task_error_of(struct rp_span code, struct rp_span text)
+{
+	struct rp_task_error error;
+
+	if (code.length == 0)
+		code = rp_span_of(RP_CODE_WORKER_ERROR);
+	error.code = text_cut(code, RP_TASK_CODE_BYTES_MAX);
+	error.reason = text_cut(text_take(&text, '\0'), RP_QUEUE_REASON_BYTES_MAX);
+	error.frame = text_cut(text_take(&text, '\0'), RP_FRAME_TEXT_BYTES_MAX);
+	error.traceback = text_end(text, RP_TRACEBACK_BYTES_MAX);
+	return error;
+}
+
+struct rp_span rp_task_error_brief(uint8_t out[RP_TASK_BRIEF_BYTES_MAX], struct rp_task_error error)
+{
+	uint8_t *end = rp_span_write(out, error.reason);
+
+	if (error.frame.length > 0 || error.traceback.length > 0) {
+		*end = '\0';
+		end = rp_span_write(end + 1, error.frame);
+	}
 	return (struct rp_span){out, (size_t)(end - out)};
 }
 
-void rp_task_error_read(struct rp_span text, struct rp_span *code, struct rp_span *reason)
+struct rp_span rp_task_error_write(uint8_t out[RP_TASK_ERROR_BYTES_MAX], struct rp_task_error error)
 {
-	const uint8_t *line_feed = text.length > 0 ? memchr(text.data, '\n', text.length) : NULL;
+	uint8_t *end = rp_span_write(out, error.code);
 
-	*code = text;
-	*reason = (struct rp_span){0};
-	if (line_feed) {
-		code->length = (size_t)(line_feed - text.data);
-		*reason = (struct rp_span){line_feed + 1, text.length - code->length - 1};
+	*end++ = '\n';
+	end += rp_task_error_brief(end, error).length;
+	if (error.traceback.length > 0) {
+		*end = '\0';
+		end = rp_span_write(end + 1, error.traceback);
 	}
-	if (code->length == 0)
-		*code = rp_span_of(RP_CODE_WORKER_ERROR);
-	*code = text_cut(*code, RP_TASK_CODE_BYTES_MAX);
-	*reason = text_cut(*reason, RP_QUEUE_REASON_BYTES_MAX);
+	return (struct rp_span){out, (size_t)(end - out)};
+}
+
+struct rp_task_error rp_task_error_read(struct rp_span text)
+{
+	const struct rp_span code = text_take(&text, '\n');
+
+	return rp_task_error_of(code, text);
 }

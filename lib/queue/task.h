@@ -45,6 +45,8 @@ uint64_t rp_task_user(struct rp_span name);
 #define RP_TASK_WANT_INPUT 0x10
 /** For RP_QUEUE_TASK_GET: the report includes the progress. */
 #define RP_TASK_WANT_PROGRESS 0x20
+/** For RP_QUEUE_TASK_GET: the report includes the history. */
+#define RP_TASK_WANT_HISTORY 0x40
 /**
  * With RP_TASK_WANT_RESULT: an earlier report has omitted the result. Without this flag and
  * RP_TASK_ONLY_SHORT, the engine asks for such a result by itself.
@@ -96,7 +98,10 @@ struct RP_PACKED rp_queue_task_forget {
 	RP_GROWN_FIELD;
 };
 
-/** The data of a result. The code, the reason, the progress and the task's result follow. */
+/**
+ * The data of a result. The code, the reason, the progress, the history and the task's result
+ * follow. Here and in a row, the reason is a result of rp_task_error_brief().
+ */
 struct RP_PACKED rp_task_report_header {
 	uint32_t attempt;
 	uint32_t result_bytes; /**< The result's size, even if the report omits the result. */
@@ -105,6 +110,7 @@ struct RP_PACKED rp_task_report_header {
 	uint8_t state;
 	uint16_t progress_bytes;
 	uint64_t fingerprint;
+	uint16_t history_bytes;
 	RP_GROWN_FIELD;
 };
 
@@ -113,6 +119,9 @@ struct rp_task_report {
 	enum rp_task_state state;
 	uint32_t attempt;	     /**< The number of deliveries so far. */
 	struct rp_span code, reason; /**< The last error. The code is empty if there is none. */
+	struct rp_span frame;	     /**< The place of that error in the handler. May be empty. */
+	struct rp_span
+		history; /**< Encoded; see task_history.h. Empty without RP_TASK_WANT_HISTORY. */
 	struct rp_span progress; /**< Empty unless the task runs, and the asker wants the value. */
 	struct rp_span result;	 /**< Empty without RP_TASK_WANT_RESULT. */
 	uint32_t result_bytes;	 /**< The size of the result, whether included or not. */
@@ -173,17 +182,39 @@ bool rp_task_is_valid(struct rp_span bytes, uint64_t submitter);
 /** Returns the part of a progress value that a queue keeps, which splits no UTF-8 character. */
 struct rp_span rp_task_progress_cut(struct rp_span value);
 
-/** The most bytes that rp_task_error_write() writes. */
-#define RP_TASK_ERROR_BYTES_MAX (RP_TASK_CODE_BYTES_MAX + 1 + RP_QUEUE_REASON_BYTES_MAX)
+/** The error of an attempt. The spans are borrowed, and the code is empty if there is no error. */
+struct rp_task_error {
+	struct rp_span code, reason;
+	struct rp_span frame, traceback; /**< Where the handler has failed. May be empty. */
+};
 
 /**
- * Encodes the error of a retry or a failure: the code, a line feed and the reason. Long
- * texts are cut. An empty code stands for WORKER_ERROR.
+ * Returns the error that a worker reports, cut to its limits. An empty code stands for
+ * WORKER_ERROR.
+ *
+ * @param text Any bytes: the reason, which the frame and the traceback may follow, each after a
+ *   zero byte.
+ */
+struct rp_task_error rp_task_error_of(struct rp_span code, struct rp_span text);
+
+/** The most bytes that rp_task_error_write() writes. */
+#define RP_TASK_ERROR_BYTES_MAX \
+	(RP_TASK_CODE_BYTES_MAX + 1 + RP_TASK_BRIEF_BYTES_MAX + 1 + RP_TRACEBACK_BYTES_MAX)
+
+/**
+ * Encodes an error that is within its limits: the code, a line feed, and the text of
+ * rp_task_error_of().
  *
  * @return The encoded bytes, which are in `out`.
  */
 struct rp_span rp_task_error_write(
-	uint8_t out[RP_TASK_ERROR_BYTES_MAX], struct rp_span code, struct rp_span reason);
+	uint8_t out[RP_TASK_ERROR_BYTES_MAX], struct rp_task_error error);
 
-/** Splits any bytes into the code and the reason of an error, and cuts both to their limits. */
-void rp_task_error_read(struct rp_span text, struct rp_span *code, struct rp_span *reason);
+/** Decodes any bytes as the result of rp_task_error_write(), and cuts the parts to their limits. */
+struct rp_task_error rp_task_error_read(struct rp_span text);
+
+/**
+ * Writes the reason and any frame of an error, as rp_task_error_of() reads them. Returns that text.
+ */
+struct rp_span rp_task_error_brief(
+	uint8_t out[RP_TASK_BRIEF_BYTES_MAX], struct rp_task_error error);

@@ -306,6 +306,27 @@ const char *rp_rights_check_task(const struct rp_rights *r, enum rp_task_access 
 	return NULL;
 }
 
+const char *rp_rights_check_all_tasks(
+	const struct rp_rights *r, enum rp_task_access access, struct rp_span queue)
+{
+	uint8_t first_text[RP_CANONICAL_BYTES_MAX], end_text[RP_CANONICAL_BYTES_MAX];
+	const struct rp_span no_id = {0};
+	const struct rp_span first = task_key(first_text, queue, 't', no_id);
+	const struct rp_span end = task_key(end_text, queue, 't', no_id);
+	const char *why;
+
+	/* All ids form the range from /q/QUEUE/t/ up to /q/QUEUE/t0. */
+	end_text[end.length - 1]++;
+	why = rp_rights_check(r, /* write= */ false, first, end);
+	if (why || access == RP_TASK_ACCESS_READ)
+		return why;
+	if (!roles_cover(r, /* write= */ true, first, end))
+		return RP_RIGHTS_TEXT_DENIED;
+	/* The prefix policy may forbid any change of the queue's messages. */
+	return check_prefixes(
+		r, /* write= */ true, task_key(first_text, queue, 'p', no_id), (struct rp_span){0});
+}
+
 /* Checks the access to all subjects that a valid pattern matches. */
 static const char *check_subjects(const struct rp_rights *r, bool write, struct rp_span pattern)
 {

@@ -108,6 +108,15 @@ const char *rp_rights_check_task(const struct rp_rights *rights, enum rp_task_ac
 	struct rp_span queue, struct rp_span id, bool *reads_all);
 
 /**
+ * Checks access to all tasks of a queue, whoever has submitted them. A listing needs read access to
+ * the prefix /q/QUEUE/t/, and RP_TASK_ACCESS_CANCEL needs write access too.
+ *
+ * @param queue A valid name.
+ */
+const char *rp_rights_check_all_tasks(
+	const struct rp_rights *rights, enum rp_task_access access, struct rp_span queue);
+
+/**
  * Checks that the client may publish to the other queues that a body names. An operator's replay
  * follows the head of a dead letter, and a worker on the etcd API responds to the reply_to of
  * anything that it decodes as a job envelope (model/reply_to.h). The check costs a few instructions

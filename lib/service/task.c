@@ -7,9 +7,6 @@
  * a command too: the queue engine times the wait, and asks again after a move or a failover.
  */
 
-#include <inttypes.h>
-#include <stdio.h>
-
 #include <service/service_priv.h>
 
 static struct rp_queue_request request_for(enum rp_queue_command type, struct rp_span queue)
@@ -99,6 +96,32 @@ int rp_service_change_task(struct rp_service *service, struct rp_operation *op,
 	return rp_service_submit(service, op, &request, head, task->id);
 }
 
+uint8_t rp_task_states_of(struct rp_span word)
+{
+	uint8_t states = 0;
+
+	for (unsigned state = 0; state < RP_TASK_STATE_COUNT; state++) {
+		if (word.length == 0 || rp_span_is(word, rp_task_state_word(state)))
+			states |= 1u << state;
+	}
+	return states;
+}
+
+int rp_service_list_tasks(struct rp_service *service, struct rp_operation *op, struct rp_span queue,
+	const struct rp_queue_task_list *page)
+{
+	struct rp_queue_request request = request_for(RP_QUEUE_TASK_LIST, queue);
+
+	return rp_service_submit(service, op, &request, SPAN_OF(*page), (struct rp_span){0});
+}
+
+bool rp_task_report_fits(const struct rp_task_report *report)
+{
+	if (report->code.length > RP_TASK_CODE_BYTES_MAX)
+		return false;
+	return report->progress.length <= RP_TASK_PROGRESS_BYTES_MAX;
+}
+
 enum rp_qstatus rp_task_result_read(
 	struct rp_task_report *report, const struct rp_queue_result *result)
 {
@@ -106,36 +129,7 @@ enum rp_qstatus rp_task_result_read(
 		return result->status;
 	if (!rp_task_report_read(report, result->data))
 		return RP_Q_INVALID;
-	/* The report may come from a faulty node, and the protocols rely on these limits. */
-	if (report->code.length > RP_TASK_CODE_BYTES_MAX ||
-		report->reason.length > RP_QUEUE_REASON_BYTES_MAX)
-		return RP_Q_INVALID;
-	if (report->progress.length > RP_TASK_PROGRESS_BYTES_MAX)
-		return RP_Q_INVALID;
-	return RP_Q_OK;
-}
-
-uint8_t *rp_task_json_write(uint8_t *out, struct rp_span id, const struct rp_task_report *report)
-{
-	uint8_t *p = rp_span_write(out, rp_span_of("\"id\":"));
-
-	p = rp_json_string_write(p, id);
-	p += sprintf((char *)p, ",\"state\":\"%s\",\"attempt\":%u",
-		rp_task_state_word(report->state), report->attempt);
-	/* Many parsers of JSON would round such a number. */
-	if (report->fingerprint)
-		p += sprintf((char *)p, ",\"fingerprint\":\"%" PRIu64 "\"", report->fingerprint);
-	if (report->progress.length > 0) {
-		p = rp_span_write(p, rp_span_of(",\"progress\":"));
-		p = rp_json_string_write(p, report->progress);
-	}
-	if (report->code.length == 0)
-		return p;
-	p = rp_span_write(p, rp_span_of(",\"error\":{\"code\":"));
-	p = rp_json_string_write(p, report->code);
-	p = rp_span_write(p, rp_span_of(",\"reason\":"));
-	p = rp_json_string_write(p, report->reason);
-	return rp_span_write(p, rp_span_of("}"));
+	return rp_task_report_fits(report) ? RP_Q_OK : RP_Q_INVALID;
 }
 
 /* ---- Workers ---- */
@@ -178,7 +172,7 @@ int rp_service_report(
 		 */
 		request.is_unawaited = true;
 	} else {
-		rest = rp_task_error_write(error, v->code, v->reason);
+		rest = rp_task_error_write(error, rp_task_error_of(v->code, v->reason));
 	}
 	if (v->kind == RP_VERDICT_RETRY) {
 		const struct rp_queue_retry retry = {

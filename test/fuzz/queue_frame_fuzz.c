@@ -155,8 +155,9 @@ static void task_action(struct side *s, enum action action, uint8_t value)
 		return;
 	}
 	if (type == RP_QUEUE_TASK_GET) {
-		*(struct rp_queue_task_get *)body = (struct rp_queue_task_get){
-			.wait_ms = value & 1 ? 5000 : 0, .flags = RP_TASK_WANT_RESULT};
+		*(struct rp_queue_task_get *)body =
+			(struct rp_queue_task_get){.wait_ms = value & 1 ? 5000 : 0,
+				.flags = RP_TASK_WANT_RESULT | RP_TASK_WANT_HISTORY};
 	}
 	end += rp_command_bytes(type);
 	*end++ = id;

@@ -74,7 +74,7 @@ static const char jobs[] =
 	"Neither COMMAND nor the check of --ready inherits a login of Ringpost's programs, etcdctl or nats, such as ETCDCTL_USER or NATS_PASSWORD.\n"
 	"After a cancellation or a deadline, the process group of COMMAND gets SIGTERM, and SIGKILL at most 2 s later.\n"
 	"If ringpostctl itself is killed, the process group of each running COMMAND gets SIGKILL.\n\n"
-	"A non-zero exit status fails the job with the code COMMAND_FAILED and the last 1,024 bytes of standard error.\n"
+	"A non-zero exit status fails the job with the code COMMAND_FAILED and about the last 1 KiB of standard error.\n"
 	"The status 75 before any output rejects the job, which goes to another worker.\n"
 	"The code is WORKER_ERROR if COMMAND cannot start, is killed by a signal, or exits with 69, 126 or 127, or with 75 after some output.\n"
 	"Only such faults and rejections count towards the worker's ejection.\n\n"
@@ -85,13 +85,14 @@ static const char tasks[] =
 	"A task command that loses its node tries all of --endpoints until its --timeout.\n"
 	"A repeated submission has the same id, so the task is created only once.\n"
 	"A signal does not cancel the task.\n"
-	"The commands list, input, retry and forget need an administrator, and the others the rights to the task's key.\n\n"
+	"All commands need the rights to the task's key, and list, --all, --code and --function those to all tasks of the queue.\n\n"
 	"When work runs a task, RINGPOST_MESSAGE_KEY is the id, and any output restarts the queue's ack timeout.\n"
 	"A result that exceeds its limit or max_request_bytes fails the task with TOO_LARGE.\n"
 	"For a plain message, COMMAND writes to the standard output of the worker.\n\n"
 	"The exit status 0 completes the task or acknowledges the message.\n"
 	"The status 65 fails the task for good, and dead-letters or parks the message.\n"
 	"Any other status asks for another attempt, after a backoff that doubles from 1 s.\n"
+	"The task's reason has the end of standard error, and if that is long, its traceback has the last 4 KiB.\n"
 	"To choose the delay, COMMAND ends its standard error with the line retry_after=SECONDS, and exits with 75.\n";
 static const char environment[] =
 	"The options from --endpoints to --command-timeout can also come from the variable RINGPOSTCTL_NAME or else ETCDCTL_NAME, as in ETCDCTL_DIAL_TIMEOUT.\n";

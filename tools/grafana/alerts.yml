@@ -204,14 +204,14 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $value | humanizePercentage }} of the jobs of {{ $labels.queue }} fail; ringpostctl queue show lists the codes"}
       - alert: RingpostTaskAttemptsFailing
-        # An attempt that its handler has declined counts only if nearly all attempts fail.
+        # An attempt that its handler has declined counts only if nearly all of at least ten attempts fail.
         expr: |
           (sum by (queue) (increase(ringpost_by_queue_task_attempts_total{result="failed"}[5m])
             or -increase(ringpost_by_queue_task_declines_total[5m])) >= 3)
           / sum by (queue) (increase(ringpost_by_queue_task_attempts_total[5m])) >= 0.5
           or
-          (sum by (queue) (increase(ringpost_by_queue_task_attempts_total{result="failed"}[5m])) >= 3)
-          / sum by (queue) (increase(ringpost_by_queue_task_attempts_total[5m])) >= 0.9
+          sum by (queue) (increase(ringpost_by_queue_task_attempts_total{result="failed"}[5m]))
+          / (sum by (queue) (increase(ringpost_by_queue_task_attempts_total[5m])) >= 10) >= 0.9
         for: 2m
         labels: {severity: warning}
         annotations: {summary: "{{ $value | humanizePercentage }} of the attempts of tasks in {{ $labels.queue }} fail; see the logs of the workers"}
@@ -270,9 +270,15 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} put {{ $value }} messages into dead-letter queues"}
       - alert: RingpostTasksFailed
-        expr: sum by (instance) (increase(ringpost_queue_tasks_failed_total[15m])) > 0
+        # The number has risen within 15 minutes, or the queue is new and has begun with failures.
+        expr: |
+          max by (queue) (ringpost_by_queue_tasks{state="failed",declined=""}
+            > min_over_time(ringpost_by_queue_tasks{state="failed",declined=""}[15m]))
+          or
+          (max by (queue) (ringpost_by_queue_tasks{state="failed",declined=""}) > 0
+            unless on (queue) ringpost_by_queue_tasks{state="failed",declined=""} offset 15m)
         labels: {severity: warning}
-        annotations: {summary: "Tasks have failed for good on {{ $labels.instance }}; ringpostctl doctor names their queues"}
+        annotations: {summary: "Tasks of {{ $labels.queue }} have failed for good; ringpostctl task list --state failed shows their errors"}
       - alert: RingpostOutcomesNearlyFull
         expr: max by (queue) (ringpost_by_queue_task_space_low) > 0
         labels: {severity: warning}

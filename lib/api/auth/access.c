@@ -9,6 +9,7 @@
 #include <catalog/definition.h>
 #include <kv/mvcc/lease.h>
 #include <model/subject.h>
+#include <queue/task.h>
 
 #include "auth_priv.h"
 
@@ -192,13 +193,10 @@ int rp_auth_check_writer(
 	return RP_GRPC_PERMISSION_DENIED;
 }
 
-int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call, struct rp_api_login *login,
-	bool admits_monitor, const char **message)
+/* Completes the check of an Admin call, whose status is `code` so far, and logs a refusal. */
+static int admin_verdict(struct rp_auth *auth, struct rp_grpc_call *call,
+	const struct rp_api_caller *caller, int code, const char **message)
 {
-	struct rp_api_caller caller =
-		login ? rp_auth_login_caller(auth, call, login) : rp_auth_identify(auth, call);
-	bool is_monitor = monitor_of(auth, &caller) != NULL;
-	int code = rp_auth_check_user(auth, &caller, !(is_monitor && admits_monitor), message);
 	struct rp_arena arena = {0};
 
 	/* The user may have been deleted since. */
@@ -206,17 +204,65 @@ int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call, struct 
 		*message = RP_API_TEXT_BEHIND;
 		return RP_GRPC_UNAVAILABLE;
 	}
+	if (code != RP_GRPC_OK)
+		auth_log_refusal(auth, "Admin call refused",
+			auth_log_actor(&arena, call, caller->user), *message);
+	rp_arena_free(&arena);
+	return code;
+}
+
+int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call, struct rp_api_login *login,
+	bool admits_monitor, const char **message)
+{
+	struct rp_api_caller caller =
+		login ? rp_auth_login_caller(auth, call, login) : rp_auth_identify(auth, call);
+	bool is_monitor = monitor_of(auth, &caller) != NULL;
+	int code = rp_auth_check_user(auth, &caller, !(is_monitor && admits_monitor), message);
+
 	if (code == RP_GRPC_PERMISSION_DENIED && is_monitor)
 		*message =
 			"ringpost: permission denied: the role " RP_AUTH_MONITOR_ROLE
 			" may neither change anything nor read messages; log in as a user with the role root";
-	if (code != RP_GRPC_OK)
-		auth_log_refusal(auth, "Admin call refused",
-			auth_log_actor(&arena, call, caller.user), *message);
-	else if (login)
+	code = admin_verdict(auth, call, &caller, code, message);
+	if (code == RP_GRPC_OK && login)
 		rp_auth_login_save(auth, &caller, login);
-	rp_arena_free(&arena);
 	return code;
+}
+
+/* Returns true if rights cover a task, or all tasks of the queue if `id` is empty. */
+static bool covers_tasks(const struct rp_rights *rights, enum rp_task_access access,
+	struct rp_span queue, struct rp_span id, bool *reads_all)
+{
+	if (rp_rights_check_queue(rights, queue))
+		return false;
+	if (id.length == 0)
+		return !rp_rights_check_all_tasks(rights, access, queue);
+	return rp_task_id_is_valid(id) &&
+	       !rp_rights_check_task(rights, access, queue, id, reads_all);
+}
+
+int rp_auth_check_task_admin(struct rp_auth *auth, struct rp_grpc_call *call,
+	enum rp_task_access access, struct rp_span queue, struct rp_span id, bool *reads_all,
+	const char **message)
+{
+	static const char read_refusal[] =
+		"ringpost: permission denied: to see the tasks of a queue, get read permission on the prefix /q/QUEUE/t/";
+	static const char change_refusal[] =
+		"ringpost: permission denied: to change the tasks of a queue, get read and write permission on the prefix /q/QUEUE/t/";
+	struct rp_api_caller caller = rp_auth_identify(auth, call);
+	struct rp_rights rights;
+	int code = caller_rights(auth, &caller, &rights, message);
+
+	*reads_all = true;
+	if (code == RP_GRPC_OK && !rights.root) {
+		bool is_permitted = covers_tasks(&rights, access, queue, id, reads_all);
+
+		if (!is_permitted)
+			code = verdict(auth,
+				access == RP_TASK_ACCESS_READ ? read_refusal : change_refusal,
+				message);
+	}
+	return admin_verdict(auth, call, &caller, code, message);
 }
 
 /* The arguments and the first failure of a check over all keys of a lease. */

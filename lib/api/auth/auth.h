@@ -224,6 +224,17 @@ int rp_auth_check_user(
 int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call, struct rp_api_login *login,
 	bool admits_monitor, const char **message);
 
+/**
+ * Works as rp_auth_check_admin() for a call about the tasks of a queue, but also admits a user
+ * whose permissions cover those tasks.
+ *
+ * @param queue,id From an untrusted request. An empty id stands for all tasks of the queue.
+ * @param reads_all Receives false if the caller may access the task only as its submitter.
+ */
+int rp_auth_check_task_admin(struct rp_auth *auth, struct rp_grpc_call *call,
+	enum rp_task_access access, struct rp_span queue, struct rp_span id, bool *reads_all,
+	const char **message);
+
 /** The size of a message about a JWT key file. */
 #define RP_AUTH_KEY_ERROR_BYTES 512
 

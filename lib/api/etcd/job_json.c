@@ -436,7 +436,7 @@ static void prepare_failure(struct rp_value *v)
 	at = rp_span_write(at, LITERAL(",\"reason\":"));
 	v->head = between(v->block, at);
 	v->form = RP_VALUE_STRING;
-	v->body = m->value;
+	v->body = rp_message_body(m);
 	v->tail = LITERAL("}}");
 }
 

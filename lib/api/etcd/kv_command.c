@@ -494,8 +494,18 @@ static void finish_message(struct etcd_call *c, struct rp_queue_message_ref ref)
 	struct rp_span rest = c->ops->value;
 
 	if (head.is_failure)
-		rest = rp_task_error_write(error, c->ops->code, rest);
+		rest = rp_task_error_write(error, rp_task_error_of(c->ops->code, rest));
 	submit(c, RP_QUEUE_FINISH, RP_COMMAND_SPAN(head), rest);
+}
+
+static void retry_message(struct etcd_call *c, struct rp_queue_message_ref ref)
+{
+	const struct rp_queue_retry head = {ref, .delay_ms = c->ops->delay_ms, .has_code = true};
+	const struct rp_task_error error =
+		rp_task_error_of(rp_span_of(RP_CODE_WORKER_ERROR), c->ops->value);
+	uint8_t text[RP_TASK_ERROR_BYTES_MAX];
+
+	submit(c, RP_QUEUE_RETRY, RP_COMMAND_SPAN(head), rp_task_error_write(text, error));
 }
 
 /* Submits a command for one message. */
@@ -518,9 +528,7 @@ static void refer_to_message(struct etcd_call *c)
 	} else if (op->command == RP_QUEUE_REJECT) {
 		submit(c, op->command, RP_COMMAND_SPAN((struct rp_queue_reject){ref}), reason);
 	} else if (op->command == RP_QUEUE_RETRY) {
-		const struct rp_queue_retry head = {ref, .delay_ms = op->delay_ms};
-
-		submit(c, op->command, RP_COMMAND_SPAN(head), reason);
+		retry_message(c, ref);
 	} else if (op->command == RP_QUEUE_UNDELIVER) {
 		const struct rp_queue_undeliver head = {ref, op->returned_event, .has_event = true};
 
@@ -540,7 +548,7 @@ static void submit_task_command(struct etcd_call *c)
 
 	if (op->command == RP_QUEUE_TASK_GET)
 		rp_service_get_task(b->service, &c->operation, &t->ref, t->wait_ms,
-			op->wants_message ? RP_TASK_WANT_RESULT : 0);
+			op->wants_message ? RP_TASK_WANT_RESULT | RP_TASK_WANT_HISTORY : 0);
 	else if (op->command == RP_QUEUE_TASK_CANCEL)
 		rp_service_change_task(b->service, &c->operation, &t->ref, RP_QUEUE_TASK_CANCEL);
 	else if (op->value.length > b->message_bytes(b->ctx))

@@ -124,7 +124,7 @@ static enum rp_queue_problem problem_of_results(const struct rp_queue_info *q)
 		return RP_QUEUE_PROBLEM_TASKS_FAILING;
 	if (q->outcomes_nearly_full)
 		return RP_QUEUE_PROBLEM_OUTCOMES_NEARLY_FULL;
-	if (q->tasks[RP_TASK_FAILED] > 0)
+	if (q->tasks_to_repair > 0)
 		return RP_QUEUE_PROBLEM_FAILED_TASKS;
 	return RP_QUEUE_PROBLEM_NONE;
 }

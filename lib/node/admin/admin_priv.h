@@ -21,6 +21,7 @@ struct admin_interceptor {
 	const char *name;
 	const struct rp_grpc_call_ops *ops;
 	void *ctx; /**< the context of `ops` */
+	admin_check_fn *check;
 	struct rp_grpc_method method;
 	struct rp_grpc_method peer_method; /**< the same method in ringpost.v1.PeerAdmin */
 	char path[48], peer_path[48];

@@ -44,14 +44,21 @@ static void log_clear(const char *actor, const void *request)
 		rp_audit(actor, "%s the parked messages of the queue " NAME, q->act, q->queue);
 }
 
-static void log_task(const char *actor, const void *request)
+static void log_input(const char *actor, const void *request)
 {
 	const Ringpost__V1__TaskRequest *q = request;
 
 	if (strcmp(q->act, "input") == 0)
 		rp_audit(actor, "read the input of the task " NAME " of the queue " NAME, q->id,
 			q->queue);
-	else if (strcmp(q->act, "retry") == 0 || strcmp(q->act, "forget") == 0)
+}
+
+static void log_task(const char *actor, const void *request)
+{
+	const Ringpost__V1__TaskRequest *q = request;
+
+	log_input(actor, request);
+	if (strcmp(q->act, "retry") == 0 || strcmp(q->act, "forget") == 0)
 		rp_audit(actor, "%s the task " NAME " of the queue " NAME, q->act, q->id, q->queue);
 }
 
@@ -113,6 +120,7 @@ static const struct audited_method {
 	{"Messages", &ringpost__v1__list_request__descriptor, log_messages},
 	{"Clear", &ringpost__v1__clear_request__descriptor, log_clear},
 	{"Task", &ringpost__v1__task_request__descriptor, log_task},
+	{"PeekTask", &ringpost__v1__task_request__descriptor, log_input},
 	{"Cancel", &ringpost__v1__cancel_request__descriptor, log_cancel},
 	{"Recover", &ringpost__v1__recover_request__descriptor, log_recover},
 	{"Export", &ringpost__v1__export_request__descriptor, log_export},

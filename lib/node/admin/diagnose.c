@@ -734,24 +734,26 @@ static void report_tasks_failing(struct findings *all, struct rp_datapath_view_r
 		recent->failed, recent->ended, ESCAPED(row->name), RP_QUEUE_RECENT_MINUTES);
 
 	REMEDY(x,
-		"look for the cause in the logs of the workers, or of their HTTP servers; `ringpostctl "
-		"task list %s` shows the last error of each task",
-		shell_word(row->name));
+		"look for the cause in the logs of the workers, or of their HTTP servers; with read "
+		"permission on /q/%s/t/, `ringpostctl task list %s` shows the last error of each task",
+		ESCAPED(row->name), shell_word(row->name));
 	x->f.queue = row->name;
 }
 
 static void report_failed_tasks(struct findings *all, struct rp_datapath_view_row *row)
 {
-	uint32_t count = row->queue.tasks[RP_TASK_FAILED];
+	uint32_t count = row->queue.tasks_to_repair;
+	/* A declined task would only fail again. */
+	bool has_declined = count < row->queue.tasks[RP_TASK_FAILED];
 	const char *word = shell_word(row->name);
 	struct finding *x = report(all, false, "failed_tasks", "queue \"%s\" has %u failed task%s",
 		ESCAPED(row->name), count, count == 1 ? "" : "s");
 
 	REMEDY(x,
-		"see the errors with `ringpostctl task list --state failed %s`, and then run the "
-		"tasks again with `ringpostctl task retry --all %s`, or forget them with `ringpostctl "
-		"task forget --all %s`",
-		word, word, word);
+		"with read permission on /q/%s/t/, see the errors with `ringpostctl task list --state "
+		"failed %s`; with write permission too, run the tasks again with `ringpostctl task retry "
+		"%s %s`, or forget them with `ringpostctl task forget --all %s`",
+		ESCAPED(row->name), word, has_declined ? "--code CODE" : "--all", word, word);
 	x->f.queue = row->name;
 }
 
@@ -1198,7 +1200,7 @@ static void diagnose_reply(
 			report_queue(all, row);
 		if (row->row.queue.tasks_failing)
 			report_tasks_failing(all, &row->row);
-		if (row->row.queue.tasks[RP_TASK_FAILED] > 0)
+		if (row->row.queue.tasks_to_repair > 0)
 			report_failed_tasks(all, &row->row);
 		if (row->row.queue.outcomes_nearly_full && !row->row.queue.refuses_tasks)
 			report_outcomes_nearly_full(all, &row->row);

@@ -177,11 +177,11 @@ static void details_fill(
 #include <queue/outcomes.def>
 #undef X
 	x->wait_times = histogram_fill(&d->wait, &q->wait, &x->n_wait_times);
-	if (!q->has_jobs)
-		return;
-	x->first_chunk_times =
-		histogram_fill(&d->first_chunk, &row->details.first_chunk, &x->n_first_chunk_times);
-	x->run_times = histogram_fill(&d->run, &row->details.run, &x->n_run_times);
+	if (q->has_jobs || q->is_pool)
+		x->run_times = histogram_fill(&d->run, &row->details.run, &x->n_run_times);
+	if (q->has_jobs)
+		x->first_chunk_times = histogram_fill(
+			&d->first_chunk, &row->details.first_chunk, &x->n_first_chunk_times);
 }
 
 static void queues_reply(struct rp_admin *admin, struct admin_request *a)

@@ -324,6 +324,25 @@ static void on_clear(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	ringpost__v1__clear_request__free_unpacked(q, NULL);
 }
 
+/* Lets the owner of a queue retry or forget its failed tasks. The other acts need the role root. */
+static int check_clear(struct rp_admin *admin, struct rp_grpc_call *call, struct rp_span request,
+	const char **message)
+{
+	Ringpost__V1__ClearRequest *q =
+		ringpost__v1__clear_request__unpack(NULL, request.length, request.data);
+	bool reads_all;
+	int code;
+
+	if (q && (strcmp(q->act, "retry") == 0 || strcmp(q->act, "forget") == 0))
+		code = rp_auth_check_task_admin(rp_api_auth(admin->config.api), call,
+			RP_TASK_ACCESS_CANCEL, rp_span_of(q->queue), /* id= */ (struct rp_span){0},
+			&reads_all, message);
+	else
+		code = admin_check_access(admin, call, "Clear", NULL, message);
+	ringpost__v1__clear_request__free_unpacked(q, NULL);
+	return code;
+}
+
 static void cancel_ask(
 	struct rp_admin *admin, struct rp_grpc_call *call, const Ringpost__V1__CancelRequest *q)
 {
@@ -371,7 +390,8 @@ int admin_messages_register(struct rp_admin *admin)
 {
 	static const struct admin_method methods[] = {
 		{"Messages", {.on_message = on_messages, .on_cancel = admin_on_cancel}},
-		{"Clear", {.on_message = on_clear, .on_cancel = on_clear_cancel}},
+		{"Clear", {.on_message = on_clear, .on_cancel = on_clear_cancel},
+			.check = check_clear},
 		{"Cancel", {.on_message = on_cancel_job, .on_cancel = on_clear_cancel}},
 	};
 

@@ -67,10 +67,36 @@ int admin_check_access(struct rp_admin *admin, struct rp_grpc_call *call, const 
 	return RP_GRPC_PERMISSION_DENIED;
 }
 
-static bool reject_unauthorized(const struct admin_interceptor *method, struct rp_grpc_call *call)
+bool admin_call_needs_login(struct rp_admin *admin, struct rp_grpc_call *call)
+{
+	if (admin_is_on_admin_socket(admin, call) || admin_call_is_from_peer(call))
+		return false;
+	return rp_auth_is_enabled(rp_api_auth(admin->config.api));
+}
+
+/* Checks the caller of a method. `request` is NULL until the request has arrived. */
+static int check_caller(const struct admin_interceptor *method, struct rp_grpc_call *call,
+	const struct rp_span *request, const char **message)
+{
+	struct rp_auth *auth = rp_api_auth(method->admin->config.api);
+	struct rp_api_caller caller;
+
+	if (!method->check || !admin_call_needs_login(method->admin, call))
+		return admin_check_access(method->admin, call, method->name, NULL, message);
+	if (request)
+		return method->check(method->admin, call, *request, message);
+	caller = rp_auth_identify(auth, call);
+	if (rp_auth_check_user(auth, &caller, /* root= */ false, message) == RP_GRPC_OK)
+		return RP_GRPC_OK;
+	/* This check refuses an unknown user too, and logs the refusal. */
+	return admin_check_access(method->admin, call, method->name, NULL, message);
+}
+
+static bool reject_unauthorized(const struct admin_interceptor *method, struct rp_grpc_call *call,
+	const struct rp_span *request)
 {
 	const char *message = NULL;
-	int code = admin_check_access(method->admin, call, method->name, NULL, &message);
+	int code = check_caller(method, call, request, &message);
 
 	if (code != RP_GRPC_OK)
 		rp_grpc_call_finish(call, (enum rp_grpc_code)code, message);
@@ -80,7 +106,7 @@ static bool reject_unauthorized(const struct admin_interceptor *method, struct r
 /* Refuses an unauthorized caller before the node buffers the request. */
 static void intercept_start(struct rp_grpc_call *call, void *ctx)
 {
-	reject_unauthorized(ctx, call);
+	reject_unauthorized(ctx, call, /* request= */ NULL);
 }
 
 /* Checks again, because a caller can delay the request until its role has been revoked. */
@@ -88,10 +114,11 @@ static void intercept_message(
 	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	const struct admin_interceptor *method = ctx;
+	const struct rp_span request = {data, length};
 
-	if (reject_unauthorized(method, call))
+	if (reject_unauthorized(method, call, &request))
 		return;
-	admin_audit(method->admin, call, method->name, (struct rp_span){data, length});
+	admin_audit(method->admin, call, method->name, request);
 	if (!admin_forward(method->admin, call, method->name, data, length))
 		method->ops->on_message(call, data, length, method->ctx);
 }
@@ -174,6 +201,7 @@ int admin_add_methods_for(
 		m->ctx = ctx;
 		m->name = methods[i].name;
 		m->ops = &methods[i].ops;
+		m->check = methods[i].check;
 		snprintf(m->path, sizeof(m->path), "/ringpost.v1.Admin/%s", methods[i].name);
 		m->method = (struct rp_grpc_method){.path = m->path,
 			.kind = methods[i].kind,

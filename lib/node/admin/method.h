@@ -14,12 +14,21 @@
 
 #include <node/admin/admin.h>
 
+/**
+ * Checks the caller of a method by the encoded request, while authentication is on.
+ *
+ * @return RP_GRPC_OK, or the gRPC status with which to fail the call, with a text in `message`.
+ */
+typedef int admin_check_fn(struct rp_admin *admin, struct rp_grpc_call *call,
+	struct rp_span request, const char **message);
+
 /** One method of the service. The handlers receive the struct rp_admin as their context. */
 struct admin_method {
 	const char *name;	     /**< the name in admin.proto, such as "Status" */
 	struct rp_grpc_call_ops ops; /**< on_start and on_half_close are not used */
 	enum rp_grpc_kind kind;	     /**< unary unless set */
 	size_t request_bytes_max;    /**< max_request_bytes unless set */
+	admin_check_fn *check;	     /**< if set, replaces the demand for the role root */
 };
 
 /** The arguments of a request that a handler needs again when the snapshot arrives. */
@@ -72,6 +81,11 @@ bool admin_call_is_from_peer(const struct rp_grpc_call *call);
  */
 int admin_check_access(struct rp_admin *admin, struct rp_grpc_call *call, const char *method,
 	struct rp_api_login *login, const char **message);
+
+/**
+ * Returns true if a call is judged by its user: auth is on, and the call is not on admin_socket.
+ */
+bool admin_call_needs_login(struct rp_admin *admin, struct rp_grpc_call *call);
 
 /**
  * Postpones the response until a fresh snapshot is available. The method must use

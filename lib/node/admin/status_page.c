@@ -22,8 +22,8 @@
 
 /** The methods that the page may call. None of these methods changes a queue or the node. */
 static const char *const page_methods[] = {"Status", "Nodes", "Links", "Route", "Copies", "Queues",
-	"Settings", "Quotas", "Consumers", "Messages", "Tasks", "Trace", "Rank", "Diagnose",
-	"History", "Stats", NULL};
+	"Settings", "Quotas", "Consumers", "Messages", "Tasks", "PeekTask", "Trace", "Rank",
+	"Diagnose", "History", "Stats", NULL};
 
 /* Trusted Types make the browser refuse every assignment of a string as HTML. */
 static const struct rp_http_field page_headers[] = {
@@ -46,6 +46,7 @@ static const struct page_file {
 	{"/ui/", "text/html; charset=utf-8", index_html, sizeof(index_html)},
 	{"/ui/app.js", "text/javascript; charset=utf-8", app_js, sizeof(app_js)},
 	{"/ui/cluster.js", "text/javascript; charset=utf-8", cluster_js, sizeof(cluster_js)},
+	{"/ui/task.js", "text/javascript; charset=utf-8", task_js, sizeof(task_js)},
 	{"/ui/widgets.js", "text/javascript; charset=utf-8", widgets_js, sizeof(widgets_js)},
 	{"/ui/style.css", "text/css; charset=utf-8", style_css, sizeof(style_css)},
 	{"/ui/icon.svg", "image/svg+xml", icon_svg, sizeof(icon_svg)},

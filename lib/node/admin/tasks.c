@@ -2,8 +2,9 @@
 
 /*
  * The Admin methods for tasks. Admin.Tasks lists the tasks of a queue. Admin.Task reads the input
- * of one task, retries the task, or forgets its outcome. Both send commands to the queue's
- * dispatcher, and therefore work at any node.
+ * of one task, retries the task, or forgets its outcome. Admin.PeekTask describes a task for the
+ * status page. All send commands to the queue's dispatcher, and therefore work at any node. They
+ * admit the users whose permissions cover the tasks.
  */
 
 #include <stdio.h>
@@ -18,13 +19,14 @@
 #include <queue/task.h>
 
 #define TASK_ROWS_MAX 256u
+#define PEEK_INPUT_BYTES ((size_t)1024)
 
 /** A TaskView with its strings. */
 struct task_item {
 	Ringpost__V1__TaskView view;
 	char id[RP_MESSAGE_KEY_BYTES_MAX + 1];
 	char code[RP_TASK_CODE_BYTES_MAX + 1], reason[RP_QUEUE_REASON_BYTES_MAX + 1];
-	char progress[RP_TASK_PROGRESS_BYTES_MAX + 1];
+	char progress[RP_TASK_PROGRESS_BYTES_MAX + 1], frame[RP_FRAME_TEXT_BYTES_MAX + 1];
 };
 
 /** A call that waits for the result of a command. */
@@ -34,6 +36,7 @@ struct task_call {
 	struct rp_admin *admin;
 	struct rp_grpc_call *call;
 	char queue[RP_NAME_BYTES_MAX + 1], id[RP_MESSAGE_KEY_BYTES_MAX + 1];
+	bool is_peek;
 	uint32_t count, capacity;
 	struct task_item items[]; /**< the rows of a listing */
 };
@@ -49,6 +52,8 @@ static void item_fill(struct task_item *item, const struct rp_task_row *row)
 		report->reason.data);
 	snprintf(item->progress, sizeof(item->progress), "%.*s", (int)report->progress.length,
 		report->progress.data);
+	snprintf(item->frame, sizeof(item->frame), "%.*s", (int)report->frame.length,
+		report->frame.data);
 	ringpost__v1__task_view__init(&item->view);
 	item->view.id = item->id;
 	item->view.state = (char *)rp_task_state_word(report->state);
@@ -56,6 +61,7 @@ static void item_fill(struct task_item *item, const struct rp_task_row *row)
 	item->view.code = item->code;
 	item->view.reason = item->reason;
 	item->view.progress = item->progress;
+	item->view.frame = item->frame;
 	item->view.age_ns = row->age_ns;
 }
 
@@ -173,19 +179,30 @@ static void listing_ask(struct task_call *x, const Ringpost__V1__TasksRequest *q
 {
 	struct rp_queue_task_list listing = {.next_id = q->cursor,
 		.rows_left = x->capacity,
+		.states = rp_task_states_of(rp_span_of(q->state)),
 		.wants_progress = true,
 		.rows_to_skip = q->skip};
 
-	for (unsigned state = 0; state < RP_TASK_STATE_COUNT; state++) {
-		if (q->state[0] == '\0' || strcmp(q->state, rp_task_state_word(state)) == 0)
-			listing.states |= 1u << state;
-	}
 	x->op.done = on_page;
 	if (listing.states)
 		task_call_submit(x, RP_QUEUE_TASK_LIST, &listing, sizeof(listing));
 	else
 		task_call_fail(x, RP_GRPC_INVALID_ARGUMENT,
 			"ringpost: state: expected waiting, delayed, running, succeeded, failed or cancelled");
+}
+
+static int check_tasks(struct rp_admin *admin, struct rp_grpc_call *call, struct rp_span request,
+	const char **message)
+{
+	Ringpost__V1__TasksRequest *q =
+		ringpost__v1__tasks_request__unpack(NULL, request.length, request.data);
+	bool reads_all;
+	int code = rp_auth_check_task_admin(rp_api_auth(admin->config.api), call,
+		RP_TASK_ACCESS_READ, rp_span_of(q ? q->queue : ""), /* id= */ (struct rp_span){0},
+		&reads_all, message);
+
+	ringpost__v1__tasks_request__free_unpacked(q, NULL);
+	return code;
 }
 
 static void on_tasks(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
@@ -210,6 +227,7 @@ static void on_report(struct rp_operation *op, const struct rp_queue_result *res
 	struct task_call *x = RP_CONTAINER_OF(op, struct task_call, op);
 	struct rp_task_row row = {.id = rp_span_of(x->id)};
 	enum rp_qstatus status = rp_task_result_read(&row.report, result);
+	uint8_t json[RP_TASK_JSON_BYTES_MAX + sizeof("{}")];
 	struct task_item item;
 
 	if (status == RP_Q_NOT_FOUND) {
@@ -227,23 +245,72 @@ static void on_report(struct rp_operation *op, const struct rp_queue_result *res
 	r.changed = result->changed > 0;
 	r.input.data = (uint8_t *)row.report.result.data;
 	r.input.len = row.report.result.length;
+	if (x->is_peek) {
+		json[0] = '{';
+		strcpy((char *)rp_task_json_write(json + 1, row.id, &row.report), "}");
+		r.status = (char *)json;
+		r.input_bytes = (uint32_t)r.input.len;
+		r.input.len = RP_MIN(r.input.len, PEEK_INPUT_BYTES);
+	}
 	admin_reply(x->call, &r.base);
 	task_call_free(x);
 }
 
+/*
+ * Checks the user's permissions for a request, and sets `*reads_all` as in struct rp_task_caller.
+ */
+static int check_task_request(struct rp_admin *admin, struct rp_grpc_call *call,
+	const Ringpost__V1__TaskRequest *q, bool *reads_all, const char **message)
+{
+	bool changes = strcmp(q->act, "retry") == 0 || strcmp(q->act, "forget") == 0;
+
+	return rp_auth_check_task_admin(rp_api_auth(admin->config.api), call,
+		changes ? RP_TASK_ACCESS_CANCEL : RP_TASK_ACCESS_READ, rp_span_of(q->queue),
+		rp_span_of(q->id), reads_all, message);
+}
+
+static int check_task(struct rp_admin *admin, struct rp_grpc_call *call, struct rp_span request,
+	const char **message)
+{
+	static const Ringpost__V1__TaskRequest empty = RINGPOST__V1__TASK_REQUEST__INIT;
+	Ringpost__V1__TaskRequest *q =
+		ringpost__v1__task_request__unpack(NULL, request.length, request.data);
+	bool reads_all;
+	int code = check_task_request(admin, call, q ?: &empty, &reads_all, message);
+
+	ringpost__v1__task_request__free_unpacked(q, NULL);
+	return code;
+}
+
+/* Returns the caller of a permitted request. The dispatcher checks who has submitted the task. */
+static struct rp_task_caller task_caller(struct task_call *x, const Ringpost__V1__TaskRequest *q)
+{
+	const char *user, *message;
+	bool reads_all;
+
+	if (!admin_call_needs_login(x->admin, x->call))
+		return (struct rp_task_caller){.reads_all = true};
+	check_task_request(x->admin, x->call, q, &reads_all, &message);
+	user = rp_auth_identify(rp_api_auth(x->admin->config.api), x->call).user;
+	return (struct rp_task_caller){rp_task_user(rp_span_of(user ?: "")), reads_all};
+}
+
 static void task_ask(struct task_call *x, const Ringpost__V1__TaskRequest *q)
 {
-	const struct rp_task_caller caller = {.reads_all = true};
+	const struct rp_task_caller caller = task_caller(x, q);
 
 	x->op.done = on_report;
 	snprintf(x->id, sizeof(x->id), "%s", q->id);
 	if (!rp_task_id_is_valid(rp_span_of(q->id))) {
 		task_call_fail(x, RP_GRPC_INVALID_ARGUMENT,
 			"ringpost: id: expected 1 to 255 bytes without a slash");
-	} else if (strcmp(q->act, "input") == 0) {
-		const struct rp_queue_task_get request = {
-			caller, .flags = RP_TASK_WANT_INPUT | RP_TASK_WANT_LONG};
+	} else if (x->is_peek || strcmp(q->act, "input") == 0) {
+		struct rp_queue_task_get request = {caller};
 
+		if (x->is_peek)
+			request.flags = RP_TASK_WANT_PROGRESS | RP_TASK_WANT_HISTORY;
+		if (strcmp(q->act, "input") == 0)
+			request.flags |= RP_TASK_WANT_INPUT | RP_TASK_WANT_LONG;
 		task_call_submit(x, RP_QUEUE_TASK_GET, &request, sizeof(request));
 	} else if (strcmp(q->act, "retry") == 0) {
 		const struct rp_queue_task_retry request = {caller};
@@ -259,17 +326,31 @@ static void task_ask(struct task_call *x, const Ringpost__V1__TaskRequest *q)
 	}
 }
 
-static void on_task_act(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+static void task_call_begin(
+	struct rp_admin *admin, struct rp_grpc_call *call, struct rp_span request, bool is_peek)
 {
-	Ringpost__V1__TaskRequest *q = ringpost__v1__task_request__unpack(NULL, length, data);
+	Ringpost__V1__TaskRequest *q =
+		ringpost__v1__task_request__unpack(NULL, request.length, request.data);
 	struct task_call *x;
 
 	if (admin_reject_malformed(call, q))
 		return;
-	x = task_call_new(ctx, call, q->queue, /* capacity= */ 0);
-	if (x)
+	x = task_call_new(admin, call, q->queue, /* capacity= */ 0);
+	if (x) {
+		x->is_peek = is_peek;
 		task_ask(x, q);
+	}
 	ringpost__v1__task_request__free_unpacked(q, NULL);
+}
+
+static void on_task_act(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	task_call_begin(ctx, call, (struct rp_span){data, length}, /* is_peek= */ false);
+}
+
+static void on_task_peek(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	task_call_begin(ctx, call, (struct rp_span){data, length}, /* is_peek= */ true);
 }
 
 void admin_tasks_fini(struct rp_admin *admin)
@@ -281,8 +362,10 @@ void admin_tasks_fini(struct rp_admin *admin)
 int admin_tasks_register(struct rp_admin *admin)
 {
 	static const struct admin_method methods[] = {
-		{"Tasks", {.on_message = on_tasks, .on_cancel = on_cancel}},
-		{"Task", {.on_message = on_task_act, .on_cancel = on_cancel}},
+		{"Tasks", {.on_message = on_tasks, .on_cancel = on_cancel}, .check = check_tasks},
+		{"Task", {.on_message = on_task_act, .on_cancel = on_cancel}, .check = check_task},
+		{"PeekTask", {.on_message = on_task_peek, .on_cancel = on_cancel},
+			.check = check_task},
 	};
 
 	return admin_add_methods(admin, methods, RP_ARRAY_SIZE(methods));

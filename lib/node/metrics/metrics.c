@@ -170,6 +170,20 @@ static void add_named(struct rp_metrics *m, enum rp_metric_id id, const char *qu
 	rp_metrics_add(m, id, labels, value);
 }
 
+/* The declined failures have a series of their own, so that an alert can leave them out. */
+static void add_task_counts(struct rp_metrics *m, const char *queue, const struct rp_queue_info *i)
+{
+	uint32_t declined = i->tasks[RP_TASK_FAILED] - i->tasks_to_repair;
+	char labels[RP_METRICS_LABEL_BYTES(RP_NAME_BYTES_MAX) + 64];
+
+	for (unsigned state = 0; state < RP_TASK_STATE_COUNT; state++)
+		add_named(m, RP_METRIC_by_queue_tasks, queue, "state", rp_task_state_word(state),
+			state == RP_TASK_FAILED ? i->tasks_to_repair : i->tasks[state]);
+	snprintf(labels, sizeof(labels), "declined=\"true\",state=\"failed\",queue=\"%s\"", queue);
+	if (declined > 0)
+		rp_metrics_add(m, RP_METRIC_by_queue_tasks, labels, declined);
+}
+
 /* Adds the metrics of a queue that has details. `queue` is the escaped name. */
 static void add_details(struct rp_metrics *m, const char *queue, const struct rp_queue_info *i,
 	const struct rp_queue_details *d)
@@ -202,9 +216,8 @@ static void add_details(struct rp_metrics *m, const char *queue, const struct rp
 		add_named(m, RP_METRIC_by_queue_group_ready, queue, "rank",
 			(const char[]){(char)('1' + k), '\0'}, d->groups[k].count);
 	add_times(m, RP_METRIC_by_queue_wait, labels, &i->wait);
-	for (unsigned state = 0; rp_queue_has_tasks(i) && state < RP_TASK_STATE_COUNT; state++)
-		add_named(m, RP_METRIC_by_queue_tasks, queue, "state", rp_task_state_word(state),
-			i->tasks[state]);
+	if (rp_queue_has_tasks(i))
+		add_task_counts(m, queue, i);
 	if (!i->is_pool)
 		return;
 	rp_metrics_add(m, RP_METRIC_by_queue_workers_ready, labels, i->workers_ready);
@@ -213,11 +226,11 @@ static void add_details(struct rp_metrics *m, const char *queue, const struct rp
 	add_named(m, RP_METRIC_by_queue_task_attempts, queue, "result", "failed",
 		c->task_attempts_failed);
 	rp_metrics_add(m, RP_METRIC_by_queue_task_declines, labels, c->task_attempts_declined);
+	add_times(m, RP_METRIC_by_queue_run, labels, &d->run);
 	if (!i->has_jobs)
 		return;
 	rp_metrics_add(m, RP_METRIC_by_queue_job_faults, labels, c->job_faults);
 	add_times(m, RP_METRIC_by_queue_first_chunk, labels, &d->first_chunk);
-	add_times(m, RP_METRIC_by_queue_run, labels, &d->run);
 	for (uint32_t k = 0; k < d->need_count; k++)
 		add_named(m, RP_METRIC_by_queue_unmatched, queue, "capability", d->needs[k].name,
 			d->needs[k].count);

@@ -220,6 +220,7 @@ struct RP_PACKED frame_task_ended {
 
 struct RP_PACKED frame_task_error {
 	uint64_t id;
+	uint8_t is_history; /**< The task's whole history follows, in place of its last error. */
 	RP_GROWN_FIELD;
 };
 

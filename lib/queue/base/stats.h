@@ -40,6 +40,15 @@ static inline void times_record(struct rp_queue_times *t, uint64_t ns)
 	times_add(t, times_bucket(ns), 1, ns, ns);
 }
 
+/** Adds all durations of the histogram `from` to `t`. */
+static inline void times_merge(struct rp_queue_times *t, const struct rp_queue_times *from)
+{
+	for (unsigned i = 0; i < RP_QUEUE_TIMES_BUCKETS; i++)
+		t->buckets[i] += from->buckets[i];
+	t->sum_ns += from->sum_ns;
+	t->max_ns = RP_MAX(t->max_ns, from->max_ns);
+}
+
 /** The ends of jobs that are counted. The values below JOB_CODE_OK are an enum rp_process_code. */
 enum job_code {
 	JOB_CODE_OK = RP_PROCESS_CODE_COUNT,

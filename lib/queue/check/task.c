@@ -15,8 +15,8 @@ void task_inventory(struct check *c, const struct state *s)
 		return;
 	check_add_block(c, table, sizeof(*table));
 	c->memory_bytes += table->item_bytes;
-	foreach_checked (error, c, &table->errors, struct task_error, link)
-		check_add_block(c, error, sizeof(*error) + error->bytes);
+	foreach_checked (history, c, &table->histories, struct task_history, link)
+		check_add_block(c, history, sizeof(*history) + history->bytes);
 	foreach_checked (progress, c, &table->progress_values, struct task_progress, link)
 		check_add_block(c, progress, sizeof(*progress) + progress->bytes);
 	foreach_checked (revocation, c, &table->revocations, struct task_revocation, link)
@@ -26,7 +26,8 @@ void task_inventory(struct check *c, const struct state *s)
 /* The tasks and outcomes of a log. */
 struct task_counts {
 	uint64_t states[RP_TASK_STATE_COUNT];
-	uint64_t items, item_bytes, errors, progress_values, kept_bytes, kept_value_bytes;
+	uint64_t items, item_bytes, declined, histories, progress_values, kept_bytes,
+		kept_value_bytes;
 };
 
 /* Checks the order of the heap of expiries, and notes the outcomes that will expire in time. */
@@ -55,12 +56,13 @@ static void check_expiries(struct check *c, const struct backlog *b)
 static void check_outcome(
 	struct check *c, const struct state *s, const struct log_ref *r, struct task_counts *counts)
 {
-	enum rp_task_state state = task_fields(r).state;
+	const struct rp_task_fields fields = task_fields(r);
+	enum rp_task_state state = fields.state;
 
 	CHECK(c, tally_find(c, log_desc(r), TALLY_KEPT_DESC),
 		"every outcome will expire: message %" PRIu64, log_id(r));
 	counts->kept_bytes += log_size(r, 1);
-	counts->kept_value_bytes += log_summary(r).value.length;
+	counts->kept_value_bytes += task_paged_bytes(r);
 	if (!task_item_at(s, r)) {
 		CHECK(c, log_desc(r)->until_ns <= s->qs->now_ns,
 			"an outcome can be found until it expires: message %" PRIu64, log_id(r));
@@ -70,6 +72,7 @@ static void check_outcome(
 		log_id(r));
 	counts->states[state]++;
 	counts->items++;
+	counts->declined += task_is_declined(&fields);
 	counts->item_bytes += OUTCOME_ITEM_BYTES;
 }
 
@@ -89,8 +92,8 @@ static void check_unfinished(
 	counts->states[state]++;
 	counts->items++;
 	counts->item_bytes += TASK_BYTES;
-	if (task->error)
-		counts->errors++;
+	if (task->history)
+		counts->histories++;
 	if (task->progress)
 		counts->progress_values++;
 }
@@ -146,7 +149,8 @@ void check_tasks(struct check *c, const struct state *s, uint64_t restored_id)
 		CHECK_EQUAL(c, counted, table->counts[state], counts.states[state]);
 	CHECK_EQUAL(c, counted, table->by_key.count, counts.items);
 	CHECK_EQUAL(c, counted, table->item_bytes, counts.item_bytes);
-	CHECK_EQUAL(c, counted, check_list(c, &table->errors, "errors"), counts.errors);
+	CHECK_EQUAL(c, counted, check_list(c, &table->histories, "histories"), counts.histories);
+	CHECK_EQUAL(c, counted, table->declined, counts.declined);
 	CHECK_EQUAL(c, counted, check_list(c, &table->progress_values, "progress values"),
 		counts.progress_values);
 	CHECK_EQUAL(c, counted, b->kept_bytes, counts.kept_bytes);

@@ -43,6 +43,9 @@ void consumer_release(struct entry *e, bool revoke)
 			times_record(&s->queue->roles->jobs->run, s->qs->now_ns - run->since_ns);
 		c->jobs--;
 	} else if (entry_task(e)) {
+		/* An earlier dispatcher may have made the delivery. */
+		if (e->task->delivered_ns != 0)
+			times_record(&s->tasks->run, s->qs->now_ns - e->task->delivered_ns);
 		c->tasks--;
 	}
 	if (run->account) {

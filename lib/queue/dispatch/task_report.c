@@ -10,6 +10,7 @@
 #include <queue/journal.h>
 #include <queue/redelivery/marks.h>
 #include <queue/redelivery/orphan.h>
+#include <queue/task/attempts.h>
 #include <queue/task/outcome.h>
 
 /* A report has a result of up to this size without RP_TASK_WANT_LONG. */
@@ -51,17 +52,18 @@ static enum rp_qstatus find_for_caller(
 	return complete_failure(s, id, r);
 }
 
-/* Appends the code, the reason, the progress and the result of a report to the result data. */
+/* Appends the texts of a report to the result data. The reason includes the frame. */
 static void append_report_texts(struct state *s, const struct rp_task_report *report)
 {
 	size_t bytes = report->code.length + report->reason.length + report->progress.length +
-		       report->result.length;
+		       report->history.length + report->result.length;
 	uint8_t *out;
 
 	out = vector_append(&s->qs->memory, &s->qs->found, bytes);
 	out = rp_span_write(out, report->code);
 	out = rp_span_write(out, report->reason);
 	out = rp_span_write(out, report->progress);
+	out = rp_span_write(out, report->history);
 	rp_span_write(out, report->result);
 	work_spend(s->qs, RP_COST_ITEM + rp_cost_copy(bytes));
 }
@@ -77,6 +79,7 @@ static void append_report(struct state *s, const struct rp_task_report *report)
 		.state = (uint8_t)report->state,
 		.progress_bytes = (uint16_t)report->progress.length,
 		.fingerprint = report->fingerprint,
+		.history_bytes = (uint16_t)report->history.length,
 	};
 
 	found_append(s->qs, &header, sizeof(header));
@@ -89,9 +92,12 @@ static bool has_reason_as_value(const struct rp_task_fields *fields)
 	return fields->state > RP_TASK_SUCCEEDED && !fields->has_input;
 }
 
-/* Returns a report without the result. A value that is a reason must be in memory. */
-static struct rp_task_report report_of(
-	const struct state *s, const struct log_ref *r, bool wants_progress)
+/*
+ * Returns a report without the history and the result. A value that is a reason must be in memory.
+ * `brief` is the space for the reason of an unfinished task.
+ */
+static struct rp_task_report report_of(const struct state *s, const struct log_ref *r,
+	bool wants_progress, uint8_t brief[RP_TASK_BRIEF_BYTES_MAX])
 {
 	const struct rp_task_fields fields = task_fields(r);
 	struct rp_task_report report = {.state = fields.state,
@@ -101,9 +107,15 @@ static struct rp_task_report report_of(
 		.fingerprint = fields.fingerprint};
 
 	if (log_desc(r)->state != DESC_KEPT) {
+		struct rp_task_history history;
+		struct rp_task_error error;
+
+		task_get_history(task_at(s, r), &history);
+		error = rp_task_history_error(&history);
 		report.state = backlog_task_state(r);
 		report.attempt = message_deliveries(r);
-		task_get_error(task_at(s, r), &report.code, &report.reason);
+		report.code = error.code;
+		report.reason = rp_task_error_brief(brief, error);
 		if (wants_progress && report.state == RP_TASK_RUNNING)
 			report.progress = task_get_progress(task_at(s, r));
 	} else if (fields.state == RP_TASK_SUCCEEDED) {
@@ -137,6 +149,19 @@ static struct rp_span input_of(const struct log_ref *r)
 	return task.length > 0 ? rp_message_read(task.data).value : task;
 }
 
+/* Encodes the history of a task, or of an outcome that is in memory. */
+static struct rp_span history_of(
+	const struct state *s, const struct log_ref *r, uint8_t out[RP_TASK_HISTORY_BYTES_MAX])
+{
+	struct rp_task_history history;
+
+	if (log_desc(r)->state == DESC_KEPT)
+		outcome_history(&history, r);
+	else
+		attempts_describe(&history, s, r, message_deliveries(r), backlog_task_state(r));
+	return rp_task_history_write(out, &history);
+}
+
 /* Reports a task. Returns RP_Q_STALL for an interrupted command, whose value is being read. */
 static enum rp_qstatus report_task(struct state *s, const struct log_ref *r, uint8_t flags)
 {
@@ -145,6 +170,8 @@ static enum rp_qstatus report_task(struct state *s, const struct log_ref *r, uin
 	bool has_result = fields.state == RP_TASK_SUCCEEDED && value_bytes > 0;
 	bool adds_result = has_result && includes_result(s, flags, value_bytes);
 	bool adds_input = flags & RP_TASK_WANT_INPUT;
+	bool adds_history = flags & RP_TASK_WANT_HISTORY;
+	uint8_t brief[RP_TASK_BRIEF_BYTES_MAX], history[RP_TASK_HISTORY_BYTES_MAX];
 	struct rp_task_report report;
 
 	if (adds_result || adds_input || has_reason_as_value(&fields)) {
@@ -153,8 +180,18 @@ static enum rp_qstatus report_task(struct state *s, const struct log_ref *r, uin
 		if (status != RP_Q_OK)
 			return status;
 		ack_count_read(s, value_bytes);
+	} else if (adds_history && rp_task_is_finished(fields.state)) {
+		/* Such a report is short, so no limit on the clients' memory refuses it. */
+		bool is_in_memory = state_fetch(s, r, FETCH_ONE);
+
+		if (!is_in_memory) {
+			progress_await_read(s, NULL);
+			return RP_Q_STALL;
+		}
 	}
-	report = report_of(s, r, flags & RP_TASK_WANT_PROGRESS);
+	report = report_of(s, r, flags & RP_TASK_WANT_PROGRESS, brief);
+	if (adds_history)
+		report.history = history_of(s, r, history);
 	if (adds_result || adds_input) {
 		report.result = adds_input ? input_of(r) : log_message(r).value;
 		report.result_bytes = (uint32_t)report.result.length;
@@ -276,6 +313,7 @@ static bool append_row(struct state *s, const struct log_ref *r, bool wants_prog
 {
 	const struct rp_task_fields fields = task_fields(r);
 	const struct rp_span id = log_summary(r).key;
+	uint8_t brief[RP_TASK_BRIEF_BYTES_MAX];
 	struct rp_task_row_header header;
 	struct rp_task_report report;
 
@@ -285,7 +323,7 @@ static bool append_row(struct state *s, const struct log_ref *r, bool wants_prog
 		if (!is_in_memory)
 			return false;
 	}
-	report = report_of(s, r, wants_progress);
+	report = report_of(s, r, wants_progress, brief);
 	header = (struct rp_task_row_header){
 		.age_ns = s->qs->now_ns - log_desc(r)->born_ns,
 		.attempt = report.attempt,

@@ -8,6 +8,7 @@
 #include <model/key.h>
 #include <queue/redelivery/cause.h>
 #include <queue/state.h>
+#include <queue/task/attempts.h>
 
 /* For each cause, a shard logs this many lines at once, and then one line in each interval. */
 #define FAILURE_LOG_BURST 10
@@ -35,6 +36,27 @@ const char *failure_text(enum failure why)
 	};
 
 	return texts[why];
+}
+
+/* Returns the cause of a failure for the history of a task. */
+static enum rp_attempt_cause attempt_cause_of(enum failure why)
+{
+	static const enum rp_attempt_cause causes[] = {
+		[FAILURE_UNDELIVERED] = RP_ATTEMPT_NONE,
+		[FAILURE_RETURNED] = RP_ATTEMPT_NONE,
+		[FAILURE_LEFT] = RP_ATTEMPT_WORKER_LEFT,
+		[FAILURE_CRASHED] = RP_ATTEMPT_WORKER_CRASHED,
+		[FAILURE_LOST] = RP_ATTEMPT_WORKER_LOST,
+		[FAILURE_NODE_LOST] = RP_ATTEMPT_NODE_LOST,
+		[FAILURE_REPLACED] = RP_ATTEMPT_WORKER_LOST,
+		[FAILURE_REJECT] = RP_ATTEMPT_REJECTED,
+		[FAILURE_RETRY] = RP_ATTEMPT_ERROR,
+		[FAILURE_TIMEOUT] = RP_ATTEMPT_ACK_TIMEOUT,
+		[FAILURE_DISCARD] = RP_ATTEMPT_ERROR,
+		[FAILURE_PARK] = RP_ATTEMPT_ERROR,
+	};
+
+	return causes[why];
 }
 
 static bool fate_redelivers(enum fate fate)
@@ -103,12 +125,8 @@ static void log_failure(
 	struct rp_span worker = rp_span_of("an absent consumer");
 	char uuid[RP_UUID_TEXT_BYTES];
 
-	if (c && c->settings.name.length > 0) {
-		worker = c->settings.name;
-	} else if (c) {
-		rp_uuid_format(c->uuid, uuid);
-		worker = (struct rp_span){(const uint8_t *)uuid, sizeof(uuid)};
-	}
+	if (c)
+		worker = consumer_display_name(c, uuid);
 	RP_LOG(RP_LOG_QUEUE, RP_LOG_INFO,
 		"queue %.*s: %s %" PRIu64 " with the key \"%.*s\" %s after delivery %u to %.*s: %s",
 		(int)queue.length, queue.data, item_text(e), e->id,
@@ -122,6 +140,9 @@ void failure_report(
 	struct rp_queues *qs = e->owner->qs;
 	uint64_t *logged_until_ns = &qs->failures_logged_until_ns[why];
 
+	if (entry_task(e))
+		attempt_end(e->owner, e->task, e->deliveries, attempt_cause_of(why),
+			/* is_last= */ !fate_redelivers(fate));
 	/* No handler has had the item, or nobody waits for the job any more. */
 	if (why == FAILURE_UNDELIVERED || why == FAILURE_RETURNED || fate == FATE_CANCELLED)
 		return;

@@ -2,10 +2,11 @@
 #pragma once
 
 /*
- * Reports the cause of a failed delivery in the counters and in the log. A line of the log reads:
+ * Reports the cause of a failed delivery in the counters, in a task's history and in the log. A
+ * line of the log reads:
  *
- *	queue mail: message 4294967297 with the key "order-17" is requeued after delivery 1 to
- *	web-3: the consumer disconnected
+ * 	queue mail: message 4294967297 with the key "order-17" is requeued after delivery 1 to
+ * 	web-3: the consumer disconnected
  *
  * Only the shard's thread may call these functions.
  */

@@ -3,6 +3,7 @@
 /* The state, the error and the encoding of a task's outcome. See outcome.h. */
 
 #include <queue/state.h>
+#include <queue/task/attempts.h>
 #include <queue/task/outcome.h>
 
 /* The end of a task. `value` is the result, or the reason of the error. */
@@ -32,10 +33,12 @@ static struct ending ending_with(enum rp_process_code code, const char *reason)
 	};
 }
 
-static struct ending ending_of(
-	const struct open_task *task, enum rp_queue_outcome cause, struct rp_span result)
+/* `brief` is the space for the reason of a failure. */
+static struct ending ending_of(const struct open_task *task, enum rp_queue_outcome cause,
+	struct rp_span result, uint8_t brief[RP_TASK_BRIEF_BYTES_MAX])
 {
-	struct ending failure = {.state = RP_TASK_FAILED};
+	struct rp_task_history history;
+	struct rp_task_error error;
 
 	if (cause == RP_QUEUE_ACKED)
 		return (struct ending){.state = RP_TASK_SUCCEEDED, .value = result};
@@ -48,11 +51,12 @@ static struct ending ending_of(
 			RP_PROCESS_DEADLINE_EXCEEDED, "the task outlived the queue's ttl_ms");
 	if (cause == RP_QUEUE_OVERFLOWED)
 		return ending_with(RP_PROCESS_OVERLOADED, "the full queue dropped the task");
+	task_get_history(task, &history);
+	error = rp_task_history_error(&history);
 	/* A dispatcher that has taken over after a crash does not know the last error. */
-	if (!task->error)
+	if (error.code.length == 0)
 		return ending_with(RP_PROCESS_WORKER_LOST, "the task's last worker was lost");
-	task_get_error(task, &failure.code, &failure.value);
-	return failure;
+	return (struct ending){RP_TASK_FAILED, error.code, rp_task_error_brief(brief, error)};
 }
 
 bool outcome_needs_input(enum rp_queue_outcome cause)
@@ -76,14 +80,18 @@ static uint8_t *outcome_allocate(struct state *s, struct new_outcome *outcome, s
 	return out;
 }
 
-/* A failure's error is among the fields, so a report never reads a large input from disk. */
+/*
+ * A failure's error is in the summary, so a listing never reads a large input from disk. The
+ * history takes the place of the headers, which cost no memory once they are on disk.
+ */
 struct new_outcome outcome_encode(struct state *s, const struct log_ref *r,
 	enum rp_queue_outcome cause, uint32_t attempt, struct rp_span result)
 {
 	uint8_t encoded_fields[sizeof(struct rp_attributes_header) + sizeof(struct rp_task_header) +
 			       sizeof(uint64_t) + RP_TASK_CODE_BYTES_MAX + sizeof(uint16_t) +
-			       RP_QUEUE_REASON_BYTES_MAX];
-	const struct ending ending = ending_of(task_at(s, r), cause, result);
+			       RP_TASK_BRIEF_BYTES_MAX + RP_TASK_HISTORY_BYTES_MAX];
+	uint8_t brief[RP_TASK_BRIEF_BYTES_MAX], encoded_history[RP_TASK_HISTORY_BYTES_MAX];
+	const struct ending ending = ending_of(task_at(s, r), cause, result, brief);
 	struct rp_message m = {.key = log_summary(r).key, .value = ending.value};
 	struct new_outcome outcome = {.state = ending.state};
 	struct rp_fields fields = {.task = task_fields(r)};
@@ -99,12 +107,28 @@ struct new_outcome outcome_encode(struct state *s, const struct log_ref *r,
 		fields.task.reason = ending.value;
 		m.value = log_bytes(r, 1);
 	}
+	/* An older node would refuse to restore such an outcome. */
+	if (rp_catalog_has_version(s->qs->catalog, RP_TASK_HISTORY_VERSION)) {
+		struct rp_task_history history;
+
+		attempts_describe(&history, s, r, attempt, ending.state);
+		fields.headers = rp_task_history_write(encoded_history, &history);
+	}
 	m.flags = rp_fields_write(encoded_fields, &fields);
 	m.fields = (struct rp_span){encoded_fields, rp_fields_size(&fields)};
 
 	out = outcome_allocate(s, &outcome, rp_message_size(&m));
 	rp_message_write(out, &m);
 	return outcome;
+}
+
+void outcome_history(struct rp_task_history *out, const struct log_ref *r)
+{
+	const struct rp_message m = log_message(r);
+	struct rp_fields fields;
+
+	rp_fields_read(&fields, &m);
+	rp_task_history_read(out, fields.headers);
 }
 
 struct rp_span outcome_task(const struct log_ref *r)

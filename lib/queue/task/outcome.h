@@ -28,6 +28,9 @@ struct new_outcome outcome_encode(struct state *s, const struct log_ref *r,
 /** Returns true if a cause fails a task. outcome_encode() then needs the task in memory. */
 bool outcome_needs_input(enum rp_queue_outcome cause);
 
+/** Decodes the history of an outcome that is in memory. An outcome of release 0.10 has none. */
+void outcome_history(struct rp_task_history *out, const struct log_ref *r);
+
 /** Returns the encoded task within an outcome that is in memory, or an empty span. */
 struct rp_span outcome_task(const struct log_ref *r);
 

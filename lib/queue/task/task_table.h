@@ -3,7 +3,7 @@
 
 /*
  * The tasks and outcomes of a queue by their keys, and what a dispatcher knows about an unfinished
- * task beyond its message: the last error, the progress, and the nodes that wait for the outcome.
+ * task beyond its message: the history, the progress, and the nodes that wait for the outcome.
  *
  * The keys stay in the log, whose summaries of tasks and outcomes are always in memory. A new
  * dispatcher therefore builds the table from the log, without reading a file.
@@ -24,6 +24,7 @@
 #include <queue/base/directory.h>
 #include <queue/base/stats.h>
 #include <queue/log/log.h>
+#include <queue/task_history.h>
 
 struct state;
 
@@ -32,12 +33,12 @@ struct task_item {
 	uint64_t id; /**< The id of the task's message, or of the outcome. */
 };
 
-/** The last error of an unfinished task. */
-struct task_error {
-	struct rp_list link; /**< A place on task_table.errors. */
+/** The history of an unfinished task, which attempts.h maintains. */
+struct task_history {
+	struct rp_list link; /**< A place on task_table.histories. */
 	uint64_t id;	     /**< The id of the task's message. */
 	uint16_t bytes;
-	uint8_t text[]; /**< From rp_task_error_write(). */
+	uint8_t text[]; /**< From rp_task_history_write(). */
 };
 
 /** The last value from the worker of a task's present attempt. No transfer copies the value. */
@@ -60,7 +61,7 @@ struct task_revocation {
 /** An unfinished task. queue/backlog writes `delivered_ns`. */
 struct open_task {
 	struct task_item item;
-	struct task_error *error;	/**< NULL if the task has had no error. */
+	struct task_history *history;	/**< NULL if no attempt is known. */
 	struct task_progress *progress; /**< NULL if the attempt has reported no value. */
 	uint64_t delivered_ns;		/**< The time of this dispatcher's last delivery, or 0. */
 	uint32_t max_bytes; /**< The size limit of the result, within this node's limit. */
@@ -75,12 +76,14 @@ struct open_task {
 
 struct task_table {
 	struct rp_hmap by_key;
-	struct rp_list errors, progress_values, revocations;
+	struct rp_list histories, progress_values, revocations;
 	uint64_t item_bytes; /**< The memory that the state's account pays for all items. */
 	size_t freed_chains; /**< The progress of task_table_fini(). */
 	/** Every unfinished task is in one of the first three. */
 	uint32_t counts[RP_TASK_STATE_COUNT];
+	uint32_t declined; /**< The failed outcomes that have a handler's own code. */
 	struct recent_results attempts;
+	struct rp_queue_times run; /**< The times for which deliveries have occupied a slot. */
 };
 
 /** Returns the task part of a task or an outcome. The code is valid as long as the position. */
@@ -90,6 +93,21 @@ struct rp_task_fields task_fields(const struct log_ref *r);
 static inline bool task_is_visible(const struct log_ref *r, const struct rp_task_caller *caller)
 {
 	return caller->reads_all || task_fields(r).submitter == caller->user;
+}
+
+/**
+ * Returns the bytes of a task or an outcome that a pager keeps only on disk: the value and the
+ * headers.
+ */
+uint32_t task_paged_bytes(const struct log_ref *r);
+
+/** Returns true if a task's error has a handler's own code, which no node and no SDK uses. */
+bool task_code_is_own(struct rp_span code);
+
+/** Returns true for a failed outcome whose code its handler has chosen. */
+static inline bool task_is_declined(const struct rp_task_fields *fields)
+{
+	return fields->state == RP_TASK_FAILED && task_code_is_own(fields->code);
 }
 
 /** Counts the end of an attempt in the statistics of a queue that has tasks. */
@@ -135,14 +153,14 @@ void task_set_progress(struct state *s, struct open_task *task, struct rp_span v
 struct rp_span task_get_progress(const struct open_task *task);
 
 /**
- * Replaces a task's last error, and removes the progress of the attempt that has failed. The caller
- * checks the memory for a long reason.
+ * Replaces a task's history. The texts may lie in the old one. The caller checks the memory for
+ * long texts.
  */
-void task_set_error(
-	struct state *s, struct open_task *task, struct rp_span code, struct rp_span reason);
+void task_set_history(
+	struct state *s, struct open_task *task, const struct rp_task_history *history);
 
-/** Stores the code and the reason of a task's last error, which are empty if there is none. */
-void task_get_error(const struct open_task *task, struct rp_span *code, struct rp_span *reason);
+/** Decodes a task's history, which is valid until the task changes, and lacks `submitted_ms`. */
+void task_get_history(const struct open_task *task, struct rp_task_history *out);
 
 /** Frees a revocation of the table. */
 void task_revocation_free(struct state *s, struct task_revocation *revocation);

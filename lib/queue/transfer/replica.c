@@ -11,6 +11,7 @@
 #include <queue/journal.h>
 #include <queue/redelivery/marks.h>
 #include <queue/redelivery/poison.h>
+#include <queue/task/attempts.h>
 #include <queue/transfer/replica.h>
 
 #define ENCODE_BYTES 65536
@@ -322,14 +323,28 @@ static bool send_descs(struct state *s, struct replica *to)
 	return true;
 }
 
-static void send_task_error(
-	struct state *s, const struct replica *to, const struct task_error *error)
+/* Sends the history of a task. An older node takes only the last error. */
+static void send_task_history(
+	struct state *s, const struct replica *to, const struct task_history *kept)
 {
-	struct frame_task_error *out =
-		replica_frame(s, to, FRAME_TASK_ERROR, sizeof(*out) + error->bytes);
+	bool is_history = rp_catalog_has_version(s->qs->catalog, RP_TASK_HISTORY_VERSION);
+	struct rp_span text = {kept->text, kept->bytes};
+	uint8_t space[RP_TASK_ERROR_BYTES_MAX];
+	struct frame_task_error *out;
 
-	out->id = error->id;
-	memcpy(out + 1, error->text, error->bytes);
+	if (!is_history) {
+		struct rp_task_history history;
+		struct rp_task_error error;
+
+		rp_task_history_read(&history, text);
+		error = rp_task_history_error(&history);
+		if (error.code.length == 0)
+			return;
+		text = rp_task_error_write(space, error);
+	}
+	out = replica_frame(s, to, FRAME_TASK_ERROR, sizeof(*out) + text.length);
+	*out = (struct frame_task_error){kept->id, is_history};
+	rp_span_write((uint8_t *)(out + 1), text);
 }
 
 /* Sends a run of the consumer that was sent last, or a run of chunks without a consumer. */
@@ -467,8 +482,8 @@ static bool send_item(struct state *s, struct replica *to, const struct rp_list 
 		send_reply_stream(s, to, rp_list_entry(to->item, struct reply_stream, link));
 	else if (list == &s->sessions)
 		send_session(s, to, rp_list_entry(to->item, struct session, link));
-	else if (s->tasks && list == &s->tasks->errors)
-		send_task_error(s, to, rp_list_entry(to->item, struct task_error, link));
+	else if (s->tasks && list == &s->tasks->histories)
+		send_task_history(s, to, rp_list_entry(to->item, struct task_history, link));
 	else
 		/* The two remaining lists have the runs of chunks that no consumer has. */
 		send_run(s, to, rp_list_entry(to->item, struct run, link));
@@ -507,7 +522,7 @@ bool replica_send_delivery_state(struct state *s, struct replica *to)
 	 */
 	const struct rp_list *lists[] = {&s->groups, &s->backlog.entry_list, &s->consumers.all,
 		&s->replies.returned, &s->replies.unrouted, &s->replies.all, &s->sessions,
-		s->tasks ? &s->tasks->errors : NULL};
+		s->tasks ? &s->tasks->histories : NULL};
 	bool is_sent;
 
 	work_allow(s->qs);
@@ -717,15 +732,23 @@ static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp
 static bool apply_task_error(
 	struct state *s, const struct frame_task_error *in, struct rp_span text)
 {
-	struct rp_span code, reason;
+	struct rp_task_history history;
 	struct log_ref r;
 
 	if (!log_find(&s->backlog.log, in->id, &r) || !message_is_stored(&r))
 		return false;
 	if (!log_desc(&r)->is_task)
 		return false;
-	rp_task_error_read(text, &code, &reason);
-	task_set_error(s, task_at(s, &r), code, reason);
+	if (in->is_history) {
+		rp_task_history_read(&history, text);
+		task_set_history(s, task_at(s, &r), &history);
+	} else {
+		/* The error of a running task belongs to the attempt before. */
+		bool is_running = backlog_task_state(&r) == RP_TASK_RUNNING;
+		uint32_t number = RP_MAX(message_deliveries(&r), 1u) - is_running;
+
+		attempt_set_error(s, task_at(s, &r), number, rp_task_error_read(text));
+	}
 	return true;
 }
 

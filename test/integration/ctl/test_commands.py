@@ -244,6 +244,9 @@ def usage(a):
     for words in (["--help"], ["help"], ["help", "links"], ["links", "-h"], ["show", "tcp", "-l", "--help"]):
         r = bare(0, *words)
         assert "usage:" in r.stdout and not r.stderr
+    for words, command in ((["task", "--help"], "task retry QUEUE"), (["help", "queue"], "queue purge"), (["show", "-h"], "show tcp")):
+        r = bare(0, *words)
+        assert command in r.stdout and "doctor" not in r.stdout and not r.stderr
 
 
 def endpoints(a):

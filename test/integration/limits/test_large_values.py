@@ -48,7 +48,9 @@ def test_task_result(start):
     finish_task(nats, TEXT)
     with sliced(node, "a task"):
         value = client.get("/q/tasks/t/t")
-    assert json.loads(value) == {"id": "t", "state": "succeeded", "attempt": 1, "result": TEXT.decode()}
+    task = json.loads(value)
+    assert task.pop("history")["attempts"][0]["cause"] == "succeeded"
+    assert task == {"id": "t", "state": "succeeded", "attempt": 1, "result": TEXT.decode()}
     with sliced(node, "a task as JSON"):
         body = post(node, "kv/range", {"key": b64("/q/tasks/t/t")}).read()
     assert json.loads(body)["kvs"][0]["value"] == b64(value)

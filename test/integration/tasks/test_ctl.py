@@ -12,6 +12,8 @@ from harness import durable, nats_wire, schemas
 from harness.browser import Browser
 from harness.common import WAIT_S, wait_until
 from harness.shell import Shell, wait_for_exit
+from harness.users import User
+from modules.nats.job_clients import Worker
 
 
 def task(sh, *words):
@@ -31,7 +33,7 @@ def test_results(node):
     sh = Shell(node.cluster)
     assert task(sh, "submit", "cat", "early", "--id", "a")["created"]
     assert not task(sh, "submit", "cat", "repeated", "--id", "a")["created"]
-    assert sh.ctl("task", "status", "cat", "a").split() == [b"state", b"waiting", b"attempt", b"0"]
+    assert sh.ctl("task", "status", "cat", "a").startswith(b"state    waiting\nattempt  0\n\nsubmitted ")
     assert "still waiting" in sh.ctl("task", "result", "cat", "a", "-t", "50ms", status=4)
 
     waiting = sh.start("task", "result", "cat", "a")
@@ -162,11 +164,39 @@ def test_the_doctor_reports_failed_tasks(node):
 
     sh = Shell(node.cluster)
     sh.work("sh", "--", "sh")
-    failed = submit(sh, "exit 65")
+    failed = submit(sh, "exit 1", "--attempts", "1")
     sh.ctl("task", "result", "sh", failed, status=1)
     assert findings() == ['queue "sh" has 1 failed task']
     sh.ctl("task", "forget", "sh", failed)
     assert findings() == []
+
+
+def test_the_doctor_ignores_declined_tasks_unless_nearly_all_are(start):
+    node, = start(nats_wire.make_cluster()).nodes
+    client, w = nats_wire.Client(node.nats), Worker(node.nats, "q")
+
+    def fail(task_id, code):
+        client.must("$RP.TASK.SUBMIT.q", b"", {"Ringpost-Task-Id": task_id})
+        w.reply(w.job(), headers={"Nats-Service-Error-Code": code, "Ringpost-Retry": "never"})
+        node.run_ctl("task", "result", "q", task_id, status=1)
+
+    def findings():
+        return {f["check"]: f for f in json.loads(node.run_ctl("doctor", "-j", status=None).stdout)["findings"]}
+
+    for number in range(8):
+        fail(f"card-{number}", "DECLINED")
+    assert not {"failed_tasks", "tasks_failing"} & set(findings())
+
+    fail("call", "INVALID_ARGUMENT")
+    finding = findings()["failed_tasks"]
+    assert finding["message"] == 'queue "q" has 1 failed task'
+    assert "read permission on /q/q/t/" in finding["remedy"] and "retry --code CODE q" in finding["remedy"]
+    metrics = User(node).http("GET", "/metrics").body.decode()
+    assert 'tasks{state="failed",queue="q"} 1\n' in metrics and 'tasks{declined="true",state="failed",queue="q"} 8\n' in metrics
+
+    fail("card-8", "DECLINED")
+    assert findings()["failed_tasks"]["message"] == 'queue "q" has 10 failed tasks'
+    assert "tasks_failing" in findings()
 
 
 def test_outcomes_are_no_backlog(cluster):

@@ -11,7 +11,14 @@ from harness.common import WAIT_S, wait_until
 
 
 def get(node, key, *options):
-    return json.loads(node.etcdctl("get", "--print-value-only", key, *options).stdout or "null")
+    task = json.loads(node.etcdctl("get", "--print-value-only", key, *options).stdout or "null")
+    return task and without_history(task)
+
+
+def without_history(task):
+    """test_history.py checks the history."""
+    del task["history"]
+    return task
 
 
 def refusal(node, *words, data=None):
@@ -44,7 +51,7 @@ def test_outcomes(cluster):
     assert get(a, "/q/video/t/text")["progress"] == get(b, "/q/video/t/text")["progress"] == "frame 7: 50 %"
     b.etcdctl("put", delivered, 'result:a:"b"')
     succeeded = {"id": "text", "state": "succeeded", "attempt": 1, "result": 'a:"b"'}
-    assert json.loads(waiting.communicate(timeout=WAIT_S)[0]) == succeeded
+    assert without_history(json.loads(waiting.communicate(timeout=WAIT_S)[0])) == succeeded
     assert a.etcdctl("del", "/q/video/t/text").stdout == "0\n"
     assert get(b, "/queue/video/task/text") == succeeded
 

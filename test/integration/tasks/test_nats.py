@@ -35,7 +35,10 @@ def submit(client, id_, data=b"", **options):
 
 
 def status(client, id_):
-    return json.loads(ask(client, "STATUS", id_).data)
+    """Returns a status without its history, which test_history.py checks."""
+    fields = json.loads(ask(client, "STATUS", id_).data)
+    del fields["history"]
+    return fields
 
 
 def start_wait(client, id_):

@@ -9,6 +9,7 @@ import pytest
 from harness import durable, nats_wire, schemas
 from harness.common import wait_until
 from harness.shell import Shell
+from integration.tasks.test_nats import ask, error_of
 
 # The worker fails each task for good until the file `fixed` exists.
 HANDLER = ("--", "sh", "-c", "[ -e fixed ] && exec cat; echo no database >&2; exit 65")
@@ -107,3 +108,44 @@ def test_the_input_moves_with_the_queue(raft_cluster, on_disk):
     (sh.folder / "fixed").touch()
     sh.ctl("task", "retry", "q", "a")
     assert sh.ctl("task", "result", "q", "a") == data
+
+
+def test_filters(node):
+    sh = Shell(node.cluster)
+    worker = sh.work("q", "--", "sh")
+    for task_id, exit_status in (("mail:1", 65), ("mail:2", 1), ("mailer:1", 1), ("mail", 1)):
+        sh.ctl("task", "submit", "q", f"exit {exit_status}", "--id", task_id, "--attempts", "1")
+        sh.ctl("task", "result", "q", task_id, status=1)
+    worker.terminate()
+    worker.wait()
+
+    def ids(*options):
+        return [t["id"] for t in listed(sh, *options)]
+
+    assert ids("--function", "mail") == ["mail:1", "mail:2"]
+    assert ids("--code", "WORKER_ERROR") == ["mail:2", "mailer:1", "mail"]
+    assert ids("--code", "WORKER_ERROR", "--count", "1") == ["mail:2"]
+    assert "either the id" in sh.ctl("task", "retry", "q", "mail", "--code", "WORKER_ERROR", status=2)
+    assert sh.ctl("task", "retry", "q", "--code", "WORKER_ERROR", "--function", "mail") == b"1 failed task retried\n"
+    assert ids("--state", "waiting") == ["mail:2"]
+    assert sh.ctl("task", "retry", "q", "--all", "--code", "WORKER_ERROR") == b"2 failed tasks retried\n"
+    assert ids("--state", "failed") == ["mail:1"]
+
+
+def test_a_nats_client_lists_in_pages(start):
+    node, = start(nats_wire.make_cluster()).nodes
+    client = nats_wire.Client(node.nats)
+    assert client.request("$RP.TASK.LIST.q", b"") == {"tasks": []}
+    ids = [f't"{i}' for i in range(250)]
+    for task_id in ids:
+        client.must("$RP.TASK.SUBMIT.q", b"", {"Ringpost-Task-Id": task_id})
+    client.request("$RP.TASK.CANCEL.q", ids.pop(7).encode())
+
+    pages = [client.request("$RP.TASK.LIST.q", json.dumps({"state": "waiting"}))]
+    while "cursor" in pages[-1] and len(pages) < 5:
+        pages.append(client.request("$RP.TASK.LIST.q", json.dumps({"state": "waiting", "cursor": pages[-1]["cursor"]})))
+    assert [[task["id"] for task in page["tasks"]] for page in pages] == [ids[:100], ids[100:200], ids[200:]]
+    task, = client.request("$RP.TASK.LIST.q", json.dumps({"state": "cancelled", "limit": 1}))["tasks"]
+    assert (task["error"]["code"], task["age_ms"] >= 0) == ("CANCELLED", True)
+    for payload in ("x", "[]", '{"state":"broken"}', '{"state":1}', '{"limit":0}', '{"limit":1001}', '{"cursor":5}', '{"cursor":"1.2"}'):
+        assert error_of(ask(client, "LIST", payload)) == "INVALID_ARGUMENT", payload

@@ -68,14 +68,15 @@ def test_failing_attempts_are_reported_before_any_task_has_failed(start):
 def test_bad_input_counts_only_if_nearly_all_attempts_fail(start):
     node, = start(make_cluster()).nodes
     client, w = connect(node.nats), task_worker(node)
-    for id_ in "abc":
+    for id_ in "abcdefghij":
         submit(client, id_)
         w.command(f"fail.{next_task(w)[0]}", "BAD_INPUT\nthe order is empty")
     wait_until("the doctor names the queue", lambda: findings(node, "tasks_failing"))
-    submit(client, "d")
-    w.command(f"result.{next_task(w)[0]}", "done")
-    wait_until("a quarter of the attempts have succeeded", lambda: not findings(node, "tasks_failing"))
-    assert attempts(node) == (1, 3) and node.stat("queue_task_attempts_declined") == 3
+    for id_ in "kl":
+        submit(client, id_)
+        w.command(f"result.{next_task(w)[0]}", "done")
+    wait_until("a sixth of the attempts have succeeded", lambda: not findings(node, "tasks_failing"))
+    assert attempts(node) == (2, 10) and node.stat("queue_task_attempts_declined") == 10
 
 
 def test_a_long_task_is_no_reason_to_restart_its_worker(start):

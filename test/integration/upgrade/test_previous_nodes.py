@@ -9,6 +9,7 @@ from harness.common import WAIT_S, run, wait_until
 from harness.members import SmallCluster
 from harness.nats_wire import Client, make_cluster
 from integration.security.test_init import Host, init
+from integration.tasks.test_history import session, take, with_origin
 from integration.upgrade import content, interfaces, previous_release
 from integration.upgrade.content import AS_ROOT
 from integration.upgrade.previous_release import VERSION
@@ -122,6 +123,31 @@ def test_a_job_runs_at_most_once_in_a_mixed_cluster(start, is_dispatcher_old):
     assert outcome(client, once).startswith("WORKER_LOST")
     assert worker(old.nats, "q").job()[1] == b"true"
     keeper.close()
+
+
+@pytest.mark.parametrize("is_dispatcher_old", [True, False])
+def test_no_traceback_reaches_a_reason_in_a_mixed_cluster(start, is_dispatcher_old):
+    """The last error of an unfinished task also survives the move to the other release."""
+    c = make_cluster(2, in_memory=True)
+    use_previous(c.nodes[0])
+    old, new = start(c).nodes
+    home, other = (old, new) if is_dispatcher_old else (new, old)
+    for task_id in ("failed", "delayed"):
+        Client(home.nats).must("$RP.TASK.SUBMIT.q", b"", {"Ringpost-Task-Id": task_id})
+    w = session(new)
+    w.command(f"fail.{take(w)[0]}", b"BROKEN\n" + with_origin("why"))
+    w.command(f"retry.{take(w)[0]}.3600000.1.BROKEN", with_origin("why"))
+    sid = (client := Client(old.nats)).start("$RP.JOB.q", b"")
+    w.command(f"error.{w.job()[0]}.0", b"BROKEN\n" + with_origin("why"))
+    assert outcome(client, sid) == "BROKEN: why"
+
+    def errors_at(node):
+        listed = [task["error"] for task in node.ctl_json("task", "list", "q")["tasks"]]
+        return listed + [Client(node.nats).request("$RP.TASK.STATUS.q", id_)["error"] for id_ in (b"failed", b"delayed")]
+
+    assert errors_at(old) == errors_at(new) == 4 * [{"code": "BROKEN", "reason": "why"}]
+    home.ctl("drain")
+    assert errors_at(other) == 4 * [{"code": "BROKEN", "reason": "why"}]
 
 
 def test_options(tmp_path):

@@ -125,15 +125,21 @@ tests:
   - name: failed tasks
     interval: 1m
     input_series:
-      - {series: 'ringpost_queue_tasks_failed_total{instance="a",shard="0"}', values: 0x5 1x25}
-      - {series: 'ringpost_queue_tasks_failed_total{instance="b",shard="0"}', values: 7x30}
+      - {series: 'ringpost_by_queue_tasks{state="failed",instance="a",queue="mail"}', values: 0x25 1x25}
+      - {series: 'ringpost_by_queue_tasks{state="failed",instance="a",queue="new"}', values: _x25 1x25}
+      - {series: 'ringpost_by_queue_tasks{state="failed",instance="a",queue="moved"}', values: 7x25 stale}
+      - {series: 'ringpost_by_queue_tasks{state="failed",instance="b",queue="moved"}', values: _x26 7x25}
+      - {series: 'ringpost_by_queue_tasks{state="failed",instance="b",queue="cards"}', values: 0x50}
+      - {series: 'ringpost_by_queue_tasks{declined="true",state="failed",instance="b",queue="cards"}', values: 1+1x50}
     alert_rule_test:
-      - eval_time: 10m
+      - eval_time: 30m
         alertname: RingpostTasksFailed
         exp_alerts:
-          - exp_labels: {severity: warning, instance: a}
-            exp_annotations: {summary: Tasks have failed for good on a; ringpostctl doctor names their queues}
-      - {eval_time: 25m, alertname: RingpostTasksFailed, exp_alerts: []}
+          - exp_labels: {severity: warning, queue: mail}
+            exp_annotations: {summary: Tasks of mail have failed for good; ringpostctl task list --state failed shows their errors}
+          - exp_labels: {severity: warning, queue: new}
+            exp_annotations: {summary: Tasks of new have failed for good; ringpostctl task list --state failed shows their errors}
+      - {eval_time: 45m, alertname: RingpostTasksFailed, exp_alerts: []}
   - name: expiring certificates
     interval: 1m
     input_series:

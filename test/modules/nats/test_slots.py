@@ -25,7 +25,7 @@ def take_job(w):
 def check_busy_slot(a, b):
     """A cancelled job's slot stays taken while its handler runs, also after a resume at another node."""
     r, w = requester(a.nats), exact_worker(b, slots=1, name="gpu3:4711")
-    assert json.loads(w.opened[1])["abilities"] == ["exact_slots", "at_most_once", "tasks", "backoff", "recovery"]
+    assert json.loads(w.opened[1])["abilities"] == ["exact_slots", "at_most_once", "tasks", "backoff", "recovery", "history"]
     r.command("submit.1.600000.q", "hangs")
     take_job(w)
     r.command("cancel.1")

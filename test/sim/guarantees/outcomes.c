@@ -21,7 +21,7 @@
 struct outcome {
 	enum rp_task_state state;
 	uint32_t result_bytes;
-	uint64_t error;	 /* A digest of the code and the reason. */
+	uint64_t error;	 /* A digest of the code, the reason and the frame. */
 	uint64_t result; /* A digest, or 0 if the reader has not asked for the result. */
 };
 
@@ -72,9 +72,9 @@ static uint64_t digest(struct rp_span bytes)
 	return rp_hash(&key, bytes.data, bytes.length) | 1;
 }
 
-static uint64_t error_digest(struct rp_span code, struct rp_span reason)
+static uint64_t error_digest(struct rp_task_error error)
 {
-	return 3 * digest(code) + digest(reason);
+	return 3 * digest(error.code) + digest(error.reason) + 5 * digest(error.frame);
 }
 
 static bool is_same_outcome(struct outcome a, struct outcome b)
@@ -196,9 +196,10 @@ static struct outcome outcome_of_offer(const struct message *m, struct offer off
 {
 	struct rp_span body = outcomes_body(m, offer);
 
+	/* The zero bytes in a body give some errors a frame and a traceback. */
 	if (offer.fails)
-		return (struct outcome){
-			RP_TASK_FAILED, .error = error_digest(span_of(WORKER_CODE), body)};
+		return (struct outcome){RP_TASK_FAILED,
+			.error = error_digest(rp_task_error_of(span_of(WORKER_CODE), body))};
 	return (struct outcome){RP_TASK_SUCCEEDED, offer.bytes, .result = digest(body)};
 }
 
@@ -326,7 +327,7 @@ static void on_finished(
 {
 	const struct message *m = t->message;
 	const struct outcome outcome = {report->state, report->result_bytes,
-		error_digest(report->code, report->reason),
+		error_digest((struct rp_task_error){report->code, report->reason, report->frame}),
 		reading->wants_result ? digest(report->result) : 0};
 	uint64_t *cause = find_cause(t, report, outcome);
 	uint64_t expiry_ns = t->finished.at_ns + t->fields.keep_ms * MS;

@@ -19,6 +19,7 @@
 #include <modules/nats/conn/request_priv.h>
 #include <modules/nats/core/inbox_priv.h>
 #include <modules/nats/jobs/requester_priv.h>
+#include <modules/nats/jobs/task_list_priv.h>
 #include <modules/nats/jobs/task_priv.h>
 
 /* The key of the reader. The basic requester has no further bit, and a basic worker the lowest. */
@@ -492,7 +493,8 @@ static void command_refuse(const struct nats_request *r, enum rp_qstatus status)
 
 static void on_submitted(const struct nats_request *r, const struct rp_queue_result *result)
 {
-	uint8_t text[RP_TASK_JSON_BYTES_MAX];
+	uint8_t text[RP_JSON_STRING_BYTES_MAX(RP_MESSAGE_KEY_BYTES_MAX) +
+		     sizeof("{\"id\":,\"created\":false}")];
 	bool was_known = result->duplicates > 0;
 	uint8_t *p;
 
@@ -589,7 +591,8 @@ static enum execution execute_report(struct request *r, enum rp_queue_command ty
 	if (access == RP_TASK_ACCESS_CANCEL)
 		rc = rp_service_change_task(service, op, &r->task, type);
 	else
-		rc = rp_service_get_task(service, op, &r->task, /* wait_ms= */ 0, /* wants= */ 0);
+		rc = rp_service_get_task(
+			service, op, &r->task, /* wait_ms= */ 0, RP_TASK_WANT_HISTORY);
 	return operation_check(op, rc);
 }
 
@@ -611,6 +614,47 @@ static enum execution execute_result(struct request *r)
 	return EXECUTION_BEGUN;
 }
 
+static void on_listed(const struct nats_request *r, const struct rp_queue_result *result)
+{
+	struct rp_bytebuf text = {0};
+
+	/* A queue without a dispatcher has no tasks. */
+	if (result->status != RP_Q_OK && result->status != RP_Q_NOT_FOUND) {
+		command_refuse(r, result->status);
+		return;
+	}
+	task_list_write(&text, result->data);
+	r->conn->nats->budget -= rp_cost_copy(text.length);
+	nats_send_reply(r->conn, command_reply(r), rp_bytebuf_span(&text));
+	nats_bytebuf_free(/* conn= */ NULL, &text);
+}
+
+static enum execution execute_list(struct request *r)
+{
+	const struct rp_rights *rights = r->conn->client.rights;
+	struct rp_queue_task_list page;
+	struct rp_operation *op;
+	const char *why;
+	int rc;
+
+	r->task = (struct rp_task_ref){0};
+	if (!job_queue_read(r->conn, r->queue_tokens, r->name, &r->task.queue, &r->error))
+		return EXECUTION_REFUSED;
+	if (!task_list_read(r->message->payload, &page, &r->error))
+		return EXECUTION_REFUSED;
+	why = rp_rights_check_all_tasks(rights, RP_TASK_ACCESS_READ, r->task.queue);
+	if (why) {
+		r->conn->nats->counters.denials++;
+		job_fail_with(&r->error, "PERMISSION_DENIED",
+			"%s; user \"%s\" needs read permission on the prefix /q/%.*s/t/ to list tasks",
+			why, rp_rights_user(rights), SPAN_ARGS(r->task.queue));
+		return EXECUTION_REFUSED;
+	}
+	op = operation_new(r, 0, on_listed);
+	rc = rp_service_list_tasks(r->conn->nats->config.service, op, r->task.queue, &page);
+	return operation_check(op, rc);
+}
+
 static enum execution execute(struct request *r, struct rp_span verb)
 {
 	if (rp_span_equal(verb, SPAN("SUBMIT")))
@@ -625,9 +669,11 @@ static enum execution execute(struct request *r, struct rp_span verb)
 		return execute_report(r, RP_QUEUE_TASK_RETRY);
 	if (rp_span_equal(verb, SPAN("FORGET")))
 		return execute_report(r, RP_QUEUE_TASK_FORGET);
+	if (rp_span_equal(verb, SPAN("LIST")))
+		return execute_list(r);
 	job_fail_with(&r->error, "INVALID_ARGUMENT",
 		"the subject must be $RP.TASK.VERB.QUEUE, with SUBMIT, STATUS, RESULT, CANCEL, "
-		"RETRY or FORGET");
+		"RETRY, FORGET or LIST");
 	return EXECUTION_REFUSED;
 }
 

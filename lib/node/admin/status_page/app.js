@@ -5,7 +5,8 @@
 // The fragment of the URL selects a view and holds all of its settings, as in #/queues?order=bytes. A
 // view has two functions: load() fetches the data, and draw() turns the data into elements.
 
-import {CallError, Cluster, CONSUMER_SCORES, QUEUE_SCORES, call, firstMessages, hex, listTasks, logIn, logOut, trackConsumers, trackQueues, user} from "/ui/cluster.js";
+import {CallError, Cluster, CONSUMER_SCORES, QUEUE_SCORES, call, firstMessages, hex, listTasks, logIn, logOut, peekTask, trackConsumers, trackQueues, user} from "/ui/cluster.js";
+import {isFinished, taskCards, taskState} from "/ui/task.js";
 import {DASH, age, banner, bar, bitRate, bytes, card, chart, compact, count, duration, el, meter, moveCursor, note, patch, percent, pill, rate, stateColour, table, tiles} from "/ui/widgets.js";
 
 const REFRESH_MS = 2000;
@@ -28,6 +29,7 @@ const url = (view, settings = {}) => {
 const link = (href, text) => el("a", {href}, text);
 const button = (href, text) => el("a.button", {href}, text);
 const queueLink = name => el("a", {href: url("queue", {name}), title: name}, name);
+const taskLink = (queue, id) => link(url("task", {queue, id}), id);
 const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? "" : "s"}`;
 const latest = (row, key) => rate(row.points.at(-1)[key]);
 
@@ -166,14 +168,17 @@ const jobResults = q => [
 	{name: "marked as a fault", count: q.job_faults},
 ].filter(t => t.count > 0);
 
+const timesTable = rows => table([
+	["Time", "", ([name]) => name],
+	...[["Median", 0.5], ["p90", 0.9], ["p99", 0.99]].map(([heading, share]) => [heading, "number", ([, buckets]) => quantile(buckets, share)]),
+], rows);
+
 const jobCards = q => [
 	card("Jobs by code", el("span.muted", `${count(q.recent_failures)} of ${count(q.recent_jobs)} failed in 5 min`),
 		tallyTable(["Code", "Jobs"], jobResults(q), q.job_codes.reduce((sum, t) => sum + t.count, 0),
 			t => t.name === "OK" ? "green" : t.name === "CANCELLED" ? "muted" : "red")),
-	card("Times of jobs", el("span.muted", "An HTTP relay's first chunk precedes the body"), table([
-		["Time", "", ([name]) => name],
-		...[["Median", 0.5], ["p90", 0.9], ["p99", 0.99]].map(([heading, share]) => [heading, "number", ([, buckets]) => quantile(buckets, share)]),
-	], [["Wait", q.wait_times], ["To the first chunk", q.first_chunk_times], ["Run", q.run_times]])),
+	card(`Times of ${lower(wordsOf(q).items)}`, el("span.muted", "An HTTP relay's first chunk precedes the body"),
+		timesTable([["Wait", q.wait_times], ["To the first chunk", q.first_chunk_times], ["Run", q.run_times]])),
 ];
 
 // The cards about a queue's jobs, groups and missing workers, as far as the queue has any.
@@ -183,7 +188,9 @@ function poolCards(q) {
 			tallyTable(["Missing capability", "Ready"], q.missing_capabilities, q.ready, () => "amber")),
 		q.largest_groups.length > 0 && card("Largest groups", el("span.muted", `of ${plural(q.groups, "group")}`),
 			tallyTable(["Group", "Ready"], q.largest_groups, q.ready, () => "blue")),
-		...(q.run_times.length > 0 ? jobCards(q) : []),
+		...(q.first_chunk_times.length > 0 ? jobCards(q) : []),
+		q.first_chunk_times.length === 0 && q.run_times.length > 0 &&
+			card("Times of tasks", null, timesTable([["Wait", q.wait_times], ["Run", q.run_times]])),
 	].filter(Boolean);
 	return cards.length > 0 && el("div.pools", cards);
 }
@@ -216,28 +223,36 @@ function decode(message) {
 
 const TASK_STATES = ["Waiting", "Delayed", "Running", "Succeeded", "Failed", "Cancelled"];
 
-function taskCard(tasks) {
+// The form opens the page of a task. Without `queue`, the form also asks for the queue's name.
+const taskSearch = (queue, settings = {}) => el("form.search", {id: "find-task", role: "search"},
+	el("input", {name: "queue", type: queue ? "hidden" : "text", value: queue ?? settings.queue, placeholder: "Queue", "aria-label": "Queue", required: ""}),
+	el("input", {name: "task", value: settings.id, placeholder: "Task id", "aria-label": "Task id", required: ""}),
+	el("button", "Find"));
+
+function taskCard({name, tasks}) {
 	const columns = TASK_STATES.map(state => [state, "number", t => count(t[state.toLowerCase()])]);
-	return card("Tasks", el("span.muted", `the kept outcomes take ${bytes(tasks.kept_bytes)}`), table(columns, [tasks]));
+	return card("Tasks", [el("span.muted", `the kept outcomes take ${bytes(tasks.kept_bytes)}`), taskSearch(name)], table(columns, [tasks]));
 }
 
-const hiddenNote = what => note(user() ? `Only a user with the role root sees ${what}.` :
+const hiddenNote = (what, right = "the role root") => note(user() ? `Only a user with ${right} sees ${what}.` :
 	`While auth is off, only a browser on the node's host sees ${what}.`);
 
-const runningCard = (total, reply) => card("Running tasks", el("span.muted", plural(total, "task")),
-	reply.hidden ? hiddenNote("tasks") : [table([
-		["Task", "text", t => t.id],
+const hiddenTasks = queue => hiddenNote("tasks", `read permission on /q/${queue}/t/`);
+
+const runningCard = (queue, total, reply) => card("Running tasks", el("span.muted", plural(total, "task")),
+	reply.hidden ? hiddenTasks(queue) : [table([
+		["Task", "text", t => taskLink(queue, t.id)],
 		["Progress", "wrap", t => t.progress || DASH],
 		["Attempt", "number", t => count(t.attempt)],
 		["Submitted", "number", t => `${duration(t.age_ns)} ago`],
 	], reply.tasks, "No task is running any more."), total > TASKS_SHOWN && note(`These are the ${reply.tasks.length} oldest running tasks.`)]);
 
-const failureCard = (total, reply) => card("Failed tasks",
+const failureCard = (queue, total, reply) => card("Failed tasks",
 	el("span.muted", `${plural(total, "task")}; run again with `, el("code", "ringpostctl task retry QUEUE --all")),
-	reply.hidden ? hiddenNote("tasks") : [table([
-		["Task", "text", t => t.id],
+	reply.hidden ? hiddenTasks(queue) : [table([
+		["Task", "text", t => taskLink(queue, t.id)],
 		["Code", "", t => pill(t.code, "red")],
-		["Reason", "wrap", t => t.reason || DASH],
+		["Reason", "wrap", t => [t.reason || DASH, t.frame && el("div.mono.muted", t.frame)]],
 		["Attempts", "number", t => count(t.attempt)],
 		["Failed", "number", t => `${duration(t.age_ns)} ago`],
 	], reply.tasks.toReversed(), "No failed task is left."), total > TASKS_SHOWN && note(`These are the ${reply.tasks.length} newest failures.`)]);
@@ -261,7 +276,7 @@ function messageTable(q, reply) {
 	];
 	return [table([
 		["Id", "mono", m => link(url("trace", {queue: q.name, id: m.id}), m.id)],
-		["Key", "text", m => m.task ? [pill("task", "blue"), " ", m.key] : m.key],
+		["Key", "text", m => m.task ? [pill("task", "blue"), " ", taskLink(q.name, m.key)] : m.key],
 		...details,
 		["Age", "number", m => duration(m.age_ns)],
 		["Size", "number", m => bytes(m.size)],
@@ -463,10 +478,10 @@ const queue = {
 		if (!state.queues[0]?.here)
 			throw new CallError(`Queue "${name}" has just moved or ended.`, 0);
 		const parked = state.queues[0].parked > 0 && await firstMessages(name, node, true);
-		const [running, failures] = await Promise.all(["running", "failed"].map(taskState => {
-			const total = state.queues[0].tasks?.[taskState] ?? 0, shown = Math.min(total, TASKS_SHOWN);
+		const [running, failures] = await Promise.all(["running", "failed"].map(listed => {
+			const total = state.queues[0].tasks?.[listed] ?? 0, shown = Math.min(total, TASKS_SHOWN);
 			// A listing begins with the oldest task, but the newest failures matter most.
-			return shown > 0 && listTasks(name, taskState, shown, taskState === "failed" ? total - shown : 0);
+			return shown > 0 && listTasks(name, listed, shown, listed === "failed" ? total - shown : 0);
 		}));
 		// Only a consumer's own node knows the client.
 		const others = cluster.members.filter(m => m.node !== node && attached.consumers.some(c => c.node === m.node));
@@ -490,9 +505,9 @@ const queue = {
 			["Redelivered", count(q.redeliveries), `${count(q.dead_letters)} dead-lettered`],
 			["Refused", count(q.refused), `${count(q.discarded)} discarded`],
 		]),
-		...(q.tasks ? [taskCard(q.tasks)] : []),
-		...(running ? [runningCard(q.tasks.running, running)] : []),
-		...(failures ? [failureCard(q.tasks.failed, failures)] : []),
+		...(q.tasks ? [taskCard(q)] : []),
+		...(running ? [runningCard(q.name, q.tasks.running, running)] : []),
+		...(failures ? [failureCard(q.name, q.tasks.failed, failures)] : []),
 		charts(q.points, words),
 		poolCards(q),
 		...(durable ? [card("Copies", el("span.muted", `${durable.durability}, ${durable.state}, ${durable.copies_wanted} wanted, at least ${durable.min_copies}`), table([
@@ -670,7 +685,31 @@ const trace = {
 	],
 };
 
-const VIEWS = new Map([["", overview], ["queues", queues], ["consumers", consumers], ["dead-letters", deadLetters],
+const task = {
+	tab: "Tasks",
+	// The owner of a queue may read its tasks, but not the state of the cluster.
+	needsNoCluster: true,
+	// The page asks again only for an unfinished task, and keeps the input of the first reply.
+	async load(cluster, {queue: name, id}, visit) {
+		if (!name || !id)
+			return {};
+		if (!visit.task) {
+			visit.task = await peekTask(name, id, true);
+		} else if (visit.task.status && !isFinished(visit.task.status)) {
+			const {status, refusal} = await peekTask(name, id, false);
+			visit.task = {...visit.task, status, refusal};
+		}
+		return visit.task;
+	},
+	draw: (cluster, found, settings) => [
+		el("div.title", el("h1", found.status ? [queueLink(settings.queue), " / ", settings.id] : "Tasks"),
+			found.status && taskState(found.status), taskSearch(null, settings)),
+		found.status ? taskCards(found) : card(found.refusal ? "No task to show" : "Find a task", null,
+			note(found.refusal ?? "Enter the queue and the id. The id of a Python function's task has the form FUNCTION:ID.")),
+	],
+};
+
+const VIEWS = new Map([["", overview], ["queues", queues], ["task", task], ["consumers", consumers], ["dead-letters", deadLetters],
 	["replicas", replicas], ["usage", usage], ["nodes", nodes], ["queue", queue], ["trace", trace]]);
 
 // ---- the frame ----
@@ -703,7 +742,7 @@ const header = () => [
 
 const loginForm = () => el("form.card.login",
 	el("h1", "Log in"),
-	el("p.muted", "The status page needs a user with the role root or ringpost-monitor."),
+	el("p.muted", "The status page needs a user with the role root or ringpost-monitor. The owner of a queue can ", link(url("task"), "look up its tasks"), "."),
 	el("label", "User", el("input", {name: "user", autocomplete: "username", required: "", autofocus: ""})),
 	el("label", "Password", el("input", {name: "password", type: "password", autocomplete: "current-password"})),
 	el("button", "Log in"),
@@ -734,7 +773,7 @@ async function refresh() {
 		return;
 	let update;
 	try {
-		const cluster = await Cluster.load();
+		const cluster = view.needsNoCluster ? null : await Cluster.load();
 		update = page.loaded_ms ? {} : {cluster};
 		update = {cluster, data: await view.load(cluster, settings, visit), loadedSettings: settings, loaded_ms: Date.now(), error: null};
 	} catch (error) {
@@ -755,7 +794,7 @@ function endSession(reason) {
 	logOut();
 	login = reason;
 	loads++;
-	Object.assign(page, {cluster: null, data: null, loaded_ms: null, error: null});
+	Object.assign(page, {cluster: null, data: null, loaded_ms: null, error: null, visit: {}});
 }
 
 function navigate() {
@@ -797,6 +836,10 @@ document.addEventListener("click", event => {
 document.addEventListener("submit", async event => {
 	const fields = event.target.elements;
 	event.preventDefault();
+	if (event.target.id === "find-task") {
+		location.hash = url("task", {queue: fields.queue.value, id: fields.task.value});
+		return;
+	}
 	try {
 		await logIn(fields.user.value, fields.password.value);
 		login = null;

@@ -11,7 +11,7 @@ const TRACKED_MAX = 2000;
 const REDIRECTS_MAX = 4;
 const MESSAGES_WANTED = 10, MESSAGE_CALLS_MAX = 20, MESSAGE_PAUSE_MS = 20;
 const PORT_METRICS = "ringpost_port_", LOAD_METRIC = "ringpost_shard_busy_ratio";
-const NOT_FOUND = 5, PERMISSION_DENIED = 7, UNAUTHENTICATED = 16;
+const INVALID_ARGUMENT = 3, NOT_FOUND = 5, PERMISSION_DENIED = 7, UNAUTHENTICATED = 16;
 
 // A failed call. `code` is the gRPC status, and is undefined if no response has arrived.
 export class CallError extends Error {
@@ -69,23 +69,35 @@ export function call(method, request = {}, node = null) {
 	return post(`/ui/api/${method}`, request, headers);
 }
 
-// Returns the reply of `fetchReply`, or {hidden: true} if the user is only a monitor. The node logs each
+// Returns the reply of `fetchReply`, or {hidden: true} if the user may not read `what`. The node logs each
 // refusal, so the page asks only once in a session.
-async function unlessMonitor(fetchReply) {
-	if (sessionStorage.getItem("monitor"))
+async function unlessHidden(what, fetchReply) {
+	if (sessionStorage.getItem(`hidden ${what}`))
 		return {hidden: true};
 	try {
 		return await fetchReply();
 	} catch (e) {
 		if (e.code !== PERMISSION_DENIED || e.needsLogin)
 			throw e;
-		sessionStorage.setItem("monitor", "true");
+		sessionStorage.setItem(`hidden ${what}`, "true");
 		return {hidden: true};
 	}
 }
 
-export const firstMessages = (queue, node, parked = false) => unlessMonitor(() => fetchMessages(queue, node, parked));
-export const listTasks = (queue, state, max, skip) => unlessMonitor(() => call("Tasks", {queue, state, max, skip}));
+export const firstMessages = (queue, node, parked = false) => unlessHidden("messages", () => fetchMessages(queue, node, parked));
+export const listTasks = (queue, state, max, skip) => unlessHidden(`tasks/${queue}`, () => call("Tasks", {queue, state, max, skip}));
+
+// Returns the status of a task, or the text `refusal`. With `withInput`, the result also has the start of the input.
+export async function peekTask(queue, id, withInput) {
+	try {
+		const reply = await call("PeekTask", {queue, id, act: withInput ? "input" : ""});
+		return {status: JSON.parse(reply.status), input: reply.input, input_bytes: reply.input_bytes};
+	} catch (e) {
+		if (e.needsLogin || ![INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED].includes(e.code))
+			throw e;
+		return {refusal: e.message};
+	}
+}
 
 // Fetches the first page of a queue's messages. A dispatcher ends a page early at a message that is only on its
 // disk, and starts to read that message.
