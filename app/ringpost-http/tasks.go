@@ -364,7 +364,7 @@ func (x *exchange) writeState(httpStatus int, name string, status ringpost.TaskS
 		state["progress"] = status.Progress
 	}
 	if status.Error != nil {
-		state["error"] = map[string]string{"code": status.Error.Code, "message": status.Error.Reason}
+		state["error"] = map[string]string{"code": status.Error.Code, "message": publicReason(status.Error)}
 	}
 	x.writeJSON(httpStatus, state)
 }

@@ -34,6 +34,10 @@ type JobError struct {
 	Code   string // one of the Code constants, or a worker's own code
 	Reason string // a text for people
 
+	// Frame and Traceback tell where the worker's handler has panicked or raised an exception, or are empty. The error of a
+	// task has them in [Task.Status]. The text of Error has neither.
+	Frame, Traceback string
+
 	// Retryable gives a task another attempt after a handler's own error, which would otherwise end the task.
 	Retryable bool
 

@@ -42,6 +42,8 @@ type TaskStatus struct {
 	Progress string
 	// Fingerprint is the number of [WithFingerprint], or 0.
 	Fingerprint uint64 `json:",string"`
+	// History has the workers, times and causes of the attempts. Only [Task.Status] sets it.
+	History *TaskHistory
 }
 
 // A Task refers to a message that keeps its outcome. Any number of goroutines can use a Task at the same time.
@@ -165,17 +167,35 @@ func (t *Task) askStatus(ctx context.Context, verb string) (TaskStatus, error) {
 	if err := json.Unmarshal(data, &status); err != nil {
 		return TaskStatus{}, errorf(CodeInternal, "the node's status of task %q is malformed: %v", t.ID, err)
 	}
-	if status.Error != nil {
-		status.Error = t.errorOf(status.Error, status.State)
-	}
+	t.adoptErrors(&status)
 	return status, nil
 }
 
-// ask repeats a query until a node has answered, and returns the reply's data.
+// adoptErrors makes the errors of a decoded status name the task.
+func (t *Task) adoptErrors(status *TaskStatus) {
+	if status.Error != nil {
+		status.Error = t.errorOf(status.Error, status.State)
+	}
+	if status.History == nil {
+		return
+	}
+	for i, attempt := range status.History.Attempts {
+		if attempt.Error != nil {
+			status.History.Attempts[i].Error = t.errorOf(attempt.Error, status.State)
+		}
+	}
+}
+
+// ask checks the names of the task, and then works as repeatQuery.
 func (t *Task) ask(ctx context.Context, verb string, data []byte, header Header) ([]byte, error) {
 	if err := t.check(ctx); err != nil {
 		return nil, err
 	}
+	return t.repeatQuery(ctx, verb, data, header)
+}
+
+// repeatQuery repeats a query until a node has answered, and returns the reply's data.
+func (t *Task) repeatQuery(ctx context.Context, verb string, data []byte, header Header) ([]byte, error) {
 	ctx, cancel := withPatience(ctx)
 	defer cancel()
 	var doubt *JobError // of a query that may have taken effect
@@ -208,5 +228,6 @@ func (t *Task) check(ctx context.Context) error {
 func (t *Task) errorOf(cause *JobError, state TaskState) *JobError {
 	err := clientError(cause.Code, cause.Reason)
 	err.TaskID, err.TaskState = t.ID, state
+	err.Frame, err.Traceback = cause.Frame, cause.Traceback
 	return err
 }

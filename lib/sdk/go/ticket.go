@@ -142,7 +142,7 @@ func (w *worker) retain(job *Job) {
 		ctx: jobContext{parent: w.cancelled, deadline: job.ctx.deadline}}
 	bytes := finishedOverheadBytes
 	if job.failure != nil {
-		bytes += len(job.failure.Reason)
+		bytes += len(job.failure.Reason) + len(job.failure.Traceback)
 	}
 	if job.buffer != nil {
 		// A reused buffer can be far larger than its chunks.

@@ -139,6 +139,80 @@ def has_begun(path):
     wait_until(pathlib.Path(f"{path}.began").exists)
 
 
+@in_a_worker
+def test_a_caller_gets_the_traceback_of_the_worker(app, serve):
+    def check(total):
+        password = "".join(["hunter", "2"])
+        assert total > len(password)
+
+    @app.function(attempts=1)
+    def charge(total: int) -> None:
+        try:
+            check(total)
+        except AssertionError:
+            raise ValueError("x" * 10000) from KeyError(total)
+
+    serve(app)
+    for call in (lambda: charge.call(0), lambda: charge.submit(0).result(WAIT_S)):
+        with pytest.raises(ringpost.JobError) as failure:
+            call()
+        error = failure.value
+        assert re.match(r"[^/]+:\d+ in charge", error.frame)
+        assert "KeyError: 0" in error.traceback and "in charge" in error.traceback and "hunter2" not in error.traceback
+        assert os.path.dirname(ringpost.__file__) not in error.traceback
+        assert error.traceback in error.__notes__[0] and "Traceback" not in str(error) and "\0" not in error.reason
+
+
+def test_the_frame_explains_an_exception_without_a_text(app, ringpost_node):
+    @app.function(attempts=1)
+    def bare() -> None:
+        raise AssertionError
+
+    ringpost_node.serve(app)
+    task = bare.submit()
+    with fails_with(codes.WORKER_ERROR):
+        task.result(WAIT_S)
+    assert re.fullmatch(r"function_cases.py:\d+ in bare: raise AssertionError", task.status().error.frame)
+
+
+@in_a_worker
+def test_a_task_has_a_history_and_knows_its_wait(app, serve):
+    @app.function
+    def flaky() -> float:
+        if ringpost.current_job().attempt == 1:
+            raise ringpost.Retry(0, "not yet")
+        return ringpost.current_job().waited
+
+    serve(app)
+    task = flaky.options(delay=0.2).submit()
+    assert 0.2 <= task.result(WAIT_S) < WAIT_S
+    history = task.status().history
+    first, second = history.attempts
+    assert (first.attempt, first.cause, first.error.reason, first.error.frame) == (1, "error", "not yet", "")
+    assert (second.attempt, second.cause, second.error, second.worker) == (2, "succeeded", None, first.worker)
+    assert history.submitted < first.started <= first.ended <= second.started <= second.ended
+    assert first.worker.endswith(f":{os.getpid()}") and history.waited >= 0.2 and not history.incomplete
+
+
+def test_tasks_are_listed_in_pages(rp):
+    """The first failure lies beyond the part of the queue that a node searches for one request."""
+    async def fill():
+        async with ringpost.connect(os.environ["RINGPOST_SERVERS"]) as client:
+            await asyncio.gather(*(client.submit("q", b"", id=str(number)) for number in range(1100)))
+
+    assert rp.tasks("q") == ([], None)
+    asyncio.run(fill())
+    rp.task("q", "7").cancel()
+    (listed,), cursor = rp.tasks("q", state="cancelled")
+    assert (listed.id, listed.status.state, listed.status.error.code, cursor) == ("7", "cancelled", codes.CANCELLED, None)
+    pages = [rp.tasks("q", limit=400)]
+    while pages[-1].cursor and len(pages) < 10:
+        pages.append(rp.tasks("q", limit=400, cursor=pages[-1].cursor))
+    assert sorted(int(task.id) for page in pages for task in page.tasks) == list(range(1100))
+    with fails_with(codes.INVALID_ARGUMENT, "state must be"):
+        rp.tasks("q", state="broken")
+
+
 def test_every_kind_of_function_works_with_every_kind_of_caller(app, serve):
     @app.function
     def blocking(a: int, b: int = 10) -> int:

@@ -9,9 +9,11 @@ import pytest
 
 from clients.programs import DOWNLOADS
 from harness.common import MIB, WAIT_S, wait_until
+from harness.shell import Shell
 from integration.http.rig import CLOSE, GATE, OK, Call, Rig, Script, chunk, curl, fetch, head, whole
 from integration.http.test_safety import key, secret, write_keys
 from integration.tasks.test_sick_workers import next_task, task_worker
+from modules.nats.job_clients import worker
 from modules.nats.test_raft import make_raft_cluster
 
 pytestmark = DOWNLOADS
@@ -74,6 +76,28 @@ def test_the_state_has_the_progress(rig):
     session = task_worker(rig.node)
     session.command(f"progress.{next_task(session)[0]}", b"in the oven")
     wait_until("the state has the value", lambda: json.loads(fetch(door, url).body).get("progress") == "in the oven")
+
+
+def test_a_client_sees_no_traceback_frame_or_worker(rig):
+    door = rig.door()
+    session = worker(rig.node.nats, "q", name="private-host", abilities=["tasks", "history"])
+    failure = b"WORKER_ERROR\nbroken\0private.py:1 in f\0Traceback: private"
+    url = submit(door, "/jobs/q", None, "pizza")
+    session.command(f"retry.{next_task(session)[0]}.0.1", failure.partition(b"\n")[2])
+    delivery, _ = next_task(session)
+    replies = [fetch(door, url)]
+    session.command(f"fail.{delivery}", failure)
+    replies.append(outcome(door, url))
+    call = Call(door, "/jobs/q", None, "pizza")
+    session.command(f"error.{session.job()[0]}.0", failure)
+    replies.append(call.reply())
+    for reply in replies:
+        assert b"broken" in reply.body and "private" not in f"{reply.fields}{reply.body}"
+
+    session.command("close")
+    Shell(rig.cluster).work("q", "--", "sh", "-c", "echo private >&2; exit 65")
+    for reply in (fetch(door, "/jobs/q", None, "pizza"), outcome(door, submit(door, "/jobs/q", None, "pizza"))):
+        assert json.loads(reply.body)["error"]["message"] == "the command exited with status 65"
 
 
 def test_delete_frees_the_name_of_a_finished_task(rig):

@@ -22,7 +22,7 @@ class Job:
         key: The id of a task, the message key of a plain message, and None for a job.
         cancelled: True when the result is no longer wanted. A blocking function can poll this attribute.
         id: The id that `ringpostctl job list` shows. A task or a plain message has its message id.
-        waited: The seconds from the job's submission until this delivery. A task or a plain message has 0.
+        waited: The seconds from the submission of the job or task until this delivery. A plain message has 0.
         idempotent: True for a job whose caller has declared that a second run does no harm.
         is_fault: True after mark_fault().
     """

@@ -16,6 +16,8 @@ WINDOW_BYTES = 256 << 10
 WINDOW_CHUNKS = 1024
 # The ability that stands for tickets and rejoins.
 RECOVERY = "recovery"
+# The ability that stands for tracebacks, and for the time that a task has waited.
+HISTORY = "history"
 
 _NAME_BYTES = 255
 _WORKER_NAME_BYTES = 63
@@ -44,11 +46,15 @@ class JobError(Exception):
         code: The kind of failure, such as "DEADLINE_EXCEEDED". A code has 1 to 255 visible ASCII characters.
         reason: An explanation for people.
         task_id: The id of the task that a client's call was about, or None.
+        frame: The place at which the worker's handler has failed, such as "shop.py:12 in charge: assert total", or "".
+        traceback: The last 4 KiB of the handler's traceback, or "". The exception also has this text as a note.
     """
 
     code = ""
     reason = ""
     task_id: str | None = None
+    frame = ""
+    traceback = ""
     _from_client = False
 
     def __init__(self, code: str, reason: str = "") -> None:

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -319,4 +320,62 @@ func TestASubmissionWithoutANodeHasItsId(t *testing.T) {
 	}()
 	client.Close()
 	expect(t, <-result, ringpost.CodeCancelled, "closed")
+}
+
+func TestAPanicLeavesItsFrameAndTheHistoryNamesTheWorker(t *testing.T) {
+	client := connect(t, os.Getenv("RP_NATS"))
+	const delay = 100 * time.Millisecond
+	task := submit(t, client, t.Name(), "", ringpost.WithAttempts(1), ringpost.WithDelay(delay))
+	serve(t, client, t.Name(), func(_ context.Context, job *ringpost.Job) ([]byte, error) {
+		if job.IsTask && job.Waited < delay {
+			t.Errorf("the task has waited only %v", job.Waited)
+		}
+		explode()
+		return nil, nil
+	}, ringpost.WithName("oven"))
+	status := awaitState(t, task, ringpost.TaskFailed, 1)
+	_, err := client.Call(t.Context(), t.Name(), nil)
+	ofJob, _ := errors.AsType[*ringpost.JobError](err)
+
+	for _, failure := range []*ringpost.JobError{status.Error, ofJob} {
+		lines := strings.Split(failure.Traceback, "\n")
+		if failure.Reason != "panic: out of pizza" || !strings.HasSuffix(failure.Frame, ".explode") ||
+			!strings.Contains(lines[len(lines)-1], "sdk_test.go:") || strings.Contains(failure.Traceback, "0x") {
+			t.Errorf("the error is %#v", failure)
+		}
+	}
+	history := status.History
+	if history.Incomplete || history.Waited < delay || time.Since(history.Submitted) > time.Hour || len(history.Attempts) != 1 {
+		t.Fatalf("the history is %+v", history)
+	}
+	if a := history.Attempts[0]; a.Worker != "oven" || a.Cause != "error" || a.Started.IsZero() || a.Ended.Before(a.Started) ||
+		a.Error.TaskID != task.ID {
+		t.Errorf("the attempt is %+v", a)
+	}
+}
+
+func TestTasksAreListedInPages(t *testing.T) {
+	client := connect(t, os.Getenv("RP_NATS"))
+	for _, id := range []string{"a", "b", "c", "d"} {
+		submit(t, client, t.Name(), "", ringpost.WithID(id))
+	}
+	_, err := client.Task(t.Name(), "b").Cancel(t.Context())
+	must(t, err)
+
+	query := ringpost.TaskQuery{State: ringpost.TaskWaiting, Limit: 2}
+	first, err := client.Tasks(t.Context(), t.Name(), query)
+	must(t, err)
+	query.Cursor = first.Cursor
+	second, err := client.Tasks(t.Context(), t.Name(), query)
+	must(t, err)
+	if len(first.Tasks) != 2 || first.Tasks[1].ID != "c" || len(second.Tasks) != 1 || second.Tasks[0].ID != "d" || second.Cursor != "" {
+		t.Errorf("the pages are %+v and %+v", first, second)
+	}
+	cancelled, err := client.Tasks(t.Context(), t.Name(), ringpost.TaskQuery{State: ringpost.TaskCancelled})
+	must(t, err)
+	if len(cancelled.Tasks) != 1 || cancelled.Tasks[0].Error.Code != ringpost.CodeCancelled || cancelled.Tasks[0].Error.TaskID != "b" {
+		t.Errorf("the cancelled tasks are %+v", cancelled)
+	}
+	_, err = client.Tasks(t.Context(), t.Name(), ringpost.TaskQuery{State: "broken"})
+	expect(t, err, ringpost.CodeInvalidArgument, "state must be")
 }

@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// This file describes the stack of a handler that has panicked, for the requester of its job or the reader of its task.
+
+package ringpost
+
+import (
+	"fmt"
+	"path"
+	"runtime"
+	"slices"
+	"strings"
+)
+
+// These are the limits of a node.
+const (
+	frameBytesMax     = 160
+	tracebackBytesMax = 4096
+)
+
+const stackFramesMax = 64
+
+// abortedStack returns the innermost frame of a handler, and all its frames with the innermost last. Only reportAbort may
+// call it. Unlike the text of debug.Stack, the result has no values of arguments.
+func abortedStack() (last, traceback string) {
+	const ownFrames = 4 // runtime.Callers, this function, reportAbort and the deferred function
+	counters := make([]uintptr, stackFramesMax)
+	frames := runtime.CallersFrames(counters[:runtime.Callers(ownFrames, counters)])
+	var lines []string
+	for more := true; more; {
+		var frame runtime.Frame
+		frame, more = frames.Next()
+		if strings.HasPrefix(frame.Function, "runtime.") || strings.HasPrefix(frame.Function, "internal/runtime/") {
+			continue
+		}
+		if last == "" {
+			last = fmt.Sprintf("%s:%d in %s", path.Base(frame.File), frame.Line, path.Base(frame.Function))
+		}
+		lines = append(lines, fmt.Sprintf("%s\n\t%s:%d", frame.Function, frame.File, frame.Line))
+	}
+	slices.Reverse(lines)
+	return last, strings.Join(lines, "\n")
+}
+
+// origin returns what follows the reason of an error in a worker's report.
+func (e *JobError) origin() string {
+	if e.Traceback == "" {
+		return ""
+	}
+	end := e.Traceback[max(0, len(e.Traceback)-tracebackBytesMax):]
+	return "\x00" + truncate(e.Frame, frameBytesMax) + "\x00" + strings.ToValidUTF8(end, "")
+}
+
+// reportedError decodes the payload of the event `error`.
+func reportedError(payload string) *JobError {
+	code, texts, _ := strings.Cut(payload, "\n")
+	reason, origin, _ := strings.Cut(texts, "\x00")
+	err := clientError(code, reason)
+	err.Frame, err.Traceback, _ = strings.Cut(origin, "\x00")
+	return err
+}
