@@ -14,6 +14,7 @@ from harness.members import DEFINITIONS, SmallCluster
 from harness.queue_client import Consumer
 from integration.upgrade import next_release
 from integration.upgrade.test_version import store_version, wait_finish
+from modules.nats import job_clients
 
 LARGE = "x" * 100_000
 TOO_NEW = f"next_setting: the setting needs cluster version 0.{next_release.NEXT}"
@@ -51,6 +52,19 @@ def check_jobs_and_tasks(home, away):
             assert [node.run_ctl("task", "result", "cat", name).stdout for name in "ab"] == ["first", LARGE]
             for data in ("small", LARGE):
                 assert node.run_ctl("run", "cat", data).stdout == data
+
+
+def check_bursts(home, away):
+    """Jobs that arrive together, and their responses, travel in runs if the cluster's version allows."""
+    with contextlib.closing(job_clients.worker(home.nats, "burst", slots=20)) as session:
+        away.wait_dispatcher("burst")
+        with contextlib.closing(nats_wire.Client(away.nats)) as client:
+            for _ in range(3):
+                sids = [client.inbox() for _ in range(20)]
+                client.send(b"".join(nats_wire.frame("$RP.JOB.burst", sid, f"_INBOX.{sid}") for sid in sids))
+                jobs = [session.job() for _ in sids]
+                session.send(b"".join(nats_wire.frame(f"$RP.C.1.final.{id_}.0.1", data) for id_, data in jobs))
+                assert [client.take(sid).data.decode() for sid in sids] == sids
 
 
 def check_durable_messages(sender, receiver):
@@ -101,6 +115,7 @@ def check_transfer(home, away):
 def check_mixed_cluster(home, away):
     with contextlib.closing(bulk.Client(home)) as sender, contextlib.closing(bulk.Client(away)) as receiver:
         check_jobs_and_tasks(home, away)
+        check_bursts(home, away)
         check_durable_messages(sender, receiver)
         check_core_nats(sender, receiver)
         check_transfer(home, away)
@@ -110,6 +125,7 @@ def check_mixed_cluster(home, away):
 def test_mixed_cluster(pair):
     check_mixed_cluster(*pair)
     assert not any(map(next_release.used, pair))
+    assert all(node.stat("queue_commands_in_runs") > 0 for node in pair)
 
 
 def publish_across(home, away, queue):

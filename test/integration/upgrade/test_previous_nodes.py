@@ -13,7 +13,7 @@ from integration.tasks.test_history import session, take, with_origin
 from integration.upgrade import content, interfaces, previous_release
 from integration.upgrade.content import AS_ROOT
 from integration.upgrade.previous_release import VERSION
-from integration.upgrade.test_gates import check_mixed_cluster
+from integration.upgrade.test_gates import check_bursts, check_mixed_cluster
 from integration.upgrade.test_version import EXIT_VERSION, wait_finish
 from modules.nats.job_clients import outcome, worker
 from modules.nats.test_replicas import declare
@@ -95,6 +95,20 @@ def pair(start):
 @pytest.mark.parametrize("order", [list, reversed], ids=["old dispatcher", "new dispatcher"])
 def test_mixed_cluster(pair, order):
     check_mixed_cluster(*order(pair))
+
+
+def test_jobs_travel_in_runs_only_after_the_raise(pair):
+    old, new = pair
+    check_bursts(old, new)
+    assert new.stat("queue_commands_in_runs") == 0
+    restart_all(new.cluster, is_previous=False)
+    wait_finish(new, "the cluster version is now", status=0)
+
+    def has_sent_runs():
+        check_bursts(old, new)
+        return new.stat("queue_commands_in_runs") > 0
+
+    wait_until("the nodes use runs", has_sent_runs)
 
 
 def test_a_stream_can_be_declared_at_both_releases(pair):
