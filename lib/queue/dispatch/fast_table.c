@@ -29,6 +29,11 @@ void fast_table_pause(struct fast_table *t, uint32_t count)
 	t->successes = 0;
 }
 
+static uint64_t job_id_hash(const struct state *s, uint64_t job_id)
+{
+	return rp_hash_u64(&s->qs->config.hash_key, job_id);
+}
+
 bool fast_table_has_space(const struct state *s, uint64_t job_id)
 {
 	if (s->fast_count == 0)
@@ -56,7 +61,7 @@ struct fast_table *fast_table_add(struct state *s, struct fast_record *record, u
 	record->job_id = job_id;
 	record->since_ns = s->qs->now_ns;
 	rp_list_push_back(&t->records, &record->link);
-	rp_hmap_add(&t->by_job, &record->by_job, state_hash_id(s, job_id));
+	rp_hmap_add(&t->by_job, &record->by_job, job_id_hash(s, job_id));
 	s->fast_count++;
 	queue_timer_by(s->qs, &t->timer, record->since_ns + FAST_AGE_NS);
 	return t;
@@ -72,7 +77,7 @@ struct fast_record *fast_table_find(const struct state *s, uint64_t job_id)
 	/* Most jobs end in the order of their start, which saves the hash. */
 	if (fast_table_oldest(t)->job_id == job_id)
 		return fast_table_oldest(t);
-	for (n = rp_hmap_find(&t->by_job, state_hash_id(s, job_id)); n; n = n->next) {
+	for (n = rp_hmap_find(&t->by_job, job_id_hash(s, job_id)); n; n = n->next) {
 		struct fast_record *record = RP_CONTAINER_OF(n, struct fast_record, by_job);
 
 		if (record->job_id == job_id)

@@ -59,7 +59,7 @@ struct RP_PACKED fast_response {
 struct fast_table {
 	struct state *owner;
 	struct rp_list records; /**< The replies of an inbox, or else the jobs. Oldest first. */
-	struct rp_hmap by_job;	/**< By state_hash_id(). */
+	struct rp_hmap by_job;	/**< By a keyed hash of the id, which a requester can choose. */
 	struct rp_hmap by_message;
 	struct vector responses; /**< The kept responses of an inbox, oldest first. */
 	struct timer timer;
