@@ -34,7 +34,7 @@ def check_files(c):
         assert set(re.findall(r"https?://[^\s\"']+", text)) <= {"http://www.w3.org/2000/svg"}, path
         assert "innerHTML" not in text, path
         paths += set(re.findall(r'"(/ui/\w+\.\w+)"', text)) - seen
-    assert len(seen) == 7
+    assert len(seen) == 8
     assert [c.http(*request).status for request in (("GET", "/ui/none"), ("GET", "/ui/../ui"), ("POST", "/ui"),
                                                     ("GET", "/ui/api/Status"), ("HEAD", "/ui"))] == [404, 404, 405, 405, 200]
     root = c.http("GET", "/")
