@@ -65,6 +65,8 @@ PAGES = {
          'A queue [on disk](#durable-queues) carries {durable disk-ringpost rate} messages a second, '
          'against {durable disk-always rate} with JetStream if that also syncs before it confirms, '
          'and {durable disk-jetstream rate} if not.',
+         'If [a sync takes 5 ms](#waiting-for-a-slow-disk), one slot empties a backlog at {syncs slow-go rate} messages a second, '
+         'against {syncs slow-redis rate} with Redis.',
          'A queue with three copies in memory carries {durable replicated-ringpost rate} messages a second, '
          'against {durable replicated-jetstream rate}.',
          'Through a queue [in memory](#messages-in-memory), a message of nats.go takes {messages messages-ringpost p50} µs, '

@@ -35,7 +35,7 @@ Writes with `O_SYNC`, which Ringpost and JetStream use for metadata, get no dela
 Ringpost has its defaults, Redis `appendfsync always`, and JetStream `sync_interval: always`.
 Messages have 64 bytes, and only the worker is ever in Python.
 Redis's worker sends each ack with its next read, and JetStream's does not wait for its acks.
-A time in syncs is the median time divided by {SYNC_MS} ms.
+A number of syncs is the time that this delay adds to the median, divided by the delay.
 The puts are 2 ms apart.
 The jobs share {JOB_WORKERS} workers with up to 200 tasks a second, and use core request/reply on nats-server.
 JetStream's first put includes the creation of its stream."""
@@ -95,9 +95,9 @@ class Clients:
 
 
 @contextlib.contextmanager
-def serving(args: argparse.Namespace, part: Part, column: str) -> Iterator[Clients]:
+def serving(args: argparse.Namespace, part: Part, column: str, sync_ms: int = SYNC_MS) -> Iterator[Clients]:
     """Starts the servers of a column, and creates the queue."""
-    launcher = [str(args.slow_disk), str(SYNC_MS * 1000)] if part.is_slow else []
+    launcher = [str(args.slow_disk), str(sync_ms * 1000)] if part.is_slow else []
     with contextlib.ExitStack() as stack:
         if part.is_slow:
             stack.enter_context(unittest.mock.patch.object(tempfile, 'tempdir', systems.MEMORY_FOLDER))
@@ -117,14 +117,12 @@ def serving(args: argparse.Namespace, part: Part, column: str) -> Iterator[Clien
         yield clients
 
 
-def latencies(clients: Clients) -> dict[str, float]:
-    figures = {'put_ms': clients.median_ms('puts', 1, 1)}
-    # Redis has no requests that bypass its log, and a first put involves no worker.
-    if clients.column != 'redis':
-        figures['job_ms'] = clients.median_ms('jobs', JOB_WORKERS, JOB_SLOTS)
+def put_times_ms(clients: Clients) -> dict[str, float]:
+    times_ms = {'put': clients.median_ms('puts', 1, 1)}
+    # A first put involves no worker.
     if clients.column != 'python':
-        figures['first_ms'] = clients.run('first-puts')['ms']
-    return figures
+        times_ms['first'] = clients.run('first-puts')['ms']
+    return times_ms
 
 
 def one_run(args: argparse.Namespace, found: results.Results, part: Part, column: str) -> dict[str, float]:
@@ -135,9 +133,15 @@ def one_run(args: argparse.Namespace, found: results.Results, part: Part, column
     if part.nodes > 1:
         return figures
     with serving(args, part, column) as clients:
-        figures.update(latencies(clients))
+        times_ms = put_times_ms(clients)
+        # Redis has no requests that bypass its log.
+        if column != 'redis':
+            figures['job_ms'] = clients.median_ms('jobs', JOB_WORKERS, JOB_SLOTS)
+    figures.update({f'{name}_ms': ms for name, ms in times_ms.items()})
     if part.is_slow:
-        figures.update({f'{name}_syncs': figures[f'{name}_ms'] / SYNC_MS for name in ('put', 'first') if f'{name}_ms' in figures})
+        with serving(args, part, column, sync_ms=0) as clients:
+            for name, undelayed_ms in put_times_ms(clients).items():
+                figures[f'{name}_syncs'] = (times_ms[name] - undelayed_ms) / SYNC_MS
     return figures
 
 

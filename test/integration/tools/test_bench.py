@@ -66,7 +66,7 @@ def test_syncs(tmp_path):
     bench("syncs", "--nats-server", nats_tool("nats-server"), "--baseline", build.folder(), "--json", figures)
     found = json.loads(figures.read_text())["results"]
     for column in ("go", "python", "redis", "jetstream", "baseline"):
-        assert found[f"slow-{column}"]["put_syncs"][0] >= 1, f"a put of {column} has bypassed the slow disk"
+        assert found[f"slow-{column}"]["put_ms"][0] >= 5, f"a put of {column} has bypassed the slow disk"
         assert found[f"local-{column}"]["rate"][0] > 0
     assert found["slow-three-jetstream"]["rate"][0] > 0
 
