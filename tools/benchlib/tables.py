@@ -125,7 +125,7 @@ def grid(table, record):
 
     rows = [row for row in table.rows if any(samples(record, row, column) for column in table.columns)]
     columns = [(heading, [figure_cell(row, column) for row in rows]) for column, heading in table.columns.items()]
-    columns += [(f'ratio, {contest.text}', [ratio_cell(record, row, contest) for row in rows])
+    columns += [('ratio' if len(table.columns) == 2 else f'ratio, {contest.text}', [ratio_cell(record, row, contest) for row in rows])
                 for contest in table.contests]
     columns = [(heading, cells) for heading, cells in columns if set(cells) != {'-'}]
     return [[heading for heading, _ in columns], *zip((row.text for row in rows), *(cells for _, cells in columns))]
@@ -139,7 +139,7 @@ def link(table):
 def conditions(facts, earlier):
     """Describes a run, without repeating the `earlier` facts of the previous table, which may be None."""
     if facts == earlier:
-        return '<sub>From the same run as the previous table.</sub>'
+        return '<sub>From the same run.</sub>'
     programs = ', '.join([f'Ringpost {facts["version"]}', *facts['peers']])
     text = f'`{facts["command"]}` on {facts["date"]}, with {programs}.'
     if not earlier or MACHINE.format_map(earlier) != MACHINE.format_map(facts):
@@ -150,15 +150,15 @@ def conditions(facts, earlier):
 
 
 def sections(pairs):
-    """Returns the lines of the (table, record) pairs, each with its heading, method and conditions."""
+    """Returns the lines of the (table, record) pairs, each with its heading, method and conditions. A table without a
+    measurement is left out."""
     lines, earlier = [], None
     for table, record in pairs:
-        lines += [f'## {table.title}', '', table.method, '']
         headings, *rows = grid(table, record)
         if not rows:
-            lines += ['This table has not been measured.', '']
             continue
-        lines += [f'| | {" | ".join(headings)} |', '|---' * len(rows[0]) + '|',
+        lines += [f'## {table.title}', '', table.method, '',
+                  f'| | {" | ".join(headings)} |', '|---' * len(rows[0]) + '|',
                   *(f'| {" | ".join(cells)} |' for cells in rows), '', conditions(record['conditions'], earlier), '']
         earlier = record['conditions']
     return lines
