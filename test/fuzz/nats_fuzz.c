@@ -131,6 +131,12 @@ const char *rp_rights_check_task(const struct rp_rights *rights, enum rp_task_ac
 	return rp_rights_check(rights, true, id, (struct rp_span){0});
 }
 
+const char *rp_rights_check_all_tasks(
+	const struct rp_rights *rights, enum rp_task_access access, struct rp_span queue)
+{
+	return rp_rights_check(rights, false, queue, (struct rp_span){0});
+}
+
 const char *rp_rights_check_durable(const struct rp_rights *rights, struct rp_span queue)
 {
 	return rp_rights_check_queue(rights, queue);
