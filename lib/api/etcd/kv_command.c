@@ -498,16 +498,6 @@ static void finish_message(struct etcd_call *c, struct rp_queue_message_ref ref)
 	submit(c, RP_QUEUE_FINISH, RP_COMMAND_SPAN(head), rest);
 }
 
-static void retry_message(struct etcd_call *c, struct rp_queue_message_ref ref)
-{
-	const struct rp_queue_retry head = {ref, .delay_ms = c->ops->delay_ms, .has_code = true};
-	const struct rp_task_error error =
-		rp_task_error_of(rp_span_of(RP_CODE_WORKER_ERROR), c->ops->value);
-	uint8_t text[RP_TASK_ERROR_BYTES_MAX];
-
-	submit(c, RP_QUEUE_RETRY, RP_COMMAND_SPAN(head), rp_task_error_write(text, error));
-}
-
 /* Submits a command for one message. */
 static void refer_to_message(struct etcd_call *c)
 {
@@ -528,7 +518,11 @@ static void refer_to_message(struct etcd_call *c)
 	} else if (op->command == RP_QUEUE_REJECT) {
 		submit(c, op->command, RP_COMMAND_SPAN((struct rp_queue_reject){ref}), reason);
 	} else if (op->command == RP_QUEUE_RETRY) {
-		retry_message(c, ref);
+		const struct rp_queue_retry head = {ref, .delay_ms = op->delay_ms};
+
+		/* A traceback may follow the reason, and the dispatcher cuts both. */
+		reason.length = RP_MIN(op->value.length, RP_TASK_ERROR_BYTES_MAX);
+		submit(c, op->command, RP_COMMAND_SPAN(head), reason);
 	} else if (op->command == RP_QUEUE_UNDELIVER) {
 		const struct rp_queue_undeliver head = {ref, op->returned_event, .has_event = true};
 
