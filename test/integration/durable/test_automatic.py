@@ -171,6 +171,19 @@ def test_jobs_beside_task_results_touch_no_disk_and_no_other_node(start):
     assert not is_in_files(c, marker)
 
 
+def test_short_jobs_keep_the_fast_path_after_a_task(start):
+    def has_run_fast_job():
+        run_job(client, worker)
+        return node.stat("queue_jobs_fast") > node.stat("queue_jobs_promoted")
+
+    c = start(make_cluster(1))
+    node, = c.nodes
+    client, worker = connect(node.nats), Worker(node.nats, "q")
+    run_task(client, worker, "task")
+    assert view(c, "q")
+    wait_until("a job has ended on the fast path", has_run_fast_job)
+
+
 def test_a_conversion_keeps_the_running_and_the_waiting_jobs(start):
     node, = start(make_cluster(1)).nodes
     client, worker = connect(node.nats), Worker(node.nats, "q")
