@@ -279,8 +279,8 @@ def check_connection(c):
     fails(c, "does not take --node", "--node", "n1", "impair", "0", status=2)
     for words in (("drain",), ("undrain",), ("reload",), ("log", "debug")):
         fails(c, "name the node with --node", *words, status=2, ETCDCTL_ENDPOINTS=f"{c.nodes[0].client},{second.client}")
-    for word in ("list", "--help"):
-        fails(c, 'try "queue show", "queue set"', "queue", word, status=2)
+    fails(c, 'try "queue show", "queue set"', "queue", "list", status=2)
+    assert "queue show QUEUE" in c.run("queue", "--help").stdout
     fails(c, "unknown option", "streams", "-x", status=2)
 
 
