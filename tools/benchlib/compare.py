@@ -3,7 +3,7 @@
 import argparse
 from pathlib import Path
 
-from . import common, jobs, latency, throughput
+from . import common, durable, jobs, latency, tasks, throughput
 from .tables import HIGHER, LOWER, Contest, Row, Table
 
 SECONDS = 1
@@ -21,9 +21,13 @@ PARTS = {
     'closed': ('jobs a second across a DPDK link', lambda args: latency.highest_rate(args, 'vhost')),
     'sdk': ('jobs a second with the Go SDK', sdk_rate),
     'large': ('messages of 64 KiB, Gbit/s', lambda args: throughput.queue_rate(args, 64 * throughput.KIB, tls=False)),
+    'disk': ('messages a second with one copy on disk', lambda args: durable.rates(args, 'disk-ringpost')['rate']),
+    'replicated': ('messages a second with three copies in memory',
+                   lambda args: durable.rates(args, 'replicated-ringpost')['rate']),
+    'tasks': ('tasks a second, blocking calls', lambda args: tasks.one_run(args, 'functions')['blocking_rate']),
 }
 TABLES = [
-    Table('Two builds', 'The set-ups are those of `tools/bench latency`, `jobs` and `throughput`.',
+    Table('Two builds', 'The set-ups are those of `tools/bench latency`, `jobs`, `throughput`, `durable` and `tasks`.',
           {'baseline': 'baseline', 'build': 'build'},
           [Row(text, name, 'value', LOWER if name == 'idle' else HIGHER, digits=3) for name, (text, _) in PARTS.items()],
           [Contest('build against baseline', 'build', ('baseline',))]),
@@ -43,6 +47,10 @@ def add_arguments(parser):
 def measure(args, found):
     if 'sdk' in args.parts:
         args.jobload = common.build_go('jobload', args.build)
+    if 'disk' in args.parts or 'replicated' in args.parts:
+        args.workqueue = common.build_go('workqueue', args.build)
+    if 'tasks' in args.parts:
+        args.sdk_python = common.install_sdk(args.build)
     folders = {'baseline': args.baseline.resolve(), 'build': args.build}
     for name, side in found.rounds([(name, side) for side in folders] for name in args.parts):
         found.wait_until_quiet()
