@@ -150,8 +150,6 @@ __attribute__((noreturn, format(printf, 2, 3))) void sim_fail(
 	} while (0)
 
 /* Selects when a test application closes its connection. */
-
-/** Closes the connection, unless it is already closing. */
 enum app_close { APP_CLOSE_WHEN_SENT, APP_CLOSE_ON_FIN, APP_CLOSE_NEVER };
 
 struct app {
@@ -189,6 +187,8 @@ void app_pump(struct app *a);
 
 /** Consumes the received bytes that the application has held back. */
 void app_consume(struct app *a);
+
+/** Closes the connection, unless it is already closing. */
 void app_close(struct app *a);
 
 /** Returns the byte of `pattern` at `offset`. */

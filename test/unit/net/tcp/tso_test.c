@@ -213,7 +213,7 @@ static void exchange(struct sim_config *c, struct record records[2])
 	s = sim_new(c);
 	for (unsigned i = 0; i < 2; i++) {
 		app_init(&a[i], s, i, 11, 11);
-		a[i].close = APP_CLOSE_NEVER;
+		a[i].close = APP_CLOSE_ON_FIN;
 	}
 	a[0].to_send = a[0].chunk = REQUEST_BYTES;
 	a[0].on_data = send_next_request;
@@ -222,6 +222,8 @@ static void exchange(struct sim_config *c, struct record records[2])
 	SIM_CHECK(s, app_dial(&a[0], 7, NULL) == 0);
 	SIM_CHECK(s, sim_run(s, s->now_ns + 3000 * RP_NS_PER_S, has_all_replies, a));
 	SIM_CHECK(s, s->payload_sent[0] > a[0].sent);
+	app_close(&a[0]);
+	SIM_CHECK(s, sim_run(s, s->now_ns + 300 * RP_NS_PER_S, both_closed, a));
 	sim_free(s);
 }
 
