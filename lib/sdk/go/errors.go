@@ -7,7 +7,10 @@ package ringpost
 import (
 	"context"
 	"fmt"
+	"strconv"
+	"strings"
 	"time"
+	"unicode"
 )
 
 // These are the codes of a [JobError]. A worker can also use codes of its own.
@@ -64,8 +67,21 @@ const (
 	retryNever
 )
 
-// Error returns the code and the reason.
-func (e *JobError) Error() string { return "ringpost: " + e.Code + ": " + e.Reason }
+// Error returns the code and the reason. The text has escapes in place of control characters, except line feeds and tabs.
+func (e *JobError) Error() string { return printable("ringpost: " + e.Code + ": " + e.Reason) }
+
+// printable makes a text from another program safe for a terminal or a log.
+func printable(text string) string {
+	var out strings.Builder
+	for _, r := range text {
+		if r == '\n' || r == '\t' || !unicode.In(r, unicode.Cc, unicode.Zl, unicode.Zp, unicode.Bidi_Control) {
+			out.WriteRune(r)
+		} else {
+			out.WriteString(strings.Trim(strconv.QuoteRuneToASCII(r), "'"))
+		}
+	}
+	return out.String()
+}
 
 // Is lets errors.Is match [context.DeadlineExceeded] and [context.Canceled] with the corresponding codes. A task's
 // own error matches neither.

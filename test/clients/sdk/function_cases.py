@@ -163,6 +163,26 @@ def test_a_caller_gets_the_traceback_of_the_worker(app, serve):
         assert error.traceback in error.__notes__[0] and "Traceback" not in str(error) and "\0" not in error.reason
 
 
+@in_a_worker
+def test_an_error_is_printed_as_plain_text(app, serve, caplog, capfd):
+    raw = "é\x1b[2J\a\r\x9b\u202e."
+
+    @app.function(attempts=1)
+    def garble() -> None:
+        raise ValueError(raw)
+
+    serve(app)
+    for call in (garble.call, lambda: garble.submit().result(WAIT_S)):
+        with pytest.raises(ringpost.JobError) as failure:
+            call()
+        error = failure.value
+        assert raw in error.traceback and error.reason.endswith("\x9b\u202e.")
+        assert str(error).isprintable() and str(error).endswith(r"\x9b\u202e.")
+        assert error.__notes__[0].endswith("\n" + r"ValueError: é\x1b[2J\x07\r\x9b\u202e.")
+    logged = caplog.text + capfd.readouterr().err
+    assert "\nValueError: é" in logged and logged.replace("\n", "").isprintable()
+
+
 def test_the_frame_explains_an_exception_without_a_text(app, ringpost_node):
     @app.function(attempts=1)
     def bare() -> None:

@@ -4,6 +4,8 @@ import contextlib
 import faulthandler
 import logging
 
+from ._printable import printable
+
 # sys.stderr may be an object without a file descriptor.
 _STDERR = 2
 
@@ -16,7 +18,24 @@ class _StaysEnabled(logging.LoggerAdapter):  # type: ignore[type-arg]
         return super().isEnabledFor(level)
 
 
+def _escape_controls(record: logging.LogRecord) -> bool:
+    """Escapes the control characters of a record's message and traceback, which may quote the data of a job.
+
+    A record without such characters stays unchanged, so the application's formatter still gets its parts.
+    """
+    # An argument may have a faulty __str__(), which the logging module reports later.
+    with contextlib.suppress(Exception):
+        message = record.getMessage()
+        if printable(message) != message:
+            record.msg, record.args = printable(message), ()
+        trace = logging.Formatter().formatException(record.exc_info) if record.exc_info else ""
+        if printable(trace) != trace:
+            record.exc_text = printable(trace)
+    return True
+
+
 log = _StaysEnabled(logging.getLogger("ringpost"))
+log.logger.addFilter(_escape_controls)
 
 
 def log_native_crashes() -> None:

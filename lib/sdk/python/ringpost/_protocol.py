@@ -8,6 +8,7 @@ import socket
 from collections.abc import Iterable, Mapping
 
 from . import codes
+from ._printable import printable
 
 Bytes = bytes | bytearray | memoryview
 
@@ -42,6 +43,8 @@ class JobError(Exception):
     A handler can raise this exception to fail its job or task for good, with a code of its own. An exception that a
     client has raised is about another job, so it counts as any other exception: a job fails, and a task is retried.
 
+    str() and the note show control characters as escapes. The attributes have the texts as they have arrived.
+
     Attributes:
         code: The kind of failure, such as "DEADLINE_EXCEEDED". A code has 1 to 255 visible ASCII characters.
         reason: An explanation for people.
@@ -63,7 +66,7 @@ class JobError(Exception):
         self.reason = reason
 
     def __str__(self) -> str:
-        return f"{self.code}: {self.reason}" if self.reason else str(self.code)
+        return printable(f"{self.code}: {self.reason}" if self.reason else str(self.code))
 
 
 class Reject(JobError):

@@ -4,6 +4,7 @@ import os
 import traceback
 from typing import NamedTuple, TypeVar
 
+from ._printable import printable
 from ._protocol import JobError
 
 # The limits of a node.
@@ -53,7 +54,7 @@ def with_traceback(error: E, frame: str, text: str) -> E:
     """Gives the exception of a caller the worker's traceback, which Python 3.11 and later print as a note."""
     error.frame, error.traceback = frame, text
     if text:
-        vars(error)["__notes__"] = [f"The worker has reported:\n{text}"]
+        vars(error)["__notes__"] = [f"The worker has reported:\n{printable(text)}"]
     return error
 
 

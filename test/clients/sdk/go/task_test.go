@@ -379,3 +379,10 @@ func TestTasksAreListedInPages(t *testing.T) {
 	_, err = client.Tasks(t.Context(), t.Name(), ringpost.TaskQuery{State: "broken"})
 	expect(t, err, ringpost.CodeInvalidArgument, "state must be")
 }
+
+func TestAnErrorIsPrintedAsPlainText(t *testing.T) {
+	err := ringpost.Fail("BAD\a", "é\x1b[2J\r\u009b\u202e\n\tnext")
+	if want := `ringpost: BAD\a: é\x1b[2J\r\u009b\u202e` + "\n\tnext"; err.Error() != want {
+		t.Errorf("the text is %q", err.Error())
+	}
+}
