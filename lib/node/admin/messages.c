@@ -218,8 +218,8 @@ static void on_result(struct rp_operation *op, const struct rp_queue_result *ans
 	Ringpost__V1__ClearReply r = RINGPOST__V1__CLEAR_REPLY__INIT;
 	struct clear_call *x = RP_CONTAINER_OF(op, struct clear_call, op);
 	struct rp_admin *admin = x->admin;
-	bool succeeded = answer->status == RP_Q_OK || (answer->status == RP_Q_NOT_FOUND && x->act &&
-							      x->act->command == RP_QUEUE_REMOVE);
+	/* A queue that does not exist counts as empty. */
+	bool succeeded = answer->status == RP_Q_OK || answer->status == RP_Q_NOT_FOUND;
 
 	if (!x->call) {
 		clear_free(x);

@@ -70,6 +70,13 @@ def test_forgetting_all_failures_keeps_the_other_tasks(node):
     assert schemas.validate("task", json.loads(sh.ctl("task", "forget", "q", "--all", "-j")))["forgotten"] == 0
 
 
+@pytest.mark.parametrize("in_memory", [False, True])
+def test_an_unknown_queue_has_no_failures(start, in_memory):
+    node, = start(nats_wire.make_cluster(in_memory=in_memory)).nodes
+    assert node.ctl("task", "retry", "taks", "--all") == "0 failed tasks retried\n"
+    assert node.ctl("task", "forget", "taks", "--all") == "0 failed tasks forgotten\n"
+
+
 def test_a_full_queue_retries_and_forgets(start):
     node, = start(nats_wire.make_cluster()).nodes
     sh = Shell(node.cluster)
