@@ -649,8 +649,8 @@ static int count_print(const struct options *o, uint64_t node, uint32_t count, c
 	return json_print(root);
 }
 
-/* Retries a listed task, and counts the task if it was still a failure. Returns 0 or 1. */
-static int retry_listed(struct client *c, const json_t *task, uint32_t *count)
+/* Runs an act of Admin.Task on a listed task, and counts a change. Returns 0 or 1. */
+static int act_on_listed(struct client *c, const char *act, const json_t *task, uint32_t *count)
 {
 	struct request r = {
 		.client = c, .queue = c->options->argv[0], .id = member_text(task, "id")};
@@ -658,10 +658,10 @@ static int retry_listed(struct client *c, const json_t *task, uint32_t *count)
 	struct response a;
 
 	request_set_deadline(&r, TIMEOUT_NS);
-	act_call(&r, "retry", &a);
+	act_call(&r, act, &a);
 	/* The outcome may have expired since the listing. */
 	if (a.failed)
-		return a.code == RP_GRPC_NOT_FOUND ? 0 : request_fail(&r, "retry", &a);
+		return a.code == RP_GRPC_NOT_FOUND ? 0 : request_fail(&r, act, &a);
 	m = response_unpack(&a, &ringpost__v1__task_reply__descriptor);
 	if (!m)
 		return 1;
@@ -671,7 +671,8 @@ static int retry_listed(struct client *c, const json_t *task, uint32_t *count)
 }
 
 /* The listing ends before the first retry, so a task that fails again is not retried twice. */
-static int retry_filtered(struct client *c, const struct options *o)
+static int act_on_filtered(
+	struct client *c, const struct options *o, const char *act, const char *done)
 {
 	json_t *tasks = json_array();
 	uint32_t count = 0;
@@ -681,9 +682,9 @@ static int retry_filtered(struct client *c, const struct options *o)
 	if (rc == 0)
 		rc = list_fetch(c, "failed", UINT32_MAX, tasks, &node);
 	for (size_t i = 0; rc == 0 && i < json_array_size(tasks); i++)
-		rc = retry_listed(c, json_array_get(tasks, i), &count);
+		rc = act_on_listed(c, act, json_array_get(tasks, i), &count);
 	json_decref(tasks);
-	return rc ?: count_print(o, node, count, "retried");
+	return rc ?: count_print(o, node, count, done);
 }
 
 /* Runs an act of Admin.Clear on all failed tasks, which the output then calls `done`. */
@@ -712,27 +713,29 @@ int task_input_command(struct client *c, const struct options *o)
 	return act_run(c, "input", "read", input_print);
 }
 
-int task_retry_command(struct client *c, const struct options *o)
+/* Runs an act on the task with the given id, or on the failed tasks that the options select. */
+static int act_on_selection(struct client *c, const struct options *o, const char *act,
+	const char *done, act_print_fn *print)
 {
 	bool has_id = o->argc > 1;
 
 	if (has_id == (o->all || has_filter(o)))
 		return bad_usage(
-			"task retry: give either the id of a task, or --all, --code or --function");
+			"task %s: give either the id of a task, or --all, --code or --function",
+			act);
 	if (has_filter(o))
-		return retry_filtered(c, o);
+		return act_on_filtered(c, o, act, done);
 	if (o->all)
-		return act_on_failures(c, o, "retry", "retried");
-	return act_run(c, "retry", "retry", retry_print);
+		return act_on_failures(c, o, act, done);
+	return act_run(c, act, act, print);
+}
+
+int task_retry_command(struct client *c, const struct options *o)
+{
+	return act_on_selection(c, o, "retry", "retried", retry_print);
 }
 
 int task_forget_command(struct client *c, const struct options *o)
 {
-	bool has_id = o->argc > 1;
-
-	if (has_id == o->all)
-		return bad_usage("task forget: give either the id of a task or --all");
-	if (o->all)
-		return act_on_failures(c, o, "forget", "forgotten");
-	return act_run(c, "forget", "forget", forget_print);
+	return act_on_selection(c, o, "forget", "forgotten", forget_print);
 }

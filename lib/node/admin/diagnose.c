@@ -743,8 +743,9 @@ static void report_tasks_failing(struct findings *all, struct rp_datapath_view_r
 static void report_failed_tasks(struct findings *all, struct rp_datapath_view_row *row)
 {
 	uint32_t count = row->queue.tasks_to_repair;
-	/* A declined task would only fail again. */
+	/* A declined task would only fail again, and its outcome is an answer that must stay. */
 	bool has_declined = count < row->queue.tasks[RP_TASK_FAILED];
+	const char *selection = has_declined ? "--code CODE" : "--all";
 	const char *word = shell_word(row->name);
 	struct finding *x = report(all, false, "failed_tasks", "queue \"%s\" has %u failed task%s",
 		ESCAPED(row->name), count, count == 1 ? "" : "s");
@@ -752,8 +753,8 @@ static void report_failed_tasks(struct findings *all, struct rp_datapath_view_ro
 	REMEDY(x,
 		"with read permission on /q/%s/t/, see the errors with `ringpostctl task list --state "
 		"failed %s`; with write permission too, run the tasks again with `ringpostctl task retry "
-		"%s %s`, or forget them with `ringpostctl task forget --all %s`",
-		ESCAPED(row->name), word, has_declined ? "--code CODE" : "--all", word, word);
+		"%s %s`, or forget them with `ringpostctl task forget %s %s`",
+		ESCAPED(row->name), word, selection, word, selection, word);
 	x->f.queue = row->name;
 }
 

@@ -191,6 +191,7 @@ def test_the_doctor_ignores_declined_tasks_unless_nearly_all_are(start):
     finding = findings()["failed_tasks"]
     assert finding["message"] == 'queue "q" has 1 failed task'
     assert "read permission on /q/q/t/" in finding["remedy"] and "retry --code CODE q" in finding["remedy"]
+    assert "forget --code CODE q" in finding["remedy"]
     metrics = User(node).http("GET", "/metrics").body.decode()
     assert 'tasks{state="failed",queue="q"} 1\n' in metrics and 'tasks{declined="true",state="failed",queue="q"} 8\n' in metrics
 

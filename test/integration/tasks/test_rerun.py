@@ -139,6 +139,19 @@ def test_filters(node):
     assert ids("--state", "failed") == ["mail:1"]
 
 
+def test_forgetting_with_a_filter_keeps_the_other_tasks(node):
+    sh = Shell(node.cluster)
+    sh.work("q", "--", "sh")
+    for task_id, exit_status in (("mail:1", 65), ("mail:2", 1), ("mail:3", 0), ("bill:1", 65), ("bill:2", 1)):
+        sh.ctl("task", "submit", "q", f"exit {exit_status}", "--id", task_id, "--attempts", "1")
+        sh.ctl("task", "result", "q", task_id, status=min(exit_status, 1))
+
+    assert "either the id" in sh.ctl("task", "forget", "q", "mail:1", "--code", "WORKER_ERROR", status=2)
+    assert sh.ctl("task", "forget", "q", "--code", "WORKER_ERROR") == b"2 failed tasks forgotten\n"
+    assert schemas.validate("task", json.loads(sh.ctl("task", "forget", "q", "--function", "mail", "-j")))["forgotten"] == 1
+    assert {t["id"] for t in listed(sh)} == {"mail:3", "bill:1"}
+
+
 def test_a_nats_client_lists_in_pages(start):
     node, = start(nats_wire.make_cluster()).nodes
     client = nats_wire.Client(node.nats)
