@@ -101,7 +101,7 @@ static void history_print(const json_t *history)
 		duration_line("waited", member_number(history, "waited_ms"));
 	if (json_is_true(json_object_get(history, "incomplete")))
 		printf("%-*s %s\n", HISTORY_WIDTH, "history",
-			"incomplete, as after a crash or during an upgrade");
+			"incomplete, as after a restart or a failover, or during an upgrade");
 	json_array_foreach(json_object_get(history, "attempts"), i, attempt)
 	{
 		attempt_print(attempt);

@@ -15,7 +15,7 @@ type TaskHistory struct {
 	Submitted time.Time     // the time of the submission, or of the last [Task.Retry]
 	Waited    time.Duration // from then until the first delivery, or until now
 	Attempts  []TaskAttempt // the last failed attempt, if any, and then the running or final attempt
-	// Incomplete tells that the queue has lost a part of the history, as in a crash.
+	// Incomplete tells that the queue has lost a part of the history, as in a restart or a failover.
 	Incomplete bool
 }
 

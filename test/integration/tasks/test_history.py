@@ -123,11 +123,12 @@ def test_the_history_of_a_running_task_moves_with_its_queue(start, in_memory):
     assert (after["history"]["attempts"], after["history"]["incomplete"]) == (before["history"]["attempts"], False)
 
 
-def test_a_crash_makes_the_history_of_an_unfinished_task_incomplete(node, sh):
+@pytest.mark.parametrize("ending", ["kill", "stop"])
+def test_a_restart_makes_the_history_of_an_unfinished_task_incomplete(node, sh, ending):
     sh.start("work", "q", "--name", "w", "--", "sh", "-c", "[ -e fixed ]")
     sh.ctl("task", "submit", "q", "x", "--id", "a")
     wait_until("the task has failed twice", lambda: status(sh, "a")["attempt"] >= 2)
-    node.kill()
+    getattr(node, ending)()
     (sh.folder / "fixed").touch()
     node.start()
     node.cluster.join()
@@ -135,7 +136,7 @@ def test_a_crash_makes_the_history_of_an_unfinished_task_incomplete(node, sh):
     history = status(sh, "a")["history"]
     assert history["incomplete"] and "waited_ms" not in history
     assert history["attempts"][-1]["cause"] == "succeeded"
-    assert b"incomplete" in sh.ctl("task", "status", "q", "a")
+    assert b"incomplete, as after a restart" in sh.ctl("task", "status", "q", "a")
 
 
 def test_causes(node, sh):

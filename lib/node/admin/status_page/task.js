@@ -36,7 +36,7 @@ function attemptsCard(status) {
 		["Cause", "", r => r.cause && pill(r.cause.replaceAll("_", " "), colour(r))],
 		["Error", "wrap", r => errorText(r.error)],
 	], rows, "No attempt is known."),
-	history.incomplete && note("The history is incomplete, as after a crash or during an upgrade."));
+	history.incomplete && note("The history is incomplete, as after a restart or a failover, or during an upgrade."));
 }
 
 function inputCard(input, input_bytes) {

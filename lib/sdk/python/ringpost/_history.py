@@ -34,7 +34,7 @@ class TaskHistory(NamedTuple):
         submitted: The time of the submission, or of the last retry(). None if that time is unknown.
         waited: The seconds from then until the first delivery, or until now. None if that time is unknown.
         attempts: The last failed attempt, if any, and then the running or final attempt.
-        incomplete: True if the queue has lost a part of the history, as in a crash.
+        incomplete: True if the queue has lost a part of the history, as in a restart or a failover.
     """
 
     submitted: datetime.datetime | None
