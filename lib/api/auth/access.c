@@ -5,9 +5,13 @@
  * auth.h documents the public functions.
  */
 
+#include <stdio.h>
+
 #include <authpb/auth.pb-c.h>
+#include <base/util/escape.h>
 #include <catalog/definition.h>
 #include <kv/mvcc/lease.h>
+#include <model/key.h>
 #include <model/subject.h>
 #include <queue/task.h>
 
@@ -241,14 +245,26 @@ static bool covers_tasks(const struct rp_rights *rights, enum rp_task_access acc
 	       !rp_rights_check_task(rights, access, queue, id, reads_all);
 }
 
+/* Returns the text of a refusal, which is valid until the next one. The text is also logged. */
+static const char *task_refusal(
+	struct rp_auth *auth, enum rp_task_access access, struct rp_span queue)
+{
+	bool reads = access == RP_TASK_ACCESS_READ;
+	char name[RP_NAME_BYTES_MAX + 1] = "QUEUE";
+
+	if (rp_queue_name_is_valid(queue))
+		snprintf(name, sizeof(name), "%.*s", (int)queue.length, queue.data);
+	snprintf(auth->task_refusal, sizeof(auth->task_refusal),
+		"ringpost: permission denied: to %s the tasks of a queue, get %s permission on the prefix /q/%s/t/",
+		reads ? "see" : "change", reads ? "read" : "read and write",
+		rp_shell_word(name, "QUEUE"));
+	return auth->task_refusal;
+}
+
 int rp_auth_check_task_admin(struct rp_auth *auth, struct rp_grpc_call *call,
 	enum rp_task_access access, struct rp_span queue, struct rp_span id, bool *reads_all,
 	const char **message)
 {
-	static const char read_refusal[] =
-		"ringpost: permission denied: to see the tasks of a queue, get read permission on the prefix /q/QUEUE/t/";
-	static const char change_refusal[] =
-		"ringpost: permission denied: to change the tasks of a queue, get read and write permission on the prefix /q/QUEUE/t/";
 	struct rp_api_caller caller = rp_auth_identify(auth, call);
 	struct rp_rights rights;
 	int code = caller_rights(auth, &caller, &rights, message);
@@ -258,9 +274,7 @@ int rp_auth_check_task_admin(struct rp_auth *auth, struct rp_grpc_call *call,
 		bool is_permitted = covers_tasks(&rights, access, queue, id, reads_all);
 
 		if (!is_permitted)
-			code = verdict(auth,
-				access == RP_TASK_ACCESS_READ ? read_refusal : change_refusal,
-				message);
+			code = verdict(auth, task_refusal(auth, access, queue), message);
 	}
 	return admin_verdict(auth, call, &caller, code, message);
 }

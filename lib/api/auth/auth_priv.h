@@ -121,6 +121,8 @@ struct rp_auth {
 	uint32_t log_count;  /**< The number of refusals logged in that second. */
 	/** The number of suppressed refusals that have not been reported yet. */
 	uint64_t log_suppressed;
+	/** The text of the latest refusal of rp_auth_check_task_admin(), with a queue's name. */
+	char task_refusal[400];
 	/** etcd's auth revision. A JWT from an older revision is refused. */
 	uint64_t revision;
 	/** Counts changes to users and roles, to invalidate the users' caches. */

@@ -71,13 +71,15 @@ def test_other_users_get_only_what_their_permissions_cover(node):
     for client in (nats_login(node, name) for name in ("team", "alice")):
         assert error_of(ask(client, "LIST", b"")) == "PERMISSION_DENIED"
     for words in changes:
-        assert "read and write permission on the prefix" in auditor.ctl("task", *words, status=1)
+        assert "read and write permission on the prefix /q/q/t/" in auditor.ctl("task", *words, status=1)
     assert all(auditor.ctl("task", *words) for words in reads)
     assert [task["id"] for task in json.loads(ask(nats_login(node, "auditor"), "LIST", b"").data)["tasks"]] == ["a"]
     # The status page cannot change a task, whoever asks.
     assert root.http("POST", "/ui/api/PeekTask", json.dumps({"queue": "q", "id": "a", "act": "forget"})).status == 200
 
-    assert "read permission on the prefix" in alice.ctl("task", "list", "q", status=1)
+    assert "read permission on the prefix /q/q/t/" in alice.ctl("task", "list", "q", status=1)
+    # The refusal also goes to the node's log, so it repeats only a plain name.
+    assert "/q/QUEUE/t/" in alice.ctl("task", "list", "two words", status=1)
     assert alice.ctl("task", "input", "q", "a") == b"data"
     assert b"waiting" in alice.ctl("task", "retry", "q", "a")
 
