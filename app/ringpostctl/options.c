@@ -247,6 +247,8 @@ static int option_store(struct options *o, const struct entry *e, char *value)
 	if (is_path(e) && value[0] == '~')
 		return bad_usage(
 			"%s: the ~ of \"%s\" is not expanded; write $HOME instead", name, value);
+	if ((!strcmp(name, "--code") || !strcmp(name, "--function")) && value[0] == '\0')
+		return bad_usage("%s: the value is empty; give a value, or omit the option", name);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(plain); i++) {
 		if (strcmp(name, plain[i].name) != 0)
 			continue;
@@ -415,7 +417,11 @@ static int unknown_command(const char *typed)
 		if (e->words && strncmp(typed, e->words, first) == 0 && e->words[first] == ' ')
 			snprintf(group + strlen(group), sizeof(group) - strlen(group), "%s\"%s\"",
 				group[0] ? ", " : "", e->words);
-	if (best && (typed[first] || !strchr(group, ',')))
+	if (group[0] && !typed[first])
+		return bad_usage(
+			"\"%s\" is a group of commands; try %s, or see ringpostctl %s --help",
+			typed, group, typed);
+	if (best)
 		return bad_usage("unknown command \"%s\"; did you mean \"%s\"?", typed, best);
 	if (group[0])
 		return bad_usage(

@@ -542,11 +542,23 @@ static int list_fetch(
 	return 0;
 }
 
+/* Checks the value of --state, which may be NULL. Returns 0 or 2. */
+static int state_check(const char *word)
+{
+	if (!word)
+		return 0;
+	for (unsigned state = 0; state < RP_TASK_STATE_COUNT; state++)
+		if (strcmp(word, rp_task_state_word(state)) == 0)
+			return 0;
+	return bad_usage(
+		"--state: expected waiting, delayed, running, succeeded, failed or cancelled");
+}
+
 int task_list_command(struct client *c, const struct options *o)
 {
 	json_t *tasks = json_array();
 	uint64_t node = 0;
-	int rc = queue_name_check(o->argv[0]) ?: client_connect(c);
+	int rc = state_check(o->task_state) ?: queue_name_check(o->argv[0]) ?: client_connect(c);
 
 	if (rc == 0)
 		rc = list_fetch(
@@ -631,7 +643,12 @@ static int retry_print(const struct request *r, const Ringpost__V1__TaskReply *m
 
 static int forget_print(const struct request *r, const Ringpost__V1__TaskReply *m)
 {
-	return m->changed ? task_print(r) : act_refuse(r, "cancel the task before you forget it");
+	if (!m->changed)
+		return act_refuse(r, "cancel the task before you forget it");
+	if (r->client->options->json)
+		return task_print(r);
+	printf("task \"%s\" forgotten\n", ESCAPED(r->id));
+	return 0;
 }
 
 /* Prints how many failed tasks are `done`, such as "retried". Returns 0 or 1. */

@@ -236,6 +236,7 @@ def usage(a):
     refused(a, 1, "longer than 255", "queues", "q" * 256)
     for words, text in {("statsu",): 'unknown command "statsu"; did you mean "status"', ("stat",): 'did you mean "stat',
                         ("show", "tpc"): 'unknown command "show tpc"; did you mean "show tcp"', ("route",): '"route explain"',
+                        ("task",): '"task" is a group of commands; try "task submit"',
                         ("xyzzyx",): 'unknown command "xyzzyx"; see'}.items():
         (line,) = bare(2, *words).stderr.splitlines()
         assert text in line

@@ -34,7 +34,6 @@ def test_an_operator_repairs_failures(node):
     assert [t["id"] for t in listed(sh, "--state", "failed")] == list("abcd")
     assert [t["state"] for t in listed(sh)] == 4 * ["failed"] + ["delayed"]
     assert b"no database" in sh.ctl("task", "list", "q")
-    assert "expected waiting" in sh.ctl("task", "list", "q", "--state", "broken", status=1)
     assert [sh.ctl("task", "input", "q", task_id) for task_id in ("a", "later")] == [b"A", b"soon"]
     again = sh.start("task", "submit", "q", "other", "--id", "a", stderr=subprocess.PIPE)
     assert b"already exists" in again.stderr.read()
@@ -44,7 +43,7 @@ def test_an_operator_repairs_failures(node):
     assert sh.ctl("task", "result", "q", "a") == b"A"
     assert "only a failed task" in sh.ctl("task", "retry", "q", "a", status=1)
     assert "cancel the task" in sh.ctl("task", "forget", "q", "later", status=1)
-    sh.ctl("task", "forget", "q", "b")
+    assert sh.ctl("task", "forget", "q", "b") == b'task "b" forgotten\n'
     assert "has no task" in sh.ctl("task", "retry", "q", "b", status=1)
     assert "--all" in sh.ctl("task", "retry", "q", status=2)
     assert sh.ctl("task", "retry", "q", "--all") == b"2 failed tasks retried\n"
@@ -150,6 +149,14 @@ def test_forgetting_with_a_filter_keeps_the_other_tasks(node):
     assert sh.ctl("task", "forget", "q", "--code", "WORKER_ERROR") == b"2 failed tasks forgotten\n"
     assert schemas.validate("task", json.loads(sh.ctl("task", "forget", "q", "--function", "mail", "-j")))["forgotten"] == 1
     assert {t["id"] for t in listed(sh)} == {"mail:3", "bill:1"}
+
+
+def test_a_bad_filter_is_a_usage_error(node):
+    sh = Shell(node.cluster)
+    assert "--state: expected waiting" in sh.ctl("task", "list", "q", "--state", "faild", status=2)
+    for command in ("list", "retry", "forget"):
+        for option in ("--code", "--function"):
+            assert f"{option}: the value is empty" in sh.ctl("task", command, "q", option, "", status=2)
 
 
 def test_a_nats_client_lists_in_pages(start):
