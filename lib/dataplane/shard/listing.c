@@ -27,6 +27,9 @@ static bool is_reply_queue(const struct rp_datapath_queue_view *v)
 /* Ranks a queue for details. The classes are coarse, so that the choice rarely changes. */
 static unsigned detail_class(const struct rp_queue_info *q)
 {
+	/* The alert about failed tasks reads the details. */
+	if (q->tasks_to_repair > 0)
+		return DATAPATH_DETAIL_CLASSES - 1;
 	return (q->is_pool ? 64 : 0) + 63u - (unsigned)__builtin_clzll(q->counters.enqueued | 1);
 }
 

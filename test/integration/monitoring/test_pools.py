@@ -207,6 +207,7 @@ def test_waiting(start):
     top = site.ctl("top", "-n", "1", "-d", "0.1")
     for row in ("models +no worker ", "tenants +saturated .* 75% 8 acme$", "stopped +paused "):
         assert re.search(f"^{row}", top, re.M)
+    site.first.ctl("task", "submit", "stopped", "x")
     m = site.metrics()
     for key, value in {("jobs_without_worker", "models", "h100"): 2, ("groups", "tenants"): 3,
                        ("group_ready", "tenants", "1"): 8, ("group_ready", "tenants", "3"): 1,
@@ -231,6 +232,17 @@ def test_bound(start):
     assert len(detailed) == 256 and {"rare-jobs", "busiest"} <= detailed, detailed
     assert sum(key[0] == "ringpost_queue_depth" for key in m) >= 302
     assert site.first.stat("queue_details_omitted") >= 302 - 256
+
+
+def test_a_quiet_queue_with_failed_tasks_keeps_the_metric_of_its_alert(start):
+    site = Site(start, nodes=1)
+    site.work("quiet")
+    site.ctl("task", "submit", "quiet", "exit 1", "--id", "a", "--attempts", "1")
+    site.ctl("task", "result", "quiet", "a")
+    for i in range(300):
+        for task_id in "ab":
+            site.client.put(f"/q/q{i}/t/{task_id}", "x")
+    assert site.metrics()["ringpost_by_queue_tasks", "quiet", "failed"] == 1
 
 
 def visit(b, site, name, fragment, *texts):
