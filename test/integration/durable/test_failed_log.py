@@ -91,6 +91,17 @@ def test_a_lack_of_space_is_no_reason_to_exit(start):
     assert node.exit_status() == EXIT_SERVE
 
 
+def test_a_write_that_may_be_repeated_does_not_fail_the_log(start):
+    """The first write to a log also stores the log's version, and any error of that is an error of the write."""
+    c = start(make_cluster(1))
+    node, = c.nodes
+    with faults.failing_syncs(node, path=".head", error=errno.EAGAIN):
+        assert refusal_of(Client(node, timeout_s=1).put, "/q/waiting/p/0")
+        assert not node.stat("durable_disk_failed")
+    fill(node, "q", 5)
+    assert drain(c, "q") == list(range(5))
+
+
 def test_a_lasting_fault_keeps_the_voter(start):
     c = start_with_messages(start, 3)
     sick, sound, third = c.nodes
