@@ -2,15 +2,15 @@
 #pragma once
 
 /*
- * The history of a task: when the task was submitted, and who has had its last attempts.
+ * The history of a task: when the task was submitted, and which workers ran the last attempts.
  *
  * For example, a task whose first worker was killed has two attempts: number 1 on "web-3" with the
  * cause WORKER_CRASHED, and number 2 on "web-4" with the cause SUCCEEDED. task/attempts.h records
- * them.
+ * the attempts.
  *
- * One encoding serves a dispatcher's memory, transfers, reports and the files of outcomes. It
- * consists of a struct rp_task_history_header and the attempts, of which each is a struct
- * rp_task_attempt_header, the worker's name and any result of rp_task_error_write().
+ * One encoding serves a dispatcher's memory, transfers, reports and the files of outcomes. A
+ * struct rp_task_history_header comes first. Each attempt follows as a struct
+ * rp_task_attempt_header, the worker's name and any error from rp_task_error_write().
  *
  * The functions are pure and may be called from any thread.
  */
@@ -18,7 +18,7 @@
 #include <model/consumer_settings.h>
 #include <queue/task.h>
 
-/** Why an attempt has ended: X(constant, word). Files contain the numbers. */
+/** The causes that end an attempt, as X(constant, word). Files store the numbers. */
 #define RP_ATTEMPT_CAUSES(X)                \
 	X(NONE, "")                         \
 	X(SUCCEEDED, "succeeded")           \
@@ -38,7 +38,7 @@ enum rp_attempt_cause {
 		RP_ATTEMPT_CAUSE_COUNT
 };
 
-/** A history keeps the latest attempt, and the last one before it that has failed. */
+/** A history keeps the latest attempt, and the last earlier attempt that has failed. */
 #define RP_HISTORY_ATTEMPTS_MAX 2
 
 struct RP_PACKED rp_task_history_header {
@@ -87,5 +87,5 @@ struct rp_span rp_task_history_write(
 /** Decodes untrusted bytes. Empty or malformed bytes give an incomplete history. */
 void rp_task_history_read(struct rp_task_history *out, struct rp_span bytes);
 
-/** Returns the error of the latest attempt that has one. The code is empty if there is none. */
+/** Returns the most recent error in a history. The code is empty if no attempt has an error. */
 struct rp_task_error rp_task_history_error(const struct rp_task_history *history);

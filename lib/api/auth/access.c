@@ -245,7 +245,7 @@ static bool covers_tasks(const struct rp_rights *rights, enum rp_task_access acc
 	       !rp_rights_check_task(rights, access, queue, id, reads_all);
 }
 
-/* Returns the text of a refusal, which is valid until the next one. The text is also logged. */
+/* Returns the text of a refusal, which is also logged. The next refusal overwrites the text. */
 static const char *task_refusal(
 	struct rp_auth *auth, enum rp_task_access access, struct rp_span queue)
 {

@@ -3,8 +3,8 @@
 /*
  * The Admin methods for tasks. Admin.Tasks lists the tasks of a queue. Admin.Task reads the input
  * of one task, retries the task, or forgets its outcome. Admin.PeekTask describes a task for the
- * status page. All send commands to the queue's dispatcher, and therefore work at any node. They
- * admit the users whose permissions cover the tasks.
+ * status page. Each method sends a command to the queue's dispatcher, and therefore works at any
+ * node. A user needs permissions that cover the tasks.
  */
 
 #include <stdio.h>

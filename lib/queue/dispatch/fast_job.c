@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The start, the success and the promotion of fast jobs. See fast_job.h. */
+/* Starts, finishes and promotes the jobs of the fast path. See fast_job.h. */
 
 #include <queue/backlog/history.h>
 #include <queue/base/stats.h>
@@ -29,7 +29,7 @@ static void fast_job_free(struct state *s, struct fast_job *job)
 	memory_free(s->memory, job, sizeof(*job) + job->message_bytes);
 }
 
-/* Adds 1 or -1 job to the totals of its table, its worker and the shard. */
+/* Adds a job to the totals of the table, the worker and the shard, or subtracts the job. */
 static void fast_job_count(struct state *s, const struct fast_job *job, int sign)
 {
 	uint64_t bytes = (uint64_t)(sign * (int64_t)job->message_bytes);
@@ -66,7 +66,7 @@ static bool queue_allows_fast_jobs(const struct state *s)
 {
 	const struct roles *r = s->queue->roles;
 
-	/* An interrupted publish has to continue on the path on which it began. */
+	/* An interrupted publish has to continue on the ordinary path. */
 	if (s->phase != PHASE_SERVING || s->qs->mode != RP_QUEUES_SERVING || s->progress)
 		return false;
 	if (s->policy->quota || s->policy->wait_max_ns || r->trace_count > 0)
@@ -107,7 +107,7 @@ static bool qualifies(
 	return ttl_ns > age_ns && fast_outlasts_record(ttl_ns - age_ns);
 }
 
-/* Returns true if a queue admits a further job beside its fast ones. */
+/* Returns true if a queue has room for one more job, counting the fast jobs. */
 static bool fast_job_fits(const struct state *s, size_t bytes)
 {
 	return publish_fits_easily(
@@ -181,7 +181,7 @@ static struct fast_job *fast_job_find(struct state *s, struct rp_span key, uint6
 
 	if (!record || !rp_span_equal(rp_message_read(fast_job_of(record)->message).key, key))
 		return NULL;
-	/* Of two jobs with one name, the older is settled first. */
+	/* If two jobs have the same name, the older job is settled first. */
 	if (s->backlog.job_count > 0 && backlog_find_job(s, key, job_id))
 		return NULL;
 	return fast_job_of(record);
@@ -215,7 +215,7 @@ bool fast_job_succeed(struct state *s, struct rp_span key, const struct rp_queue
 
 /* ---- The promotion ---- */
 
-/* Builds what publish_batch() and the delivery would have built, without counting it again. */
+/* Builds the objects of an ordinary delivered job, without counting the job again. */
 static void fast_job_promote(struct state *s, struct fast_job *job)
 {
 	struct log_ref r;

@@ -15,11 +15,11 @@
 
 #include <queue/state.h>
 
-/** Bounds the time and the memory that one promotion takes. */
+/** This limit bounds the time and the memory that one promotion takes. */
 #define FAST_RECORDS_MAX 512
 /** The largest body of a fast job or of its response. */
 #define FAST_BODY_BYTES_MAX 2048
-/** A record is promoted at this age, before which its job needs no timer. */
+/** A record is promoted at this age. A younger job needs no timer. */
 #define FAST_AGE_NS (100 * RP_NS_PER_MS)
 
 /** The start of a struct fast_job or a struct fast_reply. */
@@ -30,7 +30,7 @@ struct fast_record {
 	uint64_t since_ns; /**< The time of the record's creation. */
 };
 
-/** Stands for a delivered job's place in the log, its entry and its run. */
+/** A delivered job. This record replaces the job's place in the log, entry and run. */
 struct fast_job {
 	struct fast_record record;
 	struct rp_hmap_node by_message; /**< The key is the message's id. */
@@ -41,7 +41,7 @@ struct fast_job {
 	uint8_t message[];
 };
 
-/** Stands for an open reply stream of an inbox. */
+/** An open reply stream of an inbox. */
 struct fast_reply {
 	struct fast_record record;
 	struct rp_queue_job_open open;
@@ -49,7 +49,7 @@ struct fast_reply {
 	uint8_t queue[]; /**< The name of the job's queue. */
 };
 
-/** Stands for a finished reply stream and for the run of its only chunk, which is not written. */
+/** A finished reply stream whose only chunk is not written yet. */
 struct RP_PACKED fast_response {
 	uint64_t job_id, event, chunk_id;
 	uint32_t chunk_bytes;
@@ -66,7 +66,7 @@ struct fast_table {
 	uint64_t job_bytes;  /**< The size of the jobs' messages. */
 	uint64_t successes;  /**< The records that have ended since the last promotion. */
 	uint32_t pause_jobs; /**< The length of the last pause. */
-	uint32_t pause_left; /**< So many further jobs avoid the fast path. */
+	uint32_t pause_left; /**< The number of jobs that still avoid the fast path. */
 };
 
 /** Returns the oldest record of a table that has a record. */

@@ -3,19 +3,19 @@
 
 /*
  * The encoding of runs of commands. The small jobs that one loop iteration brings for a queue on
- * another node travel in one command, and get one result. So do the responses for one inbox. Each
- * item of such a *run* is executed and answered like a command of its own.
+ * another node travel in one command, called a *run*, and get one result. The responses for one
+ * inbox also form a run. Each item of a run is executed and answered like a separate command.
  *
- * The functions have no state, except that of the vector which they are given.
+ * The functions keep no state, and change only their arguments.
  */
 
 #include <model/inbox.h>
 #include <queue/base/directory.h>
 
-/** The largest item, without its struct. */
+/** The size of the largest item, not counting the item's struct. */
 #define RUN_ITEM_BYTES_MAX 2560
 
-/** An item as the command that it stands for. */
+/** An item, decoded into the equivalent single command. */
 struct run_command {
 	uint64_t token;
 	enum rp_queue_command type;
@@ -26,7 +26,7 @@ struct run_command {
 	struct rp_span rest; /**< Lies in the run. */
 };
 
-/** Has space for the data of the result of any item. */
+/** A buffer that is large enough for the result data of any item. */
 struct RP_PACKED run_settlement {
 	struct rp_queue_job_settle fixed;
 	uint8_t key[RP_INBOX_KEY_BYTES], queue[RP_NAME_BYTES_MAX];
@@ -55,7 +55,7 @@ static inline uint32_t run_item_bytes(const struct rp_queue_request *request)
 			  rp_command_bytes(request->type));
 }
 
-/** Encodes such a request at `out`. */
+/** Encodes a request that run_type_for() has accepted as an item at `out`. */
 void run_item_write(uint8_t *out, const struct rp_queue_request *request, struct rp_span head,
 	struct rp_span rest);
 

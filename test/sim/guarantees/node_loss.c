@@ -175,7 +175,7 @@ void node_loss_run(void)
 		open->number);
 }
 
-/* Puts the backlog, and returns true once all of it is confirmed. */
+/* Puts the backlog, and returns true once every put is confirmed. */
 static bool put_backlog(const struct queue *q)
 {
 	const struct message *backlog[BACKLOG];

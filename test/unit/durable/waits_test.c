@@ -62,7 +62,7 @@ static void start_put(const char *queue)
 	cluster_publish(c, 0, queue, &m, on_confirmed, NULL);
 }
 
-/* Starts nodes whose queue has `count` messages, of which a worker at the dispatcher has one. */
+/* Starts nodes with `count` queued messages. A worker at the dispatcher holds one message. */
 static void prepare(unsigned nodes, unsigned count, struct rp_queue_policy settings)
 {
 	world_init(1, nodes);
@@ -99,7 +99,7 @@ static void stall_disks(void)
 		persist.nodes[i].disk_latency_ns = NEVER_NS;
 }
 
-/* Lets the worker work without any commit, and returns the number of its further deliveries. */
+/* Lets the worker work without any commit, and returns the number of further deliveries. */
 static unsigned work_without_commits(void)
 {
 	stall_disks();

@@ -19,7 +19,7 @@ struct pair_node {
 	struct rp_channel channel;
 	struct rp_queue_budget budget;
 	struct rp_catalog *catalog;
-	uint8_t frames[1 << 20]; /**< What the other node has yet to receive. */
+	uint8_t frames[1 << 20]; /**< The frames in transit to the other node. */
 	size_t frame_bytes;
 	bool is_cut; /**< The frames of this node are lost. */
 };
@@ -30,13 +30,13 @@ extern struct pair {
 	struct pair_node nodes[PAIR_NODES];
 } pair;
 
-/** Starts both nodes. Without `is_fast`, they use neither the fast path nor runs. */
+/** Starts both nodes. Without `is_fast`, the nodes use neither the fast path nor runs. */
 void pair_start(bool is_fast);
 
 /** Frees both nodes, whose clients must have been closed. */
 void pair_stop(void);
 
-/** Lets a node work until it is idle, and checks its invariants. */
+/** Runs a node until no work is left, and checks the node's invariants. */
 void pair_poll(unsigned node);
 
 /** Passes the frames of a node to the other node, which then works. */
@@ -45,13 +45,13 @@ void pair_step(unsigned from);
 /** Exchanges frames until both nodes are idle. No time passes. */
 void pair_settle(void);
 
-/** Lets time pass, in which both nodes work. */
+/** Advances the clock while both nodes work. */
 void pair_run(uint64_t for_ns);
 
-/** Loses the frames that are on their way, and resets the streams. */
+/** Drops the frames in transit, and resets the streams. */
 void pair_reset(void);
 
-/** Makes the nodes lose each other, or find each other again. */
+/** Disconnects or reconnects the two nodes. */
 void pair_set_cut(bool is_cut);
 
 /** Gives both nodes one policy. */
