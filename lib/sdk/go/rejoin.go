@@ -31,9 +31,9 @@ type idempotence struct{ canRestart func() bool }
 
 func (idempotence) applyToJob(Header) error { return nil }
 
-// headerFor returns the header with which a job goes to the present node.
-func (r *requester) headerFor(job *request) Header {
-	if !job.isIdempotent || !r.takesIdempotent {
+// fullHeader returns the header with which a job goes to the node.
+func (job *request) fullHeader() Header {
+	if !job.isIdempotent {
 		return job.header
 	}
 	header := Header{idempotentHeader: {"true"}}
@@ -100,7 +100,7 @@ func (r *requester) sendLeg(job *request, header Header) {
 	if job.submittedAt.IsZero() {
 		job.submittedAt = now
 	}
-	if job.kind == legFirst || !r.hasRecovery {
+	if job.kind == legFirst {
 		r.command("submit").number(job.number).number(job.timeoutMs(now)).name(job.queue).send(job.data).header = header
 		return
 	}

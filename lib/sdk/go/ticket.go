@@ -73,7 +73,7 @@ func (job *Job) issueTicket() bool {
 // sendTicket sends the job's ticket, if the node may lack it.
 func (job *Job) sendTicket() {
 	job.issueTicket()
-	if t := &job.ticket; t.secret != "" && !t.isSent && job.worker.hasRecovery {
+	if t := &job.ticket; t.secret != "" && !t.isSent {
 		t.isSent = true
 		job.worker.command("ticket").number(job.id).send([]byte(t.secret))
 	}
