@@ -15,7 +15,7 @@
  * new value. Unknown fields survive these steps, so nodes of different versions can share a record.
  *
  * The frames between nodes carry a consumer's settings in the same format, without the node. A
- * frame has the field `at_most_once` unless that setting is off, which is what release 0.9 expects.
+ * frame has the field `at_most_once` unless that setting is off.
  *
  * The second half of this file covers epochs and the cost of a route
  * (docs/internals/queue-engine.md, "Ownership").

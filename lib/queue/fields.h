@@ -17,8 +17,6 @@
  * An outcome has its history (task_history.h) in place of a list of headers.
  *
  * The headers of an idempotent job begin with RP_IDEMPOTENT_HEADER, which the decoded list omits.
- * Release 0.9 stores and forwards that mark as any other header, so the mark needs no cluster
- * version.
  *
  * The functions are pure and may be called from any thread.
  */

@@ -13,7 +13,6 @@ from integration.http.rig import LAST_CHUNK, STREAM, Backend, Script, chunk, fet
 
 SDKS = ("python", "go")
 CROWD_WORKERS = 100
-# The `init` of release 0.9 puts the queue "tasks" on disk.
 CROWD_QUEUES = {"call": "shop-memory-crowd", "task": "tasks"}
 SHARED_QUEUES = ["shop-memory-shared", "shop-disk-shared"]
 # Only the edge node has workers for these queues, so their work waits while that node restarts.

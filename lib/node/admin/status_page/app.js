@@ -473,7 +473,7 @@ const queue = {
 		const node = await cluster.dispatcher(name), request = {queue: name, exact: true};
 		const [state, attached, messages, {settings}] = await Promise.all([call("Queues", request, node), call("Consumers", request, node),
 			firstMessages(name, node), call("Settings", {queue: name}, node)]);
-		// A node of release 0.6 that was built without Raft lacks this method.
+		// A busy node refuses this call, and the page then omits the copies.
 		const durable = await call("Copies", request, node).then(reply => reply.queues[0], () => null);
 		if (!state.queues[0]?.here)
 			throw new CallError(`Queue "${name}" has just moved or ended.`, 0);
