@@ -4,6 +4,12 @@
  * Judges the packets that a link loses on the way to the peer. See "Lossy links" in
  * docs/internals/wire-protocol.md.
  *
+ * A retransmission counts as a loss, except in these cases:
+ * - The peer reports a duplicate (D-SACK), as after reordering or a pause.
+ * - The packet follows a large packet that was retransmitted, because a full buffer drops the whole
+ *   tail of a burst.
+ * - The peer has been silent, which only links.dead_after_ms judges.
+ *
  * An idle link sends a few packets in a second, and a busy link a million, so no fixed window suits
  * both. A *score* instead sums the losses beyond a tolerated share of the packets, and never falls
  * below 0 (a CUSUM test). Each sample adds only a little, so a high score also takes seconds.

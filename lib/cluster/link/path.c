@@ -4,6 +4,14 @@
  * The states of the paths to a peer, and the choice of the path for the bundle. See "Paths" in
  * docs/internals/wire-protocol.md. Only the dialer's lead judges the paths, from the results of the
  * tests in monitor.c.
+ *
+ * A path is down if a connection on it has failed, or if a test has had no response for a third of
+ * links.dead_after_ms while another path responded. The bundle belongs on the first path that is
+ * up, or else on the path with the lowest state. A bundle stays on a recovering path unless a
+ * preferred path is up.
+ *
+ * Only the monitors are measured. A fault that spares the monitor, such as one bad member of a
+ * bond, therefore moves the bundle only if a link fails.
  */
 
 #include <base/util/log.h>

@@ -45,25 +45,46 @@
 
 /**
  * The types of messages; see "Raft messages" in docs/internals/raft.md. A member ignores unknown
- * types and flags, and the bytes that follow a body of fixed size.
+ * types and flags, and the bytes that follow a body of fixed size. Each comment gives the body,
+ * whose numbers are little-endian and have 8 bytes.
  */
 enum raft_wire_type {
+	/**
+	 * No body. A member without a leader sends this message, and so learns of its removal, even
+	 * if its disk is full or hangs.
+	 */
 	WIRE_HELLO = 1,
+	/** The previous index and term, the commit index, and entries with 4-byte lengths. */
 	WIRE_APPEND,
+	/** The rejected index or 0, and the last stored index. */
 	WIRE_APPENDED,
+	/** An index and its term. */
 	WIRE_COMMIT,
+	/** The last index and term, and the flags for a pre-vote and a transfer. */
 	WIRE_VOTE,
+	/** The result and the pre-vote flag. */
 	WIRE_VOTED,
+	/** The last index and term. */
 	WIRE_TIMEOUT_NOW,
+	/** Commands, each with the origin's tag and a sequence number. */
 	WIRE_PROPOSE,
+	/** A tag and a sequence number. */
 	WIRE_READ,
+	/** The tag and the sequence number of a WIRE_READ, and the commit index. */
 	WIRE_READ_INDEX,
+	/** The number of a round. */
 	WIRE_PING,
+	/** The round of a WIRE_PING. */
 	WIRE_PONG,
+	/** The snapshot's index and size, an offset and bytes. */
 	WIRE_CHUNK,
+	/** The snapshot's index and the next offset. */
 	WIRE_CHUNK_ACK,
+	/** The last index that the follower has acknowledged. */
 	WIRE_MATCH,
+	/** The index and term of the forced entry, and its configuration with a 4-byte length. */
 	WIRE_FORCED,
+	/** The id of the member that steps aside because it stutters, or 0. */
 	WIRE_ASIDE,
 };
 

@@ -14,6 +14,9 @@
  * push consumer. Other nodes must then know exactly whether the consumer is in use.
  *
  * All bits of a subscription lie in one word, so a change is one record and a test is one load.
+ * The subscription's hash is that of its pattern without a final `*`, computed as that of a user,
+ * XOR the user. The lowest 11 bits of the hash select the word, and the next three groups of 6 bits
+ * each select a bit.
  */
 
 #include <modules/nats/mesh/relay_priv.h>

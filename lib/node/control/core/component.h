@@ -11,6 +11,14 @@
  *   2. The hooks below start, reconfigure and stop the component, in the order of one table.
  *   3. After the last fini hook, control_components_free() passes the struct to free().
  *
+ * A new way into or out of the node is a module (module.h). To add a component:
+ *
+ *   1. Write a source file and a header in the folder of the subject. lifecycle/housekeeping.c is a
+ *      short example.
+ *   2. Add a pointer to struct control_env, below the components that the new one uses.
+ *   3. In assembly.c, add the component at the same place in create_components(), and at its place
+ *      in the order of the start in list_components().
+ *
  * See docs/internals/control-thread.md. All functions run on the control thread.
  */
 
