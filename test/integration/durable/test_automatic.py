@@ -74,14 +74,38 @@ def test_a_put_without_a_majority_is_not_confirmed_in_memory(start):
     assert drain(c, "q") == [1]
 
 
-def test_a_dead_letter_converts_its_queue(start):
-    c = start(make_cluster(1))
+def start_slow_dead_letter(start, durability):
+    """Returns a cluster whose queue "dead" shows its first dead letter, which a slow disk has yet to store."""
+    c = make_cluster(1)
     node, = c.nodes
-    node.define("q", durability="memory", ttl_ms=1, dead_letter="dead")
+    faults.allow_slow_disk(node)
+    start(c)
+    node.define("q", durability=durability, dead_letter="dead")
     fill(node, "q", 1)
+    faults.slow_down_disk(node, 200)
+    node.ctl("queue", "set", "q", "ttl_ms=1")
     wait_until("the dead letter has arrived", lambda: view(c, "dead").get("messages") == 1)
-    c.restart()
+    return c
+
+
+def test_a_dead_letter_converts_its_queue(start):
+    c = start_slow_dead_letter(start, "memory")
+    node, = c.nodes
+    # A view includes uncommitted messages. The source counts a dead letter only after the commit.
+    node.wait_stat("queue_dead_letters", 1)
+    with c.crashed():
+        faults.slow_down_disk(node, 0)
     assert wait_state(c, "dead")["messages"] == 1
+
+
+@pytest.mark.parametrize("durability, ending", [("disk", "kill"), ("memory", "stop")])
+def test_an_uncommitted_dead_letter_is_as_safe_as_its_source(start, durability, ending):
+    c = start_slow_dead_letter(start, durability)
+    node, = c.nodes
+    getattr(node, ending)()
+    faults.slow_down_disk(node, 0)
+    c.start()
+    wait_until("the dead letter is back", lambda: view(c, "dead").get("messages"))
 
 
 def test_a_backlog_goes_to_disk_when_its_queue_loses_the_named_durability(start):
