@@ -152,6 +152,9 @@ static void drop_follower(struct durable_queue *dq, struct remote_copy *remote)
 {
 	struct leader *leader = dq->leader;
 
+	/* Without the follower's reports, such as a lack of space, its move would seem possible. */
+	if (remote->node == dq->record.move.to)
+		leader->failed_target = remote->node;
 	remote_close(dq, remote);
 	leader->remote_count--;
 	*remote = leader->remotes[leader->remote_count];
@@ -188,8 +191,6 @@ static void drop_followers(struct durable_queue *dq, unsigned copies, uint64_t m
 			 */
 			if (reaches(dq, remote->node))
 				leader->dropped = remote->node;
-			if (is_move_target)
-				leader->failed_target = move_target;
 			drop_follower(dq, remote);
 		} else if (good_copies >= copies && !is_move_target) {
 			drop_follower(dq, remote);

@@ -297,6 +297,33 @@ static void simultaneous_refills_do_not_count_on_the_same_space(void **state)
 	assert_non_null(strstr(reasons.obstacle, "raise limits.queue_memory_bytes"));
 }
 
+/* The controller's figures are late, so it can choose a target that then refuses the copy. */
+static void a_move_to_a_node_without_space_is_given_up(void **state)
+{
+	struct rp_durable_record record;
+	struct rp_durable_mail *swap;
+	uint64_t moves;
+
+	prepare(4, RP_QUEUE_REPLICATED);
+	start(3);
+	create(1);
+	fill(0, 3);
+	start_with(3, 1);
+	cluster_run(c, 10 * SEC);
+	moves = persist_totals.copy_moves;
+	record = *persist_record("q0");
+	record.version++;
+	record.move = (struct rp_durable_move){node_id(follower()), node_id(3)};
+	swap = rp_durable_swap_mail(text("q0"), persist_record("q0")->version, &record);
+	rp_durable_registry_propose(&persist.nodes[0].registry, swap, NULL);
+	free(swap);
+	harness.nodes[0].run_ns = 0;
+	cluster_run(c, 2 * SEC);
+	assert_int_equal(persist_totals.copy_moves, moves + 1);
+	assert_true(persist_is_healthy("q0"));
+	assert_int_equal(copies_on(3), 0);
+}
+
 static void large_queues_are_spread_and_then_rest(void **state)
 {
 	unsigned large_nodes = 0;
@@ -575,6 +602,7 @@ int main(int argc, char **argv)
 		TEST(offline_queues_do_not_hold_up_the_others),
 		TEST(a_replacement_goes_to_the_node_with_space),
 		TEST(simultaneous_refills_do_not_count_on_the_same_space),
+		TEST(a_move_to_a_node_without_space_is_given_up),
 		TEST(large_queues_are_spread_and_then_rest),
 		TEST(a_drain_spreads_the_dispatchers_and_spares_a_full_node),
 		TEST(a_failover_spares_a_full_node),
