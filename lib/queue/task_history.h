@@ -8,13 +8,20 @@
  * cause WORKER_CRASHED, and number 2 on "web-4" with the cause SUCCEEDED. task/attempts.h records
  * the attempts.
  *
- * One encoding serves a dispatcher's memory, transfers, reports and the files of outcomes. A
- * struct rp_task_history_header comes first. Each attempt follows as a struct
- * rp_task_attempt_header, the worker's name and any error from rp_task_error_write().
+ * One encoding serves a dispatcher's memory, transfers, reports and the files of outcomes. A memory
+ * queue keeps a history with each outcome, so every number is a varint:
+ *
+ *   the history    submitted_ms, waited_ms and is_incomplete
+ *   each attempt   the number, the cause, the start minus the end of the wait, the end minus the
+ *                  start, the worker's name and the error from rp_task_error_write()
+ *
+ * A text follows its length. The differences wrap around, so they also restore an unknown time, or
+ * one from a clock that has gone back.
  *
  * The functions are pure and may be called from any thread.
  */
 
+#include <base/util/protobuf.h>
 #include <model/consumer_settings.h>
 #include <queue/task.h>
 
@@ -41,23 +48,11 @@ enum rp_attempt_cause {
 /** A history keeps the latest attempt, and the last earlier attempt that has failed. */
 #define RP_HISTORY_ATTEMPTS_MAX 2
 
-struct RP_PACKED rp_task_history_header {
-	uint64_t submitted_ms : 48, waited_ms : 48;
-	uint8_t is_incomplete;
-};
-
-struct RP_PACKED rp_task_attempt_header {
-	uint64_t started_ms : 48, ended_ms : 48;
-	uint16_t number, error_bytes;
-	uint8_t cause, worker_bytes;
-};
-
-/** The most bytes that rp_task_history_write() writes. */
-#define RP_TASK_HISTORY_BYTES_MAX                                                             \
-	(sizeof(struct rp_task_history_header) +                                              \
-		RP_HISTORY_ATTEMPTS_MAX *                                                     \
-			(sizeof(struct rp_task_attempt_header) + RP_CONSUMER_NAME_BYTES_MAX + \
-				RP_TASK_ERROR_BYTES_MAX))
+/** The most bytes that rp_task_history_write() writes for an attempt, and in all. */
+#define RP_TASK_ATTEMPT_BYTES_MAX \
+	(6 * RP_PB_VARINT_BYTES_MAX + RP_CONSUMER_NAME_BYTES_MAX + RP_TASK_ERROR_BYTES_MAX)
+#define RP_TASK_HISTORY_BYTES_MAX \
+	(3 * RP_PB_VARINT_BYTES_MAX + RP_HISTORY_ATTEMPTS_MAX * RP_TASK_ATTEMPT_BYTES_MAX)
 
 /** One delivery of a task. Times are milliseconds of the wall clock, or 0 if unknown. */
 struct rp_task_attempt {

@@ -47,6 +47,7 @@ static uint8_t large[LARGE_BYTES + 1];
 /* The next submissions use these settings. */
 static struct rp_fields fields;
 static size_t payload_bytes;
+static int id_bytes;
 static unsigned home; /* The node of the clients. */
 
 /* These variables record the worker's deliveries and revocations. */
@@ -146,9 +147,9 @@ static enum rp_qstatus submit(const char *id)
 
 static const char *id_of(unsigned number)
 {
-	static char id[16];
+	static char id[64];
 
-	snprintf(id, sizeof(id), "t%07u", number);
+	snprintf(id, sizeof(id), "t%0*u", id_bytes - 1, number);
 	return id;
 }
 
@@ -305,6 +306,7 @@ static void prepare(unsigned nodes, enum rp_queue_durability durability)
 					    .keep_ms = HOUR_MS,
 					    .submitter = ALICE}};
 	payload_bytes = 10;
+	id_bytes = 8;
 	home = 0;
 	delivered_count = 0;
 	revoked_id = 0;
@@ -1255,6 +1257,13 @@ static void a_message_displaces_a_large_task_under_drop_oldest(void **state)
 	assert_task(id_of(1), RP_TASK_WAITING, 0, "");
 }
 
+/* The nodes begin at a cluster version whose outcomes have no history. */
+static void enable_histories(void)
+{
+	rp_catalog_set_cluster_version(
+		c->nodes[0].catalog, RP_CLUSTER_VERSION_MAX, /* has_raft= */ false);
+}
+
 static void an_outcome_on_disk_takes_at_most_150_bytes_besides_its_id(void **state)
 {
 	const unsigned count = 20000;
@@ -1263,6 +1272,7 @@ static void an_outcome_on_disk_takes_at_most_150_bytes_besides_its_id(void **sta
 	prepare(1, RP_QUEUE_DISK);
 	c->check_pace.conditions_per_call = 100;
 	start_all();
+	enable_histories();
 	acks_at_once = true;
 	start_worker(";prefetch=100");
 	before_bytes = cluster_totals(c, 0).memory_bytes;
@@ -1279,6 +1289,62 @@ static void an_outcome_on_disk_takes_at_most_150_bytes_besides_its_id(void **sta
 	assert_int_equal(get(id_of(7)), RP_Q_NOT_FOUND);
 	/* The empty queue has ended, and the reader has not created the queue again. */
 	assert_int_equal(cluster_totals(c, 0).local_queues, 0);
+}
+
+static void a_history_adds_at_most_a_tenth_to_an_outcome_in_memory(void **state)
+{
+	const unsigned count = 20000, without_history_bytes = 272;
+	uint64_t before_bytes, each_bytes;
+
+	prepare(1, RP_QUEUE_MEMORY);
+	c->check_pace.conditions_per_call = 100;
+	start_all();
+	enable_histories();
+	/* The times get the size of a real date, and the ids that of an SDK's. */
+	for (unsigned i = 0; i < CLUSTER_SHARDS; i++)
+		rp_queues_set_wall_offset(c->nodes[0].shards[i].qs, 1800000000 * SEC);
+	id_bytes = 32;
+	acks_at_once = true;
+	start_worker(";prefetch=100;name=web-3:41872");
+	before_bytes = cluster_totals(c, 0).memory_bytes;
+	submit_range(0, count);
+	cluster_run(c, 10 * SEC);
+	assert_int_equal(info().tasks[RP_TASK_SUCCEEDED], count);
+	each_bytes = (cluster_totals(c, 0).memory_bytes - before_bytes) / count;
+	assert_in_range(each_bytes, 1, without_history_bytes * 11 / 10);
+}
+
+static void a_history_keeps_odd_times_and_a_cut_one_is_incomplete(void **state)
+{
+	const struct rp_task_history in = {.submitted_ms = 1800000000000,
+		.waited_ms = 300,
+		.count = 2,
+		.attempts = {/* The start is unknown, and the clock has gone back. */
+			{UINT16_MAX - 1, RP_ATTEMPT_ERROR, 0, 1700000000000,
+				.error = {text("CODE"), text("reason")}},
+			{UINT16_MAX, RP_ATTEMPT_NONE, 1700000000001, 0, text("web-3")}}};
+	uint8_t space[RP_TASK_HISTORY_BYTES_MAX];
+	struct rp_span bytes = rp_task_history_write(space, &in);
+	struct rp_task_history out;
+
+	rp_task_history_read(&out, bytes);
+	assert_false(out.is_incomplete);
+	assert_int_equal(out.submitted_ms, in.submitted_ms);
+	assert_int_equal(out.waited_ms, in.waited_ms);
+	assert_int_equal(out.count, in.count);
+	for (unsigned i = 0; i < in.count; i++) {
+		assert_int_equal(out.attempts[i].number, in.attempts[i].number);
+		assert_int_equal(out.attempts[i].cause, in.attempts[i].cause);
+		assert_int_equal(out.attempts[i].started_ms, in.attempts[i].started_ms);
+		assert_int_equal(out.attempts[i].ended_ms, in.attempts[i].ended_ms);
+	}
+	assert_true(rp_span_is(rp_task_history_error(&out).reason, "reason"));
+	assert_true(rp_span_is(out.attempts[1].worker, "web-3"));
+
+	bytes.length--;
+	rp_task_history_read(&out, bytes);
+	assert_true(out.is_incomplete);
+	assert_int_equal(out.count, 1);
 }
 
 #define ONCE(name, setup)                  \
@@ -1336,6 +1402,8 @@ int main(int argc, char **argv)
 		ONCE(by_default_a_success_is_kept_for_an_hour_and_a_failure_for_longer, in_memory),
 		ONCE(a_message_displaces_a_large_task_under_drop_oldest, in_memory),
 		ONCE(an_outcome_on_disk_takes_at_most_150_bytes_besides_its_id, NULL),
+		ONCE(a_history_adds_at_most_a_tenth_to_an_outcome_in_memory, NULL),
+		cmocka_unit_test(a_history_keeps_odd_times_and_a_cut_one_is_incomplete),
 	};
 
 	/* An argument selects tests by a pattern, and shows the logs of those tests. */
