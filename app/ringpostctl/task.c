@@ -587,6 +587,9 @@ static void act_call(struct request *r, const char *act, struct response *a)
 	q.queue = (char *)r->queue;
 	q.id = (char *)r->id;
 	q.act = (char *)act;
+	/* A listed task may have run again since the listing. */
+	q.only_failed = has_filter(r->client->options);
+	q.only_code = (char *)(r->client->options->task_code ?: "");
 	request_call(r, "/ringpost.v1.Admin/Task", &q.base, a);
 }
 

@@ -35,6 +35,12 @@ bool rp_task_id_is_valid(struct rp_span id);
 /** Returns the number that stands for a user's name, which may be empty, on every node. */
 uint64_t rp_task_user(struct rp_span name);
 
+/** Returns the number that stands for the code of an error, or 0 for an empty code. */
+static inline uint64_t rp_task_code_hash(struct rp_span code)
+{
+	return rp_task_user(code);
+}
+
 /** For RP_QUEUE_TASK_GET: the report of a task that has succeeded includes the result. */
 #define RP_TASK_WANT_RESULT 0x02
 /** With RP_TASK_WANT_RESULT: the report may omit a result that is not short. */
@@ -95,6 +101,8 @@ struct RP_PACKED rp_queue_task_retry {
 /** Reports the task whose id follows, and then removes its outcome, if any. */
 struct RP_PACKED rp_queue_task_forget {
 	struct rp_task_caller caller;
+	uint8_t only_failed; /**< Any other outcome stays. */
+	uint64_t code_hash;  /**< Unless 0, an outcome with another rp_task_code_hash() stays. */
 	RP_GROWN_FIELD;
 };
 

@@ -317,7 +317,8 @@ static void task_ask(struct task_call *x, const Ringpost__V1__TaskRequest *q)
 
 		task_call_submit(x, RP_QUEUE_TASK_RETRY, &request, sizeof(request));
 	} else if (strcmp(q->act, "forget") == 0) {
-		const struct rp_queue_task_forget request = {caller};
+		const struct rp_queue_task_forget request = {
+			caller, q->only_failed, rp_task_code_hash(rp_span_of(q->only_code))};
 
 		task_call_submit(x, RP_QUEUE_TASK_FORGET, &request, sizeof(request));
 	} else {

@@ -266,6 +266,18 @@ enum rp_qstatus task_execute_retry(struct state *s, const struct rp_queue_task_r
 	return report_task(s, &r, /* flags= */ 0);
 }
 
+/* Returns true for an outcome that meets the conditions of a request. */
+static bool may_forget(const struct log_ref *r, const struct rp_queue_task_forget *request)
+{
+	const struct rp_task_fields fields = task_fields(r);
+
+	if (log_desc(r)->state != DESC_KEPT)
+		return false;
+	if (request->only_failed && fields.state != RP_TASK_FAILED)
+		return false;
+	return request->code_hash == 0 || request->code_hash == rp_task_code_hash(fields.code);
+}
+
 enum rp_qstatus task_execute_forget(struct state *s, const struct rp_queue_task_forget *request,
 	struct rp_span body, struct frame_result *result)
 {
@@ -277,7 +289,7 @@ enum rp_qstatus task_execute_forget(struct state *s, const struct rp_queue_task_
 	if (status != RP_Q_OK)
 		return status;
 	status = report_unchanged(s, &r, /* flags= */ 0);
-	if (status != RP_Q_OK || log_desc(&r)->state != DESC_KEPT)
+	if (status != RP_Q_OK || !may_forget(&r, request))
 		return status;
 	backlog_forget_task(s, &r, RP_QUEUE_PURGED);
 	result->changed = 1;

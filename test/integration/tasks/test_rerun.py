@@ -1,13 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests that failed tasks can be listed, run again and forgotten."""
+import contextlib
 import json
 import os
 import subprocess
 
 import pytest
 
-from harness import durable, nats_wire, schemas
+from harness import durable, faults, nats_wire, schemas
 from harness.common import wait_until
+from harness.members import SmallCluster
 from harness.shell import Shell
 from integration.tasks.test_nats import ask, error_of
 
@@ -149,6 +151,29 @@ def test_forgetting_with_a_filter_keeps_the_other_tasks(node):
     assert sh.ctl("task", "forget", "q", "--code", "WORKER_ERROR") == b"2 failed tasks forgotten\n"
     assert schemas.validate("task", json.loads(sh.ctl("task", "forget", "q", "--function", "mail", "-j")))["forgotten"] == 1
     assert {t["id"] for t in listed(sh)} == {"mail:3", "bill:1"}
+
+
+@pytest.mark.parametrize("selection, exit_status", [(("--function", "mail"), 0), (("--code", "WORKER_ERROR"), 65)])
+def test_forgetting_with_a_filter_keeps_a_task_that_has_ended_differently_since_the_listing(start, selection, exit_status):
+    c = SmallCluster(1)
+    node, = c.nodes
+    faults.allow_slow_disk(node)
+    sh = Shell(start(c))
+    sh.work("q", "--", "sh")
+    for task_id in "mail:1", "mail:2":
+        sh.ctl("task", "submit", "q", f"[ -e fixed ] && exit {exit_status}; exit 1", "--id", task_id, "--attempts", "1")
+        sh.ctl("task", "result", "q", task_id, status=1)
+
+    with contextlib.ExitStack() as pause:
+        with faults.hung_disks(node):
+            forget = sh.start("task", "forget", "q", *selection)
+            wait_until("the first removal waits for the disk", lambda: durable.view(c, "q")["messages"] == 1)
+            pause.enter_context(faults.frozen(forget))
+        (sh.folder / "fixed").touch()
+        sh.ctl("task", "retry", "q", "mail:2")
+        sh.ctl("task", "result", "q", "mail:2", status=min(exit_status, 1))
+    assert forget.stdout.read() == b"1 failed task forgotten\n"
+    assert [t["id"] for t in listed(sh)] == ["mail:2"]
 
 
 def test_a_bad_filter_is_a_usage_error(node):
