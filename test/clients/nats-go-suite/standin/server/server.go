@@ -28,6 +28,9 @@ const (
 
 	startLimit   = time.Minute
 	rootPassword = "root-password"
+
+	// A crash may lose the acks of this last period, as docs/reference/guarantees.md says under "Deliveries".
+	unstoredAcksPeriod = 120 * time.Millisecond
 )
 
 // Server is a running ringpostd.
@@ -177,7 +180,11 @@ func (s *Server) etcdctl(arguments ...string) {
 }
 
 // Shutdown kills the node, because a graceful stop would announce lame-duck mode first.
+// The tests expect that the acks which they have sent survive, because nats-server stores them when it shuts down.
 func (s *Server) Shutdown() {
+	if s.options.JetStream {
+		time.Sleep(unstoredAcksPeriod)
+	}
 	s.process.Process.Kill()
 	s.WaitForShutdown()
 }
