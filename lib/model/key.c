@@ -114,45 +114,54 @@ static bool key_table_valid(struct rp_span t)
 	return before + 1 < t.length && !memchr(dot + 1, '.', t.length - before - 1);
 }
 
-/* Validates and stores the queue name. Returns false after marking the key as invalid. */
-static bool key_name(struct rp_route_key *out, struct rp_span name)
+/* Returns the table that a queue's name selects in ClickHouse. Any other name yields no `data`. */
+static inline struct rp_span key_table_of(struct rp_span name)
 {
 	size_t prefix = 0;
 
-	if (name.length == 0) {
-		key_invalid(out, RP_KEY_REASON_NO_NAME);
-		return false;
-	}
-	if (name.length > RP_NAME_BYTES_MAX) {
-		key_invalid(out, RP_KEY_REASON_NAME_LONG);
-		return false;
-	}
-	/* Metrics and Admin calls carry names as text, where a zero byte would merge two queues. */
-	if (memchr(name.data, 0, name.length)) {
-		key_invalid(out, RP_KEY_REASON_NAME_ZERO);
-		return false;
-	}
-	out->name = name;
 	if (rp_span_starts_with(name, "ch:"))
 		prefix = 3;
 	else if (rp_span_starts_with(name, "clickhouse:"))
 		prefix = 11;
-	if (!prefix)
-		return true;
-	out->clickhouse = true;
-	out->table = (struct rp_span){name.data + prefix, name.length - prefix};
-	if (!key_table_valid(out->table)) {
-		key_invalid(out, RP_KEY_REASON_CLICKHOUSE_TABLE);
+	return prefix ? (struct rp_span){name.data + prefix, name.length - prefix}
+		      : (struct rp_span){0};
+}
+
+/* Returns why a queue cannot have a name, or RP_KEY_REASON_NONE. */
+static inline enum rp_key_reason key_name_fault(struct rp_span name)
+{
+	const struct rp_span table = key_table_of(name);
+
+	if (name.length == 0)
+		return RP_KEY_REASON_NO_NAME;
+	if (name.length > RP_NAME_BYTES_MAX)
+		return RP_KEY_REASON_NAME_LONG;
+	/* Metrics and Admin calls carry names as text, where a zero byte would merge two queues. */
+	if (memchr(name.data, 0, name.length))
+		return RP_KEY_REASON_NAME_ZERO;
+	if (table.data && !key_table_valid(table))
+		return RP_KEY_REASON_CLICKHOUSE_TABLE;
+	return RP_KEY_REASON_NONE;
+}
+
+/* Validates and stores the queue name. Returns false after marking the key as invalid. */
+static bool key_name(struct rp_route_key *out, struct rp_span name)
+{
+	enum rp_key_reason fault = key_name_fault(name);
+
+	if (fault != RP_KEY_REASON_NONE) {
+		key_invalid(out, fault);
 		return false;
 	}
+	out->name = name;
+	out->table = key_table_of(name);
+	out->clickhouse = out->table.data != NULL;
 	return true;
 }
 
 bool rp_queue_name_is_valid(struct rp_span name)
 {
-	struct rp_route_key scratch;
-
-	return key_name(&scratch, name) && !memchr(name.data, '/', name.length);
+	return key_name_fault(name) == RP_KEY_REASON_NONE && !memchr(name.data, '/', name.length);
 }
 
 /* Validates and stores the message key, and sets the key's kind if the message key is valid. */

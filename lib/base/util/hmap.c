@@ -66,7 +66,8 @@ static void grow_into_secret(struct rp_hmap *h)
 	free(old_chains);
 }
 
-static void add_slowly(struct rp_hmap *h, struct rp_hmap_node *n, uint64_t key)
+static __attribute__((noinline)) void add_slowly(
+	struct rp_hmap *h, struct rp_hmap_node *n, uint64_t key)
 {
 	bool is_full = h->count >= chain_count(h) && !h->unmoved;
 
@@ -81,7 +82,10 @@ static void add_slowly(struct rp_hmap *h, struct rp_hmap_node *n, uint64_t key)
 
 void rp_hmap_add(struct rp_hmap *h, struct rp_hmap_node *n, uint64_t key)
 {
-	if (h->count < chain_count(h) && !h->unmoved && !h->secret)
+	/* A table without chains has no bits. */
+	bool has_space = (h->count + 1ull) >> h->bits == 0;
+
+	if (has_space && !h->unmoved && (!h->secret || h->bits == RP_HMAP_FIRST_BITS))
 		rp_hmap_insert(h, n, key);
 	else
 		add_slowly(h, n, key);

@@ -39,8 +39,8 @@ struct rp_hmap_node {
 
 struct rp_hmap {
 	struct rp_hmap_node **chains; /**< An array of 1 << bits chain heads, initially NULL. */
-	unsigned bits;
-	uint32_t count; /**< The number of items in the table. */
+	unsigned bits;		      /**< At least 1 if `chains` exists. */
+	uint32_t count;		      /**< The number of items in the table. */
 	/**
 	 * If set, the keys are hashed with this borrowed secret. Set it while the table is empty.
 	 */
@@ -53,29 +53,41 @@ struct rp_hmap {
 	size_t unmoved;
 };
 
+/** Works as rp_hmap_chain(), but ignores the secret. */
+static inline struct rp_hmap_node **rp_hmap_plain_chain(const struct rp_hmap *h, uint64_t key)
+{
+	size_t i = (key * 0x9e3779b97f4a7c15ull) >> (64 - h->bits);
+
+	return __builtin_expect(i < h->unmoved, 0) ? &h->old_chains[i / 2] : &h->chains[i];
+}
+
 /** Returns the head of the chain for `key`, chosen by Fibonacci hashing. `chains` must exist. */
 static inline struct rp_hmap_node **rp_hmap_chain(const struct rp_hmap *h, uint64_t key)
 {
-	size_t i;
-
 	if (__builtin_expect(h->secret != NULL, 0) && h->bits > RP_HMAP_FIRST_BITS)
 		key = rp_hash_u64(h->secret, key);
-	i = (key * 0x9e3779b97f4a7c15ull) >> 1 >> (63 - h->bits);
-	return __builtin_expect(i < h->unmoved, 0) ? &h->old_chains[i / 2] : &h->chains[i];
+	return rp_hmap_plain_chain(h, key);
+}
+
+/** Returns the first node of a chain whose key is `key`, or NULL. */
+static inline struct rp_hmap_node *rp_hmap_search(struct rp_hmap_node *n, uint64_t key)
+{
+	while (n && n->key != key)
+		n = n->next;
+	return n;
 }
 
 /** Returns a node whose key is `key`, or NULL if the table has no such node. */
 static inline struct rp_hmap_node *rp_hmap_find(const struct rp_hmap *h, uint64_t key)
 {
-	struct rp_hmap_node *n;
-
 	/* A growing table has no chains before the first insertion. */
-	if (!h->chains)
-		return NULL;
-	n = *rp_hmap_chain(h, key);
-	while (n && n->key != key)
-		n = n->next;
-	return n;
+	return h->chains ? rp_hmap_search(*rp_hmap_chain(h, key), key) : NULL;
+}
+
+/** Works as rp_hmap_find() for a table without a secret, and so contains no call. */
+static inline struct rp_hmap_node *rp_hmap_find_plain(const struct rp_hmap *h, uint64_t key)
+{
+	return h->chains ? rp_hmap_search(*rp_hmap_plain_chain(h, key), key) : NULL;
 }
 
 /** Inserts node `n` under `key` without resizing the table. Duplicate keys are not detected. */
@@ -89,15 +101,26 @@ static inline void rp_hmap_insert(struct rp_hmap *h, struct rp_hmap_node *n, uin
 	h->count++;
 }
 
-/** Removes node `n`, which must be in the table. The caller still owns the item. */
-static inline void rp_hmap_remove(struct rp_hmap *h, struct rp_hmap_node *n)
+/** Removes node `n` from the chain of a table that begins at `p`. */
+static inline void rp_hmap_unlink(
+	struct rp_hmap *h, struct rp_hmap_node **p, struct rp_hmap_node *n)
 {
-	struct rp_hmap_node **p = rp_hmap_chain(h, n->key);
-
 	while (*p != n)
 		p = &(*p)->next;
 	*p = n->next;
 	h->count--;
+}
+
+/** Removes node `n`, which must be in the table. The caller still owns the item. */
+static inline void rp_hmap_remove(struct rp_hmap *h, struct rp_hmap_node *n)
+{
+	rp_hmap_unlink(h, rp_hmap_chain(h, n->key), n);
+}
+
+/** Works as rp_hmap_remove() for a table without a secret. */
+static inline void rp_hmap_remove_plain(struct rp_hmap *h, struct rp_hmap_node *n)
+{
+	rp_hmap_unlink(h, rp_hmap_plain_chain(h, n->key), n);
 }
 
 /**

@@ -40,38 +40,11 @@ union head {
 	union head *next;    /**< while on the block's free list */
 };
 
-static struct block *block_with_space(struct rp_list *class, size_t item_size)
+/* Takes an item from a block that is not full. */
+static void *block_take(struct block *b, size_t item_size)
 {
-	struct block *b =
-		rp_list_empty(class) ? NULL : rp_list_entry(class->next, struct block, link);
-	size_t bytes = BLOCK_BYTES_MIN;
+	union head *h = b->free;
 
-	if (b && b->used < b->capacity)
-		return b;
-	if (b)
-		bytes = class->next == class->prev ? 2 * BLOCK_BYTES_MIN : BLOCK_BYTES_MAX;
-	b = rp_malloc(bytes);
-	*b = (struct block){.class = class,
-		.bytes = bytes,
-		.capacity = (uint32_t)((bytes - sizeof(*b)) / item_size)};
-	rp_list_push_front(class, &b->link);
-	return b;
-}
-
-void *rp_slab_alloc(struct rp_slab *slab, size_t bytes)
-{
-	size_t words = (bytes + sizeof(union head) - 1) / sizeof(union head);
-	size_t item_size = (1 + words) * sizeof(union head);
-	struct block *b;
-	union head *h;
-
-	if (!USES_BLOCKS || words >= RP_SLAB_CLASSES) {
-		h = rp_malloc(sizeof(*h) + bytes);
-		h->block = NULL;
-		return h + 1;
-	}
-	b = block_with_space(&slab->classes[words], item_size);
-	h = b->free;
 	if (h)
 		b->free = h->next;
 	else /* The free list is empty, so the first `used` items are all allocated. */
@@ -82,6 +55,45 @@ void *rp_slab_alloc(struct rp_slab *slab, size_t bytes)
 	}
 	h->block = b;
 	return h + 1;
+}
+
+static __attribute__((noinline)) void *alloc_in_new_block(struct rp_list *class, size_t item_size)
+{
+	size_t bytes = BLOCK_BYTES_MIN;
+	struct block *b;
+
+	if (!rp_list_empty(class))
+		bytes = class->next == class->prev ? 2 * BLOCK_BYTES_MIN : BLOCK_BYTES_MAX;
+	b = rp_malloc(bytes);
+	*b = (struct block){.class = class,
+		.bytes = bytes,
+		.capacity = (uint32_t)((bytes - sizeof(*b)) / item_size)};
+	rp_list_push_front(class, &b->link);
+	return block_take(b, item_size);
+}
+
+static __attribute__((noinline)) void *alloc_alone(size_t bytes)
+{
+	union head *h = rp_malloc(sizeof(*h) + bytes);
+
+	h->block = NULL;
+	return h + 1;
+}
+
+void *rp_slab_alloc(struct rp_slab *slab, size_t bytes)
+{
+	size_t words = (bytes + sizeof(union head) - 1) / sizeof(union head);
+	size_t item_size = (1 + words) * sizeof(union head);
+	struct rp_list *class;
+	struct block *b;
+
+	if (!USES_BLOCKS || words >= RP_SLAB_CLASSES)
+		return alloc_alone(bytes);
+	class = &slab->classes[words];
+	b = rp_list_entry(class->next, struct block, link);
+	if (rp_list_empty(class) || b->used == b->capacity)
+		return alloc_in_new_block(class, item_size);
+	return block_take(b, item_size);
 }
 
 /*
