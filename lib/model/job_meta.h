@@ -98,6 +98,14 @@ uint32_t rp_meta_write(const struct rp_meta *m, uint8_t *out);
  */
 bool rp_meta_read(struct rp_meta *out, struct rp_span bytes);
 
+/** Returns the reply queue in encoded metadata that is known to be valid. */
+static inline struct rp_span rp_meta_reply_to(const uint8_t *bytes)
+{
+	const uint8_t *length = bytes + sizeof(uint32_t);
+
+	return (struct rp_span){length + 1, *length};
+}
+
 /**
  * Checks whether a consumer has every capability that a job requires.
  *

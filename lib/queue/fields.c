@@ -199,7 +199,7 @@ struct rp_schedule rp_schedule_of(const struct rp_message *m)
 	return out;
 }
 
-static bool needs_attributes(const struct rp_fields *f)
+bool rp_fields_need_attributes(const struct rp_fields *f)
 {
 	const struct rp_attributes *a = &f->attributes;
 
@@ -218,7 +218,7 @@ size_t rp_fields_size(const struct rp_fields *f)
 
 	if (f->job_id)
 		bytes += sizeof(struct rp_job_header) + rp_meta_size(&f->meta);
-	if (needs_attributes(f))
+	if (rp_fields_need_attributes(f))
 		bytes += sizeof(struct rp_attributes_header) + f->attributes.group.length +
 			 f->attributes.affinity.length;
 	if (rp_fields_have_task(f))
@@ -272,7 +272,7 @@ uint8_t rp_fields_write(uint8_t *out, const struct rp_fields *f)
 		out += job->meta_bytes;
 		flags |= RP_MESSAGE_JOB;
 	}
-	if (needs_attributes(f)) {
+	if (rp_fields_need_attributes(f)) {
 		*(struct rp_attributes_header *)out = (struct rp_attributes_header){a->delay_ms,
 			priority, (uint8_t)a->group.length, (uint8_t)a->affinity.length};
 		out = rp_span_write(out + sizeof(struct rp_attributes_header), a->group);

@@ -148,6 +148,15 @@ static inline bool rp_fields_have_task(const struct rp_fields *f)
  */
 bool rp_fields_read(struct rp_fields *out, const struct rp_message *m);
 
+/** Returns the reply queue of a job for which rp_fields_read() has succeeded. */
+static inline struct rp_span rp_job_reply_to(const struct rp_message *m)
+{
+	return rp_meta_reply_to(m->fields.data + sizeof(struct rp_job_header));
+}
+
+/** Returns true if the encoded fields have the part RP_MESSAGE_ATTRIBUTES. */
+bool rp_fields_need_attributes(const struct rp_fields *f);
+
 /** Removes encoded attributes from the front of untrusted bytes. Returns false if malformed. */
 bool rp_attributes_take(struct rp_attributes *a, struct rp_span *rest);
 

@@ -12,6 +12,7 @@ READERS = {"lib/queue/base/directory.h", "lib/queue/warm.c"}
 UNPROMOTED_USES = {
     "lib/durable/hooks.c": 1,
     "lib/queue/base/directory.h": 1,
+    "lib/queue/direct.c": 5,
     "lib/queue/dispatch/dispatcher.c": 4,
     "lib/queue/dispatch/fast.h": 1,
     "lib/queue/fit.c": 1,
@@ -19,7 +20,7 @@ UNPROMOTED_USES = {
     "lib/queue/peers.c": 2,
     "lib/queue/receive.c": 1,
     "lib/queue/step.c": 2,
-    "lib/queue/submit.c": 7,
+    "lib/queue/submit.c": 5,
     "lib/queue/transfer/target.c": 1,
     "lib/queue/transfer/transfer.h": 1,
 }

@@ -257,6 +257,8 @@ int datapath_client_deliver(void *ctx, uint64_t handle, const struct rp_queue_de
 int datapath_client_notify(void *ctx, uint64_t handle, const struct rp_queue_notice *notice);
 void datapath_client_recall(void *ctx, uint64_t handle);
 void datapath_client_ended(void *ctx, uint64_t handle, enum rp_queue_end reason);
+void datapath_client_hold(void *ctx, uint64_t holder, const struct rp_queue_delivery *delivery);
+uint64_t datapath_client_submission(void *ctx, uint64_t handle, const struct rp_message *job);
 int datapath_client_call(void *ctx, const struct rp_queue_request *request, const uint8_t *body);
 
 /* ---- stream_ops.c ---- */

@@ -182,15 +182,16 @@ static const char *request_read(struct rp_job_request *r, struct rp_span body)
 	const uint8_t *data = need + head->need_bytes + head->headers_bytes;
 	uint64_t ttl_ms = head->ttl_ms;
 
-	*r = (struct rp_job_request){.queue = shm_span(head + 1, head->queue_bytes),
-		.value = {data, body.length - (size_t)(data - body.data)},
-		.message_flags = RP_MESSAGE_RAW,
-		.publish_flags = (head->fail_fast ? RP_QUEUE_PUBLISH_FAIL_FAST : 0) |
-				 (head->wait ? RP_QUEUE_PUBLISH_WAIT : 0),
-		.fields = {.ttl_us = RP_MIN(ttl_ms, (uint64_t)RP_PROCESS_LEFT_US_MAX / 1000) * 1000,
-			.is_idempotent = head->flags & SHM_JOB_IDEMPOTENT,
-			.headers = {need + head->need_bytes, head->headers_bytes},
-			.meta.max_bytes = head->max_bytes}};
+	rp_job_request_init(r);
+	r->queue = shm_span(head + 1, head->queue_bytes);
+	r->value = shm_span(data, body.length - (size_t)(data - body.data));
+	r->message_flags = RP_MESSAGE_RAW;
+	r->publish_flags = (head->fail_fast ? RP_QUEUE_PUBLISH_FAIL_FAST : 0) |
+			   (head->wait ? RP_QUEUE_PUBLISH_WAIT : 0);
+	r->fields.ttl_us = RP_MIN(ttl_ms, (uint64_t)RP_PROCESS_LEFT_US_MAX / 1000) * 1000;
+	r->fields.is_idempotent = head->flags & SHM_JOB_IDEMPOTENT;
+	r->fields.headers = shm_span(need + head->need_bytes, head->headers_bytes);
+	r->fields.meta.max_bytes = head->max_bytes;
 	if ((head->flags & SHM_MESSAGE_ATTRIBUTES) &&
 		!rp_attributes_take(&r->fields.attributes, &r->fields.headers))
 		return "job: the attributes are malformed";
@@ -198,9 +199,12 @@ static const char *request_read(struct rp_job_request *r, struct rp_span body)
 	r->fields.attributes.priority = head->flags & SHM_JOB_PRIORITY ? head->priority : 0;
 	if (r->fields.attributes.priority > RP_PROCESS_PRIORITY_MAX)
 		return "job: the priority must be from 0 to 9";
-	if (!rp_meta_add_needs(&r->fields.meta, shm_span(need, head->need_bytes)))
+	if (head->need_bytes > 0 &&
+		!rp_meta_add_needs(&r->fields.meta, shm_span(need, head->need_bytes)))
 		return "job: need must be a list of up to 16 capabilities with 255 bytes in total, without spaces or semicolons";
-	return rp_headers_check(r->fields.headers) ? NULL : SHM_TEXT_HEADER;
+	if (r->fields.headers.length > 0 && !rp_headers_check(r->fields.headers))
+		return SHM_TEXT_HEADER;
+	return NULL;
 }
 
 /* Returns why the client may not submit a job, or NULL. */

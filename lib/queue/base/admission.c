@@ -121,7 +121,8 @@ static uint64_t reserve_of_steps(uint64_t budget, unsigned steps, enum memory_us
 }
 
 /* Returns the memory that a tenant which grows by `bytes` bytes must leave free. */
-static uint64_t reserve_for(const struct memory *m, uint64_t bytes, enum memory_use use)
+static __attribute__((noinline)) uint64_t reserve_for(
+	const struct memory *m, uint64_t bytes, enum memory_use use)
 {
 	uint64_t budget = memory_budget_bytes(m);
 	uint64_t held = tenant_bytes(m) + bytes;

@@ -109,7 +109,7 @@ static struct rp_queue_recent *present_minute(struct recent_results *recent, uin
 {
 	uint64_t minute = now_ns / MINUTE_NS;
 
-	for (unsigned i = 0; i < RP_QUEUE_RECENT_MINUTES && recent->minute + i < minute; i++)
+	for (unsigned i = 0; recent->minute + i < minute && i < RP_QUEUE_RECENT_MINUTES; i++)
 		recent->minutes[(minute - i) % RP_QUEUE_RECENT_MINUTES] =
 			(struct rp_queue_recent){0};
 	recent->minute = minute;
@@ -148,12 +148,22 @@ struct rp_queue_recent recent_results_sum(const struct recent_results *recent, u
 	return sum;
 }
 
+void job_stats_count_success(struct job_stats *stats, uint64_t now_ns)
+{
+	stats->counts[JOB_CODE_OK]++;
+	recent_results_add(&stats->recent, /* has_failed= */ false, now_ns);
+}
+
 bool job_stats_count(struct job_stats *stats, struct memory *m, enum rp_queue_outcome outcome,
 	struct rp_span name, bool is_fault, uint64_t now_ns)
 {
 	bool has_failed;
 	unsigned code;
 
+	if (outcome == RP_QUEUE_COMPLETED && !is_fault) {
+		job_stats_count_success(stats, now_ns);
+		return false;
+	}
 	if (outcome == RP_QUEUE_COMPLETED)
 		code = JOB_CODE_OK;
 	else if (outcome == RP_QUEUE_FAILED && name.length > 0)

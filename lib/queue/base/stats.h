@@ -102,5 +102,8 @@ void job_stats_free(struct memory *m, struct job_stats *stats);
 bool job_stats_count(struct job_stats *stats, struct memory *m, enum rp_queue_outcome outcome,
 	struct rp_span code, bool is_fault, uint64_t now_ns);
 
+/** Works as job_stats_count() for a success that is no fault. */
+void job_stats_count_success(struct job_stats *stats, uint64_t now_ns);
+
 /** Fills the histograms and the codes of `details`. */
 void job_stats_describe(const struct job_stats *stats, struct rp_queue_details *details);

@@ -45,14 +45,16 @@ static const void *body_take(struct split_body *body, size_t bytes)
  * therefore promote as little as they can.
  */
 
-static bool try_response(struct state *s, const struct rp_queue_respond *in, struct split_body body)
+bool fast_respond(struct state *s, const struct rp_queue_respond *in, struct rp_span key,
+	struct rp_span chunks, bool is_item)
 {
-	const struct rp_span key = {body_take(&body, in->key_bytes), in->key_bytes};
 	struct fast_record *record;
-	bool is_done = false;
+	bool is_done;
 
-	if (!s->queue->is_inbox || in->job_id == 0 || !key.data || body.second.length > 0) {
-		state_promote(s);
+	if (s->fast_count == 0)
+		return false;
+	if (!s->queue->is_inbox || in->job_id == 0 || !key.data) {
+		fast_promote(s);
 		return false;
 	}
 	record = fast_table_find(s, in->job_id);
@@ -61,47 +63,62 @@ static bool try_response(struct state *s, const struct rp_queue_respond *in, str
 		fast_responses_promote(s);
 		return false;
 	}
-	is_done = fast_reply_succeed(s, record, in, key, body.first);
+	is_done = fast_reply_succeed(s, record, in, key, chunks, is_item);
 	if (!is_done)
-		state_promote(s);
+		fast_promote(s);
 	return is_done;
 }
 
-static bool try_settlement(
-	struct state *s, const struct rp_queue_job_settle *in, struct split_body body)
+bool fast_settle(struct state *s, const struct rp_queue_job_settle *in, struct rp_span key)
 {
-	const struct rp_span key = {body_take(&body, in->job.key_bytes), in->job.key_bytes};
-
+	if (s->fast_count == 0)
+		return false;
 	if (in->outcome == RP_QUEUE_COMPLETED && !in->is_fault && key.data)
 		return fast_job_succeed(s, key, in);
-	state_promote(s);
+	fast_promote(s);
 	return false;
+}
+
+bool fast_publish(struct state *s, const struct rp_queue_publish *in, struct rp_span start,
+	struct rp_span rest, uint64_t age_ns)
+{
+	bool is_done = fast_job_start(s, in, start, rest, age_ns);
+
+	if (!is_done)
+		state_promote(s);
+	return is_done;
 }
 
 bool fast_try(struct state *s, enum rp_queue_command type, struct rp_span head, struct rp_span rest,
 	uint64_t age_ns)
 {
 	struct split_body body = {head, rest};
-	bool is_done = false;
+	struct rp_span key;
 	const void *fixed;
 
-	/* Each item of a run comes here by itself. */
+	/* Each item of a run is executed by itself. */
 	if (command_is_run(type))
 		return false;
 	if (head.length == 0)
 		body = (struct split_body){rest, {0}};
 	fixed = body_take(&body, rp_command_bytes(type));
-	if (fixed && type == RP_QUEUE_RESPOND)
-		return try_response(s, fixed, body);
-	if (fixed && type == RP_QUEUE_JOB_SETTLE)
-		return try_settlement(s, fixed, body);
+	if (fixed && type == RP_QUEUE_PUBLISH)
+		return fast_publish(s, fixed, body.first, body.second, age_ns);
 	if (fixed && type == RP_QUEUE_JOB_RESPONDED)
 		return fast_job_note_response(s, fixed);
-	if (fixed && type == RP_QUEUE_PUBLISH)
-		is_done = fast_job_start(s, fixed, body.first, body.second, age_ns);
-	if (!is_done)
-		state_promote(s);
-	return is_done;
+	if (fixed && type == RP_QUEUE_JOB_SETTLE) {
+		key.length = ((const struct rp_queue_job_settle *)fixed)->job.key_bytes;
+		key.data = body_take(&body, key.length);
+		return fast_settle(s, fixed, key);
+	}
+	if (fixed && type == RP_QUEUE_RESPOND) {
+		key.length = ((const struct rp_queue_respond *)fixed)->key_bytes;
+		key.data = body_take(&body, key.length);
+		if (body.second.length == 0)
+			return fast_respond(s, fixed, key, body.first, /* is_item= */ false);
+	}
+	state_promote(s);
+	return false;
 }
 
 void fast_on_timer(struct timer *timer)

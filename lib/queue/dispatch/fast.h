@@ -36,6 +36,16 @@ static inline struct state *queue_state(const struct queue *q)
 	return state_promote(queue_state_unpromoted(q));
 }
 
+/*
+ * These functions work as fast_execute() for a decoded command. A missing key has no `data`, and
+ * fast_reply_succeed() explains `is_item`.
+ */
+bool fast_publish(struct state *s, const struct rp_queue_publish *in, struct rp_span start,
+	struct rp_span rest, uint64_t age_ns);
+bool fast_respond(struct state *s, const struct rp_queue_respond *in, struct rp_span key,
+	struct rp_span chunks, bool is_item);
+bool fast_settle(struct state *s, const struct rp_queue_job_settle *in, struct rp_span key);
+
 /** Implements fast_execute(). */
 bool fast_try(struct state *s, enum rp_queue_command type, struct rp_span head, struct rp_span rest,
 	uint64_t age_ns);

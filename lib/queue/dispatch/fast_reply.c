@@ -5,6 +5,7 @@
 #include <queue/consumer/send.h>
 #include <queue/dispatch/fast_reply.h>
 #include <queue/dispatch/reply_stream.h>
+#include <queue/relay/command_run.h>
 
 static struct fast_reply *fast_reply_of(struct fast_record *record)
 {
@@ -85,14 +86,11 @@ static void keep_response(struct state *s, const struct rp_queue_delivery *d)
 	s->fast_events++;
 }
 
-bool fast_reply_succeed(struct state *s, struct fast_record *record,
+uint64_t fast_reply_pass(struct state *s, struct fast_record *record,
 	const struct rp_queue_respond *in, struct rp_span key, struct rp_span chunk)
 {
 	struct fast_reply *reply = fast_reply_of(record);
 	struct consumer *requester = inbox_requester(s);
-	const struct rp_queue_job_settle settle = {.job = {in->job_id, in->key_bytes},
-		.first_chunk_us = reply_first_chunk_us(record->since_ns, s->qs->now_ns),
-		.outcome = RP_QUEUE_COMPLETED};
 	struct rp_queue_delivery delivery = {.first_id = s->queue->next_id,
 		.count = 1,
 		.deliveries = 1,
@@ -103,21 +101,47 @@ bool fast_reply_succeed(struct state *s, struct fast_record *record,
 	int rc;
 
 	if (!is_prompt_success(s, reply, in, chunk) || key.length != RP_INBOX_KEY_BYTES)
-		return false;
-	if (!memory_fits(s->client_memory, chunk.length, MEMORY_NEW_WORK))
-		return false;
+		return 0;
+	/* The inbox may have to keep the response. The first one is too small to matter. */
+	if (s->fast_events > 0 && !memory_fits(s->client_memory, chunk.length, MEMORY_NEW_WORK))
+		return 0;
 	rc = consumer_pass_chunks(requester, &delivery);
 	if (rc < 0)
-		return false;
+		return 0;
 	if (rc != RP_QUEUE_WRITTEN) {
 		keep_response(s, &delivery);
 		consumer_count_passed_chunks(requester, &delivery);
 	}
 	s->queue->next_id++;
 	STATE_COUNT(s, outputs, 1);
-	reply_report_settlement(s->qs, &settle, key, fast_reply_queue(reply));
+	return reply_first_chunk_us(record->since_ns, s->qs->now_ns);
+}
+
+void fast_reply_end(struct state *s, struct fast_record *record)
+{
 	s->fast->successes++;
-	fast_reply_free(s, reply);
+	fast_reply_free(s, fast_reply_of(record));
+}
+
+bool fast_reply_succeed(struct state *s, struct fast_record *record,
+	const struct rp_queue_respond *in, struct rp_span key, struct rp_span chunk, bool is_item)
+{
+	const struct rp_span queue = fast_reply_queue(fast_reply_of(record));
+	uint64_t first_chunk_us = fast_reply_pass(s, record, in, key, chunk);
+	struct rp_queues *qs = s->qs;
+
+	if (first_chunk_us == 0)
+		return false;
+	if (is_item)
+		run_settlement_write(
+			&qs->memory, &qs->found, first_chunk_us, /* is_fault= */ false, queue);
+	else
+		reply_report_settlement(qs,
+			&(struct rp_queue_job_settle){.job = {in->job_id, in->key_bytes},
+				.first_chunk_us = first_chunk_us,
+				.outcome = RP_QUEUE_COMPLETED},
+			key, queue);
+	fast_reply_end(s, record);
 	return true;
 }
 

@@ -16,11 +16,25 @@
 bool fast_reply_open(struct state *s, const struct rp_queue_job_open *in, struct rp_span queue);
 
 /**
+ * Gives the requester the response of a fast reply. fast_reply_end() must follow.
+ *
+ * @return rp_queue_job_settle.first_chunk_us, or 0 unless the command is a success that the
+ *   requester can be given at once.
+ */
+uint64_t fast_reply_pass(struct state *s, struct fast_record *record,
+	const struct rp_queue_respond *in, struct rp_span key, struct rp_span chunk);
+
+/** Frees a fast reply whose response has been passed. */
+void fast_reply_end(struct state *s, struct fast_record *record);
+
+/**
  * Executes RP_QUEUE_RESPOND for a fast reply, and makes the settlement the data of the present
- * result. Returns false unless the command is a success that the requester can be given at once.
+ * result. Returns false if fast_reply_pass() returns 0.
+ *
+ * @param is_item The command is an item of a run, whose whole result the function appends.
  */
 bool fast_reply_succeed(struct state *s, struct fast_record *record,
-	const struct rp_queue_respond *in, struct rp_span key, struct rp_span chunk);
+	const struct rp_queue_respond *in, struct rp_span key, struct rp_span chunk, bool is_item);
 
 /** Forgets the kept responses of an inbox up to an event, which the requester has confirmed. */
 void fast_responses_written(struct state *s, uint64_t event);

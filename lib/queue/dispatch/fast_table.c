@@ -29,11 +29,6 @@ void fast_table_pause(struct fast_table *t, uint32_t count)
 	t->successes = 0;
 }
 
-static uint64_t job_id_hash(const struct state *s, uint64_t job_id)
-{
-	return rp_hash_u64(&s->qs->config.hash_key, job_id);
-}
-
 bool fast_table_has_space(const struct state *s, uint64_t job_id)
 {
 	if (s->fast_count == 0)
@@ -45,7 +40,12 @@ static struct fast_table *fast_table_new(struct state *s)
 {
 	struct fast_table *t = memory_alloc(s->memory, sizeof(*t));
 
-	*t = (struct fast_table){.owner = s};
+	/*
+	 * A requester can choose its ids. With a secret odd multiplier, the table's hash is the
+	 * universal multiply-shift hash, and FAST_RECORDS_MAX bounds a chain in any case.
+	 */
+	*t = (struct fast_table){
+		.owner = s, .multiplier = rp_hash_u64(&s->qs->config.hash_key, s->qs->now_ns) | 1};
 	rp_list_init(&t->records);
 	queue_timer_init(&t->timer, TIMER_FAST);
 	return t;
@@ -61,7 +61,7 @@ struct fast_table *fast_table_add(struct state *s, struct fast_record *record, u
 	record->job_id = job_id;
 	record->since_ns = s->qs->now_ns;
 	rp_list_push_back(&t->records, &record->link);
-	rp_hmap_add(&t->by_job, &record->by_job, job_id_hash(s, job_id));
+	rp_hmap_add(&t->by_job, &record->by_job, job_id * t->multiplier);
 	s->fast_count++;
 	queue_timer_by(s->qs, &t->timer, record->since_ns + FAST_AGE_NS);
 	return t;
@@ -70,26 +70,16 @@ struct fast_table *fast_table_add(struct state *s, struct fast_record *record, u
 struct fast_record *fast_table_find(const struct state *s, uint64_t job_id)
 {
 	const struct fast_table *t = s->fast;
-	struct rp_hmap_node *n;
+	/* Different ids have different products. */
+	struct rp_hmap_node *n = t ? rp_hmap_find_plain(&t->by_job, job_id * t->multiplier) : NULL;
 
-	if (!t || rp_list_empty(&t->records))
-		return NULL;
-	/* Most jobs end in the order of their start, which saves the hash. */
-	if (fast_table_oldest(t)->job_id == job_id)
-		return fast_table_oldest(t);
-	for (n = rp_hmap_find(&t->by_job, job_id_hash(s, job_id)); n; n = n->next) {
-		struct fast_record *record = RP_CONTAINER_OF(n, struct fast_record, by_job);
-
-		if (record->job_id == job_id)
-			return record;
-	}
-	return NULL;
+	return n ? RP_CONTAINER_OF(n, struct fast_record, by_job) : NULL;
 }
 
 void fast_table_remove(struct state *s, struct fast_record *record)
 {
 	rp_list_remove(&record->link);
-	rp_hmap_remove(&s->fast->by_job, &record->by_job);
+	rp_hmap_remove_plain(&s->fast->by_job, &record->by_job);
 	s->fast_count--;
 }
 

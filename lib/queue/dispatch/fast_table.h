@@ -36,6 +36,7 @@ struct fast_job {
 	struct rp_hmap_node by_message; /**< The key is the message's id. */
 	struct consumer *worker;
 	uint64_t event, born_ns, ttl_ns;
+	uint64_t holder; /**< See struct rp_fast_delivery. 0 once the service needs no address. */
 	bool has_responded; /**< See run.has_responded. */
 	uint32_t message_bytes;
 	uint8_t message[];
@@ -59,7 +60,8 @@ struct RP_PACKED fast_response {
 struct fast_table {
 	struct state *owner;
 	struct rp_list records; /**< The replies of an inbox, or else the jobs. Oldest first. */
-	struct rp_hmap by_job;	/**< By a keyed hash of the id, which a requester can choose. */
+	struct rp_hmap by_job;	/**< By the product of the id and `multiplier`. */
+	uint64_t multiplier;
 	struct rp_hmap by_message;
 	struct vector responses; /**< The kept responses of an inbox, oldest first. */
 	struct timer timer;
@@ -79,6 +81,12 @@ static inline struct fast_record *fast_table_oldest(const struct fast_table *t)
 static inline bool fast_outlasts_record(uint64_t left_ns)
 {
 	return left_ns > 2 * FAST_AGE_NS;
+}
+
+/** Returns true if a new job has to avoid the fast path. */
+static inline bool fast_table_is_paused(const struct state *s)
+{
+	return (s->fast && s->fast->pause_left > 0) || s->qs->is_fast_path_off;
 }
 
 /** Counts a new job against the state's pause. Returns true if the job has to avoid the path. */

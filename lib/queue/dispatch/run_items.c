@@ -12,12 +12,23 @@
 /* A sender's runs are far shorter, even after a conversion of their layout. */
 #define RUN_BYTES_LIMIT 65536
 
+/* Executes a response on the fast path, and appends its result. Returns as fast_execute() does. */
+static bool respond_fast(struct state *s, const struct run_command *c)
+{
+	struct rp_span chunk = c->rest, key = {.length = RP_INBOX_KEY_BYTES};
+
+	key.data = span_take(&chunk, key.length);
+	return fast_respond(s, &c->head.respond, key, chunk, /* is_item= */ true);
+}
+
 static enum rp_qstatus execute_item(
 	struct state *s, uint64_t node, const struct run_command *c, uint64_t age_ns)
 {
 	struct frame_result ignored = {0};
-	bool is_done = fast_execute(s, c->type, run_command_head(c), c->rest, age_ns);
+	bool is_done = false;
 
+	if (c->type == RP_QUEUE_PUBLISH)
+		is_done = fast_publish(s, &c->head.publish, c->rest, (struct rp_span){0}, age_ns);
 	if (is_done)
 		return RP_Q_OK;
 	work_spend(s->qs, RP_COST_ITEM);
@@ -42,7 +53,14 @@ enum rp_qstatus run_items_execute(struct state *s, uint64_t node, enum rp_queue_
 		return RP_Q_INVALID;
 	while (run_item_take(type, &items, &c)) {
 		size_t offset = results->length;
+		bool is_done = false;
 
+		if (status != RP_Q_STALL && c.type == RP_QUEUE_RESPOND)
+			is_done = respond_fast(s, &c);
+		if (is_done) {
+			are_plain = false;
+			continue;
+		}
 		if (status != RP_Q_STALL)
 			status = execute_item(s, node, &c, age_ns);
 		if (s->progress && offset == 0)

@@ -41,25 +41,19 @@ enum rp_queue_command run_type_for(const struct queue *q, const struct rp_queue_
 	return 0;
 }
 
-void run_item_write(uint8_t *out, const struct rp_queue_request *request, struct rp_span head,
-	struct rp_span rest)
+void run_item_write(struct rp_queue_run_item *item, const struct rp_queue_request *request,
+	struct rp_span head, struct rp_span rest)
 {
-	struct rp_queue_run_item *item = (void *)out;
+	const void *fixed = span_skip(&head, rp_command_bytes(request->type));
+	const struct rp_queue_publish *publish = fixed;
+	size_t bytes = head.length + rest.length;
+	uint8_t *out;
 
-	*item = (struct rp_queue_run_item){.token = request->token};
-	if (request->type == RP_QUEUE_PUBLISH) {
-		const struct rp_queue_publish *publish = span_skip(&head, sizeof(*publish));
-
-		item->flags = publish->flags;
-	} else {
-		const struct rp_queue_respond *respond = span_skip(&head, sizeof(*respond));
-
-		item->job_id = respond->job_id;
-		item->attempt = respond->attempt;
-		item->flags = respond->flags;
-	}
-	item->bytes = (uint16_t)(head.length + rest.length);
-	rp_span_write(rp_span_write((uint8_t *)(item + 1), head), rest);
+	if (request->type == RP_QUEUE_PUBLISH)
+		out = run_job_write(item, request->token, publish->flags, bytes);
+	else
+		out = run_response_write(item, request->token, fixed, bytes);
+	rp_span_write(rp_span_write(out, head), rest);
 }
 
 bool run_item_take(uint8_t type, struct rp_span *items, struct run_command *out)
@@ -72,9 +66,11 @@ bool run_item_take(uint8_t type, struct rp_span *items, struct run_command *out)
 	out->rest = (struct rp_span){span_take(items, item->bytes), item->bytes};
 	if (type == RP_QUEUE_PUBLISH_RUN) {
 		out->type = RP_QUEUE_PUBLISH;
+		out->inbox_handle = item->inbox_handle;
 		out->head.publish = (struct rp_queue_publish){.count = 1, .flags = item->flags};
 	} else {
 		out->type = RP_QUEUE_RESPOND;
+		out->inbox_handle = 0;
 		out->head.respond = (struct rp_queue_respond){.job_id = item->job_id,
 			.attempt = item->attempt,
 			.count = 1,
@@ -84,25 +80,36 @@ bool run_item_take(uint8_t type, struct rp_span *items, struct run_command *out)
 	return out->rest.data != NULL;
 }
 
+void run_settlement_write(struct memory *m, struct vector *data, uint64_t first_chunk_us,
+	bool is_fault, struct rp_span queue)
+{
+	struct rp_queue_run_result *out = vector_append(m, data, sizeof(*out) + queue.length);
+
+	*out = (struct rp_queue_run_result){.first_chunk_us = first_chunk_us,
+		.is_fault = is_fault,
+		.status = RP_Q_OK,
+		.queue_bytes = (uint8_t)queue.length};
+	memmove(out + 1, queue.data, queue.length);
+}
+
 void run_result_write(struct memory *m, struct vector *data, size_t offset,
 	const struct run_command *command, enum rp_qstatus status)
 {
 	const size_t name_offset = offset + offsetof(struct run_settlement, queue);
-	struct rp_queue_run_result result = {.status = (uint8_t)status};
+	const size_t end = data->length;
+	struct rp_queue_run_result *out;
 
-	if (command->type == RP_QUEUE_RESPOND && data->length > name_offset) {
-		const struct run_settlement *settlement = (const void *)(data->data + offset);
-
-		result.first_chunk_us = settlement->fixed.first_chunk_us;
-		result.is_fault = settlement->fixed.is_fault;
-		result.queue_bytes = (uint8_t)(data->length - name_offset);
-		/* The result is shorter than the struct and the key that it replaces. */
-		memmove(data->data + offset + sizeof(result), settlement->queue,
-			result.queue_bytes);
-	}
 	data->length = offset;
-	memcpy(vector_append(m, data, sizeof(result) + result.queue_bytes), &result,
-		sizeof(result));
+	if (command->type == RP_QUEUE_RESPOND && status == RP_Q_OK && end > name_offset) {
+		const struct run_settlement *in = (const void *)(data->data + offset);
+
+		/* The result is shorter than the struct and the key that it replaces. */
+		run_settlement_write(m, data, in->fixed.first_chunk_us, in->fixed.is_fault,
+			(struct rp_span){in->queue, end - name_offset});
+		return;
+	}
+	out = vector_append(m, data, sizeof(*out));
+	*out = (struct rp_queue_run_result){.status = (uint8_t)status};
 }
 
 void run_result_take(struct rp_span *data, const struct run_command *command,

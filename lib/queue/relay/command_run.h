@@ -18,6 +18,7 @@
 /** An item, decoded into the equivalent single command. */
 struct run_command {
 	uint64_t token;
+	uint64_t inbox_handle; /**< Not 0 if the item is a job without a token. */
 	enum rp_queue_command type;
 	union {
 		struct rp_queue_publish publish;
@@ -48,19 +49,43 @@ static inline struct rp_span run_command_head(const struct run_command *c)
 enum rp_queue_command run_type_for(const struct queue *q, const struct rp_queue_request *request,
 	struct rp_span head, struct rp_span rest);
 
-/** Returns the size of the item for a request that run_type_for() has accepted. */
+/** Returns the size of what follows the item's struct, for such a request. */
 static inline uint32_t run_item_bytes(const struct rp_queue_request *request)
 {
-	return (uint32_t)(sizeof(struct rp_queue_run_item) + request->body_bytes -
-			  rp_command_bytes(request->type));
+	return request->body_bytes - (uint32_t)rp_command_bytes(request->type);
 }
 
-/** Encodes a request that run_type_for() has accepted as an item at `out`. */
-void run_item_write(uint8_t *out, const struct rp_queue_request *request, struct rp_span head,
-	struct rp_span rest);
+/** Fills the item of a job whose message has `bytes` bytes, and returns the message's address. */
+static inline uint8_t *run_job_write(
+	struct rp_queue_run_item *item, uint64_t token, uint8_t publish_flags, size_t bytes)
+{
+	*item = (struct rp_queue_run_item){
+		.token = token, .bytes = (uint16_t)bytes, .flags = publish_flags};
+	return (uint8_t *)(item + 1);
+}
+
+/** Works as run_job_write() for a response, whose key and chunk have `bytes` bytes. */
+static inline uint8_t *run_response_write(struct rp_queue_run_item *item, uint64_t token,
+	const struct rp_queue_respond *respond, size_t bytes)
+{
+	*item = (struct rp_queue_run_item){.token = token,
+		.job_id = respond->job_id,
+		.attempt = respond->attempt,
+		.bytes = (uint16_t)bytes,
+		.flags = respond->flags};
+	return (uint8_t *)(item + 1);
+}
+
+/** Encodes a request that run_type_for() has accepted as an item. */
+void run_item_write(struct rp_queue_run_item *item, const struct rp_queue_request *request,
+	struct rp_span head, struct rp_span rest);
 
 /** Removes the first item from a run of `type`. Returns false if no complete item is left. */
 bool run_item_take(uint8_t type, struct rp_span *items, struct run_command *out);
+
+/** Appends the result of a response that settles its job, which belongs to `queue`. */
+void run_settlement_write(struct memory *m, struct vector *data, uint64_t first_chunk_us,
+	bool is_fault, struct rp_span queue);
 
 /** Replaces the data of an item's result, which ends `data` from `offset` on, with that result. */
 void run_result_write(struct memory *m, struct vector *data, size_t offset,

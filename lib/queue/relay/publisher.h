@@ -42,6 +42,22 @@ void publisher_submit_request(struct rp_queues *qs, struct queue *q,
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest,
 	publisher_done *done);
 
+/**
+ * Appends an item of `bytes` bytes after its struct to a run of `type`, which may be new. All items
+ * of a type have the same `done`.
+ *
+ * @return The item, which the caller fills, or NULL if the queue can have no run now.
+ */
+struct rp_queue_run_item *publisher_extend_run(struct rp_queues *qs, struct queue *q,
+	enum rp_queue_command type, uint32_t bytes, publisher_done *done);
+
+/** Returns true if the commands for a queue with roles go to another node. */
+bool publisher_is_remote(const struct rp_queues *qs, const struct queue *q);
+
+/** Counts the messages that a client's command has published. */
+void publisher_count_puts(
+	struct rp_queues *qs, struct queue *q, const struct rp_queue_result *result);
+
 /** Returns the number of a queue's commands that have no result yet. */
 uint32_t publisher_pending(const struct queue *q);
 

@@ -51,7 +51,7 @@ static struct world {
 	struct worker {
 		struct rp_subscriber sub;
 		struct rp_consumer_settings settings;
-	} workers[WORKERS];
+	} workers[WORKERS], replacement;
 	struct rp_inbox inbox;
 	uint64_t last_chunk_event;
 	bool confirms_at_once;
@@ -81,21 +81,24 @@ static uint32_t on_job(struct rp_subscriber *sub, const struct rp_queue_delivery
 {
 	struct worker *w = RP_CONTAINER_OF(sub, struct worker, sub);
 	const struct rp_message m = rp_message_read(d->batch.data);
-	struct rp_fields fields;
+	struct rp_fields storage;
+	const struct rp_fields *fields = rp_delivery_fields(d, &m, &storage);
 	struct job *j;
 
-	assert_true(rp_fields_read(&fields, &m));
+	assert_non_null(fields);
 	note(&history->workers,
 		"worker %td: job %" PRIu64 ", id %" PRIx64 ", attempt %u, %zu bytes\n",
-		w - world.workers, fields.job_id, d->first_id, d->deliveries, m.value.length);
+		w - world.workers, fields->job_id, d->first_id, d->deliveries, m.value.length);
+	note(&history->workers, "  ttl %" PRIu64 ", mode %d, idempotent %d, %zu bytes of headers\n",
+		fields->ttl_us, fields->meta.mode, fields->is_idempotent, fields->headers.length);
 	rp_subscriber_written(sub, d->first_event);
-	if (!fields.job_id)
+	if (!fields->job_id)
 		return 1;
-	j = &world.jobs[fields.job_id];
+	j = &world.jobs[fields->job_id];
 	j->worker = w;
 	j->message_id = d->first_id;
 	j->chunk_count = 0;
-	rp_subscriber_hold(sub, d, m.key, &fields);
+	rp_subscriber_hold(sub, d, m.key, fields);
 	return 1;
 }
 
@@ -291,6 +294,8 @@ static void observe(void)
 	struct log_text *log = &history->operator_log;
 
 	pair_settle();
+	for (const struct worker *w = world.workers; w < world.workers + WORKERS; w++)
+		note(log, "a worker has %u jobs\n", w->sub.jobs.count + w->sub.fast_jobs);
 	for (const struct pair_node *n = pair.nodes; n < pair.nodes + PAIR_NODES; n++) {
 		uint64_t promoted = n->qs->counters.jobs_promoted;
 		struct rp_queues_totals totals;
@@ -337,6 +342,14 @@ static void cancellation(void)
 {
 	if (subject()->is_open)
 		rp_job_cancel(&subject()->job);
+}
+
+static void cancel_all(void)
+{
+	for (unsigned id = 1; id <= world.job_count; id++) {
+		if (world.jobs[id].is_open)
+			rp_job_cancel(&world.jobs[id].job);
+	}
 }
 
 static void pause_of_job(void)
@@ -398,6 +411,7 @@ static void rejection(void)
 
 	memcpy(reject.message.consumer, subject_worker()->sub.uuid, RP_UUID_BYTES);
 	subject()->worker = NULL;
+	rp_subscriber_release(&subject_worker()->sub, reject.message.id, 1);
 	submit_command(RP_QUEUE_REJECT, RP_COMMAND_SPAN(reject), (struct rp_span){0});
 }
 
@@ -420,6 +434,38 @@ static void job_with_priority(void)
 
 	request.fields.attributes = (struct rp_attributes){.has_priority = true, .priority = 1};
 	submit_request(request);
+}
+
+/* The header decodes as the field that marks an idempotent job. */
+static void job_with_header(void)
+{
+	const struct rp_header header = {rp_span_of(RP_IDEMPOTENT_HEADER), rp_span_of("true")};
+	struct rp_job_request request = request_for(0);
+	uint8_t list[64];
+
+	request.fields.headers = (struct rp_span){list, rp_header_write(list, &header) - list};
+	submit_request(request);
+}
+
+/* Somebody other than the job's worker writes the response into the inbox. */
+static void foreign_response(void)
+{
+	const struct rp_queue_respond head = {.job_id = subject()->job.id.key,
+		.attempt = 1,
+		.count = 1,
+		.key_bytes = RP_INBOX_KEY_BYTES,
+		.flags = RP_RESPOND_SETTLES};
+	const struct rp_message chunk = {.flags = RP_MESSAGE_RAW | RP_MESSAGE_FINAL};
+	const struct rp_span inbox = world.inbox.subscriber.name;
+	struct rp_queue_request request = {.type = RP_QUEUE_RESPOND,
+		.name = inbox,
+		.hash = rp_queue_hash(inbox.data, inbox.length)};
+	uint8_t start[sizeof(head) + RP_INBOX_KEY_BYTES], batch[64];
+
+	rp_inbox_key_write(rp_span_write(start, RP_COMMAND_SPAN(head)), head.job_id);
+	rp_message_write(batch, &chunk);
+	rp_service_submit(pair.nodes[0].service, operation_of(&world.jobs[0]), &request,
+		RP_COMMAND_SPAN(start), (struct rp_span){batch, rp_message_size(&chunk)});
 }
 
 static void short_deadline(void)
@@ -476,6 +522,17 @@ static void worker_resumes_from_start(void)
 	pair_settle();
 	subject_worker()->sub.next_event = 1;
 	worker_open(subject_worker(), 0);
+}
+
+/* A second client with the worker's UUID ends the first one's subscription. */
+static void worker_is_replaced(void)
+{
+	world.replacement = (struct worker){.sub = {.ops = subject_worker()->sub.ops,
+						    .name = QUEUE,
+						    .uuid = {2},
+						    .resends = true},
+		.settings = subject_worker()->settings};
+	worker_open(&world.replacement, 0);
 }
 
 static void worker_reports(void)
@@ -566,9 +623,10 @@ static const struct cause {
 } causes[] = {CAUSE(nothing), CAUSE(cancellation), CAUSE(pause_of_job), CAUSE(first_of_two_chunks),
 	CAUSE(large_response), CAUSE(failure), CAUSE(fault), CAUSE(repeated_response),
 	CAUSE(ticket), CAUSE(rejection), CAUSE(backlog), CAUSE(large_job), CAUSE(job_with_priority),
-	CAUSE(short_deadline), CAUSE(plain_message), CAUSE(removal), CAUSE(new_policy),
-	CAUSE(worker_leaves), CAUSE(worker_crashes), CAUSE(worker_resumes),
-	CAUSE(worker_resumes_from_start), CAUSE(worker_reports), CAUSE(requester_leaves),
+	CAUSE(job_with_header), CAUSE(foreign_response), CAUSE(short_deadline),
+	CAUSE(plain_message), CAUSE(removal), CAUSE(new_policy), CAUSE(worker_leaves),
+	CAUSE(worker_crashes), CAUSE(worker_resumes), CAUSE(worker_resumes_from_start),
+	CAUSE(worker_is_replaced), CAUSE(worker_reports), CAUSE(requester_leaves),
 	CAUSE(requester_resumes), CAUSE(transfer), CAUSE(peek), CAUSE(age), CAUSE(deadline),
 	CAUSE(partition), CAUSE(pair_reset), CAUSE(reset_after_execution)};
 
@@ -633,6 +691,7 @@ static void end(void)
 	rp_inbox_close(&world.inbox, RP_QUEUE_CLOSE_LEFT);
 	for (struct worker *w = world.workers; w < world.workers + WORKERS; w++)
 		rp_subscriber_close(&w->sub, RP_QUEUE_CLOSE_LEFT);
+	rp_subscriber_close(&world.replacement.sub, RP_QUEUE_CLOSE_LEFT);
 	pair_stop();
 }
 
@@ -728,6 +787,8 @@ static void play_successes(void)
 	for (unsigned round = 0; round < 100; round++) {
 		submit(WORKERS);
 		pair_run(20 * MS);
+		/* The service holds no address of a fast job. */
+		assert_int_equal(world.workers[0].sub.jobs.count, history == &histories[false]);
 		respond_to_all();
 		pair_run(MS);
 		if (round % 30 == 0)
@@ -767,6 +828,19 @@ static void test_a_run_that_is_partly_refused(void **state)
 		assert_int_equal(history->counters[0].refused_depth, 4);
 		assert_int_equal(history->counters[0].outcomes[RP_QUEUE_COMPLETED], 1 + 4);
 		assert_int_equal(history->counters[0].commands_duplicate, resets ? 2 : 0);
+	}
+}
+
+/* The refused jobs have no submissions yet, and their requester has moved on. */
+static void test_a_refusal_that_finds_its_job_changed(void **state)
+{
+	static const struct cause changes[] = {CAUSE(cancel_all), CAUSE(requester_leaves),
+		CAUSE(requester_resumes), CAUSE(partition)};
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(changes); i++) {
+		script = (struct script){.requester_node = 1, .slots = 2, .cause = &changes[i]};
+		compare(play_partly_refused_run);
+		assert_true(history->counters[1].commands_in_runs >= 7);
 	}
 }
 
@@ -873,6 +947,7 @@ int main(void)
 		cmocka_unit_test(test_each_cause_of_a_promotion_at_each_stage),
 		cmocka_unit_test(test_prompt_successes_are_never_promoted),
 		cmocka_unit_test(test_a_run_that_is_partly_refused),
+		cmocka_unit_test(test_a_refusal_that_finds_its_job_changed),
 		cmocka_unit_test(test_a_job_that_must_wait_leaves_its_run_and_is_not_refused),
 		cmocka_unit_test(test_jobs_beyond_the_cap_take_the_usual_path),
 		cmocka_unit_test(test_a_queue_of_long_jobs_avoids_the_fast_path),

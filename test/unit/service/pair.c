@@ -40,6 +40,16 @@ static enum rp_qstatus open_job(struct rp_channel *channel, uint64_t handle,
 	return rp_queue_open_job(engine_of(channel), handle, job, key, queue, pair.now_ns);
 }
 
+static bool start_job(struct rp_channel *channel, uint64_t handle, const struct rp_job_request *job)
+{
+	return rp_queue_start_job(engine_of(channel), handle, job, pair.now_ns);
+}
+
+static enum rp_job_ending end_job(struct rp_channel *channel, const struct rp_job_end *end)
+{
+	return rp_queue_end_job(engine_of(channel), end, pair.now_ns);
+}
+
 static int subscribe(struct rp_channel *channel, const struct rp_queue_subscription *request)
 {
 	rp_queue_subscribe(engine_of(channel), request, pair.now_ns);
@@ -116,6 +126,16 @@ static void on_ended(void *ctx, uint64_t handle, enum rp_queue_end reason)
 	rp_service_callbacks.ended(service_of(ctx), handle, reason);
 }
 
+static void on_hold(void *ctx, uint64_t holder, const struct rp_queue_delivery *d)
+{
+	rp_service_callbacks.hold(service_of(ctx), holder, d);
+}
+
+static uint64_t on_submission(void *ctx, uint64_t handle, const struct rp_message *job)
+{
+	return rp_service_callbacks.submission(service_of(ctx), handle, job);
+}
+
 /* Two nodes find a dispatcher by its election and its redirects, and so need no records. */
 static void on_claimed(void *ctx, struct rp_span name, uint32_t epoch, bool pinned)
 {
@@ -162,6 +182,8 @@ static void node_start(struct pair_node *n, uint64_t id)
 		.notify = on_notice,
 		.recall = on_recall,
 		.ended = on_ended,
+		.hold = on_hold,
+		.submission = on_submission,
 		.claimed = on_claimed,
 		.released = on_released,
 		.records_congested = on_records_congested};
@@ -183,6 +205,8 @@ static void node_start(struct pair_node *n, uint64_t id)
 	n->channel = (struct rp_channel){.submit = submit,
 		.follow_up = follow_up,
 		.open_job = open_job,
+		.start_job = start_job,
+		.end_job = end_job,
 		.subscribe = subscribe,
 		.unsubscribe = unsubscribe,
 		.written = written,
