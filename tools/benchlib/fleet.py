@@ -105,6 +105,7 @@ No column of the table above pays for a NIC's driver or for checksums.
 Where the generator is nearly always busy, the server could reach a higher rate."""
 SPREAD = """A queue belongs to one shard, but the TCP, the TLS and the protocol of its clients run on all shards.
 These rows have 1,024 clients and one queue, as above, and show how much work remains for the queue's shard.
+Several shards gain little from the fast path of short jobs, because each job and each response crosses a ring by itself.
 
 **All shards share one CPU, so these are CPU times, and no rate on several cores was measured.**
 The virtual cable has one receive queue, so one further shard passes all frames to and from the others, which a NIC's RSS would save."""

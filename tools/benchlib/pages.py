@@ -14,6 +14,8 @@ SAMPLES = 'samples.json'
 READING = """Figures are [medians](../reference/performance.md#read-the-results), wins are bold, and † marks an uncertain ratio."""
 # In a finding, {BENCHMARK MEASUREMENT FIGURE} stands for the median of that figure in samples.json.
 PLACEHOLDER = re.compile(r'\{(\S+) (\S+) (\S+)\}')
+# {BENCHMARK ROW FIGURE OURS:PEER} stands for the paired ratio of two columns of that row, as the pages print it.
+RATIO = re.compile(r'\{(\w+) (\S+) (\S+) ([\w-]+):([\w-]+)\}')
 
 
 class Page(typing.NamedTuple):
@@ -114,17 +116,26 @@ PAGES = {
 }
 BENCHMARKS = [name for page in PAGES.values() for name in page.benchmarks]
 README_TABLE = '''\
-| one core for each node, over a **virtual cable** | Ringpost on DPDK | kernel sockets | others |
+| one core for each node; DPDK uses a **virtual cable** | Ringpost | compared with | ratio (95 % interval, † if wide) |
 |---|---|---|---|
-| TCP: round trip of 64 bytes, µs | **{tcp tcp-dpdk p50}** | {tcp tcp-kernel p50} | - |
-| TCP: one connection, Gbit/s | **{tcp tcp-dpdk gbit}** | {tcp tcp-kernel gbit} | - |
-| Deliver streams: messages of 64 KiB in memory, no offloads, Gbit/s per core | **{throughput 64k-plain gbit}** | - | - |
-| a job across a link, with clients inside polling nodes, µs | **{latency polling-dpdk p50}** | {latency polling-kernel p50} | - |
-| jobs a second of 512 clients, without / with TLS | **{fleet 512-port rate} / {fleet 512-tls-port rate}** \
-| {fleet 512-kernel rate} / {fleet 512-tls-kernel rate} | nats-server: {fleet 512-nats rate} / {fleet 512-tls-nats rate} |
-| a pool behind four front ends: median ms / CPU µs a request | - | **{http pool-ringpost p50}** / {http pool-ringpost cpu} \
-| four HAProxies: {http pool-divided p50} / {http pool-divided cpu} |
+| TCP on DPDK: round trip of 64 bytes in µs / Gbit/s of one connection | {tcp tcp-dpdk p50} / {tcp tcp-dpdk gbit} \
+| kernel sockets: {tcp tcp-kernel p50} / {tcp tcp-kernel gbit} | {tcp tcp p50 dpdk:kernel} / {tcp tcp gbit dpdk:kernel} |
+| Deliver streams on DPDK: messages of 64 KiB in memory, no offloads, Gbit/s | {throughput 64k-plain gbit} | - | - |
+| a job across a DPDK link, with clients inside polling nodes, µs | {latency polling-dpdk p50} \
+| kernel sockets: {latency polling-kernel p50} | {latency polling p50 dpdk:kernel} |
+| jobs a second of 512 clients on DPDK, without / with TLS | {fleet 512-port rate} / {fleet 512-tls-port rate} \
+| nats-server: {fleet 512-nats rate} / {fleet 512-tls-nats rate} \
+| {fleet 512 rate port:nats} / {fleet 512 rate tls-port:tls-nats} |
+| the default queue on disk: messages a second | {durable disk-ringpost rate} \
+| JetStream that also syncs: {durable disk-always rate} | {durable disk rate ringpost:always} |
+| a pool behind four front ends: median ms / CPU µs a request | {http pool-ringpost p50} / {http pool-ringpost cpu} \
+| four HAProxies: {http pool-divided p50} / {http pool-divided cpu} \
+| {http pool p50 ringpost:divided} / {http pool cpu ringpost:divided} |
 '''
+
+
+def tables_of(benchmark: str) -> list[tables.Table]:
+    return importlib.import_module(f'benchlib.{benchmark}').TABLES
 
 
 def finding(text, records):
@@ -133,7 +144,14 @@ def finding(text, records):
         values = tables.samples(records.get(benchmark, {}), tables.Row('', name, figure), '')
         return tables.number(statistics.median(values)) if values else 'n/a'
 
-    return PLACEHOLDER.sub(median, text)
+    def ratio(placeholder):
+        benchmark, name, figure, ours, peer = placeholder.groups()
+        rows = (row for table in tables_of(benchmark) for row in table.rows)
+        row = next(row for row in rows if (row.name, row.figure) == (name, figure))
+        cell = tables.ratio_cell(records.get(benchmark, {}), row, tables.Contest('', ours, (peer,)))
+        return 'n/a' if cell == '-' else cell
+
+    return PLACEHOLDER.sub(median, RATIO.sub(ratio, text))
 
 
 def losses(sections):
@@ -150,8 +168,7 @@ def losses(sections):
 
 
 def render(page, records):
-    sections = [(table, records.get(name, {})) for name in page.benchmarks
-                for table in importlib.import_module(f'benchlib.{name}').TABLES]
+    sections = [(table, records.get(name, {})) for name in page.benchmarks for table in tables_of(name)]
     lines = [f'# {page.title}', '', page.question, '',
              *(f'* {finding(text, records)}' for text in page.findings), '',
              '## Losses', '', *losses(sections), '', READING, '',
