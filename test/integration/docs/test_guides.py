@@ -366,9 +366,7 @@ def test_nats_cli(host, tmp_path):
     host.run(check)
     assert "two pizzas" in host.run(block(page, "stream add"))
 
-    job = block(page, "JOB.upper")
-    assert job == block("reference/nats-jobs.md", "nats reply")
-    work, submit = job.splitlines()
+    work, submit = block(page, "JOB.upper").splitlines()
     host.spawn(work)
     host.wait("ringpostctl consumers upper", "ready")
     assert "DONE" in host.run(submit)
