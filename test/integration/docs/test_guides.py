@@ -129,7 +129,7 @@ def share_secrets(hosts, script):
 
 def test_broadcast_mode_and_zones(boot):
     first, east, west = hosts = boot("10.0.0.1", "10.0.0.2", "10.0.1.1")
-    share_secrets(hosts, block(BROADCAST, "/dev/urandom"))
+    share_secrets(hosts, block(SECURITY, "chown ringpost cluster-secret"))
     for i, host in enumerate(hosts, 1):
         config = block(BROADCAST, "name: node1").replace("10.0.0.3", west.address).replace("10.0.0.1", host.address, 1)
         config = config.replace("node1", f"node{i}").replace("7d01", f"7d0{i}") + block(BROADCAST, "peer_zones")
