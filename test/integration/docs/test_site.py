@@ -48,7 +48,7 @@ def test_search(url, enter):
     browser.wait_text("matching documents", "Idempotent jobs")
     browser.screenshot("search")
     browser.evaluate("""document.querySelector('.md-search-result a[href$="#idempotent-jobs"]').click()""")
-    browser.wait_text("Such a job survives its worker's crash")
+    browser.wait_text("Such a job survives the crashes of")
     browser.open(f"{url}?q=per_peer")
     browser.wait_text("matching documents", "Configuration")
     first_heading = "document.querySelector('.md-search-result__item h2')?.textContent ?? ''"
