@@ -37,7 +37,8 @@ QUOTA = {"queues": 1000, "memory_bytes": BUDGET_BYTES // 4}
 ROUND_BYTES = {"small": 2 * MIB, "large": 24 * MIB}
 PAYLOADS = {"small": b"x", "large": b"x" * (900 * KIB)}
 SETTLED_BYTES = 512 * KIB
-ROUNDS_MAX = 40
+# The slowest flood opens a requester with each large job, and needs about 45 rounds to reach the limit on requesters.
+ROUNDS_MAX = 60
 # The node has stopped reading from a connection that moves nothing for this long.
 STALL_S = 0.1
 # These floods have once exhausted a node, and run in the full tier.
