@@ -24,7 +24,7 @@ import ssl
 import subprocess
 import urllib.request
 
-from harness import build
+from harness import build, volumes
 from harness.common import WAIT_S, need, run, wait_until
 from harness.namespaces import Namespace, enter_new_network, only_drivers, sh
 
@@ -64,6 +64,8 @@ class Host:
         self.device, self.options = "net_af_packet0,iface=nic", {}
         self.machine = {"shards-cpus": "0,1", "dpdk-hugepages": "off"}
         self.flags = dict(PATIENCE)
+        # The doctor warns about a data directory on tmpfs, so a test that expects no warning needs a real file system.
+        self.has_data_volume = False
         self.space, self.process = Namespace(n), None
 
     # ---- the machine, which a subclass may replace ----
@@ -72,6 +74,8 @@ class Host:
         # The speed of the machine's disk must not decide a test. The log stays outside, for the report of a failure.
         run("mount", "--mkdir", "-t", "tmpfs", "disk", self.home / "disk")
         stack.callback(run, "umount", "--lazy", self.home / "disk")
+        if self.has_data_volume:
+            volumes.create(self.home / "disk/data", "ext4", 4096)
         stack.enter_context(self.space)
         for bridge, interface in ("mgmt", "eth"), ("wire", "nic"):
             sh(f"ip link add {bridge}{self.n} master {bridge} up type veth peer name {interface} netns {self.space.name}")

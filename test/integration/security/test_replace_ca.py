@@ -22,6 +22,7 @@ def test_replace_the_ca(start, tmp_path):
     cluster = Appliances(tmp_path, by_name=True)
     for host in cluster.hosts:
         host.files = shutil.copytree(host.files, host.home / "etc")
+        host.has_data_volume = True
         (tmp_path / host.name).symlink_to(host.home)
     start(cluster)
     old_ca = (cluster.folder / "ca.pem").read_text()
