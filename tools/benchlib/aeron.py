@@ -38,11 +38,12 @@ LOADS = {'lone': Load('median round trip of 64 bytes, µs', 'p50', 64, 1),
 PARTS = {'nodes': ('dpdk', 'aeron', 'kernel'), 'shm': ('ringpost', 'aeron')}
 
 NODES = """**Aeron is a transport without a queue, and runs on kernel sockets,** here UDP on the loopback interface.
-Ringpost's round trip is a job, and its messages pass a queue in memory, with confirmations and acks.
-Each end polls on one core, which runs both the client and its node or media driver.
-Aeron has its Java driver, with its own files of settings for low latency and throughput.
-Those settings would give the driver three further cores, which this machine lacks."""
-SHM = 'The loads are the same. One end is inside the node or the driver, and the other end is a second process.'
+With Ringpost, a round trip is a job, and the one-way messages pass a queue in memory, with confirmations and acks.
+Each end polls on one core, which runs the client together with Ringpost's node or with the driver that sends for Aeron.
+Aeron has its Java driver and its recommended settings for latency and throughput, but the driver gets no cores of its own.
+With the three further cores that those settings ask for, Aeron may be faster."""
+SHM = ("The loads are those of the table above. One end runs inside Ringpost's node or Aeron's driver, "
+       'and the other end is a second process.')
 
 
 def rows(part: str) -> list[Row]:
@@ -50,9 +51,10 @@ def rows(part: str) -> list[Row]:
 
 
 TABLES = [
-    Table('Aeron between nodes', NODES, {**latency.LINKS, 'aeron': 'Aeron'}, rows('nodes'),
+    Table('Aeron between nodes', NODES, {'dpdk': 'Ringpost on DPDK', 'kernel': 'Ringpost on kernel sockets', 'aeron': 'Aeron'},
+          rows('nodes'),
           [Contest('DPDK against Aeron', 'dpdk', ('aeron',)), Contest('sockets against Aeron', 'kernel', ('aeron',))]),
-    Table('Aeron in shared memory', SHM, {'ringpost': 'libringpost', 'aeron': 'Aeron IPC'}, rows('shm'),
+    Table('Aeron in shared memory', SHM, {'ringpost': 'libringpost', 'aeron': 'Aeron'}, rows('shm'),
           [Contest('against Aeron', 'ringpost', ('aeron',))]),
 ]
 

@@ -116,7 +116,7 @@ PAGES = {
 }
 BENCHMARKS = [name for page in PAGES.values() for name in page.benchmarks]
 README_TABLE = '''\
-| one core for each node; DPDK uses a **virtual cable** | Ringpost | compared with | ratio (95 % interval, † if wide) |
+| one core for each node, and a **virtual cable** for DPDK | Ringpost | compared with | ratio (95 % interval) |
 |---|---|---|---|
 | TCP on DPDK: round trip of 64 bytes in µs / Gbit/s of one connection | {tcp tcp-dpdk p50} / {tcp tcp-dpdk gbit} \
 | kernel sockets: {tcp tcp-kernel p50} / {tcp tcp-kernel gbit} | {tcp tcp p50 dpdk:kernel} / {tcp tcp gbit dpdk:kernel} |
