@@ -13,8 +13,8 @@
 #include "submit_priv.h"
 
 /*
- * No client's window counts a direct call, so such calls end once this many bytes of the shard's
- * commands wait for their results.
+ * A direct call does not count against a client's window. The service must therefore use commands
+ * while this many bytes of the shard's commands wait for results.
  */
 #define DIRECT_PENDING_BYTES_MAX (RP_QUEUE_WINDOW_BYTES_MIN / 4)
 
@@ -130,7 +130,7 @@ static __attribute__((noinline)) void respond_alone(struct rp_queues *qs, struct
 		qs, inbox, &request, RP_COMMAND_SPAN(*head), end->chunk, submit_on_response);
 }
 
-/* The inbox's result settles the job, but the worker's slot is free at once. */
+/* Sends a response to another node, and frees the worker's slot. The result settles the job. */
 static enum rp_job_ending end_elsewhere(struct rp_queues *qs, struct fast_job *job,
 	struct queue *inbox, const struct inbox_respond *head, const struct rp_job_end *end)
 {

@@ -2,22 +2,23 @@
 #pragma once
 
 /*
- * The calls with which a shard's service starts and ends short jobs without commands of its own.
+ * A shard's service uses these calls, instead of commands, to start and to end short jobs.
  *
- * A service normally keeps a submission until a job's publish has its result, and holds the reply
- * address of each job that a worker has. Only a failure needs either. For a job on the fast path
- * (dispatch/fast.h), the service therefore builds them when rp_queue_ops.submission() or
- * rp_queue_ops.hold() asks for them.
+ * The service normally keeps two objects for a job: a submission, until the publish has a result,
+ * and the reply address, while a worker has the job. Only a failure needs these objects. For a job
+ * on the fast path (dispatch/fast.h), the service therefore builds an object only when the engine
+ * calls rp_queue_ops.submission() or rp_queue_ops.hold().
  *
  * Only the shard's thread may call these functions, and not from a callback of the engine.
  */
 
 #include <queue/service.h>
 
-/** What rp_queue_end_job() has done. */
+/** The results of rp_queue_end_job(). */
 enum rp_job_ending {
-	RP_JOB_HELD, /**< Nothing, apart from rp_queue_ops.hold() if the job still needed that. */
-	RP_JOB_SENT, /**< The chunk is on its way, and rp_queue_ops.result() will follow. */
+	/** The caller must send the chunk as a command. The engine no longer keeps the address. */
+	RP_JOB_HELD,
+	RP_JOB_SENT, /**< The chunk goes to another node, and rp_queue_ops.result() will follow. */
 	RP_JOB_DONE, /**< The requester has the chunk, and the job is settled. */
 };
 
@@ -27,14 +28,15 @@ struct rp_job_end {
 	uint8_t flags;	 /**< See rp_queue_respond.flags. */
 	uint64_t holder; /**< See rp_fast_delivery.holder. */
 	uint64_t message_id;
-	struct rp_span chunk; /**< The job's first chunk. Empty if the job is only to be held. */
-	uint64_t token;	      /**< For the result after RP_JOB_SENT. */
+	/** The job's first chunk. An empty span only makes the engine call rp_queue_ops.hold(). */
+	struct rp_span chunk;
+	uint64_t token; /**< The token of the result that follows RP_JOB_SENT. */
 };
 
 /**
  * Opens a job's reply stream without the command RP_QUEUE_JOB_OPEN.
  *
- * @param handle The requester's subscription to its inbox.
+ * @param handle The subscription to the requester's inbox.
  * @param queue The name of the job's queue.
  * @return The command's status, or RP_Q_STALL if the caller has to submit the command, because the
  *   inbox is elsewhere, is about to move, or has earlier commands.
@@ -46,8 +48,8 @@ enum rp_qstatus rp_queue_open_job(struct rp_queues *qs, uint64_t handle,
 /**
  * Delivers a job whose reply stream is open, or adds the job to a run for another node.
  *
- * @param handle Names the requester's inbox for rp_queue_ops.submission(). Not 0.
- * @param job Has no buffer.
+ * @param handle The inbox's subscription, which rp_queue_ops.submission() receives. Must not be 0.
+ * @param job A request whose `buffer` is NULL.
  * @return False if the caller has to submit RP_QUEUE_PUBLISH.
  */
 bool rp_queue_start_job(

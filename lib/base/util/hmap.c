@@ -82,7 +82,7 @@ static __attribute__((noinline)) void add_slowly(
 
 void rp_hmap_add(struct rp_hmap *h, struct rp_hmap_node *n, uint64_t key)
 {
-	/* A table without chains has no bits. */
+	/* A table without chains has 0 bits, and therefore no space. */
 	bool has_space = (h->count + 1ull) >> h->bits == 0;
 
 	if (has_space && !h->unmoved && (!h->secret || h->bits == RP_HMAP_FIRST_BITS))

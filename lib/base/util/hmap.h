@@ -84,7 +84,7 @@ static inline struct rp_hmap_node *rp_hmap_find(const struct rp_hmap *h, uint64_
 	return h->chains ? rp_hmap_search(*rp_hmap_chain(h, key), key) : NULL;
 }
 
-/** Works as rp_hmap_find() for a table without a secret, and so contains no call. */
+/** Works as rp_hmap_find() for a table without a secret, with fewer instructions. */
 static inline struct rp_hmap_node *rp_hmap_find_plain(const struct rp_hmap *h, uint64_t key)
 {
 	return h->chains ? rp_hmap_search(*rp_hmap_plain_chain(h, key), key) : NULL;

@@ -152,7 +152,7 @@ static void drop_follower(struct durable_queue *dq, struct remote_copy *remote)
 {
 	struct leader *leader = dq->leader;
 
-	/* Without the follower's reports, such as a lack of space, its move would seem possible. */
+	/* The drop erases any refusal, so a move to this follower would otherwise begin again. */
 	if (remote->node == dq->record.move.to)
 		leader->failed_target = remote->node;
 	remote_close(dq, remote);

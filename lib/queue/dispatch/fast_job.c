@@ -188,7 +188,7 @@ bool fast_job_start_request(struct state *s, const struct rp_job_request *r)
 		return false;
 	if (r->message_flags != RP_MESSAGE_RAW || r->value.length > FAST_BODY_BYTES_MAX)
 		return false;
-	/* A header can stand for a field, so a worker must get the decoded form of the headers. */
+	/* A header can mark a job as idempotent, which only the decoding of a message notices. */
 	if (r->fields.headers.length > 0 || rp_fields_need_attributes(&r->fields))
 		return false;
 	if (!qualifies(s, &r->fields, r->value.length, /* age_ns= */ 0))

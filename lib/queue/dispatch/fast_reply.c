@@ -102,7 +102,7 @@ uint64_t fast_reply_pass(struct state *s, struct fast_record *record,
 
 	if (!is_prompt_success(s, reply, in, chunk) || key.length != RP_INBOX_KEY_BYTES)
 		return 0;
-	/* The inbox may have to keep the response. The first one is too small to matter. */
+	/* The inbox may have to keep the response. One small response needs no admission. */
 	if (s->fast_events > 0 && !memory_fits(s->client_memory, chunk.length, MEMORY_NEW_WORK))
 		return 0;
 	rc = consumer_pass_chunks(requester, &delivery);
