@@ -113,10 +113,14 @@ static void on_response(struct perf_run *r, const struct rp_client_event *e, uin
 	bool last = e->type == RP_CLIENT_JOB_DONE;
 
 	if (e->status != RP_CLIENT_OK) {
+		bool lacks_worker = e->status == RP_CLIENT_DEADLINE_EXCEEDED ||
+				    e->status == RP_CLIENT_NO_CONSUMER;
+
 		perf_pace_lost(&r->pace, job->planned_ns);
-		perf_run_fail(r,
-			"a job failed with %s: %s; is `ringperf job --serve` running, with the same --queues?",
-			rp_client_status_name(e->status), e->reason);
+		perf_run_fail(r, "a job failed with %s: %s; %s", rp_client_status_name(e->status),
+			e->reason,
+			lacks_worker ? "is `ringperf job --serve` running, with the same --queues?"
+				     : "see the worker's output and `ringpostctl doctor`");
 	} else if (job->begun_ns == 0 || last != (job->received == o->chunks) ||
 		   e->value_bytes != o->size || !has_pattern(s, e) ||
 		   memcmp(e->value, &expected, sizeof(expected)) != 0) {

@@ -44,11 +44,11 @@ static void line_count(const char *name, uint64_t count)
 	printf("%-22s %" PRIu64 "\n", name, count);
 }
 
-static void line_ns(const char *name, uint64_t ns)
+static void line_ns(const char *name, uint64_t ns, bool is_known)
 {
 	char text[TABLE_CELL_SIZE];
 
-	printf("%-22s %s\n", name, ns ? text_ns(text, ns) : "-");
+	printf("%-22s %s\n", name, is_known ? text_ns(text, ns) : "-");
 }
 
 /*
@@ -154,8 +154,8 @@ static void show_print(const Ringpost__V1__QueueView *q)
 	if (q->recent_attempts > 0)
 		printf("%-22s %u ended, %u failed\n", "attempts in 5 minutes", q->recent_attempts,
 			q->recent_attempts_failed);
-	line_ns("oldest ready", q->ready_oldest_ns);
-	line_ns("oldest unacked", q->in_flight_oldest_ns);
+	line_ns("oldest ready", q->ready_oldest_ns, q->ready_oldest_ns > 0);
+	line_ns("oldest unacked", q->in_flight_oldest_ns, q->in_flight_oldest_ns > 0);
 	line_count("in transit", q->forwards);
 	printf("%-22s %u on the dispatcher, %u on other nodes\n", "consumers", q->consumers_local,
 		q->consumers_remote);
@@ -166,8 +166,8 @@ static void show_print(const Ringpost__V1__QueueView *q)
 	line_count("discarded", q->discarded);
 	line_count("  dead-lettered", q->dead_letters);
 	line_count("refused", q->refused);
-	line_ns("wait time, mean", q->wait_mean_ns);
-	line_ns("wait time, max", q->wait_max_ns);
+	line_ns("wait time, mean", q->wait_mean_ns, q->wait_count > 0);
+	line_ns("wait time, max", q->wait_max_ns, q->wait_count > 0);
 	line_times("wait time", q->wait_times, q->n_wait_times);
 	if (q->n_run_times > 0)
 		line_times("run time", q->run_times, q->n_run_times);

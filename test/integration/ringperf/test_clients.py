@@ -171,10 +171,23 @@ def test_a_sweep_counts_the_wait_before_a_submission_and_ends_at_saturation(pair
     assert point["latency_us"]["p50"] > 200000
 
 
+def test_jobs_that_find_an_idle_worker_have_a_wait_time(pair):
+    node = pair[0]
+    node.ctl("publish", "unserved", "x")
+    assert re.search(r"wait time, max +-", node.ctl("queue", "show", "unserved", "-d", "0"))
+    with server("job", "--serve", "--socket", node.socket, "--queue", "prompt", *CLIENT):
+        wait_until("the worker is ready", lambda: node.ctl_json("consumers", "prompt")["consumers"])
+        ringperf("job", "--socket", node.socket, "--queue", "prompt", "--count", 10, *CLIENT)
+        assert re.search(r"wait time, mean +\d", node.ctl("queue", "show", "prompt", "-d", "0"))
+
+
 def test_job_reports_a_failure_and_a_wrong_response(pair):
     a = pair[0].socket
     r = ringperf("job", "--socket", a, "--queue", "unserved", "--connect-s", 3, *ADAPTIVE, status=1)
-    assert "a job failed with DEADLINE_EXCEEDED" in r.stderr
+    assert "a job failed with DEADLINE_EXCEEDED" in r.stderr and "--serve" in r.stderr
+    pair[0].ctl("queue", "set", "tiny", "bytes_max=1")
+    r = ringperf("job", "--socket", a, "--queue", "tiny", "--connect-s", 3, *ADAPTIVE, status=1)
+    assert "queue is full" in r.stderr and "--serve" not in r.stderr
     # The mode consume acks a job, which ends that job without a response.
     subprocess.Popen(command("consume", "--socket", a, "--queue", "acked", "--seconds", 60, *CLIENT))
     r = ringperf("job", "--socket", a, "--queue", "acked", "--count", 1, *CLIENT, status=1)
