@@ -114,7 +114,7 @@ def losses(table, contest, record):
         found = compare(record, row, contest)
         if found and found.outcome == LOSS:
             ours, theirs = (cell(record, row, column, with_range=False) for column in (contest.ours, found.peer))
-            yield f'{row.text}: {ours} against {theirs}'
+            yield f'{row.text}: {ours} against {theirs} (ratio {ratio_number(found.ratio.median)})'
 
 
 def grid(table, record):

@@ -141,9 +141,9 @@ def test_the_findings_and_the_losses_follow_the_samples(tmp_path):
     assert "takes 21 ms with Ringpost, and 27 ms with four HAProxies" in opening
     assert [line for line in losses.splitlines() if line.startswith(("* ", "  * "))] == [
         "* [Four front ends](#four-front-ends), against the best set-up of four HAProxies",
-        "  * CPU time for a request, µs: 1,200 against 180",
+        "  * CPU time for a request, µs: 1,200 against 180 (ratio 6.54)",
         "* [Four front ends](#four-front-ends), against one HAProxy",
-        "  * median latency, ms: 21 against 18"]
+        "  * median latency, ms: 21 against 18 (ratio 1.17)"]
     assert "| 1,200 | 180 | 600 | 2,100 | - | 6.54 (1.12–6.86)† |" in page
 
 

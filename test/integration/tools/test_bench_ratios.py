@@ -117,7 +117,7 @@ def test_a_win_or_a_loss_follows_from_the_interval(better, ours, cell, is_lost):
 def test_a_sure_loss_is_not_hidden_by_a_faster_but_erratic_peer():
     cells, losses = table_of(tables.HIGHER, ours=[100] * 6, erratic=[50] + [400] * 5, steady=[200] * 6)
     assert cells[-1] == "0.5 (0.5–0.5)"
-    assert losses == ["row: 100 against 200"]
+    assert losses == ["row: 100 against 200 (ratio 0.5)"]
 
 
 def test_a_row_without_a_ratio_shows_its_range_and_no_empty_column():
