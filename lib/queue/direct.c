@@ -3,6 +3,8 @@
 /* Starts and ends the jobs of this shard's own clients. See direct.h. */
 
 #include <queue/direct.h>
+#include <queue/dispatch/dispatcher.h>
+#include <queue/dispatch/fast.h>
 #include <queue/dispatch/fast_job.h>
 #include <queue/dispatch/fast_reply.h>
 #include <queue/dispatch/reply_stream.h>
