@@ -153,7 +153,7 @@ static int request_take_task(struct request *r, const Etcdserverpb__ResponseHead
 	if (r->task)
 		return 0;
 	fprintf(stderr,
-		"ringpostctl: queue \"%s\" has no task \"%s\"; check the id, or submit tasks with a longer --keep\n",
+		"ringpostctl: queue \"%s\" has no task \"%s\"; the id is wrong, or the outcome has expired; `ringpostctl task list` shows the known tasks\n",
 		ESCAPED(r->queue), ESCAPED(r->id));
 	return 1;
 }
@@ -542,6 +542,28 @@ static int list_fetch(
 	return 0;
 }
 
+/*
+ * Explains an empty selection if the queue has no task at all. A misspelt name would otherwise read
+ * as a queue without failures.
+ */
+static void emptiness_report(struct client *c)
+{
+	Ringpost__V1__TasksRequest q = RINGPOST__V1__TASKS_REQUEST__INIT;
+	Ringpost__V1__TasksReply *m;
+	struct response a;
+
+	q.queue = c->options->argv[0];
+	q.max = 1;
+	c->timeout_ns = 0;
+	call_silently(c, "/ringpost.v1.Admin/Tasks", &q.base, &a);
+	m = a.failed ? NULL : response_unpack(&a, &ringpost__v1__tasks_reply__descriptor);
+	if (m && m->n_tasks == 0 && m->cursor == 0)
+		fprintf(stderr,
+			"ringpostctl: queue \"%s\" has no tasks in any state; `ringpostctl queues` lists the queues\n",
+			ESCAPED(q.queue));
+	ringpost__v1__tasks_reply__free_unpacked(m, NULL);
+}
+
 /* Checks the value of --state, which may be NULL. Returns 0 or 2. */
 static int state_check(const char *word)
 {
@@ -571,6 +593,8 @@ int task_list_command(struct client *c, const struct options *o)
 		rc = json_print(root);
 	} else if (rc == 0) {
 		list_print(tasks);
+		if (json_array_size(tasks) == 0)
+			emptiness_report(c);
 	}
 	json_decref(tasks);
 	return rc;
@@ -641,6 +665,9 @@ static int retry_print(const struct request *r, const Ringpost__V1__TaskReply *m
 	if (task_is(r->task, "failed"))
 		return act_refuse(
 			r, "its input is missing, so forget the task and submit it again");
+	if (task_is(r->task, "delayed"))
+		return act_refuse(r,
+			"it runs by itself after its delay, which `ringpostctl queue peek` shows");
 	return act_refuse(r, "only a failed task can be retried");
 }
 
@@ -655,12 +682,15 @@ static int forget_print(const struct request *r, const Ringpost__V1__TaskReply *
 }
 
 /* Prints how many failed tasks are `done`, such as "retried". Returns 0 or 1. */
-static int count_print(const struct options *o, uint64_t node, uint32_t count, const char *done)
+static int count_print(struct client *c, uint64_t node, uint32_t count, const char *done)
 {
+	const struct options *o = c->options;
 	json_t *root;
 
 	if (!o->json) {
 		printf("%u failed task%s %s\n", count, text_plural(count), done);
+		if (count == 0)
+			emptiness_report(c);
 		return 0;
 	}
 	root = json_head("ringpost.task", node);
@@ -704,7 +734,7 @@ static int act_on_filtered(
 	for (size_t i = 0; rc == 0 && i < json_array_size(tasks); i++)
 		rc = act_on_listed(c, act, json_array_get(tasks, i), &count);
 	json_decref(tasks);
-	return rc ?: count_print(o, node, count, done);
+	return rc ?: count_print(c, node, count, done);
 }
 
 /* Runs an act of Admin.Clear on all failed tasks, which the output then calls `done`. */
@@ -723,7 +753,7 @@ static int act_on_failures(
 		c, "/ringpost.v1.Admin/Clear", &q.base, &ringpost__v1__clear_reply__descriptor);
 	if (!m)
 		return 1;
-	rc = count_print(o, m->node, m->messages, done);
+	rc = count_print(c, m->node, m->messages, done);
 	ringpost__v1__clear_reply__free_unpacked(m, NULL);
 	return rc;
 }

@@ -78,6 +78,22 @@ def test_an_unknown_queue_has_no_failures(start, in_memory):
     assert node.ctl("task", "forget", "taks", "--all") == "0 failed tasks forgotten\n"
 
 
+@pytest.mark.parametrize("command, options", [
+    ("list", ["--state", "failed"]), ("retry", ["--all"]), ("forget", ["--function", "ingest"])])
+def test_a_misspelt_queue_differs_from_one_without_failures(start, command, options):
+    node, = start(nats_wire.make_cluster()).nodes
+    node.ctl("task", "submit", "tasks", "data")
+    assert node.run_ctl("task", command, "tasks", *options).stderr == ""
+    assert 'queue "taks" has no tasks in any state' in node.run_ctl("task", command, "taks", *options).stderr
+
+
+def test_the_retry_of_a_delayed_task_says_that_the_task_will_run(start):
+    node, = start(nats_wire.make_cluster()).nodes
+    node.ctl("task", "submit", "q", "data", "--id", "later", "--delay", "1h")
+    assert "runs by itself after its delay" in node.run_ctl("task", "retry", "q", "later", status=1).stderr
+    assert "left" in node.ctl("queue", "peek", "q")
+
+
 def test_a_full_queue_retries_and_forgets(start):
     node, = start(nats_wire.make_cluster()).nodes
     sh = Shell(node.cluster)

@@ -65,8 +65,8 @@ def _add_arguments(worker: argparse.ArgumentParser) -> None:
                         help="offer this capability to jobs with `need`; may be repeated")
     worker.add_argument("--name", help="what operators see (default: HOST:PID)")
     worker.add_argument("--at-most-once", action=argparse.BooleanOptionalAction,
-                        help="if this worker crashes, fail its calls that are not idempotent, so that they never run twice "
-                             "(default: on, except for idempotent batch functions)")
+                        help="if this worker crashes, fail its jobs that are not idempotent, so that they never run twice; "
+                             "tasks are retried in any case (default: on, except for idempotent batch functions)")
     worker.add_argument("--exit-if-stuck", type=float, metavar="SECONDS",
                         help="exit with status 1 if a function still runs this long after a cancellation or a timeout")
     worker.add_argument("--exit-grace", type=float, metavar="SECONDS",
