@@ -416,7 +416,7 @@ def first_violation(mutant, guarantee, first, count):
             for line in process.stdout:
                 found = re.match(rf"seed (\d+), .*{guarantee or ''}.*", line)
                 # A run of a single seed would check the state after every step, which can take minutes.
-                if found and run(build.built(SIMULATOR), found[1], 2, status=None).returncode == 0:
+                if found and run(build.built(SIMULATOR), found[1], 2, status=None, timeout=None).returncode == 0:
                     return found[0]
             return None
         finally:
