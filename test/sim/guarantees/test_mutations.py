@@ -81,7 +81,7 @@ LIKELY_SEEDS = {
     "a late retry after a failover does not hold back its message group": 1751,
     "a late retry after a failover is pending for no consumer group": 167,
     "a new dispatcher ignores the attributes of plain messages": 41,
-    "a refill sends its removals at once, and its additions later": 778,
+    "a refill sends its removals at once, and its additions later": 991,
     "a failover forgets the time of a retry": 118,
     "a last permitted delivery is sent before it is recorded": 313,
     "a swap does not compare the version": 27,
