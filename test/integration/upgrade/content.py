@@ -28,6 +28,8 @@ TASKS = {"good": "succeeded", "bad": "failed", "unwanted": "cancelled", "later":
 TASK_QUEUES = ("old-tasks", "new-tasks")
 # From this release on, a queue without settings stores its messages.
 FIRST_ON_DISK_BY_DEFAULT = (0, 10)
+# From this release on, an outcome has its history and its traceback.
+FIRST_WITH_HISTORIES = (0, 11)
 INIT_HOSTS = ("a=127.0.0.2", "b=127.0.0.3", "c=127.0.0.4")
 
 
@@ -79,8 +81,8 @@ def fill_messages(node):
 def fill_tasks(node, queue):
     node.define(queue, durability="disk")
     node.run_ctl("task", "submit", queue, "echo done", "--id=good")
-    node.run_ctl("task", "submit", queue, "exit 7", "--id=bad", "--attempts=1")
-    with Program(*node.ctl_command("work", queue, "--", "sh")) as worker:
+    node.run_ctl("task", "submit", queue, "(seq 500; echo no dough) >&2; exit 7", "--id=bad", "--attempts=1")
+    with Program(*node.ctl_command("work", queue, "--name=oven", "--", "sh")) as worker:
         node.run_ctl("task", "result", queue, "good")
         node.run_ctl("task", "result", queue, "bad", status=1)
         worker.stop()
@@ -133,6 +135,15 @@ def stored_json(node, key):
     return json.loads(node.etcdctl(AS_ROOT, "get", "--print-value-only", key).stdout)
 
 
+def check_histories(node, queue):
+    for name, cause in (("good", "succeeded"), ("bad", "error")):
+        status = json.loads(node.run_ctl(AS_ROOT, "task", "status", queue, name, "-j").stdout)
+        attempt, = status["history"]["attempts"]
+        assert (attempt["worker"], attempt["cause"]) == ("oven", cause)
+        assert 0 < status["history"]["submitted_at_ms"] <= attempt["started_at_ms"] <= attempt["ended_at_ms"]
+    assert "no dough" in status["error"]["traceback"]
+
+
 def check_tasks(node, queue):
     def task(*words, **options):
         return node.run_ctl(AS_ROOT, "task", *words, **options)
@@ -170,6 +181,8 @@ def check(c, version, is_restored=False):
     assert node.run_ctl(AS_ROOT, "consume", "mail", "-n2").stdout.split() == ["urgent", LARGE]
     assert "undeliverable" in node.run_ctl(AS_ROOT, "consume", "dead", "-n1").stdout
     for queue in TASK_QUEUES:
+        if numbers(version) >= FIRST_WITH_HISTORIES:
+            check_histories(node, queue)
         check_tasks(node, queue)
     if numbers(version) >= FIRST_ON_DISK_BY_DEFAULT:
         bulk.wait_served(c, ["plain"])
