@@ -17,7 +17,7 @@ def measure(args, name):
     """Returns the record of a benchmark, or None if the benchmark fails."""
     with tempfile.NamedTemporaryFile(prefix='rpbench-') as output:
         words = [sys.executable, ROOT / 'tools/bench', name, '--build', args.build, '--nats-server', args.nats_server,
-                 '--json', output.name, *(['--smoke'] if args.smoke else [])]
+                 '--limit', str(args.limit), '--json', output.name, *(['--smoke'] if args.smoke else [])]
         with subprocess.Popen(words) as process:
             try:
                 process.wait()

@@ -98,6 +98,8 @@ def add_shared_arguments(parser):
     """Adds the options that `renew` passes on to the benchmarks."""
     parser.add_argument('--nats-server', metavar='PATH', default='nats-server', help='the program for comparisons with NATS')
     parser.add_argument('--build', metavar='DIR', help='use this build folder instead of building a release')
+    parser.add_argument('--limit', type=common.bounded(float, 0, 86400), default=LIMIT_S, metavar='SECONDS',
+                        help="the time after which a row's interval may stay wider than 10 %% (default %(default)s)")
     parser.add_argument('--smoke', action='store_true', help='only check that the benchmark works, with one short run')
 
 
@@ -111,8 +113,6 @@ def add_arguments(parser, benchmark):
     parts = list(getattr(benchmark, 'PARTS', ()))
     parser.set_defaults(seconds=benchmark.SECONDS, parts=parts)
     parser.add_argument('--runs', type=common.bounded(int, 1, 10000), help='make exactly so many rounds, however wide the intervals are')
-    parser.add_argument('--limit', type=common.bounded(float, 0, 86400), default=LIMIT_S, metavar='SECONDS',
-                        help="the time after which a row's interval may stay wider than 10 %% (default %(default)s)")
     if benchmark.SECONDS:
         parser.add_argument('--seconds', type=common.bounded(float, 0.1, 600), help='duration of a run (default %(default)s)')
     if parts:
