@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Measures the results in docs/results anew. This takes about two hours on an idle machine with two CPUs.
+"""Measures the results in docs/results anew. This takes over three hours on an idle machine with two CPUs.
 
 Each step runs one benchmark, stores its figures in samples.json, and writes the pages and the chart. A step that fails leaves
 its tables as they were, and the other steps still run.
