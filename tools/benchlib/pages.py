@@ -120,9 +120,8 @@ README_TABLE = '''\
 |---|---|---|---|
 | TCP on DPDK: round trip of 64 bytes in µs / Gbit/s of one connection | {tcp tcp-dpdk p50} / {tcp tcp-dpdk gbit} \
 | kernel sockets: {tcp tcp-kernel p50} / {tcp tcp-kernel gbit} | {tcp tcp p50 dpdk:kernel} / {tcp tcp gbit dpdk:kernel} |
-| Deliver streams on DPDK, 64 KiB in memory: Gbit/s without offloads / Gbit for each CPU second with them \
-| {throughput 64k-plain gbit} / {throughput cpu-dpdk gbit} | kernel sockets: - / {throughput cpu-kernel gbit} \
-| - / {throughput cpu gbit dpdk:kernel} |
+| Deliver streams on DPDK with offloads: messages of 64 KiB in memory, Gbit for each CPU second | {throughput cpu-dpdk gbit} \
+| kernel sockets: {throughput cpu-kernel gbit} | {throughput cpu gbit dpdk:kernel} |
 | a job across a DPDK link, with clients inside polling nodes, µs | {latency polling-dpdk p50} \
 | kernel sockets: {latency polling-kernel p50} | {latency polling p50 dpdk:kernel} |
 | jobs a second of 512 clients on DPDK, without / with TLS | {fleet 512-port rate} / {fleet 512-tls-port rate} \
