@@ -1623,6 +1623,9 @@ bool rp_deliver_confirm(struct rp_deliver *deliver)
 		const struct stream_peer *p = deliver->peers[i];
 
 		for (struct stream *s = p->streams; s < p->streams + p->stream_count; s++) {
+			/* The record may be a command, whose sender needs an answer. */
+			if (s->large.in)
+				confirmed = false;
 			if (s->acked.frames == s->sent.frames)
 				continue;
 			confirmed = false;

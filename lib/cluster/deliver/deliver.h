@@ -246,7 +246,8 @@ uint64_t rp_deliver_next_deadline(const struct rp_deliver *deliver);
  * Checks whether the peers have processed all frames that the streams have sent. A peer that has
  * not reported so is asked for a report, which the next rp_deliver_poll() sends.
  *
- * @return True if no frame is unconfirmed. Unsent bytes do not count; see rp_deliver_idle().
+ * @return True if no frame is unconfirmed, and no large record is arriving. Unsent bytes do not
+ *   count; see rp_deliver_idle().
  */
 bool rp_deliver_confirm(struct rp_deliver *deliver);
 

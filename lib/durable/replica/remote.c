@@ -227,6 +227,17 @@ const struct remote_copy *remotes_successor(const struct durable_queue *dq)
 	return best;
 }
 
+bool remotes_expect_successor(const struct durable_queue *dq)
+{
+	foreach_remote (remote, dq->leader) {
+		bool is_staying = reaches(dq, remote->node) && !(remote->flags & STORED_DRAINING);
+
+		if (is_staying && remote_is_required(dq, remote))
+			return true;
+	}
+	return false;
+}
+
 /* ---- Opening and closing ---- */
 
 /*

@@ -87,6 +87,12 @@ bool remotes_have_recruit(const struct durable_queue *dq);
 /** Returns the best follower that could take the queue from the dispatcher, or NULL. */
 const struct remote_copy *remotes_successor(const struct durable_queue *dq);
 
+/**
+ * Returns true if a member of the copy set is a successor, or will be one when it has caught up. A
+ * member that stays slow leaves the set or stalls the queue, so a wait for that member ends.
+ */
+bool remotes_expect_successor(const struct durable_queue *dq);
+
 /** Gives the queue a step when the next follower becomes slow, which no frame announces. */
 void remotes_wake_when_slow(struct durable_queue *dq);
 

@@ -161,6 +161,28 @@ def test_copies(enter):
     bulk.wait_served(c, ["large"], ("offline",))
 
 
+def test_slow_copies_delay_the_exit(enter):
+    """A stopping dispatcher waits for the commit of a put, although no copy is fast enough to take the queue meanwhile."""
+    c = enter(bulk.make_cluster_with_faulty_disks(False, stop=ENDLESS_GRACE, links={"dead_after_ms": 600000}))
+    wait_readyz(c)
+    client = bulk.Client(c.nodes[0])
+    client.create("q", replicas=3)
+    client.fill("q", 1)
+    dispatcher = bulk.wait_served(c, ["q"])
+    followers = c.others(dispatcher)
+    client = bulk.Client(followers[0])
+    with faults.hung_disks(*followers):
+        put = client.start("q.x", b"uncommitted")
+        wait_obstacle(dispatcher, 'queue "q" would keep 0 of the 2')
+        # The second signal skips the check, which a real stop passes just before the copies become slow.
+        dispatcher.process.terminate()
+        dispatcher.wait_log(WAITS_TO_STOP)
+        dispatcher.process.terminate()
+        dispatcher.wait_log("stopping although")
+    assert "error" not in json.loads(client.take(put).data)
+    assert dispatcher.exit_status() == 0
+
+
 def test_obstacle_after_drain(enter):
     """`drain && safe-to-stop` outlasts an obstacle that appears between the commands and passes again."""
     c = enter(bulk.make_cluster(3, 16 * MIB))

@@ -683,13 +683,13 @@ static bool is_handing_over(unsigned node)
 	return false;
 }
 
-static void a_stopping_dispatcher_waits_for_its_last_commit(void **state)
+static void stop_dispatcher_during_a_commit(uint64_t disk_latency_ns)
 {
 	prepare(3, RP_QUEUE_DISK);
 	start_all();
 	put_many(0, 5);
 	for (unsigned i = 0; i < 3; i++)
-		persist.nodes[i].disk_latency_ns = 100 * MS;
+		persist.nodes[i].disk_latency_ns = disk_latency_ns;
 	cluster_publish(c, 1, "q", &(struct rp_message){.key = text("6")}, on_done, NULL);
 	cluster_run(c, 20 * MS);
 	cluster_set_mode(c, 0, RP_QUEUES_STOPPING);
@@ -698,10 +698,22 @@ static void a_stopping_dispatcher_waits_for_its_last_commit(void **state)
 	/* The last frames leave before the process exits. */
 	cluster_run(c, 10 * MS);
 	cluster_crash(c, 0);
+	for (unsigned i = 0; i < 3; i++)
+		persist.nodes[i].disk_latency_ns = PERSIST_DISK_LATENCY_NS;
 	cluster_run(c, SEC);
 	assert_int_not_equal(persist_dispatcher("q"), 0);
 	assert_int_equal(await(), RP_Q_OK);
 	assert_int_equal(consume(1), 6);
+}
+
+static void a_stopping_dispatcher_waits_for_its_last_commit(void **state)
+{
+	stop_dispatcher_during_a_commit(100 * MS);
+}
+
+static void a_stopping_dispatcher_waits_for_slow_followers(void **state)
+{
+	stop_dispatcher_during_a_commit(1500 * MS);
 }
 
 static void a_dispatcher_with_a_stuck_disk_is_replaced(void **state)
@@ -2509,6 +2521,7 @@ int main(int argc, char **argv)
 		TEST(a_queue_stops_below_min_copies_and_resumes),
 		TEST(a_single_copy_moves_away_from_draining_nodes),
 		TEST(a_stopping_dispatcher_waits_for_its_last_commit),
+		TEST(a_stopping_dispatcher_waits_for_slow_followers),
 		TEST(a_dispatcher_with_a_stuck_disk_is_replaced),
 		TEST(a_complete_set_works_without_a_quorum),
 		TEST(a_commit_waits_for_a_copy_that_an_open_proposal_adds),

@@ -379,6 +379,24 @@ static void large_records_cross_both_paths(void **state)
 	assert_int_equal(rp_deliver_next_deadline(nodes[0].shards[0].streams), RP_NEVER);
 }
 
+static void a_confirmation_waits_for_an_arriving_large_record(void **state)
+{
+	struct rp_deliver *stopping;
+	bool is_confirmed = false;
+
+	start(1, 1, 1, LINK);
+	stopping = nodes[1].shards[0].streams;
+	send_record(0, 1, (3 << 20) + 1);
+	send_record(1, 1, 10);
+	for (int i = 0; i < 1000 && !is_confirmed; i++) {
+		run(MS);
+		is_confirmed = rp_deliver_confirm(stopping);
+	}
+	assert_true(is_confirmed);
+	assert_int_equal(nodes[0].flows[1].received, 1);
+	assert_int_equal(nodes[1].flows[1].received, 1);
+}
+
 static void small_records_overtake_only_the_large_records_of_other_hashes(void **state)
 {
 	struct rp_deliver *a;
@@ -843,6 +861,7 @@ int main(void)
 		TEST(nodes_with_different_shards_agree_on_intervals),
 		TEST(bytes_wait_for_the_handshake),
 		TEST(large_records_cross_both_paths),
+		TEST(a_confirmation_waits_for_an_arriving_large_record),
 		TEST(small_records_overtake_only_the_large_records_of_other_hashes),
 		TEST(a_flood_of_small_records_does_not_starve_a_large_record),
 		TEST(a_short_large_record_passes_the_backlogs_of_other_hashes),
