@@ -1623,7 +1623,7 @@ bool rp_deliver_confirm(struct rp_deliver *deliver)
 		const struct stream_peer *p = deliver->peers[i];
 
 		for (struct stream *s = p->streams; s < p->streams + p->stream_count; s++) {
-			/* The record may be a command, whose sender needs an answer. */
+			/* An arriving large record may be a command that needs an answer. */
 			if (s->large.in)
 				confirmed = false;
 			if (s->acked.frames == s->sent.frames)
