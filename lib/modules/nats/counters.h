@@ -22,7 +22,7 @@
 	X(jobs,              "Jobs that NATS clients submitted") \
 	X(jobs_failed,       "Jobs of NATS clients that were refused, were cancelled or failed") \
 	X(jobs_rejoined,     "Running jobs that an SDK continued after the loss of a node") \
-	X(jobs_resubmitted,  "Idempotent jobs that an SDK submitted again after the loss of a node") \
+	X(jobs_resubmitted,  "Idempotent jobs that an SDK submitted again after the loss of a node or a worker") \
 	X(jobs_lost,         "Jobs that failed for an SDK's caller because a node was lost") \
 	X(api_requests,      "JetStream API requests other than pull requests") \
 	X(core_publishes,    "Core NATS messages that clients published, other than the messages for streams") \

@@ -56,6 +56,8 @@ type JobError struct {
 	isFromClient bool
 	// isLoss marks the error of a job that was lost with a node.
 	isLoss bool
+	// isLateCrash marks the error of a job whose worker has crashed after a chunk. A node gives no such job to another worker.
+	isLateCrash bool
 }
 
 // A retryChoice tells what follows a handler's error for a task or a plain message.

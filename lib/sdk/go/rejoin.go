@@ -10,6 +10,7 @@ package ringpost
 import (
 	"maps"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -24,6 +25,8 @@ const (
 	restartTime = 4 * time.Second
 	// resubmissionsMax is how often an idempotent job starts again.
 	resubmissionsMax = 3
+	// crashReason begins the reason of a node's own WORKER_LOST, which has no cause. A handler can use the code too.
+	crashReason = "the worker was lost and may have started the job"
 )
 
 // idempotence is the option of [WithIdempotent] and [WithIdempotentWhile].
@@ -50,21 +53,23 @@ func (job *request) fullHeader() Header {
 func WithIdempotent() JobOption { return idempotence{} }
 
 // WithIdempotentWhile works as [WithIdempotent] for a caller of [Client.Stream] that can discard the first chunks. The job
-// is submitted again only if canRestart returns true, and the chunks then begin anew. The loop's goroutine calls canRestart.
+// is submitted again only if canRestart returns true, also if its worker has crashed after a chunk, and the chunks then
+// begin anew. The loop's goroutine calls canRestart.
 func WithIdempotentWhile(canRestart func() bool) JobOption { return idempotence{canRestart} }
 
 // restartRule returns the function that decides whether a lost job starts again, or nil unless the job is idempotent.
-func restartRule(options []JobOption, standard func() bool) (canRestart func() bool) {
+// isCallers tells that the function is that of [WithIdempotentWhile].
+func restartRule(options []JobOption, standard func() bool) (canRestart func() bool, isCallers bool) {
 	for _, option := range options {
 		switch option, isIdempotent := option.(idempotence); {
 		case !isIdempotent:
 		case option.canRestart != nil:
-			canRestart = option.canRestart
+			canRestart, isCallers = option.canRestart, true
 		default:
-			canRestart = standard
+			canRestart, isCallers = standard, false
 		}
 	}
-	return canRestart
+	return canRestart, isCallers
 }
 
 // A legKind tells which command submits a leg.
@@ -168,6 +173,7 @@ func (r *requester) onError(job *request, cause string, err *JobError) {
 	default:
 		// A worker answers an unknown ticket with this code.
 		err.isLoss = job.kind == legRejoin && !job.hasArrived && err.Code == CodeWorkerLost
+		err.isLateCrash = job.received > 0 && err.Code == CodeWorkerLost && strings.HasPrefix(err.Reason, crashReason)
 		r.finish(job, err)
 	}
 }

@@ -102,8 +102,8 @@ class Backend:
         assert self.process.stdout.readline() == b"listening\n"
 
     def kill(self):
-        self.process.kill()
-        self.process.communicate()
+        with self.process:
+            self.process.kill()
 
     def answer_all(self, script):
         replace_file(self.dir / "script", pathlib.Path(script.path).read_bytes())

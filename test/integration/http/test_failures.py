@@ -195,16 +195,35 @@ def test_killing_a_relay_repeats_no_request(rig):
     assert survivor.targets() == ["/later"]
 
 
-def test_an_idempotent_request_outlives_its_relay(rig):
-    victim, door = rig.server(), rig.door("--idempotent=q")
+def test_an_idempotent_request_outlives_its_relay_until_it_has_a_status(rig):
+    victim, door = rig.server("--slots=3"), rig.door("--idempotent=q")
     held = Script(GATE, whole())
-    call = Call(door, "/q/q/again", held.fields)
-    wait_requests([victim], ["/again"])
+    begun = Call(door, "/q/q/begun", streaming(GATE).fields).getresponse()
+    old = Call(door, "/q/q/old", held.fields)
+    victim.wait_request("/old")
+    # Meanwhile the relay reports the start of the old request with a chunk, which the young one usually lacks.
+    survivor = rig.server("--slots=1", "--health=/health")
+    (survivor.dir / "sick").touch()
+    rig.wait_state(survivor, "not ready")
+    young = Call(door, "/q/q/young", held.fields)
+    victim.wait_request("/young")
     victim.relay.kill()
-    survivor = rig.server()
+    (survivor.dir / "sick").unlink()
     held.open()
-    assert call.reply().result == OK
-    assert survivor.targets() == ["/again"]
+    assert [call.reply().result for call in (old, young)] == [OK, OK]
+    with pytest.raises(http.client.IncompleteRead):
+        begun.read()
+    assert sorted(survivor.targets()) == ["/old", "/young"]
+
+
+def test_an_idempotent_request_ends_with_the_crash_of_its_server(rig):
+    victim, door = rig.server(), rig.door("--idempotent=q")
+    call = Call(door, "/q/q/fatal", Script(GATE, whole()).fields)
+    victim.wait_request("/fatal")
+    survivor = rig.server()
+    victim.kill()
+    assert call.reply().error == (502, "WORKER_LOST")
+    assert survivor.targets() == []
 
 
 def test_a_request_at_a_frozen_relay_gets_no_503(rig, freeze):
