@@ -27,8 +27,10 @@ class Member(Node):
             "listen_client_urls": f"http://{self.client}", "initial_cluster": c.initial_cluster(),
             "election_timeout": 500, "heartbeat_interval": 50, "health": {"grace_ms": 0},
             "shards": {"idle": "adaptive", "cpus": build.shard_cpus()}, "dpdk": {"hugepages": "off"},
-            "links": {"listen": self.link_port, "secret_file": c.secret}, "auth": {"bcrypt_cost": 4},
+            "links": {"secret_file": c.secret}, "auth": {"bcrypt_cost": 4},
             **self.extra}
+        # The default port is not reserved, and is the same for all members with a high peer port.
+        options["links"] = {"listen": self.link_port, **options["links"]}
         if c.peer_scheme == "https" and "links" not in self.extra:
             options["links"]["tls"] = False
         with open(os.path.join(self.dir, "config.yml"), "w", encoding="utf-8") as f:

@@ -54,7 +54,8 @@ def full_queue(c, b):
 def dead_link(c, b):
     c.cut_port(2)
     links, = remedies(c, b, "peer_without_link")
-    wait_until("the doctor names the address", lambda: "at 10.77.0.3:7400" in c.run("doctor", status=1).stdout)
+    address = f"at 10.77.0.3:{c.nodes[2].link_port}"
+    wait_until("the doctor names the address", lambda: address in c.run("doctor", status=1).stdout)
     assert re.search(r"^n0 +n2 +\w+ +(down|dialing) +- +- ", c.run(*links).stdout, re.M)
     look(b, "Nodes", "links", "n0 n1 up", "no heartbeat")
     wait_until("n2 misses its neighbours", lambda: "incomplete" in c.run("--node", "n2", "show", "neighbours").stdout)
