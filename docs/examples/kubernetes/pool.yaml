@@ -31,7 +31,7 @@ spec:
           image: registry.example/model-server:1
       containers:
         - name: relay
-          image: registry.example/ringpost-http:0.11.0
+          image: registry.example/ringpost-http:0.12.0
           args:
             - work
             - chat

@@ -10,9 +10,9 @@
  * The oldest cluster version at which this release can run, and thus the oldest release that may
  * be a peer. The limit does not apply to stored data, which takes this version when it is opened.
  */
-#define RP_CLUSTER_VERSION_MIN 10
+#define RP_CLUSTER_VERSION_MIN 11
 /** The version of this release's own formats. */
-#define RP_CLUSTER_VERSION_MAX 11
+#define RP_CLUSTER_VERSION_MAX 12
 /** The version of every new cluster, until all its founders have published theirs. */
 #define RP_CLUSTER_VERSION_FIRST 5
 /** The oldest release whose data this release can read. The number never rises. */

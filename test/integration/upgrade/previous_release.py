@@ -10,7 +10,7 @@ import pytest
 from harness import build, toolchains
 from harness.common import run, skip
 
-VERSION, COMMIT = "0.10.0", "94f600a4bdba69229201382d3f33eb864de071c8"
+VERSION, COMMIT = "0.11.0", "120d010f2c499f9fe0e62da617f236923e807d31"
 TARGETS = ["ringpostd:executable", "ringpostctl:executable", "ringpost:shared_library"]
 SDK_TESTS = "test/clients/sdk"
 CROWD = pathlib.Path(__file__).with_name("crowd") / "main.go"
