@@ -79,16 +79,11 @@ static inline bool rp_task_is_finished(enum rp_task_state state)
 #define RP_TRACEBACK_BYTES_MAX ((size_t)4096)
 /** The size limit of a reason that a zero byte and a frame follow. */
 #define RP_TASK_BRIEF_BYTES_MAX (RP_QUEUE_REASON_BYTES_MAX + 1 + RP_FRAME_TEXT_BYTES_MAX)
-/**
- * The cluster version from which outcomes have histories, and errors have frames and tracebacks.
- */
-#define RP_TASK_HISTORY_VERSION 11
 
 /** A flag in rp_task_header.code_bytes; see rp_task_fields.has_input. */
 #define RP_TASK_HAS_INPUT 0x80
-/** A flag in rp_task_header.state, and the cluster version from which a task may have that flag. */
+/** A flag in rp_task_header.state; see rp_task_fields.fingerprint. */
 #define RP_TASK_HAS_FINGERPRINT 0x80
-#define RP_TASK_FINGERPRINT_VERSION 11
 
 struct RP_PACKED rp_task_header {
 	uint64_t submitter, keep_ms;

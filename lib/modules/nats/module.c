@@ -43,8 +43,6 @@
 #include <service/channel.h>
 
 #define UPDATE_NS (250 * RP_NS_PER_MS)
-/* The cluster version from which the replicas of a file stream are a minimum. */
-#define LEAST_COPIES_VERSION 11
 /*
  * Stock clients are advised to move after this long without a leader, which outlasts an election.
  */
@@ -360,15 +358,6 @@ static struct rp_kv_op op_of(struct nats_proposal *p, const struct rp_nats_chang
 	return (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del = {key, end}};
 }
 
-/* See rp_nats_settings. A new cluster has its version only once all founders have started. */
-static bool has_older_peers(const struct nats_module *n)
-{
-	if (!n->env->raft->kv || control_cluster_version(n->env) >= LEAST_COPIES_VERSION)
-		return false;
-	return rp_raft_machine(control_raft_core(n->env->member))->founding_version <
-	       LEAST_COPIES_VERSION;
-}
-
 /*
  * Writes a shard's changes, unless the shard has checked the changes against outdated definitions.
  */
@@ -387,12 +376,6 @@ static void propose(struct nats_proposal *p)
 	}
 	/* The writer checks for conflicts with other queues, whose changes thus do no harm. */
 	if (w->version < control_catalog_queue_version(n->env->catalog, queue)) {
-		p->rc = -ESTALE;
-		proposal_finish(p);
-		return;
-	}
-	if (has_older_peers(n) != n->settings.has_older_peers) {
-		update(n);
 		p->rc = -ESTALE;
 		proposal_finish(p);
 		return;
@@ -633,7 +616,6 @@ static void update(void *ctx)
 	if (n->env->raft->kv)
 		s.replicas_max = RP_MIN(
 			RP_MAX(n->env->raft->status->voters, 1u), (uint32_t)RP_RAFT_VOTERS_MAX);
-	s.has_older_peers = has_older_peers(n);
 	describe_node(n, &s);
 	s.leader = leader_state(n);
 	leaderless_ns = time_without_leader_ns(n, s.leader);

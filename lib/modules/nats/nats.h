@@ -171,10 +171,6 @@ struct rp_nats_settings {
 	bool verifies_certificates; /**< With TLS, a client must present a certificate. */
 	/** The listener refuses new connections, and closes the others when they are quiet. */
 	bool lame_duck;
-	/**
-	 * The cluster may have nodes of 0.10, for which a stream's replicas are its exact copies.
-	 */
-	bool has_older_peers;
 	bool alone; /**< No other node serves, so a client cannot resume its jobs elsewhere. */
 };
 

@@ -49,7 +49,6 @@ struct rp_admin_condition {
 /** The durable queues of a cluster that is near its limit. */
 struct rp_admin_crowding {
 	uint64_t count, limit;
-	bool awaits_upgrade; /**< a higher limit needs `ringpostctl upgrade finish` */
 	char prefix[RP_NAME_BYTES_MAX + 1]; /**< the commonest prefix of the names */
 	uint64_t prefix_count;
 };

@@ -235,8 +235,7 @@ static void check_durable_queues(struct rp_admin *admin, struct findings *all)
 		c.count, c.limit, rp_escape(prefix, sizeof(prefix), c.prefix, strlen(c.prefix)),
 		c.prefix_count);
 	REMEDY(x,
-		"if nobody reads those queues, let their messages expire with `ringpostctl queue set 'PREFIX*' ttl_ms=MS`, and the queues end; otherwise %sraise queues.durable_max on all nodes, or beyond 262144 queues divide them among several clusters",
-		c.awaits_upgrade ? "run `ringpostctl upgrade finish`, and " : "");
+		"if nobody reads those queues, let their messages expire with `ringpostctl queue set 'PREFIX*' ttl_ms=MS`, and the queues end; otherwise raise queues.durable_max on all nodes, or beyond 262144 queues divide them among several clusters");
 }
 
 static void check_resources(struct rp_admin *admin, struct findings *all)

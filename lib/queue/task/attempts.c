@@ -81,9 +81,6 @@ void attempt_set_error(
 	struct rp_task_attempt *attempt;
 	struct rp_task_history h;
 
-	/* An older node would show these texts as a part of the reason. */
-	if (!rp_catalog_has_version(s->qs->catalog, RP_TASK_HISTORY_VERSION))
-		error = (struct rp_task_error){error.code, error.reason};
 	task_get_history(task, &h);
 	attempt = attempt_open(&h, number);
 	attempt->error = error;

@@ -95,6 +95,7 @@ struct new_outcome outcome_encode(struct state *s, const struct log_ref *r,
 	struct rp_message m = {.key = log_summary(r).key, .value = ending.value};
 	struct new_outcome outcome = {.state = ending.state};
 	struct rp_fields fields = {.task = task_fields(r)};
+	struct rp_task_history history;
 	uint8_t *out;
 
 	fields.task.keep_ms = keep_ms_of(s, ending.state, fields.task.keep_ms);
@@ -107,13 +108,8 @@ struct new_outcome outcome_encode(struct state *s, const struct log_ref *r,
 		fields.task.reason = ending.value;
 		m.value = log_bytes(r, 1);
 	}
-	/* An older node would refuse to restore such an outcome. */
-	if (rp_catalog_has_version(s->qs->catalog, RP_TASK_HISTORY_VERSION)) {
-		struct rp_task_history history;
-
-		attempts_describe(&history, s, r, attempt, ending.state);
-		fields.headers = rp_task_history_write(encoded_history, &history);
-	}
+	attempts_describe(&history, s, r, attempt, ending.state);
+	fields.headers = rp_task_history_write(encoded_history, &history);
 	m.flags = rp_fields_write(encoded_fields, &fields);
 	m.fields = (struct rp_span){encoded_fields, rp_fields_size(&fields)};
 

@@ -323,27 +323,15 @@ static bool send_descs(struct state *s, struct replica *to)
 	return true;
 }
 
-/* Sends the history of a task. An older node takes only the last error. */
+/* Sends the history of a task. */
 static void send_task_history(
 	struct state *s, const struct replica *to, const struct task_history *kept)
 {
-	bool is_history = rp_catalog_has_version(s->qs->catalog, RP_TASK_HISTORY_VERSION);
 	struct rp_span text = {kept->text, kept->bytes};
-	uint8_t space[RP_TASK_ERROR_BYTES_MAX];
 	struct frame_task_error *out;
 
-	if (!is_history) {
-		struct rp_task_history history;
-		struct rp_task_error error;
-
-		rp_task_history_read(&history, text);
-		error = rp_task_history_error(&history);
-		if (error.code.length == 0)
-			return;
-		text = rp_task_error_write(space, error);
-	}
 	out = replica_frame(s, to, FRAME_TASK_ERROR, sizeof(*out) + text.length);
-	*out = (struct frame_task_error){kept->id, is_history};
+	*out = (struct frame_task_error){.id = kept->id, .is_history = true};
 	rp_span_write((uint8_t *)(out + 1), text);
 }
 

@@ -9,11 +9,11 @@ from harness.common import WAIT_S, run, wait_until
 from harness.members import SmallCluster
 from harness.nats_wire import Client, make_cluster
 from integration.security.test_init import Host, init
-from integration.tasks.test_history import session, take, with_origin
+from integration.tasks.test_history import FRAME, session, take, with_origin
 from integration.upgrade import content, interfaces, previous_release
 from integration.upgrade.content import AS_ROOT
 from integration.upgrade.previous_release import VERSION
-from integration.upgrade.test_gates import check_bursts, check_mixed_cluster
+from integration.upgrade.test_gates import check_mixed_cluster
 from integration.upgrade.test_version import EXIT_VERSION, wait_finish
 from modules.nats.job_clients import outcome, worker
 from modules.nats.test_replicas import declare
@@ -95,24 +95,10 @@ def pair(start):
 @pytest.mark.parametrize("order", [list, reversed], ids=["old dispatcher", "new dispatcher"])
 def test_mixed_cluster(pair, order):
     check_mixed_cluster(*order(pair))
-
-
-def test_jobs_travel_in_runs_only_after_the_raise(pair):
-    old, new = pair
-    check_bursts(old, new)
-    assert new.stat("queue_commands_in_runs") == 0
-    restart_all(new.cluster, is_previous=False)
-    wait_finish(new, "the cluster version is now", status=0)
-
-    def has_sent_runs():
-        check_bursts(old, new)
-        return new.stat("queue_commands_in_runs") > 0
-
-    wait_until("the nodes use runs", has_sent_runs)
+    assert all(node.stat("queue_commands_in_runs") > 0 for node in pair)
 
 
 def test_a_stream_can_be_declared_at_both_releases(pair):
-    """A node of 0.10 refuses to create a stream again whose queue has more copies than the request has replicas."""
     old, new = pair
     for name, nodes in ("a", (new, old, new)), ("b", (old, new, old)):
         for node in nodes:
@@ -159,9 +145,11 @@ def test_no_traceback_reaches_a_reason_in_a_mixed_cluster(start, is_dispatcher_o
         listed = [task["error"] for task in node.ctl_json("task", "list", "q")["tasks"]]
         return listed + [Client(node.nats).request("$RP.TASK.STATUS.q", id_)["error"] for id_ in (b"failed", b"delayed")]
 
-    assert errors_at(old) == errors_at(new) == 4 * [{"code": "BROKEN", "reason": "why"}]
+    before = errors_at(old)
+    assert [(error["code"], error["reason"], error["frame"]) for error in before] == 4 * [("BROKEN", "why", FRAME)]
+    assert errors_at(new) == before
     home.ctl("drain")
-    assert errors_at(other) == 4 * [{"code": "BROKEN", "reason": "why"}]
+    assert errors_at(other) == before
 
 
 def test_options(tmp_path):

@@ -1257,13 +1257,6 @@ static void a_message_displaces_a_large_task_under_drop_oldest(void **state)
 	assert_task(id_of(1), RP_TASK_WAITING, 0, "");
 }
 
-/* The nodes begin at a cluster version whose outcomes have no history. */
-static void enable_histories(void)
-{
-	rp_catalog_set_cluster_version(
-		c->nodes[0].catalog, RP_CLUSTER_VERSION_MAX, /* has_raft= */ false);
-}
-
 static void an_outcome_on_disk_takes_at_most_150_bytes_besides_its_id(void **state)
 {
 	const unsigned count = 20000;
@@ -1272,7 +1265,6 @@ static void an_outcome_on_disk_takes_at_most_150_bytes_besides_its_id(void **sta
 	prepare(1, RP_QUEUE_DISK);
 	c->check_pace.conditions_per_call = 100;
 	start_all();
-	enable_histories();
 	acks_at_once = true;
 	start_worker(";prefetch=100");
 	before_bytes = cluster_totals(c, 0).memory_bytes;
@@ -1299,7 +1291,6 @@ static void a_history_adds_at_most_a_tenth_to_an_outcome_in_memory(void **state)
 	prepare(1, RP_QUEUE_MEMORY);
 	c->check_pace.conditions_per_call = 100;
 	start_all();
-	enable_histories();
 	/* The times get the size of a real date, and the ids that of an SDK's. */
 	for (unsigned i = 0; i < CLUSTER_SHARDS; i++)
 		rp_queues_set_wall_offset(c->nodes[0].shards[i].qs, 1800000000 * SEC);

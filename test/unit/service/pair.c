@@ -95,11 +95,6 @@ static bool on_congested(void *ctx, uint64_t node, uint32_t hash)
 	return false;
 }
 
-static uint8_t on_version(void *ctx, uint64_t node, uint32_t hash)
-{
-	return pair.cluster_version;
-}
-
 static void on_result(void *ctx, uint64_t token, const struct rp_queue_result *result)
 {
 	rp_service_callbacks.result(service_of(ctx), token, result);
@@ -166,7 +161,7 @@ void pair_set_policy(const struct rp_queue_policy *policy)
 
 		n->catalog = rp_zalloc(sizeof(*n->catalog));
 		rp_catalog_set_policies(n->catalog, policy, policy ? 1 : 0);
-		rp_catalog_set_cluster_version(n->catalog, pair.cluster_version, false);
+		rp_catalog_set_cluster_version(n->catalog, RP_CLUSTER_VERSION_MAX, false);
 		rp_queues_set_catalog(n->qs, n->catalog);
 		catalog_free(old);
 	}
@@ -176,7 +171,6 @@ static void node_start(struct pair_node *n, uint64_t id)
 {
 	static const struct rp_queue_ops ops = {.send = on_send,
 		.congested = on_congested,
-		.version = on_version,
 		.result = on_result,
 		.deliver = on_deliver,
 		.notify = on_notice,
@@ -237,7 +231,6 @@ void pair_set_cut(bool is_cut)
 void pair_start(bool is_fast)
 {
 	pair.now_ns = RP_NS_PER_S;
-	pair.cluster_version = is_fast ? RP_CLUSTER_VERSION_MAX : RP_CLUSTER_VERSION_MIN;
 	for (unsigned i = 0; i < PAIR_NODES; i++) {
 		node_start(&pair.nodes[i], i + 1);
 		pair.nodes[i].qs->is_fast_path_off = !is_fast;

@@ -26,7 +26,6 @@ struct pair_node {
 
 extern struct pair {
 	uint64_t now_ns;
-	uint8_t cluster_version;
 	struct pair_node nodes[PAIR_NODES];
 } pair;
 

@@ -143,7 +143,7 @@ static void define_memory(json_t *value, json_t *requests, const struct nats_str
 
 bool nats_storage_depends_on_record(const struct nats_stream_change *c)
 {
-	if (!c->is_new || !c->in_force.is_automatic || c->has_older_peers)
+	if (!c->is_new || !c->in_force.is_automatic)
 		return false;
 	return asked_durability(c->config) != RP_QUEUE_DISK;
 }
@@ -174,10 +174,7 @@ void nats_storage_define(json_t *value, json_t *requests, const struct nats_stre
 	}
 	if (must_name_durability(c, durability))
 		nats_set_field(value, RP_FIELD_durability, durability);
-	/*
-	 * An older node would refuse to create a stream again that has more copies than replicas.
-	 */
-	if (durability == RP_QUEUE_DISK && !c->has_older_peers)
+	if (durability == RP_QUEUE_DISK)
 		define_least_copies(value, requests, c);
 	else
 		define_exact_copies(value, requests, c);

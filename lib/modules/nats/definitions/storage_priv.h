@@ -25,7 +25,6 @@ struct nats_stream_change {
 	bool is_new;
 	bool is_update;
 	bool has_gone_to_disk; /**< The queue is automatic, and has a record in Raft. */
-	bool has_older_peers;  /**< See rp_nats_settings. */
 };
 
 /** Returns the fields that the queue's own definition has set so far. */

@@ -567,7 +567,6 @@ static bool stream_define(struct nats_call *call, bool update)
 		.is_new = !old || (is_plain_queue && !update),
 		.is_update = update,
 		.has_gone_to_disk = call->has_gone_to_disk,
-		.has_older_peers = nats->settings.has_older_peers,
 	};
 	bool converted_retention = convert_retention(call);
 	enum nats_stream_difference difference;

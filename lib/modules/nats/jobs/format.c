@@ -431,9 +431,7 @@ static const char *task_attribute_read(
 	} else if (is_like(h->name, SPAN("Ringpost-Fingerprint"))) {
 		if (!read_range(h->value, 1, UINT64_C(1) << 63, &number))
 			return "must be a number from 1 to 2^63";
-		/* An older node could not read the task. The status then has no fingerprint. */
-		if (rp_catalog_has_version(nats->definitions.catalog, RP_TASK_FINGERPRINT_VERSION))
-			r->fields.task.fingerprint = number;
+		r->fields.task.fingerprint = number;
 	} else {
 		return "is not an attribute of a task";
 	}

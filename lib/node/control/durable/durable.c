@@ -23,9 +23,6 @@
 #define SLOW_MEMORY_NS (30 * RP_NS_PER_S)
 /* Shorter than a tick of the Raft adapter, so that each tick can start the maintenance. */
 #define MAINTENANCE_PAUSE_NS (900 * RP_NS_PER_MS)
-/* A cluster before this version may return to a release that handles only so many queues. */
-#define MANY_QUEUES_VERSION 11
-#define FEW_QUEUES_MAX 16384u
 /* The durable queues are reported from this share of their limit on. */
 #define CROWDED_PERCENT 80
 /* The search for the commonest prefix pauses for this long for each queue that it has read. */
@@ -179,20 +176,11 @@ static uint64_t rebalance_pause_ns(const struct control_durable *d)
 	return d->env->conf->queues.rebalance_s * RP_NS_PER_S;
 }
 
-uint32_t control_durable_queues_max(const struct control_durable *d)
-{
-	uint32_t configured = d->env->conf->queues.durable_max;
-
-	if (control_cluster_version(d->env) < MANY_QUEUES_VERSION)
-		return RP_MIN(configured, FEW_QUEUES_MAX);
-	return configured;
-}
-
 static struct rp_raft_adapter_inputs raft_adapter_inputs(void *ctx)
 {
 	struct control_durable *d = ctx;
 	const struct rp_conf *conf = d->env->conf;
-	uint32_t queues_max = control_durable_queues_max(d);
+	uint32_t queues_max = conf->queues.durable_max;
 
 	return (struct rp_raft_adapter_inputs){
 		.placement = {.rack = conf->rack,
@@ -448,9 +436,7 @@ bool control_durable_crowding(struct control_durable *d, struct rp_admin_crowdin
 	if (!d->is_running)
 		return false;
 	crowding->count = d->report.stats.queues;
-	crowding->limit = control_durable_queues_max(d);
-	crowding->awaits_upgrade = control_cluster_version(d->env) < MANY_QUEUES_VERSION &&
-				   crowding->limit == FEW_QUEUES_MAX;
+	crowding->limit = d->env->conf->queues.durable_max;
 	if (crowding->count * 100 < crowding->limit * CROWDED_PERCENT)
 		return false;
 	if (now_ns >= d->prefix_ns) {
@@ -479,7 +465,7 @@ void control_durable_metrics(struct control_durable *d, struct rp_metrics *m)
 	RP_DURABLE_GAUGES(X)
 #undef X
 	rp_metrics_add(m, RP_METRIC_durable_moves, "", d->raft_adapter.placement.moves_started);
-	rp_metrics_add(m, RP_METRIC_durable_queues_max, "", control_durable_queues_max(d));
+	rp_metrics_add(m, RP_METRIC_durable_queues_max, "", d->env->conf->queues.durable_max);
 	if (!control_durable_crowding(d, &crowding))
 		crowding = (struct rp_admin_crowding){0};
 	rp_metrics_label(prefix, sizeof(prefix), crowding.prefix);

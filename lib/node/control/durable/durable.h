@@ -54,11 +54,6 @@ void control_durable_note_restart(struct control_durable *d);
 int control_durable_admin_register(struct control_durable *d, struct rp_admin *admin);
 
 /**
- * Returns the limit on durable queues: queues.durable_max, as far as the cluster version allows.
- */
-uint32_t control_durable_queues_max(const struct control_durable *d);
-
-/**
  * Describes the durable queues if their number is near the limit. Returns false otherwise. The
  * prefix, whose search reads all records, may be some seconds old.
  */

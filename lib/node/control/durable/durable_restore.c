@@ -77,7 +77,7 @@ static void on_space(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 		r.free_disk_bytes =
 			space.free.disk_bytes - RP_MIN(space.free.disk_bytes, startup_bytes);
 		r.rack = placement->report.rack;
-		r.queues_max = control_durable_queues_max(d);
+		r.queues_max = d->env->conf->queues.durable_max;
 	}
 	admin_reply(call, &r.base);
 	ringpost__v1__space_request__free_unpacked(q, NULL);
