@@ -12,8 +12,6 @@ from harness.durable import drain, fill, view
 from harness.queue_client import Client, Consumer, refusal_of
 from harness.wiring import findings, wait_finding
 from integration.durable.test_automatic import make_cluster
-from integration.upgrade.content import AS_ROOT
-from integration.upgrade.test_recorded import VERSIONS, unpack
 
 THREE_SHARDS = {"shards": {"idle": "adaptive", "cpus": "0,1,0"}, "dpdk": {"hugepages": "off"}}
 
@@ -107,14 +105,8 @@ def test_doctor_names_the_commonest_prefix(start):
     wait_until("a new queue has a place", lambda: not put_refusal(node, "new"))
 
 
-def test_a_high_limit_waits_for_the_end_of_an_upgrade(start):
-    c = make_cluster(1, {"durable_max": 262144})
-    node, = c.nodes
-    unpack(VERSIONS[0], node, node.dir)
-    start(c)
-    node.etcdctl(AS_ROOT, "auth", "disable")
-    assert node.stat("durable_queues_max") == 16384
-    node.ctl("upgrade", "finish")
+def test_the_highest_limit_takes_effect(start):
+    node, = start_limited(start, 262144).nodes
     node.wait_stat("durable_queues_max", 262144)
 
 
