@@ -2,38 +2,39 @@
 # SPDX-License-Identifier: Apache-2.0
 """Summarises test logs in meson's JSON format.
 
-usage: summary.py [--failed-builds N] [--page FILE] [--times FILE] [--built DIR]... NAME=LOG...
+usage: summary.py [--failed-builds N] [--page FILE] [--times FILE] [--runs FILE] [--built DIR]... NAME=LOG...
 
 Failed tests are printed with the end of their output, skipped ones with their reason. The last line is
 "N passed, N failed, N skipped"; the line before it names the failed tests.
 --page writes a Markdown page with every test.
-The slowest tests come first, with the slowest steps of the file --times and the slowest targets of each folder --built.
+The costliest test files and tests come first, with the steps of the file --times and the slowest targets of each folder
+--built. If the file --runs lists earlier runs, the summary says which of their results the latest run has not repeated.
 """
 import argparse
 import collections
 import datetime
-import json
 import os
 import pathlib
 import platform
 import subprocess
 import sys
 
-PASSED = {"OK", "EXPECTEDFAIL"}
-SKIPPED = {"SKIP"}
+import concerned
+import results
+from results import PASSED, SKIPPED
+
 SLOWEST = 8
+COSTLIEST_FILES = 25
 
 
-def read(arguments):
+def read(arguments, file_of=lambda log: log):
     """Returns (NAME, result) for each test in the logs. The latest result of a repeated test replaces the others."""
-    results = []
+    found = []
     for argument in arguments:
         name, path = argument.split("=", 1)
-        if os.path.exists(path):
-            # The last line is incomplete if the runner was killed.
-            results += [(name, json.loads(line)) for line in pathlib.Path(path).read_text().split("\n")[:-1]]
-    results.sort(key=lambda result: result[1]["starttime"])
-    return list({(name, test["name"]): (name, test) for name, test in results}.values())
+        found += [(name, result) for result in results.read(file_of(pathlib.Path(path)))]
+    found.sort(key=lambda result: result[1]["starttime"])
+    return list({(name, test["name"]): (name, test) for name, test in found}.values())
 
 
 def short_name(name):
@@ -60,13 +61,60 @@ def page(path, tests):
     path.write_text("\n".join(out) + "\n")
 
 
-def step_seconds(path):
-    """Returns the time of each step in a file of tools/check. The parts of an interrupted step add up."""
-    seconds = collections.Counter()
+def print_steps(path: pathlib.Path) -> None:
+    """Prints the times of the steps in a file of tools/check. The parts of a resumed step add up."""
+    wall_s, cpu_s = collections.Counter(), collections.Counter()
     for line in path.read_text().splitlines() if path.exists() else []:
-        step, time = line.split("\t")
-        seconds[step] += int(time)
-    return seconds
+        step, wall, cpu = line.split("\t")
+        wall_s[step] += int(wall)
+        cpu_s[step] += int(cpu)
+    print(f"steps, with {cpu_s.total()} s of CPU time in {wall_s.total()} s:")
+    for step in wall_s:
+        print(f"    {cpu_s[step]:5} s of CPU in {wall_s[step]:5} s  {step}")
+
+
+def print_costliest_files(tests: list[tuple[str, results.Result]]) -> None:
+    """Prints the times of the test files, with their child processes. A C test only computes, so its duration counts."""
+    wall_s, cpu_s, counts = collections.Counter(), collections.Counter(), collections.Counter()
+    for name, test in tests:
+        file = f"{name}: {results.source_of(test)}"
+        wall_s[file] += test["duration"]
+        cpu_s[file] += test.get("cpu_s", test["duration"])
+        counts[file] += 1
+    print(f"costliest test files, of {cpu_s.total():.0f} s of CPU time in all:")
+    for file, seconds in cpu_s.most_common(COSTLIEST_FILES):
+        print(f"    {seconds:7.1f} s of CPU in {wall_s[file]:7.1f} s  {file} ({counts[file]})")
+
+
+def changed_since(commit: str) -> list[pathlib.Path]:
+    def git(*words: str) -> list[str]:
+        return subprocess.run(["git", *words], cwd=concerned.ROOT, stdout=subprocess.PIPE, text=True).stdout.splitlines()
+
+    names = git("diff", "--name-only", "--no-renames", commit, "--") + git("ls-files", "--others", "--exclude-standard")
+    return [concerned.ROOT / name for name in names]
+
+
+def print_not_repeated(runs_file: pathlib.Path, passed: list[results.Result], folders: list[pathlib.Path]) -> None:
+    """Prints which tests have passed only in earlier runs. A plus sign after a commit stands for uncommitted changes."""
+    runs = [line.split()[:2] for line in runs_file.read_text().splitlines()]
+    kept = collections.defaultdict(list)
+    for (start, commit), (end, _) in zip(runs, runs[1:]):
+        kept[commit] += [test for test in passed if float(start) <= test["starttime"] < float(end)]
+    for commit, tests in kept.items():
+        base = commit.removesuffix("+")
+        if not tests:
+            continue
+        if base == runs[-1][1] == commit:
+            print(f"not repeated: {len(tests)} of the passed tests, which an earlier run of this commit has passed")
+            continue
+        print(f"not repeated: {len(tests)} of the passed tests, which have passed only with other sources, at commit {base[:9]}"
+              + ("" if base == commit else " with uncommitted changes"))
+        if folders:
+            changed = changed_since(base)
+            places = concerned.concerned(folders[0], changed)
+            print(f"    the {len(changed)} files that differ from that commit concern "
+                  f"{sum(results.is_among(test, places) for test in tests)} of those tests; "
+                  f"see tools/check --concerned $(git diff --name-only {base[:9]})")
 
 
 def target_seconds(folder):
@@ -92,18 +140,20 @@ def main():
     parser.add_argument("--failed-builds", type=int, default=0)
     parser.add_argument("--page", type=pathlib.Path)
     parser.add_argument("--times", type=pathlib.Path)
+    parser.add_argument("--runs", type=pathlib.Path)
     parser.add_argument("--built", type=pathlib.Path, action="append", default=[])
     parser.add_argument("logs", nargs="*")
     args = parser.parse_args()
     tests = read(args.logs)
     if args.times:
-        print_slowest("steps", step_seconds(args.times))
+        print_steps(args.times)
     for folder in args.built:
         print_slowest(f"targets in {folder.name}", target_seconds(folder))
+    print_costliest_files(tests)
     print_slowest("tests", {f"{name}: {short_name(test['name'])}": test["duration"] for name, test in tests})
     passed = [t for t in tests if t[1]["result"] in PASSED]
     skipped = [t for t in tests if t[1]["result"] in SKIPPED]
-    failed = [t for t in tests if t not in passed and t not in skipped]
+    failed = [t for t in tests if t[1]["result"] not in PASSED | SKIPPED]
     for name, test in skipped:
         print(f"skipped: {name}: {test['name']}: {(tail(test, 1) or ['no reason given'])[0]}")
     for name, test in failed:
@@ -115,6 +165,12 @@ def main():
     if args.page:
         page(args.page, tests)
         print(f"wrote {args.page}")
+    passed_names = {(name, test["name"]) for name, test in passed}
+    for name, test in read(args.logs, results.failures_log):
+        if (name, test["name"]) in passed_names:
+            print(f"failed before it passed: {name}: {test['name']}")
+    if args.runs:
+        print_not_repeated(args.runs, [test for _, test in passed], args.built)
     if failed:
         print("failed: " + ", ".join(short_name(test["name"]) for _, test in failed))
     bad = len(failed) + args.failed_builds
