@@ -2,6 +2,7 @@
 """The fixtures of the Python tests. docs/internals/testing.md describes them, and pytest.ini has the markers."""
 import contextlib
 import fcntl
+import gc
 import glob
 import os
 import pathlib
@@ -43,6 +44,8 @@ def pytest_itemcollected(item):
     if not item.path.is_relative_to(build.ROOT / "test"):
         return
     path = item.path.relative_to(build.ROOT / "test")
+    if path.is_relative_to("clients"):
+        item.add_marker("few_drivers")
     if item.get_closest_marker("release"):
         item.add_marker("long_prerelease")
     elif item.get_closest_marker("timing"):
@@ -53,6 +56,11 @@ def pytest_itemcollected(item):
     elif not item.get_closest_marker("unsanitized"):
         for name in sanitized.markers_of(path, item.originalname):
             item.add_marker(name)
+
+
+def pytest_collection_finish():
+    """Keeps the garbage collector of each test's process away from the inherited objects, whose pages it would copy."""
+    gc.freeze()
 
 
 @pytest.fixture(autouse=True)
@@ -76,11 +84,11 @@ def wait_for_turn(group):
 
 def isolate(markers):
     namespaces.sh("mkdir -p /run/netns; mount -t tmpfs none /run/netns")
-    if "downloads" in markers:
-        return
-    namespaces.enter_new_network()
-    # Nodes start sooner without the drivers of physical devices. The fast tier starts them with all of the host's drivers.
-    has_all_drivers = markers & {"core", "all_drivers"} and "few_drivers" not in markers
+    if "downloads" not in markers:
+        namespaces.enter_new_network()
+    # Nodes start sooner without the drivers of physical devices. The fast tier starts them with all of the host's drivers,
+    # and a test with downloads may start a guest or a container that needs them.
+    has_all_drivers = markers & {"core", "all_drivers", "downloads"} and "few_drivers" not in markers
     if not has_all_drivers and glob.glob("/usr/lib/*/dpdk/pmds-*"):
         namespaces.sh(namespaces.only_drivers(*VIRTUAL_DRIVERS))
 

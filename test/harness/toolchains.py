@@ -42,6 +42,11 @@ def locked_cache(name):
         yield folder
 
 
+def _this_run():
+    """Returns the id of the run of pytest. Outside pytest, each call is a run of its own."""
+    return os.environ.get("RP_TEST_RUN") or str(time.time())
+
+
 def _fingerprint(inputs):
     """Returns a hash of strings and of the contents of files and folders."""
     digest = hashlib.sha256(repr([text for text in inputs if isinstance(text, str)]).encode())
@@ -132,9 +137,13 @@ def go_build(source, *arguments, name=None, **options):
     """Builds the Go program in a folder, such as "test/clients/nats-go", and returns the program's path as a string.
 
     `arguments` are flags or a package for `go build`. A folder with several programs needs a `name` for each.
+    The tests of one run build a program once, and then need not wait for the Go commands of other tests.
     """
     program = build.cache("go") / (name or _cache_name(source))
-    go(source, "build", "-o", program, *arguments, **options)
+    stamp, wanted = program.with_name(f"{program.name}.stamp"), repr([_this_run(), str(source), arguments, options])
+    if not stamp.exists() or stamp.read_text() != wanted:
+        go(source, "build", "-o", program, *arguments, **options)
+        stamp.write_text(wanted)
     return str(program)
 
 
@@ -213,8 +222,7 @@ def _need_pypi(python):
             # A host that installs from a folder has no index, and only the installation shows what the folder has.
             if result.returncode == 0 or not UNREACHABLE.search(result.stderr):
                 (folder / "reachable").touch()
-    this_run = os.environ.get("RP_TEST_RUN") or str(time.time())
-    if not (cached("pypi-probe", [this_run], probe) / "reachable").exists():
+    if not (cached("pypi-probe", [_this_run()], probe) / "reachable").exists():
         skip("cannot reach PyPI; name a package index that this host reaches in PIP_INDEX_URL")
 
 

@@ -50,8 +50,13 @@ def test_pyright(checkers, tmp_path):
         env=dict(os.environ, PYRIGHT_PYTHON_IGNORE_WARNINGS="1"), timeout=600)
 
 
-@pytest.mark.parametrize("cases", [pytest.param("function_cases.py", marks=pytest.mark.core), "worker_cases.py", "codec_cases.py",
-                                   "shortcut_cases.py", "stream_cases.py", "value_cases.py"])
+@pytest.mark.parametrize("selection", [pytest.param("not processes and not batch", marks=pytest.mark.core, id="plain"),
+                                       pytest.param("not processes and batch", marks=pytest.mark.core, id="batches"), "processes"])
+def test_function_cases(selection):
+    run_cases("function_cases.py", "-k", selection)
+
+
+@pytest.mark.parametrize("cases", ["worker_cases.py", "codec_cases.py", "shortcut_cases.py", "stream_cases.py", "value_cases.py"])
 def test_cases(cases):
     run_cases(cases, "-k", "not busy_pool")
 
@@ -65,6 +70,8 @@ def run_cases(cases, *options):
     """The cases need the installed SDK and its fixture, so the virtual environment's own pytest runs them."""
     env = dict(os.environ, RINGPOSTD=build.program("ringpostd"), RINGPOSTCTL=build.program("ringpostctl"), PYTEST_ADDOPTS="",
                HYPOTHESIS_STORAGE_DIRECTORY=str(build.cache("hypothesis")))
+    # In each process that imports numpy, the threads of OpenBLAS would spin before they sleep.
+    env["OPENBLAS_NUM_THREADS"] = "1"
     run(functions_python(), "-m", "pytest", "-c", os.devnull, "--noconftest", "-p", "no:cacheprovider", "--tb=short",
         HERE / "sdk" / cases, *options, env=env, timeout=900)
 
