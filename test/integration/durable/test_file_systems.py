@@ -91,7 +91,7 @@ def wait_puts_work(node):
     wait_until("the node is healthy", lambda: "disk_full" not in findings(node))
 
 
-@pytest.mark.parametrize("limit", ["space", "quota", "inodes"])
+@pytest.mark.parametrize("limit", ["space", "quota", pytest.param("inodes", marks=pytest.mark.long)])
 def test_a_backlog_reaches_a_limit(start, tmp_path, limit):
     """The node crashes at the limit. A consumer then drains the backlog, which alone lets puts work again."""
     volume = {"space": lambda: volumes.create(tmp_path / "volume", "ext4", 80),

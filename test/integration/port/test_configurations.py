@@ -19,8 +19,10 @@ def port(index, family, kind, vlan):
 
 
 @pytest.mark.parametrize("family, kind, vlan", [
-    *((family, kind, 0) for family in ADDRESSES for kind in ("plain", "active-backup", "lacp")),
-    ("ipv4", "plain", 100), ("ipv4", "lacp", 100), ("ipv6", "plain", 100), ("ipv6", "active-backup", 100)])
+    ("ipv4", "plain", 100), ("ipv4", "active-backup", 0), ("ipv4", "lacp", 100),
+    ("ipv6", "plain", 0), ("ipv6", "active-backup", 100), ("ipv6", "lacp", 0),
+    *(pytest.param(*case, marks=pytest.mark.long)
+      for case in (("ipv4", "plain", 0), ("ipv4", "lacp", 0), ("ipv6", "plain", 100), ("ipv6", "active-backup", 0)))])
 def test_port_carries_messages(netns, start, family, kind, vlan):
     add_switch()
     for member in range(2):

@@ -77,8 +77,9 @@ def test_port_with_loss(start_on_port):
     node.wait_stat("buffer_in_use", 0)
 
 
-@pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])
-@pytest.mark.parametrize("tso, client_mtu", [("auto", 1500), ("auto", 700), ("off", 1500)])
+@pytest.mark.parametrize("tso, client_mtu, has_tls", [
+    ("auto", 1500, True), ("auto", 700, False), ("off", 1500, False),
+    *(pytest.param(*case, marks=pytest.mark.long) for case in (("auto", 1500, False), ("auto", 700, True), ("off", 1500, True)))])
 def test_nic_with_loss_in_both_directions(start_on_nic, has_tls, tso, client_mtu):
     need("nft")
     node, options = start_on_nic(has_tls, impair=IMPAIRED, tso=tso)
