@@ -20,7 +20,7 @@ from concurrent import futures
 
 import grpc
 
-VERSION, WINDOW = 10, 1 << 20
+VERSION, WINDOW = 11, 1 << 20
 PING, PONG, OPEN, OPENED, DATA = 1, 2, 3, 4, 5
 # The types of the queue frames.
 PUBLISH, ACK, ATTACH, DETACH = 1, 2, 14, 15
