@@ -13,7 +13,6 @@
 
 #include "calls.h"
 
-#define DRAIN_NS (2 * RP_NS_PER_S)
 /** Maximum calls started in one loop iteration. */
 #define BATCH_MAX 64u
 
@@ -64,10 +63,10 @@ static void call_end(struct perf_call *s, const char *reason)
 	s->next = c->free;
 	c->free = (unsigned)(s - c->all);
 	if (reason) {
-		c->run->faults++;
 		perf_pace_lost(&c->run->pace, s->planned_ns);
-		if (c->run->faults == 1)
+		if (!c->has_reported)
 			fprintf(stderr, "ringperf: a call failed: %s\n", reason);
+		c->has_reported = true;
 	} else if (!c->ops->silent) {
 		perf_pace_done(&c->run->pace, s->planned_ns, s->begun_ns, 1, rp_loop_clock_ns());
 	}
@@ -87,7 +86,9 @@ static int open_channels(struct calls *c)
 
 	config.on_state = on_state;
 	config.ctx = c;
-	config.message_bytes_max = 64u << 20;
+	config.message_bytes_max = PERF_MESSAGE_MAX + CALLS_OVERHEAD_BYTES;
+	/* The window limits the output. */
+	config.out_bytes_max = SIZE_MAX / 2;
 	snprintf(address, sizeof(address), "%u.%u.%u.%u:%u", o->peer[0], o->peer[1], o->peer[2],
 		o->peer[3], o->tcp_port);
 	for (unsigned i = 0; i < c->channel_count; i++) {
@@ -101,7 +102,7 @@ static int open_channels(struct calls *c)
 int calls_begin(struct perf_run *r, const struct calls_ops *ops)
 {
 	const struct perf_options *o = r->options;
-	unsigned window = o->window > 0 ? o->window : 1;
+	unsigned window = perf_run_window(r);
 	struct calls *c = calloc(1, sizeof(*c));
 
 	if (!c)
@@ -112,11 +113,12 @@ int calls_begin(struct perf_run *r, const struct calls_ops *ops)
 		.loop = rp_loop_new(),
 		.channel_count = o->connections,
 		.call_count = o->connections * window,
-		.buffer = malloc(CALLS_REQUEST_MAX)};
+		.buffer = calloc(1, o->size + CALLS_OVERHEAD_BYTES),
+		.value = calloc(1, o->size)};
 	c->channels = calloc(c->channel_count, sizeof(struct rp_grpc_channel *));
 	c->ready = calloc(c->channel_count, sizeof(*c->ready));
 	c->all = calloc(c->call_count, sizeof(*c->all));
-	if (!c->loop || !c->channels || !c->ready || !c->all || !c->buffer) {
+	if (!c->loop || !c->channels || !c->ready || !c->all || !c->buffer || !c->value) {
 		r->why = "out of memory or file descriptors";
 		return -ENOMEM;
 	}
@@ -142,7 +144,7 @@ static bool begin_one(struct calls *c, uint64_t now_ns)
 
 	s->planned_ns = perf_pace_take(&c->run->pace, now_ns);
 	s->begun_ns = now_ns;
-	c->planned_ns = s->planned_ns;
+	c->building = s;
 	c->free = s->next;
 	c->open++;
 	length = c->ops->request(c, c->sent++, &data);
@@ -162,7 +164,7 @@ static void finish(struct calls *c, uint64_t now_ns)
 	bool open = c->open > 0 || p->done + p->lost < p->planned * RP_MAX(p->config.fan_out, 1u);
 
 	if (perf_pace_over(p, now_ns))
-		c->run->finished |= !open || now_ns - end_ns >= DRAIN_NS;
+		c->run->finished |= !open || now_ns - end_ns >= c->run->options->connect_ns;
 }
 
 bool calls_poll(struct perf_run *r, uint64_t now_ns)
@@ -170,6 +172,7 @@ bool calls_poll(struct perf_run *r, uint64_t now_ns)
 	struct calls *c = r->state;
 	uint64_t next_ns, wait_ns = 0;
 	unsigned n = 0;
+	int events;
 
 	if (!c->started) {
 		if (now_ns - r->begun_ns > r->options->connect_ns)
@@ -184,6 +187,8 @@ bool calls_poll(struct perf_run *r, uint64_t now_ns)
 	while (c->started && n < BATCH_MAX && c->free < c->call_count &&
 		perf_pace_due(&r->pace, now_ns) && begin_one(c, now_ns))
 		n++;
+	if (c->started && c->free == c->call_count && perf_pace_due(&r->pace, now_ns))
+		perf_pace_block(&r->pace, PERF_WINDOW_FULL);
 	if (c->started)
 		finish(c, now_ns);
 	/* Wake up before the next scheduled call, because epoll waits in whole milliseconds. */
@@ -192,9 +197,14 @@ bool calls_poll(struct perf_run *r, uint64_t now_ns)
 		wait_ns = RP_NS_PER_MS;
 	else if (next_ns > now_ns + 2 * RP_NS_PER_MS)
 		wait_ns = next_ns - now_ns - RP_NS_PER_MS;
-	if (rp_loop_run_once(c->loop, r->finished ? 0 : RP_MIN(wait_ns, 10 * RP_NS_PER_MS)) < 0)
+	/* An iteration either works or sleeps, so that the sleep does not count as busy time. */
+	if (r->finished || n > 0 || c->had_events)
+		wait_ns = 0;
+	events = rp_loop_run_once(c->loop, RP_MIN(wait_ns, 10 * RP_NS_PER_MS));
+	if (events < 0)
 		calls_fail(c, "epoll_wait failed");
-	return true;
+	c->had_events = events > 0;
+	return n > 0 || (c->had_events && wait_ns == 0);
 }
 
 void calls_end(struct perf_run *r, uint64_t now_ns)
@@ -213,6 +223,7 @@ void calls_end(struct perf_run *r, uint64_t now_ns)
 	free(c->ready);
 	free(c->all);
 	free(c->buffer);
+	free(c->value);
 	free(c->mode);
 	free(c);
 	r->state = NULL;

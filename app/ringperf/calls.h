@@ -12,7 +12,8 @@
 
 #include "mode.h"
 
-#define CALLS_REQUEST_MAX (PERF_MESSAGE_MAX + 4096u)
+/** The most bytes of a request besides its value. */
+#define CALLS_OVERHEAD_BYTES 4096u
 
 struct calls;
 
@@ -49,13 +50,16 @@ struct calls {
 	unsigned channel_count, ready_count, call_count, free;
 	unsigned open; /**< Calls in progress. */
 	bool started, failed;
+	bool had_events;   /**< The last iteration of the event loop had work. */
+	bool has_reported; /**< The cause of a failed call was printed. */
 	uint64_t sent;
-	uint64_t planned_ns; /**< Scheduled time of the request that is being built. */
+	const struct perf_call *building; /**< The call whose request is being built. */
 	struct rp_grpc_channel **channels;
 	bool *ready;	    /**< For each channel, whether the channel has connected. */
 	uint64_t redial_ns; /**< When to redial the refused channels, or 0. */
 	struct perf_call *all;
-	uint8_t *buffer; /**< CALLS_REQUEST_MAX bytes in which the mode builds requests. */
+	uint8_t *buffer; /**< Space in which the mode builds a request. */
+	uint8_t *value;	 /**< --size bytes for the value of a request. */
 	void *mode;
 	char reason[160];
 };

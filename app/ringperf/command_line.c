@@ -17,6 +17,7 @@
 
 #include "command_line.h"
 #include "help.h"
+#include "testpmd.h"
 
 #define OPTIONS_MAX 96
 #define OPTIONS_OUTSIDE_TABLE 5
@@ -59,6 +60,9 @@ static int set_mode(struct perf_options *o, const char *name)
 		return usage_error(
 			"unexpected argument %s; the mode is already %s", name, o->mode->name);
 	o->mode = perf_mode_find(name);
+	if (!o->mode && perf_testpmd_mode(name))
+		return usage_error(
+			"testpmd's mode %s is not available; %s", name, perf_testpmd_mode(name));
 	return o->mode ? 0
 		       : usage_error("unknown mode %s; did you mean %s? --help lists the modes",
 				 name, perf_mode_nearest(name)->name);
@@ -199,6 +203,9 @@ static int unknown_option(const struct option *options, char *word)
 	word[strcspn(word, "=")] = '\0';
 	if (optopt > 0)
 		return usage_error("%s takes no value", word);
+	if (perf_testpmd_flag(name))
+		return usage_error(
+			"testpmd's %s is not available; %s", word, perf_testpmd_flag(name));
 	for (; options->name; options++)
 		if (rp_edit_distance(name, options->name) < rp_edit_distance(name, best->name))
 			best = options;
@@ -247,7 +254,7 @@ static int read_options(int argc, char **argv, struct perf_options *o, bool *giv
 		}
 		if (value == OPTION_HELP || value == OPTION_HELP_ALL)
 			*help = value;
-		o->interactive |= value == 'i' || value == 'a';
+		o->interactive |= value == 'i';
 		o->auto_start |= value == 'a';
 	}
 	return rc;
@@ -313,6 +320,30 @@ static bool is_passive(const struct perf_options *o)
 	return o->mode->needs == PERF_NEEDS_FRAMES && !o->mode->generates;
 }
 
+static bool is_given(const bool *given, const char *name)
+{
+	unsigned i = 0;
+
+	while (strcmp(perf_option_at(i)->name, name) != 0)
+		i++;
+	return given[i];
+}
+
+/* The mode line-rate has defaults that answer its question without further options. */
+static void default_line_rate(struct perf_options *o, const bool *given)
+{
+	if (!is_given(given, "size"))
+		o->size = 64 << 10;
+	if (!is_given(given, "seconds"))
+		o->run_ns = 5 * RP_NS_PER_S;
+	if (!is_given(given, "warmup-ms"))
+		o->warmup_ns = 500 * RP_NS_PER_MS;
+	if (!is_given(given, "queues"))
+		o->queues = 0;
+	if (!is_given(given, "idle"))
+		o->adaptive = true;
+}
+
 /* Sets the defaults that depend on other options. */
 static void complete(struct perf_options *o)
 {
@@ -347,15 +378,22 @@ int perf_command_line_read(int argc, char **argv, struct perf_options *o)
 		perf_help(o->mode, help == OPTION_HELP_ALL);
 		return 1;
 	}
-	o->interactive |= !o->mode || o->auto_start || o->cmdline_file || o->stats_period_s > 0;
+	/* As in testpmd, only -i makes a run with periodic statistics wait for `start`. */
+	o->auto_start |= o->stats_period_s > 0 && !o->interactive;
+	o->interactive |= !o->mode || o->auto_start || o->cmdline_file;
 	if (!o->mode)
 		o->mode = &perf_mode_io;
-	if (o->interactive && o->mode->main)
+	if (o->interactive && !perf_mode_suits_shell(o->mode))
 		return usage_error("the shell cannot run the mode %s", o->mode->name);
 	if (o->interactive && o->node_config)
 		return usage_error("the shell cannot embed a node; use --socket");
 	if (o->interactive && perf_is_sweep(o))
 		return usage_error("the shell cannot sweep over --load");
+	if (o->interactive && o->search > 0)
+		return usage_error(
+			"the shell cannot --search; omit -i, -a, --cmdline-file and --stats-period");
+	if (o->mode == &perf_mode_line_rate)
+		default_line_rate(o, given);
 	if (eal > 1 && !o->interactive && o->mode->needs == PERF_NEEDS_SOCKETS)
 		return usage_error("the mode %s takes no EAL arguments", o->mode->name);
 	if (check_given(o, given) != 0)

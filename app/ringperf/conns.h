@@ -12,12 +12,16 @@
 
 struct conns;
 
+/** A larger message is sent in pieces of this size, which fit into any send buffer. */
+#define CONNS_PIECE_BYTES (128u << 10)
+
 /** An entry for one connection. */
 struct conns_conn {
 	struct conns *conns;
 	struct rp_conn *c; /**< NULL if not connected. */
 	bool open, busy;   /**< `busy` means that a request waits for its reply. */
 	uint32_t got;	   /**< Bytes of the reply received so far. */
+	uint32_t unsent;   /**< Bytes of the last message that the transport has yet to accept. */
 	uint64_t planned_ns, begun_ns;
 	struct rte_mbuf *pending; /**< Server: data that waits for send space to be echoed. */
 	unsigned next_idle;
@@ -41,9 +45,16 @@ struct conns {
 	unsigned count;		     /**< Number of entries in `all`. */
 	unsigned open;
 	unsigned idle; /**< Head of the list of idle entries, or `count` if the list is empty. */
-	unsigned next_conn; /**< Round-robin position, for the mode's use. */
-	bool started;	    /**< The client's schedule has started. */
-	unsigned closed;    /**< The entries whose connections the client has closed at the end. */
+	unsigned next_conn;  /**< Round-robin position, for the mode's use. */
+	bool started;	     /**< The client's schedule has started. */
+	unsigned closed;     /**< The entries whose connections the client has closed at the end. */
+	unsigned unfinished; /**< The entries with unsent bytes. */
+	uint64_t accepted_bytes; /**< All bytes that the transport has accepted. */
+	/**
+	 * For the mode tcp-stream, the time of the last reading of conns_acked_bytes(), and its
+	 * result.
+	 */
+	uint64_t sampled_ns, sampled_bytes;
 	struct conns_conn *all;
 };
 
@@ -69,8 +80,18 @@ bool conns_ready(struct conns *cs, uint64_t now_ns);
 /** Dials the peer for one entry. On failure, ends the run and returns false. */
 bool conns_dial(struct conns_conn *c, uint64_t now_ns);
 
-/** Sends `size` arbitrary bytes. Returns false if mbufs or send space are lacking. */
+/**
+ * Sends a message of `size` arbitrary bytes, or its first pieces.
+ *
+ * @return False if mbufs or send space are lacking, or if the previous message is unfinished.
+ */
 bool conns_send(struct conns_conn *c, uint32_t size, uint64_t now_ns);
+
+/** Continues the unfinished messages. Returns true if a piece was sent. */
+bool conns_send_rest(struct conns *cs, uint64_t now_ns);
+
+/** Returns the bytes that the peer has acknowledged on all connections, which must be open. */
+uint64_t conns_acked_bytes(const struct conns *cs);
 
 /** Removes an entry from the idle list and returns the entry, or NULL if the list is empty. */
 struct conns_conn *conns_take_idle(struct conns *cs);

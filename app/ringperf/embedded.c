@@ -8,7 +8,9 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/socket.h>
 
+#include <api/grpc/server.h>
 #include <node/embed/ringpost.h>
 
 #include "embedded.h"
@@ -114,6 +116,23 @@ void perf_embedded_stop(void)
 {
 	rp_ringpost_post(embedded.node, on_stop, NULL);
 	pthread_join(embedded.thread, NULL);
+}
+
+static void on_attach(void *ctx)
+{
+	(void)rp_grpc_server_attach(rp_ringpost_server(embedded.node), *(int *)ctx, NULL);
+	sem_post(&embedded.done);
+}
+
+int perf_embedded_admin(void)
+{
+	int fds[2];
+
+	if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0, fds) != 0)
+		return -1;
+	rp_ringpost_post(embedded.node, on_attach, &fds[1]);
+	wait_until_done();
+	return fds[0];
 }
 
 static void on_connect(void *ctx)

@@ -30,6 +30,9 @@ void perf_embedded_stop(void);
  */
 struct rp_client *perf_run_connect(struct perf_run *run, const char *path, const char *main_queue);
 
+/** Returns a connected socket on which the embedded node serves gRPC, or -1. */
+int perf_embedded_admin(void);
+
 /**
  * Lets the shard poll a run that has begun, and blocks until the run has finished or is stopped.
  */

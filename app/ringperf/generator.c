@@ -265,7 +265,7 @@ static bool send_due(struct perf_run *r, struct perf_worker *w, unsigned stream)
 	make_pattern(&t, r, stream, now_ns);
 	while (n < r->options->burst && (planned_ns = next_time(r, l, stream, now_ns)) <= now_ns &&
 		(burst[n] = make_frame(r, stream, &t)) != NULL) {
-		perf_pace_started(&l->pace, planned_ns);
+		perf_pace_started(&l->pace, planned_ns, now_ns);
 		n++;
 	}
 	perf_stream_send(r, stream, burst, n, now_ns);
@@ -309,6 +309,8 @@ bool perf_generator_poll(
 		next_ns = next_time(r, l, s, now_ns);
 		if (next_ns <= now_ns && may_send(r, s))
 			sent |= send_due(r, w, s);
+		else if (next_ns <= now_ns)
+			perf_pace_block(&l->pace, PERF_BACKPRESSURE);
 		due_ns = RP_MIN(due_ns, next_ns);
 	}
 	l->due_ns = due_ns;

@@ -21,13 +21,13 @@
 	"the CPUs of -l or -c, the first runs the main thread and the next ones run the lcores of "     \
 	"--nb-cores. --forward-mode is another way to name the mode. Only the modes udp, io, macswap, " \
 	"txonly and rxonly use several queues and lcores."
-#define LATENCY                                                                                         \
-	"With --rate, each operation has a scheduled time that does not depend on earlier operations. " \
-	"The corrected latency counts from that time, and the raw latency counts from the actual "      \
-	"start. A percentile is reported only if at least one sample lies above it."
-#define EXIT_STATUS                                                                                \
-	"The exit status is 0 on success, 1 if a run failed, lost messages or missed its rate, 2 " \
-	"after a usage error, and 15 if the port or the memory could not be set up."
+#define LATENCY                                                                                             \
+	"With --rate, operations follow a fixed schedule. The corrected latency counts from the scheduled " \
+	"time, and the raw latency from the actual start. A reported percentile has a sample above it."
+#define EXIT_STATUS                                                                                   \
+	"The exit status is 0 on success, 1 if a run failed, lost messages or missed its rate, 2 "    \
+	"after a usage error, and 15 if the port or the memory could not be set up. The shell exits " \
+	"with 1 if any of its runs failed."
 
 /* The groups of options, in the order of the table. A group ends where the next one begins. */
 static const struct group {
@@ -107,7 +107,7 @@ void perf_help(const struct perf_mode *mode, bool describes_all)
 			mode->name, mode->text);
 		if (mode->details)
 			paragraph(mode->details);
-		if (mode->measures) {
+		if (mode->measures && mode != &perf_mode_line_rate) {
 			printf("\nLatency: %s.\n", mode->measures);
 			paragraph(LATENCY);
 		}

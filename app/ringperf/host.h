@@ -39,8 +39,12 @@ void perf_host_destroy(struct perf_host *h);
 /** Returns true if the host uses a DPDK port, and false if it uses kernel sockets. */
 bool perf_host_has_port(const struct perf_host *h);
 
-/** Returns true if all forwarding ports have a link, or if there is no port. */
-bool perf_host_link_is_up(const struct perf_host *h);
+/**
+ * Waits for up to --connect-s until the ports have a link, unless the mode can start without one.
+ *
+ * @return False after printing the ports that have no link.
+ */
+bool perf_host_await_link(struct perf_host *h);
 
 /**
  * Waits until done(ctx) is true, and calls perf_host_tick() meanwhile.

@@ -18,11 +18,17 @@ ringperf_modes = static_library('ringperf_modes',
 	dependencies: ringperf_dependencies,
 )
 # The options, the shell and the reports.
-ringperf = executable('ringperf',
-	'command_line.c', 'help.c', 'main.c', 'options.c', 'ports.c', 'result.c', 'result_json.c', 'runs.c', 'shards.c',
-	'shell.c', 'shell_show.c', 'sweep.c', 'syntax.c', 'terminal.c',
+ringperf_reports = static_library('ringperf_reports',
+	'admin.c', 'command_line.c', 'figures.c', 'help.c', 'line_rate.c', 'line_rate_consumer.c', 'line_rate_report.c',
+	'options.c', 'ports.c', 'result.c', 'result_json.c', 'runs.c', 'shards.c', 'shell.c', 'shell_show.c', 'sweep.c',
+	'syntax.c', 'terminal.c', 'testpmd.c', 'wire.c',
 	ringperf_git,
-	link_whole: [ringperf_packets, ringperf_modes],
+	dependencies: ringperf_dependencies,
+	c_args: control_plane_args,
+)
+ringperf_libraries = [ringperf_packets, ringperf_modes, ringperf_reports]
+ringperf = executable('ringperf', 'main.c',
+	link_whole: ringperf_libraries,
 	dependencies: ringperf_dependencies,
 	c_args: control_plane_args,
 	install: true,

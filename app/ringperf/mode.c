@@ -4,6 +4,7 @@
 
 #include <stdarg.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <time.h>
 #include <unistd.h>
@@ -14,9 +15,14 @@
 
 /** The pause of a part that waits for the other parts of its run. */
 #define PARTS_PAUSE_US 50
-/** The generator counts as a limit above these shares of busy time and of postponed jobs. */
-#define BUSY_RATIO_MAX 0.9
-#define POSTPONED_SHARE_MAX 0.01
+/** A default window has at most this many bytes, a quarter of a queue's default limit. */
+#define WINDOW_BYTES_MAX (64u << 20)
+/** The same for the mode line-rate, which is the most that a node lets a client have in flight. */
+#define LINE_WINDOW_BYTES_MAX (4u << 20)
+/** The default window of a sweep, which keeps the most simulated workers busy. */
+#define SWEEP_WINDOW (4u * PERF_JOB_WORKERS_MAX)
+/** The extra time after which a run counts as hung. */
+#define SLACK_NS (10 * RP_NS_PER_S)
 
 static const struct perf_mode *const modes[] = {
 #define X(name) &perf_mode_##name,
@@ -30,6 +36,13 @@ uint64_t perf_now_ns(void)
 
 	clock_gettime(CLOCK_MONOTONIC, &ts);
 	return (uint64_t)ts.tv_sec * RP_NS_PER_S + (uint64_t)ts.tv_nsec;
+}
+
+struct perf_run *perf_run_new(void)
+{
+	struct perf_run *r = aligned_alloc(_Alignof(struct perf_run), sizeof(*r));
+
+	return r ? memset(r, 0, sizeof(*r)) : NULL;
 }
 
 void perf_run_begin(struct perf_run *r, uint64_t now_ns)
@@ -62,6 +75,7 @@ struct perf_pace_config perf_run_schedule(const struct perf_run *run)
 		.is_poisson = perf_is_sweep(o),
 		.count = o->count,
 		.fan_out = run->mode->fan_out ? o->watchers : 1,
+		.loss_share = o->loss_percent / 100,
 		.warmup_ns = o->warmup_ns,
 		.run_ns = o->run_ns,
 		.cool_ns = o->cool_ns,
@@ -92,33 +106,47 @@ void perf_run_pace(struct perf_run *run, uint64_t now_ns)
 	perf_pace_begin(&run->pace, &c, now_ns);
 }
 
-double perf_run_message_cycles(const struct perf_run *run)
+void perf_run_pace_on_receipt(struct perf_run *run, bool has_received, uint64_t now_ns)
 {
-	return perf_shards_busy_cycles(&run->shards) / (double)RP_MAX(run->pace.taken, 1u);
+	_Atomic uint64_t *shared_ns = &(run->whole ? run->whole : run)->parts_begin_ns;
+	const struct perf_pace_config c = perf_run_schedule(run);
+	uint64_t begin_ns = 0;
+
+	if (has_received)
+		atomic_compare_exchange_strong(shared_ns, &begin_ns, now_ns);
+	begin_ns = atomic_load(shared_ns);
+	if (begin_ns > 0)
+		perf_pace_begin(&run->pace, &c, begin_ns);
 }
 
-double perf_run_byte_cycles(const struct perf_run *run)
+uint32_t perf_run_window(const struct perf_run *run)
 {
 	const struct perf_options *o = run->options;
-	uint32_t bodies = run->mode == &perf_mode_job ? 1 + o->chunks : 1;
+	uint32_t bytes =
+		run->mode == &perf_mode_line_rate ? LINE_WINDOW_BYTES_MAX : WINDOW_BYTES_MAX;
+	uint32_t window = run->mode->window;
 
-	return perf_run_message_cycles(run) / bodies / o->size;
+	if (window == 0)
+		return 0;
+	if (o->window > 0)
+		return o->window;
+	if (perf_is_sweep(o))
+		window = SWEEP_WINDOW;
+	else if (run->rate > 0)
+		window = run->mode->uses_libringpost ? PERF_WINDOW_MAX
+						     : PERF_WINDOW_MAX / o->connections;
+	/* Two messages keep a pipeline busy, however large they are. */
+	return RP_MIN(window, RP_MAX(bytes / o->size, 2u));
 }
 
-double perf_run_busy_ratio(const struct perf_run *run)
+uint64_t perf_run_deadline_ns(const struct perf_options *o)
 {
-	double window_ns = (double)RP_MAX(run->pace.config.run_ns, 1u);
+	const struct perf_mode *mode = o->mode;
 
-	return RP_MIN((double)run->fleet.busy_ns / window_ns, 1.0);
-}
-
-const char *perf_run_generator_limit(const struct perf_run *run)
-{
-	if (perf_run_busy_ratio(run) > BUSY_RATIO_MAX)
-		return "its lcore was hardly ever idle; divide the clients among several ringperf processes";
-	if ((double)run->fleet.postponed > POSTPONED_SHARE_MAX * (double)run->pace.planned)
-		return "jobs waited for an idle requester; raise --requesters, unless the server is saturated";
-	return NULL;
+	if (o->server || !(mode->measures || mode->unit || o->run_set))
+		return RP_NEVER;
+	return perf_now_ns() + 2 * o->connect_ns + o->warmup_ns + o->run_ns + o->cool_ns +
+	       (mode->drains ? 2 * o->loss_timeout_ns : 0) + SLACK_NS;
 }
 
 struct perf_sums perf_run_sums(const struct perf_run *run)

@@ -68,13 +68,6 @@ struct perf_lcore_run {
 	struct perf_pace pace;
 };
 
-/** What the mode fleet has found out about itself in the measured window. */
-struct perf_fleet {
-	uint64_t window_begin_ns; /**< On CLOCK_MONOTONIC; 0 until all clients have connected. */
-	uint64_t busy_ns;	  /**< The time of the loop iterations that had work. */
-	uint64_t postponed;	  /**< Jobs that were due while no requester was idle. */
-};
-
 /** One execution of a mode, with its results. */
 struct perf_run {
 	const struct perf_mode *mode;
@@ -89,21 +82,32 @@ struct perf_run {
 	 * The number in the name of each of the --queues, or NULL for one queue without a number.
 	 */
 	const uint32_t *queue_numbers;
+	/** For the mode line-rate, the numbers of the reply queues, which use the same shards. */
+	const uint32_t *reply_numbers;
 	bool tx_first;
 	uint32_t id; /**< A random number that marks the frames of this run. */
 	/* The remaining fields are written by the lcore. `state` is private to the mode. */
 	void *state;
 	struct perf_pace pace;
 	struct perf_workload workload; /**< Only with --service-us. */
-	struct perf_fleet fleet;
+	/** For the mode fleet, the start of the measured window on CLOCK_MONOTONIC, or 0. */
+	uint64_t window_begin_ns;
 	struct perf_frames frames;
 	struct perf_sums sums;	   /**< Of connections. The sums of frames are in `streams`. */
 	struct perf_shards shards; /**< With --endpoint, the node's work in all phases. */
+	/** The traffic of ringperf's ports. The time is 0 until the measured window has ended. */
+	struct perf_wire wire, wire_before;
+	struct perf_storage storage;
+	/** The largest share of its time for which a thread of the run was denied a CPU. */
+	double cpu_wait_ratio;
+	/** For the mode line-rate, the share of the time in which the busiest consumer had work. */
+	double consumer_busy_ratio;
 	uint64_t begun_ns, ended_ns;
 	uint64_t faults;  /**< Wrong or failed responses. */
 	const char *why;  /**< The error that ended the run early, or NULL. */
 	char reason[512]; /**< Storage for a `why` that is not a constant. */
 	bool finished;	  /**< The mode has ended the run. */
+	bool was_stopped; /**< The shell has stopped the run before its end. */
 	/*
 	 * The main thread sets `stop` to end the run. The lcore sets `ended` when it has released
 	 * the run.
@@ -136,6 +140,7 @@ struct perf_mode {
 	const char *measures;
 	/** What perf_pace.units counts, such as "bytes"; NULL if not reported. */
 	const char *unit;
+	uint32_t window; /**< The default --window of a closed loop, or 0 without that option. */
 	bool uses_libringpost;
 	bool is_divisible; /**< Several --queues get several threads (threads.h). */
 	bool fan_out;	   /**< Each operation completes once for each of the --watchers. */
@@ -165,6 +170,7 @@ struct perf_mode {
 /** The modes in the order of the help text. The mode NAME is the object perf_mode_NAME. */
 /* clang-format off */
 #define PERF_MODES(X)                                                     \
+	X(line_rate)                                                      \
 	X(deliver) X(publish) X(consume) X(rr) X(redeliver) X(job)        \
 	X(jetstream) X(nats) X(fleet)                                     \
 	X(etcd_put) X(etcd_range) X(etcd_watch) X(grpc)                   \
@@ -178,6 +184,9 @@ PERF_MODES(X)
 
 /** Returns CLOCK_MONOTONIC in nanoseconds. */
 uint64_t perf_now_ns(void);
+
+/** Returns a zeroed run, which the caller frees, or NULL if memory is short. */
+struct perf_run *perf_run_new(void);
 
 /** Calls the mode's begin(), and finishes the run if that callback fails. */
 void perf_run_begin(struct perf_run *run, uint64_t now_ns);
@@ -194,20 +203,26 @@ struct perf_pace_config perf_run_schedule(const struct perf_run *run);
  */
 void perf_run_pace(struct perf_run *run, uint64_t now_ns);
 
-/** Returns the node's busy TSC cycles for each message or job of a run with --endpoint. */
-double perf_run_message_cycles(const struct perf_run *run);
-
-/** Returns the same cycles for each byte of the messages, or of the jobs and their responses. */
-double perf_run_byte_cycles(const struct perf_run *run);
-
-/** Returns the share of the measured window in which the lcore of the mode fleet had work. */
-double perf_run_busy_ratio(const struct perf_run *run);
+/**
+ * Starts the schedule of a run that only receives, as soon as any of its parts `has_received`.
+ * Call this function until the schedule has started.
+ */
+void perf_run_pace_on_receipt(struct perf_run *run, bool has_received, uint64_t now_ns);
 
 /**
- * Returns a constant text that says why ringperf itself may have limited a run of the mode fleet,
- * and what helps. Returns NULL if there is no sign of that.
+ * Returns the most operations that a run keeps in flight on each connection. The default of an open
+ * loop is large, because the window must not delay the schedule.
+ *
+ * @return 0 if the mode has no window.
  */
-const char *perf_run_generator_limit(const struct perf_run *run);
+uint32_t perf_run_window(const struct perf_run *run);
+
+/** Returns the time after which a run that starts now counts as hung, or RP_NEVER. */
+uint64_t perf_run_deadline_ns(const struct perf_options *o);
+
+/** The error of a run that has passed that time. */
+#define PERF_RUN_HUNG \
+	"the run has not ended in time, because the other end is stalled or overloaded; check that end, or lower the rate or the load"
 
 /** Returns the checksums of everything that a run has sent and received. */
 struct perf_sums perf_run_sums(const struct perf_run *run);
@@ -221,6 +236,12 @@ const struct perf_mode *perf_mode_find(const char *name);
 
 /** Returns the first mode whose name begins with `name`, or else the most similar one. */
 const struct perf_mode *perf_mode_nearest(const char *name);
+
+/** Returns true if the shell can start a mode. */
+static inline bool perf_mode_suits_shell(const struct perf_mode *mode)
+{
+	return !mode->main && mode != &perf_mode_line_rate;
+}
 
 /** Returns mode number `n`, counted from 0, or NULL after the last mode. */
 const struct perf_mode *perf_mode_at(unsigned n);

@@ -20,16 +20,13 @@ static ProtobufCBinaryData bytes_of(const void *data, size_t length)
 	return (ProtobufCBinaryData){.data = (uint8_t *)data, .len = length};
 }
 
-/* Builds a put whose value has --size bytes and starts with the scheduled time. */
-static size_t put_request(
-	struct calls *c, const char *key, uint64_t planned_ns, const uint8_t **data)
+/* Builds a put whose value has --size bytes. */
+static size_t put_request(struct calls *c, const char *key, const uint8_t **data)
 {
-	static uint8_t value[PERF_MESSAGE_MAX];
 	Etcdserverpb__PutRequest m = ETCDSERVERPB__PUT_REQUEST__INIT;
 
-	memcpy(value, &planned_ns, sizeof(planned_ns));
 	m.key = bytes_of(key, strlen(key));
-	m.value = bytes_of(value, c->run->options->size);
+	m.value = bytes_of(c->value, c->run->options->size);
 	*data = c->buffer;
 	return etcdserverpb__put_request__pack(&m, c->buffer);
 }
@@ -46,7 +43,7 @@ static const char *key_of(struct calls *c, uint64_t n)
 
 static size_t etcd_put_request(struct calls *c, uint64_t n, const uint8_t **data)
 {
-	return put_request(c, key_of(c, n), 0, data);
+	return put_request(c, key_of(c, n), data);
 }
 
 static int etcd_put_begin(struct perf_run *r, uint64_t now_ns)
@@ -62,12 +59,17 @@ const struct perf_mode perf_mode_etcd_put = {
 	.text = "Put keys on an etcd server",
 	.needs = PERF_NEEDS_SOCKETS,
 	.measures = "round trip",
+	.window = 1,
 	.begin = etcd_put_begin,
 	.poll = calls_poll,
 	.end = calls_end,
 };
 
 /* ---- etcd-range ---- */
+
+/** The most puts, and about the most bytes, that are in flight before the run. */
+#define FILLING_MAX 256u
+#define FILLING_BYTES_MAX (16u << 20)
 
 struct filling {
 	unsigned put, answered;
@@ -88,10 +90,11 @@ static void filled(
 static bool range_ready(struct calls *c)
 {
 	struct filling *f = c->mode;
+	unsigned window = RP_MIN(FILLING_BYTES_MAX / c->run->options->size + 1, FILLING_MAX);
 
-	while (f->put < c->run->options->keys && f->put - f->answered < 256) {
+	while (f->put < c->run->options->keys && f->put - f->answered < window) {
 		const uint8_t *data;
-		size_t length = put_request(c, key_of(c, f->put), 0, &data);
+		size_t length = put_request(c, key_of(c, f->put), &data);
 
 		if (!rp_grpc_channel_unary(c->channels[0], "/etcdserverpb.KV/Put", NULL, 0,
 			    RP_NEVER, data, length, filled, c)) {
@@ -131,12 +134,20 @@ const struct perf_mode perf_mode_etcd_range = {
 	.text = "Read single keys from an etcd server",
 	.needs = PERF_NEEDS_SOCKETS,
 	.measures = "round trip",
+	.window = 1,
 	.begin = etcd_range_begin,
 	.poll = calls_poll,
 	.end = calls_end,
 };
 
 /* ---- etcd-watch ---- */
+
+/** The start of the watched value, in host byte order. */
+struct put_times {
+	uint64_t planned_ns, begun_ns;
+};
+
+_Static_assert(sizeof(struct put_times) <= PERF_MESSAGE_MIN, "every --size must hold the times");
 
 struct watching {
 	bool asked;
@@ -176,7 +187,8 @@ static void watch_message(
 	struct watching *w = c->mode;
 	ProtobufCAllocator parts = {part_alloc, part_free, w};
 	Etcdserverpb__WatchResponse *m = etcdserverpb__watch_response__unpack(&parts, length, data);
-	uint64_t now_ns = rp_loop_clock_ns(), planned_ns;
+	uint64_t now_ns = rp_loop_clock_ns();
+	struct put_times times;
 
 	w->used = 0;
 	if (!m || m->canceled) {
@@ -189,12 +201,12 @@ static void watch_message(
 	for (size_t i = 0; i < m->n_events; i++) {
 		const ProtobufCBinaryData *v = &m->events[i]->kv->value;
 
-		if (v->len < sizeof(planned_ns)) {
+		if (v->len < sizeof(times)) {
 			c->run->faults++;
 			continue;
 		}
-		memcpy(&planned_ns, v->data, sizeof(planned_ns));
-		perf_pace_done(&c->run->pace, planned_ns, planned_ns, 1, now_ns);
+		memcpy(&times, v->data, sizeof(times));
+		perf_pace_done(&c->run->pace, times.planned_ns, times.begun_ns, 1, now_ns);
 	}
 	etcdserverpb__watch_response__free_unpacked(m, &parts);
 }
@@ -239,7 +251,10 @@ static bool watch_ready(struct calls *c)
 
 static size_t etcd_watch_request(struct calls *c, uint64_t n, const uint8_t **data)
 {
-	return put_request(c, PREFIX "watched", c->planned_ns, data);
+	const struct put_times times = {c->building->planned_ns, c->building->begun_ns};
+
+	memcpy(c->value, &times, sizeof(times));
+	return put_request(c, PREFIX "watched", data);
 }
 
 static int etcd_watch_begin(struct perf_run *r, uint64_t now_ns)
@@ -251,10 +266,6 @@ static int etcd_watch_begin(struct perf_run *r, uint64_t now_ns)
 	int rc = calls_begin(r, &ops);
 	struct calls *c = r->state;
 
-	if (r->options->size < sizeof(uint64_t)) {
-		r->why = "--size must be at least 8";
-		return -1;
-	}
 	if (rc == 0)
 		c->mode = calloc(1, sizeof(struct watching));
 	return rc == 0 && !c->mode ? -1 : rc;
@@ -267,6 +278,7 @@ const struct perf_mode perf_mode_etcd_watch = {
 	.measures = "one way from put to event",
 	.unit = "events",
 	.fan_out = true,
+	.window = 1,
 	.begin = etcd_watch_begin,
 	.poll = calls_poll,
 	.end = calls_end,

@@ -74,8 +74,6 @@ struct fleet {
 	struct perf_nats nats;
 	enum phase phase;
 	uint64_t deadline_ns; /**< The run fails if the phase lasts beyond this time. */
-	uint64_t polled_ns;   /**< The start of the previous loop iteration. */
-	uint64_t starved_ns;  /**< The last time at which no requester was idle. */
 	bool has_sessions;
 	uint32_t *queue_numbers;
 	/** The workers, followed by the requesters. */
@@ -218,8 +216,6 @@ static void submit(struct perf_run *r, struct client *c, uint64_t now_ns)
 	c->planned_ns = perf_pace_take(&r->pace, now_ns);
 	c->begun_ns = now_ns;
 	is_measured = perf_pace_in_window(&r->pace, c->planned_ns);
-	if (is_measured && c->planned_ns <= f->starved_ns)
-		r->fleet.postponed++;
 	if (c->job.service_ns > 0)
 		perf_workload_arrive(&r->workload, c->planned_ns, is_measured);
 	send_job(f, c);
@@ -231,7 +227,7 @@ static bool submit_due(struct perf_run *r, struct fleet *f, uint64_t now_ns)
 
 	for (; n < BATCH_MAX && perf_pace_due(&r->pace, now_ns); n++) {
 		if (rp_list_empty(&f->idle)) {
-			f->starved_ns = now_ns;
+			perf_pace_block(&r->pace, PERF_WINDOW_FULL);
 			break;
 		}
 		submit(r, rp_list_entry(f->idle.next, struct client, link), now_ns);
@@ -446,7 +442,7 @@ static void set_phase(struct perf_run *r, enum phase phase, uint64_t now_ns)
 	if (phase != PHASE_RUNNING)
 		return;
 	f->deadline_ns += o->warmup_ns + o->run_ns + o->cool_ns;
-	r->fleet.window_begin_ns = perf_now_ns() + o->warmup_ns;
+	r->window_begin_ns = perf_now_ns() + o->warmup_ns;
 	perf_run_pace(r, now_ns);
 	workload.workers = perf_fleet_workers(o);
 	/* The arrivals have the time as their seed, and the service times need another seed. */
@@ -456,13 +452,10 @@ static void set_phase(struct perf_run *r, enum phase phase, uint64_t now_ns)
 
 static bool run_jobs(struct perf_run *r, struct fleet *f, uint64_t now_ns)
 {
-	bool was_busy = r->worker->busy_ns == f->polled_ns;
 	bool worked = respond_due(f, now_ns);
 	/* A rate far above the server's must end too, so the backlog gets half of the timeout. */
 	bool drops_backlog = now_ns > f->deadline_ns - r->options->connect_ns / 2;
 
-	if (was_busy && perf_pace_in_window(&r->pace, now_ns))
-		r->fleet.busy_ns += now_ns - f->polled_ns;
 	if (!drops_backlog)
 		worked |= submit_due(r, f, now_ns);
 	if (f->open_jobs > 0 || !perf_pace_over(&r->pace, now_ns))
@@ -517,7 +510,6 @@ static bool fleet_poll(struct perf_run *r, uint64_t now_ns)
 	perf_nats_flush(&f->nats, now_ns);
 	if (now_ns > f->deadline_ns)
 		time_out(r, f);
-	f->polled_ns = now_ns;
 	r->lcores[0].due_ns = next_work_ns(r, f, now_ns);
 	return worked;
 }

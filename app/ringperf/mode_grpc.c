@@ -43,6 +43,7 @@ static int serve(struct perf_run *r)
 	r->state = s;
 	s->method =
 		(struct rp_grpc_method){.path = PATH, .kind = RP_GRPC_UNARY, .ops = &ops, .ctx = r};
+	s->method.message_bytes_max = PERF_MESSAGE_MAX;
 	s->loop = rp_loop_new();
 	s->server = s->loop ? rp_grpc_server_new(s->loop, &config) : NULL;
 	if (!s->server)
@@ -101,6 +102,7 @@ const struct perf_mode perf_mode_grpc = {
 	.details = "The other end is a ringperf with --serve.",
 	.needs = PERF_NEEDS_SOCKETS,
 	.measures = "round trip",
+	.window = 1,
 	.begin = grpc_begin,
 	.poll = grpc_poll,
 	.end = grpc_end,

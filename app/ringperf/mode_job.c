@@ -15,11 +15,11 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/alloc.h>
+
 #include "queues.h"
 
 #define WORKER_WINDOW_DEFAULT 1024u
-/** The requester's window in a sweep, which keeps the most simulated workers busy. */
-#define SWEEP_WINDOW_DEFAULT (4u * PERF_JOB_WORKERS_MAX)
 /** A power of two above the largest --window, because jobs may overtake each other. */
 #define JOBS_MAX 32768u
 /** The most jobs in one loop iteration, so that the node can work on the previous ones. */
@@ -64,15 +64,30 @@ struct state {
 		struct submitted submitted[JOBS_MAX]; /**< Indexed by the job's number. */
 		struct running running[JOBS_MAX];     /**< In the order of arrival. */
 	};
-	uint8_t data[PERF_MESSAGE_MAX]; /**< Space for a head, followed by the pattern. */
+	uint8_t *data; /**< Space for a head, followed by the pattern. */
+	size_t data_bytes;
 };
 
+/* Makes `data` longer. The pattern has every byte value, and differs between nearby offsets. */
+static void extend_pattern(struct state *s, size_t bytes)
+{
+	uint8_t *data = rp_malloc(bytes);
+
+	for (uint32_t i = 0; i < bytes; i++)
+		data[i] = (uint8_t)(i * 2654435761u >> 24);
+	free(s->data);
+	s->data = data;
+	s->data_bytes = bytes;
+}
+
 /* Returns true if an event's value has the pattern after its head. */
-static bool has_pattern(const struct state *s, const struct rp_client_event *e)
+static bool has_pattern(struct state *s, const struct rp_client_event *e)
 {
 	const size_t head = sizeof(struct head);
 
-	return e->value_bytes >= head && e->value_bytes <= sizeof(s->data) &&
+	if (e->value_bytes > s->data_bytes)
+		extend_pattern(s, e->value_bytes);
+	return e->value_bytes >= head &&
 	       memcmp((const uint8_t *)e->value + head, s->data + head, e->value_bytes - head) == 0;
 }
 
@@ -104,6 +119,17 @@ static void record_done(struct perf_run *r, const struct submitted *job, uint64_
 		perf_workload_done(&r->workload, now_ns - job->planned_ns, job->service_ns);
 }
 
+/* Returns true if a job's failure is a result of --rate, and does not end the run. */
+static bool is_shed(const struct perf_run *r, enum rp_client_status status)
+{
+	/* A run with --count sends no first job that proves the presence of a worker. */
+	bool has_worker = r->options->count > 0 ? r->pace.done > 0 : has_schedule(r);
+
+	if (r->rate == 0 || perf_is_sweep(r->options) || !has_worker)
+		return false;
+	return status == RP_CLIENT_FULL || status == RP_CLIENT_DEADLINE_EXCEEDED;
+}
+
 static void on_response(struct perf_run *r, const struct rp_client_event *e, uint64_t now_ns)
 {
 	const struct perf_options *o = r->options;
@@ -117,6 +143,10 @@ static void on_response(struct perf_run *r, const struct rp_client_event *e, uin
 				    e->status == RP_CLIENT_NO_CONSUMER;
 
 		perf_pace_lost(&r->pace, job->planned_ns);
+		job->begun_ns = 0;
+		s->open--;
+		if (is_shed(r, e->status))
+			return;
 		perf_run_fail(r, "a job failed with %s: %s; %s", rp_client_status_name(e->status),
 			e->reason,
 			lacks_worker ? "is `ringperf job --serve` running, with the same --queues?"
@@ -152,13 +182,16 @@ static struct submitted *submit_one(
 	struct submitted *entry = &s->submitted[head.job % JOBS_MAX];
 	int64_t rc;
 
-	if (s->open >= s->window || entry->begun_ns != 0)
+	if (s->open >= s->window || entry->begun_ns != 0) {
+		perf_pace_block(&r->pace, PERF_WINDOW_FULL);
 		return NULL;
+	}
 	memcpy(s->data, &head, sizeof(head));
 	rc = rp_client_submit(s->queues.clients[0], &job);
 	if (rc < 0) {
 		if (rc != -EAGAIN)
-			perf_run_fail(r, "cannot submit a job: %s", strerror((int)-rc));
+			queues_fail(&s->queues, "submit a job", rc);
+		perf_pace_block(&r->pace, PERF_BACKPRESSURE);
 		return NULL;
 	}
 	*entry = (struct submitted){.begun_ns = now_ns, .service_ns = service_ns};
@@ -275,7 +308,7 @@ static bool respond(struct perf_run *r, struct state *s, struct running *job)
 	rc = rp_client_respond(
 		job->consumer, job->id, s->data, job->bytes, job->next.chunk == job->next.chunks);
 	if (rc < 0 && rc != -EAGAIN)
-		perf_run_fail(r, "cannot respond to a job: %s", strerror((int)-rc));
+		queues_fail(&s->queues, "respond to a job", rc);
 	job->next.chunk += rc >= 0;
 	return rc >= 0;
 }
@@ -345,13 +378,13 @@ static bool worker_poll(struct perf_run *r, struct state *s, uint64_t now_ns)
 
 /* ---- The mode ---- */
 
-static uint32_t window_of(const struct perf_options *o)
+static uint32_t window_of(const struct perf_run *r)
 {
-	if (o->window > 0)
-		return o->window;
-	if (o->server)
+	const struct perf_options *o = r->options;
+
+	if (o->server && o->window == 0)
 		return o->workload.workers > 0 ? 1 : WORKER_WINDOW_DEFAULT;
-	return perf_is_sweep(o) ? SWEEP_WINDOW_DEFAULT : 1;
+	return perf_run_window(r);
 }
 
 static int job_begin(struct perf_run *r, uint64_t now_ns)
@@ -364,13 +397,11 @@ static int job_begin(struct perf_run *r, uint64_t now_ns)
 	r->state = s;
 	if (!s)
 		return -ENOMEM;
-	/* The pattern has every byte value, and differs between nearby offsets. */
-	for (uint32_t i = 0; i < sizeof(s->data); i++)
-		s->data[i] = (uint8_t)(i * 2654435761u >> 24);
+	extend_pattern(s, o->size);
 	s->queues = (struct queues){.run = r, .ops = o->server ? &worker : &requester};
 	if (o->workload.workers > 0)
 		s->queues.further_consumers = o->workload.workers - 1;
-	s->window = window_of(o);
+	s->window = window_of(r);
 	return queues_open(&s->queues, o->server ? NULL : "", o->server ? "" : NULL, s->window)
 		       ? 0
 		       : -EIO;
@@ -386,8 +417,10 @@ static void job_end(struct perf_run *r, uint64_t now_ns)
 {
 	struct state *s = r->state;
 
-	if (s)
+	if (s) {
 		queues_close(&s->queues);
+		free(s->data);
+	}
 	free(s);
 	r->state = NULL;
 }
@@ -398,7 +431,8 @@ const struct perf_mode perf_mode_job = {
 	.details =
 		"The mode uses libringpost, and needs a node with shm.socket. A job and each of "
 		"its response chunks have --size bytes, and --connect-s is a job's deadline. The "
-		"first failed job or wrong chunk ends the run. The default window is 1. The worker "
+		"first failed job or wrong chunk ends the run, but with --rate a job that is shed or "
+		"expires counts as lost. The default window of a closed loop is 1. The worker "
 		"responds as each job requests. Its --window is its prefetch, by default 1024. "
 		"With --load, the requester makes one run with Poisson arrivals for each load, until "
 		"the system is saturated, and compares the latency with that of an ideal central "
@@ -407,6 +441,7 @@ const struct perf_mode perf_mode_job = {
 	.uses_libringpost = true,
 	.measures = "round trip from job submission to the last chunk",
 	.unit = "chunks",
+	.window = 1,
 	.is_divisible = true,
 	.begin = job_begin,
 	.poll = job_poll,

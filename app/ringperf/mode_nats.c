@@ -11,6 +11,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <jansson.h>
+
 #include "nats.h"
 
 #define WINDOW_DEFAULT 1024u
@@ -90,6 +92,23 @@ static bool is_error(struct perf_run *r, const struct perf_nats_message *m)
 	return true;
 }
 
+/* Records the storage that the server has given to the stream, which a pattern can change. */
+static void record_stream(struct perf_run *r, struct rp_span response)
+{
+	json_t *root = json_loadb((const char *)response.data, response.length, 0, NULL);
+	const char *storage;
+	int replicas;
+
+	if (json_unpack(root, "{s:{s:s, s:i}}", "config", "storage", &storage, "num_replicas",
+		    &replicas) == 0) {
+		const char *in_memory = replicas > 1 ? "replicated" : "memory";
+
+		strcpy(r->storage.durability, strcmp(storage, "file") == 0 ? "disk" : in_memory);
+		r->storage.copies = (unsigned)RP_MAX(replicas, 1);
+	}
+	json_decref(root);
+}
+
 /* Handles a confirmation, or the response that ends the current phase. */
 static void on_response(struct perf_nats_conn *c, const struct perf_nats_message *m)
 {
@@ -103,6 +122,7 @@ static void on_response(struct perf_nats_conn *c, const struct perf_nats_message
 	case PHASE_CONNECTING:
 		break;
 	case PHASE_CREATING_STREAM:
+		record_stream(r, m->payload);
 		snprintf(body, sizeof(body),
 			"{\"stream_name\":\"%s\",\"config\":{\"durable_name\":\"workers\","
 			"\"ack_policy\":\"explicit\",\"max_ack_pending\":%u}}",
@@ -173,10 +193,16 @@ static bool produce(struct perf_run *r, struct state *s)
 		       reply = perf_nats_text(s->jetstream ? s->producer_inbox : "");
 	uint64_t now_ns = rp_clock_now(), before = s->published;
 
-	while (in_flight(s) < s->window && perf_nats_has_space(&s->producer) &&
-		perf_pace_due(&r->pace, now_ns)) {
-		struct head h = {s->published++, perf_pace_take(&r->pace, now_ns), now_ns};
+	while (perf_pace_due(&r->pace, now_ns)) {
+		bool is_full = in_flight(s) >= s->window;
+		struct head h = {.number = s->published, .begun_ns = now_ns};
 
+		if (is_full || !perf_nats_has_space(&s->producer)) {
+			perf_pace_block(&r->pace, is_full ? PERF_WINDOW_FULL : PERF_BACKPRESSURE);
+			break;
+		}
+		h.planned_ns = perf_pace_take(&r->pace, now_ns);
+		s->published++;
 		perf_nats_publish(&s->producer, subject, reply,
 			(struct rp_span){(uint8_t *)&h, sizeof(h)}, r->options->size);
 	}
@@ -243,7 +269,7 @@ static int nats_begin(struct perf_run *r, uint64_t now_ns)
 		return -EINVAL;
 	}
 	s->jetstream = r->mode == &perf_mode_jetstream;
-	s->window = r->options->window > 0 ? r->options->window : WINDOW_DEFAULT;
+	s->window = perf_run_window(r);
 	s->producer = (struct perf_nats_conn){
 		.nats = &s->nats, .on_confirmed = on_subscribed, .on_message = on_response};
 	s->consumer = (struct perf_nats_conn){
@@ -283,6 +309,7 @@ const struct perf_mode perf_mode_jetstream = {
 		"The default window is 1024.",
 	.needs = PERF_NEEDS_TRANSPORT,
 	.measures = "one way from publish to delivery",
+	.window = WINDOW_DEFAULT,
 	.begin = nats_begin,
 	.poll = nats_poll,
 	.end = nats_end,
@@ -294,6 +321,7 @@ const struct perf_mode perf_mode_nats = {
 	.details = "The server is at --peer and --port. The default window is 1024.",
 	.needs = PERF_NEEDS_TRANSPORT,
 	.measures = "one way from publish to delivery",
+	.window = WINDOW_DEFAULT,
 	.begin = nats_begin,
 	.poll = nats_poll,
 	.end = nats_end,

@@ -40,13 +40,18 @@ static int crr_begin(struct perf_run *r, uint64_t now_ns)
 static bool crr_poll(struct perf_run *r, uint64_t now_ns)
 {
 	struct conns *cs = r->state;
-	bool worked = false;
+	bool worked;
 
 	if (!cs->ops)
 		return false;
-	while (!r->finished && cs->idle < cs->count && perf_pace_due(&r->pace, now_ns)) {
+	worked = conns_send_rest(cs, now_ns);
+	while (!r->finished && perf_pace_due(&r->pace, now_ns)) {
 		struct conns_conn *c = conns_take_idle(cs);
 
+		if (!c) {
+			perf_pace_block(&r->pace, PERF_WINDOW_FULL);
+			break;
+		}
 		c->planned_ns = perf_pace_take(&r->pace, now_ns);
 		c->got = 0;
 		c->busy = true;

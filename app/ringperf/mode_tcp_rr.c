@@ -33,22 +33,26 @@ static int rr_begin(struct perf_run *r, uint64_t now_ns)
 static bool rr_poll(struct perf_run *r, uint64_t now_ns)
 {
 	struct conns *cs = r->state;
-	bool worked = false;
+	bool worked;
 
 	if (!cs->ops || !conns_ready(cs, now_ns))
 		return false;
-	while (cs->idle < cs->count && perf_pace_due(&r->pace, now_ns)) {
+	worked = conns_send_rest(cs, now_ns);
+	while (perf_pace_due(&r->pace, now_ns)) {
 		struct conns_conn *c = conns_take_idle(cs);
-		uint64_t planned_ns = perf_pace_take(&r->pace, now_ns);
 
+		if (!c) {
+			perf_pace_block(&r->pace, PERF_WINDOW_FULL);
+			break;
+		}
 		if (!conns_send(c, r->options->size, now_ns)) {
-			perf_pace_untake(&r->pace, planned_ns);
+			perf_pace_block(&r->pace, PERF_BACKPRESSURE);
 			conns_put_idle(c);
 			break;
 		}
 		c->busy = true;
 		c->got = 0;
-		c->planned_ns = planned_ns;
+		c->planned_ns = perf_pace_take(&r->pace, now_ns);
 		c->begun_ns = now_ns;
 		worked = true;
 	}

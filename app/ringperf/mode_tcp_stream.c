@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The mode tcp-stream: one-way throughput to any discard server. A message counts when the
- * transport accepts it, so the rate is limited by the peer's flow control.
+ * The mode tcp-stream: one-way throughput to any discard server. Only the bytes that the peer has
+ * acknowledged count, because the send buffers can take many seconds of a slow cable.
  *
  * With --sum, the client closes its connections at the end of the run. The server answers each FIN
  * with the checksum of that connection, and the client compares the checksum with its own.
@@ -22,6 +22,8 @@
 #define SEGMENTS_MAX 1024u
 /** The most checksums that the client awaits at a time. Each takes one of the server's mbufs. */
 #define CLOSING_MAX 1024u
+/** The longest time between two readings of the acknowledged bytes. */
+#define SAMPLE_NS (250 * RP_NS_PER_MS)
 /** Prefetch distances, in connections: for the connection, and for its entry. */
 #define CONNS_AHEAD 4u
 #define ENTRIES_AHEAD 8u
@@ -81,16 +83,48 @@ static bool send_batch(struct conns *cs, uint64_t now_ns)
 	while (sent < batch && skips > 0 && perf_pace_due(&r->pace, now_ns)) {
 		struct conns_conn *c = next_connection(cs);
 
-		if (!c)
-			break;
-		if (c->c->transport->ops->send_space(c->c) < size || !conns_send(c, size, now_ns)) {
-			skips--;
+		if (!c ||
+			c->c->transport->ops->send_space(c->c) < RP_MIN(size, CONNS_PIECE_BYTES) ||
+			!conns_send(c, size, now_ns)) {
+			perf_pace_block(&r->pace, PERF_BACKPRESSURE);
+			skips = c ? skips - 1 : 0;
 			continue;
 		}
-		perf_pace_done(&r->pace, perf_pace_take(&r->pace, now_ns), now_ns, size, now_ns);
+		perf_pace_take(&r->pace, now_ns);
 		sent++;
 	}
 	return sent > 0;
+}
+
+/*
+ * Counts the bytes that were acknowledged since the last reading. If that time reaches beyond the
+ * measured window, only the window's part of the bytes counts.
+ */
+static void sample(struct conns *cs)
+{
+	struct perf_pace *p = &cs->run->pace;
+	uint64_t bytes = conns_acked_bytes(cs), now_ns = rp_clock_now();
+	uint64_t from_ns = RP_MAX(cs->sampled_ns, p->begin_ns);
+	double share = (double)perf_pace_overlap_ns(p, from_ns, now_ns) /
+		       (double)RP_MAX(now_ns - from_ns, 1u);
+
+	p->bytes += (uint64_t)(share * (double)(bytes - cs->sampled_bytes) + 0.5);
+	p->units = p->bytes;
+	p->done = p->bytes / cs->run->options->size;
+	p->ended_in_window = p->done;
+	cs->sampled_ns = now_ns;
+	cs->sampled_bytes = bytes;
+}
+
+/* Returns true at both ends of the measured window, and at intervals in between. */
+static bool is_sample_due(const struct conns *cs, uint64_t now_ns)
+{
+	const struct perf_pace *p = &cs->run->pace;
+	uint64_t from_ns = p->begin_ns + p->config.warmup_ns, to_ns = from_ns + p->config.run_ns;
+
+	if (cs->sampled_ns >= to_ns || now_ns < from_ns)
+		return false;
+	return cs->sampled_ns < from_ns || now_ns >= RP_MIN(to_ns, cs->sampled_ns + SAMPLE_NS);
 }
 
 /* Closes the next connections, so that the server sends their checksums. */
@@ -112,8 +146,13 @@ static bool stream_poll(struct perf_run *r, uint64_t now_ns)
 
 	if (!cs->ops || !conns_ready(cs, now_ns))
 		return false;
-	if (!perf_pace_over(&r->pace, now_ns))
-		return send_batch(cs, now_ns);
+	if (is_sample_due(cs, now_ns))
+		sample(cs);
+	if (!perf_pace_over(&r->pace, now_ns)) {
+		bool sent = conns_send_rest(cs, now_ns);
+
+		return send_batch(cs, now_ns) || sent;
+	}
 	if (r->options->sum)
 		request_sums(cs, now_ns);
 	conns_finish(cs, now_ns);
@@ -122,14 +161,28 @@ static bool stream_poll(struct perf_run *r, uint64_t now_ns)
 	return false;
 }
 
+static void stream_end(struct perf_run *r, uint64_t now_ns)
+{
+	struct conns *cs = r->state;
+
+	if (cs && cs->started && !r->finished && cs->closed == 0)
+		sample(cs);
+	/*
+	 * The bytes in the send buffers are no open operations. The rate alone decides the verdict.
+	 */
+	r->pace.planned = r->pace.done;
+	conns_end(r, now_ns);
+}
+
 const struct perf_mode perf_mode_tcp_stream = {
 	.name = "tcp-stream",
 	.text = "Send a one-way TCP stream",
-	.details = "The other end is a ringperf with --serve, or any discard server. If both ends "
-		   "have --sum, the run fails unless their checksums agree.",
+	.details =
+		"The other end is a ringperf with --serve, or any discard server. Only acknowledged bytes count. If both ends "
+		"have --sum, the run fails unless their checksums agree.",
 	.needs = PERF_NEEDS_TRANSPORT,
 	.unit = "bytes",
 	.begin = stream_begin,
 	.poll = stream_poll,
-	.end = conns_end,
+	.end = stream_end,
 };

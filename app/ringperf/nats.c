@@ -18,6 +18,8 @@
 
 #define LINE_BYTES_MAX 16384u
 #define MESSAGE_BYTES_MAX (PERF_MESSAGE_MAX + LINE_BYTES_MAX)
+/** A producer pauses while its connection has this much unsent output. */
+#define OUTPUT_BYTES_MAX (1u << 20)
 /** The most bytes in one call of the transport, and in one of that call's mbufs. */
 #define SEND_BYTES_MAX 65536u
 #define PIECE_BYTES 1400u
@@ -51,7 +53,7 @@ char *perf_nats_put_number(char *out, uint64_t number)
 
 bool perf_nats_has_space(const struct perf_nats_conn *c)
 {
-	return rp_bytebuf_used(&c->output) < MESSAGE_BYTES_MAX;
+	return rp_bytebuf_used(&c->output) < OUTPUT_BYTES_MAX;
 }
 
 void perf_nats_publish(struct perf_nats_conn *c, struct rp_span subject, struct rp_span reply,

@@ -10,6 +10,7 @@
 #include <rte_byteorder.h>
 
 #include <base/util/assert.h>
+#include <base/util/size.h>
 
 #include "mode.h"
 
@@ -21,6 +22,7 @@
 #define IPV4(a, b, c, d) RTE_BE32(a##u << 24 | b << 16 | c << 8 | d)
 #define UDP_DISCARD 9
 #define FLEET_QUEUE_BYTES_MAX 200
+#define LINE_RATE_QUEUE_BYTES_MAX 160
 
 const struct perf_options perf_defaults = {
 	.size = 64,
@@ -108,6 +110,17 @@ static bool parse_number(const struct perf_option *option, const char *text, str
 		return false;
 	o->run_set |= field_of(option, o) == &o->run_ns;
 	return store(option, o, (uint64_t)(value * (double)option->unit));
+}
+
+/* Parses a number of bytes, which may have a unit, as in 64k. */
+static bool parse_size(const struct perf_option *option, const char *text, struct perf_options *o)
+{
+	uint64_t bytes;
+
+	if (!rp_size_parse(text, &bytes) || (double)bytes < option->min ||
+		(double)bytes > option->max)
+		return false;
+	return store(option, o, bytes);
 }
 
 static bool parse_rate(const struct perf_option *option, const char *text, struct perf_options *o)
@@ -293,44 +306,49 @@ static bool parse_impair(const struct perf_option *option, const char *text, str
 #define SHELL " " PERF_SHELL " "
 #define STACK TCP NATS
 #define DPDK FRAMES STACK
+#define LINE " line-rate "
 #define PORT_ONLY " " PERF_PORT_ONLY " "
 #define TIMED " tcp-rr tcp-crr " SENDS NATS CALLS
 #define LATENCY TIMED LIBRARY " udp "
 #define PACED TIMED " tcp-stream "
-#define ALL LIBRARY FRAMES PACED
+#define ALL LIBRARY FRAMES PACED LINE
 
 #define FIELD(field) offsetof(struct perf_options, field), sizeof(perf_defaults.field)
 #define FLAG(field) parse_flag, FIELD(field)
 #define TEXT(field) parse_text, FIELD(field)
 #define CHOICE(field) parse_choice, FIELD(field)
 #define NUMBER(field, min, max) parse_number, FIELD(field), min, max, 1
+#define SIZE(field) parse_size, FIELD(field), PERF_MESSAGE_MIN, PERF_MESSAGE_MAX
 #define TIME(field, min, max, unit) parse_number, FIELD(field), min, max, unit
 
 /* clang-format off */
 /* The order of the options decides their groups in help.c. */
 static const struct perf_option table[] = {
-	{"serve", NULL, TCP " rr job grpc ", "Be the mode's other end, until a signal arrives", FLAG(server)},
+	{"serve", NULL, TCP LINE " rr job grpc ", "Be the mode's other end, until a signal arrives", FLAG(server)},
 	{"peer", "ADDRESS", STACK CALLS, "IPv4 address of the other process or of the server", parse_address, FIELD(peer)},
 	{"port", "NUMBER", STACK CALLS, "TCP port (default 7117)", NUMBER(tcp_port, 1, 65535)},
-	{"socket", "PATH", LIBRARY, "The node's shm.socket (default $RINGPOST_SOCKET)", TEXT(socket)},
-	{"consumer-socket", "PATH", " deliver ", "Consume through the node with this shm.socket", TEXT(consumer_socket)},
-	{"endpoint", "unix:PATH|HOST:PORT", " deliver publish job ", "Report the shards and cycles of the node with this admin_socket or address", TEXT(endpoint)},
-	{"user", "NAME", LIBRARY NATS, "Log in, with the password in $RINGPOST_PASSWORD", TEXT(user)},
+	{"socket", "PATH", LIBRARY LINE, "The node's shm.socket (default $RINGPOST_SOCKET)", TEXT(socket)},
+	{"consumer-socket", "PATH", " deliver " LINE, "Consume through the node with this shm.socket", TEXT(consumer_socket)},
+	{"endpoint", "unix:PATH|HOST:PORT", LIBRARY LINE, "Ask the node with this admin_socket or address for its shards' work", TEXT(endpoint)},
+	{"user", "NAME", LIBRARY LINE NATS, "Log in, with the password in $RINGPOST_PASSWORD", TEXT(user)},
 	{"cacert", "FILE", NATS, "Use TLS, and verify the server's certificate with this CA", TEXT(cacert)},
 	{"server-name", "NAME", NATS, "Name that the certificate must have (default: the server's address)", TEXT(server_name)},
 	{"protocol", "session|request|core", " fleet ", "Act as SDKs (default), as stock clients, or as a core NATS queue group", CHOICE(protocol)},
 	{"node-config", "FILE", QUEUES, "Embed a node with this configuration, and run on its shard", TEXT(node_config)},
-	{"queue", "NAME", LIBRARY " fleet ", "Name of the queue (default ringperf-messages)", TEXT(queue)},
-	{"queues", "NUMBER", " deliver publish consume job fleet ", "Number of queues, with names that cover the shards (default 1)", NUMBER(queues, 1, PERF_QUEUES_MAX)},
+	{"queue", "NAME", LIBRARY LINE " fleet ", "Name of the queue (default ringperf-messages)", TEXT(queue)},
+	{"queues", "NUMBER", " deliver publish consume job fleet " LINE, "Number of queues, with names that cover the shards (default 1)", NUMBER(queues, 1, PERF_QUEUES_MAX)},
+	{"durability", "memory|replicated|disk", LINE, "Durability of the queues (default memory)", CHOICE(durability)},
+	{"copies", "NUMBER", LINE, "Copies of each durable queue (default: the cluster's)", NUMBER(copies, 1, 5)},
 	{"count", "NUMBER", " deliver publish rr redeliver job fleet udp ", "Stop after this many operations, and measure all of them", NUMBER(count, 1, 1e12)},
 	{"connect-s", "NUMBER", ALL, "Timeout for connecting and for the last responses (default 10)", TIME(connect_ns, 1, 3600, RP_NS_PER_S)},
-	{"size", "BYTES", PACED, "Message size (default 64)", NUMBER(size, PERF_MESSAGE_MIN, PERF_MESSAGE_MAX)},
-	{"response-size", "BYTES", " fleet ", "Size of a job's response (default: that of --size)", NUMBER(response_size, PERF_MESSAGE_MIN, PERF_MESSAGE_MAX)},
+	{"size", "BYTES", PACED LINE, "Message size, such as 100, 64k or 1M (default 64)", SIZE(size)},
+	{"response-size", "BYTES", " fleet ", "Size of a job's response (default: that of --size)", SIZE(response_size)},
 	{"rate", "NUMBER", PACED " udp txonly ", "Operations or frames per second (default 0: as fast as possible)", parse_rate, FIELD(rate), 0, 1e9},
-	{"window", "NUMBER", SENDS " jetstream nats " CALLS, "Operations in flight on each connection", NUMBER(window, 1, 16384)},
+	{"window", "NUMBER", SENDS LINE " jetstream nats " CALLS, "Operations in flight on each connection (open loop: up to 16384)", NUMBER(window, 1, PERF_WINDOW_MAX)},
 	{"connections", "NUMBER", TCP CALLS, "Number of connections (default 1)", NUMBER(connections, 1, PERF_CONNECTIONS_MAX)},
 	{"fill", NULL, " tcp-stream ", "Write every byte before it is sent, as the queue modes do", FLAG(fill)},
 	{"sum", NULL, TCP FRAMES, "Read every byte that is sent or received, and report the checksums", FLAG(sum)},
+	{"no-read", NULL, " deliver consume rr " LINE, "Let the consumer leave the bytes of its messages unread", FLAG(no_read)},
 	{"keys", "NUMBER", " etcd-put etcd-range ", "Number of keys (default 10000)", NUMBER(keys, 1, 10000000)},
 	{"watchers", "NUMBER", " etcd-watch ", "Number of watchers (default 100)", NUMBER(watchers, 1, 100000)},
 	{"chunks", "NUMBER", " job ", "Response chunks for each job, including the last (default 1)", NUMBER(chunks, 1, UINT16_MAX)},
@@ -349,15 +367,16 @@ static const struct perf_option table[] = {
 	{"loss-timeout-ms", "NUMBER", " udp ", "Time to wait for the last frames (default 2000)", TIME(loss_timeout_ns, 1, 600000, RP_NS_PER_MS)},
 	{"tx-first", NULL, FORWARDS, "Start by sending one burst on each queue", FLAG(tx_first)},
 	{"seconds", "NUMBER", ALL, "Measured time, such as 0.25 (default 1)", TIME(run_ns, 0.01, 3600, RP_NS_PER_S)},
-	{"warmup-ms", "NUMBER", " udp " LIBRARY PACED, "Unmeasured time before the measurement (default 200)", TIME(warmup_ns, 0, 60000, RP_NS_PER_MS)},
+	{"warmup-ms", "NUMBER", " udp " LIBRARY LINE PACED, "Unmeasured time before the measurement (default 200)", TIME(warmup_ns, 0, 60000, RP_NS_PER_MS)},
 	{"cool-ms", "NUMBER", " udp " LIBRARY PACED, "Unmeasured time after the measurement (default 100)", TIME(cool_ns, 0, 60000, RP_NS_PER_MS)},
 	{"search", "NUMBER", TIMED " udp ", "Find the highest rate without loss, up to NUMBER", parse_rate, FIELD(search), 1, 1e9},
 	{"search-steps", "NUMBER", TIMED " udp ", "Maximum number of runs in a search (default 8)", NUMBER(search_steps, 1, 64)},
+	{"loss-tolerance", "PERCENT", TIMED " udp ", "Loss with which --search or --rate still passes (default 0)", parse_rate, FIELD(loss_percent), 0, 99},
 	{"device", "TEXT", DPDK, "DPDK device, such as net_memif0,role=server,socket=/run/x", parse_device},
 	{"ipv4", "ADDRESS[/LENGTH]", STACK " grpc ", "Local address and prefix length", parse_network, FIELD(addr)},
 	{"gateway", "ADDRESS", STACK, "Default gateway of the DPDK port", parse_address, FIELD(gateway)},
 	{"cpu", "NUMBER", DPDK " cache-line ", "CPU of the first lcore (default 1 to send, 0 to answer; adaptive: any)", NUMBER(cpu, 0, CPU_SETSIZE - 1)},
-	{"idle", "poll|adaptive", QUEUES DPDK, "Whether to poll or to sleep while idle (default poll)", CHOICE(adaptive)},
+	{"idle", "poll|adaptive", QUEUES LINE DPDK, "Whether to poll or to sleep while idle (default poll)", CHOICE(adaptive)},
 	{"vlan", "ID", DPDK PORT_ONLY, "VLAN that the ports accept, and the tag of new frames", NUMBER(vlan, 1, 4094)},
 	{"mtu", "BYTES", DPDK, "MTU of the DPDK port (default 1500)", NUMBER(mtu, 576, 9000)},
 	{"portmask", "HEX", FRAMES PORT_ONLY, "Bit mask of the ports that forward (default all)", parse_port_mask},
@@ -376,13 +395,13 @@ static const struct perf_option table[] = {
 	{"idle-spin-us", "NUMBER", DPDK, "With --idle adaptive, time to poll first (default 50)", TIME(spin_ns, 0, 1000000, RP_NS_PER_US)},
 	{"worker-peer", "ADDRESS", " fleet ", "IPv4 address of the workers' server (default: that of --peer)", parse_address, FIELD(worker_peer)},
 	{"json", NULL, ALL, "Print the result as JSON", FLAG(json)},
-	{"json-file", "FILE", LIBRARY FRAMES PACED, "Write the result as JSON", TEXT(json_file)},
+	{"json-file", "FILE", ALL, "Write the result as JSON", TEXT(json_file)},
 	{"hgrm", "FILE", LATENCY, "Write the percentiles in HdrHistogram's format", TEXT(hgrm)},
 	{"csv", "FILE", LATENCY, "Write the percentiles and the time series as CSV", TEXT(csv)},
 	{"verbose", NULL, ALL, "Print debug log messages", FLAG(verbose)},
 	{"interactive", NULL, SHELL, "Start the shell, which is the default without a mode (also -i)", FLAG(interactive)},
 	{"auto-start", NULL, SHELL, "Start the mode immediately (also -a)", FLAG(auto_start)},
-	{"stats-period", "SECONDS", SHELL, "Show the statistics at this interval", NUMBER(stats_period_s, 1, 3600)},
+	{"stats-period", "SECONDS", SHELL, "Show the statistics at this interval, and start the mode unless -i is given", NUMBER(stats_period_s, 1, 3600)},
 	{"cmdline-file", "FILE", SHELL, "Run the commands in FILE first, and exit on an error", TEXT(cmdline_file)},
 	{"keep-going", NULL, SHELL, "Continue after an error in a command file", FLAG(keep_going)},
 };
@@ -521,6 +540,17 @@ static const char *check_fleet(const struct perf_options *o)
 	return perf_is_sweep(o) ? check_workload(o) : NULL;
 }
 
+static const char *check_line_rate(const struct perf_options *o)
+{
+	if (strlen(o->queue) > LINE_RATE_QUEUE_BYTES_MAX || strpbrk(o->queue, "*?/ "))
+		return "--queue takes at most 160 bytes, without spaces, slashes and wildcards";
+	if (o->queues > PERF_PARTS_MAX)
+		return "--queues must be at most 64";
+	if (o->copies > 0 && o->durability == PERF_MEMORY)
+		return "--copies requires --durability replicated or disk";
+	return NULL;
+}
+
 const char *perf_options_check(const struct perf_options *o)
 {
 	if (o->mode->main)
@@ -529,6 +559,10 @@ const char *perf_options_check(const struct perf_options *o)
 		return "--node-config cannot be used with a socket, --user or --idle adaptive";
 	if (o->endpoint && (o->server || perf_is_sweep(o)))
 		return "--endpoint cannot be used with --serve or --load; give it to a requester with --window or --rate";
+	if (o->mode == &perf_mode_line_rate)
+		return check_line_rate(o);
+	if (o->loss_percent > 0 && o->rate == 0 && o->search == 0)
+		return "--loss-tolerance requires --search or --rate";
 	if (o->mode == &perf_mode_job && o->queues > PERF_PARTS_MAX)
 		return "the mode job takes at most 64 --queues; start a further ringperf with another --queue";
 	if (o->mode == &perf_mode_job && o->queues > 1 && (o->node_config || perf_is_sweep(o)))

@@ -24,7 +24,9 @@ enum perf_exit {
 };
 
 #define PERF_MESSAGE_MIN 16
-#define PERF_MESSAGE_MAX (1u << 20)
+/** The upper bound of a node's limits.message_bytes. */
+#define PERF_MESSAGE_MAX (64u << 20)
+#define PERF_WINDOW_MAX 16384u
 #define PERF_CONNECTIONS_MAX 16384
 #define PERF_QUEUES_MAX 16384
 #define PERF_QUEUE_NAME_BYTES 300
@@ -51,6 +53,9 @@ enum perf_exit {
 /** How the clients of the mode fleet run jobs, in the order of the choices of --protocol. */
 enum perf_protocol { PERF_PROTOCOL_SESSION, PERF_PROTOCOL_REQUEST, PERF_PROTOCOL_CORE };
 
+/** The durability of the queues of the mode line-rate, in the order of its option's choices. */
+enum perf_durability { PERF_MEMORY, PERF_REPLICATED, PERF_DISK };
+
 struct perf_options {
 	const struct perf_mode *mode;
 	bool interactive, server, json, verbose;
@@ -66,13 +71,17 @@ struct perf_options {
 	bool run_set;  /**< --seconds was given. */
 	double search; /**< Upper bound of the rate search; 0 disables the search. */
 	uint32_t search_steps;
+	double loss_percent; /**< The share of the operations that a paced run may lose. */
 	const char *hgrm, *csv, *json_file;
 	uint32_t keys, watchers; /**< For the etcd modes. */
 
 	/* The modes that use libringpost. */
 	const char *socket, *consumer_socket, *user, *node_config, *endpoint;
 	const char *queue;
-	uint32_t queues;
+	uint32_t queues; /**< In the mode line-rate, 0 selects enough for all shards and links. */
+	bool no_read;	 /**< A consumer leaves the bytes of its messages unread. */
+	enum perf_durability durability;
+	uint32_t copies; /**< 0 selects the node's default. */
 	uint32_t chunks; /**< Response chunks for each job, including the last. */
 	bool interleave; /**< The worker alternates between its jobs. */
 	uint64_t count;	 /**< The number of operations, or 0 for a run that --seconds limits. */

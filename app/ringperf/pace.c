@@ -9,6 +9,8 @@
 
 /** The share of the target rate that a run must achieve. */
 #define MET_SHARE 0.99
+/** An operation is late if it starts this long after its scheduled time. */
+#define LATE_NS RP_NS_PER_MS
 
 static uint64_t from_ns(const struct perf_pace *p)
 {
@@ -36,6 +38,7 @@ void perf_pace_begin(struct perf_pace *p, const struct perf_pace_config *config,
 	p->config = *config;
 	p->begin_ns = now_ns;
 	p->rand.state = now_ns;
+	p->shortest_ns = RP_NEVER;
 	p->interval_ns = RP_MAX(config->run_ns / PERF_SERIES_MAX + 1, RP_NS_PER_MS);
 	rp_hist_init(&p->corrected);
 	rp_hist_init(&p->raw);
@@ -61,12 +64,6 @@ uint64_t perf_pace_next(const struct perf_pace *p, uint64_t now_ns)
 	return perf_pace_next_of(p, p->taken, now_ns);
 }
 
-void perf_pace_started(struct perf_pace *p, uint64_t planned_ns)
-{
-	p->taken++;
-	p->planned += counts(p, planned_ns);
-}
-
 static double draw_gap_ns(struct perf_pace *p)
 {
 	double mean_ns = (double)RP_NS_PER_S / p->config.rate;
@@ -74,11 +71,32 @@ static double draw_gap_ns(struct perf_pace *p)
 	return -log(1 - rp_rand_unit(&p->rand)) * mean_ns;
 }
 
+/* Finds out why an operation of an open loop starts after its scheduled time. */
+static void explain_delay(struct perf_pace *p, uint64_t planned_ns, uint64_t now_ns)
+{
+	p->cleared_ns[p->obstacle] = now_ns;
+	p->obstacle = PERF_NO_OBSTACLE;
+	if (!counts(p, planned_ns))
+		return;
+	if (planned_ns <= p->cleared_ns[PERF_WINDOW_FULL])
+		p->postponed++;
+	else if (planned_ns > p->cleared_ns[PERF_BACKPRESSURE] && now_ns > planned_ns + LATE_NS)
+		p->late++;
+}
+
+void perf_pace_started(struct perf_pace *p, uint64_t planned_ns, uint64_t now_ns)
+{
+	p->taken++;
+	p->planned += counts(p, planned_ns);
+	if (p->config.rate > 0)
+		explain_delay(p, planned_ns, now_ns);
+}
+
 uint64_t perf_pace_take(struct perf_pace *p, uint64_t now_ns)
 {
 	uint64_t planned_ns = perf_pace_next(p, now_ns);
 
-	perf_pace_started(p, planned_ns);
+	perf_pace_started(p, planned_ns, now_ns);
 	if (p->config.is_poisson)
 		p->next_offset_ns += draw_gap_ns(p);
 	return planned_ns;
@@ -127,6 +145,13 @@ void perf_pace_add(struct perf_pace *p, const struct perf_pace *other)
 	p->ended_in_window += other->ended_in_window;
 	p->lost += other->lost;
 	p->units += other->units;
+	p->bytes += other->bytes;
+	p->postponed += other->postponed;
+	p->late += other->late;
+	if (other->obstacle == PERF_WINDOW_FULL)
+		p->obstacle = PERF_WINDOW_FULL;
+	p->busy_ns = RP_MAX(p->busy_ns, other->busy_ns);
+	p->last_end_ns = RP_MAX(p->last_end_ns, other->last_end_ns);
 	add_histogram(&p->corrected, &other->corrected);
 	add_histogram(&p->raw, &other->raw);
 	for (unsigned i = 0; i < PERF_SERIES_MAX; i++) {
@@ -136,19 +161,25 @@ void perf_pace_add(struct perf_pace *p, const struct perf_pace *other)
 	}
 }
 
-void perf_pace_untake(struct perf_pace *p, uint64_t planned_ns)
+void perf_pace_iteration(struct perf_pace *p, bool worked, uint64_t begun_ns)
 {
-	p->taken--;
-	p->planned -= counts(p, planned_ns);
+	if (p->working_since_ns > 0)
+		p->busy_ns += perf_pace_overlap_ns(p, p->working_since_ns, begun_ns);
+	p->working_since_ns = worked ? begun_ns : 0;
 }
 
 static void record(struct perf_pace *p, uint64_t planned_ns, uint64_t begun_ns, uint64_t count,
 	uint64_t units, uint64_t now_ns)
 {
-	uint64_t took_ns = now_ns - planned_ns;
+	uint64_t took_ns = now_ns - planned_ns, shifted_ns = now_ns;
 	struct perf_pace_interval *s;
 
-	if (counts(p, now_ns)) {
+	if (p->config.rate > 0) {
+		p->shortest_ns = RP_MIN(p->shortest_ns, now_ns - begun_ns);
+		shifted_ns -= p->shortest_ns;
+		p->last_end_ns = shifted_ns;
+	}
+	if (counts(p, shifted_ns)) {
 		p->ended_in_window += count;
 		p->units += units;
 	}
@@ -177,7 +208,14 @@ void perf_pace_done_many(struct perf_pace *p, uint64_t planned_ns, uint64_t begu
 
 void perf_pace_lost(struct perf_pace *p, uint64_t planned_ns)
 {
-	p->lost += counts(p, planned_ns);
+	p->lost += counts(p, planned_ns) * RP_MAX(p->config.fan_out, 1u);
+}
+
+uint64_t perf_pace_overlap_ns(const struct perf_pace *p, uint64_t first_ns, uint64_t last_ns)
+{
+	first_ns = RP_MAX(first_ns, from_ns(p));
+	last_ns = RP_MIN(last_ns, to_ns(p));
+	return last_ns > first_ns ? last_ns - first_ns : 0;
 }
 
 bool perf_pace_in_window(const struct perf_pace *p, uint64_t now_ns)
@@ -192,8 +230,16 @@ bool perf_pace_over(const struct perf_pace *p, uint64_t now_ns)
 
 void perf_pace_end(struct perf_pace *p, uint64_t now_ns)
 {
-	if (counts(p, now_ns))
+	const struct perf_pace_config *c = &p->config;
+
+	if (c->rate > 0 && c->count > 0 && p->taken >= c->count) {
+		/* The wait for the last completion is latency, and does not lower the rate. */
+		uint64_t last_ns = RP_MAX(p->last_end_ns, perf_pace_time_of(p, c->count));
+
+		p->config.run_ns = RP_MAX(perf_pace_overlap_ns(p, 0, last_ns), 1u);
+	} else if (counts(p, now_ns)) {
 		p->config.run_ns = now_ns - from_ns(p) + 1;
+	}
 }
 
 bool perf_percentile_is_supported(uint64_t count, double percent)
@@ -214,14 +260,17 @@ void perf_pace_verdict(const struct perf_pace *p, struct perf_verdict *v)
 	double rate = p->config.is_poisson ? (double)p->planned / seconds : p->config.rate;
 	/* Round down: a window that is scheduled for 7.5 operations may contain only 7. */
 	double whole = (double)(uint64_t)(rate * seconds) / seconds;
+	uint64_t expected = (uint64_t)(rate * seconds * MET_SHARE);
+	double least = RP_MIN(MET_SHARE * rate, whole) * (1 - p->config.loss_share);
 
-	if (rate > 0)
-		planned = RP_MAX(planned, (uint64_t)(rate * seconds * MET_SHARE) * fan_out);
+	if (p->config.count > 0)
+		expected = RP_MIN(expected, p->config.count);
+	planned = RP_MAX(planned, expected * fan_out);
 	*v = (struct perf_verdict){
 		.wanted = rate,
 		.achieved = (double)p->ended_in_window / seconds / fan_out,
 		.open = planned > p->done + p->lost ? planned - p->done - p->lost : 0,
 	};
-	v->met = v->achieved >= RP_MIN(MET_SHARE * rate, whole) && v->open == 0 && p->lost == 0 &&
-		 p->done > 0;
+	v->met = v->achieved >= least && v->open == 0 && p->done > 0 &&
+		 (double)p->lost <= p->config.loss_share * (double)planned;
 }

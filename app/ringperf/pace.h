@@ -12,6 +12,9 @@
  *
  * The scheduled times of an open loop are evenly spaced, or form a Poisson process.
  *
+ * The rate of an open loop counts the completions in a window that is shifted by the shortest
+ * latency. A system that keeps up thus meets the rate, even if its latency exceeds the warm-up.
+ *
  * A mode calls perf_pace_take() while perf_pace_due() is true, and reports each outcome with
  * perf_pace_done() or perf_pace_lost(). This module reads no clock and allocates nothing.
  */
@@ -34,8 +37,9 @@ struct perf_pace_config {
 	double phase;
 	/** The gaps between the operations are exponential. Such a run has only one sender. */
 	bool is_poisson;
-	uint64_t count;	  /**< The run is over after this many operations; 0 means no limit. */
-	unsigned fan_out; /**< Completions expected for each operation; 0 means 1. */
+	uint64_t count;	   /**< The run is over after this many operations; 0 means no limit. */
+	unsigned fan_out;  /**< Completions expected for each operation; 0 means 1. */
+	double loss_share; /**< The share of the operations that may fail in a run that is met. */
 	/** The three phases of a run. Only the middle phase, the measured window, counts. */
 	uint64_t warmup_ns, run_ns, cool_ns;
 };
@@ -43,6 +47,14 @@ struct perf_pace_config {
 /** The corrected latencies of one interval of the time series. */
 struct perf_pace_interval {
 	uint64_t count, sum_ns, max_ns;
+};
+
+/** Why an operation that is due cannot start. */
+enum perf_obstacle {
+	PERF_NO_OBSTACLE,
+	PERF_WINDOW_FULL,  /**< ringperf has as many operations in flight as it allows itself. */
+	PERF_BACKPRESSURE, /**< The measured system takes no further operation. */
+	PERF_OBSTACLES,
 };
 
 struct perf_pace {
@@ -58,6 +70,19 @@ struct perf_pace {
 	uint64_t ended_in_window;
 	uint64_t lost;	/**< Operations scheduled in the window that failed. */
 	uint64_t units; /**< Bytes or other units of the completions during the window. */
+	uint64_t bytes; /**< Their payload, in the modes that cannot derive it from --size. */
+	/** For an open loop, the shortest raw latency so far, and the last shifted completion. */
+	uint64_t shortest_ns, last_end_ns;
+	/** The present obstacle, and the time at which each kind of obstacle has last ended. */
+	enum perf_obstacle obstacle;
+	uint64_t cleared_ns[PERF_OBSTACLES];
+	/**
+	 * Measured operations that waited for the window, and that were late without an obstacle.
+	 */
+	uint64_t postponed, late;
+	/** The time of the loop iterations with work in the window, for the busiest sender. */
+	uint64_t busy_ns;
+	uint64_t working_since_ns; /**< The start of the last iteration if it had work, or 0. */
 	struct rp_hist corrected, raw;
 	struct perf_pace_interval series[PERF_SERIES_MAX]; /**< Indexed by scheduled time. */
 };
@@ -66,7 +91,7 @@ struct perf_pace {
 struct perf_verdict {
 	double wanted, achieved; /**< Operations per second in the measured window. */
 	uint64_t open;		 /**< Operations scheduled in the window that never completed. */
-	/** The run achieved 99 % of the rate, with nothing lost or open. */
+	/** The run achieved 99 % of the rate, with nothing open, and no more loss than allowed. */
 	bool met;
 };
 
@@ -91,7 +116,7 @@ uint64_t perf_pace_next(const struct perf_pace *p, uint64_t now_ns);
 uint64_t perf_pace_next_of(const struct perf_pace *p, uint64_t number, uint64_t now_ns);
 
 /** Counts the start of an operation whose time perf_pace_next_of() gave. */
-void perf_pace_started(struct perf_pace *p, uint64_t planned_ns);
+void perf_pace_started(struct perf_pace *p, uint64_t planned_ns, uint64_t now_ns);
 
 /** Returns the number of the first operation after the warm-up, or 0 in a closed loop. */
 uint64_t perf_pace_first_measured(const struct perf_pace *p);
@@ -113,11 +138,14 @@ static inline bool perf_pace_due(const struct perf_pace *p, uint64_t now_ns)
 /** Starts the operation that is due, and returns its scheduled time. */
 uint64_t perf_pace_take(struct perf_pace *p, uint64_t now_ns);
 
-/**
- * Undoes the last perf_pace_take() because the operation could not be sent. The operation is due
- * again. A Poisson process cannot go back.
- */
-void perf_pace_untake(struct perf_pace *p, uint64_t planned_ns);
+/** Notes that the operation that is due cannot start. The obstacle lasts until the next start. */
+static inline void perf_pace_block(struct perf_pace *p, enum perf_obstacle obstacle)
+{
+	p->obstacle = obstacle;
+}
+
+/** Accounts for a loop iteration that began at `begun_ns`, and that lasts until the next one. */
+void perf_pace_iteration(struct perf_pace *p, bool worked, uint64_t begun_ns);
 
 /**
  * Records a successful completion at `now_ns`.
@@ -135,6 +163,9 @@ void perf_pace_done_many(struct perf_pace *p, uint64_t planned_ns, uint64_t begu
 
 /** Counts an operation as failed. */
 void perf_pace_lost(struct perf_pace *p, uint64_t planned_ns);
+
+/** Returns how much of the time from `first_ns` to `last_ns` lies in the measured window. */
+uint64_t perf_pace_overlap_ns(const struct perf_pace *p, uint64_t first_ns, uint64_t last_ns);
 
 /** Returns true if a time lies in the measured window. */
 bool perf_pace_in_window(const struct perf_pace *p, uint64_t now_ns);

@@ -16,14 +16,15 @@
 /** The limit of a sleep, after which the run notices a request to stop. */
 #define SLEEP_NS_MAX (10 * RP_NS_PER_MS)
 
-static const char *name_of(
+const char *queues_name(
 	const struct perf_run *r, const char *suffix, uint32_t n, char name[PERF_QUEUE_NAME_BYTES])
 {
 	const char *prefix = r->options->queue;
+	const uint32_t *numbers =
+		suffix[0] && r->reply_numbers ? r->reply_numbers : r->queue_numbers;
 
-	if (r->queue_numbers)
-		snprintf(name, PERF_QUEUE_NAME_BYTES, "%s%s-%u", prefix, suffix,
-			r->queue_numbers[n]);
+	if (numbers)
+		snprintf(name, PERF_QUEUE_NAME_BYTES, "%s%s-%u", prefix, suffix, numbers[n]);
 	else
 		snprintf(name, PERF_QUEUE_NAME_BYTES, "%s%s", prefix, suffix);
 	return name;
@@ -46,7 +47,7 @@ static bool open_targets(struct queues *q, const char *suffix)
 	q->targets = calloc(o->queues, sizeof(q->targets[0]));
 	for (; q->targets && q->target_count < o->queues; q->target_count++) {
 		q->targets[q->target_count] = rp_client_queue_open(
-			q->clients[0], name_of(q->run, suffix, q->target_count, name));
+			q->clients[0], queues_name(q->run, suffix, q->target_count, name));
 		if (!q->targets[q->target_count])
 			break;
 	}
@@ -82,7 +83,7 @@ static bool subscribe(struct queues *q, const char *suffix, uint32_t prefetch)
 		if (needs_client &&
 			!add_client(q, o->consumer_socket ? o->consumer_socket : o->socket))
 			return false;
-		if (!add_consumers(q, name_of(q->run, suffix, n, name), prefetch))
+		if (!add_consumers(q, queues_name(q->run, suffix, n, name), prefetch))
 			return false;
 	}
 	return true;
@@ -91,7 +92,7 @@ static bool subscribe(struct queues *q, const char *suffix, uint32_t prefetch)
 bool queues_open(
 	struct queues *q, const char *publish_suffix, const char *consume_suffix, uint32_t prefetch)
 {
-	name_of(q->run, publish_suffix ? publish_suffix : consume_suffix, 0, q->main_queue);
+	queues_name(q->run, publish_suffix ? publish_suffix : consume_suffix, 0, q->main_queue);
 	if (!add_client(q, q->run->options->socket) ||
 		(publish_suffix && !open_targets(q, publish_suffix)) ||
 		(consume_suffix && !subscribe(q, consume_suffix, prefetch)))
@@ -109,15 +110,21 @@ void queues_close(struct queues *q)
 	free(q->targets);
 }
 
-bool queues_publish(struct queues *q, const void *start, size_t bytes)
+void queues_fail(struct queues *q, const char *action, int64_t error)
 {
-	uint32_t size = q->run->options->size;
+	perf_run_fail(q->run, "cannot %s: %s%s", action, strerror((int)-error),
+		error == -EMSGSIZE ? "; lower --size, or raise the node's limits.message_bytes"
+				   : "");
+}
+
+bool queues_publish(struct queues *q, const void *start, size_t bytes, uint32_t size)
+{
 	void *value;
 	int64_t rc = rp_client_reserve(q->targets[q->next_target], "x", 1, size, &value);
 
 	if (rc < 0) {
 		if (rc != -EAGAIN)
-			perf_run_fail(q->run, "cannot publish: %s", strerror((int)-rc));
+			queues_fail(q, "publish", rc);
 		return false;
 	}
 	memcpy(value, start, bytes);

@@ -15,6 +15,11 @@
 #define QUEUES_CONSUMERS_PER_CLIENT 256u
 #define QUEUES_CLIENTS_MAX (PERF_QUEUES_MAX / QUEUES_CONSUMERS_PER_CLIENT + 1)
 
+/** The least prefetch of a consumer of messages. */
+#define QUEUES_PREFETCH_MIN 4096u
+/** The suffix of the queues that carry replies. */
+#define QUEUES_REPLIES "-replies"
+
 /** The help text of the divisible modes. */
 #define QUEUES_DETAILS                                                                                \
 	" Each of up to 64 --queues has its own connection, thread and window. The queues cover the " \
@@ -49,6 +54,10 @@ struct queues {
 	uint64_t event_ns; /**< When queues_poll() last found events. */
 };
 
+/** Writes the name of queue `n` of a run, and returns `name`. See queues_open(). */
+const char *queues_name(const struct perf_run *run, const char *suffix, uint32_t n,
+	char name[PERF_QUEUE_NAME_BYTES]);
+
 /**
  * Connects to the node at --socket. Call queues_close() even after a failure. The names of the
  * queues consist of --queue, a suffix, and a number if there are several --queues.
@@ -66,13 +75,16 @@ bool queues_open(struct queues *q, const char *publish_suffix, const char *consu
 /** Closes the clients. */
 void queues_close(struct queues *q);
 
+/** Ends the run because libringpost has refused an `action`, such as "publish", with -errno. */
+void queues_fail(struct queues *q, const char *action, int64_t error);
+
 /**
- * Publishes a message of --size bytes to the next queue.
+ * Publishes a message of `size` bytes to the next queue.
  *
  * @param start The first `bytes` bytes of the value. The rest is a fixed pattern.
  * @return False if the client applies backpressure, or after a failure.
  */
-bool queues_publish(struct queues *q, const void *start, size_t bytes);
+bool queues_publish(struct queues *q, const void *start, size_t bytes, uint32_t size);
 
 /** Passes the clients' events to the mode, without waiting. Returns true if there were any. */
 bool queues_poll(struct queues *q);

@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "figures.h"
 #include "generator.h"
 #include "result.h"
 #include "result_json.h"
@@ -41,12 +42,25 @@ void perf_trial_text(const struct perf_trial *t)
 	fflush(stdout);
 }
 
+static void latency_row(
+	const struct perf_run *r, const char *name, uint64_t corrected_ns, uint64_t raw_ns)
+{
+	printf("  %-10s", name);
+	if (perf_run_is_open_loop(r))
+		printf(" %12.2f", us(corrected_ns));
+	printf(" %12.2f\n", us(raw_ns));
+}
+
 static void percentiles_text(const struct perf_run *r)
 {
 	const struct perf_pace *p = &r->pace;
 
-	printf("  Latency in us (%s), %" PRIu64 " samples\n  %-10s %12s %12s\n", r->mode->measures,
-		p->corrected.count, "percentile", "corrected", "raw");
+	printf("  Latency in us (%s), %" PRIu64 " samples\n", r->mode->measures, p->raw.count);
+	if (perf_run_is_open_loop(r))
+		printf("  %-10s %12s %12s\n", "percentile", "corrected", "raw");
+	else
+		printf("  %-10s %12s\n", "percentile", "raw");
+	latency_row(r, "min", p->corrected.min_ns, p->raw.min_ns);
 	for (unsigned i = 0; i < PERF_PERCENTS; i++) {
 		char name[16] = "max";
 
@@ -54,10 +68,21 @@ static void percentiles_text(const struct perf_run *r)
 			continue;
 		if (perf_percents[i] < 100)
 			snprintf(name, sizeof(name), "%g", perf_percents[i]);
-		printf("  %-10s %12.2f %12.2f\n", name,
-			us(rp_hist_percentile(&p->corrected, perf_percents[i])),
-			us(rp_hist_percentile(&p->raw, perf_percents[i])));
+		latency_row(r, name, rp_hist_percentile(&p->corrected, perf_percents[i]),
+			rp_hist_percentile(&p->raw, perf_percents[i]));
 	}
+	latency_row(r, "mean", rp_hist_mean(&p->corrected), rp_hist_mean(&p->raw));
+}
+
+/* Returns false while operations are in flight, or if `stop` has abandoned them. */
+static bool has_verdict(const struct perf_run *r)
+{
+	return atomic_load(&r->ended) && (!r->was_stopped || r->mode->generates);
+}
+
+static void gbit_text(const char *before, double gbit_s)
+{
+	printf("%s%.*f Gbit/s", before, gbit_s < 0.1 ? 6 : 3, gbit_s);
 }
 
 static void rate_text(const struct perf_run *r)
@@ -65,27 +90,44 @@ static void rate_text(const struct perf_run *r)
 	struct perf_verdict v;
 
 	perf_pace_verdict(&r->pace, &v);
-	printf("  %.0f/s", v.achieved);
+	printf("  %.*f/s", v.achieved < 10 ? 2 : 0, v.achieved);
 	if (v.wanted > 0)
-		printf(" of %.0f/s: %s", v.wanted, v.met ? "met" : "NOT MET");
-	if (!r->mode->drains && (v.open > 0 || r->pace.lost > 0))
-		printf(", %" PRIu64 " incomplete, %" PRIu64 " lost", v.open, r->pace.lost);
+		printf(" of %.10g/s", v.wanted);
+	if (v.wanted > 0 && has_verdict(r))
+		printf(": %s", v.met ? "met" : "NOT MET");
+	if (!r->mode->drains && has_verdict(r) && v.open > 0)
+		printf(", %" PRIu64 " incomplete", v.open);
+	if (!r->mode->drains && r->pace.lost > 0)
+		printf(", %" PRIu64 " lost", r->pace.lost);
 	if (r->faults > 0)
 		printf(", %" PRIu64 " WRONG", r->faults);
 	if (r->mode->unit)
 		printf(", %.0f %s/s", (double)r->pace.units * 1e9 / (double)r->pace.config.run_ns,
 			r->mode->unit);
+	if (r->mode != &perf_mode_redeliver)
+		gbit_text(", ", perf_run_gbit_s(r));
 	printf("\n");
+}
+
+static void line_text(const struct perf_run *r)
+{
+	const struct perf_line line = perf_run_line(r);
+
+	if (line.line_gbit_s == 0)
+		return;
+	gbit_text("  ", line.gbit_s);
+	printf(" on the wire, %.1f %% of the line rate of %g Gbit/s\n", 100 * perf_line_share(line),
+		line.line_gbit_s);
 }
 
 static void shards_text(const struct perf_run *r)
 {
 	const struct perf_shards *s = &r->shards;
 
-	printf("  %-10s %12s %12s %12s\n", "shard", "messages", "share", "busy");
+	printf("  %-10s %12s %12s %12s\n", "shard", "messages", "work", "busy");
 	for (unsigned i = 0; i < s->count; i++)
 		printf("  %-10u %12" PRIu64 " %10.1f %% %10.1f %%\n", i, s->messages[i],
-			100 * perf_shards_share(s, i), 100 * perf_shards_busy_ratio(s, i));
+			100 * perf_shards_work_share(s, i), 100 * perf_shards_busy_ratio(s, i));
 	printf("  %.0f cycles of the shards for each %s, %.2f for each byte\n",
 		perf_run_message_cycles(r), r->mode == &perf_mode_job ? "job" : "message",
 		perf_run_byte_cycles(r));
@@ -93,12 +135,17 @@ static void shards_text(const struct perf_run *r)
 
 static void fleet_text(const struct perf_run *r)
 {
+	printf("  %u requesters, %u workers, protocol %s%s\n", r->options->requesters,
+		perf_fleet_workers(r->options), perf_protocol_name(r->options->protocol),
+		r->options->cacert ? " with TLS" : "");
+}
+
+static void generator_text(const struct perf_run *r)
+{
 	const char *limit = perf_run_generator_limit(r);
 
-	printf("  %u requesters, %u workers, protocol %s%s; the generator was %.0f %% busy\n",
-		r->options->requesters, perf_fleet_workers(r->options),
-		perf_protocol_name(r->options->protocol), r->options->cacert ? " with TLS" : "",
-		100 * perf_run_busy_ratio(r));
+	if (perf_run_has_busy_ratio(r))
+		printf("  the generator was %.0f %% busy\n", 100 * perf_run_busy_ratio(r));
 	if (limit)
 		printf("  THE GENERATOR MAY BE THE LIMIT: %s\n", limit);
 }
@@ -160,29 +207,94 @@ static void forward_text(const struct perf_run *r)
 	}
 }
 
+/* Prints the window, which ends the first line of a report. */
+static void window_text(const struct perf_run *r)
+{
+	const struct perf_options *o = r->options;
+	uint32_t window = perf_run_shown_window(r), connections = perf_run_connections(r);
+
+	if (r->mode == &perf_mode_tcp_stream)
+		printf(", TCP's window");
+	else if (window == 0)
+		printf(", no window");
+	else
+		printf(", %s %u", r->mode == &perf_mode_consume ? "prefetch" : "window", window);
+	if (r->mode == &perf_mode_consume && o->queues > 1)
+		printf(" for each of %u queues", o->queues);
+	else if (connections > 1)
+		printf(" on each of %u connections", connections);
+	printf("\n");
+}
+
+/* Prints the conditions that decide the cost of a queue. */
+static void queue_text(const struct perf_run *r)
+{
+	const struct perf_storage storage = perf_run_storage(r);
+	const struct perf_options *o = r->options;
+
+	if (!perf_run_has_queue(r))
+		return;
+	if (storage.copies > 0)
+		printf("  durability %s, %u %s", storage.durability, storage.copies,
+			storage.copies == 1 ? "copy" : "copies");
+	else if (r->mode->uses_libringpost && !o->endpoint && !r->why && atomic_load(&r->ended))
+		printf("  durability and copies unknown without --endpoint");
+	else
+		printf("  durability and copies unknown");
+	if (r->mode->uses_libringpost)
+		printf("; clients %s", o->node_config ? "embedded in the node" : "not embedded");
+	if (perf_run_has_consumer(r))
+		printf("; the consumer %s",
+			o->no_read ? "does not read the bytes" : "reads every byte");
+	printf("\n");
+}
+
+static void heading_text(const struct perf_run *r)
+{
+	const struct perf_options *o = r->options;
+
+	printf("%s%s", r->mode->name, o->server ? " server" : "");
+	if (o->server || (r->mode->needs == PERF_NEEDS_FRAMES && !r->mode->generates)) {
+		printf("\n");
+		return;
+	}
+	/* The other end chooses the sizes and the schedule that a consumer gets. */
+	if (r->mode->generates)
+		printf(", %u B, %u flows", perf_frame_bytes(o), o->flows);
+	else if (r->mode != &perf_mode_consume && r->mode != &perf_mode_redeliver)
+		printf(", %u B", o->size);
+	if (o->response_size > 0)
+		printf(", responses of %u B", o->response_size);
+	if (r->rate > 0)
+		printf(", open loop");
+	else if (r->mode != &perf_mode_consume)
+		printf(", %s", perf_run_shown_window(r) == 0 ? "unpaced" : "closed loop");
+	window_text(r);
+	queue_text(r);
+}
+
 void perf_result_text(const struct perf_run *r)
 {
-	printf("%s%s", r->mode->name, r->options->server ? " server" : "");
-	/* The other end chooses the sizes that a consumer or a server gets. */
-	if (r->mode->needs != PERF_NEEDS_FRAMES && r->mode != &perf_mode_consume &&
-		!r->options->server)
-		printf(", %u B", r->options->size);
-	if (r->options->response_size > 0)
-		printf(", responses of %u B", r->options->response_size);
-	if (r->mode->generates)
-		printf(", %u B, %u flows", perf_frame_bytes(r->options), r->options->flows);
-	if (measures(r))
-		printf(", %s", r->rate > 0	    ? "open loop"
-			       : r->mode->generates ? "unpaced"
-						    : "closed loop");
-	printf("\n");
+	bool has_load = !r->options->server && r->pace.begin_ns > 0;
+
+	heading_text(r);
 	if (r->mode->needs == PERF_NEEDS_FRAMES)
 		forward_text(r);
-	if (r->options->server && r->mode->needs != PERF_NEEDS_FRAMES)
-		printf("  %" PRIu64 " received\n", r->pace.ended_in_window);
-	else if (r->pace.begin_ns > 0)
+	if (has_load) {
 		rate_text(r);
-	if (r->fleet.window_begin_ns > 0)
+	} else if (r->options->server && r->mode->needs != PERF_NEEDS_FRAMES) {
+		/* A TCP server sees bytes, and no messages. */
+		bool is_tcp = r->mode->needs == PERF_NEEDS_TRANSPORT;
+
+		printf("  %" PRIu64 " %s received\n",
+			is_tcp ? r->pace.units : r->pace.ended_in_window,
+			is_tcp ? "bytes" : "requests");
+	} else if (r->mode->needs == PERF_NEEDS_FRAMES && r->wire.time_ns > 0) {
+		gbit_text("  ", perf_run_gbit_s(r));
+		printf("\n");
+	}
+	line_text(r);
+	if (r->window_begin_ns > 0)
 		fleet_text(r);
 	if (r->shards.count > 0)
 		shards_text(r);
@@ -193,8 +305,28 @@ void perf_result_text(const struct perf_run *r)
 		frames_text(r);
 	if (r->options->sum)
 		sums_text(r);
+	if (has_load)
+		generator_text(r);
 	if (measures(r) && r->pace.corrected.count > 0)
 		percentiles_text(r);
+}
+
+static void set_text(const struct perf_result_set *s)
+{
+	const struct perf_run *r = s->run;
+
+	if (perf_is_sweep(r->options)) {
+		perf_sweep_heading(r->options);
+		window_text(r);
+		queue_text(r);
+		perf_sweep_text(&s->sweep);
+	} else if (s->line_rate) {
+		heading_text(r);
+		rate_text(r);
+		perf_line_rate_text(s->line_rate, r);
+	} else if (r->mode != &perf_mode_line_rate) {
+		perf_result_text(r);
+	}
 }
 
 /* ---- Files ---- */
@@ -302,28 +434,19 @@ bool perf_result_good_set(const struct perf_result_set *s)
 	/* The load that saturates the system is a result of a sweep, and not a failure. */
 	if (perf_is_sweep(r->options))
 		return s->sweep.count > 0;
-	if (!perf_result_has_rate(r))
+	if (r->options->server || !perf_result_has_rate(r))
 		return true;
+	if (!has_verdict(r))
+		return (double)r->pace.lost <= r->pace.config.loss_share * (double)r->pace.planned;
 	perf_pace_verdict(&r->pace, &v);
 	return v.met;
 }
 
-bool perf_result_report(const struct perf_result_set *s)
+bool perf_result_files(const struct perf_result_set *s)
 {
 	const struct perf_options *o = s->host->options;
-	bool good = perf_result_good_set(s);
+	bool good = true;
 
-	if (s->trial_count > 0 && !s->found) {
-		fprintf(stderr,
-			"ringperf: every rate in the search failed; try a lower --search\n");
-		return false;
-	}
-	if (o->json)
-		good &= perf_json_write(stdout, s);
-	else if (perf_is_sweep(o))
-		perf_sweep_text(&s->sweep, o);
-	else
-		perf_result_text(s->run);
 	if (o->json_file)
 		good &= to_file(o->json_file, s, perf_json_write);
 	if (o->hgrm && measures(s->run))
@@ -331,4 +454,18 @@ bool perf_result_report(const struct perf_result_set *s)
 	if (o->csv && measures(s->run))
 		good &= to_file(o->csv, s, write_csv);
 	return good;
+}
+
+bool perf_result_report(const struct perf_result_set *s)
+{
+	bool good = perf_result_good_set(s);
+
+	if (s->trial_count > 0 && !s->found)
+		fprintf(stderr,
+			"ringperf: every rate in the search failed; try a lower --search\n");
+	if (s->host->options->json)
+		good &= perf_json_write(stdout, s);
+	else
+		set_text(s);
+	return perf_result_files(s) && good;
 }

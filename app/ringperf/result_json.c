@@ -15,6 +15,7 @@
 
 #include <rte_version.h>
 
+#include "figures.h"
 #include "generator.h"
 #include "git.h"
 #include "result_json.h"
@@ -30,8 +31,10 @@ static json_t *hist_json(const struct rp_hist *h)
 		if (perf_percentile_is_supported(h->count, perf_percents[i]))
 			json_object_set_new(o, names[i],
 				json_real((double)rp_hist_percentile(h, perf_percents[i]) / 1000));
-	if (h->count > 0)
+	if (h->count > 0) {
+		json_object_set_new(o, "min", json_real((double)h->min_ns / 1000));
 		json_object_set_new(o, "mean", json_real((double)rp_hist_mean(h) / 1000));
+	}
 	return o;
 }
 
@@ -189,14 +192,8 @@ static json_t *sums_json(const struct perf_run *r)
 static json_t *node_json(const struct perf_run *r)
 {
 	const struct perf_shards *s = &r->shards;
-	json_t *shards = json_array();
 
-	for (unsigned i = 0; i < s->count; i++)
-		json_array_append_new(
-			shards, json_pack("{s:I, s:f, s:f}", "messages", (json_int_t)s->messages[i],
-					"share", perf_shards_share(s, i), "busy_ratio",
-					perf_shards_busy_ratio(s, i)));
-	return json_pack("{s:o, s:f, s:f}", "shards", shards, "message_cycles",
+	return json_pack("{s:o, s:f, s:f}", "shards", perf_shards_json(s), "message_cycles",
 		perf_run_message_cycles(r), "byte_cycles", perf_run_byte_cycles(r));
 }
 
@@ -207,9 +204,46 @@ static json_t *fleet_json(const struct perf_run *r)
 	return json_pack("{s:i, s:i, s:s, s:b, s:f, s:f, s:I, s:s*}", "requesters",
 		(int)o->requesters, "workers", (int)perf_fleet_workers(o), "protocol",
 		perf_protocol_name(o->protocol), "tls", o->cacert != NULL, "window_begin_s",
-		(double)r->fleet.window_begin_ns / 1e9, "busy_ratio", perf_run_busy_ratio(r),
-		"postponed", (json_int_t)r->fleet.postponed, "generator_limit",
-		perf_run_generator_limit(r));
+		(double)r->window_begin_ns / 1e9, "busy_ratio", perf_run_busy_ratio(r), "postponed",
+		(json_int_t)r->pace.postponed, "generator_limit", perf_run_generator_limit(r));
+}
+
+static json_t *queue_conditions_json(const struct perf_run *r)
+{
+	const struct perf_storage storage = perf_run_storage(r);
+	json_t *o = json_pack("{s:b}", "embedded", r->options->node_config != NULL);
+
+	if (storage.copies > 0) {
+		json_object_set_new(o, "durability", json_string(storage.durability));
+		json_object_set_new(o, "copies", json_integer(storage.copies));
+	}
+	if (perf_run_has_consumer(r))
+		json_object_set_new(o, "reads_bytes", json_boolean(!r->options->no_read));
+	if (r->mode == &perf_mode_consume && !r->options->no_read)
+		json_object_set_new(o, "checksum", json_sprintf("%016" PRIx64, r->sums.received));
+	return o;
+}
+
+static json_t *throughput_json(const struct perf_run *r, struct perf_line line)
+{
+	json_t *o = json_pack("{s:f}", "gbit_s", perf_run_gbit_s(r));
+
+	if (line.line_gbit_s > 0) {
+		json_object_set_new(o, "wire_gbit_s", json_real(line.gbit_s));
+		json_object_set_new(o, "line_gbit_s", json_real(line.line_gbit_s));
+		json_object_set_new(o, "line_share", json_real(perf_line_share(line)));
+	}
+	return o;
+}
+
+static json_t *generator_json(const struct perf_run *r)
+{
+	json_t *o = json_pack("{s:I, s:I, s:s*}", "postponed", (json_int_t)r->pace.postponed,
+		"late", (json_int_t)r->pace.late, "limit", perf_run_generator_limit(r));
+
+	if (perf_run_has_busy_ratio(r))
+		json_object_set_new(o, "busy_ratio", json_real(perf_run_busy_ratio(r)));
+	return o;
 }
 
 static json_t *trials_json(const struct perf_result_set *s)
@@ -242,10 +276,11 @@ static json_t *setting_json(const struct perf_result_set *s)
 	return json_pack("{s:s, s:i, s:i, s:i, s:f, s:f, s:f, s:i, s:i, s:i, s:i}", "transport",
 		transport, "size",
 		(int)(r->mode->needs == PERF_NEEDS_FRAMES ? perf_frame_bytes(o) : o->size),
-		"connections", (int)perf_connection_total(o), "window", (int)o->window, "seconds",
-		(double)times.run_ns / 1e9, "warmup_s", (double)times.warmup_ns / 1e9, "cool_s",
-		(double)times.cool_ns / 1e9, "keys", (int)o->keys, "watchers", (int)o->watchers,
-		"flows", (int)o->flows, "lcores", (int)o->lcores);
+		"connections", (int)perf_connection_total(o), "window",
+		(int)perf_run_shown_window(r), "seconds", (double)times.run_ns / 1e9, "warmup_s",
+		(double)times.warmup_ns / 1e9, "cool_s", (double)times.cool_ns / 1e9, "keys",
+		(int)o->keys, "watchers", (int)o->watchers, "flows", (int)o->flows, "lcores",
+		(int)o->lcores);
 }
 
 bool perf_json_write(FILE *f, const struct perf_result_set *s)
@@ -285,7 +320,16 @@ bool perf_json_write(FILE *f, const struct perf_result_set *s)
 				hist_json(&p->corrected), "raw", hist_json(&p->raw)));
 		json_object_set_new(root, "series", series_json(p));
 	}
-	if (r->fleet.window_begin_ns > 0)
+	if (r->mode != &perf_mode_redeliver)
+		json_object_set_new(root, "throughput",
+			throughput_json(r, s->line_rate ? s->line_rate->line : perf_run_line(r)));
+	if (p->begin_ns > 0)
+		json_object_set_new(root, "generator", generator_json(r));
+	if (perf_run_has_queue(r))
+		json_object_set_new(root, "queue", queue_conditions_json(r));
+	if (s->line_rate)
+		json_object_set_new(root, "line_rate", perf_line_rate_json(s->line_rate, r));
+	if (r->window_begin_ns > 0)
 		json_object_set_new(root, "fleet", fleet_json(r));
 	if (r->shards.count > 0)
 		json_object_set_new(root, "node", node_json(r));

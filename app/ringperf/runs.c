@@ -10,11 +10,10 @@
 #include <string.h>
 
 #include "embedded.h"
+#include "line_rate.h"
 #include "result.h"
 #include "runs.h"
 
-/** The extra time after which a run counts as hung. */
-#define SLACK_NS (10 * RP_NS_PER_S)
 /** The pause between two runs of a search. */
 #define PAUSE_NS (200 * RP_NS_PER_MS)
 
@@ -25,44 +24,28 @@ static bool has_ended(void *ctx)
 	return atomic_load_explicit(&r->ended, memory_order_acquire);
 }
 
-static bool link_is_up(void *ctx)
-{
-	return perf_host_link_is_up(ctx);
-}
-
 static bool never(void *ctx)
 {
 	return false;
-}
-
-static struct perf_run *new_run(void)
-{
-	struct perf_run *r = aligned_alloc(_Alignof(struct perf_run), sizeof(*r));
-
-	return r ? memset(r, 0, sizeof(*r)) : NULL;
 }
 
 /* Executes one run and waits for its end. Returns true if the run completed without an error. */
 static bool run_once(struct perf_host *h, struct perf_run *r, double rate)
 {
 	const struct perf_options *o = h->options;
-	uint64_t until_ns = RP_NEVER;
+	uint64_t until_ns = perf_run_deadline_ns(o);
 	bool ended;
 
 	memset(r, 0, sizeof(*r));
 	r->mode = o->mode;
 	r->rate = rate;
 	r->tx_first = o->tx_first;
-	if (!o->server && (r->mode->measures || r->mode->unit || o->run_set))
-		until_ns = perf_now_ns() + 2 * o->connect_ns + o->warmup_ns + o->run_ns +
-			   o->cool_ns + (r->mode->drains ? 2 * o->loss_timeout_ns : 0) + SLACK_NS;
 	if (perf_host_run(h, r) != 0)
 		return false;
 	ended = perf_host_watch(h, until_ns, has_ended, r);
 	perf_host_stop_run(h, r);
 	if (!ended && !r->why && !atomic_load(&perf_stop_requested))
-		r->why =
-			"the run has not ended in time, because the other end is stalled or overloaded; check that end, or lower the rate or the load";
+		r->why = PERF_RUN_HUNG;
 	/* A signal is the normal end of a run without a time limit. */
 	return (ended || until_ns == RP_NEVER) && !r->why;
 }
@@ -89,10 +72,13 @@ static void search(struct perf_host *h, struct perf_result_set *s)
 		t->lost = r->pace.lost;
 		if (!o->json)
 			perf_trial_text(t);
-		if (t->good) {
-			low = rate;
+		/* Without a run that has passed, the report shows the slowest one. */
+		if (t->good || !s->found) {
 			s->scratch = s->run;
 			s->run = r;
+		}
+		if (t->good) {
+			low = rate;
 			s->found = true;
 		} else {
 			high = rate;
@@ -128,8 +114,8 @@ static int measure(struct perf_host *h)
 	struct perf_result_set s = {.host = h};
 	bool good;
 
-	s.run = new_run();
-	s.scratch = new_run();
+	s.run = perf_run_new();
+	s.scratch = perf_run_new();
 	if (!s.run || !s.scratch) {
 		fprintf(stderr, "ringperf: out of memory\n");
 		return PERF_EXIT_FAILED;
@@ -142,7 +128,8 @@ static int measure(struct perf_host *h)
 		if (s.run->why)
 			fprintf(stderr, "ringperf: %s\n", s.run->why);
 	}
-	good = perf_result_report(&s) && good;
+	/* A signal can end a search before its first run. */
+	good = s.run->mode && perf_result_report(&s) && good;
 	free(s.run);
 	free(s.scratch);
 	return good ? 0 : PERF_EXIT_FAILED;
@@ -150,7 +137,7 @@ static int measure(struct perf_host *h)
 
 static int serve(struct perf_host *h)
 {
-	struct perf_run *r = new_run();
+	struct perf_run *r = perf_run_new();
 	bool failed;
 
 	if (!r)
@@ -179,24 +166,6 @@ static int run_with_sockets(struct perf_host *h)
 	return status;
 }
 
-/*
- * Returns true if a mode that handles frames would lose frames or measured time by starting without
- * a link.
- */
-static bool needs_link(const struct perf_options *o)
-{
-	return o->tx_first || o->mode->measures || o->rate > 0 ||
-	       (o->mode->generates && o->run_set);
-}
-
-static void report_no_link(const char *device)
-{
-	fprintf(stderr, "ringperf: device %s has no link; start the server first\n", device);
-	if (strncmp(device, "net_memif", strlen("net_memif")) == 0)
-		fputs("ringperf: if the other end is testpmd, add socket-abstract=no to its device, because its socket is abstract by default\n",
-			stderr);
-}
-
 int perf_runs(struct perf_host *h, struct perf_options *o)
 {
 	const struct perf_mode *m = o->mode;
@@ -205,20 +174,16 @@ int perf_runs(struct perf_host *h, struct perf_options *o)
 	h->options = o;
 	h->worker.options = o;
 	h->worker.ports = &h->ports;
+	if (m == &perf_mode_line_rate)
+		return perf_line_rate(h, o);
 	if (m->needs == PERF_NEEDS_SOCKETS)
 		return run_with_sockets(h);
 	if (perf_host_make(h, o) < 0) {
 		fprintf(stderr, "ringperf: %s\n", h->error);
-	} else if (o->server || (m->needs == PERF_NEEDS_FRAMES && !needs_link(o))) {
-		status = o->server ? serve(h) : measure(h);
-		perf_host_end(h);
-	} else if (!perf_host_watch(h, perf_now_ns() + o->connect_ns, link_is_up, h)) {
-		for (unsigned i = 0; i < h->ports.count; i++)
-			if (perf_port_forwards(o, i) && !rp_port_link_up(h->ports.port[i]))
-				report_no_link(o->devices[i]);
+	} else if (!perf_host_await_link(h)) {
 		status = PERF_EXIT_FAILED;
 	} else {
-		status = measure(h);
+		status = o->server ? serve(h) : measure(h);
 		perf_host_end(h);
 	}
 	perf_host_destroy(h);

@@ -2,20 +2,21 @@
 
 /* Chooses the names of queues, and reads the shards' metrics with Admin.Stats. See shards.h. */
 
-#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include <rte_cycles.h>
 
-#include <api/grpc/client.h>
+#include <base/loop/loop.h>
 #include <model/name_hash.h>
 #include <ringpost/v1/admin.pb-c.h>
 
 #include "shards.h"
 
 #define NO_NUMBER UINT32_MAX
+/** The IPv4 and TCP headers of a link's packet, with timestamps. */
+#define TCP_HEADERS_BYTES 52
 
 uint32_t *perf_shards_cover(const char *prefix, uint32_t count)
 {
@@ -45,114 +46,75 @@ uint32_t *perf_shards_cover(const char *prefix, uint32_t count)
 
 /* ---- Reading the counters ---- */
 
-struct reader {
-	struct rp_loop *loop;
-	struct rp_grpc_channel *channel;
-	uint64_t deadline_ns;
-	struct perf_shards *shards;
-	/* The metric of the open call, and the array that gets its values. */
-	const char *metric;
-	uint64_t *sums;
-	char error[256]; /**< Empty unless the reading has failed. */
-};
-
-static void reader_fail(struct reader *r, const char *cause)
+static bool is_metric(const Ringpost__V1__Metric *sample, const char *name)
 {
-	if (r->error[0] == '\0')
-		snprintf(
-			r->error, sizeof(r->error), "%s", cause[0] ? cause : "the call has failed");
+	return strcmp(sample->name, name) == 0;
 }
 
-static void on_state(struct rp_grpc_channel *channel, enum rp_grpc_channel_state state,
-	const char *reason, void *ctx)
+/* The API gives times in nanoseconds. */
+static void add_shard_sample(struct perf_shards *s, unsigned shard, const Ringpost__V1__Metric *m)
 {
-	if (state == RP_GRPC_CHANNEL_LOST)
-		reader_fail(ctx, reason);
+	s->count = RP_MAX(s->count, shard + 1);
+	if (is_metric(m, "ringpost_queue_enqueued") ||
+		is_metric(m, "ringpost_queue_puts_forwarded"))
+		s->messages[shard] += m->value;
+	else if (is_metric(m, "ringpost_shard_busy_seconds"))
+		s->busy_ns[shard] += m->value;
 }
 
-static void add_sample(struct reader *r, const Ringpost__V1__Metric *sample)
+static void add_port_sample(struct perf_wire_port *port, const Ringpost__V1__Metric *m)
 {
-	unsigned shard = RP_SHARDS_MAX;
-
-	if (strcmp(sample->name, r->metric) == 0)
-		(void)sscanf(sample->labels, "shard=\"%u\"", &shard);
-	if (shard >= RP_SHARDS_MAX)
-		return;
-	r->sums[shard] += sample->value;
-	r->shards->count = RP_MAX(r->shards->count, shard + 1);
+	if (is_metric(m, "ringpost_port_rx_bytes"))
+		port->bytes[PERF_RX] += m->value;
+	else if (is_metric(m, "ringpost_port_tx_bytes"))
+		port->bytes[PERF_TX] += m->value;
+	else if (is_metric(m, "ringpost_port_rx_packets"))
+		port->frames[PERF_RX] += m->value;
+	else if (is_metric(m, "ringpost_port_tx_packets"))
+		port->frames[PERF_TX] += m->value;
+	else if (is_metric(m, "ringpost_port_speed_bytes"))
+		port->line_gbit_s = 8e-9 * (double)m->value;
 }
 
-static void on_reply(
-	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
+/* Takes the size of each port's frames from the links that use the port. */
+static bool read_mtus(struct perf_admin *admin, uint64_t node, struct perf_wire *wire)
 {
-	struct reader *r = ctx;
-	Ringpost__V1__StatsReply *reply = NULL;
+	Ringpost__V1__ConnectionsRequest request = RINGPOST__V1__CONNECTIONS_REQUEST__INIT;
+	Ringpost__V1__ConnectionsReply *reply =
+		perf_admin_call(admin, node, PERF_ADMIN_PATH("Connections"), &request.base,
+			&ringpost__v1__connections_reply__descriptor);
 
-	if (code == RP_GRPC_OK)
-		reply = ringpost__v1__stats_reply__unpack(NULL, length, data);
-	if (!reply) {
-		reader_fail(r, message);
-		return;
+	for (unsigned i = 0; i < PERF_PORTS_MAX; i++)
+		wire->ports[i].mtu = perf_defaults.mtu;
+	for (size_t i = 0; reply && i < reply->n_connections; i++) {
+		const Ringpost__V1__Connection *c = reply->connections[i];
+
+		if (c->port < PERF_PORTS_MAX && strcmp(c->state, "ESTABLISHED") == 0)
+			wire->ports[c->port].mtu = c->mss + TCP_HEADERS_BYTES;
 	}
-	for (size_t i = 0; i < reply->n_metrics; i++)
-		add_sample(r, reply->metrics[i]);
-	ringpost__v1__stats_reply__free_unpacked(reply, NULL);
-	r->metric = NULL;
+	return perf_admin_free(reply);
 }
 
-/* Adds each shard's value of a metric to `sums`. The API gives times in nanoseconds. */
-static void read_metric(struct reader *r, const char *metric, uint64_t *sums)
+bool perf_shards_read(struct perf_admin *admin, uint64_t node, struct perf_shards *shards)
 {
 	Ringpost__V1__StatsRequest request = RINGPOST__V1__STATS_REQUEST__INIT;
-	struct rp_grpc_client_call *call;
-	uint8_t packed[64];
-	size_t length;
+	Ringpost__V1__StatsReply *reply = perf_admin_call(admin, node, PERF_ADMIN_PATH("Stats"),
+		&request.base, &ringpost__v1__stats_reply__descriptor);
 
-	request.prefix = (char *)metric;
-	length = ringpost__v1__stats_request__pack(&request, packed);
-	r->metric = metric;
-	r->sums = sums;
-	call = rp_grpc_channel_unary(r->channel, "/ringpost.v1.Admin/Stats", NULL, 0,
-		r->deadline_ns, packed, length, on_reply, r);
-	if (!call)
-		reader_fail(r, strerror(errno));
-	while (r->metric && r->error[0] == '\0')
-		rp_loop_run_once(r->loop, RP_NS_PER_S);
-}
+	*shards = (struct perf_shards){.time_ns = rp_loop_clock_ns(), .time_cycles = rte_rdtsc()};
+	shards->wire.time_ns = shards->time_ns;
+	for (size_t i = 0; reply && i < reply->n_metrics; i++) {
+		const Ringpost__V1__Metric *m = reply->metrics[i];
+		unsigned long index =
+			strtoul(m->labels + strcspn(m->labels, "0123456789"), NULL, 10);
 
-static void read_metrics(struct reader *r)
-{
-	rp_grpc_channel_connect(r->channel);
-	while (rp_grpc_channel_state(r->channel) == RP_GRPC_CHANNEL_CONNECTING)
-		rp_loop_run_once(r->loop, RP_NS_PER_S);
-	read_metric(r, "ringpost_queue_enqueued", r->shards->messages);
-	read_metric(r, "ringpost_queue_puts_forwarded", r->shards->messages);
-	read_metric(r, "ringpost_shard_busy_seconds", r->shards->busy_ns);
-	r->shards->time_ns = rp_loop_clock_ns();
-	r->shards->time_cycles = rte_rdtsc();
-}
-
-int perf_shards_read(
-	const struct perf_options *o, struct perf_shards *shards, char *error, size_t error_size)
-{
-	struct rp_grpc_channel_config config = rp_grpc_channel_config_default();
-	struct reader r = {.shards = shards, .deadline_ns = rp_loop_clock_ns() + o->connect_ns};
-
-	*shards = (struct perf_shards){0};
-	config.connect_timeout_ns = o->connect_ns;
-	config.on_state = on_state;
-	config.ctx = &r;
-	r.loop = rp_loop_new();
-	if (r.loop)
-		r.channel = rp_grpc_channel_new(r.loop, o->endpoint, &config);
-	if (r.channel)
-		read_metrics(&r);
-	else
-		reader_fail(&r, strerror(errno));
-	rp_grpc_channel_destroy(r.channel);
-	rp_loop_destroy(r.loop);
-	snprintf(error, error_size, "%s", r.error);
-	return r.error[0] == '\0' ? 0 : -EIO;
+		if (strncmp(m->labels, "shard=", strlen("shard=")) == 0 && index < RP_SHARDS_MAX)
+			add_shard_sample(shards, (unsigned)index, m);
+		else if (strncmp(m->labels, "port=", strlen("port=")) == 0 &&
+			 index < PERF_PORTS_MAX)
+			add_port_sample(&shards->wire.ports[index], m);
+	}
+	return perf_admin_free(reply) && read_mtus(admin, node, &shards->wire);
 }
 
 /* ---- The figures of a run ---- */
@@ -161,6 +123,7 @@ void perf_shards_subtract(struct perf_shards *shards, const struct perf_shards *
 {
 	shards->time_ns -= earlier->time_ns;
 	shards->time_cycles -= earlier->time_cycles;
+	perf_wire_subtract(&shards->wire, &earlier->wire);
 	for (unsigned i = 0; i < shards->count; i++) {
 		shards->messages[i] -= earlier->messages[i];
 		shards->busy_ns[i] -= earlier->busy_ns[i];
@@ -176,9 +139,32 @@ double perf_shards_share(const struct perf_shards *growth, unsigned shard)
 	return (double)growth->messages[shard] / (double)RP_MAX(total, 1u);
 }
 
+double perf_shards_work_share(const struct perf_shards *growth, unsigned shard)
+{
+	uint64_t total_ns = 0;
+
+	for (unsigned i = 0; i < growth->count; i++)
+		total_ns += growth->busy_ns[i];
+	return (double)growth->busy_ns[shard] / (double)RP_MAX(total_ns, 1u);
+}
+
 double perf_shards_busy_ratio(const struct perf_shards *growth, unsigned shard)
 {
 	return RP_MIN((double)growth->busy_ns[shard] / (double)growth->time_ns, 1.0);
+}
+
+json_t *perf_shards_json(const struct perf_shards *growth)
+{
+	json_t *shards = json_array();
+
+	for (unsigned i = 0; i < growth->count; i++)
+		json_array_append_new(
+			shards, json_pack("{s:I, s:f, s:f, s:f}", "messages",
+					(json_int_t)growth->messages[i], "share",
+					perf_shards_share(growth, i), "work_share",
+					perf_shards_work_share(growth, i), "busy_ratio",
+					perf_shards_busy_ratio(growth, i)));
+	return shards;
 }
 
 double perf_shards_busy_cycles(const struct perf_shards *growth)

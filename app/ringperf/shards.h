@@ -5,7 +5,10 @@
 
 #include <stddef.h>
 
-#include "options.h"
+#include <jansson.h>
+
+#include "admin.h"
+#include "wire.h"
 
 /** The counters of a node's shards at one time, or their growth during a run. */
 struct perf_shards {
@@ -14,6 +17,7 @@ struct perf_shards {
 	/** The messages that the shard has enqueued, or has forwarded to another node. */
 	uint64_t messages[RP_SHARDS_MAX];
 	uint64_t busy_ns[RP_SHARDS_MAX];
+	struct perf_wire wire;
 };
 
 /**
@@ -28,12 +32,12 @@ struct perf_shards {
 uint32_t *perf_shards_cover(const char *prefix, uint32_t count);
 
 /**
- * Reads the counters of the node at --endpoint, and blocks for up to --connect-s.
+ * Reads the counters of a node and of its ports.
  *
- * @return 0, or -EIO with the cause in `error`.
+ * @param node See perf_admin_call().
+ * @return False after a failure, whose cause is in admin->error.
  */
-int perf_shards_read(
-	const struct perf_options *o, struct perf_shards *shards, char *error, size_t error_size);
+bool perf_shards_read(struct perf_admin *admin, uint64_t node, struct perf_shards *shards);
 
 /** Subtracts an earlier reading of the same node, which leaves the growth in `shards`. */
 void perf_shards_subtract(struct perf_shards *shards, const struct perf_shards *earlier);
@@ -41,8 +45,14 @@ void perf_shards_subtract(struct perf_shards *shards, const struct perf_shards *
 /** Returns one shard's share of the messages of all shards, from 0 to 1. */
 double perf_shards_share(const struct perf_shards *growth, unsigned shard);
 
+/** Returns one shard's share of the busy time of all shards, from 0 to 1. */
+double perf_shards_work_share(const struct perf_shards *growth, unsigned shard);
+
 /** Returns the share of the time in which one shard had work, from 0 to 1. */
 double perf_shards_busy_ratio(const struct perf_shards *growth, unsigned shard);
+
+/** Returns a new JSON array with the figures of each shard. */
+json_t *perf_shards_json(const struct perf_shards *growth);
 
 /** Returns the TSC cycles in which the shards had work, added up over the shards. */
 double perf_shards_busy_cycles(const struct perf_shards *growth);

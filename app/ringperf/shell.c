@@ -13,10 +13,13 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "result.h"
+#include "result_json.h"
 #include "shell.h"
 #include "shell_show.h"
 #include "syntax.h"
 #include "terminal.h"
+#include "testpmd.h"
 
 #define TICK_MS 20
 #define LOAD_DEPTH_MAX 8
@@ -25,8 +28,11 @@ static struct {
 	struct perf_host *host;
 	struct perf_options *options;
 	struct perf_run run; /**< The current or last run. Its mode is NULL before the first run. */
+	struct perf_options run_options; /**< The options of `run`, which `set` leaves alone. */
 	bool running;
-	bool failed; /**< The last command failed. */
+	bool failed;	      /**< The last command failed. */
+	bool has_failed_run;  /**< Some run has failed, which the exit status shows. */
+	uint64_t deadline_ns; /**< The current run counts as hung after this time. */
 	bool quit;
 	unsigned load_depth;
 	bool stopped[PERF_PORTS_MAX]; /**< The ports that `port stop` has stopped. */
@@ -52,10 +58,14 @@ __attribute__((format(printf, 1, 2))) static void command_error(const char *form
 /* Starts EAL and the ports, once in the process. Returns false on failure. */
 static bool make_host(void)
 {
-	if (shell.host->made || perf_host_make(shell.host, shell.options) == 0)
+	if (shell.host->made)
 		return true;
-	command_error("%s", shell.host->error);
-	return false;
+	if (perf_host_make(shell.host, shell.options) != 0) {
+		command_error("%s", shell.host->error);
+		return false;
+	}
+	shell_show_begin();
+	return true;
 }
 
 static void start(bool tx_first)
@@ -78,6 +88,12 @@ static void start(bool tx_first)
 			command_error("Not all ports were started; type \"port start %u\"", i);
 			return;
 		}
+	if (!perf_host_await_link(shell.host)) {
+		command_error("Not all ports have a link");
+		shell.has_failed_run = true;
+		return;
+	}
+	shell.deadline_ns = perf_run_deadline_ns(shell.options);
 	memset(&shell.run, 0, sizeof(shell.run));
 	memset(shell.cleared, 0, sizeof(shell.cleared));
 	shell.run.mode = mode;
@@ -97,11 +113,34 @@ static bool is_over(void)
 
 static void report_end(void)
 {
+	const struct perf_result_set result = {.host = shell.host, .run = &shell.run};
+	bool good = perf_result_good_set(&result);
+
 	shell.running = false;
+	shell.run_options = *shell.options;
+	shell.run.options = &shell.run_options;
 	putchar('\n');
 	if (shell.run.why)
 		command_error("%s", shell.run.why);
-	shell_show_forward(&shell.run, shell.cleared);
+	if (shell.options->json)
+		good &= perf_json_write(stdout, &result);
+	else
+		shell_show_forward(&shell.run, shell.cleared);
+	good &= perf_result_files(&result);
+	shell.has_failed_run |= !good;
+}
+
+/* Reports a run that has ended by itself, and ends a run that is hung. */
+static void watch_run(void)
+{
+	if (!is_over()) {
+		if (perf_now_ns() < shell.deadline_ns)
+			return;
+		perf_host_stop_run(shell.host, &shell.run);
+		perf_run_fail(&shell.run, PERF_RUN_HUNG);
+	}
+	report_end();
+	terminal_redisplay();
 }
 
 static void on_start(const struct syntax_words *w)
@@ -117,6 +156,7 @@ static void on_stop(const struct syntax_words *w)
 	}
 	printf("Telling cores to stop...\nWaiting for lcores to finish...\n");
 	perf_host_stop_run(shell.host, &shell.run);
+	shell.run.was_stopped = !shell.run.finished;
 	report_end();
 	printf("Done.\n");
 }
@@ -241,10 +281,13 @@ static void on_set_mode(const struct syntax_words *w)
 {
 	const struct perf_mode *mode = perf_mode_find(w->word[2]);
 
-	if (!mode) {
+	if (!mode && perf_testpmd_mode(w->word[2])) {
+		command_error(
+			"This testpmd mode is not available; %s.", perf_testpmd_mode(w->word[2]));
+	} else if (!mode) {
 		command_error("Unknown mode %s; did you mean \"set fwd %s\"?", w->word[2],
 			perf_mode_nearest(w->word[2])->name);
-	} else if (mode->main) {
+	} else if (!perf_mode_suits_shell(mode)) {
 		command_error("The shell cannot run this mode; use `ringperf %s`", mode->name);
 	} else if (is_idle()) {
 		shell.options->mode = mode;
@@ -355,7 +398,7 @@ static void on_help(const struct syntax_words *w)
 		printf("  %-48s %s\n", commands[i].syntax, commands[i].text);
 	printf("modes:\n");
 	for (unsigned i = 0; (mode = perf_mode_at(i)) != NULL; i++)
-		if (!mode->main)
+		if (perf_mode_suits_shell(mode))
 			printf("  %-11s %s\n", mode->name, mode->text);
 }
 
@@ -382,9 +425,6 @@ static const struct {
 	{"set verbose|log", "start ringperf with --verbose for debug messages"},
 	{"set txtimes", "use \"set rate NUMBER\""},
 	{"set txsplit", "use \"set txpkts BYTES,BYTES\""},
-	{"set fwd mac|5tswap|icmpecho", "use \"set fwd macswap\" to reflect frames"},
-	{"set fwd flowgen", "use \"set fwd txonly\" and \"set flows NUMBER\""},
-	{"set fwd csum", "run the mode tcp-stream with --checksum, --tso or --lro"},
 	{"csum|tso", "run the mode tcp-stream with --checksum, --tso or --lro"},
 	{"vlan|rx_vlan|tx_vlan", "start ringperf with --vlan"},
 	{"flow", "ringperf has no flow rules; --rxq and --txq spread the frames with RSS"},
@@ -481,7 +521,7 @@ static void complete(const char *line, char *list, size_t size)
 		syntax_next(commands[i].syntax, &typed, typed.count - (*prefix != '\0'), &next);
 		if (next.count == 1 && strcmp(next.word[0], "MODE") == 0) {
 			for (unsigned m = 0; perf_mode_at(m); m++)
-				if (!perf_mode_at(m)->main)
+				if (perf_mode_suits_shell(perf_mode_at(m)))
 					offer(list, size, prefix, perf_mode_at(m)->name);
 			continue;
 		}
@@ -509,8 +549,8 @@ static void show_period(void)
 }
 
 /*
- * Runs the shell. With --stats-period, the shell continues after the end of the input until a
- * signal arrives, as testpmd does.
+ * Runs the shell. After the end of the input, a run that has started automatically continues to its
+ * end, and --stats-period otherwise continues until a signal arrives.
  */
 static void interact(void)
 {
@@ -522,13 +562,13 @@ static void interact(void)
 		else
 			poll(NULL, 0, TICK_MS);
 		perf_host_tick(shell.host);
-		if (shell.running && is_over()) {
-			report_end();
-			terminal_redisplay();
-		}
+		if (shell.running)
+			watch_run();
 		show_period();
-		if (!input && shell.options->stats_period_s == 0)
-			shell.quit |= !(shell.running && shell.options->auto_start);
+		if (!input && shell.options->auto_start)
+			shell.quit |= !shell.running;
+		else if (!input)
+			shell.quit |= shell.options->stats_period_s == 0;
 	}
 }
 
@@ -559,5 +599,5 @@ int perf_shell(struct perf_host *host, struct perf_options *options)
 	perf_host_end(host);
 	if (host->made)
 		perf_host_destroy(host);
-	return status;
+	return shell.has_failed_run ? PERF_EXIT_FAILED : status;
 }

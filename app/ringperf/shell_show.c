@@ -27,6 +27,12 @@ static struct perf_queue_counters counters_of(const struct perf_host *host, unsi
 	return c;
 }
 
+void shell_show_begin(void)
+{
+	for (unsigned i = 0; i < PERF_PORTS_MAX; i++)
+		history[i].shown_ns = perf_now_ns();
+}
+
 void shell_show_info(const struct perf_host *host, unsigned port)
 {
 	char mac[PERF_MAC_TEXT_SIZE];
@@ -66,8 +72,7 @@ void shell_show_stats(const struct perf_host *host, unsigned port)
 {
 	struct perf_queue_counters c = counters_of(host, port), *shown = &history[port].shown;
 	uint64_t now_ns = perf_now_ns();
-	double per_s =
-		history[port].shown_ns > 0 ? 1e9 / (double)(now_ns - history[port].shown_ns) : 0;
+	double per_s = 1e9 / (double)(now_ns - history[port].shown_ns);
 	const struct perf_device_stats device = perf_ports_device_stats(&host->ports, port);
 
 	printf("\n  ######################## NIC statistics for port %-2u ########################\n",
@@ -107,6 +112,7 @@ void shell_clear_stats(const struct perf_host *host, unsigned port)
 {
 	memset(&history[port], 0, sizeof(history[port]));
 	history[port].cleared = counters_of(host, port);
+	history[port].shown_ns = perf_now_ns();
 	perf_ports_reset_device_stats(&host->ports, port);
 	printf("\n  NIC statistics for port %u cleared\n", port);
 }
@@ -119,7 +125,8 @@ void shell_show_forward(const struct perf_run *run, const struct perf_forward *c
 	memcpy((void *)&r, (const void *)run, sizeof(r));
 	if (r.mode->generates && !atomic_load(&r.ended))
 		perf_generator_collect(&r);
-	perf_pace_end(&r.pace, atomic_load(&r.ended) ? r.ended_ns : perf_now_ns());
+	if (!atomic_load(&r.ended))
+		perf_pace_end(&r.pace, perf_now_ns());
 	for (unsigned i = 0; i < PERF_STREAMS_MAX; i++) {
 		struct perf_forward *f = &r.streams[i].forward;
 

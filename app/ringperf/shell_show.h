@@ -8,6 +8,9 @@
 
 #include "host.h"
 
+/** Starts the time over which the first `show port stats` measures the throughput. */
+void shell_show_begin(void);
+
 /** Prints a port's address, driver and link status. */
 void shell_show_info(const struct perf_host *host, unsigned port);
 

@@ -38,7 +38,7 @@ static uint64_t sum_words(const uint8_t *p, uint32_t words)
 	return total + a[0] + a[1];
 }
 
-static void add_bytes(struct perf_sum *sum, const uint8_t *p, uint32_t length)
+void perf_sum_add_bytes(struct perf_sum *sum, const uint8_t *p, uint32_t length)
 {
 	while (length > 0) {
 		uint32_t in_word = sum->bytes % WORD_BYTES;
@@ -67,7 +67,7 @@ void perf_sum_add(struct perf_sum *sum, const struct rte_mbuf *chain, uint32_t s
 	for (const struct rte_mbuf *m = chain; m; m = m->next) {
 		uint32_t offset = m == chain ? RP_MIN(skip_bytes, (uint32_t)m->data_len) : 0;
 
-		add_bytes(sum, rte_pktmbuf_mtod_offset(m, const uint8_t *, offset),
+		perf_sum_add_bytes(sum, rte_pktmbuf_mtod_offset(m, const uint8_t *, offset),
 			m->data_len - offset);
 	}
 }

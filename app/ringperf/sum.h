@@ -19,5 +19,8 @@ struct perf_sum {
 	uint64_t bytes;
 };
 
+/** Adds bytes to the stream. */
+void perf_sum_add_bytes(struct perf_sum *sum, const uint8_t *p, uint32_t length);
+
 /** Adds the bytes of a chain to the stream, except for the first `skip_bytes` of its first mbuf. */
 void perf_sum_add(struct perf_sum *sum, const struct rte_mbuf *chain, uint32_t skip_bytes);

@@ -4,6 +4,7 @@
 
 #include <stdio.h>
 
+#include "figures.h"
 #include "sweep.h"
 
 /**
@@ -62,11 +63,15 @@ static void pair_text(double measured, double ideal, int decimals)
 		printf(" %9.*f %7.*f", decimals, measured, decimals, ideal);
 }
 
-void perf_sweep_text(const struct perf_sweep *sweep, const struct perf_options *options)
+void perf_sweep_heading(const struct perf_options *options)
 {
-	printf("%s, %u B, Poisson arrivals, %u workers, %s service times of %g us\n",
+	printf("%s, %u B, Poisson arrivals, %u workers, %s service times of %g us",
 		options->mode->name, options->size, options->workload.workers,
 		perf_distribution_name(options->workload.distribution), service_us(options));
+}
+
+void perf_sweep_text(const struct perf_sweep *sweep)
+{
 	printf("%17s %35s %35s\n", "", "latency in us", "slowdown");
 	printf("%7s %9s", "load", "jobs/s");
 	for (unsigned i = 0; i < 2; i++)

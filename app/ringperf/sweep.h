@@ -35,8 +35,11 @@ struct perf_sweep {
 const struct perf_point *perf_sweep_add(
 	struct perf_sweep *sweep, double load_percent, const struct perf_run *run);
 
-/** Prints the table of a sweep on stdout. */
-void perf_sweep_text(const struct perf_sweep *sweep, const struct perf_options *options);
+/** Prints the workload of a sweep on stdout, without a newline. */
+void perf_sweep_heading(const struct perf_options *options);
+
+/** Prints the table of the points on stdout. */
+void perf_sweep_text(const struct perf_sweep *sweep);
 
 /** Returns a sweep as a new JSON object, which the caller owns. */
 json_t *perf_sweep_json(const struct perf_sweep *sweep, const struct perf_options *options);

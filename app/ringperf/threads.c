@@ -3,11 +3,13 @@
 /* Executes a run on one ordinary thread, or on one thread for each part. See threads.h. */
 
 #include <pthread.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
 #include "embedded.h"
+#include "queues.h"
 #include "threads.h"
 
 /** How often a divided run adds up its parts, for the shell's statistics. */
@@ -25,14 +27,16 @@ struct part {
 /* Reads the counters if the run has --endpoint. Otherwise `shards` stays unchanged. */
 static void read_shards(struct perf_run *r, struct perf_shards *shards)
 {
-	char error[256];
+	struct perf_admin admin;
 
-	if (!r->options->endpoint || r->why)
+	/* The mode line-rate reads the counters of both nodes itself. */
+	if (!r->options->endpoint || r->why || r->mode == &perf_mode_line_rate)
 		return;
-	if (perf_shards_read(r->options, shards, error, sizeof(error)) != 0)
+	if (!perf_admin_open(&admin, r->options) || !perf_shards_read(&admin, 0, shards))
 		perf_run_fail(r,
 			"cannot read the metrics of %s: %s; give --endpoint the node's admin_socket as unix:PATH",
-			r->options->endpoint, error);
+			r->options->endpoint, admin.error);
+	perf_admin_close(&admin);
 }
 
 static void record_shards(struct perf_run *r, const struct perf_shards *before)
@@ -46,27 +50,69 @@ static void record_shards(struct perf_run *r, const struct perf_shards *before)
 	r->shards = after;
 }
 
+/* Asks after the run, because a queue without a setting goes to disk with its first message. */
+static void record_storage(struct perf_run *r)
+{
+	char queue[PERF_QUEUE_NAME_BYTES];
+	struct perf_admin admin;
+
+	if (!r->mode->uses_libringpost || r->mode == &perf_mode_job || r->options->server || r->why)
+		return;
+	if (perf_admin_open(&admin, r->options))
+		r->storage = perf_admin_storage(&admin, queues_name(r, "", 0, queue));
+	perf_admin_close(&admin);
+}
+
 /* ---- A run on one thread ---- */
+
+/* Returns how long the calling thread has waited for a CPU, or 0 if the kernel does not tell. */
+static uint64_t cpu_wait_ns(void)
+{
+	FILE *f = fopen("/proc/thread-self/schedstat", "r");
+	char line[128] = "";
+
+	if (f) {
+		(void)!fgets(line, sizeof(line), f);
+		fclose(f);
+	}
+	return strtoull(line + strcspn(line, " "), NULL, 10);
+}
+
+/* Polls a run until the run has finished or `stop` is set. */
+static void poll_until_end(struct perf_run *r, const atomic_bool *stop)
+{
+	uint64_t waited_ns = cpu_wait_ns(), begun_ns = perf_now_ns();
+
+	while (!r->finished && !atomic_load_explicit(stop, memory_order_relaxed)) {
+		uint64_t now_ns = perf_now_ns();
+		bool worked = r->mode->poll(r, now_ns);
+
+		perf_pace_iteration(&r->pace, worked, now_ns);
+	}
+	r->ended_ns = perf_now_ns();
+	waited_ns = cpu_wait_ns() - waited_ns;
+	r->cpu_wait_ratio = RP_MIN((double)waited_ns / (double)(r->ended_ns - begun_ns + 1), 1.0);
+}
 
 static void run_undivided(struct perf_run *r)
 {
 	struct perf_shards before = {0};
-	uint64_t ended_ns;
 
 	perf_run_begin(r, perf_now_ns());
 	read_shards(r, &before);
-	if (r->options->node_config)
+	if (r->options->node_config) {
 		perf_embedded_poll(r);
-	while (!r->finished && !atomic_load_explicit(&r->stop, memory_order_relaxed))
-		r->mode->poll(r, perf_now_ns());
-	ended_ns = perf_now_ns();
+		r->ended_ns = perf_now_ns();
+	} else {
+		poll_until_end(r, &r->stop);
+	}
 	record_shards(r, &before);
-	perf_run_end(r, ended_ns);
+	perf_run_end(r, r->ended_ns);
 }
 
 /* ---- A run in parts ---- */
 
-static unsigned count_parts(const struct perf_run *r)
+unsigned perf_threads_parts(const struct perf_run *r)
 {
 	const struct perf_options *o = r->options;
 	uint64_t count = RP_MIN(o->queues, (uint32_t)PERF_PARTS_MAX);
@@ -95,6 +141,8 @@ static void part_begin(struct part *p, struct perf_run *whole, unsigned index, u
 	p->run.worker = whole->worker;
 	p->run.whole = whole;
 	p->run.queue_numbers = whole->queue_numbers + first_queue;
+	if (whole->reply_numbers)
+		p->run.reply_numbers = whole->reply_numbers + first_queue;
 	p->run.rate = whole->rate / count;
 	p->run.phase = (double)index / count;
 	perf_run_begin(&p->run, perf_now_ns());
@@ -105,9 +153,7 @@ static void *part_main(void *arg)
 	struct part *p = arg;
 	struct perf_run *r = &p->run;
 
-	while (!r->finished && !atomic_load_explicit(&r->whole->stop, memory_order_relaxed))
-		r->mode->poll(r, perf_now_ns());
-	r->ended_ns = perf_now_ns();
+	poll_until_end(r, &r->whole->stop);
 	if (r->why)
 		atomic_store(&r->whole->stop, true);
 	atomic_store(&p->is_running, false);
@@ -138,9 +184,16 @@ static void collect(struct perf_run *whole, const struct part *parts, unsigned c
 {
 	perf_run_pace(whole, atomic_load(&whole->parts_begin_ns));
 	whole->faults = 0;
+	whole->sums.received = 0;
 	for (unsigned i = 0; i < count; i++) {
-		perf_pace_add(&whole->pace, &parts[i].run.pace);
-		whole->faults += parts[i].run.faults;
+		const struct perf_run *part = &parts[i].run;
+
+		perf_pace_add(&whole->pace, &part->pace);
+		whole->faults += part->faults;
+		whole->sums.received += part->sums.received;
+		whole->cpu_wait_ratio = RP_MAX(whole->cpu_wait_ratio, part->cpu_wait_ratio);
+		whole->consumer_busy_ratio =
+			RP_MAX(whole->consumer_busy_ratio, part->consumer_busy_ratio);
 	}
 }
 
@@ -158,6 +211,9 @@ static void join_parts(struct perf_run *whole, struct part *parts, unsigned coun
 			perf_run_fail(whole, "%s", p->run.why);
 	}
 	collect(whole, parts, count);
+	whole->finished = true;
+	for (unsigned i = 0; i < count; i++)
+		whole->finished &= parts[i].run.finished;
 	perf_pace_end(&whole->pace, whole->ended_ns);
 }
 
@@ -192,16 +248,20 @@ static void *run_main(void *arg)
 	struct perf_run *r = arg;
 	const struct perf_options *o = r->options;
 	uint32_t *numbers = perf_shards_cover(o->queue, o->queues);
-	unsigned parts = count_parts(r);
+	unsigned parts = perf_threads_parts(r);
 
-	r->queue_numbers = o->queues > 1 ? numbers : NULL;
+	/* The mode line-rate has chosen its own numbers, and always has parts. */
+	if (r->mode != &perf_mode_line_rate)
+		r->queue_numbers = o->queues > 1 ? numbers : NULL;
 	if (!numbers)
 		perf_run_fail(r, "out of memory; lower --queues");
-	else if (parts > 1)
+	else if (parts > 1 || r->mode == &perf_mode_line_rate)
 		run_divided(r, parts);
 	else
 		run_undivided(r);
-	r->queue_numbers = NULL;
+	record_storage(r);
+	if (r->queue_numbers == numbers)
+		r->queue_numbers = NULL;
 	free(numbers);
 	atomic_store_explicit(&r->ended, true, memory_order_release);
 	return NULL;

@@ -11,6 +11,9 @@
 
 #include "mode.h"
 
+/** Returns the number of parts of a run, which is 1 for an undivided run. */
+unsigned perf_threads_parts(const struct perf_run *run);
+
 /**
  * Starts a run on a new thread, which owns the run until run->ended is set.
  *

@@ -79,6 +79,7 @@ static int reply_print(const Ringpost__V1__TraceReply *r, bool json)
 				putchar('\n');
 			trace_print(r->traces[i]);
 		}
+		puts("\nThe clock starts at the queue's node, so the times omit any wait in the client or on a link.");
 		return 0;
 	}
 	root = json_head("ringpost.trace", r->node);

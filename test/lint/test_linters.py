@@ -31,7 +31,7 @@ def preprocessor_flags():
     for entry in json.loads((build.folder() / "compile_commands.json").read_text()):
         command = shlex.split(entry["command"])
         for source in sources_of(command):
-            flags[pathlib.Path(source).resolve()] = [word for word in command if word.startswith(("-I", "-D", "-std="))]
+            flags[pathlib.Path(source).resolve()] = [word for word in command if word.startswith(("-I", "-isystem", "-D", "-std="))]
     return flags
 
 

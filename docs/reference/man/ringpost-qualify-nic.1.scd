@@ -17,9 +17,9 @@ other. Both options take the kernel's address of the listening host. The tool
 starts its own *ringpostd* and *ringperf* on the NICs, so stop the service first.
 
 The tool checks the checksum and segmentation offloads, jumbo frames, a VLAN, RSS
-and the recovery from a reset. The tool then measures a queue, the latency of jobs
-under load, TCP and frames. Both hosts write the same report, which contains no
-addresses, host names or paths.
+and the recovery from a reset. The tool then measures a queue, the line rate of
+several shards, the latency of jobs under load, TCP and frames. Both hosts write
+the same report, which contains no addresses, host names or paths.
 
 The tool verifies the payload under packet loss with each offload, and prints the
 port settings with which each NIC passed.

@@ -91,6 +91,12 @@ int rp_ktcp_fd(const struct rp_ktcp *k);
 bool rp_ktcp_pending(const struct rp_ktcp *k);
 
 /**
+ * Returns the bytes that send() has accepted on an open connection, and that the peer has not
+ * acknowledged. The function makes a system call.
+ */
+uint64_t rp_ktcp_unacked_bytes(const struct rp_conn *conn);
+
+/**
  * Returns the port that a listener is bound to, which matters if the kernel chose the port.
  *
  * @param port The port that was passed to listen(), possibly 0.

@@ -6,7 +6,9 @@
  */
 
 #include <errno.h>
+#include <linux/sockios.h>
 #include <sys/epoll.h>
+#include <sys/ioctl.h>
 #include <sys/socket.h>
 #include <sys/uio.h>
 #include <unistd.h>
@@ -179,6 +181,15 @@ uint32_t ktcp_send_space(const struct rp_conn *conn)
 	uint32_t max = c->k->config.send_bytes_max;
 
 	return c->state == KTCP_OPEN && c->tx_bytes < max ? max - c->tx_bytes : 0;
+}
+
+uint64_t rp_ktcp_unacked_bytes(const struct rp_conn *conn)
+{
+	const struct ktcp_conn *c = conn_of(conn);
+	int in_kernel = 0;
+
+	(void)ioctl(c->fd, SIOCOUTQ, &in_kernel);
+	return (uint64_t)c->tx_bytes + (uint64_t)in_kernel;
 }
 
 uint32_t ktcp_segment_bytes(const struct rp_conn *conn)

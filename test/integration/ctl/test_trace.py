@@ -64,6 +64,7 @@ def held(a, b, client):
     assert words_of(one)[-1] == "acknowledged" and one["age_ns"] == one["steps"][-1]["at_ns"], one
     text = b.ctl("trace", "far", row["id"])
     assert re.search(r"delivered +1 +n0 +" + worker, text) and "finished" in text.splitlines()[0], text
+    assert "The clock starts at the queue's node" in text
     refused(a, 1, "send the request there", "--local", "trace", "far", row["id"])
     refused(b, 1, "no such message on this node", "trace", "far", "7")
     refused(b, 1, "does not exist", "trace", "nobody")

@@ -419,15 +419,12 @@ def test_measure_a_link(boot):
     share_secrets(hosts, block(SECURITY, "chown ringpost cluster-secret"))
     for host, letter in zip(hosts, "ab"):
         config = member_config(host, letter).replace(", host-c=http://192.0.2.3:2380", "")
-        host.start(config + "shm: {socket: /run/ringpost/node.sock}")
+        host.start(config + "shm: {socket: /run/ringpost/client.sock}")
     wait_healthy(*hosts)
-    commands = block("how-to/sizing.md", "ringperf consume").replace("node.sock", "/run/ringpost/node.sock --idle adaptive")
-    consume, publish = commands.replace("--seconds 10", "--seconds 1").splitlines()
-    consumer = receiver.spawn(consume)
-    receiver.wait("ringpostctl queues | grep -c bulk", "8")
-    assert re.search(r"\d/s", sender.run(publish))
-    assert consumer.wait(WAIT_S) == 0
-    assert receiver.run("ringpostctl queues").count("host-a") == 8
+    serve, measure = block("how-to/sizing.md", "ringperf line-rate").splitlines()
+    receiver.spawn(serve)
+    sender.wait("ringpostctl stats --sum", "ringpost_link_bundles_up 1")
+    assert re.search(r"durability memory, 1 copy.* Gbit/s.*limit: ", sender.run(measure + " --seconds 1 --connect-s 60"), re.S)
 
 
 def test_doctor(host):

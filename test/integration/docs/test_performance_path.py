@@ -13,7 +13,7 @@ from integration.docs.test_tutorials import follow_page
 # The nodes take hugepages if the host has some, and load/test_peer_loss.py counts the free pages.
 pytestmark = pytest.mark.xdist_group("hugepages")
 # All that follows the heading of a run at a fixed rate, or of a sweep.
-RESULTS_UNDER_LOAD = r"(?s:(?<=open loop)\n.*|(?<=ideal)\n.*)"
+RESULTS_UNDER_LOAD = r"(?s:(?<=open loop, no window)\n.*|(?<=ideal)\n.*)"
 TYPIST = 'while read -r line; do sleep 1; echo "$line"; done <typed'
 
 
@@ -26,7 +26,7 @@ def test_path(tmp_path, monkeypatch):
     page = page.replace(" -- -i\n", f" -- -i < <({TYPIST if timing.is_checked() else 'cat typed'})\n")
     if not timing.is_checked():
         # Without pauses, the shell can stop before it has sent a frame.
-        page = page.replace("<!-- stays: txonly", "<!-- varies: [\\d.]+ -->\n<!-- stays: txonly")
+        page = page.replace("<!-- stays: txonly", "<!-- varies: [\\d.]+|Gbit/s(\\n.*on the wire.*)? -->\n<!-- stays: txonly")
         # A busy machine misses the rate of the frames, and saturates the first load, which leaves nothing to plot.
         page = page.replace("\nslowdown.svg\n", " >/dev/null\n")
         page = re.sub(r"^\$ (ringperf udp|plot) .*", r"\g<0> || [ $? = 1 ]", page, flags=re.M)

@@ -49,7 +49,7 @@ def test_vhost(qualify, tmp_path):
     assert {("RSS", "A"), ("RSS", "B")} <= having(rows, "not supported")
     assert having(rows, "passed") >= {
         ("link", "both"), ("VLAN 100", "both"), ("queue", "both"), ("TCP", "from A"), ("TCP", "from B"), ("frames", "both"),
-        ("jobs", "both"),
+        ("jobs", "both"), ("line rate", "from A"), ("line rate", "from B"),
         *((check, host) for check in ("transmit checksum", "receive checksum", "LRO", "TSO", "reset") for host in "AB")}
     assert "| 200 | 10 % |" in (tmp_path / "0.md").read_text()
 

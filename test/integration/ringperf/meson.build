@@ -5,6 +5,9 @@ foreach name : ['pace', 'workload']
 		include_directories: include_directories('../../../app/ringperf'),
 		dependencies: [dep_util, dep_stats, dep_cmocka, cc.find_library('m')]), kwargs: unit_test)
 endforeach
+test('unit/ringperf/line_rate', executable('ringperf_line_rate_test', 'line_rate_test.c',
+	include_directories: include_directories('../../../app/ringperf'), link_whole: ringperf_libraries,
+	dependencies: [ringperf_dependencies, dep_cmocka]), kwargs: unit_test)
 
 # The engine-only CPU cost of a message, for profiling and for the instruction-count regression test.
 # With meson's MALLOC_PERTURB_, malloc would spend minutes filling the reserved memory.

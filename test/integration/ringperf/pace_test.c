@@ -120,17 +120,56 @@ static void lost_operation_fails_the_run(void **state)
 	free(p);
 }
 
-static void untaken_operation_is_due_again(void **state)
+/* Runs an open loop against a server that takes `took_ns` for each of any number of operations. */
+static struct perf_verdict verdict_with_latency(const struct perf_pace_config *c, uint64_t took_ns)
 {
 	struct perf_pace *p = malloc(sizeof(*p));
-	uint64_t at_ns;
+	uint64_t at_ns, end_ns = 0;
+	struct perf_verdict v;
 
 	assert_non_null(p);
-	perf_pace_begin(p, &config, SEC);
-	at_ns = perf_pace_take(p, SEC);
-	perf_pace_untake(p, at_ns);
-	assert_int_equal(perf_pace_take(p, SEC), at_ns);
-	assert_int_equal(p->planned, 0);
+	perf_pace_begin(p, c, SEC);
+	while ((at_ns = perf_pace_next(p, SEC)) != RP_NEVER) {
+		end_ns = at_ns + took_ns;
+		perf_pace_done(p, perf_pace_take(p, at_ns), at_ns, 1, end_ns);
+	}
+	perf_pace_end(p, end_ns);
+	perf_pace_verdict(p, &v);
+	free(p);
+	return v;
+}
+
+static void latency_does_not_lower_the_rate(void **state)
+{
+	const struct perf_pace_config timed = {.rate = 20, .warmup_ns = 200 * MS, .run_ns = SEC};
+	const struct perf_pace_config counted = {.rate = 20, .count = 10, .run_ns = 3600 * SEC};
+	struct perf_verdict v = verdict_with_latency(&timed, 500 * MS);
+
+	assert_true(v.met && v.open == 0);
+	assert_float_equal(v.achieved, 20, 0.01);
+	v = verdict_with_latency(&counted, 500 * MS);
+	assert_true(v.met && v.open == 0);
+	assert_float_equal(v.achieved, 20, 0.01);
+}
+
+static void delay_is_blamed_on_its_cause(void **state)
+{
+	const struct perf_pace_config c = {.rate = 100, .run_ns = SEC};
+	static const enum perf_obstacle obstacles[] = {
+		PERF_WINDOW_FULL, PERF_BACKPRESSURE, PERF_NO_OBSTACLE};
+	struct perf_pace *p = malloc(sizeof(*p));
+
+	assert_non_null(p);
+	perf_pace_begin(p, &c, SEC);
+	/* Each obstacle delays ten operations. */
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(obstacles); i++) {
+		uint64_t now_ns = SEC + 95 * MS + 100 * MS * i;
+
+		perf_pace_block(p, obstacles[i]);
+		while (perf_pace_due(p, now_ns))
+			perf_pace_take(p, now_ns);
+	}
+	assert_true(p->taken == 30 && p->postponed == 10 && p->late == 10);
 	free(p);
 }
 
@@ -180,7 +219,8 @@ int main(void)
 		cmocka_unit_test(a_rate_out_of_reach_is_not_met),
 		cmocka_unit_test(expected_count_is_rounded_down),
 		cmocka_unit_test(lost_operation_fails_the_run),
-		cmocka_unit_test(untaken_operation_is_due_again),
+		cmocka_unit_test(latency_does_not_lower_the_rate),
+		cmocka_unit_test(delay_is_blamed_on_its_cause),
 		cmocka_unit_test(closed_loop_has_equal_latencies),
 	};
 

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import queue
 import re
 import signal
 import socket
@@ -105,6 +106,46 @@ def echo_server(stall_at_s=None, delay_s=0, change=bytes):
             listener.shutdown()
 
 
+@contextlib.contextmanager
+def delaying_relay(port, delay_s):
+    """Yields the port of a relay to a local server, which delays all bytes towards the server, like a long cable."""
+    def receive(source, line):
+        with contextlib.suppress(OSError):
+            while data := source.recv(65536):
+                line.put((time.monotonic(), data))
+        line.put((0, b""))
+
+    def send(line, target, wait_s):
+        with contextlib.suppress(OSError):
+            while (item := line.get())[1]:
+                time.sleep(max(item[0] + wait_s - time.monotonic(), 0))
+                target.sendall(item[1])
+            target.shutdown(socket.SHUT_WR)
+
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self):
+            with socket.create_connection(("127.0.0.1", port)) as far:
+                up, down = queue.SimpleQueue(), queue.SimpleQueue()
+                for target, *arguments in (receive, self.request, up), (receive, far, down), (send, up, far, delay_s):
+                    threading.Thread(target=target, args=arguments, daemon=True).start()
+                send(down, self.request, 0)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as listener:
+        listener.daemon_threads = True
+        listener.socket.listen(64)
+        threading.Thread(target=listener.serve_forever, args=(0.05,), daemon=True).start()
+        try:
+            yield listener.server_address[1]
+        finally:
+            listener.shutdown()
+
+
+def sharded(count):
+    """Returns the configuration of a node whose shards share one CPU."""
+    cpus = ",".join([CPUS.split(",")[0]] * count)
+    return {"shards": f'{{idle: adaptive, idle_spin_us: 0, cpus: "{cpus}"}}'}
+
+
 class Shell:
     """A running ringperf shell. `output` collects its output."""
 
@@ -133,10 +174,10 @@ class Shell:
     def wait_for_link(self):
         self.wait_for("Link status: up", repeat="show port info all")
 
-    def quit(self):
+    def quit(self, status=0):
         """Ends the shell, and returns its whole output."""
         self.type("quit")
-        assert self.process.wait(timeout=3 * WAIT_S) == 0
+        assert self.process.wait(timeout=3 * WAIT_S) == status
         self.reader.join()
         return self.output
 

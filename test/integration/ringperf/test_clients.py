@@ -11,8 +11,8 @@ from harness.cluster import Cluster
 from harness.common import need, wait_until
 from harness.libringpost import with_sockets
 from harness.ports import free_port
-from integration.ringperf.programs import (ADAPTIVE, CPUS, PATIENT, SHARED, command, plot_sweep, report, result,
-                                           ringperf, server)
+from integration.ringperf.programs import (ADAPTIVE, PATIENT, SHARED, command, plot_sweep, report, result, ringperf,
+                                           server, sharded)
 
 CLIENT = [*PATIENT, *ADAPTIVE]
 
@@ -81,7 +81,9 @@ def test_the_queue_modes(pair):
 def test_deliver_on_the_shard_of_an_embedded_node(tmp_path):
     config = tmp_path / "node.yml"
     config.write_text(f"listen_client_urls: http://127.0.0.1:{free_port()}\nlog_level: error\ndpdk: {{hugepages: off}}\n")
-    assert result("deliver", "--node-config", config, "--count", 5000, *PATIENT)["rate"]["done"] == 5000
+    value = result("deliver", "--node-config", config, "--count", 5000, *PATIENT)
+    assert value["rate"]["done"] == 5000
+    assert value["queue"] == {"embedded": True, "reads_bytes": True, "durability": "memory", "copies": 1}
 
 
 def test_jobs_cross_two_nodes(pair):
@@ -96,9 +98,7 @@ def test_jobs_cross_two_nodes(pair):
 
 
 def node_with_shards(start, count):
-    cpus = ",".join([CPUS.split(",")[0]] * count)
-    config = {"shards": f'{{idle: adaptive, idle_spin_us: 0, cpus: "{cpus}"}}', "dpdk": "{hugepages: off}"}
-    return start(with_sockets(Cluster(nodes=1, config=config))).nodes[0]
+    return start(with_sockets(Cluster(nodes=1, config=sharded(count)))).nodes[0]
 
 
 def shard_messages(value):
@@ -120,6 +120,18 @@ def test_several_queues_cover_the_shards(start, shards, queues):
         assert shard_messages(value) == [2400 // shards] * shards
         assert value["node"]["message_cycles"] > 0
         assert value["node"]["byte_cycles"] == pytest.approx(value["node"]["message_cycles"] / size)
+
+
+def test_publish_and_consume_have_a_connection_on_each_shard(start):
+    node = node_with_shards(start, 4)
+    words = ["--socket", node.socket, "--queues", 4, "--endpoint", f"unix:{node.admin}", *CLIENT]
+    subprocess.Popen(command("consume", *words, "--seconds", 3600))
+    node.wait_stat("shm_connections", 4)
+    value = result("publish", *words, "--count", 4000, "--size", "16k")
+    node.wait_stat("shm_delivered", 4000)
+    assert shard_messages(value) == [1000] * 4
+    assert node.stat("shm_accepted") == 8
+    assert sum(shard["work_share"] for shard in value["node"]["shards"]) == pytest.approx(1)
 
 
 def test_the_sizing_guides_endings_cover_four_shards(start):

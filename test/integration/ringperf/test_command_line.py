@@ -4,21 +4,32 @@ import json
 import re
 
 import jsonschema
+import pytest
 
 from harness.build import ROOT
-from harness.common import wait_until
+from harness.common import need, run, wait_until
 from integration.ringperf.programs import CPUS, DEVICES, SHARED, Shell, echo_server, ringperf
 
 USAGE_ERRORS = {
     "tcp_rr": "did you mean tcp-rr?",
-    "mac": "did you mean macswap?",
+    "mac": "use the mode macswap",
+    "macs": "did you mean macswap?",
     "--nb-cores=2": "--nb-cores requires a DPDK port",
     "tcp-rr --rtae=5": "did you mean --rate?",
     "-l0-1": "unknown option -l; EAL arguments go before --",
     "--json=1": "--json takes no value",
-    "-i --total-num-mbufs=2048": "--help` lists the options",
+    "-i --total-num-mbufs=2048": "testpmd's --total-num-mbufs is not available; ringperf has no equivalent",
+    "-i --max-pkt-len=9000": "testpmd's --max-pkt-len is not available; use --mtu",
+    "--forward-mode=flowgen": "use the mode txonly",
+    "-i --colour-of-frames": "--help` lists the options",
+    "udp -a --search 1000": "the shell cannot --search",
+    "line-rate -i": "the shell cannot run the mode line-rate",
+    "line-rate --copies 2": "--copies requires --durability",
+    "line-rate --queue a*": "without spaces, slashes and wildcards",
+    "job --loss-tolerance 1": "requires --search or --rate",
+    "job --size 65M": "expected BYTES from 16 to 67108864",
     "tcp-rr --watchers 5": "--watchers has no effect in the mode tcp-rr",
-    "tcp-rr --size 1": "expected BYTES from 16 to 1048576",
+    "tcp-rr --size 1": "expected BYTES from 16 to 67108864",
     "tcp-rr --size": "requires a value",
     "job --serve --chunks 2": "give them to the requester",
     "job --serve --load 50": "give them to the requester",
@@ -72,6 +83,16 @@ def test_a_wrong_command_line_gets_a_useful_error():
         assert text in ringperf("udp", "--device", device, "--rxd", 512, status=15).stderr
 
 
+@pytest.mark.long
+@pytest.mark.all_drivers
+def test_each_flag_of_testpmd_is_known():
+    need("dpdk-testpmd")
+    text = run("dpdk-testpmd", "--no-huge", "--no-pci", "--no-shconf", "-m", 128, "--", "--help", status=None).stdout
+    flags = set(re.findall(r"^ +(--[a-z0-9-]+)", text, re.M))
+    assert len(flags) > 50
+    assert [flag for flag in flags if "unknown option" in ringperf(flag, "--version", status=None).stderr] == []
+
+
 def test_the_shell_has_the_commands_of_testpmd(enter, tmp_path):
     listener, dialer = (text.format(tmp_path / "sock") for text in DEVICES["memif"])
     commands = tmp_path / "commands"
@@ -99,7 +120,7 @@ def test_the_shell_has_the_commands_of_testpmd(enter, tmp_path):
                  "Invalid value for peer: 10.0.0.x", 'did you mean "set fwd txonly"', 'did you mean "show port stats 0"',
                  'did you mean "show fwd stats all"', 'did you mean "show config fwd"', "packets/burst=32", "tcp-crr",
                  'the nearest is "set burst|size', 'address with "set eth-peer', "start ringperf with --rxq",
-                 'use "set fwd txonly" and'):
+                 "use the mode txonly"):
         assert text in out
     packets, size = map(int, re.search(r"RX-packets: (\d+) +RX-bytes: (\d+)", out).groups())
     assert size == 128 * packets > 0
@@ -132,11 +153,13 @@ def test_a_command_file_stops_at_its_first_error(tmp_path):
 def test_the_shell_starts_a_tcp_mode(enter, tmp_path):
     commands = tmp_path / "commands"
     commands.write_text(f"set peer 127.0.0.1\nset port {enter(echo_server())}\nset rate 500\nset seconds 0.3\n")
-    out = shell("\n", "--auto-start", "--forward-mode", "tcp-rr", "--cmdline-file", commands)
+    r = ringperf(*SHARED, "--auto-start", "--forward-mode", "tcp-rr", "--cmdline-file", commands, input="\n", status=None)
+    out = r.stdout
     assert re.search(r"Latency in us \(round trip\), \d+ samples", out)
     assert "  99.9 " not in out
     # Whether the rate is met depends on the machine. The printed rate is rounded.
     rate, verdict = re.search(r"(\d+)/s of 500/s: (met|NOT MET)", out).groups()
+    assert r.returncode == (verdict != "met")
     if verdict == "met":
         assert int(rate) >= 495
     else:

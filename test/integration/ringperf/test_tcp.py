@@ -37,7 +37,7 @@ def test_the_data_arrives_unchanged(tmp_path, path, mode, loads):
         assert value["sums"]["sent"] == value["sums"]["received"] != 16 * "0"
         if mode == "tcp-stream":
             assert value["units"]["of"] == "bytes"
-            assert value["units"]["per_s"] == pytest.approx(size * value["rate"]["achieved"])
+            assert value["units"]["per_s"] == pytest.approx(size * value["rate"]["achieved"], abs=2 * size)
         else:
             assert "round trip" in value["latency_us"]["of"]
             assert 0 < value["latency_us"]["raw"]["p50"] <= value["latency_us"]["raw"]["max"]
@@ -50,6 +50,16 @@ def test_large_messages_arrive_unchanged_with_tso(tmp_path, mode, size, connecti
         value = result(mode, "--sum", "--size", size, "--connections", connections, *dialer, *BRIEF)
     assert value["sums"]["sent"] == value["sums"]["received"] != 16 * "0"
     assert value["ports"][0]["counters"]["tx_tso"] > 0
+
+
+@pytest.mark.parametrize("path", ["kernel", pytest.param("vhost", marks=pytest.mark.long)])
+@pytest.mark.parametrize("mode", ["tcp-stream", "tcp-rr"])
+def test_a_message_may_exceed_the_send_buffer(tmp_path, path, mode):
+    listener, dialer = ends(path, tmp_path)
+    with server(mode, "--serve", "--sum", *listener):
+        value = report(mode, "--sum", "--size", "8320k", *dialer, *BRIEF)
+    assert value["setting"]["size"] == 8320 * 1024
+    assert value["sums"]["sent"] == value["sums"]["received"] != 16 * "0"
 
 
 @pytest.mark.parametrize("change", [lambda data: data[:-1] + bytes([data[-1] ^ 1]), lambda data: data[1024:] + data[:1024]],

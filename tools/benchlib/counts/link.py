@@ -15,7 +15,7 @@ BODY = bytes((i * 2654435761 & 0xffffffff) >> 24 for i in range(16, 64))
 # An iteration that exceeds an empty one by this many instructions has worked for the job.
 BUSY_INSTRUCTIONS = 1500
 TOKEN_GAP_NS = 50_000
-SERVE, ONE_FOR_EACH_PERIOD = 'job --serve', 'job --rate 2000 --seconds 60 --warmup-ms 0'
+SERVE, ONE_FOR_EACH_PERIOD = 'job --serve', 'job --rate 2000 --window 1 --seconds 60 --warmup-ms 0'
 JOB = Scenario((SERVE, ONE_FOR_EACH_PERIOD), BODY)
 LARGE = Scenario((SERVE, ONE_FOR_EACH_PERIOD + ' --size 65536'), BODY)
 PIPELINED = Scenario((SERVE, 'job --window 256 --seconds 60 --warmup-ms 0'), BODY, tuple(range(0, lockstep.PERIOD_NS, 125_000)))
