@@ -365,9 +365,9 @@ static void on_failed(struct link_peer *p, const struct rp_link_msg *m, uint64_t
 			"cannot connect to node %s (link %u): %s%s", RP_NODE_TEXT(p->node), m->link,
 			rp_link_refusal_text((enum rp_link_refusal)m->why),
 			link_refusal_remedy((enum rp_link_refusal)m->why));
-	if (m->why != RP_LINK_REFUSAL_NONE)
-		lead->last_refusal = (enum rp_link_refusal)m->why;
-	else
+	/* A dial that finds nobody makes an earlier refusal outdated. */
+	lead->last_refusal = (enum rp_link_refusal)m->why;
+	if (m->why == RP_LINK_REFUSAL_NONE)
 		lead->redial_wait_ns = RP_MIN(lead->redial_wait_ns,
 			RP_MAX(LINK_REDIAL_NS_UNREACHABLE, p->links->config.redial_ns_min));
 	if (m->why == RP_LINK_REFUSAL_LOSSY)

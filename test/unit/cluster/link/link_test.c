@@ -335,6 +335,12 @@ static void wrong_cluster_is_reported(void **state)
 	assert_true(COUNTERS(0)->refused_out[RP_LINK_REFUSAL_CLUSTER] > 0);
 	assert_int_equal(rp_links_info(nodes[0].links, NODE_B, &info), 0);
 	assert_int_equal(info.last_refusal, RP_LINK_REFUSAL_CLUSTER);
+
+	/* The refusal is outdated once nobody listens at the address. */
+	net.side[1].accept = NULL;
+	run_for(30 * RP_NS_PER_S);
+	assert_int_equal(rp_links_info(nodes[0].links, NODE_B, &info), 0);
+	assert_int_equal(info.last_refusal, RP_LINK_REFUSAL_NONE);
 	world_end();
 }
 
