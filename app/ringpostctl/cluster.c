@@ -26,12 +26,7 @@ static Ringpost__V1__NodesReply *nodes_fetch(struct client *c)
 		c, "/ringpost.v1.Admin/Nodes", &q.base, &ringpost__v1__nodes_reply__descriptor);
 	c->node = selected;
 	for (size_t i = 0; r && i < r->n_nodes; i++) {
-		bool unique = true;
-
-		for (size_t k = 0; k < r->n_nodes; k++)
-			unique &= r->nodes[k]->node == r->nodes[i]->node ||
-				  strcmp(r->nodes[k]->name, r->nodes[i]->name) != 0;
-		if (unique)
+		if (rp_admin_reply_has_unique_name(r, r->nodes[i]))
 			rp_node_name_set(r->nodes[i]->node, r->nodes[i]->name);
 	}
 	return r;
@@ -40,27 +35,19 @@ static Ringpost__V1__NodesReply *nodes_fetch(struct client *c)
 int cluster_select_node(struct client *c, const char *name)
 {
 	Ringpost__V1__NodesReply *r = nodes_fetch(c);
-	unsigned matches = 0;
+	const Ringpost__V1__NodeView *n;
+	const char *why;
 
 	if (!r)
 		return 1;
-	for (size_t i = 0; i < r->n_nodes; i++) {
-		const Ringpost__V1__NodeView *n = r->nodes[i];
-		char id[24];
-
-		snprintf(id, sizeof(id), "%" RP_PRI_NODE, n->node);
-		if (n->node == 0 || (strcmp(name, n->name) != 0 && strcmp(name, id) != 0))
-			continue;
+	n = rp_admin_reply_find_node(r, name, &why);
+	if (n)
 		c->node = n->self ? 0 : n->node;
-		matches++;
-	}
-	ringpost__v1__nodes_reply__free_unpacked(r, NULL);
-	if (matches != 1)
-		fprintf(stderr, "ringpostctl: --node: %s \"%s\"; see ringpostctl nodes\n",
-			matches ? "give an id, because several nodes have the name"
-				: "no node has the name or id",
+	else
+		fprintf(stderr, "ringpostctl: --node: %s \"%s\"; see ringpostctl nodes\n", why,
 			name);
-	return matches != 1;
+	ringpost__v1__nodes_reply__free_unpacked(r, NULL);
+	return n == NULL;
 }
 
 int cluster_open(struct cluster *cluster, struct client *c, const struct options *o)
@@ -74,7 +61,7 @@ int cluster_open(struct cluster *cluster, struct client *c, const struct options
 	for (size_t i = 0; i < cluster->nodes->n_nodes; i++) {
 		const Ringpost__V1__NodeView *n = cluster->nodes->nodes[i];
 
-		if (!cluster->restricted && n->edge && !n->self && !n->connected)
+		if (!cluster->restricted && !rp_admin_reply_covers(n))
 			continue;
 		if (!cluster->restricted || (c->node ? n->node == c->node : n->self))
 			cluster->members[cluster->count++].view = n;

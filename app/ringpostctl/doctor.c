@@ -336,6 +336,42 @@ static bool is_known_path(json_t *findings, const Ringpost__V1__Finding *f)
 	return false;
 }
 
+/* Returns true if a finding of `node` blames one of its ports for the loss of `peer`. */
+static bool blames_own_port(json_t *findings, const json_t *node, const json_t *peer)
+{
+	json_t *finding, *lost;
+	size_t i, k;
+
+	json_array_foreach(findings, i, finding)
+	{
+		json_t *peers = json_object_get(finding, "lost_peers");
+
+		if (json_array_size(peers) < 2 ||
+			!json_equal(json_object_get(finding, "node"), node))
+			continue;
+		json_array_foreach(peers, k, lost)
+		{
+			if (json_equal(lost, peer))
+				return true;
+		}
+	}
+	return false;
+}
+
+/* Removes the findings in which the lost peers of a port report the same fault from their side. */
+static void remove_echoes(json_t *findings)
+{
+	for (size_t i = json_array_size(findings); i-- > 0;) {
+		const json_t *finding = json_array_get(findings, i);
+		const json_t *peers = json_object_get(finding, "lost_peers");
+
+		if (json_array_size(peers) == 1 &&
+			blames_own_port(findings, json_array_get(peers, 0),
+				json_object_get(finding, "node")))
+			json_array_remove(findings, i);
+	}
+}
+
 static void node_diagnose(json_t *findings, struct votes *votes, struct cluster *cluster,
 	struct member *m, double stuck_s)
 {
@@ -424,6 +460,7 @@ static void cluster_check(
 			report_silence(findings, cluster, m);
 		json_decref(own.options);
 	}
+	remove_echoes(findings);
 	votes_check(findings, first, votes);
 	json_decref(expected.options);
 }

@@ -55,11 +55,6 @@ static void shortage_update(struct shortage *s, const Ringpost__V1__DrainReply *
 		s->polls++;
 }
 
-static bool is_drain_state(const char *state)
-{
-	return strcmp(state, "draining") == 0 || strcmp(state, "drained") == 0;
-}
-
 static bool is_empty(const Ringpost__V1__DrainReply *r)
 {
 	return strcmp(r->state, "drained") == 0;
@@ -67,7 +62,7 @@ static bool is_empty(const Ringpost__V1__DrainReply *r)
 
 static bool has_started(const Ringpost__V1__DrainReply *r)
 {
-	return is_drain_state(r->state);
+	return rp_admin_reply_is_drain_state(r->state);
 }
 
 static bool is_refused(const Ringpost__V1__DrainReply *r)
@@ -255,7 +250,7 @@ static bool node_drains(struct client *c)
 
 	if (!r)
 		return false;
-	drains = is_drain_state(r->state);
+	drains = rp_admin_reply_is_drain_state(r->state);
 	ringpost__v1__status_reply__free_unpacked(r, NULL);
 	return drains;
 }

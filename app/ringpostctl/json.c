@@ -5,14 +5,11 @@
  * protobuf messages.
  */
 
-#include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include <base/util/assert.h>
-#include <base/util/node_name.h>
-#include <api/gateway/json.h>
 
 #include "client.h"
 #include "json.h"
@@ -32,31 +29,17 @@ int json_print(json_t *root)
 	return 0;
 }
 
-json_t *json_node_id(uint64_t id)
+void json_format_node_ids(json_t *object)
 {
-	char text[24];
-
-	snprintf(text, sizeof(text), "%" RP_PRI_NODE, id);
-	return json_string(text);
-}
-
-void json_format_node_ids(json_t *value)
-{
-	static const char *const members[] = {
-		"node", "dispatcher", "reply_dispatcher", "consumer_node", "from", "to", "leader"};
 	const char *key;
-	json_t *child;
-	size_t index;
+	json_t *member;
 
-	for (size_t i = 0; i < RP_ARRAY_SIZE(members); i++) {
-		const char *decimal = json_string_value(json_object_get(value, members[i]));
-
-		if (decimal)
-			json_object_set_new(
-				value, members[i], json_node_id(strtoull(decimal, NULL, 10)));
+	json_object_foreach(object, key, member)
+	{
+		if (json_is_string(member) && rp_gateway_names_have(RP_ADMIN_REPLY_NODE_IDS, key))
+			json_object_set_new(object, key,
+				json_node_id(strtoull(json_string_value(member), NULL, 10)));
 	}
-	json_object_foreach(value, key, child) json_format_node_ids(child);
-	json_array_foreach(value, index, child) json_format_node_ids(child);
 }
 
 json_t *json_head(const char *kind, uint64_t node)
@@ -65,32 +48,30 @@ json_t *json_head(const char *kind, uint64_t node)
 		json_node_id(node));
 }
 
-json_t *json_text(const char *text)
+/* Parses and frees the text that a function of admin_reply.h has written. */
+static json_t *json_take(struct rp_bytebuf *text)
 {
-	json_t *value = json_string(text);
+	json_t *value = json_loadb((const char *)text->data, text->length, 0, NULL);
 
-	return value ? value : json_string(ESCAPED(text));
+	RP_ASSERT(value != NULL);
+	rp_bytebuf_free(text);
+	return value;
 }
 
 json_t *json_message(const ProtobufCMessage *message)
 {
-	/* The field "page" is a cursor that only ringpostctl and the node use. */
-	static const struct rp_gateway_json_style style = {
-		.defaults = true, .uint64_as_number = true, .escape_invalid = true, .omit = "page"};
-	uint8_t *packed = malloc(protobuf_c_message_get_packed_size(message) + 1);
 	struct rp_bytebuf text = {0};
-	json_t *value = NULL;
-	size_t length;
 
-	RP_ASSERT(packed != NULL);
-	length = protobuf_c_message_pack(message, packed);
-	if (rp_gateway_json_out(&text, message->descriptor, packed, length, &style, SIZE_MAX) == 0)
-		value = json_loadb((const char *)text.data, text.length, 0, NULL);
-	RP_ASSERT(value != NULL);
-	json_format_node_ids(value);
-	rp_bytebuf_free(&text);
-	free(packed);
-	return value;
+	rp_admin_reply_json(&text, message);
+	return json_take(&text);
+}
+
+json_t *json_row(const ProtobufCMessage *row, uint64_t node)
+{
+	struct rp_bytebuf text = {0};
+
+	rp_admin_reply_row_json(&text, row, node);
+	return json_take(&text);
 }
 
 int json_print_response(const char *kind, const ProtobufCMessage *message)

@@ -8,6 +8,8 @@
 #include <jansson.h>
 #include <protobuf-c/protobuf-c.h>
 
+#include <api/gateway/admin_reply.h>
+
 /**
  * The member `version` of every document. The version changes when a member is removed or changes
  * its meaning, but not when a member is added.
@@ -22,16 +24,16 @@
 json_t *json_head(const char *kind, uint64_t node);
 
 /** Formats a node id as a hexadecimal string, and returns a new reference. */
-json_t *json_node_id(uint64_t id);
+static inline json_t *json_node_id(uint64_t id)
+{
+	return rp_admin_reply_node_id(id);
+}
 
-/**
- * Converts a protobuf message to an object with one member for each field. Node ids become
- * hexadecimal strings. Other fixed64 fields become decimal strings, because many JSON parsers
- * cannot hold 64-bit integers.
- *
- * @return A new reference.
- */
+/** Converts a message as rp_admin_reply_json() does, and returns a new reference. */
 json_t *json_message(const ProtobufCMessage *message);
+
+/** Converts a row of a list as rp_admin_reply_row_json() does, and returns a new reference. */
+json_t *json_row(const ProtobufCMessage *row, uint64_t node);
 
 /**
  * Prints a response as a document of the given kind. The response must have a field `node`.
@@ -45,7 +47,10 @@ int json_print_response(const char *kind, const ProtobufCMessage *message);
  *
  * @return A new reference.
  */
-json_t *json_text(const char *text);
+static inline json_t *json_text(const char *text)
+{
+	return rp_admin_reply_text(text);
+}
 
 /**
  * Prints a document on standard output and releases the reference `root`.
@@ -54,8 +59,5 @@ json_t *json_text(const char *text);
  */
 int json_print(json_t *root);
 
-/**
- * Rewrites the node ids anywhere in `value` from decimal to hexadecimal strings. `value` may be
- * NULL.
- */
-void json_format_node_ids(json_t *value);
+/** Rewrites the node ids among an object's members from decimal to hexadecimal. Accepts NULL. */
+void json_format_node_ids(json_t *object);

@@ -36,6 +36,9 @@ static const char *down_reason(const Ringpost__V1__LinkView *l)
 {
 	if (strcmp(l->state, "up") == 0)
 		return "";
+	if (l->reason[0])
+		return l->reason;
+	/* A node of release 0.11 gives no reason. */
 	return l->last_refusal[0] ? l->last_refusal : l->obstacle[0] ? l->obstacle : l->last_down;
 }
 
@@ -211,10 +214,10 @@ static int links_print_json(const struct cluster *cluster, Ringpost__V1__LinksRe
 
 	for (size_t m = 0; m < cluster->count; m++) {
 		for (size_t i = 0; replies[m] && i < replies[m]->n_links; i++) {
-			json_t *link = json_message(&replies[m]->links[i]->base);
+			Ringpost__V1__LinkView *link = replies[m]->links[i];
 
-			json_object_set_new(link, "from", json_node_id(replies[m]->node));
-			json_array_append_new(list, link);
+			link->from = replies[m]->node;
+			json_array_append_new(list, json_message(&link->base));
 		}
 	}
 	json_object_set_new(root, "links", list);

@@ -6,7 +6,6 @@
 
 #include <base/util/assert.h>
 
-#include "json.h"
 #include "listing.h"
 
 /* Adds the rows of a page, which the listing then owns. Returns the position of the next page. */
@@ -140,22 +139,4 @@ void listing_free(struct listing *l)
 		protobuf_c_message_free_unpacked(l->pages[i], NULL);
 	free(l->pages);
 	free(l->rows);
-}
-
-json_t *listing_json(const ProtobufCMessage *row, uint64_t node)
-{
-	const Ringpost__V1__ConsumerView *consumer = (const void *)row;
-	const Ringpost__V1__QueueView *queue = (const void *)row;
-	json_t *o = json_message(row);
-
-	json_object_del(o, "counters");
-	json_object_del(o, "wait_times");
-	json_object_del(o, "first_chunk_times");
-	json_object_del(o, "run_times");
-	if (row->descriptor == &ringpost__v1__queue_view__descriptor)
-		json_object_set_new(
-			o, "here", json_boolean(queue->here && queue->dispatcher == node));
-	else if (row->descriptor == &ringpost__v1__consumer_view__descriptor)
-		json_object_set_new(o, "here", json_boolean(consumer->node == node));
-	return o;
 }

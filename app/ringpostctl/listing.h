@@ -54,11 +54,3 @@ int listing_fetch(struct listing *l, struct cluster *cluster);
 
 /** Frees the rows and their pages. */
 void listing_free(struct listing *l);
-
-/**
- * Converts a row to JSON, without the details that only `queue show` prints.
- *
- * @param node The node that the document names, to which the member `here` refers.
- * @return A new reference.
- */
-json_t *listing_json(const ProtobufCMessage *row, uint64_t node);

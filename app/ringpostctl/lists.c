@@ -43,8 +43,7 @@ static void text_name(char *cell, const char *name)
 static json_t *unavailable_json(enum listing_kind kind, const struct listing_row *row)
 {
 	if (kind == LISTING_QUEUES)
-		return json_pack("{s:o, s:o}", "name", json_text(row->queue->name), "dispatcher",
-			json_node_id(row->queue->dispatcher));
+		return rp_admin_reply_unreachable_queue(row->queue->name, row->queue->dispatcher);
 	return json_pack("{s:o, s:o, s:o}", "queue", json_text(row->consumer->queue), "uuid",
 		json_text(row->consumer->uuid), "node", json_node_id(row->consumer->node));
 }
@@ -60,7 +59,7 @@ static int list_print_json(
 		if (row->unavailable)
 			json_array_append_new(unavailable, unavailable_json(l->kind, row));
 		else
-			json_array_append_new(rows, listing_json(row->message, node));
+			json_array_append_new(rows, json_row(row->message, node));
 	}
 	json_object_set_new(root, list->rows, rows);
 	if (!cluster->restricted) {

@@ -176,8 +176,7 @@ int consumer_remove(struct client *c, const struct options *o)
 	snprintf(key, sizeof(key), "/q/%s/c/%s", o->argv[0], o->argv[1]);
 	deleted = key_delete(c, bytes_of(key));
 	if (deleted == 0)
-		fprintf(stderr,
-			"ringpostctl: queue \"%s\" has no consumer %s with a consumer key; see ringpostctl consumers, and stop a NATS client instead of removing it\n",
+		fprintf(stderr, "ringpostctl: " RP_ADMIN_REPLY_NO_CONSUMER "\n",
 			ESCAPED(o->argv[0]), o->argv[1]);
 	else if (deleted > 0)
 		puts("consumer removed; its unacked messages return to the queue");

@@ -184,7 +184,7 @@ static bool sample_take(struct client *c, struct top_sample *l, const char *pref
 
 static json_t *queue_json(const struct top_queue *x, uint64_t node)
 {
-	json_t *o = listing_json(&x->v->base, node);
+	json_t *o = json_row(&x->v->base, node);
 
 	json_object_set_new(o, "puts_per_s", json_real(x->puts));
 	json_object_set_new(o, "deliveries_per_s", json_real(x->written));
@@ -195,7 +195,7 @@ static json_t *queue_json(const struct top_queue *x, uint64_t node)
 
 static json_t *consumer_json(const struct top_consumer *x, uint64_t node)
 {
-	json_t *o = listing_json(&x->v->base, node);
+	json_t *o = json_row(&x->v->base, node);
 
 	json_object_set_new(o, "deliveries_per_s", json_real(x->deliveries));
 	json_object_set_new(o, "acks_per_s", json_real(x->acks));

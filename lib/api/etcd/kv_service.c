@@ -9,6 +9,7 @@
  *   the backend's record_write().
  * - A message key becomes a queue operation (kv_queue.c).
  * - So does the key of a task, for which kv_task.c also checks the access.
+ * - The backend's serve_own_key() answers for the state and the commands under /_ringpost/.
  */
 #include <stdio.h>
 #include <string.h>
@@ -95,6 +96,17 @@ static bool lease_refused(struct rp_etcd_service *e, struct rp_grpc_call *call, 
 	return code != RP_GRPC_OK;
 }
 
+/* Returns true if the backend has taken a Range or a Put under /_ringpost/. */
+static bool backend_serves(
+	struct rp_etcd_service *e, struct rp_grpc_call *call, const struct rp_kv_op *op)
+{
+	const struct rp_api_backend *b = e->backend;
+
+	if (!rp_kv_is_node_record(op->type == RP_KV_OP_PUT ? op->put.key : op->range.key))
+		return false;
+	return b->serve_own_key && b->serve_own_key(b->ctx, e->rpc, call, op);
+}
+
 /* ---- Range ---- */
 
 /*
@@ -141,6 +153,8 @@ static bool range_dispatch(struct rp_etcd_service *e, struct rp_grpc_call *call,
 		rp_rpc_refuse(call, RP_GRPC_INVALID_ARGUMENT, ETCD_TEXT_SINGLE_TASK);
 		return false;
 	}
+	if (backend_serves(e, call, &(struct rp_kv_op){.type = RP_KV_OP_RANGE, .range = *r}))
+		return false;
 	parse(&key, r->key, r->end);
 	if (key.kind != RP_KEY_TASK && access_refused(e, call, RP_API_READ, r->key, r->end))
 		return false;
@@ -341,18 +355,20 @@ static void on_put(struct rp_grpc_call *call, const uint8_t *data, size_t length
 	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__PutRequest *m =
 		rp_rpc_unpack(e->rpc, call, &etcdserverpb__put_request__descriptor, data, length);
-	struct rp_kv_put p;
+	struct rp_kv_op op = {.type = RP_KV_OP_PUT};
 	enum rp_kv_error error;
 
 	if (!m)
 		return;
-	p = etcd_put_of(m);
-	error = rp_kv_put_check(&p);
-	if (error) {
+	op.put = etcd_put_of(m);
+	error = rp_kv_put_check(&op.put);
+	if (error == RP_KV_KEY_RESERVED) {
+		if (!write_refused(e, call, length) && !backend_serves(e, call, &op))
+			rp_rpc_refuse_kv(call, error);
+	} else if (error) {
 		rp_rpc_refuse_kv(call, error);
 	} else if (!write_refused(e, call, length)) {
-		write_dispatch(
-			e, call, &m->base, (struct rp_kv_op){.type = RP_KV_OP_PUT, .put = p});
+		write_dispatch(e, call, &m->base, op);
 		return;
 	}
 	rp_rpc_message_free(&m->base);

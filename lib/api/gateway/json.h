@@ -58,9 +58,14 @@ struct rp_gateway_json_style {
 	bool uint64_as_number;
 	/** Write invalid UTF-8 as rp_escape() does, instead of replacing non-ASCII bytes by '?'. */
 	bool escape_invalid;
-	/** Omit the fields with this name, at any depth. May be NULL. */
+	/** Omit the fields with these names, separated by spaces, at any depth. May be NULL. */
 	const char *omit;
+	/** Write the fixed64 fields with these names in hexadecimal. May be NULL. */
+	const char *hexadecimal;
 };
+
+/** Returns true if a list of names as in struct rp_gateway_json_style, or NULL, has `name`. */
+bool rp_gateway_names_have(const char *names, const char *name);
 
 /**
  * Appends the JSON text of a protobuf message to `out`. The items of a repeated field must be

@@ -41,6 +41,17 @@ struct rp_gateway_json_writer {
 	struct rp_span unencoded; /* The rest of a field of bytes whose string is open. */
 };
 
+bool rp_gateway_names_have(const char *names, const char *name)
+{
+	size_t length = strlen(name);
+
+	for (const char *at = names; at && length > 0 && (at = strstr(at, name)); at += length) {
+		if ((at == names || at[-1] == ' ') && (at[length] == ' ' || at[length] == '\0'))
+			return true;
+	}
+	return false;
+}
+
 static void out_add(const struct rp_gateway_json_writer *out, const char *text)
 {
 	rp_gateway_append(out->text, text, strlen(text));
@@ -141,6 +152,9 @@ static json_t *out_number(const struct rp_gateway_json_writer *out,
 
 	if (f->type == PROTOBUF_C_TYPE_UINT64 && out->style.uint64_as_number)
 		return json_integer((json_int_t)number);
+	if (f->type == PROTOBUF_C_TYPE_FIXED64 &&
+		rp_gateway_names_have(out->style.hexadecimal, f->name))
+		return out_text("%" PRIx64, number);
 	switch (f->type) {
 	case PROTOBUF_C_TYPE_BOOL:
 		return json_boolean(number != 0);
@@ -267,7 +281,7 @@ static int out_packed(const struct rp_gateway_json_writer *out, const ProtobufCF
 static bool is_omitted(
 	const struct rp_gateway_json_writer *out, const ProtobufCFieldDescriptor *field)
 {
-	return out->style.omit && strcmp(field->name, out->style.omit) == 0;
+	return rp_gateway_names_have(out->style.omit, field->name);
 }
 
 /* Writes the name of a member and, for a repeated field, opens the list. */

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_gateway = static_library('rp_gateway',
-	'base64.c', 'gateway.c', 'health.c', 'json_in.c', 'json_out.c', 'reflection.c',
+	'admin_reply.c', 'base64.c', 'gateway.c', 'health.c', 'json_in.c', 'json_out.c', 'reflection.c',
 	include_directories: inc_lib,
 	dependencies: [dep_util, dep_grpc, dep_proto, dep_jansson, dep_mbedtls],
 	c_args: control_plane_args,

@@ -113,13 +113,12 @@ static int bridge_deadline(struct rp_grpc_call *call, const struct rp_http_reque
 	return 0;
 }
 
-struct rp_grpc_call *rp_grpc_bridge_open(struct rp_http_request *r,
+/* Allocates a call on a connection, without metadata and deadline. Returns NULL with errno set. */
+static struct rp_grpc_call *bridge_new(struct rp_http_conn *conn,
 	const struct rp_grpc_method *method, const struct rp_grpc_bridge_ops *ops, void *ctx)
 {
-	struct rp_grpc_server *server = r->conn->server->protocol_ctx;
-	struct rp_grpc_call *call = http_heap_zalloc(&r->conn->io.heap_bytes, sizeof(*call));
-	bool gone = false;
-	int error;
+	struct rp_grpc_server *server = conn->server->protocol_ctx;
+	struct rp_grpc_call *call = http_heap_zalloc(&conn->io.heap_bytes, sizeof(*call));
 
 	if (!call) {
 		errno = ENOMEM;
@@ -127,11 +126,11 @@ struct rp_grpc_call *rp_grpc_bridge_open(struct rp_http_request *r,
 	}
 	call->server = server;
 	server->stats.calls_open++;
-	call->exchange.stream.io = &r->conn->io;
+	call->exchange.stream.io = &conn->io;
 	call->exchange.stream.message_bytes_max =
 		method->message_bytes_max > 0 ? method->message_bytes_max
 					      : server->http->config.limits.message_bytes;
-	call->exchange.headers.heap_bytes = &r->conn->io.heap_bytes;
+	call->exchange.headers.heap_bytes = &conn->io.heap_bytes;
 	rp_grpc_call_charge(call, GRPC_SERVICE_BYTES);
 	rp_list_init(&call->exchange.stream.out);
 	rp_list_init(&call->exchange.stream.postponed_node);
@@ -143,17 +142,24 @@ struct rp_grpc_call *rp_grpc_bridge_open(struct rp_http_request *r,
 	call->counts = &grpc_server_method(server, method->path)->stats;
 	call->bridge = ops;
 	call->bridge_ctx = ctx;
-	call->bridge_request = r;
-	call->bridge_gone = &gone;
-	error = bridge_headers(call, r);
-	if (error == 0)
-		error = bridge_deadline(call, r);
+	return call;
+}
+
+/*
+ * Passes a new call to its service, unless `error` is negative. Returns as rp_grpc_bridge_open().
+ */
+static struct rp_grpc_call *bridge_start(struct rp_grpc_call *call, int error)
+{
+	const struct rp_grpc_method *method = call->method;
+	bool gone = false;
+
 	if (error < 0) {
 		bridge_free(call);
 		errno = -error;
 		return NULL;
 	}
-	server->stats.calls_started++;
+	call->bridge_gone = &gone;
+	call->server->stats.calls_started++;
 	grpc_call_started(call);
 	call->dispatched = true;
 	if (method->ops->on_start)
@@ -164,6 +170,39 @@ struct rp_grpc_call *rp_grpc_bridge_open(struct rp_http_request *r,
 	}
 	call->bridge_gone = NULL;
 	return call;
+}
+
+struct rp_grpc_call *rp_grpc_bridge_open(struct rp_http_request *r,
+	const struct rp_grpc_method *method, const struct rp_grpc_bridge_ops *ops, void *ctx)
+{
+	struct rp_grpc_call *call = bridge_new(r->conn, method, ops, ctx);
+	int error;
+
+	if (!call)
+		return NULL;
+	call->bridge_request = r;
+	error = bridge_headers(call, r);
+	if (error == 0)
+		error = bridge_deadline(call, r);
+	return bridge_start(call, error);
+}
+
+struct rp_grpc_call *rp_grpc_bridge_open_inner(const struct rp_grpc_call *parent,
+	const struct rp_grpc_method *method, const char *name, const char *value,
+	const struct rp_grpc_bridge_ops *ops, void *ctx)
+{
+	struct rp_grpc_call *call = bridge_new(grpc_call_conn(parent), method, ops, ctx);
+	int error;
+
+	RP_ASSERT(method->kind == RP_GRPC_UNARY);
+	if (!call)
+		return NULL;
+	call->parent = parent;
+	/* The parent's timer ends both calls. */
+	call->deadline_ns = parent->deadline_ns;
+	error = http_headers_add(
+		&call->exchange.headers, name, strlen(name), value, strlen(value), UINT32_MAX);
+	return bridge_start(call, error);
 }
 
 bool rp_grpc_bridge_admit(struct rp_grpc_call *call, size_t body_bytes)

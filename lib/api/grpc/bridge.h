@@ -60,6 +60,18 @@ const struct rp_grpc_method *rp_grpc_server_find(
  */
 struct rp_grpc_call *rp_grpc_bridge_open(struct rp_http_request *request,
 	const struct rp_grpc_method *method, const struct rp_grpc_bridge_ops *ops, void *ctx);
+
+/**
+ * Starts an inner call: a unary call that a service makes on behalf of the caller of `parent`. The
+ * method sees the parent's connection, metadata, certificate and deadline, so the method applies
+ * the caller's rights. End the inner call with rp_grpc_bridge_cancel() before the parent ends.
+ * @param name,value One item of metadata, which is copied and hides the parent's item of that name.
+ * @return As for rp_grpc_bridge_open().
+ */
+struct rp_grpc_call *rp_grpc_bridge_open_inner(const struct rp_grpc_call *parent,
+	const struct rp_grpc_method *method, const char *name, const char *value,
+	const struct rp_grpc_bridge_ops *ops, void *ctx);
+
 /**
  * Checks the size of the request's body before the gateway parses it.
  * @return false if the service has restricted the call to less. The call has ended then.

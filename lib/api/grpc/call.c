@@ -867,6 +867,8 @@ struct rp_http_conn *rp_grpc_call_conn(const struct rp_grpc_call *call)
 
 const char *rp_grpc_call_peer_cn(const struct rp_grpc_call *call)
 {
+	if (call->parent)
+		return rp_grpc_call_peer_cn(call->parent);
 	return call->bridge ? NULL : rp_http_conn_peer_cn(grpc_call_conn(call));
 }
 
@@ -877,5 +879,7 @@ uint64_t rp_grpc_call_deadline_ns(const struct rp_grpc_call *call)
 
 const char *rp_grpc_call_metadata(const struct rp_grpc_call *call, const char *name, size_t *length)
 {
-	return http_headers_get(&call->exchange.headers, name, length);
+	const char *value = http_headers_get(&call->exchange.headers, name, length);
+
+	return value || !call->parent ? value : rp_grpc_call_metadata(call->parent, name, length);
 }

@@ -68,6 +68,8 @@ struct rp_grpc_call {
 	const struct rp_grpc_bridge_ops *bridge;
 	void *bridge_ctx;
 	struct rp_http_request *bridge_request;
+	const struct rp_grpc_call
+		*parent;   /**< Set instead of `bridge_request` for an inner call. */
 	bool *bridge_gone; /**< Set to true if the service finishes the call inside on_start(). */
 };
 

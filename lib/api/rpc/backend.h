@@ -23,6 +23,8 @@
 #include <model/policy.h>
 
 struct rp_api_survey;
+struct rp_grpc_call;
+struct rp_rpc;
 struct rp_service;
 
 /** The etcd version that the node reports. Clients choose their features by this version. */
@@ -164,6 +166,16 @@ struct rp_api_backend {
 	 */
 	int (*check)(void *ctx, enum rp_api_access access, struct rp_span key, struct rp_span end,
 		const struct rp_api_caller *caller, const char **message);
+
+	/**
+	 * Offers the node a Range or a Put that starts under /_ringpost/, before any access check.
+	 * NULL leaves all requests to the store.
+	 *
+	 * @return True if the node has taken the call. The node then checks the caller, and
+	 *   finishes the call at once or as a pending call (call.h).
+	 */
+	bool (*serve_own_key)(void *ctx, struct rp_rpc *rpc, struct rp_grpc_call *call,
+		const struct rp_kv_op *op);
 
 	/** The control thread's interface to the queues (queue/service.h). */
 	struct rp_service *service;

@@ -13,6 +13,7 @@
 #include <sys/prctl.h>
 #include <sys/random.h>
 #include <time.h>
+#include <unistd.h>
 
 #include <rte_cycles.h>
 #include <rte_mbuf.h>
@@ -99,6 +100,8 @@ struct rp_shard {
 	/* Any thread may write `stop`, so the flag has its own cache line. */
 	_Alignas(RP_CACHE_LINE) atomic_bool stop;
 	struct rp_ring_set *rings;
+	unsigned pinned_cpu;	   /* Valid once `pinned_thread` is set. */
+	_Atomic int pinned_thread; /* See rp_shard_pinned_thread(). */
 };
 
 /* ---- the datapath's callbacks ---- */
@@ -730,12 +733,32 @@ static uint64_t messages_of(const struct rp_shard *s)
 	return t.counters.puts_forwarded + t.counters.enqueued;
 }
 
+static void record_pinning(struct rp_shard *s)
+{
+	cpu_set_t cpus;
+
+	if (!s->poll || sched_getaffinity(0, sizeof(cpus), &cpus) != 0 || CPU_COUNT(&cpus) != 1)
+		return;
+	while (!CPU_ISSET(s->pinned_cpu, &cpus))
+		s->pinned_cpu++;
+	atomic_store(&s->pinned_thread, gettid());
+}
+
+int rp_shard_pinned_thread(const struct rp_shard *s, unsigned *cpu)
+{
+	int thread = atomic_load(&s->pinned_thread);
+
+	*cpu = thread != 0 ? s->pinned_cpu : 0;
+	return thread;
+}
+
 int rp_shard_main(void *arg)
 {
 	struct rp_shard *s = arg;
 	uint64_t now_ns = rp_clock_now(), next_ns;
 
 	prctl(PR_SET_TIMERSLACK, 1);
+	record_pinning(s);
 	s->quiesce = s->polls ? rp_quiesce_join() : NULL;
 	s->idle_since_ns = s->gap_window_ns = now_ns;
 	shard_load_init(&s->load, rte_get_tsc_hz(), now_ns);

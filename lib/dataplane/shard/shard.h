@@ -86,6 +86,15 @@ struct rp_datapath *rp_shard_datapath(struct rp_shard *s);
  */
 int rp_shard_main(void *arg);
 
+/**
+ * Identifies a shard that polls and has started with a single CPU. Any thread may call this
+ * function.
+ *
+ * @param cpu Receives that CPU.
+ * @return The kernel's id of the shard's thread, or 0 for any other shard.
+ */
+int rp_shard_pinned_thread(const struct rp_shard *s, unsigned *cpu);
+
 /** Returns the number of loop iterations so far, modulo 2^32. Any thread may call this function. */
 uint32_t rp_shard_iterations(const struct rp_shard *s);
 

@@ -74,7 +74,8 @@ struct rp_kv_key;
 		"ringpost: the request sorts or compares too many bytes; use fewer or narrower ranges")                                             \
 	X(TOO_MANY_LEASES,                                                                                                                          \
 		"ringpost: too many leases for their share of quota_backend_bytes; reuse leases, or raise the option")                              \
-	X(KEY_RESERVED, "ringpost: the key is reserved for the server")
+	X(KEY_RESERVED,                                                                                                                             \
+		"ringpost: the key is reserved for the server; a command under /_ringpost/do/ needs a plain put, outside any txn and without a lease")
 
 enum rp_kv_error {
 #define X(name, text) RP_KV_##name,

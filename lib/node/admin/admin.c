@@ -30,6 +30,7 @@ static int (*const register_functions[])(struct rp_admin *admin) = {
 	admin_messages_register,
 	admin_tasks_register,
 	admin_network_register,
+	admin_ports_register,
 	admin_rank_register,
 	admin_route_register,
 	admin_settings_register,
@@ -74,6 +75,7 @@ void rp_admin_destroy(struct rp_admin *admin)
 	admin_history_fini(admin);
 	admin_messages_fini(admin);
 	admin_tasks_fini(admin);
+	admin_ports_fini(admin);
 	admin_restart_fini(admin);
 	admin_scan_fini(admin);
 	rp_gateway_destroy(admin->page_gateway);

@@ -44,6 +44,9 @@ struct rp_admin_condition {
 	bool fails_readiness;
 	const char *message; /**< names the object, the cause and the remedy */
 	uint64_t since_ns;   /**< loop time at which the fault was first seen */
+	uint64_t lost_peer;  /**< the peer to which a link or a path is down, or 0 */
+	/** The port that is down, or through which `lost_peer` gets no packets; otherwise -1. */
+	int port;
 };
 
 /** The durable queues of a cluster that is near its limit. */
@@ -92,7 +95,7 @@ struct rp_admin_ops {
 	struct rp_admin_node_state (*node_state)(void *ctx);
 	/** Yields the next active condition, or returns false. *cursor starts at 0. */
 	bool (*next_condition)(void *ctx, uint32_t *cursor, struct rp_admin_condition *out);
-	/** Calls `fn` with `arg` for each warning about the node's data and its backups. */
+	/** Calls `fn` with `arg` for each warning about the node's data, backups and CPUs. */
 	void (*list_data_warnings)(void *ctx, rp_admin_warning_fn fn, void *arg);
 	/** Describes server `i` of the Raft configuration, or returns false after the last one. */
 	bool (*raft_server)(void *ctx, uint32_t i, struct rp_raft_server *out);
@@ -102,6 +105,9 @@ struct rp_admin_ops {
 	bool (*crowding)(void *ctx, struct rp_admin_crowding *out);
 	/** Writes the configuration mismatch that prevents a link to a node, or "". */
 	void (*link_mismatch)(void *ctx, uint64_t node, char *text, size_t text_size);
+	/** Writes why a bundle is down now, or "" if the bundle is up. */
+	void (*link_reason)(
+		void *ctx, const struct rp_link_info *bundle, char *text, size_t text_size);
 	/** Returns the authenticated connection to a peer, or NULL. The caller must not keep it. */
 	struct rp_grpc_channel *(*peer_channel)(void *ctx, uint64_t node);
 	/**

@@ -61,6 +61,7 @@ struct rp_admin {
 	struct admin_impair *impair;	 /**< private to impair.c */
 	struct admin_scans *scans;	 /**< private to scan.c */
 	struct admin_history *history;	 /**< private to history.c */
+	struct admin_ports *ports;	 /**< private to ports.c */
 	struct admin_restart *restart;	 /**< private to restart.c */
 	struct rp_gateway *page_gateway; /**< serves the data of the status page */
 	struct rp_list forwards;	 /**< calls that wait for a peer; private to forward.c */
@@ -138,6 +139,11 @@ int admin_tasks_register(struct rp_admin *admin);
  * Registers Admin.Connections and Admin.Neighbours. Returns 0 or an error of admin_add_methods().
  */
 int admin_network_register(struct rp_admin *admin);
+/**
+ * Starts measuring the ports' rates, which admin_ports_fini() ends, and registers Admin.Ports.
+ * Returns 0 or an error of admin_add_methods().
+ */
+int admin_ports_register(struct rp_admin *admin);
 /** Registers Admin.Route. Returns 0 or an error of admin_add_methods(). */
 int admin_route_register(struct rp_admin *admin);
 /** Registers Admin.Settings. Returns 0 or an error of admin_add_methods(). */
@@ -160,6 +166,8 @@ int admin_usage_register(struct rp_admin *admin);
 void admin_capture_fini(struct rp_admin *admin);
 /** Stops taking samples and frees the history. */
 void admin_history_fini(struct rp_admin *admin);
+/** Stops measuring the ports' rates. */
+void admin_ports_fini(struct rp_admin *admin);
 /** Frees the Clear and Cancel calls that still wait. */
 void admin_messages_fini(struct rp_admin *admin);
 

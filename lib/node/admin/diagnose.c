@@ -51,12 +51,20 @@ struct finding {
 	Ringpost__V1__Finding f;
 	char message[1536], remedy[1536], uuid[RP_UUID_TEXT_BYTES + 1];
 	char queue[RP_NAME_BYTES_MAX + 1];
+	uint64_t lost_peer;
 };
 
 struct findings {
 	struct finding items[FINDINGS_MAX];
 	Ringpost__V1__Finding *list[FINDINGS_MAX];
 	uint32_t count;
+	/** The peers that are lost through each port. */
+	struct lost_peers {
+		uint64_t nodes[RP_PEERS_MAX];
+		uint32_t count;
+		const char *example; /**< the message of one peer's condition */
+		bool is_named;	     /**< a finding stands for all of these peers */
+	} lost[RP_DATAPATH_PORTS_MAX];
 	struct finding overflow; /**< receives the findings that do not fit */
 };
 
@@ -102,7 +110,7 @@ static bool stops_some_queues(const char *condition)
 }
 
 /* Adds a finding whose text ends with a semicolon and the remedy. */
-static void report_with_remedy(
+static struct finding *report_with_remedy(
 	struct findings *all, bool is_error, const char *check, const char *text)
 {
 	const char *last = strrchr(text, ';');
@@ -110,6 +118,7 @@ static void report_with_remedy(
 	struct finding *x = report(all, is_error, check, "%.*s", length, text);
 
 	REMEDY(x, "%s", last ? last + 1 + (last[1] == ' ') : "see the node's log");
+	return x;
 }
 
 static void on_data_warning(void *all, const char *check, const char *text)
@@ -117,13 +126,89 @@ static void on_data_warning(void *all, const char *check, const char *text)
 	report_with_remedy(all, /* is_error= */ false, check, text);
 }
 
+/* Returns the peers that are lost through the port of a condition, or NULL if it has no port. */
+static struct lost_peers *lost_peers_of(
+	const struct rp_admin *admin, struct findings *all, const struct rp_admin_condition *c)
+{
+	return c->port >= 0 && (uint32_t)c->port < admin->config.port_count ? &all->lost[c->port]
+									    : NULL;
+}
+
+static void collect_lost_peers(struct rp_admin *admin, struct findings *all)
+{
+	struct rp_admin_condition c;
+
+	memset(all->lost, 0, sizeof(all->lost));
+	for (uint32_t cursor = 0; admin->ops->next_condition(admin->ctx, &cursor, &c);) {
+		struct lost_peers *lost = lost_peers_of(admin, all, &c);
+
+		if (!lost || c.lost_peer == 0 || lost->count == RP_PEERS_MAX)
+			continue;
+		lost->nodes[lost->count++] = c.lost_peer;
+		lost->example = c.message;
+	}
+}
+
+/* Makes a finding about a port stand for the peers that are lost through that port. */
+static void name_lost_peers(struct finding *x, struct lost_peers *lost)
+{
+	for (uint32_t i = 0; i < lost->count; i++) {
+		size_t length = strlen(x->message);
+
+		snprintf(x->message + length, sizeof(x->message) - length, "%s%s",
+			i == 0 ? "; the peers that are lost through this port are " : ", ",
+			RP_NODE_NAME(lost->nodes[i]));
+	}
+	x->f.lost_peers = lost->nodes;
+	x->f.n_lost_peers = lost->count;
+	lost->is_named = true;
+}
+
+static void report_port(struct findings *all, uint32_t port, const char *device)
+{
+	struct lost_peers *lost = &all->lost[port];
+	struct finding *x = report(all, false, "port_without_links",
+		"port %u (%.100s) does not reach %u peers that are online, for example: %.*s", port,
+		device, lost->count, (int)strcspn(lost->example, ";"), lost->example);
+
+	name_lost_peers(x, lost);
+	REMEDY(x,
+		"check the port's address with `ringpostctl show ports`, and then its cable, switch port and VLAN; "
+		"if `ringpostctl links` shows that the port reaches other peers, check the ports of the lost peers instead");
+}
+
+static void report_condition(
+	struct rp_admin *admin, struct findings *all, const struct rp_admin_condition *c)
+{
+	struct lost_peers *lost = lost_peers_of(admin, all, c);
+	bool is_port_at_fault = lost && lost->count > 1;
+	struct finding *x;
+
+	if (is_port_at_fault && c->lost_peer != 0)
+		return;
+	x = report_with_remedy(
+		all, c->fails_readiness || stops_some_queues(c->name), c->name, c->message);
+	if (is_port_at_fault) {
+		name_lost_peers(x, lost);
+	} else if (c->lost_peer != 0) {
+		x->lost_peer = c->lost_peer;
+		x->f.lost_peers = &x->lost_peer;
+		x->f.n_lost_peers = 1;
+	}
+}
+
+/* Reports the health conditions. Several peers that are lost through one port give one finding. */
 static void check_conditions(struct rp_admin *admin, struct findings *all)
 {
 	struct rp_admin_condition c;
 
+	collect_lost_peers(admin, all);
 	for (uint32_t cursor = 0; admin->ops->next_condition(admin->ctx, &cursor, &c);)
-		report_with_remedy(
-			all, c.fails_readiness || stops_some_queues(c.name), c.name, c.message);
+		report_condition(admin, all, &c);
+	for (uint32_t i = 0; i < admin->config.port_count; i++) {
+		if (all->lost[i].count > 1 && !all->lost[i].is_named)
+			report_port(all, i, admin->conf->ports[i].device);
+	}
 	/* The drain of a node that is stopping ends by itself, and cannot be undone. */
 	if (admin_node_state(admin).draining && !admin_node_state(admin).stopping) {
 		struct finding *x = report(all, false, "draining",

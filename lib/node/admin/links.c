@@ -24,7 +24,7 @@ struct path_item {
 /* The response's entry for one bundle, with the strings and arrays that the entry points to. */
 struct link_item {
 	Ringpost__V1__LinkView l;
-	char name[128], obstacle[128];
+	char name[128], obstacle[128], reason[384];
 	uint32_t shards[RP_SHARDS_MAX];
 	Ringpost__V1__BundleLink *list[RP_SHARDS_MAX];
 	struct path_item paths[RP_LINK_PATHS_MAX];
@@ -192,6 +192,8 @@ static void link_fill(struct rp_admin *admin, struct link_item *x, uint32_t shar
 			"flapping or lossy; held down for at least %u s",
 			(unsigned)((v->info.held_until_ns - now_ns) / RP_NS_PER_S + 1));
 	x->l.obstacle = x->obstacle;
+	admin->ops->link_reason(admin->ctx, &v->info, x->reason, sizeof(x->reason));
+	x->l.reason = x->reason;
 	link_sum(admin, x, &answered_ns);
 	if (answered_ns != 0)
 		x->l.answered_ago_ns = now_ns - RP_MIN(answered_ns, now_ns);

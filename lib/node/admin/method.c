@@ -25,8 +25,8 @@
  * these methods changes anything, or returns a secret or a part of a message.
  */
 static const char *const monitor_methods[] = {"Bus", "Config", "Connections", "Consumers", "Copies",
-	"Diagnose", "History", "Links", "Neighbours", "Nodes", "Queues", "Quotas", "Rank", "Route",
-	"SafeToStop", "Settings", "Stats", "Status", "Streams"};
+	"Diagnose", "History", "Links", "Neighbours", "Nodes", "Ports", "Queues", "Quotas", "Rank",
+	"Route", "SafeToStop", "Settings", "Stats", "Status", "Streams"};
 
 static bool admits_monitor(const char *method)
 {

@@ -16,8 +16,7 @@
 
 #include <base/util/assert.h>
 #include <node/admin/admin_priv.h>
-
-#define MAC_TEXT_SIZE 18
+#include <node/admin/address_text.h>
 
 /* ---- connections ---- */
 
@@ -141,39 +140,24 @@ static void on_connections(struct rp_grpc_call *call, const uint8_t *data, size_
 
 /* ---- neighbours ---- */
 
-static void mac_format(const uint8_t mac[6], char text[MAC_TEXT_SIZE])
-{
-	snprintf(text, MAC_TEXT_SIZE, "%02x:%02x:%02x:%02x:%02x:%02x", mac[0], mac[1], mac[2],
-		mac[3], mac[4], mac[5]);
-}
-
-static void ip_format(const union rp_ip *ip, char text[INET6_ADDRSTRLEN])
-{
-	bool four = rp_ip_is4(ip);
-
-	inet_ntop(four ? AF_INET : AF_INET6, four ? ip->b + 12 : ip->b, text, INET6_ADDRSTRLEN);
-}
-
 struct address_item {
 	Ringpost__V1__Address a;
-	char address[RP_ENDPOINT_FILTER_TEXT_SIZE], mac[MAC_TEXT_SIZE];
+	char address[ADMIN_ADDRESS_TEXT_BYTES], mac[ADMIN_MAC_TEXT_BYTES];
 };
 
 struct neighbour_item {
 	Ringpost__V1__Neighbour n;
-	char address[INET6_ADDRSTRLEN], mac[MAC_TEXT_SIZE];
+	char address[INET6_ADDRSTRLEN], mac[ADMIN_MAC_TEXT_BYTES];
 };
 
 static void address_add(Ringpost__V1__NeighboursReply *r, struct address_item *x, unsigned shard,
 	const struct rp_datapath_address_view *v, const struct rp_port *port)
 {
-	char ip[INET6_ADDRSTRLEN];
 	struct rp_port_info info;
 
 	rp_port_info(port, &info);
-	ip_format(&v->info.ip, ip);
-	snprintf(x->address, sizeof(x->address), "%s/%u", ip, v->info.prefix_length);
-	mac_format(info.mac, x->mac);
+	admin_address_format(&v->info, x->address);
+	admin_mac_format(info.mac, x->mac);
 	ringpost__v1__address__init(&x->a);
 	x->a.port = v->port;
 	x->a.shard = shard;
@@ -188,9 +172,9 @@ static void neighbour_add(Ringpost__V1__NeighboursReply *r, struct neighbour_ite
 {
 	static const uint8_t none[6];
 
-	ip_format(&v->info.ip, x->address);
+	admin_ip_format(&v->info.ip, x->address);
 	if (memcmp(v->info.mac, none, sizeof(none)) != 0)
-		mac_format(v->info.mac, x->mac);
+		admin_mac_format(v->info.mac, x->mac);
 	ringpost__v1__neighbour__init(&x->n);
 	x->n.port = v->port;
 	x->n.shard = shard;

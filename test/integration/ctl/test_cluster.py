@@ -236,7 +236,7 @@ def test_silent_node(start):
     third.kill()
     listing = ask(c, "queues")
     assert [q["name"] for q in listing["queues"]] == ["seen"], listing
-    assert listing["unavailable"] == [{"name": "hidden", "dispatcher": third.hex_id}], listing
+    assert listing["unavailable"] == [{"name": "hidden", "dispatcher": third.hex_id, "unreachable": True}], listing
     for value in (listing, ask(c, "status"), ask(c, "links"), ask(c, "consumers"), ask(c, "top", "-n", "1")):
         assert [(n["node"], n["name"]) for n in value["unanswered"]] == [(third.hex_id, "n2")], value
     assert re.search(r"^n2 +no answer +\? ", c.run("status").stdout, re.M)

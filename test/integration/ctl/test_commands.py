@@ -185,7 +185,7 @@ def completion(node):
             if line.startswith("  -"):
                 for o in line[2:].split("  ")[0].split(","):
                     assert o.split()[0] in offered, (c, line, offered)
-    assert set(complete("show", "")) == {"tcp", "neighbours", "drops"}
+    assert set(complete("show", "")) == {"ports", "tcp", "neighbours", "drops"}
     assert "tcp=" in complete("log", "t") and "debug" in complete("log", "d")
     assert complete("log", "tcp", "=", "de") == ["debug"]
     assert complete("--endpoint", "localhost", ":", "1", "rel") == ["reload"]

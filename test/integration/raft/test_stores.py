@@ -153,8 +153,10 @@ def test_foreign_snapshot(start, etcd, tmp_path):
     put("/q/deleted")
     etcd.etcdctl("del", "/q/deleted")
     clean = save(etcd, "clean.db")
-    for key in "/queue/builds/0001", "/queue/builds/0001", "/q/count", "/_ringpost/x":
+    for key in "/queue/builds/0001", "/queue/builds/0001", "/q/count":
         put(key)
+    # The value is the name of the node that restores the snapshot.
+    etcd.etcdctl("put", "/_ringpost/do/drain", "n0")
     lossy = save(etcd, "lossy.db")
 
     c = start(SmallCluster(1))
@@ -171,6 +173,7 @@ def test_foreign_snapshot(start, etcd, tmp_path):
     assert "has 3 keys under" in plain.run_ctl("restore", lossy, endpoints=plain.client, status=1).stderr
     assert not plain.value("/app/k")
     assert "3 keys were not restored" in plain.run_ctl("restore", "--accept-loss", lossy).stdout
+    assert plain.name == "n0" and "drain" not in plain.ctl_json("status")["state"]
 
     # Neither deleted keys nor the records in a node's own snapshot are a loss.
     who = uuid.uuid4()

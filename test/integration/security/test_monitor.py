@@ -21,8 +21,8 @@ from harness.users import DENIED, NO_USER, User
 
 ROLE = "ringpost-monitor"
 METHODS = re.findall(r"^\trpc (\w+)", (build.ROOT / "proto/ringpost/v1/admin.proto").read_text(), re.M)
-READING = {"Bus", "Config", "Connections", "Consumers", "Copies", "Diagnose", "History", "Links", "Neighbours", "Nodes", "Queues",
-           "Quotas", "Rank", "Route", "SafeToStop", "Settings", "Stats", "Status", "Streams"}
+READING = {"Bus", "Config", "Connections", "Consumers", "Copies", "Diagnose", "History", "Links", "Neighbours", "Nodes", "Ports",
+           "Queues", "Quotas", "Rank", "Route", "SafeToStop", "Settings", "Stats", "Status", "Streams"}
 
 
 def login(user):

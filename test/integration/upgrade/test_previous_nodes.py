@@ -8,6 +8,7 @@ from harness import build
 from harness.common import WAIT_S, run, wait_until
 from harness.members import SmallCluster
 from harness.nats_wire import Client, make_cluster
+from integration.etcd.test_state_keys import do, publish, state
 from integration.security.test_init import Host, init
 from integration.tasks.test_history import FRAME, session, take, with_origin
 from integration.upgrade import content, interfaces, previous_release
@@ -230,3 +231,19 @@ def test_old_node_and_new_cluster(start):
     with previous_release.in_use():
         old.start()
     old.wait_log("too old for the cluster version")
+
+
+def test_etcd_keys_cover_a_node_of_the_previous_release(pair):
+    old, new = pair
+    old.define("orders", durability="memory")
+    publish(old, "orders", 2)
+    queue = state(new, "queue/orders")
+    assert (queue["messages"], queue["here"]) == (2, False)
+    assert state(new, f"link/{old.name}/{new.name}")["state"] == "up"
+    assert "older release" in state(new, f"port/{old.name}/")["error"]
+    do(new, "queue-purge", "orders --count 1")
+    do(new, "reload", old.name)
+    do(new, "drain", old.name)
+    wait_until("the key shows the drain", lambda: ";state=drained;" in new.value(f"/_ringpost/node/{int(old.id(), 16)}"))
+    assert state(new, "queue/orders")["messages"] == 1
+    do(new, "undrain", old.name)

@@ -10,6 +10,7 @@
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <model/key.h>
+#include <node/admin/keys.h>
 #include <node/control/clients/etcd_backend.h>
 #include <node/control/clients/peer_service.h>
 #include <node/control/durable/omissions.h>
@@ -20,7 +21,8 @@ struct control_etcd_backend {
 	struct control_env *env;
 
 	struct rp_api_backend ops;
-	char refusal[208]; /**< the text of the last refused range */
+	struct rp_admin *admin; /**< set before the listeners open */
+	char refusal[208];	/**< the text of the last refused range */
 };
 
 /* ---- writes ---- */
@@ -72,7 +74,22 @@ static int backend_check(void *ctx, enum rp_api_access access, struct rp_span ke
 		*message = CONTROL_TEXT_RESERVED;
 		return RP_GRPC_PERMISSION_DENIED;
 	}
+	/* Only a watch or a txn gets here, because backend_serve_own_key() takes such a Range. */
+	if (rp_admin_range_is_unstored(key, end)) {
+		*message = RP_ADMIN_TEXT_STATE_KEY;
+		return RP_GRPC_INVALID_ARGUMENT;
+	}
 	return 0;
+}
+
+static bool backend_serve_own_key(
+	void *ctx, struct rp_rpc *rpc, struct rp_grpc_call *call, const struct rp_kv_op *op)
+{
+	struct control_etcd_backend *b = ctx;
+
+	if (op->type == RP_KV_OP_PUT)
+		return rp_admin_serve_put(b->admin, rpc, call, &op->put);
+	return rp_admin_serve_range(b->admin, rpc, call, &op->range);
 }
 
 /* ---- members ---- */
@@ -259,6 +276,7 @@ static int backend_init(void *ctx, struct control_error *error)
 		.ctx = b,
 		.propose = backend_propose,
 		.check = backend_check,
+		.serve_own_key = backend_serve_own_key,
 		.service = rp_queue_proxy_service(control_queue_proxy(b->env->host)),
 		.message_bytes = backend_message_bytes,
 		.is_job = backend_is_job,
@@ -287,6 +305,11 @@ static int backend_init(void *ctx, struct control_error *error)
 	};
 	control_services_set_backend(b->env->services, &b->ops);
 	return 0;
+}
+
+void control_etcd_backend_set_admin(struct control_etcd_backend *b, struct rp_admin *admin)
+{
+	b->admin = admin;
 }
 
 struct control_etcd_backend *control_etcd_backend_create(struct control_env *env)

@@ -12,6 +12,7 @@
 #include <node/control/durable/safety.h>
 
 struct control_etcd_backend;
+struct rp_admin;
 
 /** Creates the component, as component.h describes. */
 struct control_etcd_backend *control_etcd_backend_create(struct control_env *env);
@@ -21,3 +22,6 @@ struct control_etcd_backend *control_etcd_backend_create(struct control_env *env
  * precedes the services.
  */
 extern const struct control_component control_etcd_backend_component;
+
+/** Names the service that answers for the state and the commands under /_ringpost/. */
+void control_etcd_backend_set_admin(struct control_etcd_backend *b, struct rp_admin *admin);

@@ -3,11 +3,14 @@
 /* Implements struct rp_admin_ops by calling the components. */
 
 #include <node/conf/plan.h>
+#include <node/control/clients/etcd_backend.h>
 #include <node/control/durable/omissions.h>
 #include <node/control/lifecycle/admin_backend.h>
 #include <node/control/cluster/force_admin.h>
 #include <node/control/cluster/upgrade_admin.h>
 #include <node/control/cluster/link_mismatch.h>
+#include <node/control/cluster/link_reason.h>
+#include <node/control/monitor/affinity.h>
 #include <node/control/lifecycle/restart_check.h>
 
 struct control_admin_backend {
@@ -75,6 +78,7 @@ static void list_data_warnings(void *ctx, rp_admin_warning_fn fn, void *arg)
 		fn(arg, "no_cpu_for_disk", RP_CONF_TEXT_DISK_CPU);
 	if (b->env->raft->kv && omissions_warning(b->env, text))
 		fn(arg, "snapshots_only", text);
+	control_affinity_check(b->env, fn, arg);
 }
 
 static bool raft_server(void *ctx, uint32_t i, struct rp_raft_server *out)
@@ -103,6 +107,13 @@ static void link_mismatch(void *ctx, uint64_t node, char *text, size_t text_size
 	struct control_admin_backend *b = ctx;
 
 	control_link_mismatch(b->env, node, text, text_size);
+}
+
+static void link_reason(void *ctx, const struct rp_link_info *bundle, char *text, size_t text_size)
+{
+	struct control_admin_backend *b = ctx;
+
+	control_link_reason(b->env, bundle, text, text_size);
 }
 
 static struct rp_grpc_channel *peer_channel(void *ctx, uint64_t node)
@@ -179,6 +190,7 @@ static const struct rp_admin_ops admin_ops = {
 	.shared_racks = shared_racks,
 	.crowding = crowding,
 	.link_mismatch = link_mismatch,
+	.link_reason = link_reason,
 	.peer_channel = peer_channel,
 	.tls_config = tls_config,
 	.collect_metrics = collect_metrics,
@@ -235,10 +247,14 @@ static int admin_init(void *ctx, struct control_error *error)
 		.pool = c->pool,
 		.tap_pool = c->tap_pool,
 	};
+	int rc;
 
 	b->restart_check = control_restart_check_new(b->env, on_restart_checked, b);
-	return rp_admin_create(&config, &b->admin)
-		       ?: control_safety_admin_register(b->env->safety, b->admin);
+	rc = rp_admin_create(&config, &b->admin);
+	if (rc != 0)
+		return rc;
+	control_etcd_backend_set_admin(b->env->etcd_backend, b->admin);
+	return control_safety_admin_register(b->env->safety, b->admin);
 }
 
 static void admin_reload(void *ctx, const struct rp_conf *next)

@@ -20,7 +20,7 @@
 #include <cluster/raft/clocks.h>
 #include <node/admin/admin.h>
 #include <node/control/monitor/health.h>
-#include <node/control/cluster/link_mismatch.h>
+#include <node/control/cluster/link_reason.h>
 #include <node/control/raft/raft.h>
 #include <api/gateway/health.h>
 
@@ -48,6 +48,9 @@ struct fault {
 	bool seen; /**< the current check has found the fault */
 	uint64_t since_ns;
 	char message[800];
+	/* As in struct rp_admin_condition. */
+	uint64_t lost_peer;
+	int port;
 };
 
 /*
@@ -90,8 +93,8 @@ struct control_health {
 
 /* ---- detection ---- */
 
-/* Records that a fault exists now. */
-__attribute__((format(printf, 4, 5))) static void report(struct control_health *h,
+/* Records that a fault exists now. Returns the fault, to which the caller may add details. */
+__attribute__((format(printf, 4, 5))) static struct fault *report(struct control_health *h,
 	enum control_condition_kind kind, uint32_t object, const char *format, ...)
 {
 	struct fault *f = NULL;
@@ -105,15 +108,15 @@ __attribute__((format(printf, 4, 5))) static void report(struct control_health *
 			f = known;
 	}
 	if (!f) {
-		f = calloc(1, sizeof(*f));
-		if (!f)
-			return;
+		f = rp_zalloc(sizeof(*f));
 		f->kind = kind;
 		f->object = object;
 		f->since_ns = rp_loop_now_ns(h->env->loop);
 		rp_list_push_back(&h->faults, &f->link);
 	}
 	f->seen = true;
+	f->lost_peer = 0;
+	f->port = kind == CONTROL_CONDITION_port_down ? (int)object : -1;
 	va_start(args, format);
 	vsnprintf(f->message, sizeof(f->message), format, args);
 	va_end(args);
@@ -121,6 +124,7 @@ __attribute__((format(printf, 4, 5))) static void report(struct control_health *
 	for (char *c = f->message; *c; c++)
 		if (*c < ' ' || *c > '~')
 			*c = '?';
+	return f;
 }
 
 static void check_ports(struct control_health *h)
@@ -256,6 +260,7 @@ static void check_paths(struct control_health *h, const struct control_peer_info
 	const struct rp_link_path_info *worst = bundle->paths;
 	char address[64] = "an unknown address", loss[32] = "";
 	unsigned up = 0;
+	struct fault *f;
 
 	for (unsigned i = 0; i < bundle->path_count; i++) {
 		up += bundle->paths[i].state == RP_LINK_PATH_UP;
@@ -268,39 +273,53 @@ static void check_paths(struct control_health *h, const struct control_peer_info
 		rp_endpoint_format(&worst->peer, address, sizeof(address));
 	if (worst->state == RP_LINK_PATH_LOSSY)
 		snprintf(loss, sizeof(loss), " (%u %% of the packets)", worst->loss_percent);
-	report(h, CONTROL_CONDITION_path_degraded, p->id,
+	f = report(h, CONTROL_CONDITION_path_degraded, p->id,
 		"the path from ports[%u] to node %s at %s is %s%s, and %u of %u paths are up; check "
 		"the cables and switches of that path, and see `ringpostctl links`",
 		worst->port, RP_NODE_TEXT(p->node), address, rp_link_path_state_text(worst->state),
 		loss, up, bundle->path_count);
+	if (worst->state == RP_LINK_PATH_DOWN) {
+		f->lost_peer = p->node;
+		f->port = worst->port;
+	}
 }
 
-/* Returns true if a node's record offers no links, so that all of its frames use gRPC. */
-static bool offers_no_links(struct control_health *h, uint64_t node)
+/* Reports a link that is down although the peer's link address and the configuration seem right. */
+static struct fault *report_broken_link(struct control_health *h, const struct control_peer_info *p,
+	const struct rp_link_info *bundle, const char *reason)
 {
+	char address[64] = "an unknown address";
 	struct rp_node_record r;
 
-	return rp_queue_proxy_node_get(control_queue_proxy(h->env->host), node, &r) &&
-	       r.tcp_count == 0 && r.ktcp.family == 0;
+	if (bundle->path_count > 0)
+		rp_endpoint_format(&bundle->paths[0].peer, address, sizeof(address));
+	else if (rp_queue_proxy_node_get(control_queue_proxy(h->env->host), p->node, &r))
+		rp_endpoint_format(&r.ktcp, address, sizeof(address));
+	return report(h, CONTROL_CONDITION_peer_without_link, p->id,
+		"no link to node %s at %s, although it is online (%s); %s; check the "
+		"network path to that address and links.listen, and see `ringpostctl links`",
+		RP_NODE_TEXT(p->node), address, reason,
+		h->env->conf->deliver.grpc_fallback ? "messages use the slower gRPC fallback"
+						    : "messages cannot reach it");
 }
 
-/* Returns true if one node offers links only on its DPDK ports, and the other only on sockets. */
-static bool has_other_transport(struct control_health *h, uint64_t node)
+/* Returns the remedy for a cause that lies in the configuration, or NULL for any other cause. */
+static const char *link_configuration_remedy(enum control_link_cause cause)
 {
-	struct rp_node_record r;
-
-	if (!rp_queue_proxy_node_get(control_queue_proxy(h->env->host), node, &r))
-		return false;
-	if (h->env->config.transport_tcp && r.tcp_count > 0)
-		return false;
-	return !h->env->config.transport_ktcp || r.ktcp.family == 0;
+	if (cause == CONTROL_LINK_MISMATCH)
+		return "give both nodes the same links.per_peer and shards, or the same ports[].rings";
+	if (cause == CONTROL_LINK_NO_ROUTE)
+		return "correct the addresses of the ports, or set `gateway` in their entries of `ports`, and restart the nodes that have changed";
+	return NULL;
 }
 
 static void check_link(struct control_health *h, const struct control_peer_info *p)
 {
-	char obstacle[128], refusal[160] = "", address[64] = "an unknown address";
-	struct rp_link_info bundle = {0};
-	struct rp_node_record r;
+	struct rp_link_info bundle = {.node = p->node};
+	enum control_link_cause cause;
+	const char *remedy;
+	char reason[256];
+	struct fault *f;
 
 	for (uint32_t i = 0; i < h->bundle_count; i++)
 		if (h->bundles[i].node == p->node)
@@ -308,44 +327,28 @@ static void check_link(struct control_health *h, const struct control_peer_info 
 	check_link_damage(h, p, &bundle);
 	check_link_quality(h, p, &bundle);
 	check_paths(h, p, &bundle);
-	/* A peer that offers no links is meant to use gRPC. */
-	if (bundle.up || offers_no_links(h, p->node))
-		return;
 	/* An edge node may just have vanished. If it runs, it reports its missing links itself. */
-	if (p->is_edge && bundle.downs > 0)
+	if (bundle.up || (p->is_edge && bundle.downs > 0))
 		return;
-	if (has_other_transport(h, p->node)) {
-		report(h, CONTROL_CONDITION_peer_without_link, p->id,
-			"no link to node %s, because only one of the two nodes has a DPDK port; "
-			"give every node a port, or none",
-			RP_NODE_TEXT(p->node));
+	cause = control_link_reason(h->env, &bundle, reason, sizeof(reason));
+	remedy = link_configuration_remedy(cause);
+	if (cause == CONTROL_LINK_NOT_OFFERED)
 		return;
-	}
-	if (bundle.last_refusal != RP_LINK_REFUSAL_NONE)
-		snprintf(refusal, sizeof(refusal), " (link refused: %s)",
-			rp_link_refusal_text(bundle.last_refusal));
-	if (bundle.path_count > 0)
-		rp_endpoint_format(&bundle.paths[0].peer, address, sizeof(address));
-	else if (rp_queue_proxy_node_get(control_queue_proxy(h->env->host), p->node, &r))
-		rp_endpoint_format(
-			r.tcp_count > 0 && (h->env->config.transport_tcp || !r.ktcp.family)
-				? &r.tcp[0].endpoint
-				: &r.ktcp,
-			address, sizeof(address));
-	control_link_mismatch(h->env, p->node, obstacle, sizeof(obstacle));
-	if (obstacle[0])
-		report(h, CONTROL_CONDITION_peer_without_link, p->id,
-			"no link to node %s: %s; give both nodes the same links.per_peer "
-			"and shards, or the same ports[].rings",
-			RP_NODE_TEXT(p->node), obstacle);
+	if (cause == CONTROL_LINK_OTHER_TRANSPORT)
+		f = report(h, CONTROL_CONDITION_peer_without_link, p->id,
+			"no link to node %s, because %s; give every node a port, or none",
+			RP_NODE_TEXT(p->node), reason);
+	else if (remedy)
+		f = report(h, CONTROL_CONDITION_peer_without_link, p->id,
+			"no link to node %s: %s; %s", RP_NODE_TEXT(p->node), reason, remedy);
 	else
-		report(h, CONTROL_CONDITION_peer_without_link, p->id,
-			"no link to node %s at %s, although it is online%s; %s; check the "
-			"network path to that address and links.listen, and see `ringpostctl links`",
-			RP_NODE_TEXT(p->node), address, refusal,
-			h->env->conf->deliver.grpc_fallback
-				? "messages use the slower gRPC fallback"
-				: "messages cannot reach it");
+		f = report_broken_link(h, p, &bundle, reason);
+	/* With the other causes, packets pass through the port, or were never meant to. */
+	if (cause == CONTROL_LINK_NO_ROUTE || cause == CONTROL_LINK_PORT_DOWN ||
+		cause == CONTROL_LINK_SILENT) {
+		f->lost_peer = p->node;
+		f->port = control_link_only_port(h->env, &bundle);
+	}
 }
 
 /* Returns true if this node can commit no change of the members or of the durable queues. */
@@ -826,7 +829,9 @@ bool control_health_next(
 		*out = (struct rp_admin_condition){.name = kinds[f->kind].name,
 			.fails_readiness = kinds[f->kind].fails_readiness,
 			.message = f->message,
-			.since_ns = f->since_ns};
+			.since_ns = f->since_ns,
+			.lost_peer = f->lost_peer,
+			.port = f->port};
 		return true;
 	}
 	return false;

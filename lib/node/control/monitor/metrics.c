@@ -268,13 +268,9 @@ static void metrics_offloads(struct rp_metrics *m, uint32_t port, const struct r
 		const char *name;
 		uint32_t flag;
 	} offloads[] = {
-		{"tx_checksum", RP_PORT_TX_TCP_CKSUM},
-		{"rx_checksum", RP_PORT_RX_CKSUM},
-		{"tx_chains", RP_PORT_TX_CHAINS},
-		{"rx_chains", RP_PORT_RX_CHAINS},
-		{"tso", RP_PORT_TX_TSO},
-		{"lro", RP_PORT_RX_LRO},
-		{"rss", RP_PORT_RSS},
+#define X(name, flag) {name, flag},
+#include <net/port/offloads.def>
+#undef X
 	};
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(offloads); i++) {

@@ -445,8 +445,7 @@ static void test_reserved_keys(void **state)
 
 	m.key = (ProtobufCBinaryData){.data = (uint8_t *)RP_KV_HIDDEN_PREFIX "x", .len = 12};
 	rig_call_on(r, NULL, RIG_PUT, &m, &etcdserverpb__put_response__descriptor);
-	assert_refused(
-		r, RP_GRPC_PERMISSION_DENIED, "ringpost: the key is reserved for the server");
+	assert_refused(r, RP_GRPC_PERMISSION_DENIED, rp_kv_error_text(RP_KV_KEY_RESERVED));
 }
 
 #define T(f) cmocka_unit_test_setup_teardown(f, rig_setup, rig_teardown)
