@@ -235,6 +235,21 @@ def test_rights(start, in_memory):
     assert any("root" in line and "purge the queue" in line for line in a.log_text().splitlines())
 
 
+def test_a_certificate_names_the_user(enter, ca):
+    c = AuthCluster(in_memory=True, tls=ca.server_options(ca_file=ca.cert, client_cert_auth=True))
+    node, = c.nodes
+    node.client = f"https://{node.client}"
+    node.extra["listen_client_urls"] = node.client
+    enter(c)
+
+    def reload_as(name):
+        cert, key = ca.issue(name)
+        return node.etcdctl("--cacert", ca.cert, "--cert", cert, "--key", key, "put", DO + "reload", "n0", check=False)
+
+    node.wait_log("ready:")
+    assert reload_as("root").returncode == 0 and DENIED in reload_as("stranger").stderr
+
+
 def test_other_hosts_only_read_while_auth_is_off(start):
     c = start(NamespaceCluster(1))
     node, = c.nodes

@@ -8,7 +8,8 @@ from harness import schemas
 from harness.cluster import Cluster
 from harness.common import run, skip, wait_until
 from harness.namespaces import PortCluster
-from harness.wiring import findings
+from harness.wiring import findings, switch_drops, wired_cluster
+from integration.port import test_two_switches
 
 
 def reasons(node):
@@ -93,6 +94,19 @@ def test_lost_port(enter):
     restart(device=f"net_memif0,role=server,socket-abstract=no,socket={c.dir}/port.sock")
     wait_only_finding(c, "port_down")
     assert set(reasons(lost).values()) == {"ports[0] is down"}
+
+
+def test_one_of_two_ports_is_lost(netns, start):
+    test_two_switches.wire(3)
+    c = start(wired_cluster([test_two_switches.ports(i) for i in range(3)], links=test_two_switches.LINKS,
+                            health={"grace_ms": 1000}))
+    test_two_switches.wait_sound(c)
+    switch_drops('iifname "to-nic01"')
+    for n in c.nodes[1:]:
+        wait_until(f"{n.name} has lost a path to n0", lambda: findings(n)["path_degraded"]["lost_peers"])
+    wait_until("n0 has lost both peers", lambda: "port_without_links" in findings(c.nodes[0]))
+    finding, = [f for f in cluster_findings(c.nodes[2]) if f["lost_peers"]]
+    assert finding["name"] == "n0" and finding["message"].startswith("port 1 (net_af_packet1")
 
 
 def test_lost_affinity(start):
