@@ -2,12 +2,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Names the tests that changed files concern, each as an argument of tools/test.
 
-usage: concerned.py BUILD-FOLDER FILE...
-
 A C test is concerned if its program is built from a changed file, or if its arguments name the file. A Python test is
 concerned if the test, or a module that it imports, names a changed file or a program that is built from one. The result
 is an estimate, because a test can also reach a file by a name that it computes.
 """
+import argparse
 import ast
 import collections
 import json
@@ -119,7 +118,11 @@ def concerned(folder: pathlib.Path, files: Iterable[pathlib.Path]) -> set[str]:
 
 
 def main() -> None:
-    folder, *files = (pathlib.Path(argument).resolve() for argument in sys.argv[1:])
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("build", type=pathlib.Path, help="the build folder")
+    parser.add_argument("files", type=pathlib.Path, nargs="*", help="the changed files")
+    args = parser.parse_args()
+    folder, files = args.build.resolve(), [path.resolve() for path in args.files]
     if not (folder / "build.ninja").exists():
         sys.exit(f"{folder} is not a build folder; run tools/check, or name a folder in RP_BUILD")
     print("\n".join(sorted(concerned(folder, files))))

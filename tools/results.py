@@ -2,10 +2,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Reads the logs of tools/check, which have meson's JSON format, and prepares them for a run that resumes.
 
-usage: results.py LOG... [--repeat PATH...]
-
-The command leaves only the passed tests in each log, so that the next run repeats the others. It also removes the Python
-tests at or below each PATH. The failures move to a file beside the log, from which the summary reports them.
+The command leaves only the passed tests in each log, so that the next run repeats the others. The failures move to a
+file beside the log, from which the summary reports them.
 """
 import argparse
 import json
@@ -55,9 +53,10 @@ def keep_passed(log: pathlib.Path, repeated: set[str]) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser()
-    parser.add_argument("logs", type=pathlib.Path, nargs="+")
-    parser.add_argument("--repeat", nargs="*", default=[])
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("logs", type=pathlib.Path, nargs="+", help="the logs to prepare")
+    parser.add_argument("--repeat", nargs="*", default=[], metavar="PATH",
+                        help="also remove the passed Python tests of these files and folders")
     args = parser.parse_args()
     for log in args.logs:
         keep_passed(log, set(args.repeat))

@@ -70,8 +70,6 @@ def run_cases(cases, *options):
     """The cases need the installed SDK and its fixture, so the virtual environment's own pytest runs them."""
     env = dict(os.environ, RINGPOSTD=build.program("ringpostd"), RINGPOSTCTL=build.program("ringpostctl"), PYTEST_ADDOPTS="",
                HYPOTHESIS_STORAGE_DIRECTORY=str(build.cache("hypothesis")))
-    # In each process that imports numpy, the threads of OpenBLAS would spin before they sleep.
-    env["OPENBLAS_NUM_THREADS"] = "1"
     run(functions_python(), "-m", "pytest", "-c", os.devnull, "--noconftest", "-p", "no:cacheprovider", "--tb=short",
         HERE / "sdk" / cases, *options, env=env, timeout=900)
 
