@@ -68,7 +68,7 @@ func (p *idleLines) take() *line {
 // one otherwise.
 func (p *idleLines) makeRoom() {
 	if l := p.pop(); l != nil {
-		l.abort()
+		l.end()
 	}
 }
 

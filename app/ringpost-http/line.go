@@ -37,6 +37,7 @@ type line struct {
 	hasAnswered bool        // a byte of the response has arrived
 	isRead      bool        // the whole response has arrived, and allows a further request
 
+	isLoopback          bool
 	dialedAt, idleSince time.Time
 }
 
@@ -58,6 +59,8 @@ func dialLine(ctx context.Context, address string, config *tls.Config) (*line, e
 		return nil, err
 	}
 	l := &line{socket: conn.(*socket), conn: serverSocket{conn}, dialedAt: time.Now()}
+	peer, isKnown := conn.RemoteAddr().(*net.TCPAddr)
+	l.isLoopback = isKnown && peer.IP.IsLoopback()
 	if config != nil {
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
@@ -156,10 +159,20 @@ func (l *line) isBetweenRequests() bool {
 	return l.isRead && l.isWritten.Load() && l.in.Buffered() == 0
 }
 
-// abort ends the connection with a reset. Any goroutine may call the method.
+// end closes the connection after a request.
 //
-// An orderly close would keep the local port in TIME_WAIT for a minute, which allows only 470 requests a second to another
-// host. A reset also makes the next write of an unwanted stream fail.
+// An orderly close keeps the local port in TIME_WAIT for a minute, which allows only 470 requests a second to another host.
+// On loopback, Linux reuses such a port after a second, so the server is spared a reset, which it may log as an error.
+func (l *line) end() {
+	if l.isLoopback && l.isBetweenRequests() {
+		l.hangUp()
+	} else {
+		l.abort()
+	}
+}
+
+// abort ends the connection with a reset, which makes the next write of an unwanted stream fail. Any goroutine may call
+// the method.
 func (l *line) abort() {
 	_ = l.socket.SetLinger(0) // The call fails only if the connection has ended.
 	l.socket.Close()

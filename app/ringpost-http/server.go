@@ -4,6 +4,7 @@
 //
 // A server may close a used connection at any time, so only an idempotent request takes one, and is sent again if that
 // happens. Any other request has a new connection: without one it has not reached the server, and with one it may have.
+// No relayed request has `Connection: close`, because Jetty then ends a stream by closing, as a crash would.
 // Every connection goes to the one address of --to, whatever a request or a response says.
 
 package main
@@ -131,7 +132,7 @@ func (s *server) keep(conn *serverConn, idleSince time.Time) {
 
 func (c *serverConn) Close() {
 	if !c.isKept {
-		c.line.abort()
+		c.line.end()
 	}
 }
 

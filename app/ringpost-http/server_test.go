@@ -3,9 +3,12 @@
 package main
 
 import (
+	"errors"
+	"io"
 	"net"
 	"net/http"
 	"net/url"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -26,4 +29,37 @@ func TestAnAbandonedRequestEndsAtTheLimit(t *testing.T) {
 	_, err = conn.send(request)
 	expectEqual(t, "the request fails", err != nil, true)
 	expectEqual(t, "the limit has passed", time.Since(began) >= limit, true)
+}
+
+func TestOnlyACompleteResponseOnLoopbackEndsWithoutAReset(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer listener.Close()
+	s := newServer(&url.URL{Scheme: "http", Host: listener.Addr().String()})
+	request, err := s.newRequest(&requestHead{method: http.MethodGet, target: "/", header: http.Header{}}, nil)
+	must(t, err)
+	isReset := func(isRemote, readsBody bool) bool {
+		conn, err := s.connect(t.Context(), false)
+		must(t, err)
+		if isRemote {
+			conn.line.isLoopback = false
+		}
+		peer, err := listener.Accept()
+		must(t, err)
+		defer peer.Close()
+		_, err = io.WriteString(peer, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
+		must(t, err)
+		response, err := conn.send(request)
+		must(t, err)
+		if readsBody {
+			_, err = io.ReadAll(response.Body)
+			must(t, err)
+		}
+		conn.Close()
+		_, err = io.ReadAll(peer)
+		return errors.Is(err, syscall.ECONNRESET)
+	}
+	expectEqual(t, "a reset on loopback", isReset(false, true), false)
+	expectEqual(t, "a reset after an unread body", isReset(false, false), true)
+	expectEqual(t, "a reset to another host", isReset(true, true), true)
 }

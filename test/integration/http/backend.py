@@ -15,6 +15,7 @@ the field X-Script names. A script is a JSON list of steps:
     ["close"]        closes the connection
     ["tired"]        closes the connection if it has carried an earlier request
     ["unread"]       as the first step, leaves the request's body unread
+    ["jetty"]        begins a response that only the connection's end delimits, if the request has `Connection: close`
 """
 import base64
 import contextlib
@@ -100,6 +101,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
             time.sleep(argument)
         elif kind == "tired" and self.is_used:
             raise ConnectionError
+        elif kind == "jetty" and self.close_connection:
+            self.wfile.write(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n")
         elif kind == "close":
             self.close_connection = True
         while kind == "flood":

@@ -17,7 +17,7 @@ from harness.http_proxy import FrontDoor, Relay
 from harness.ports import free_port
 
 # The steps of a Script besides bytes and seconds. backend.py describes them.
-GATE, DEAF, FLOOD, CLOSE, TIRED, UNREAD = ["gate"], ["deaf"], ["flood"], ["close"], ["tired"], ["unread"]
+GATE, DEAF, FLOOD, CLOSE, TIRED, UNREAD, JETTY = ["gate"], ["deaf"], ["flood"], ["close"], ["tired"], ["unread"], ["jetty"]
 LAST_CHUNK = b"0\r\n\r\n"
 # The result of a request without a Script.
 OK = (200, b"ok")

@@ -134,7 +134,7 @@ def check_hop_by_hop_fields_end(server, door):
     reply = fetch(door, "/q/q?x", {**hop, **forged, **script.fields})
     request = server.requests()[-1]
     assert reply.result == OK and request.target == "/?x"
-    assert {name: request.field(name) for name in hop if request.field(name)} == {"Connection": "close"}
+    assert not [name for name in hop if request.field(name)]
     assert not [name for name in hop if reply.fields[name]]
     assert request.field("Host") == server.address
     assert [request.field(name) for name in forged] == ["127.0.0.1", "http", door.address, "/q/q"]

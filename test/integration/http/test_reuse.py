@@ -30,7 +30,6 @@ def test_only_idempotent_requests_share_a_connection(rig, script, size):
         assert fetch(plain_door, "/q/q/").result == OK
     last = server.requests()[-4:]
     assert len({request.port for request in last}) == 4
-    assert [request.field("Connection") for request in last] == ["", "close", "close", "close"]
 
 
 def test_a_connection_with_tls_is_shared(rig, ca):

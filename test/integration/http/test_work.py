@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The command `work`: its slots, its server's health, cancellations, and the one host that it calls."""
 import concurrent.futures
+import http.client
 import pathlib
 import re
 import socket
@@ -13,8 +14,8 @@ from harness.common import WAIT_S, wait_until
 from harness.http_proxy import Relay
 from harness.nats_wire import Client
 from harness.ports import free_port
-from integration.http.rig import (CLOSE, DEAF, GATE, LAST_CHUNK, OK, STREAM, Backend, Call, Script, chunk, fetch,
-                                  read_until, replace_file, start_curl, tls_options, whole)
+from integration.http.rig import (CLOSE, DEAF, GATE, JETTY, LAST_CHUNK, OK, STREAM, Backend, Call, Script, chunk,
+                                  fetch, read_until, replace_file, start_curl, tls_options, whole)
 from modules.nats.job_clients import call
 
 pytestmark = DOWNLOADS
@@ -87,13 +88,26 @@ def test_a_server_with_one_thread(rig):
     assert [c.reply().result for c in (first, *later)] == [OK] * 4
 
 
-def test_each_request_has_its_own_connection_which_leaves_no_port_taken(rig):
-    server, door = rig.server("--health=/health"), rig.door()
-    closes_late = Script(STREAM + chunk(b"ok") + LAST_CHUNK, GATE, CLOSE)
-    assert [fetch(door, "/q/q/", closes_late.fields).result for _ in range(10)] == [OK] * 10
-    sockets = [line.split() for line in pathlib.Path("/proc/net/tcp").read_text().splitlines()]
-    time_wait = "06"
-    assert [f"0100007F:{server.port:04X}", time_wait] not in [columns[2:4] for columns in sockets]
+def test_a_connection_on_loopback_ends_in_order(rig):
+    """Only an orderly close leaves the relay's port in TIME_WAIT."""
+    def is_in_time_wait():
+        sockets = [line.split()[1:4] for line in pathlib.Path("/proc/net/tcp").read_text().splitlines()]
+        return [f"0100007F:{server.requests()[0].port:04X}", f"0100007F:{server.port:04X}", "06"] in sockets
+
+    server, door = rig.server(), rig.door()
+    assert fetch(door, "/q/q/").result == OK
+    wait_until("the relay has closed its connection in order", is_in_time_wait)
+
+
+def test_a_crash_in_a_stream_is_noticed_if_the_server_frames_it_like_jetty(rig):
+    server, door = rig.server(), rig.door()
+    crash = Script(JETTY, STREAM, chunk(b"row 1"), CLOSE)
+    with pytest.raises(http.client.IncompleteRead):
+        fetch(door, "/q/q/job", crash.fields)
+    url = fetch(door, "/q/q/task", {"Prefer": "respond-async", **crash.fields}).fields["Location"]
+    ending = wait_until("the attempt has ended", lambda: re.search(b"WORKER_LOST|row 1", fetch(door, url).body))
+    assert ending[0] == b"WORKER_LOST"
+    assert server.targets()[:2] == ["/job", "/task"]
 
 
 def test_headers_from_a_file(rig, tmp_path):
@@ -353,7 +367,7 @@ def check_forged_jobs(rig, server, other):
                       "Connection: Upgrade", "Upgrade: h2c")
     # A slow response begins with the chunk S.
     assert re.match(rb"(S\d+ .*)?HRPHTTP/1 200 ", response)
-    assert server.requests()[0].fields == [["Host", server.address], ["Connection", "close"], ["Content-Length", "0"]]
+    assert server.requests()[0].fields == [["Host", server.address], ["Content-Length", "0"]]
 
 
 def test_no_request_reaches_another_host(rig):
