@@ -192,7 +192,7 @@ func (x *exchange) end(err error) {
 		x.record(nil)
 		return
 	}
-	f := failureOf(err)
+	f := x.logWithheld(failureOf(err))
 	if x.status == 0 && f != errClientGone {
 		x.fail(f)
 		x.record(f)

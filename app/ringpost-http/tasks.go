@@ -364,7 +364,8 @@ func (x *exchange) writeState(httpStatus int, name string, status ringpost.TaskS
 		state["progress"] = status.Progress
 	}
 	if status.Error != nil {
-		state["error"] = map[string]string{"code": status.Error.Code, "message": publicReason(status.Error)}
+		f := x.logWithheld(failureOf(status.Error))
+		state["error"] = map[string]string{"code": f.code, "message": f.message}
 	}
 	x.writeJSON(httpStatus, state)
 }

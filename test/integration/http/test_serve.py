@@ -223,7 +223,8 @@ def test_each_outcome_of_a_job_has_a_status(rig):
                          "NO_WORKER": 503, "UNAVAILABLE": 503, "DEADLINE_EXCEEDED": 504}.items():
         for target in ("/q/q/", "/jobs/q"):
             reply = answer("error.ID.0", f"{code}\nthe reason", target)
-            assert (reply.error, reply.message) == ((status, code), "the reason")
+            assert reply.error == (status, code)
+            assert (reply.message == "the reason") == (code != "WORKER_ERROR")
             assert ("Retry-After" in reply.fields) == (status in (429, 503))
     expect_retry(answer("reject.ID", "not here", "/jobs/q"), 503, "REJECTED")
     # The only relay rejects a request when its server has just begun to restart.

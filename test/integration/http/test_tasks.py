@@ -2,6 +2,7 @@
 """Requests with `Prefer: respond-async`, which become tasks, and the URLs of those tasks."""
 import hashlib
 import json
+import re
 import select
 
 import psutil
@@ -78,10 +79,33 @@ def test_the_state_has_the_progress(rig):
     wait_until("the state has the value", lambda: json.loads(fetch(door, url).body).get("progress") == "in the oven")
 
 
-def test_a_client_sees_no_traceback_frame_or_worker(rig):
+def check_only_the_log_has(door, reply, text):
+    assert text not in f"{reply.fields}{reply.body}"
+    request_id = re.search(r"under the id (\S+)$", reply.message)[1]
+    wait_until(f"the log has {text}", lambda: re.search(f"id={request_id} .*{text}", door.log_text()))
+
+
+@pytest.mark.parametrize("sdk", ["python", "go"])
+def test_only_the_log_has_the_text_of_an_exception(rig, sdk):
+    door = rig.door("--access-log=false")
+    rig.sdk_worker(sdk=sdk)
+    reply = fetch(door, "/jobs/q", {"X-Request-Id": "order-17"}, "a raise:private")
+    assert reply.error == (502, "WORKER_ERROR") and reply.message.endswith("order-17")
+    check_only_the_log_has(door, reply, "private")
+    url = submit(door, "/jobs/q", None, "b raise:private")
+    wait_until("an attempt has failed", lambda: fetch(door, url).message)
+    check_only_the_log_has(door, fetch(door, url), "private")
+    assert b"private" not in fetch(door, url, method="DELETE").body
+    for code in "NO_GPU", "INVALID_ARGUMENT":
+        data = f"c fail:{code}:public"
+        for reply in fetch(door, "/jobs/q", None, data), outcome(door, submit(door, "/jobs/q", None, data)):
+            assert (reply.error[1], reply.message) == (code, "public")
+
+
+def test_a_client_sees_no_exception_traceback_frame_or_worker(rig):
     door = rig.door()
     session = worker(rig.node.nats, "q", name="private-host", abilities=["tasks", "history"])
-    failure = b"WORKER_ERROR\nbroken\0private.py:1 in f\0Traceback: private"
+    failure = b"WORKER_ERROR\nbroken, as the command exited with status 1\0private.py:1 in f\0Traceback: private"
     url = submit(door, "/jobs/q", None, "pizza")
     session.command(f"retry.{next_task(session)[0]}.0.1", failure.partition(b"\n")[2])
     delivery, _ = next_task(session)
@@ -92,12 +116,14 @@ def test_a_client_sees_no_traceback_frame_or_worker(rig):
     session.command(f"error.{session.job()[0]}.0", failure)
     replies.append(call.reply())
     for reply in replies:
-        assert b"broken" in reply.body and "private" not in f"{reply.fields}{reply.body}"
+        assert "private" not in f"{reply.fields}{reply.body}"
+        check_only_the_log_has(door, reply, "broken")
 
     session.command("close")
     Shell(rig.cluster).work("q", "--", "sh", "-c", "echo private >&2; exit 65")
     for reply in (fetch(door, "/jobs/q", None, "pizza"), outcome(door, submit(door, "/jobs/q", None, "pizza"))):
-        assert json.loads(reply.body)["error"]["message"] == "the command exited with status 65"
+        assert reply.message.startswith("the command exited with status 65;")
+        check_only_the_log_has(door, reply, "private")
 
 
 def test_delete_frees_the_name_of_a_finished_task(rig):
