@@ -49,6 +49,7 @@ type exchange struct {
 	isIdempotent bool
 
 	taskNames []string           // the values of Idempotency-Key
+	identity  [][]string         // of an anonymous client that names a task
 	taskID    string             // in the queue, or empty unless the request concerns a task
 	taskState ringpost.TaskState // that the response reports, or empty
 

@@ -14,15 +14,17 @@ import (
 	"unicode"
 )
 
+// addressFields name the fields in which a proxy reports only the client's address.
+var addressFields = []string{"cf-connecting-ip", "cf-connecting-ipv6", "cf-pseudo-ipv4", "client-ip", "fastly-client-ip",
+	"fly-client-ip", "proxy-client-ip", "remote-addr", "true-client-ip", "wl-proxy-client-ip", "x-appengine-remote-addr",
+	"x-appengine-user-ip", "x-client-ip", "x-cluster-client-ip", "x-envoy-external-address", "x-originating-ip", "x-real-ip",
+	"x-remote-addr", "x-remote-ip"}
+
 // proxyFields and proxyPrefixes name the fields in which common servers and frameworks expect a proxy to report the
 // client's address, scheme or URL. CGI turns the field Proxy into the variable HTTP_PROXY.
 var (
-	proxyFields = []string{"cf-connecting-ip", "cf-connecting-ipv6", "cf-pseudo-ipv4", "cf-visitor", "client-ip",
-		"fastly-client-ip", "fly-client-ip", "front-end-https", "proxy", "proxy-client-ip", "remote-addr", "script-name",
-		"true-client-ip", "wl-proxy-client-ip", "x-appengine-remote-addr", "x-appengine-user-ip", "x-client-ip",
-		"x-cluster-client-ip", "x-envoy-external-address", "x-host", "x-original-host", "x-original-uri", "x-original-url",
-		"x-originating-ip", "x-real-ip", "x-remote-addr", "x-remote-ip", "x-rewrite-url", "x-scheme", "x-script-name",
-		"x-url-scheme"}
+	proxyFields = slices.Concat(addressFields, []string{"cf-visitor", "front-end-https", "proxy", "script-name", "x-host",
+		"x-original-host", "x-original-uri", "x-original-url", "x-rewrite-url", "x-scheme", "x-script-name", "x-url-scheme"})
 	proxyPrefixes = []string{"forwarded", "x-forwarded", "x-original-forwarded"}
 )
 
@@ -35,8 +37,13 @@ func isProxyField(name string) bool {
 		}
 		return '-'
 	}, name)
-	isPrefix := func(prefix string) bool { return strings.HasPrefix(folded, prefix) }
-	return slices.Contains(proxyFields, folded) || slices.ContainsFunc(proxyPrefixes, isPrefix)
+	return isListed(folded, proxyFields, proxyPrefixes)
+}
+
+// isListed reports whether a name is one of `names`, or begins with one of `prefixes`.
+func isListed(name string, names, prefixes []string) bool {
+	isPrefix := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
+	return slices.Contains(names, name) || slices.ContainsFunc(prefixes, isPrefix)
 }
 
 // setForwarded replaces the client's proxy fields with those of the front door. The header must have no Connection field,

@@ -87,6 +87,10 @@ func (x *exchange) serve() error {
 	if err != nil {
 		return err
 	}
+	// The routes remove the Ringpost- fields, and a proxy may name its user in Ringpost-Group.
+	if x.key == anonymous && len(x.taskNames) > 0 {
+		x.identity = identityOf(x.request.Header)
+	}
 
 	conn := connectionOf(x.request)
 	defer func() { x.door.memory.give(x.key.Name, x.charged) }()

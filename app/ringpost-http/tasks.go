@@ -129,7 +129,7 @@ func (x *exchange) submitTask(kind taskKind, job *submission) error {
 }
 
 var errKeyReused = refuse(http.StatusUnprocessableEntity, codeKeyReused,
-	"the Idempotency-Key belongs to a request with another method, path, content type, body or credentials; use the URL "+
+	"the Idempotency-Key belongs to a request with another method, path, body or headers; use the URL "+
 		"that the first request has got, or give a new request a new key")
 
 // checkRepetition returns the fingerprint of a known task, unless the task is that of another request. A task has no

@@ -212,17 +212,24 @@ def form(boundary, text="pizza"):
     return {"Content-Type": f"multipart/form-data; boundary={boundary}"}, body
 
 
+IDENTITIES = ["Authorization", "Cookie", "X-Auth-Token", "X-User-Id", "Remote-User", "X-Forwarded-User", "X-Forwarded-Email",
+              "X-Forwarded-Client-Cert", "Proxy-Authorization", "Ringpost-Group"]
+RETRY = {"X-Request-Id": "retry", "Traceparent": "other", "X-B3-SpanId": "other", "X-Forwarded-For": "192.0.2.1",
+         "X-Real-IP": "192.0.2.1", "X-Stainless-Retry-Count": "1", "Connection": "close", "Ringpost-Timeout-Ms": "90000",
+         "Prefer": "respond-async, wait=5"}
+
+
 @pytest.mark.parametrize("has_keys", [False, True])
 def test_an_idempotency_key_refuses_another_request(rig, tmp_path, has_keys):
     def refuses_the_others():
         others = [("/q/q/b", {}, "pizza", "POST"), ("/q/q/a?b", {}, "pizza", "POST"), ("/q/q/a", {}, "salad", "POST"),
                   ("/q/q/a", {}, "pizza", "PUT")]
-        for field in () if has_keys else ("Authorization", "Cookie", "X-Auth-Token"):
-            others.append(("/q/q/a", {field: "of bob"}, "pizza", "POST"))
+        for field in () if has_keys else IDENTITIES:
+            others.append(("/q/q/a", {field: "bob"}, "pizza", "POST"))
         for target, changed, body, method in others:
             reply = fetch(door, target, {**ASYNC, **fields, **changed}, body, method)
             assert (reply.error, reply.fields["Location"]) == ((422, "KEY_REUSED"), None), (target, changed, body, method)
-        assert submit(door, "/q/q/a", {**fields, "X-Request-Id": "retry"}, "pizza") == url
+        assert submit(door, "/q/q/a", {**fields, **RETRY}, "pizza") == url
 
     door = rig.door(*[write_keys(tmp_path / "keys", [{"name": "alice", "queues": ["q"]}])] * has_keys)
     fields = {"Idempotency-Key": "order-17", **key("alice")}
