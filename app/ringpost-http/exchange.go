@@ -45,7 +45,7 @@ type exchange struct {
 	share       share
 	upload      upload
 	hasReadBody bool
-	// isIdempotent allows a second run if a node loses the request.
+	// isIdempotent allows a second run if a node loses the request, or if a task misses its deadline.
 	isIdempotent bool
 
 	taskNames []string           // the values of Idempotency-Key

@@ -74,7 +74,8 @@ func (c *serveCommand) addFlags(flags *pflag.FlagSet) {
 		"serve this `MODEL` from the queue of the same name, or as MODEL=QUEUE; can be repeated")
 	flags.StringVar(&c.modelsFile, "models", "", "serve the models in this `FILE` too, which is reloaded when it changes")
 	flags.StringArrayVar(&c.idempotent, "idempotent", nil,
-		"send a request again if a node loses it before its response, for the --queue or --model with this `NAME`; can be repeated")
+		"send a request again if a node loses it before its response, or if it is a task and misses its deadline, "+
+			"for the --queue or --model with this `NAME`; can be repeated")
 	flags.StringArrayVar(&c.paths, "path", nil, "route only this `PATH` or /PREFIX/* by model; can be repeated; "+
 		"'default' stands for the default list, which has the inference paths of OpenAI, vLLM, llama.cpp and Ollama")
 	flags.StringVar(&c.keysFile, "keys", "", "require an API key from this `FILE`, which is reloaded when it changes")

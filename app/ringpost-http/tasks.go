@@ -99,6 +99,9 @@ func (x *exchange) submitTask(kind taskKind, job *submission) error {
 	}
 	if kind == relayedTask {
 		options = append(options, ringpost.WithHeader(timeoutHeader, job.timeout.String()))
+		if x.isIdempotent {
+			options = append(options, ringpost.WithHeader(idempotentHeader, "true"))
+		}
 	}
 	if x.isRevoked() {
 		return errRevoked

@@ -40,6 +40,9 @@ const formatName = "RPHTTP/1"
 // timeoutHeader is the header of a task that has the time for one attempt, such as "10m0s".
 const timeoutHeader = "timeout"
 
+// idempotentHeader is the header of a task that may run again while a server still works on it. The value is "true".
+const idempotentHeader = "idempotent"
+
 // requestIDHeader is the header of a job or a task that has the id of the request in the front door's log.
 const requestIDHeader = "request-id"
 

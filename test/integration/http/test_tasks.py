@@ -170,7 +170,7 @@ def test_only_a_request_without_a_response_is_retried(rig):
     assert [(reply.error, reply.fields[STATE]) for reply in (large, broken, hanging)] == [
         ((502, "TOO_LARGE"), "failed"), ((502, "WORKER_LOST"), "failed"), ((504, "DEADLINE_EXCEEDED"), "failed")]
     assert [server.targets().count(target) for target in ("/error", "/large", "/broken")] == [1, 1, 3]
-    assert state(fetch(door, urls[-1], method="DELETE")) == (200, "failed", 3)
+    assert state(fetch(door, urls[-1], method="DELETE")) == (200, "failed", 1)
 
 
 def test_a_task_outlives_its_relay_and_can_be_cancelled(rig):

@@ -283,8 +283,8 @@ def test_a_cancelled_task_frees_its_slot_at_the_next_byte(rig):
     assert fetch(door, "/q/q/later").result == OK
 
 
-def test_a_task_leaves_a_hung_server_whose_slot_stays_taken(rig):
-    hung, door, held = rig.server(), rig.door(), Script(GATE, whole())
+def test_an_idempotent_task_leaves_a_hung_server_whose_slot_stays_taken(rig):
+    hung, door, held = rig.server(), rig.door("--idempotent=q"), Script(GATE, whole())
     hung.answer_all(held)
     url = fetch(door, "/q/q/task", {"Prefer": "respond-async", "Ringpost-Timeout-Ms": "2000"}).fields["Location"]
     hung.wait_request("/task")
