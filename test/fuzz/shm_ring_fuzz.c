@@ -107,7 +107,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 	struct rig_connection *c;
 
 	if (!map.shared) {
-		close(shm_memory_create(&map, RING_BYTES));
+		close(shm_memory_create(&map, RING_BYTES, 0));
 		doorbell = eventfd(0, 0);
 		rights.policy =
 			rp_policy_create(&(struct rp_policy_config){.readonly = {frozen, 2}});

@@ -63,7 +63,11 @@ the structs, so zero a struct before setting its fields.
 	Publishes a message with headers.
 
 *rp_client_reserve*(_queue_, _key_, _key_bytes_, _value_bytes_, _value_)
-	Publishes a message whose value the caller writes in place.
+	Publishes a message whose value the caller writes in place, before the
+	client's next call.
+
+*rp_client_unreserve*(_queue_)
+	Abandons the message that the previous call has reserved.
 
 ## Consuming
 
@@ -160,7 +164,8 @@ Requests return a negative error number.
 	60,000 bytes.
 
 *-ENOENT*
-	The consumer no longer has the message that it wants to return.
+	The consumer no longer has the message that it wants to return, or the
+	previous call has reserved no message that could be abandoned.
 
 *-ENOTCONN*
 	The consumer has lost its connection or subscription. The node redelivers

@@ -90,7 +90,8 @@ static struct rp_shm_limits limits_of(const struct rp_conf *c)
 		.connections = c->shm.connections,
 		.user_connections = c->shm.user_connections,
 		.backlog_bytes = c->shm.backlog_bytes,
-		.value_bytes_max = (uint32_t)rp_conf_shm_message_bytes(c),
+		.value_bytes_max = (uint32_t)c->limits.message_bytes,
+		.ring_value_bytes_max = (uint32_t)rp_conf_shm_ring_message_bytes(c),
 	};
 }
 

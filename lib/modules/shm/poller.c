@@ -87,7 +87,7 @@ static void session_close(struct shm_session *s, enum rp_queue_close how)
 	}
 	/* The client's copy of the doorbell would keep the doorbell in the epoll set. */
 	epoll_ctl(s->poller->epoll, EPOLL_CTL_DEL, s->doorbell, NULL);
-	rp_buffer_put(s->large);
+	shm_large_drop(s);
 	rp_rights_unref(s->rights);
 	rp_list_unlink(&s->link);
 	rp_list_unlink(&s->by_user);

@@ -126,8 +126,10 @@ static bool connection_free(struct shm_connection *c, bool reclaim)
 	end_login(c);
 	rp_loop_fd_remove(&c->watch);
 	rp_loop_timer_cancel(&c->timer);
-	if (c->session)
+	if (c->session) {
 		remains.map = c->session->map;
+		remains.memory = c->session->memory;
+	}
 	if (!remains.map.shared && shm_socket_is_harmless(c->socket)) {
 		close(c->socket);
 		shm_quota_give(c->quota);
@@ -251,18 +253,24 @@ static void choose_shard(struct shm_connection *c, const char *main_queue)
 static int serve(struct shm_connection *c)
 {
 	struct rp_shm *shm = c->shm;
-	struct shm_welcome welcome = {.value_bytes_max = shm->config.limits.value_bytes_max};
+	const struct rp_shm_limits *limits = &shm->config.limits;
+	struct shm_welcome welcome = {.value_bytes_max = limits->ring_value_bytes_max};
+	uint32_t outsize_bytes = limits->value_bytes_max > limits->ring_value_bytes_max
+					 ? limits->value_bytes_max
+					 : 0;
 	struct shm_session *s = c->session = calloc(1, sizeof(*s));
 	int fds[2], rc;
 
 	RP_ASSERT(s != NULL);
 	welcome.request_bytes = shm_request_ring_bytes(welcome.value_bytes_max);
 	fds[1] = s->doorbell = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
-	fds[0] = fds[1] < 0 ? -errno : shm_memory_create(&s->map, welcome.request_bytes);
+	fds[0] = fds[1] < 0 ? -errno
+			    : shm_memory_create(&s->map, welcome.request_bytes, outsize_bytes);
 	if (fds[0] < 0)
 		return fds[0];
+	s->memory = fds[0];
+	s->slot_bytes = shm_slot_bytes(outsize_bytes);
 	rc = shm_socket_welcome(c->socket, welcome, fds);
-	close(fds[0]);
 	if (rc != 0)
 		return rc;
 	for (uint32_t i = 0; !c->has_main_queue && i < shm->poller_count; i++)
@@ -659,7 +667,7 @@ void rp_shm_stop(struct rp_shm *shm)
 void rp_shm_list_users(const struct rp_shm *shm, struct rp_client_usage_list *list)
 {
 	const struct rp_shares *shares = &shm->serving_shares;
-	uint32_t ring_bytes = shm_request_ring_bytes(shm->config.limits.value_bytes_max);
+	uint32_t ring_bytes = shm_request_ring_bytes(shm->config.limits.ring_value_bytes_max);
 
 	list->count = 0;
 	list->omitted = 0;

@@ -10,6 +10,7 @@
  *   silence.c    notices a client that does not read its deliveries
  *   requester.c  the jobs that the client has submitted
  *   operation.c  the commands that wait for a result from the queues
+ *   outsize.c    copies the requests that do not fit in the ring
  *   request.c    reads and checks the client's requests
  *   poller.c     the hooks of the shard's loop, and the life of a session
  *
@@ -67,6 +68,8 @@ struct shm_poller {
 	struct rp_list repeats; /**< The operations that wait to be repeated, oldest first. */
 	struct rp_list spares;	/**< Free operations. */
 	uint32_t spare_count;
+	struct shm_session
+		*copier; /**< The session whose outsize record is being copied, or NULL. */
 	/** The copy of the present request's body, unless the request is large. */
 	_Alignas(16) uint8_t scratch[SHM_BATCH_BYTES_MAX];
 
@@ -167,7 +170,9 @@ enum shm_session_state {
 /** The control thread fills in the first group of fields. The shard then owns the session. */
 struct shm_session {
 	struct shm_map map;
-	int socket, doorbell; /**< Both stay open until the control thread receives RELEASED. */
+	/** These stay open until the control thread receives RELEASED. */
+	int socket, doorbell, memory;
+	size_t slot_bytes; /**< The size of a slot for outsize records, or 0. */
 	struct shm_poller *poller;
 	void *owner;
 	struct rp_rights *rights;
@@ -359,6 +364,21 @@ void shm_operations_abandon(struct shm_session *s);
 
 /** Frees the poller's spare operations. */
 void shm_operations_free_spares(struct shm_poller *p);
+
+/* ---- outsize.c ---- */
+
+/**
+ * Copies the next part of the record for which an SHM_OUTSIZE stands to the session's `large`, and
+ * adds the bytes to `work`. The record's body begins at RP_BUFFER_HEADROOM_BYTES.
+ *
+ * @param record Receives the header of a complete record.
+ * @return 0 if the record is complete, -EINPROGRESS, or -EPROTO.
+ */
+int shm_outsize_copy(struct shm_session *s, const struct shm_request *r, struct shm_request *record,
+	uint64_t *work);
+
+/** Drops a session's copy of a large or outsize request, if there is one. */
+void shm_large_drop(struct shm_session *s);
 
 /* ---- request.c ---- */
 

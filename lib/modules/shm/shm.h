@@ -26,8 +26,11 @@ struct rp_shm;
 /** The limits that can change while the node runs. */
 struct rp_shm_limits {
 	uint32_t connections, user_connections;
-	uint64_t backlog_bytes;	  /**< For the events that did not fit in the clients' rings. */
-	uint32_t value_bytes_max; /**< Determines the ring size of later connections. */
+	uint64_t backlog_bytes; /**< For the events that did not fit in the clients' rings. */
+	/**
+	 * For later connections: the largest value, and the largest that fits in the request ring.
+	 */
+	uint32_t value_bytes_max, ring_value_bytes_max;
 };
 
 /** The path between the control thread and one shard, which keeps the order and loses nothing. */

@@ -213,22 +213,26 @@ int shm_socket_welcome(int socket, struct shm_welcome welcome, const int fds[2])
 
 /* ---- Memory ---- */
 
-int shm_memory_create(struct shm_map *map, uint32_t request_bytes)
+int shm_memory_create(struct shm_map *map, uint32_t request_bytes, uint32_t outsize_value_bytes_max)
 {
+	size_t bytes = shm_file_bytes(request_bytes) +
+		       SHM_OUTSIZE_SLOTS * shm_slot_bytes(outsize_value_bytes_max);
 	int fd = memfd_create("ringpost-client", MFD_CLOEXEC | MFD_ALLOW_SEALING), rc;
 
 	if (fd < 0)
 		return -errno;
 	/* A client that could shrink the file would kill the node with SIGBUS. */
-	if (ftruncate(fd, (off_t)shm_file_bytes(request_bytes)) != 0 ||
+	if (ftruncate(fd, (off_t)bytes) != 0 ||
 		fcntl(fd, F_ADD_SEALS, F_SEAL_SHRINK | F_SEAL_GROW | F_SEAL_SEAL) != 0)
 		rc = -errno;
 	else
 		rc = shm_map_open(map, fd, request_bytes);
-	if (rc == 0)
-		return fd;
-	close(fd);
-	return rc;
+	if (rc != 0) {
+		close(fd);
+		return rc;
+	}
+	map->shared->outsize_value_bytes_max = outsize_value_bytes_max;
+	return fd;
 }
 
 static void *release_main(void *arg)
@@ -241,6 +245,8 @@ static void *release_main(void *arg)
 		madvise(r.map.shared, SHM_SHARED_BYTES + SHM_EVENT_RING_BYTES, MADV_REMOVE);
 		madvise(r.map.requests, r.map.request_bytes, MADV_REMOVE);
 	}
+	if (r.map.shared)
+		close(r.memory);
 	shm_map_close(&r.map);
 	close(r.socket);
 	shm_quota_give(r.quota);

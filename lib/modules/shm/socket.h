@@ -73,13 +73,20 @@ bool shm_socket_is_harmless(int socket);
  */
 int shm_socket_welcome(int socket, struct shm_welcome welcome, const int fds[2]);
 
-/** Creates, seals and maps the memory for a request ring. Returns the memfd, or -errno. */
-int shm_memory_create(struct shm_map *map, uint32_t request_bytes);
+/**
+ * Creates and seals the memory of a connection, and maps its rings.
+ *
+ * @param outsize_value_bytes_max See struct shm_shared.
+ * @return The memfd, or -errno.
+ */
+int shm_memory_create(
+	struct shm_map *map, uint32_t request_bytes, uint32_t outsize_value_bytes_max);
 
 /** What remains of a connection. */
 struct shm_remains {
 	int socket;
 	struct shm_map map;	 /**< `map.shared` is NULL if the connection has no memory. */
+	int memory;		 /**< The memfd of `map`. */
 	bool reclaim;		 /**< Frees the pages, even if the client still has the memfd. */
 	struct shm_quota *quota; /**< Given back last. May be NULL. */
 };

@@ -105,7 +105,7 @@ static uint64_t required_message_bytes(const struct rp_conf *conf)
 	return RP_MIN(DEFAULT_MESSAGE_BYTES_MIN, conf->max_request_bytes);
 }
 
-uint64_t rp_conf_shm_message_bytes(const struct rp_conf *conf)
+uint64_t rp_conf_shm_ring_message_bytes(const struct rp_conf *conf)
 {
 	return required_message_bytes(conf);
 }

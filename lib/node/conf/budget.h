@@ -59,10 +59,10 @@ uint64_t rp_conf_client_memory_bytes(const struct rp_conf *conf);
 uint64_t rp_conf_nats_shard_memory_bytes(const struct rp_conf *conf, unsigned shards);
 
 /**
- * Returns the largest value that a libringpost client can send. Each client has a ring for such a
- * value, so the rings grow only if the operator sets limits.message_bytes.
+ * Returns the largest value that fits in the request ring of a libringpost client. The library of
+ * 0.11 can send no larger value, so the rings grow if the operator sets limits.message_bytes.
  */
-uint64_t rp_conf_shm_message_bytes(const struct rp_conf *conf);
+uint64_t rp_conf_shm_ring_message_bytes(const struct rp_conf *conf);
 
 /** Returns the size of the largest request of the etcd API, including the framing. */
 uint64_t rp_conf_framed_request_bytes(const struct rp_conf *conf);

@@ -240,10 +240,19 @@ int64_t rp_client_publish(struct rp_client_queue *queue, const char *key, size_t
  * Publishes a message whose value the caller writes in place. Returns as rp_client_publish() does.
  *
  * @param value Receives the address of `value_bytes` bytes without any alignment. The caller fills
- *   the bytes before the next call of this library for the same client.
+ *   the bytes before the next call of this library for the same client. That call publishes the
+ *   message, even if it is rp_client_close(), unless it is rp_client_unreserve().
  */
 int64_t rp_client_reserve(struct rp_client_queue *queue, const char *key, size_t key_bytes,
 	size_t value_bytes, void **value);
+
+/**
+ * Abandons the message that the client's previous call, rp_client_reserve(), has begun. The node
+ * sees nothing of the message, and the next publish, response or job gets its number.
+ *
+ * @return 0, or -ENOENT if the previous call was no successful reservation for `queue`.
+ */
+int rp_client_unreserve(struct rp_client_queue *queue);
 
 /** A message for rp_client_publish_message(). The fields after `value_bytes` are optional. */
 struct rp_client_message {

@@ -52,6 +52,7 @@ void client_connection_close(struct rp_client *c)
 
 	/* The node reclaims the memory when the socket closes, so the mapping goes first. */
 	shm_map_close(&c->map);
+	client_outsize_close(&c->outsize);
 	if (c->doorbell >= 0)
 		close(c->doorbell);
 	if (c->socket >= 0) {
@@ -124,6 +125,14 @@ static ssize_t receive_welcome(int socket, struct shm_welcome *welcome, int fds[
 	return n;
 }
 
+/* Maps the memory of a connection. Returns 0 or -errno. */
+static int map_memory(struct rp_client *c, int fd, uint32_t request_bytes)
+{
+	int rc = shm_map_open(&c->map, fd, request_bytes);
+
+	return rc != 0 ? rc : client_outsize_open(&c->outsize, &c->map, fd);
+}
+
 static void read_welcome(struct rp_client *c)
 {
 	struct shm_welcome w;
@@ -141,11 +150,12 @@ static void read_welcome(struct rp_client *c)
 			"correct the path, or upgrade and restart the node");
 	} else if (w.status != RP_CLIENT_OK) {
 		fail(c, (enum rp_client_status)w.status, w.reason);
-	} else if ((rc = fds[1] < 0 ? -EMFILE : shm_map_open(&c->map, fds[0], w.request_bytes))) {
+	} else if ((rc = fds[1] < 0 ? -EMFILE : map_memory(c, fds[0], w.request_bytes))) {
 		fail(c, RP_CLIENT_UNAVAILABLE, strerror(-rc));
 	} else {
 		c->state = CLIENT_CONNECTED;
-		c->value_bytes_max = w.value_bytes_max;
+		c->value_bytes_max =
+			RP_MAX(w.value_bytes_max, c->map.shared->outsize_value_bytes_max);
 		c->status = RP_CLIENT_OK;
 		c->reason[0] = '\0';
 		c->backoff_ms = 0;

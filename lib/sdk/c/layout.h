@@ -44,11 +44,17 @@ struct shm_welcome {
 
 /* ---- The memory ---- */
 
-/** The memory holds struct shm_shared, the event ring and the request ring, in that order. */
+/**
+ * The memory holds struct shm_shared, the event ring, the request ring and the slots for outsize
+ * records, in that order. An *outsize* record is a request that does not fit in the ring. The slots
+ * take no memory until the client writes to them, and the node never maps them.
+ */
 #define SHM_SHARED_BYTES 65536u
 #define SHM_EVENT_RING_BYTES (2u << 20)
 /** The room that a request needs besides its value. */
 #define SHM_REQUEST_OVERHEAD_BYTES 65536u
+/** The client fills one slot while the node reads the other. */
+#define SHM_OUTSIZE_SLOTS 2u
 
 /** A sleeper wants to be woken when the other side writes records, or frees space. */
 #define SHM_WAKE_RECORDS 1u
@@ -73,6 +79,8 @@ struct shm_shared {
 	_Alignas(128) _Atomic uint32_t client_sleeping;
 	/** The node writes its reason here before shutting the socket down. */
 	_Alignas(128) char goodbye[SHM_REASON_BYTES];
+	/** The largest value in an outsize record, or 0 without slots. Set before the welcome. */
+	uint32_t outsize_value_bytes_max;
 };
 
 /**
@@ -95,13 +103,23 @@ static inline uint32_t shm_request_ring_bytes(uint64_t value_bytes_max)
 	return bytes;
 }
 
-/** Returns the size of the memory whose request ring has `request_bytes` bytes. */
+/** Returns the size of the memory up to the end of a request ring of `request_bytes` bytes. */
 static inline size_t shm_file_bytes(uint32_t request_bytes)
 {
 	return (size_t)SHM_SHARED_BYTES + SHM_EVENT_RING_BYTES + request_bytes;
 }
 
-/** Maps the memory `fd`, which the caller may close afterwards. Returns 0 or -errno. */
+/** Returns the size of a slot for outsize records, for shm_shared.outsize_value_bytes_max. */
+static inline size_t shm_slot_bytes(uint32_t value_bytes_max)
+{
+	return value_bytes_max > 0
+		       ? (((size_t)value_bytes_max + 63) & ~63ull) + SHM_REQUEST_OVERHEAD_BYTES
+		       : 0;
+}
+
+/**
+ * Maps the rings of the memory `fd`, which the caller may close afterwards. Returns 0 or -errno.
+ */
 int shm_map_open(struct shm_map *map, int fd, uint32_t request_bytes);
 
 /** Removes a mapping. A second call is harmless. */
@@ -178,6 +196,10 @@ enum shm_request_type {
 	SHM_SLOTS,   /**< Sets the consumer's prefetch to `arg`, where 0 stops the deliveries. */
 	SHM_BUSY,    /**< Reports `arg` busy handlers, as of the consumer's event `id`. */
 	SHM_RETURN,  /**< Message `id`. The body is the event number of the delivery. */
+	/**
+	 * Stands for the SHM_PUBLISH, SHM_RESPOND or SHM_SUBMIT of `arg` bytes in slot `target`.
+	 */
+	SHM_OUTSIZE,
 };
 
 #define SHM_REQUEST_FAULT 0x01 /**< The worker marks an SHM_ACK or SHM_RETRY as its own fault. */

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # The programs of this project link the static library. Other programs get libringpost.so.
-client_sources = files('client.c', 'connection.c', 'delivery.c', 'event.c', 'layout.c', 'request.c')
+client_sources = files('client.c', 'connection.c', 'delivery.c', 'event.c', 'layout.c', 'outsize.c', 'request.c')
 lib_client = static_library('rp_client', client_sources, dependencies: [dep_util, dep_model],
 	c_args: job_path_args, override_options: unity_options)
 dep_client = declare_dependency(link_with: lib_client, dependencies: [dep_util, dep_model])

@@ -574,6 +574,21 @@ def test_buffers(nodes, freeze):
     wait_returned()
 
 
+def test_the_largest_message_under_the_default_settings(nodes):
+    node, = nodes()
+    largest = random.Random(1).randbytes(8320 * 1024)
+    sender, receiver = Client(node.socket), Client(node.socket)
+    assert sender.try_publish("frames", largest + b"x") == -errno.EMSGSIZE
+    receiver.subscribe("frames")
+    for number in [sender.publish("frames", largest) for _ in range(4)]:
+        sender.take("CONFIRMED", id=number)
+        receiver.ack(receiver.take("MESSAGE", value=largest))
+    job = sender.submit("frames", largest)
+    receiver.respond(receiver.take("MESSAGE", value=largest), largest[::-1], last=True)
+    sender.take("JOB_DONE", id=job, value=largest[::-1])
+    node.wait_stat("buffer_in_use", 0)
+
+
 def test_crowd(nodes):
     """Each of 2,000 workers on two nodes runs one job at the same time, and each response reaches its own job."""
     count = 2000

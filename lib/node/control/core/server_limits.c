@@ -13,6 +13,8 @@
 
 /* File descriptors that clients never get. Peers, sinks, ports and the admin socket need them. */
 #define RESERVED_DESCRIPTORS 1024
+/* A libringpost client has a socket, a doorbell and its memory. */
+#define SHM_CLIENT_DESCRIPTORS 3
 
 /* Returns the most files that the process may open. */
 static uint64_t files_max(void)
@@ -36,6 +38,8 @@ static uint64_t client_files(const struct rp_conf *conf)
 
 	if (nats_uses_files(conf))
 		reserved += RP_NATS_ANONYMOUS_MIN + CONTROL_NATS_DEALT_MAX;
+	if (conf->shm.socket[0] != '\0')
+		reserved += (uint64_t)SHM_CLIENT_DESCRIPTORS * conf->shm.connections;
 	return files - RP_MIN(reserved, files / 2);
 }
 

@@ -144,7 +144,7 @@ static struct rp_queues *engine_create(void)
 		.dead_after_ns = 3 * RP_NS_PER_S,
 		.accept_ns = 5 * RP_NS_PER_S,
 		.pin_ns = RP_NS_PER_S,
-		.limits = {.value_bytes_max = RIG_VALUE_BYTES_MAX,
+		.limits = {.value_bytes_max = RIG_OUTSIZE_VALUE_BYTES_MAX,
 			.depth_max = 1024,
 			.bytes_max = 8 << 20,
 			.replay_bytes = 1 << 20,
@@ -203,7 +203,7 @@ struct rig_connection *rig_connect(struct rp_rights *rights)
 	const struct shm_welcome welcome = {
 		.request_bytes = 2 * RIG_VALUE_BYTES_MAX, .value_bytes_max = RIG_VALUE_BYTES_MAX};
 	struct shm_map map;
-	int memory = shm_memory_create(&map, welcome.request_bytes);
+	int memory = shm_memory_create(&map, welcome.request_bytes, rig.outsize_value_bytes_max);
 	int doorbell = eventfd(0, EFD_NONBLOCK);
 	struct rig_connection *c;
 	int ends[2];
@@ -211,9 +211,10 @@ struct rig_connection *rig_connect(struct rp_rights *rights)
 	RP_ASSERT(memory >= 0 && doorbell >= 0);
 	RP_ASSERT(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, ends) == 0);
 	RP_ASSERT(shm_socket_welcome(ends[0], welcome, (int[]){memory, doorbell}) == 0);
-	close(memory);
 	c = rig_attach(map, doorbell, rights);
 	c->session.socket = ends[0];
+	c->session.memory = memory;
+	c->session.slot_bytes = shm_slot_bytes(rig.outsize_value_bytes_max);
 	c->owns_resources = true;
 	c->client = rp_client_adopt(ends[1]);
 	RP_ASSERT(c->client != NULL);
@@ -237,6 +238,7 @@ static void connection_free(struct rig_connection *c)
 		shm_map_close(&c->session.map);
 		close(c->session.socket);
 		close(c->session.doorbell);
+		close(c->session.memory);
 	}
 	free(c);
 }

@@ -12,6 +12,7 @@
 #include <modules/shm/session.h>
 
 #define RIG_VALUE_BYTES_MAX (1u << 20)
+#define RIG_OUTSIZE_VALUE_BYTES_MAX (3u << 20) /**< The limit of the engine. */
 
 struct rig_connection {
 	struct shm_session session;
@@ -30,6 +31,7 @@ struct rig {
 	uint64_t last_id; /**< The id of the last plain message that the engine has delivered. */
 	bool busy;	  /**< The service refuses commands and subscriptions with -EAGAIN. */
 	unsigned user;	  /**< The user of the next sessions, which is 0 or 1. */
+	uint32_t outsize_value_bytes_max; /**< For the next rig_connect(); see struct shm_shared. */
 	/** The success of an unawaited chunk comes as late as from another node. */
 	bool confirms_late;
 	uint64_t late_token, late_ns; /**< The one such success that is withheld, or 0. */
