@@ -56,7 +56,9 @@
 	X(OUTCOMES_FULL,                                                                                                                                                                                            \
 		"the kept outcomes of tasks take too much of the quota or the node, or the disk is full; retry or forget finished tasks, use a shorter keep, or raise the limit; see `ringpostctl doctor`")         \
 	X(HAS_RUN,                                                                                                                                                                                                  \
-		"the job has already run, and its response is in the reply queue, under the same message key; use another key to run the job again")
+		"the job has already run, and its response is in the reply queue, under the same message key; use another key to run the job again")                                                                \
+	X(LINK_FULL,                                                                                                                                                                                                \
+		"the link to the queue's dispatcher is overloaded; send less, or use a faster link; `ringpostctl doctor` names the link")
 
 enum rp_qstatus {
 #define X(name, text) RP_Q_##name,

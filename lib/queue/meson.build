@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
 # A unity build lets the compiler inline along the whole path of a command.
 lib_queue = static_library('rp_queue',
-	'base/admission.c', 'base/directory.c', 'base/memory.c', 'base/paths.c', 'base/reader.c', 'base/reset.c', 'base/stats.c', 'base/tenant.c', 'base/tree.c', 'base/trie.c', 'base/workload.c',
+	'base/admission.c', 'base/directory.c', 'base/full_link.c', 'base/memory.c', 'base/paths.c', 'base/reader.c', 'base/reset.c', 'base/stats.c', 'base/tenant.c', 'base/tree.c', 'base/trie.c', 'base/workload.c',
 	'log/dedup.c', 'log/log.c',
-	'relay/command_run.c', 'relay/ownership.c', 'relay/publisher.c', 'relay/removal.c', 'relay/subscriber.c', 'relay/task_wait.c',
+	'relay/command_run.c', 'relay/overload.c', 'relay/ownership.c', 'relay/publisher.c', 'relay/removal.c', 'relay/subscriber.c', 'relay/task_wait.c',
 	'task/attempts.c', 'task/outcome.c', 'task/outcome_space.c', 'task/task_table.c',
 	'order/affinity.c', 'order/affinity_index.c', 'order/group_depth.c', 'order/message_group.c', 'order/overtaken.c', 'order/precedence.c', 'order/rank.c', 'order/run_time.c', 'order/share.c',
 	'ready/group.c', 'ready/keyed.c', 'ready/pool.c', 'ready/pool_health.c', 'ready/ready.c',
 	'backlog/backlog.c', 'backlog/history.c', 'backlog/match.c', 'backlog/reservation.c', 'backlog/trace.c',
-	'consumer/consumer.c', 'consumer/kept_slots.c', 'consumer/lingering.c', 'consumer/release.c', 'consumer/reply.c', 'consumer/restore.c', 'consumer/run.c', 'consumer/send.c',
+	'consumer/consumer.c', 'consumer/kept_slots.c', 'consumer/lingering.c', 'consumer/link_limit.c', 'consumer/release.c', 'consumer/reply.c', 'consumer/restore.c', 'consumer/run.c', 'consumer/send.c',
 	'health/health.c', 'health/trial.c',
 	'redelivery/attach.c', 'redelivery/cause.c', 'redelivery/fate.c', 'redelivery/marks.c', 'redelivery/orphan.c', 'redelivery/poison.c', 'redelivery/requeue.c',
 	'schedule/deliver.c', 'schedule/preference.c', 'schedule/shed.c',

@@ -21,6 +21,9 @@ test_programs += sim_traffic
 test('sim/traffic', sim_traffic, suite: 'sim', timeout: 600)
 test('sim/stop', executable('sim_stop', 'sim_stop.c', dependencies: [dep_sim, dep_test]), suite: 'sim', timeout: 600)
 test('sim/large', executable('sim_large', 'sim_large.c', dependencies: [dep_sim, dep_test]), suite: 'sim', timeout: 600)
+sim_overload = executable('sim_overload', 'sim_overload.c', dependencies: [dep_sim, dep_test])
+test('sim/overload', sim_overload, args: ['2'], suite: 'sim', timeout: 600)
+test('sim/overload-long', sim_overload, args: ['100'], suite: 'long', timeout: 3600)
 # About sixty seeds, spread over several cluster shapes. `tools/check --long` runs many more.
 foreach t : [
 	['loss', ['--seeds', is_sanitized ? '10' : '30', '--messages', '2000']],

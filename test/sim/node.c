@@ -196,6 +196,7 @@ static void request(
 					     .bytes = copy_bytes((struct rp_span){0})});
 		return;
 	}
+	at_ns += sim_serialize(n, &n->calls_sent_ns, bytes.length);
 	copy = copy_bytes(bytes);
 	if (kind < 0 && n->sim->hooks.tamper)
 		n->sim->hooks.tamper(copy, bytes.length);

@@ -28,6 +28,7 @@
 
 #define BURST 32
 #define CYCLES_MAX 100000
+#define SWITCH_BUFFER_NS (100 * RP_NS_PER_MS)
 
 struct rp_rand *sim_rand(struct sim *s)
 {
@@ -92,6 +93,14 @@ static void damage_payload(struct sim *s, struct rte_mbuf *frame)
 	bytes[at + 2] ^= bit;
 }
 
+uint64_t sim_serialize(const struct sim_node *n, uint64_t *sent_ns, size_t bytes)
+{
+	if (n->bytes_per_s == 0)
+		return 0;
+	*sent_ns = RP_MAX(*sent_ns, n->sim->now_ns) + bytes * RP_NS_PER_S / n->bytes_per_s;
+	return *sent_ns - n->sim->now_ns;
+}
+
 /*
  * Acts as an Ethernet switch. Delivers a copy of a frame to each addressed node, subject to cuts
  * and impairments, and frees the frame.
@@ -101,7 +110,13 @@ static void transmit(struct sim_node *n, unsigned port, struct rte_mbuf *frame)
 	struct sim *s = n->sim;
 	static const uint8_t broadcast[6] = {255, 255, 255, 255, 255, 255};
 	const uint8_t *dst = rte_pktmbuf_mtod(frame, const uint8_t *);
+	uint64_t at_ns = s->now_ns + 1000 + n->slow_ns;
 
+	if (n->frames_sent_ns > s->now_ns + SWITCH_BUFFER_NS) {
+		rte_pktmbuf_free(frame);
+		return;
+	}
+	at_ns += sim_serialize(n, &n->frames_sent_ns, frame->pkt_len);
 	for (unsigned k = 0; k < s->options.nodes * SIM_PORTS_MAX; k++) {
 		unsigned i = k / SIM_PORTS_MAX, to = k % SIM_PORTS_MAX;
 		struct rp_impair_verdict v;
@@ -121,12 +136,12 @@ static void transmit(struct sim_node *n, unsigned port, struct rte_mbuf *frame)
 				continue;
 			if (happens(s, n->damage[port]))
 				damage_payload(s, copy);
-			sim_schedule(s, (struct event){.at_ns = s->now_ns + 1000 + v.delay_ns[c] +
-								n->slow_ns + s->nodes[i].slow_ns,
-						.type = EVENT_FRAME,
-						.node = i,
-						.port = to,
-						.frame = copy});
+			sim_schedule(s,
+				(struct event){.at_ns = at_ns + v.delay_ns[c] + s->nodes[i].slow_ns,
+					.type = EVENT_FRAME,
+					.node = i,
+					.port = to,
+					.frame = copy});
 		}
 	}
 	rte_pktmbuf_free(frame);
@@ -654,6 +669,11 @@ void sim_set_skew(struct sim *s, unsigned node, int64_t skew_us)
 	for (unsigned k = 0; !n->down && k < n->options.shards; k++)
 		rp_datapath_set_wall_offset(
 			n->shards[k].datapath, ((int64_t)WALL_US + skew_us) * 1000);
+}
+
+void sim_set_rate(struct sim *s, unsigned node, uint64_t bytes_per_s)
+{
+	s->nodes[node].bytes_per_s = bytes_per_s;
 }
 
 void sim_set_slow(struct sim *s, unsigned node, uint64_t slow_ns)

@@ -430,6 +430,12 @@ void sim_port_damage(struct sim *s, unsigned node, unsigned port, double fractio
 /** Replaces the impairments of the network between all ports. */
 void sim_network(struct sim *s, const struct rp_impair_spec *spec);
 
+/**
+ * Limits the rate at which a node sends its frames, and separately that of its gRPC requests. The
+ * switch drops a frame that would wait for more than 100 ms. 0 removes the limit.
+ */
+void sim_set_rate(struct sim *s, unsigned node, uint64_t bytes_per_s);
+
 /** Makes a port of a node lose a fraction of the frames that it sends and that it receives. */
 void sim_port_loss(struct sim *s, unsigned node, unsigned port, double sent, double received);
 

@@ -108,6 +108,8 @@ struct sim_node {
 	uint32_t incarnation; /* The number of crashes so far. */
 	int64_t skew_us;      /* The error of the wall clock. */
 	uint64_t slow_ns;     /* Extra delay of every frame, call and iteration. */
+	uint64_t bytes_per_s; /* See sim_set_rate(). */
+	uint64_t frames_sent_ns, calls_sent_ns; /* The limited paths are busy until these times. */
 	struct rp_queue_proxy *control;
 	struct rp_catalog catalog;
 	struct rp_catalog_feed feed;
@@ -203,6 +205,9 @@ void sim_node_free(struct sim_node *n);
 /** Schedules the response to a gRPC call that node `caller` made to `n`. The bytes are copied. */
 void sim_call_respond(struct sim_node *n, unsigned caller, int kind, struct rp_span bytes,
 	uint64_t token, bool failed);
+
+/** Adds bytes to a path of a node, which is busy until `*sent_ns`, and returns their delay. */
+uint64_t sim_serialize(const struct sim_node *n, uint64_t *sent_ns, size_t bytes);
 
 /** Returns the index of the node that has or had an id. */
 static inline unsigned sim_index_of(uint64_t id)

@@ -125,6 +125,12 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations: {summary: "the links of {{ $labels.instance }} to {{ $value }} peers fail repeatedly"}
+      - alert: RingpostLinkFull
+        # The condition lasts for a minute after a single refusal.
+        expr: ringpost_health_condition{condition="link_full"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "the link from {{ $labels.instance }} to node {{ $labels.peer }} is full, so jobs or messages are refused or expire; send less, or use a faster link"}
       - alert: RingpostLinkDamage
         expr: ringpost_health_condition{condition="link_damage"} > 0
         for: 30s

@@ -23,6 +23,7 @@ int rp_rpc_queue_status_code(enum rp_qstatus status)
 	case RP_Q_QUEUE_BYTES:
 	case RP_Q_QUEUE_BUFFERS:
 	case RP_Q_LIMIT:
+	case RP_Q_LINK_FULL:
 	case RP_Q_DISK_FULL:
 	case RP_Q_DURABLE_LIMIT:
 	case RP_Q_QUOTA_QUEUES:

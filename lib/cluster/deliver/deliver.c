@@ -35,6 +35,7 @@
 #include <base/util/rand.h>
 #include <cluster/deliver/deliver.h>
 #include <cluster/deliver/fair_queue.h>
+#include <cluster/deliver/load_meter.h>
 #include <model/name_hash.h>
 #include <net/tcp/anchor.h>
 
@@ -66,6 +67,10 @@
 #define BUFFERED_BYTES_MIN 4096
 /* A frame that carries or confirms fewer bytes is no sign of a backlog that moves. */
 #define BULK_BYTES_MIN 1024
+/* A smaller backlog may only be waiting for a credit that is not due yet. */
+#define FULL_BYTES_MIN (2 * CREDIT_BYTES)
+/* A stream without credit for this part of dead_after_ns pauses, and is not merely slow. */
+#define PAUSE_DIVISOR 4
 /* The peer's shards and the links of both nodes each add at most RP_SHARDS_MAX - 1 boundaries. */
 #define PEER_STREAMS_MAX (3 * RP_SHARDS_MAX)
 
@@ -127,6 +132,7 @@ struct stream {
 	uint64_t opening_ns;	  /* When the handshake began. */
 	uint64_t retry_ns;
 	uint64_t bulk_ns; /* See rp_deliver_bulk_ns(). */
+	struct load_meter meter;
 	uint64_t sent_bytes, received_bytes;
 	uint32_t resets;
 	uint32_t asked_frames; /* sent.frames when rp_deliver_confirm() last asked for a report. */
@@ -329,6 +335,7 @@ static void stream_clear(struct stream *s)
 	s->opening_ns = s->peer->deliver->now_ns;
 	s->sent = s->acked = s->received = s->reported = (struct position){0};
 	s->asked_frames = 0;
+	load_meter_clear(&s->meter);
 	stream_unblock(s);
 }
 
@@ -790,6 +797,27 @@ uint64_t rp_deliver_bulk_ns(struct rp_deliver *deliver, uint64_t node, uint32_t 
 	const struct stream *s = stream_lookup(deliver, node, hash);
 
 	return s ? s->bulk_ns : 0;
+}
+
+/* Returns the bytes that are unsent, or that the peer has not confirmed. */
+static uint64_t backlog_bytes(const struct stream *s)
+{
+	return unsent_bytes(s) + (s->sent.bytes - s->acked.bytes);
+}
+
+static uint64_t pause_ns(const struct rp_deliver *deliver)
+{
+	return deliver->config.dead_after_ns / PAUSE_DIVISOR;
+}
+
+struct rp_link_load rp_deliver_load(
+	struct rp_deliver *deliver, uint64_t node, uint32_t hash, uint64_t now_ns)
+{
+	const struct stream *s = stream_lookup(deliver, node, hash);
+
+	if (!s)
+		return (struct rp_link_load){0};
+	return load_meter_read(&s->meter, backlog_bytes(s), now_ns, pause_ns(deliver));
 }
 
 bool rp_deliver_admit_guest(struct rp_deliver *deliver, uint64_t node, uint32_t hash)
@@ -1447,6 +1475,23 @@ static void deliver_large(struct stream *s, const struct rte_mbuf *frame, uint32
 		large_refuse(s);
 }
 
+/* Takes the credit for the bytes up to `acked`, and lets the meter follow the backlog. */
+static inline void take_credit(struct stream *s, struct position acked)
+{
+	const struct rp_deliver *deliver = s->peer->deliver;
+	bool has_moved = acked.bytes != s->acked.bytes;
+
+	s->acked = acked;
+	if (likely(backlog_bytes(s) < FULL_BYTES_MIN)) {
+		load_meter_clear(&s->meter);
+	} else if (has_moved) {
+		const struct load_mark now = {
+			deliver->now_ns, s->sent_bytes - (s->sent.bytes - acked.bytes)};
+
+		load_meter_note(&s->meter, now, pause_ns(deliver));
+	}
+}
+
 static inline void on_data(struct stream *s, enum rp_deliver_path path,
 	const struct rp_frame_header *h, const struct rte_mbuf *frame)
 {
@@ -1477,7 +1522,7 @@ static inline void on_data(struct stream *s, enum rp_deliver_path path,
 	}
 	if (bytes + (acked.bytes - s->acked.bytes) >= BULK_BYTES_MIN)
 		s->bulk_ns = deliver->now_ns;
-	s->acked = acked;
+	take_credit(s, acked);
 	s->received.frames += bytes > 0;
 	s->received.bytes += bytes;
 	s->received_bytes += bytes;

@@ -29,6 +29,7 @@
 #include <base/util/buffer.h>
 #include <base/util/cluster_version.h>
 #include <cluster/link/frame.h>
+#include <model/link_load.h>
 
 struct rte_mbuf;
 struct rte_mempool;
@@ -207,6 +208,10 @@ bool rp_deliver_congested_large(struct rp_deliver *deliver, uint64_t node, uint3
  * A recent time tells a slow path, on which records wait behind others, from a silent peer.
  */
 uint64_t rp_deliver_bulk_ns(struct rp_deliver *deliver, uint64_t node, uint32_t hash);
+
+/** Returns the load of the stream that carries `hash` to `node`, or zeros without a stream. */
+struct rp_link_load rp_deliver_load(
+	struct rp_deliver *deliver, uint64_t node, uint32_t hash, uint64_t now_ns);
 
 /**
  * Replaces rp_deliver_congested() for a *guest*: a sender that asks repeatedly, instead of waiting

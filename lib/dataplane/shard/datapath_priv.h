@@ -287,6 +287,9 @@ bool datapath_stream_congested(void *ctx, uint64_t node, uint32_t hash);
 uint8_t *datapath_stream_send_shared(void *ctx, uint64_t node, uint32_t hash, uint32_t head_bytes,
 	struct rp_buffer *buffer, struct rp_span rest);
 bool datapath_stream_congested_large(void *ctx, uint64_t node, uint32_t hash);
+/** Implements rp_queue_ops.load. */
+struct rp_link_load datapath_stream_load(void *ctx, uint64_t node, uint32_t hash, uint64_t now_ns);
+
 /** Implements rp_queue_ops.bulk_ns. */
 uint64_t datapath_stream_bulk_ns(void *ctx, uint64_t node, uint32_t hash);
 

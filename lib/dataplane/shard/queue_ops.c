@@ -107,6 +107,7 @@ const struct rp_queue_ops datapath_queue_ops = {
 	.send_shared = datapath_stream_send_shared,
 	.congested_large = datapath_stream_congested_large,
 	.bulk_ns = datapath_stream_bulk_ns,
+	.load = datapath_stream_load,
 	.isolated = queue_isolated,
 	.is_node_local = queue_is_node_local,
 	.nats_frame = datapath_nats_frame,

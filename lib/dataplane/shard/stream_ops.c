@@ -126,6 +126,13 @@ uint64_t datapath_stream_bulk_ns(void *ctx, uint64_t node, uint32_t hash)
 	return rp_deliver_bulk_ns(dp->streams, node, hash);
 }
 
+struct rp_link_load datapath_stream_load(void *ctx, uint64_t node, uint32_t hash, uint64_t now_ns)
+{
+	struct rp_datapath *dp = ctx;
+
+	return rp_deliver_load(dp->streams, node, hash, now_ns);
+}
+
 void datapath_on_fallback_in(struct rp_datapath *dp, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	struct rp_ring_msg done = {

@@ -578,6 +578,8 @@ static const char *waiting_noun(const struct rp_queue_info *q)
 	return q->has_jobs ? "job" : "message";
 }
 
+#define FULL_LINK_REMEDY "relieve the link that the finding link_full names"
+
 /* Begins a remedy with what makes a queue deliver faster. More consumers do not always help. */
 static void advise_delivery(struct finding *x, const struct rp_datapath_view_row *row)
 {
@@ -593,6 +595,8 @@ static void advise_delivery(struct finding *x, const struct rp_datapath_view_row
 		REMEDY(x, "use shorter delays");
 	else if (q->lacks_worker && q->consumers_local + q->consumers_remote > 0)
 		REMEDY(x, "find out with `ringpostctl consumers %s` why no worker is ready", word);
+	else if (q->awaits_link)
+		REMEDY(x, "%s", FULL_LINK_REMEDY);
 	else if (waits_for(q, "rate limit"))
 		REMEDY(x, "raise rate_limit");
 	else if (waits_for(q, "group limit"))
@@ -716,10 +720,13 @@ static struct finding *report_saturated(
 		"has waited for %" PRIu64 " s%s%s",
 		noun, ESCAPED(row->name), q->ready, waiting_noun(q), q->ready == 1 ? "" : "s",
 		(uint64_t)(q->ready_oldest_ns / RP_NS_PER_S), group, affinity);
-	REMEDY(x,
-		"add %ss, or give the %ss more slots; `ringpostctl consumers %s -x` shows "
-		"their prefetch",
-		noun, noun, shell_word(row->name));
+	if (q->awaits_link)
+		REMEDY(x, "%s", FULL_LINK_REMEDY);
+	else
+		REMEDY(x,
+			"add %ss, or give the %ss more slots; `ringpostctl consumers %s -x` shows "
+			"their prefetch",
+			noun, noun, shell_word(row->name));
 	return x;
 }
 

@@ -65,6 +65,7 @@ enum rp_metric_kind {
 	X(no_consumer, refused_no_consumer) \
 	X(exists, refused_exists)           \
 	X(deadline, refused_deadline)       \
+	X(link, refused_link)               \
 	X(limit, refused_limit)             \
 	X(stopping, refused_stopping)       \
 	X(unavailable, commands_unavailable)

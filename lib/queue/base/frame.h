@@ -75,6 +75,10 @@ struct RP_PACKED frame_command {
 #define FRAME_RESULT_IDS 0x02
 /** The result waits for a commit, which a replaced dispatcher cannot get. */
 #define FRAME_RESULT_NEEDS_COMMIT 0x04
+/**
+ * A put that was slow to arrive had response chunks, which its sender cannot tell from messages.
+ */
+#define FRAME_RESULT_HAD_CHUNKS 0x08
 
 struct RP_PACKED frame_result {
 	uint64_t session, sequence;

@@ -237,6 +237,20 @@ static enum delivery_result delivery_result_of(
 	return outcome == RP_QUEUE_FAILED ? DELIVERY_FAILED : DELIVERY_ABANDONED;
 }
 
+/* Learns from the end of a job's delivery. The release of the job updates the worker's credit. */
+static void record_delivery(const struct entry *e, enum rp_queue_outcome outcome, bool is_fault)
+{
+	enum delivery_result result = delivery_result_of(e, outcome, is_fault);
+	struct consumer *c = e->run->consumer;
+
+	health_record(c, e->run, result);
+	run_time_record(e, result);
+	if (result == DELIVERY_TIMED_OUT)
+		link_limit_on_timeout(c, e->deadline_ns - e->born_ns);
+	else if (result == DELIVERY_SUCCEEDED && c->link_limit.jobs_max > 0)
+		link_limit_on_success(c);
+}
+
 void job_fail(struct entry *e, enum rp_queue_outcome outcome)
 {
 	struct log_ref r = entry_ref(e);
@@ -249,12 +263,8 @@ void job_fail(struct entry *e, enum rp_queue_outcome outcome)
 			report_end(e);
 		return;
 	}
-	if (e->run && e->kind == ENTRY_JOB) {
-		enum delivery_result result = delivery_result_of(e, outcome, /* is_fault= */ false);
-
-		health_record(e->run->consumer, e->run, result);
-		run_time_record(e, result);
-	}
+	if (e->run && e->kind == ENTRY_JOB)
+		record_delivery(e, outcome, /* is_fault= */ false);
 	/*
 	 * The job was cancelled earlier and has only kept its worker's slot, so that outcome
 	 * stands.
@@ -318,10 +328,8 @@ enum rp_qstatus job_settle(struct state *s, struct rp_span key,
 		/* A worker that has sent the final chunk needs no revocation. */
 		bool by_worker =
 			in->outcome == RP_QUEUE_COMPLETED || in->outcome == RP_QUEUE_FAILED;
-		enum delivery_result result = delivery_result_of(e, in->outcome, in->is_fault);
 
-		health_record(e->run->consumer, e->run, result);
-		run_time_record(e, result);
+		record_delivery(e, in->outcome, in->is_fault);
 		if (by_worker)
 			consumer_count_ack(e->run->consumer);
 		else

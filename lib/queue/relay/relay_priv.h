@@ -87,6 +87,35 @@ struct shared_body {
 	const uint8_t *data;
 };
 
+static inline struct command *command_of(const struct rp_list *n)
+{
+	return rp_list_entry(n, struct command, link);
+}
+
+static inline struct shared_body *shared_of(const struct command *c)
+{
+	return (struct shared_body *)(uintptr_t)c->body;
+}
+
+static inline struct rp_span body_of(const struct command *c)
+{
+	return (struct rp_span){c->is_shared ? shared_of(c)->data : c->body, c->body_bytes};
+}
+
+/** Returns the time since a command was submitted. */
+static inline uint64_t command_age_ns(const struct rp_queues *qs, const struct command *c)
+{
+	return c->age_ns + qs->now_ns - c->submitted_ns;
+}
+
+/** Returns the number of messages that a command publishes if it succeeds. */
+static inline uint32_t published_count(const struct command *c)
+{
+	if (c->type == RP_QUEUE_PUBLISH)
+		return ((const struct rp_queue_publish *)body_of(c).data)->count;
+	return rp_frame_has(c->type, RP_TRAIT_PUBLISHES) ? 1 : 0;
+}
+
 /**
  * `commands` is in the order of submission, and results arrive in the same order. The first `sent`
  * commands are on their way to `node`. The first `doubtful` commands were sent before a reset, and
@@ -101,9 +130,10 @@ struct publisher {
 	uint64_t bytes;			   /**< The size of the bodies of `commands`. */
 	uint64_t sent_bytes;		   /**< The part of `bytes` that has been sent. */
 	uint64_t session;
-	uint64_t answered;  /**< The sequence number of the first command. */
-	uint64_t node;	    /**< The node that the session is sent to, or 0 without a session. */
-	uint64_t remote_id; /**< That node's id for the queue, or 0. */
+	uint64_t answered;   /**< The sequence number of the first command. */
+	uint64_t node;	     /**< The node that the session is sent to, or 0 without a session. */
+	uint64_t remote_id;  /**< That node's id for the queue, or 0. */
+	bool has_put_chunks; /**< A result has had FRAME_RESULT_HAD_CHUNKS. */
 	uint32_t session_epoch;		    /**< See frame_command.session_epoch. */
 	uint64_t backoff_ns, send_after_ns; /**< These delay the resend after repeated redirects. */
 	uint64_t used_ns;		    /**< The time of the last result. */

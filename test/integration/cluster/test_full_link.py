@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests that the queues share a link that one of them fills, and that a slow upload outlasts the timeout of a command."""
+"""Tests a full link: the queues share it, an excess of jobs is refused, and a slow upload outlasts a command's timeout."""
 import contextlib
 import os
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import durable
+from harness import build, durable
 from harness.common import need, run, skip, wait_until
 from harness.namespaces import PartitionedCluster, PortCluster
 from harness.nats_wire import Client
@@ -150,3 +151,28 @@ def test_a_slow_upload_is_confirmed(form, queue, dispatcher):
     for node in c.nodes:
         limit(node, 4)
     assert call(connect(c, c.nodes[0]), f"$RP.PUB.{queue}", bytes(4_000_000)).startswith(b'{"id":')
+
+
+def test_an_overloaded_link_refuses_the_excess(form):
+    """sim/overload has the other kinds of traffic. Here the backlog begins in the socket of a single SDK client."""
+    c = form()
+    near, far, _ = c.nodes
+    workers = [connect(c, far, Worker, "memory") for _ in range(16)]
+    wait_until("the workers' node dispatches", lambda: "16 on the dispatcher" in far.run_ctl("queue", "show", "memory", status=None).stdout)
+    peer = far.id()
+    limit(near, 6)
+
+    def answer(worker):
+        with contextlib.suppress(OSError, AssertionError):
+            for _ in range(10_000):
+                worker.reply(worker.job())
+
+    for worker in workers:
+        threading.Thread(target=answer, args=(worker,), daemon=True).start()
+    callers = run(*near.prefix, sys.executable, build.ROOT / "test/integration/cluster/greedy_callers.py", f"nats://{NATS}", "memory", 30,
+                  env={**os.environ, "PYTHONPATH": str(build.ROOT / "lib/sdk/python")}, timeout=120)
+    assert "the link to the queue's dispatcher is overloaded" in callers.stdout
+    assert 'reason="link"' in near.ctl("stats", "ringpost_queue_refus")
+    wait_until("an alert can name the peer", lambda: f'condition="link_full",peer="{peer}"' in near.ctl("stats", "ringpost_health_condition"))
+    report = near.run_ctl("doctor", status=None).stdout
+    assert "link_full" in report and peer in report and "add workers" not in report, report

@@ -58,6 +58,7 @@ bool job_fail_by_status(struct job_error *error, struct rp_span queue, enum rp_q
 		[RP_Q_QUEUE_BUFFERS] = "OVERLOADED",
 		[RP_Q_DISK_FULL] = "OVERLOADED",
 		[RP_Q_LIMIT] = "OVERLOADED",
+		[RP_Q_LINK_FULL] = "OVERLOADED",
 		[RP_Q_DURABLE_LIMIT] = "OVERLOADED",
 		[RP_Q_QUOTA_QUEUES] = "OVERLOADED",
 		[RP_Q_QUOTA_MEMORY] = "OVERLOADED",

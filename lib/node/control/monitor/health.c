@@ -27,6 +27,9 @@
 /* The message memory counts as nearly full above this level. Refusals begin at 87.5 %. */
 #define MEMORY_LOW_PERCENT 75
 
+/* A link is reported as full for this long after it has last made a job or a message fail. */
+#define FULL_LINK_NS (60 * RP_NS_PER_S)
+
 static const struct rp_api_condition kinds[] = {
 #define X(name, fails, description) {#name, description, fails},
 	CONTROL_CONDITIONS(X)
@@ -88,6 +91,7 @@ struct control_health {
 	struct rp_link_info bundles[RP_PEERS_MAX];
 	uint32_t bundle_count;
 	struct rp_queue_budget memory;	      /**< the message memory in the last snapshot */
+	uint64_t snapshot_ns;		      /**< the shard's time in the last snapshot */
 	struct address_check *address_checks; /**< one for each shard that polls a port */
 };
 
@@ -227,6 +231,27 @@ static void check_link_quality(struct control_health *h, const struct control_pe
 			"the path to node %s silently drops full-sized packets, so the link stays "
 			"down; raise the MTU of the switches on the path, or lower the MTU of both "
 			"nodes (links.mtu, or the interface's MTU for kernel sockets)",
+			RP_NODE_TEXT(p->node));
+}
+
+/* Returns true if jobs or messages have lately failed because the link to `node` is full. */
+static bool is_link_full(const struct control_health *h, uint64_t node)
+{
+	for (unsigned i = 0; i < RP_FULL_LINKS_MAX; i++) {
+		const struct rp_full_link *link = &h->memory.full_links[i];
+
+		if (link->node == node && link->at_ns + FULL_LINK_NS > h->snapshot_ns)
+			return true;
+	}
+	return false;
+}
+
+static void check_link_load(struct control_health *h, const struct control_peer_info *p)
+{
+	if (is_link_full(h, p->node))
+		report(h, CONTROL_CONDITION_link_full, p->id,
+			"the link from this node to node %s is full, so jobs or messages have been refused or have arrived late during the last minute; "
+			"send less or smaller data, connect the requesters and the workers to the queue's dispatcher, or use a faster link, because more workers do not help",
 			RP_NODE_TEXT(p->node));
 }
 
@@ -458,6 +483,7 @@ static void check_peers(struct control_health *h)
 		if (info.state == RP_REPL_ONLINE) {
 			check_version(h, p);
 			check_link(h, p);
+			check_link_load(h, p);
 		}
 		check_clock(h, p, &info);
 	}
@@ -666,6 +692,7 @@ static void on_link_snapshot(void *ctx)
 
 	h->snapshot_open = false;
 	h->memory = h->snapshot.queue.budget;
+	h->snapshot_ns = h->snapshot.now_ns;
 	h->bundle_count = 0;
 	for (uint32_t i = 0; i < h->snapshot.link_count; i++)
 		if (h->links[i].linked)
@@ -876,6 +903,22 @@ static void add_damaging_ports(const struct control_health *h, struct rp_metrics
 	}
 }
 
+/* Adds the samples of link_full, whose label names the peer. */
+static void add_full_links(const struct control_health *h, struct rp_metrics *m)
+{
+	char labels[96];
+
+	for (unsigned i = 0; i < RP_FULL_LINKS_MAX; i++) {
+		uint64_t node = h->memory.full_links[i].node;
+
+		if (node == 0 || !is_link_full(h, node))
+			continue;
+		snprintf(labels, sizeof(labels),
+			"condition=\"link_full\",peer=\"%" RP_PRI_NODE "\"", node);
+		rp_metrics_add(m, RP_METRIC_health_condition, labels, 1);
+	}
+}
+
 void control_health_metrics(const struct control_health *h, struct rp_metrics *m)
 {
 	char labels[64];
@@ -884,6 +927,8 @@ void control_health_metrics(const struct control_health *h, struct rp_metrics *m
 		snprintf(labels, sizeof(labels), "condition=\"%s\"", kinds[k].name);
 		if (k == CONTROL_CONDITION_link_damage && h->active[k] > 0)
 			add_damaging_ports(h, m);
+		else if (k == CONTROL_CONDITION_link_full && h->active[k] > 0)
+			add_full_links(h, m);
 		else
 			rp_metrics_add(m, RP_METRIC_health_condition, labels, h->active[k]);
 	}

@@ -42,6 +42,7 @@ struct rp_metrics;
 	X(peer_without_link, false, "a peer is online but has no link, so messages use the gRPC fallback") \
 	X(path_degraded,     false, "a path to a peer loses packets, or one of several paths is down") \
 	X(link_flapping,     false, "the link to a peer fails repeatedly") \
+	X(link_full,         false, "the link to a peer is too slow for its jobs and messages") \
 	X(link_damage,       false, "damaged bytes have arrived from a peer") \
 	X(mtu_black_hole,    false, "the path to a peer drops full-sized packets") \
 	X(port_down,         false, "a port is down, or refuses frames") \

@@ -22,7 +22,7 @@ from ._log import log
 from ._overdue import Overdue
 from ._protocol import JobError, client_error, header_bytes
 from ._socket import Socket
-from ._wire import Message, Wire
+from ._wire import Message, Timed, Wire
 
 # The period of Session.tick().
 TICK_S = 0.2
@@ -77,10 +77,10 @@ class Session(abc.ABC):
         """Notes that a node lacks the memory for the session, and returns whether to try another one."""
         return True
 
-    def command(self, verb: str, payload: bytes = b"", headers: dict[str, str] | None = None) -> None:
+    def command(self, verb: str, payload: bytes = b"", headers: dict[str, str] | None = None, timed: Timed | None = None) -> None:
         """Sends a command, given with its arguments. The command is dropped unless the session is open."""
         if self.is_open:
-            self.connection.send(f"$RP.C.{self.number}.{verb}", payload, "", headers)
+            self.connection.send(f"$RP.C.{self.number}.{verb}", payload, "", headers, timed)
 
     @abc.abstractmethod
     def describe(self) -> dict[str, object]:
@@ -168,10 +168,11 @@ class Connection:
             self.send(f"$RP.C.{session.number}.{verb}")
         self._give_up(session)
 
-    def send(self, subject: str, payload: bytes = b"", reply: str = "", headers: dict[str, str] | None = None) -> None:
+    def send(self, subject: str, payload: bytes = b"", reply: str = "", headers: dict[str, str] | None = None,
+             timed: Timed | None = None) -> None:
         """Queues a message for the current connection. The message is lost with that connection."""
         if self._wire:
-            self._wire.queue(subject, payload, reply, headers)
+            self._wire.queue(subject, payload, reply, headers, timed)
             self._write_soon()
 
     def defer(self, callback: Callable[[], None]) -> None:

@@ -4,7 +4,7 @@ import asyncio
 import collections
 import contextlib
 from collections.abc import Callable
-from typing import NamedTuple, cast
+from typing import NamedTuple, Protocol, cast
 
 LINE_BYTES_MAX = 1 << 20
 _READ_BYTES = 64 << 10
@@ -23,6 +23,13 @@ class Message(NamedTuple):
     subject: str
     data: bytes
     headers: dict[str, str] | None
+
+
+class Timed(Protocol):
+    """The sender of a message whose subject contains the time that is left."""
+
+    def subject_now(self, subject: str) -> str:
+        """Returns the subject for a message that has waited since it was queued with `subject`."""
 
 
 class Wire(asyncio.BufferedProtocol):
@@ -45,8 +52,10 @@ class Wire(asyncio.BufferedProtocol):
         self._filled = 0
         self._wanted = 0
         self._has_needed_space = False
-        self._outbox: collections.deque[tuple[str, bytes, str, dict[str, str] | None]] = collections.deque()
+        self._outbox: collections.deque[tuple[str, bytes, str, dict[str, str] | None, Timed | None]] = collections.deque()
         self._is_congested = False
+        # The transport has been congested since the outbox was last empty.
+        self._is_behind = False
 
     def subscribe(self, on_messages: Callable[[list[Message]], None], *subjects: str) -> None:
         """Makes all subscriptions of the connection. `on_messages` gets the messages of each read."""
@@ -58,9 +67,9 @@ class Wire(asyncio.BufferedProtocol):
         if self._transport and not self._transport.is_closing():
             self._transport.write("".join(f"{line}\r\n" for line in lines).encode())
 
-    def queue(self, subject: str, payload: bytes, reply: str, headers: dict[str, str] | None) -> None:
+    def queue(self, subject: str, payload: bytes, reply: str, headers: dict[str, str] | None, timed: Timed | None = None) -> None:
         """Adds a message to the next write. The caller has checked the subject, the headers and the size."""
-        self._outbox.append((subject, payload, reply, headers))
+        self._outbox.append((subject, payload, reply, headers, timed))
 
     def write(self, despite_congestion: bool = False) -> None:
         """Writes the queued messages. Those that the transport has no space for follow by themselves."""
@@ -69,7 +78,9 @@ class Wire(asyncio.BufferedProtocol):
                 return
             batch = bytearray()
             while self._outbox and len(batch) < _WRITE_BYTES:
-                subject, payload, reply, headers = self._outbox.popleft()
+                subject, payload, reply, headers, timed = self._outbox.popleft()
+                if self._is_behind and timed:
+                    subject = timed.subject_now(subject)
                 batch += _head(subject, len(payload), reply, headers)
                 if len(payload) >= _DIRECT_BYTES:
                     self._transport.write(batch)
@@ -79,6 +90,7 @@ class Wire(asyncio.BufferedProtocol):
                 batch += payload
                 batch += _CRLF
             self._transport.write(batch)
+        self._is_behind = self._is_congested
 
     def trim(self) -> None:
         """Gives a large buffer back unless a large message has arrived since the previous call."""
@@ -122,7 +134,7 @@ class Wire(asyncio.BufferedProtocol):
             self._on_error(error)
 
     def pause_writing(self) -> None:
-        self._is_congested = True
+        self._is_congested = self._is_behind = True
 
     def resume_writing(self) -> None:
         self._is_congested = False
