@@ -42,16 +42,11 @@ void link_limit_on_timeout(struct consumer *c, uint64_t timeout_ns)
 		link_report_full(s->qs, c->node);
 }
 
-void link_limit_on_report(struct state *s, const struct rp_queue_link_wait *in)
+void link_limit_on_report(struct consumer *c, uint64_t wait_ns)
 {
-	struct consumer *c = consumer_find(s, in->consumer);
-	uint64_t wait_ns = in->wait_ms * RP_NS_PER_MS;
-
 	/* The wait explains no earlier miss. The report itself may have waited just as long. */
-	if (!c || s->qs->now_ns - c->link_limit.missed_ns > 2 * wait_ns)
-		return;
-	blame_link(c, wait_ns);
-	consumer_update_credit(c);
+	if (c->owner->qs->now_ns - c->link_limit.missed_ns <= 2 * wait_ns)
+		blame_link(c, wait_ns);
 }
 
 void link_limit_on_success(struct consumer *c)

@@ -18,7 +18,6 @@
 #include <queue/base/directory.h>
 
 struct consumer;
-struct state;
 
 struct link_limit {
 	uint32_t jobs_max;   /**< Includes the jobs whose responses are under way. 0 is no limit. */
@@ -32,8 +31,8 @@ struct link_limit {
 /** Notes that a running job has missed its deadline. The caller updates the consumer's credit. */
 void link_limit_on_timeout(struct consumer *c, uint64_t timeout_ns);
 
-/** Executes RP_QUEUE_LINK_WAIT. An unknown consumer is ignored. */
-void link_limit_on_report(struct state *s, const struct rp_queue_link_wait *in);
+/** Notes the wait of an RP_QUEUE_LINK_WAIT. The caller updates the credit. */
+void link_limit_on_report(struct consumer *c, uint64_t wait_ns);
 
 /** Notes the success of a job of a worker with a limit. The caller updates the credit. */
 void link_limit_on_success(struct consumer *c);
