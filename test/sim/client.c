@@ -142,6 +142,12 @@ static void wake(struct sim_node *n, uint64_t at_ns)
 		(struct event){.at_ns = at_ns, .type = EVENT_WAKE_CLIENTS, .node = n->index});
 }
 
+/* Repeats what the service has had no room for. Behind a narrow link, room takes long to appear. */
+static void retry_soon(struct sim_node *n)
+{
+	wake(n, n->sim->now_ns + (n->bytes_per_s > 0 ? RP_NS_PER_MS : RING_NS));
+}
+
 /* Returns the shard to which the clients of a queue connect. */
 static unsigned shard_of(const struct sim_node *n, const char *queue)
 {
@@ -550,7 +556,7 @@ static void submit_requests(struct sim_node *n)
 			continue;
 		rp_list_remove(l);
 		rp_list_push_front(&n->clients.unsent, l);
-		wake(n, n->sim->now_ns + RING_NS);
+		retry_soon(n);
 		return;
 	}
 }
@@ -909,14 +915,14 @@ static void consumer_run(struct sim_node *n, struct consumer *k)
 		s->state = SOCKET_OPEN;
 		if (rp_subscriber_open(enter(n, s->shard), &k->subscriber, &request) != 0) {
 			s->state = SOCKET_OPENING;
-			wake(n, n->sim->now_ns + RING_NS);
+			retry_soon(n);
 		}
 	}
 	if (s->state == SOCKET_OPEN && k->reconfigured) {
 		enter(n, s->shard);
 		settings_decode(&decoded, k->settings);
 		k->reconfigured = rp_subscriber_configure(&k->subscriber, &decoded.settings) != 0;
-		wake(n, n->sim->now_ns + RING_NS);
+		retry_soon(n);
 	}
 	if (s->state == SOCKET_OPEN && socket_drained(s)) {
 		enter(n, s->shard);
@@ -1177,7 +1183,7 @@ static void connection_send(struct sim_node *n, struct sim_connection *c)
 		if (rp_inbox_resubmit(&j->job, job_request(j->owner, "")) != 0)
 			j->submitted = false;
 		/* The call may have released any job. */
-		wake(n, n->sim->now_ns + RING_NS);
+		retry_soon(n);
 		return;
 	}
 	rp_list_foreach (l, &requester->jobs) {
@@ -1193,7 +1199,7 @@ static void connection_send(struct sim_node *n, struct sim_connection *c)
 		if (rp_inbox_submit(&c->inbox, &j->job, job_request(job, "")) != 0) {
 			job->id = 0;
 			on_released(&j->job);
-			wake(n, n->sim->now_ns + RING_NS);
+			retry_soon(n);
 			return;
 		}
 	}
@@ -1295,7 +1301,7 @@ static void connection_run(struct sim_node *n, struct sim_connection *c)
 				c->inbox.subscriber.awaited_event = 1;
 		} else {
 			s->state = SOCKET_OPENING;
-			wake(n, n->sim->now_ns + RING_NS);
+			retry_soon(n);
 		}
 	}
 	if (s->state == SOCKET_OPEN && !c->is_lost && socket_drained(s)) {

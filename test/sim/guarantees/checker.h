@@ -371,3 +371,6 @@ void checker_check_loss_is_counted(void);
 
 /** Checks that the memory queues disappear after their clients have gone. */
 void checker_check_cleanup(void);
+
+/** Returns the number of puts that a full link has refused in all seeds so far. */
+uint64_t checker_link_refusals(void);

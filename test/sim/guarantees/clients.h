@@ -77,3 +77,6 @@ void clients_break(const struct queue *q, unsigned count);
 
 /** Makes each consumer exit soon after an ack, without a farewell, or ends that. */
 void clients_set_short_lived(bool on);
+
+/** Begins or ends a flood of large messages, and of large jobs with short timeouts. */
+void clients_set_flood(bool on);

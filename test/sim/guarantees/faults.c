@@ -917,6 +917,21 @@ static void lose_copy_first(void)
 	overlap_faults();
 }
 
+static void set_rates(uint64_t bytes_per_s)
+{
+	for (unsigned node = 0; node < scenario.options.nodes; node++)
+		sim_set_rate(scenario.sim, node, bytes_per_s);
+}
+
+static void overload_links(void)
+{
+	NOTE("the links are narrow and flooded");
+	checker_on_failure();
+	set_rates(100000 + random_below(200000));
+	clients_set_flood(true);
+	run_for(random_below(5 * SEC));
+}
+
 void faults_run_round(void)
 {
 	faults.in_round = true;
@@ -932,6 +947,8 @@ void faults_run_round(void)
 		checker_on_failure();
 		impair_raft();
 	}
+	if (scenario.has_narrow_links)
+		overload_links();
 	clients_burst();
 	run_for(random_below(8 * MS));
 	if (scenario.durability == RP_QUEUE_DISK && scenario.level == LEVEL_ALL &&
@@ -944,4 +961,6 @@ void faults_run_round(void)
 		end_random_fault();
 	heal_network(0);
 	repair_raft();
+	set_rates(0);
+	clients_set_flood(false);
 }

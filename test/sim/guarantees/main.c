@@ -9,7 +9,8 @@
  * frames between nodes are flipped, and the nodes only have to survive. With --mixed, the clients
  * are those of mixed.h. With --recovery, only the seeds whose clients rejoin their jobs are run,
  * and with --automatic only those with automatic queues. With --short-jobs, every seed has jobs,
- * and most of them qualify for the fast path. --digests prints a digest of each seed's history.
+ * and most of them qualify for the fast path. With --narrow, the faults strike while the links are
+ * overloaded. --digests prints a digest of each seed's history.
  * Each file uses only the files above it:
  *
  *   scenario.c    draws the cluster and the queues of a seed
@@ -78,7 +79,7 @@
 /* Without any other fault, a sick pool runs for up to this time before each round. */
 #define SICK_NS (20 * SEC)
 
-static bool is_mixed, is_recovery_only, is_automatic_only, has_short_jobs;
+static bool is_mixed, is_recovery_only, is_automatic_only, has_short_jobs, has_narrow_links;
 static bool invariant_is_violated;
 static unsigned missing_events;
 
@@ -337,6 +338,9 @@ static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest
 	*digest = 0;
 	if (is_automatic_only && !scenario.options.has_automatic_queues)
 		return true;
+	scenario.has_narrow_links = has_narrow_links;
+	if (has_narrow_links && scenario.level != LEVEL_ALL)
+		return true;
 	if (is_recovery_only && !scenario.has_recovery)
 		return true;
 	if (is_mixed)
@@ -421,6 +425,8 @@ static bool lacks_events(uint64_t count)
 		return count >= FEW_COVERING_SEEDS &&
 		       !(counts.jobs_fast > counts.jobs_promoted && counts.jobs_promoted &&
 			       counts.commands_in_runs);
+	if (has_narrow_links)
+		return count >= FEW_COVERING_SEEDS && checker_link_refusals() == 0;
 	if (is_automatic_only)
 		return count >= COVERING_SEEDS && !counts.neighbours;
 	if (is_recovery_only)
@@ -447,10 +453,11 @@ int main(int argc, char **argv)
 	is_recovery_only = strcmp(option, "--recovery") == 0;
 	is_automatic_only = strcmp(option, "--automatic") == 0;
 	has_short_jobs = strcmp(option, "--short-jobs") == 0;
-	if (argc != 3 + (corrupt || is_mixed || is_automatic_only || is_recovery_only ||
-				has_short_jobs || prints_digests)) {
+	has_narrow_links = strcmp(option, "--narrow") == 0;
+	if (argc != 3 + (has_narrow_links || corrupt || is_mixed || is_automatic_only ||
+				is_recovery_only || has_short_jobs || prints_digests)) {
 		fprintf(stderr,
-			"usage: sim_guarantees FIRST_SEED COUNT [--automatic | --corrupt | --digests | --mixed | --recovery | --short-jobs]\n");
+			"usage: sim_guarantees FIRST_SEED COUNT [--automatic | --corrupt | --digests | --mixed | --narrow | --recovery | --short-jobs]\n");
 		return 2;
 	}
 	first = strtoull(argv[1], NULL, 0);

@@ -57,6 +57,7 @@ extern struct scenario {
 	bool is_mixed; /**< The clients are those of mixed.h. */
 	/** Bursts of jobs arrive at idle workers, and most jobs end at once with a single chunk. */
 	bool has_short_jobs;
+	bool has_narrow_links; /* Each round of faults strikes overloaded links. */
 	struct rp_rand rand;
 	struct sim *sim; /**< Set by world_create(). */
 
