@@ -163,7 +163,7 @@ def test_the_consumer_reads_every_byte_unless_told_not_to(start, tmp_path):
 
 
 def test_sizes_reach_the_largest_message(start):
-    node, = start(with_sockets(Cluster(nodes=1, in_memory=True, config={"limits": "{message_bytes: 8320 KiB}"}))).nodes
+    node, = start(with_sockets(Cluster(nodes=1, in_memory=True))).nodes
     words = ["--socket", node.socket, "--size", "8320k", *CLIENT]
     with server("job", "--serve", "--socket", node.socket, "--queue", "job", *CLIENT), server("rr", "--serve", "--queue", "rr", *words):
         for mode in "deliver", "job", "rr":
