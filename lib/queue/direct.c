@@ -98,10 +98,12 @@ bool rp_queue_start_job(
 /* ---- The end ---- */
 
 /* The start of the body of an RP_QUEUE_RESPOND for an inbox. */
-struct RP_PACKED inbox_respond {
+struct inbox_respond {
 	struct rp_queue_respond fixed;
 	uint8_t key[RP_INBOX_KEY_BYTES];
 };
+_Static_assert(sizeof(struct inbox_respond) == sizeof(struct rp_queue_respond) + RP_INBOX_KEY_BYTES,
+	"the key follows without padding");
 
 static enum rp_job_ending end_here(struct state *s, struct fast_job *job, struct queue *inbox,
 	const struct inbox_respond *head, struct rp_span chunk)

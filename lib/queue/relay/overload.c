@@ -135,9 +135,11 @@ void overload_check_expiry(struct rp_queues *qs, struct queue *q, const struct c
 {
 	uint64_t wait_ns = link_wait_ns(qs, q, c);
 	uint64_t lifetime_ns = wait_ns > 0 ? put_lifetime_ns(qs, q, c) : RP_NEVER;
+	struct peer *peer =
+		wait_ns >= lifetime_ns ? peer_find(qs, q->roles->publisher->node) : NULL;
 
-	if (wait_ns >= lifetime_ns)
-		note_overload(qs, peer_find(qs, q->roles->publisher->node), lifetime_ns);
+	if (peer)
+		note_overload(qs, peer, lifetime_ns);
 }
 
 static bool is_overdue_response(const struct rp_queues *qs, const struct command *c)
@@ -204,7 +206,7 @@ enum rp_qstatus overload_admit(struct rp_queues *qs, struct queue *q, const stru
 	struct peer *peer;
 
 	/* A dispatcher may have executed the command. */
-	if (c->was_sent || !publisher_is_remote(qs, q))
+	if (c->was_sent || q->roles->publisher->node == qs->config.node)
 		return RP_Q_OK;
 	if (is_overdue_response(qs, c))
 		return RP_Q_NOT_LIVE;
