@@ -14,8 +14,8 @@ from harness.common import WAIT_S, wait_until
 from harness.http_proxy import Relay
 from harness.nats_wire import Client
 from harness.ports import free_port
-from integration.http.rig import (CLOSE, DEAF, GATE, JETTY, LAST_CHUNK, OK, STREAM, Backend, Call, Script, chunk,
-                                  fetch, read_until, replace_file, start_curl, tls_options, whole)
+from integration.http.rig import (CLOSE, DEAF, GATE, JETTY, LAST_CHUNK, OK, STREAM, Backend, Call, Script, chunk, fetch,
+                                  read_until, replace_file, start_curl, tls_options, whole)
 from modules.nats.job_clients import call
 
 pytestmark = DOWNLOADS
