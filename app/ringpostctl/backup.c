@@ -4,15 +4,15 @@
  * The command `backup`, which writes the file that backup.h describes.
  *
  * A *pass* over a queue copies, page by page, the messages that had arrived when the pass began and
- * that are still there. A message can move to a dead-letter queue that has had its pass, so every
- * pass is followed by a pass over the dead-letter queue's new messages.
- *
- * A task that ends or is retried ahead of the pass moves beyond the pass's end. A queue with tasks
- * therefore gets further passes. If the file then has a task and its outcome, the restore
- * keeps the outcome.
+ * that are still there. Work can move to a place that has had its pass: to another queue, as the
+ * next step of a pipeline or as a dead letter, or beyond the pass's end, as a task that ends or is
+ * retried. A *round* of passes over all queues is therefore repeated for the new messages, until a
+ * round finds none. Work can escape a round only by a move, so N rounds follow N - 1 moves. If the
+ * file then has a task and its outcome, the restore keeps the outcome.
  *
  * A queue that does not answer is put aside. A *survey* asks all such queues at the same time, so
  * any number of unavailable queues costs one timeout. Those that stay unavailable become gaps.
+ * A survey also finds the queues without new messages, which need no further pass.
  */
 
 #include <errno.h>
@@ -50,15 +50,20 @@
 #define SHORT_PATIENCE_NS (5 * RP_NS_PER_S)
 #define SURVEY_CALLS_MAX 512
 #define SURVEY_PAUSE_NS (250 * RP_NS_PER_MS)
-/* A node refuses a longer chain of dead-letter queues. */
-#define DEAD_LETTER_HOPS_MAX 64
-/** Ends the backup of a queue whose tasks arrive faster than they are saved. */
-#define EXTRA_PASSES_MAX 6
+/* Ends the backup of a cluster that never rests. docs/how-to/backup.md states these limits. */
+#define MOVES_MAX 8
+/*
+ * If a backlog grows faster than the file, each round is longer than the previous one. The rounds
+ * therefore end at this multiple of the first round's bytes, unless the file is still small.
+ */
+#define GROWTH_MAX 4
+#define SMALL_BYTES (64u << 20)
 
 enum source_state {
 	SOURCE_WAITING,	  /* The queue needs a pass, and has not answered since the last failure. */
 	SOURCE_AVAILABLE, /* The queue needs a pass, and has answered. */
-	SOURCE_SAVED,
+	SOURCE_SAVED,	  /* The queue needs no pass in this round. */
+	SOURCE_GAP,	  /* The queue has stayed unavailable, and takes no part in later rounds. */
 };
 
 /* A queue, and the position of its pass. */
@@ -67,12 +72,10 @@ struct source {
 	enum source_state state;
 	uint64_t uid, next_id;
 	uint64_t end_id; /* 0 at the start of a pass. */
-	unsigned extra_passes;
 	uint64_t message_count;
-	unsigned hops;	 /* The length of the chain of passes that has caused this one. */
-	unsigned stalls; /* The number of pages that the queue has failed to deliver. */
-	char *failure;	 /* The error of the last call that has failed, or NULL. */
-	char dead_letter[RP_NAME_BYTES_MAX + 1];
+	unsigned stalls;     /* The number of pages that the queue has failed to deliver. */
+	char *failure;	     /* The error of the last call that has failed, or NULL. */
+	bool has_arrivals;   /* This round has found new messages, which may have left again. */
 	struct rp_span name; /* Points into `text`. */
 	uint8_t text[];
 };
@@ -406,6 +409,11 @@ static void save_page(struct backup *b, struct source *s, const Ringpost__V1__Ex
 	b->message_bytes += r->page.len - r->count * sizeof(struct rp_queue_saved);
 }
 
+static bool needs_pass(const struct source *s)
+{
+	return s->state == SOURCE_WAITING || s->state == SOURCE_AVAILABLE;
+}
+
 /* Puts a queue aside until a survey finds the queue available. */
 static void source_fail(struct source *s, const char *error)
 {
@@ -436,13 +444,17 @@ static void on_surveyed(
 	}
 	/* The pass meets any other failure again, and then logs in or reports the failure. */
 	s->state = SOURCE_AVAILABLE;
-	if (code != RP_GRPC_OK || s->uid != 0)
+	if (code != RP_GRPC_OK)
 		return;
 	r = ringpost__v1__export_reply__unpack(NULL, length, data);
 	if (!r)
 		return;
-	s->uid = r->uid;
-	s->backup->expected_bytes += r->queue_bytes;
+	if (s->uid == 0) {
+		s->uid = r->uid;
+		s->backup->expected_bytes += r->queue_bytes;
+	}
+	if (r->uid == s->uid && r->end_id == s->next_id)
+		s->state = SOURCE_SAVED;
 	ringpost__v1__export_reply__free_unpacked(r, NULL);
 }
 
@@ -452,7 +464,7 @@ static void await_calls(struct backup *b, unsigned open_max)
 		rp_loop_run_once(b->client->loop, RETRY_NS);
 }
 
-/* Asks all unsaved queues whether they are available. */
+/* Asks all unsaved queues whether they are available, and have new messages. */
 static void survey_sources(struct backup *b)
 {
 	Ringpost__V1__ExportRequest q = RINGPOST__V1__EXPORT_REQUEST__INIT;
@@ -462,7 +474,7 @@ static void survey_sources(struct backup *b)
 	for (size_t i = 0; i < b->source_count; i++) {
 		struct source *s = b->sources[i];
 
-		if (s->state == SOURCE_SAVED)
+		if (!needs_pass(s))
 			continue;
 		await_calls(b, SURVEY_CALLS_MAX - 1);
 		q.queue = (ProtobufCBinaryData){s->name.length, s->text};
@@ -471,18 +483,6 @@ static void survey_sources(struct backup *b)
 			rp_loop_clock_ns() + short_patience_ns(b->client), on_surveyed, s);
 	}
 	await_calls(b, 0);
-}
-
-/* Ends a pass. A further pass finds the tasks that have moved during this one. */
-static void end_pass(struct source *s, bool may_miss_tasks)
-{
-	if (may_miss_tasks && s->extra_passes < EXTRA_PASSES_MAX) {
-		s->extra_passes++;
-		s->end_id = 0;
-	} else {
-		s->extra_passes = 0;
-		s->state = SOURCE_SAVED;
-	}
 }
 
 /* Saves the next page of a queue, or puts the queue aside. Returns 1 if the backup has failed. */
@@ -508,36 +508,14 @@ static int save_next(struct backup *b, struct source *s)
 		return 1;
 	if (r->count > 0)
 		save_page(b, s, r);
-	/* A queue that is gone keeps its dead-letter queue, which may have the last messages. */
-	if (r->uid)
-		snprintf(s->dead_letter, sizeof(s->dead_letter), "%s", r->dead_letter);
+	s->has_arrivals |= r->uid != s->uid || r->next_id != s->next_id;
 	s->uid = r->uid;
 	s->next_id = r->next_id;
 	s->end_id = r->end_id;
-	/* Nothing can move during a pass that begins and ends in one call. */
 	if (s->next_id >= s->end_id)
-		end_pass(s, r->has_tasks && q.end_id != 0);
+		s->state = SOURCE_SAVED;
 	ringpost__v1__export_reply__free_unpacked(r, NULL);
 	return b->error != 0;
-}
-
-/* Asks for a new pass over the dead-letter queue of a queue whose pass has ended. */
-static int follow_dead_letters(struct backup *b, const struct source *s)
-{
-	const struct rp_span name = rp_span_of(s->dead_letter);
-	struct source *target;
-
-	if (name.length == 0 || rp_span_equal(name, s->name) || s->hops >= DEAD_LETTER_HOPS_MAX)
-		return 0;
-	/* The dead-letter queue may be newer than the list of the queues. */
-	if (catch_up(b) != 0)
-		return 1;
-	target = source_get(b, name);
-	target->end_id = 0;
-	target->hops = RP_MAX(target->hops, s->hops + 1);
-	if (target->state == SOURCE_SAVED || !target->failure)
-		target->state = SOURCE_AVAILABLE;
-	return 0;
 }
 
 /* Returns the fewest stalls of an available queue, or UINT_MAX if no queue is available. */
@@ -574,8 +552,6 @@ static int save_available(struct backup *b)
 		if (s->state == SOURCE_WAITING)
 			return 0;
 		b->progress_ns = rp_loop_clock_ns();
-		if (follow_dead_letters(b, s) != 0)
-			return 1;
 	}
 	return 0;
 }
@@ -592,7 +568,7 @@ static uint64_t awaited_until_ns(const struct backup *b)
 		const struct source *s = b->sources[i];
 		bool needs_operator = s->state == SOURCE_WAITING && (b->outdated || is_stopped(s));
 
-		if (s->state == SOURCE_SAVED)
+		if (!needs_pass(s))
 			continue;
 		if (!needs_operator)
 			return b->progress_ns + backup_patience_ns(b->client);
@@ -601,6 +577,7 @@ static uint64_t awaited_until_ns(const struct backup *b)
 	return until_ns;
 }
 
+/* Makes one round. */
 static int save_queues(struct backup *b)
 {
 	b->progress_ns = rp_loop_clock_ns();
@@ -615,6 +592,68 @@ static int save_queues(struct backup *b)
 		if (b->progress_ns < started_ns)
 			pause_for(b->client, SURVEY_PAUSE_NS, NULL);
 	}
+}
+
+/* Prepares a further round, which includes the queues that have been created meanwhile. */
+static int begin_round(struct backup *b)
+{
+	bool has_raft;
+
+	for (size_t i = 0; i < b->source_count; i++) {
+		struct source *s = b->sources[i];
+
+		s->state = s->state == SOURCE_SAVED ? SOURCE_WAITING : SOURCE_GAP;
+		s->end_id = 0;
+		s->stalls = 0;
+		s->has_arrivals = false;
+	}
+	return catch_up(b) || backup_list_queues(b->client, on_queue, b, &has_raft);
+}
+
+static bool has_arrivals(const struct backup *b)
+{
+	for (size_t i = 0; i < b->source_count; i++) {
+		if (b->sources[i]->has_arrivals)
+			return true;
+	}
+	return false;
+}
+
+static void warn_of_arrivals(const struct backup *b, unsigned moves)
+{
+	char name[RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX)];
+
+	progress_clear();
+	fprintf(stderr,
+		"ringpostctl: the backup has followed each message through %u move%s between queues; these queues were still receiving:",
+		moves, text_plural(moves));
+	for (size_t i = 0; i < b->source_count; i++) {
+		const struct source *s = b->sources[i];
+
+		if (s->has_arrivals)
+			fprintf(stderr, " \"%s\"",
+				rp_escape(name, sizeof(name), s->name.data, s->name.length));
+	}
+	fputc('\n', stderr);
+}
+
+/* Saves all queues, and then the messages that have arrived meanwhile. */
+static int save_rounds(struct backup *b)
+{
+	uint64_t bytes_max;
+
+	if (save_queues(b) != 0)
+		return 1;
+	bytes_max = RP_MAX(GROWTH_MAX * b->message_bytes, (uint64_t)SMALL_BYTES);
+	for (unsigned moves = 0; has_arrivals(b); moves++) {
+		if (moves == MOVES_MAX || b->message_bytes > bytes_max) {
+			warn_of_arrivals(b, moves);
+			break;
+		}
+		if (begin_round(b) != 0 || save_queues(b) != 0)
+			return 1;
+	}
+	return 0;
 }
 
 /* ---- The gaps ---- */
@@ -694,7 +733,7 @@ static int save_all(struct backup *b)
 		return 1;
 	version = backup_cluster_version(b->client);
 	rc = backup_list_queues(b->client, on_queue, b, &has_raft) || save_keys(b) ||
-	     save_queues(b);
+	     save_rounds(b);
 	progress_clear();
 	if (rc != 0)
 		return rc;

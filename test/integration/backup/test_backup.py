@@ -333,6 +333,42 @@ def test_backlog():
         assert (len(peek(node, "a-old")), len(peek(node, "a-new"))) == (2, 1)
 
 
+@pytest.mark.parametrize("moves", [2, 9])
+def test_forwarded_work(moves):
+    """An order outruns each round of the backup, always into a new queue, but a pipeline that never rests gets its backup."""
+    def stage(number):
+        return f"stage-{9 - number}"
+
+    def enter(number):
+        # The backup visits the queues in the order of their names, so it stops in the ballast.
+        node.define(stage(number), **DISK)
+        fill(node, stage(number), 1)
+        client.put("/q/ballast/p/key", f"<{number}>".encode().ljust(MIB // 2))
+
+    with running(1) as (c, node):
+        node.define("ballast", **DISK)
+        client, saved = Client(node), b""
+        enter(0)
+        with subprocess.Popen(node.ctl_command("backup", "-"), stdout=subprocess.PIPE, stderr=subprocess.PIPE) as backup:
+            for number in range(moves):
+                while f"<{number}>   ".encode() not in saved:
+                    assert (data := backup.stdout.read(4096)), "the backup has ended early"
+                    saved += data
+                order = Consumer(stage(number)).start(node).take()
+                enter(number + 1)
+                client.delete(order.key)
+            pathlib.Path("file").write_bytes(saved + backup.stdout.read())
+            report = backup.stderr.read().decode()
+        assert backup.returncode == 0, report
+    if moves > 8:
+        assert '8 moves between queues; these queues were still receiving: "ballast" "stage-1"\n' in report
+        return
+    assert "still receiving" not in report
+    with running(1) as (c, node):
+        ctl(node, "restore", "file")
+        assert drain(c, stage(moves)) == [0]
+
+
 def test_tasks():
     """Each task is restored once, also if it ends before or after the backup has come to it."""
     def state(task_id):
