@@ -256,6 +256,9 @@ static int explain_failure(const char *path, int error)
 	} else if (error == EPROTO) {
 		cause = "the queues have the format of another version";
 		remedy = "use the ringpostctl of that version";
+	} else if (error == ENOMEM || error == ENODEV) {
+		remedy =
+			"the Raft log must be mapped into memory, so raise `ulimit -v`, or copy the directory to a local disk";
 	}
 	fprintf(stderr, "ringpostctl: cannot survey %s: %s; %s\n", ESCAPED(path), cause, remedy);
 	return 1;

@@ -323,7 +323,7 @@ void rp_join_explain(const struct rp_join *j, uint64_t now_ns, char text[RP_JOIN
 	snprintf(text, RP_JOIN_TEXT_BYTES, "this node is new and waits, because ");
 	if (foreign)
 		text_add(text,
-			"peer %.128s belongs to a cluster that was not restored from the snapshot in data_dir; restore the same snapshot on all nodes, or empty data_dir to join that cluster",
+			"peer %.128s belongs to a cluster that was not restored from the snapshot in data_dir; restore the same snapshot on all nodes, or move data_dir away to join that cluster",
 			foreign->name);
 	else if (rival)
 		text_add(text,

@@ -57,6 +57,45 @@ static bool failed(const struct rp_storage *s, const char *action, int status, c
 	return false;
 }
 
+static const char *log_damage_text(int status)
+{
+	if (status == STORAGE_LOG_MISSING)
+		return STORAGE_LOG " is missing or empty";
+	if (status == STORAGE_LOG_ROLLED_BACK)
+		return STORAGE_LOG " has lost its latest writes";
+	return STORAGE_LOG " is truncated or corrupt";
+}
+
+static const char *log_remedy(int status)
+{
+	switch (status) {
+	case ENOMEM:
+		return "Give the process more memory and address space (ulimit -v, LimitAS)";
+	case ENODEV:
+		return "The file system must support shared memory mappings; copy the directory to a local disk";
+	case ECANCELED:
+		return "The process that checks the file was killed; look for a lack of memory in the kernel's log";
+	case ETIME:
+		return "The check of the file has used up its CPU time; try a copy of the directory on another host";
+	case MDB_VERSION_MISMATCH:
+		return "Use the version of LMDB that has written the file";
+	default:
+		return "Check the disk, and that the daemon's user may read and write the file";
+	}
+}
+
+/* Reports why an existing log cannot be read, and returns false. */
+static bool log_failed(const struct rp_storage *s, int status, char *error)
+{
+	if (storage_log_is_damage(status))
+		return damaged(s, log_damage_text(status), error);
+	snprintf(error, RP_STORAGE_ERROR_BYTES,
+		"data_dir %s: cannot read " STORAGE_LOG
+		": %s. %s. Keep the directory, which may be intact",
+		s->path, mdb_strerror(status), log_remedy(status));
+	return false;
+}
+
 /* Appends the rest of a file to `b`. Returns 0 or an errno value. */
 static int read_all(int fd, struct rp_bytebuf *b)
 {
@@ -128,16 +167,23 @@ static bool identity_read(struct rp_storage *s, char *error)
 	uint8_t bytes[IDENTITY_BYTES + 1];
 	struct rp_reader r = rp_reader_of(bytes, IDENTITY_BYTES);
 	ssize_t length;
+	int status;
 
 	if (fd < 0)
 		return errno == ENOENT || failed(s, "open the file " IDENTITY, errno, error);
 	length = read(fd, bytes, sizeof(bytes));
+	status = errno;
 	close(fd);
-	if (length != IDENTITY_BYTES ||
-		!rp_crc32c_matches((struct rp_span){bytes, IDENTITY_BYTES}) ||
-		rp_read_u8(&r) != IDENTITY_FORMAT)
-		return damaged(
-			s, "the file " IDENTITY " is corrupt, or from a newer version", error);
+	if (length < 0)
+		return failed(s, "read the file " IDENTITY, status, error);
+	if (length != IDENTITY_BYTES || !rp_crc32c_matches((struct rp_span){bytes, IDENTITY_BYTES}))
+		return damaged(s, "the file " IDENTITY " is corrupt", error);
+	if (rp_read_u8(&r) != IDENTITY_FORMAT) {
+		snprintf(error, RP_STORAGE_ERROR_BYTES,
+			"data_dir %s is from a newer version of Ringpost; run that version",
+			s->path);
+		return false;
+	}
 	memcpy(s->identity.node, rp_read_bytes(&r, RP_UUID_BYTES), RP_UUID_BYTES);
 	memcpy(s->identity.cluster, rp_read_bytes(&r, RP_UUID_BYTES), RP_UUID_BYTES);
 	s->identity.disk = rp_read_le64(&r);
@@ -158,7 +204,6 @@ static bool has_data(const struct rp_storage *s)
 
 static bool contents_open(struct rp_storage *s, char *error)
 {
-	const char *damage;
 	int status;
 
 	if (!s->is_read_only)
@@ -173,8 +218,9 @@ static bool contents_open(struct rp_storage *s, char *error)
 	if (faccessat(s->directory_fd, STORAGE_LOG, R_OK | W_OK, AT_EACCESS) != 0 &&
 		errno != ENOENT)
 		return failed(s, "open " STORAGE_LOG, errno, error);
-	if ((damage = storage_log_verify(s)))
-		return damaged(s, damage, error);
+	status = storage_log_verify(s);
+	if (status != 0)
+		return log_failed(s, status, error);
 	status = storage_log_open(s);
 	return status == 0 || failed(s, "open " STORAGE_LOG, status, error);
 }
@@ -261,23 +307,33 @@ struct rp_storage *rp_storage_inspect(const char *path, char error[RP_STORAGE_ER
 	return NULL;
 }
 
-/* Loads a directory for rp_storage_survey(). Returns NULL, or a description of the damage. */
-static const char *survey_load(struct rp_storage *s, struct rp_raft_stored *out)
+/*
+ * Loads a directory for rp_storage_survey(). Returns 0, or the errno value of an obstacle on this
+ * host. A failing disk counts as damage, because the files of the queues may still be readable.
+ */
+static int survey_load(struct rp_storage *s, struct rp_raft_stored *out, const char **damage)
 {
 	char ignored[RP_STORAGE_ERROR_BYTES];
-	const char *damage;
+	int status;
 
+	*damage = NULL;
 	identity_read(s, ignored);
-	if (!s->has_identity)
-		return "the file " IDENTITY " is missing, unreadable or corrupt";
-	damage = storage_log_verify(s);
-	if (damage)
-		return damage;
-	if (storage_log_open(s) != 0)
-		return STORAGE_LOG " cannot be opened";
-	if (!rp_storage_load(s, out, ignored))
-		return STORAGE_LOG " or the file " STORAGE_SNAPSHOT " cannot be read";
-	return NULL;
+	if (!s->has_identity) {
+		*damage = "the file " IDENTITY " is missing, unreadable or corrupt";
+		return 0;
+	}
+	status = storage_log_verify(s);
+	if (status == 0)
+		status = storage_log_open(s);
+	if (status > 0 && status != EIO)
+		return status;
+	if (storage_log_is_damage(status))
+		*damage = log_damage_text(status);
+	else if (status != 0)
+		*damage = STORAGE_LOG " cannot be opened";
+	else if (!rp_storage_load(s, out, ignored))
+		*damage = STORAGE_LOG " or the file " STORAGE_SNAPSHOT " cannot be read";
+	return 0;
 }
 
 struct rp_storage *rp_storage_survey(
@@ -297,12 +353,13 @@ struct rp_storage *rp_storage_survey(
 		else if (errno == EACCES)
 			status = EACCES;
 	}
+	if (status == 0)
+		status = survey_load(s, out, damage);
 	if (status != 0) {
 		rp_storage_close(s);
 		errno = status == EWOULDBLOCK ? EBUSY : status;
 		return NULL;
 	}
-	*damage = survey_load(s, out);
 	return s;
 }
 
@@ -356,6 +413,7 @@ char *rp_storage_token_settle(struct rp_storage *s, const char *configured)
 	int fd = openat(s->directory_fd, TOKEN, O_RDONLY | O_CLOEXEC | O_NOFOLLOW);
 	struct rp_bytebuf b = {0};
 	char *token;
+	int status;
 
 	if (fd < 0) {
 		/* A node must start on a full disk, so the next start repeats a failed write. */
@@ -363,10 +421,11 @@ char *rp_storage_token_settle(struct rp_storage *s, const char *configured)
 			file_write(s, TOKEN_NEW, TOKEN, configured, strlen(configured));
 		return rp_format("%s", configured);
 	}
-	read_all(fd, &b);
+	status = read_all(fd, &b);
 	close(fd);
 	rp_raft_put8(&b, 0);
-	token = rp_format("%s", (const char *)b.data);
+	/* An unreadable token must not make the directory look like that of another cluster. */
+	token = rp_format("%s", status == 0 ? (const char *)b.data : configured);
 	rp_bytebuf_free(&b);
 	return token;
 }
@@ -463,7 +522,7 @@ bool rp_storage_load(
 	int status = storage_log_load(s, out);
 
 	if (status != 0)
-		return damaged(s, STORAGE_LOG " is corrupt", error);
+		return log_failed(s, status, error);
 	s->snapshot_fd = openat(s->directory_fd, STORAGE_SNAPSHOT, O_RDONLY | O_CLOEXEC);
 	if (s->snapshot_fd < 0)
 		return errno == ENOENT ||

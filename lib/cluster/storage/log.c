@@ -16,6 +16,7 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
+#include <sys/time.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -26,8 +27,8 @@
 #define MAP_BYTES_MIN (256ull << 20)
 /* LMDB reports a short write as EIO. Less free space than this explains such a write. */
 #define NEARLY_FULL_BYTES (1u << 20)
-/* A damaged tree can have a cycle. */
-#define VERIFY_S 120
+/* A damaged tree can have a cycle. The limit is CPU time, so that a slow disk passes. */
+#define VERIFY_CPU_S 120
 /* LMDB's own table of free pages. */
 #define FREE_DBI 0
 /* The space for the tree pages that LMDB copies in each write, apart from the entries. */
@@ -120,12 +121,14 @@ void storage_unload(struct rp_storage *s)
 
 /* ---- verifying ---- */
 
-enum verdict {
-	VERDICT_CRASHED,
-	VERDICT_INTACT,
-	VERDICT_MALFORMED,
-	VERDICT_ROLLED_BACK,
-};
+bool storage_log_is_damage(int status)
+{
+	/* A positive status is an errno value. Another version of LMDB may read the file well. */
+	return status < 0 && status != MDB_VERSION_MISMATCH;
+}
+
+/* The pipe on which the child reports the status of examine(). */
+static int verdict_fd;
 
 /* Reads every page of a record, so that a truncated file faults here and not in the daemon. */
 static void touch(struct rp_span record)
@@ -138,13 +141,13 @@ static void touch(struct rp_span record)
 		(void)bytes[record.length - 1];
 }
 
-/* Returns true if the lists of free pages name only pages of the file, and none of them twice. */
-static bool free_pages_are_valid(struct rp_storage *s, size_t last_page)
+/* Checks that the lists of free pages name only pages of the file, and none of them twice. */
+static int free_pages_check(struct rp_storage *s, size_t last_page)
 {
-	uint8_t *seen = rp_zalloc(last_page + 1);
+	uint8_t *seen = calloc(last_page + 1, 1);
 	MDB_cursor *cursor;
 	MDB_val key, value;
-	int status = mdb_cursor_open(s->reading, FREE_DBI, &cursor);
+	int status = seen ? mdb_cursor_open(s->reading, FREE_DBI, &cursor) : ENOMEM;
 
 	while (status == 0 && (status = mdb_cursor_get(cursor, &key, &value, MDB_NEXT)) == 0) {
 		struct rp_reader r = rp_reader_of(value.mv_data, value.mv_size);
@@ -157,77 +160,92 @@ static bool free_pages_are_valid(struct rp_storage *s, size_t last_page)
 		}
 	}
 	free(seen);
-	return status == MDB_NOTFOUND;
+	return status == MDB_NOTFOUND ? 0 : status;
 }
 
-static enum verdict examine(struct rp_storage *s)
+/* Returns an LMDB status, or STORAGE_LOG_ROLLED_BACK. */
+static int examine(struct rp_storage *s)
 {
 	struct rp_raft_stored stored;
 	uint64_t recorded[2];
 	MDB_envinfo info;
+	int status = env_open(s, MDB_RDONLY);
 
-	if (env_open(s, MDB_RDONLY) != 0 || mdb_env_info(s->env, &info) != 0 ||
-		storage_log_load(s, &stored) != 0)
-		return VERDICT_MALFORMED;
+	if (status == 0)
+		status = mdb_env_info(s->env, &info);
+	if (status == 0)
+		status = storage_log_load(s, &stored);
+	if (status != 0)
+		return status;
 	/*
 	 * The file may end before the last page only by pages that were freed without being used.
 	 */
 	if (info.me_last_pgno > (uint64_t)s->log_bytes / 512 + 65536 ||
-		(info.me_last_txnid > 0) != (stored.state.data != NULL) ||
-		!free_pages_are_valid(s, info.me_last_pgno))
-		return VERDICT_MALFORMED;
+		(info.me_last_txnid > 0) != (stored.state.data != NULL))
+		return MDB_CORRUPTED;
+	status = free_pages_check(s, info.me_last_pgno);
+	if (status != 0)
+		return status;
 	touch(stored.state);
 	for (size_t i = 0; i < stored.count; i++)
 		touch(stored.entries[i]);
 	if (pread(s->lock_fd, recorded, sizeof(recorded), 0) == sizeof(recorded) &&
 		recorded[0] == ~recorded[1] && recorded[0] > info.me_last_txnid)
-		return VERDICT_ROLLED_BACK;
-	return VERDICT_INTACT;
+		return STORAGE_LOG_ROLLED_BACK;
+	return 0;
+}
+
+static void exit_with_verdict(int status)
+{
+	_exit(write(verdict_fd, &status, sizeof(status)) != sizeof(status));
 }
 
 static void on_fault(int signal)
 {
-	(void)signal;
-	_exit(1);
+	exit_with_verdict(signal == SIGVTALRM ? ETIME : MDB_CORRUPTED);
 }
 
 static void examine_in_child(struct rp_storage *s, int pipe_fd)
 {
-	static const int faults[] = {SIGBUS, SIGSEGV, SIGABRT, SIGFPE, SIGALRM};
-	uint8_t verdict;
+	static const int faults[] = {SIGBUS, SIGSEGV, SIGABRT, SIGFPE, SIGVTALRM};
+	sigset_t none;
 
+	verdict_fd = pipe_fd;
 	for (size_t i = 0; i < RP_ARRAY_SIZE(faults); i++)
 		signal(faults[i], on_fault);
+	sigemptyset(&none);
+	sigprocmask(SIG_SETMASK, &none, NULL);
 	close(STDERR_FILENO);
-	alarm(VERIFY_S);
-	verdict = examine(s);
-	_exit(write(pipe_fd, &verdict, 1) != 1);
+	setitimer(ITIMER_VIRTUAL, &(struct itimerval){.it_value.tv_sec = VERIFY_CPU_S}, NULL);
+	exit_with_verdict(examine(s));
 }
 
-const char *storage_log_verify(struct rp_storage *s)
+int storage_log_verify(struct rp_storage *s)
 {
-	uint8_t verdict = VERDICT_CRASHED;
+	/* A child that reports nothing has been killed, as by the kernel for a lack of memory. */
+	int status = ECANCELED;
+	struct stat st;
 	int ends[2];
 	pid_t child;
 
-	if (file_bytes(s) == 0)
-		return STORAGE_LOG " is missing or empty";
+	if (fstatat(s->directory_fd, STORAGE_LOG, &st, 0) != 0)
+		return errno == ENOENT ? STORAGE_LOG_MISSING : errno;
+	if (st.st_size == 0)
+		return STORAGE_LOG_MISSING;
 	if (pipe2(ends, O_CLOEXEC) != 0)
-		return NULL;
+		return 0;
 	child = fork();
 	if (child == 0)
 		examine_in_child(s, ends[1]);
 	close(ends[1]);
-	while (read(ends[0], &verdict, 1) < 0 && errno == EINTR)
+	while (read(ends[0], &status, sizeof(status)) < 0 && errno == EINTR)
 		;
 	close(ends[0]);
 	/* Without a child, only the checksums of the records protect the member. */
 	if (child < 0)
-		return NULL;
+		return 0;
 	waitpid(child, NULL, 0);
-	if (verdict == VERDICT_ROLLED_BACK)
-		return STORAGE_LOG " has lost its latest writes";
-	return verdict == VERDICT_INTACT ? NULL : STORAGE_LOG " is truncated or corrupt";
+	return status;
 }
 
 /* ---- the headroom ---- */

@@ -52,8 +52,18 @@ struct rp_storage {
 /** Opens the log, and creates the file if necessary. Returns an LMDB status. */
 int storage_log_open(struct rp_storage *s);
 
-/** Returns NULL if the log can be opened and read, or else a static description of the damage. */
-const char *storage_log_verify(struct rp_storage *s);
+/* Two kinds of damage, which extend LMDB's statuses. */
+#define STORAGE_LOG_MISSING (-1)
+#define STORAGE_LOG_ROLLED_BACK (-2)
+
+/**
+ * Reads the whole log in a child process. Returns an LMDB status, which is ETIME if the child has
+ * run too long, and ECANCELED if the child has been killed.
+ */
+int storage_log_verify(struct rp_storage *s);
+
+/** Returns true if an LMDB status shows damage of the file, and not an obstacle on this host. */
+bool storage_log_is_damage(int status);
 
 /** Reads the state and the entries, which point into the file's map. Returns an LMDB status. */
 int storage_log_load(struct rp_storage *s, struct rp_raft_stored *out);

@@ -249,13 +249,13 @@ static void end_handle(struct control_raft *h, enum rp_raft_end end)
 		[RP_RAFT_END_REMOVED] =
 			"this member has been removed from the cluster; stop the node for good, or move data_dir away to join again, and keep that directory if it may have the last copy of a queue",
 		[RP_RAFT_END_DISK_LOST] =
-			"the cluster knows this member with another data_dir, so the member has lost its votes and its log; empty data_dir, start the node, and run `ringpostctl member replace`",
+			"the cluster knows this member with another data_dir, so the member has lost its votes and its log; mount the right volume, or else move data_dir away, start the node, and run `ringpostctl member replace`",
 		[RP_RAFT_END_IO] =
 			"the disk of data_dir has failed; repair the disk, or replace this member",
 		[RP_RAFT_END_DIVERGED] =
 			"the log of this member cannot be applied; run the same version on all members, or replace this member",
 		[RP_RAFT_END_OLD_COPY] =
-			"data_dir lacks log entries that this member has acknowledged, so the directory is an old copy or the disk has lost writes; empty data_dir, start the node, and run `ringpostctl member replace`",
+			"data_dir lacks log entries that this member has acknowledged, so the directory is an old copy or the disk has lost writes; mount the right volume, or else move data_dir away, start the node, and run `ringpostctl member replace`",
 	};
 
 	if (end == RP_RAFT_END_NONE || h->ended)

@@ -9,6 +9,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/resource.h>
 #include <unistd.h>
 
 #include <base/util/alloc.h>
@@ -197,6 +198,38 @@ static void an_old_copy_of_the_log_is_refused(void **state)
 	assert_non_null(strstr(error, "has lost its latest writes"));
 }
 
+/* The limit leaves some address space for the heap, but too little for the map of the log. */
+static void a_lack_of_memory_is_no_damage(void **state)
+{
+	struct rp_storage *opened, *surveyed;
+	struct rlimit before, limit;
+	const char *damage;
+	char pages[32] = "";
+	int fd = open("/proc/self/statm", O_RDONLY), status;
+
+	(void)state;
+	fill();
+	assert_true(read(fd, pages, sizeof(pages) - 1) > 0);
+	close(fd);
+	assert_int_equal(getrlimit(RLIMIT_AS, &before), 0);
+	limit = before;
+	limit.rlim_cur = strtoull(pages, NULL, 10) * (rlim_t)getpagesize() + (128u << 20);
+	assert_int_equal(setrlimit(RLIMIT_AS, &limit), 0);
+	opened = rp_storage_open(directory, error);
+	surveyed = rp_storage_survey(directory, &stored, &damage);
+	status = errno;
+	assert_int_equal(setrlimit(RLIMIT_AS, &before), 0);
+
+	assert_null(opened);
+	assert_non_null(strstr(error, "ulimit -v"));
+	assert_null(strstr(error, "damaged"));
+	assert_null(surveyed);
+	assert_int_equal(status, ENOMEM);
+	opened = open_loaded();
+	assert_int_equal(stored.count, 18);
+	rp_storage_close(opened);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -205,6 +238,7 @@ int main(void)
 		TEST(a_missing_file_is_not_a_new_directory),
 		TEST(a_damaged_log_gives_an_error_and_no_signal),
 		TEST(an_old_copy_of_the_log_is_refused),
+		TEST(a_lack_of_memory_is_no_damage),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
