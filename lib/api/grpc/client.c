@@ -19,6 +19,8 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include <api/http/session_options.h>
+
 #include "client_priv.h"
 #include <base/util/assert.h>
 #include <base/util/log.h>
@@ -26,7 +28,6 @@
 #define CHANNEL_STREAM_WINDOW_BYTES (1u << 20)
 #define CHANNEL_CONN_WINDOW_BYTES (16u << 20)
 #define CHANNEL_IN_BYTES (256u << 20)
-#define CHANNEL_OUTBOUND_ACKS_MAX 100000
 
 struct rp_grpc_channel_config rp_grpc_channel_config_default(void)
 {
@@ -229,19 +230,15 @@ static int channel_session_new(struct rp_grpc_channel *c)
 		{HTTP_SETTING_CHOOSES_SERVER, 1},
 	};
 	nghttp2_session_callbacks *callbacks;
-	nghttp2_option *option;
+	nghttp2_option *option = http_session_options_new();
 	int error;
 
-	if (nghttp2_option_new(&option) != 0)
+	if (!option)
 		return -ENOMEM;
 	if (nghttp2_session_callbacks_new(&callbacks) != 0) {
 		nghttp2_option_del(option);
 		return -ENOMEM;
 	}
-	nghttp2_option_set_no_http_messaging(option, 1);
-	nghttp2_option_set_no_auto_window_update(option, 1);
-	nghttp2_option_set_no_closed_streams(option, 1);
-	nghttp2_option_set_max_outbound_ack(option, CHANNEL_OUTBOUND_ACKS_MAX);
 	http_io_set_callbacks(callbacks);
 	nghttp2_session_callbacks_set_on_header_callback(callbacks, channel_on_header);
 	nghttp2_session_callbacks_set_on_frame_recv_callback(callbacks, channel_on_frame_recv);

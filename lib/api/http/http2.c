@@ -12,6 +12,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include <api/http/session_options.h>
+
 #include "http_priv.h"
 
 /* With `client_ping_needs_call`, a client without a stream may ping once in two hours. */
@@ -19,7 +21,6 @@
 #define CONN_PING_STRIKES_MAX 2
 /* A muted connection has this long to show that its client may stay. */
 #define CONN_MUTED_NS RP_NS_PER_S
-#define CONN_OUTBOUND_ACKS_MAX 100000
 /* What a field counts besides its name and its value (RFC 9113, 6.5.2). */
 #define FIELD_OVERHEAD_BYTES 32
 #define RESPONSE_HEADERS_MAX (3 + HTTP_CORS_HEADERS_MAX + RP_HTTP_FIELDS_MAX)
@@ -278,12 +279,21 @@ static struct http2_exchange *exchange_find(nghttp2_session *session, int32_t id
 
 static int conn_on_begin_headers(nghttp2_session *session, const nghttp2_frame *frame, void *user)
 {
-	struct http_io *io = user;
+	struct rp_http_conn *conn = http_conn_of(user);
 	struct http2_exchange *x;
 
 	if (frame->hd.type != NGHTTP2_HEADERS || frame->headers.cat != NGHTTP2_HCAT_REQUEST)
 		return 0;
-	x = exchange_new(http_conn_of(io), frame->hd.stream_id);
+	/*
+	 * A final GOAWAY declares all later streams unprocessed, so the client may repeat them (RFC
+	 * 9113, 8.7). nghttp2 itself refuses new streams only after it has sent that frame.
+	 */
+	if (conn->goaway == HTTP_GOAWAY_FINAL || conn->finishing) {
+		(void)nghttp2_submit_rst_stream(
+			session, NGHTTP2_FLAG_NONE, frame->hd.stream_id, NGHTTP2_REFUSED_STREAM);
+		return 0;
+	}
+	x = exchange_new(conn, frame->hd.stream_id);
 	if (!x)
 		return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
 	(void)nghttp2_session_set_stream_user_data(session, frame->hd.stream_id, &x->stream);
@@ -546,29 +556,21 @@ static void *conn_mem_realloc(void *p, size_t size, void *count)
 	return http_heap_realloc(count, p, RP_MAX(size, (size_t)1));
 }
 
-/*
- * Creates the nghttp2 session. Window updates are manual, so that a paused stream applies
- * backpressure.
- */
 static int conn_session_new(struct rp_http_conn *conn)
 {
 	const struct rp_http_limits *limits = &conn->server->config.limits;
 	nghttp2_session_callbacks *callbacks;
-	nghttp2_option *option;
+	nghttp2_option *option = http_session_options_new();
 	nghttp2_mem mem = {&conn->io.heap_bytes, conn_mem_malloc, conn_mem_free, conn_mem_calloc,
 		conn_mem_realloc};
 	int error;
 
-	if (nghttp2_option_new(&option) != 0)
+	if (!option)
 		return -ENOMEM;
 	if (nghttp2_session_callbacks_new(&callbacks) != 0) {
 		nghttp2_option_del(option);
 		return -ENOMEM;
 	}
-	nghttp2_option_set_no_http_messaging(option, 1);
-	nghttp2_option_set_no_auto_window_update(option, 1);
-	nghttp2_option_set_no_closed_streams(option, 1);
-	nghttp2_option_set_max_outbound_ack(option, CONN_OUTBOUND_ACKS_MAX);
 	nghttp2_option_set_stream_reset_rate_limit(
 		option, limits->stream_resets_burst, limits->stream_resets_rate);
 	http_io_set_callbacks(callbacks);

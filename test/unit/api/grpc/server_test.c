@@ -522,6 +522,49 @@ static void test_resets(void **state)
 	other_works();
 }
 
+/* A request is still in flight when the server refuses it. nghttp2 1.67 counts such frames. */
+static void test_data_after_a_refusal(void **state)
+{
+	start();
+	raw_preface(out);
+	raw_request(out, 1, "/t.S/Unknown", false);
+	assert_true(raw_send(client, out));
+	raw_settle(client);
+	assert_int_equal(client->reset_stream, 1);
+	out->length = 0;
+	for (unsigned i = 0; i < 20000; i++)
+		raw_frame(out, NGHTTP2_DATA, 0, 1, "x", 1);
+	raw_request(out, 3, "/t.S/Echo", false);
+	raw_message(out, 3, "x", 1, true);
+	assert_true(raw_send(client, out));
+	for (unsigned round = 0; round < 20000 && messages == 0 && !client->ended; round++)
+		raw_settle(client);
+	assert_int_equal(client->goaway_error, UINT32_MAX);
+	assert_int_equal(messages, 1);
+}
+
+/* The ack of a drain's PING makes the server queue its final GOAWAY, which covers only stream 1. */
+static void test_call_behind_the_final_goaway(void **state)
+{
+	start();
+	raw_preface(out);
+	assert_true(raw_send(client, out));
+	raw_settle(client);
+	rp_grpc_server_drain(server, 3600 * RP_NS_PER_S, "stopped");
+	raw_settle(client);
+	out->length = 0;
+	raw_request(out, 1, "/t.S/Echo", false);
+	raw_frame(out, NGHTTP2_PING, NGHTTP2_FLAG_ACK, 0, "\0\0\0\0\0\0\0\0", 8);
+	raw_request(out, 3, "/t.S/Echo", false);
+	raw_message(out, 3, "late", 4, true);
+	raw_message(out, 1, "x", 1, true);
+	assert_true(raw_send(client, out));
+	raw_settle(client);
+	assert_int_equal(client->frames[NGHTTP2_GOAWAY], 2);
+	assert_int_equal(messages, 1);
+	assert_int_equal(message_bytes, 1);
+}
+
 /* A client floods the server with SETTINGS or PING frames and never reads the acks. */
 static void test_floods(void **state)
 {
@@ -752,6 +795,8 @@ int main(void)
 		T(test_stream_limit),
 		T(test_conn_limit),
 		T(test_resets),
+		T(test_data_after_a_refusal),
+		T(test_call_behind_the_final_goaway),
 		T(test_floods),
 		T(test_client_never_reads),
 		T(test_incomplete_messages_are_bounded),
