@@ -5,8 +5,9 @@ sinks_module_sources = ['module.c', 'driver.c', 'host.c']
 sinks_module_deps = [dep_sink, dep_control]
 
 if dep_curl.found()
-	# This file reads every row, and takes half the time without control_plane_args.
-	lib_clickhouse_range = static_library('rp_clickhouse_range', 'clickhouse/range.c', dependencies: [dep_sink, dep_jansson])
+	# These files read every row, and take half the time without control_plane_args.
+	lib_clickhouse_range = static_library('rp_clickhouse_range', 'clickhouse/decimal.c', 'clickhouse/range.c',
+		dependencies: [dep_sink, dep_jansson])
 	lib_clickhouse = static_library('rp_clickhouse',
 		'clickhouse/batch.c', 'clickhouse/clickhouse.c', 'clickhouse/http.c', 'clickhouse/outcome.c',
 		'clickhouse/protocol.c', 'clickhouse/row.c', 'clickhouse/schema.c',

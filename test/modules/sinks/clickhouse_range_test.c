@@ -51,6 +51,15 @@ static void values(void **state)
 		{&oldest, "SimpleAggregateFunction(sum, UInt8)", "1", "256"},
 		{&oldest, "Tuple(Enum8(\\'a,)\\' = 1), UInt8)", "[\"a,)\", 200]", "[\"a,)\", 300]"},
 		{&oldest, "Enum8(\\'404\\' = 1)", "\"404\"", "404"},
+		{&oldest, "Enum8(\\'null\\' = 1)", "\"null\"", "null"},
+		{&oldest, "Nullable(Enum8(\\'a\\' = 1))", "null", "300"},
+		{&oldest, "Enum8(\\'a\\' = 1)\tDEFAULT", "null", "300"},
+		{&oldest, "Array(Enum8(\\'a\\' = 1))\tDEFAULT", "null", "[null]"},
+		{&oldest, "Float32", "3.4028235e38", "1e39"},
+		{&oldest, "Float32", "\"-Infinity\"", "-1000000000000000000000000000000000000000"},
+		{&oldest, "Float64", "1e308", "\"1E+309\""},
+		{&oldest, "Decimal(4, 2)", "99.994", "99.995"},
+		{&oldest, "Decimal(4, 2)", "0e99", "1e99999999999999999999"},
 		{&oldest, "Date", "\"0000-00-00\"", "\"2106-01-01\""},
 		{&oldest, "Date", "\"2026\\/1\\/5\"", "\"2026-13-01\""},
 		{&oldest, "DateTime", "\"1799000000\"", "\"1799000000000\""},
@@ -82,6 +91,41 @@ static void values(void **state)
 		free(description);
 		free(good);
 		free(bad);
+	}
+}
+
+static void decimals_are_rounded(void **state)
+{
+	static const char *const cases[][3] = {
+		{"Decimal(10, 2)", "0.7999999999999999", "0.80"},
+		{"Decimal(10, 2)", "\"-1.005\"", "\"-1.01\""},
+		{"Decimal(10, 2)", "999.995", "1000.00"},
+		{"Decimal(10, 2)", "5e-3", "0.01"},
+		{"Decimal(10, 2)", "0.0009", "0.00"},
+		{"Decimal(10, 2)", "0.123456E+3", "123.46"},
+		{"Decimal(10, 2)", "1.500", "1.500"},
+		{"Decimal(10, 2)", "1.555x", "1.555x"},
+		{"Decimal(2, 2)", "0.125", "0.13"},
+		{"Decimal(38, 0)", "12345678901234567890123456789.5",
+			"12345678901234567890123456790"},
+		{"Array(Nullable(Decimal(9, 1)))", "[0.25, null, 2, 0.24]", "[0.3, null, 2, 0.2]"},
+	};
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(cases); i++) {
+		char *description = rp_format("v\t%s\n", cases[i][0]);
+		char *sent = rp_format("{\"v\":%s,\"w\":0.125}", cases[i][1]);
+		char *wanted = rp_format("{\"v\":%s,\"w\":0.125}", cases[i][2]);
+		struct ch_type schema = ch_schema_parse(description, &newest);
+		struct rp_bytebuf out = {0};
+
+		ch_rows_round(&schema, rp_span_of(sent), &out);
+		rp_bytebuf_append(&out, "", 1);
+		assert_string_equal((const char *)out.data, wanted);
+		rp_bytebuf_free(&out);
+		ch_type_fini(&schema);
+		free(description);
+		free(sent);
+		free(wanted);
 	}
 }
 
@@ -129,6 +173,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(values),
+		cmocka_unit_test(decimals_are_rounded),
 		cmocka_unit_test(each_field_finds_its_column),
 		cmocka_unit_test(damaged_rows_and_descriptions_are_harmless),
 	};

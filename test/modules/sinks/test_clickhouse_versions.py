@@ -94,11 +94,11 @@ RANGES = [
     ("Array(Array(Nullable(UInt8)))", [[[255, None], []]], [[[1], [2, 256]]]), ("Tuple(String, UInt8)", [["300", 3]], [["a", 300]]),
     ("Date", ["2105-12-31", "2024-02-29"], ["2200-01-01", "1969-12-31", "2026-02-30"]),
     ("DateTime('UTC')", ["2105-12-31 23:59:59"], [1_799_000_000_000, -1, "5000000000", "2107-01-01 00:00:00", "1969-12-31 23:59:59"]),
-    ("Float32", [0.5], [])]
+    ("Float32", [0.5], [1e39]), ("Decimal(4, 2)", [99.99], [99.995])]
 NEWER_RANGES = [
     ("UInt256", [2**256 - 1], [2**256]), ("Date", ["2149-06-06"], ["2149-06-07", 70000]), ("Date32", ["1800-01-01"], [5_000_000]),
     ("DateTime('UTC')", ["2106-02-07 06:28:15"], ["2106-02-07 06:28:16", "Jan 5 2200", 1.799e12]),
-    ("DateTime64(3, 'UTC')", ["9999-12-31 23:59:59.999"], [1_799_000_000_000]), ("Enum8('a' = 1)", ["a"], [257]),
+    ("DateTime64(3, 'UTC')", ["9999-12-31 23:59:59.999"], [1_799_000_000_000]), ("Enum8('a' = 1)", ["a"], [257, None]),
     ("Map(UInt8, Int8)", [{"255": 127}], [{"256": 1}, {"1": 128}]), ("Time", ["999:59:59"], [3_600_000]),
     ("Tuple(a String, `b c` UInt8)", [{"a": "300", "b c": 3}], [{"b c": 300}])]
 
@@ -117,6 +117,23 @@ def test_a_value_outside_its_range_is_refused(ch, version, start):
     # The old server quotes its largest integers.
     assert [str(row[column]) for (column, _), row in zip(good, rows)] == [str(value) for _, value in good]
     assert "column c0 is outside the range of UInt32" in node.log_text()
+
+
+@both
+def test_a_decimal_is_rounded_to_the_present_scale(ch, start):
+    node = start_node(start, ch.url)
+    for scale, stored in (2, "800\n-1010\n0\n7000"), (3, "800\n-1005\n0\n7000"):
+        ch.query("DROP TABLE IF EXISTS t")
+        ch.query(f"CREATE TABLE t (id UInt32, v Decimal64({scale})) ENGINE = MergeTree ORDER BY id")
+        put_backlog(node, [{"id": i, "v": value} for i, value in enumerate([0.1 + 0.7, -1.005, -1e-7, 7])])
+        wait_query(ch, "SELECT toInt64(v * 1000) FROM t ORDER BY id", stored)
+
+
+@current
+def test_null_for_an_enumeration_takes_its_default(ch, start):
+    ch.query("CREATE TABLE t (v Enum8('paid' = 1, 'open' = 2) DEFAULT 'open') ENGINE = MergeTree ORDER BY v")
+    put_backlog(start_node(start, ch.url), [{"v": None}])
+    wait_query(ch, "SELECT v FROM t", "open")
 
 
 @both

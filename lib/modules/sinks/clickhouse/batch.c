@@ -32,6 +32,7 @@ void ch_batch_free(struct ch_batch *b)
 	ch_http_cancel(b->request);
 	free(b->rows);
 	rp_bytebuf_free(&b->body);
+	rp_bytebuf_free(&b->rounded);
 	free(b);
 }
 
@@ -42,6 +43,26 @@ void ch_batch_add(struct ch_batch *b, uint64_t message_id, struct rp_span value)
 		.message_id = message_id, .offset = b->body.length, .length = value.length + 1};
 	rp_bytebuf_append(&b->body, value.data, value.length);
 	rp_bytebuf_append(&b->body, "\n", 1);
+}
+
+struct rp_span ch_batch_insert_body(struct ch_batch *b)
+{
+	bool needs_rounding = false;
+
+	for (uint32_t i = 0; i < b->count; i++)
+		needs_rounding |= b->rows[i].needs_rounding;
+	if (!needs_rounding)
+		return rp_bytebuf_span(&b->body);
+	b->rounded.length = 0;
+	for (const struct ch_row *r = b->rows; r < b->rows + b->count; r++) {
+		const struct rp_span text = {b->body.data + r->offset, r->length};
+
+		if (r->needs_rounding)
+			ch_rows_round(&b->q->schema, text, &b->rounded);
+		else
+			rp_bytebuf_append(&b->rounded, text.data, text.length);
+	}
+	return rp_bytebuf_span(&b->rounded);
 }
 
 /*

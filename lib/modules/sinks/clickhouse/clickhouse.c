@@ -209,6 +209,7 @@ static void on_message(void *ctx, const struct rp_sink_message *m)
 	enum ch_row_kind row = ch_row_classify(m->value);
 	struct ch_misfit misfit;
 	struct ch_batch *b;
+	bool fits;
 
 	if (row == CH_ROW_EMPTY) {
 		c->counters.rows_empty_dropped++;
@@ -229,9 +230,11 @@ static void on_message(void *ctx, const struct rp_sink_message *m)
 	}
 	ch_batch_add(b, m->message_id, m->value);
 	/*
-	 * An early check does not delay the insert. Only a new description can refuse a message.
+	 * An early check does not delay the insert. Only a new description can refuse a message,
+	 * or round a value.
 	 */
-	b->rows[b->count - 1].fits = ch_rows_fit(&q->schema, m->value, &misfit);
+	fits = ch_rows_fit(&q->schema, m->value, &misfit);
+	b->rows[b->count - 1].fits = fits && !misfit.needs_rounding;
 	q->pending++;
 	q->pending_bytes += m->value.length + 1;
 	if (b->count >= c->limits.batch_rows || b->body.length >= c->limits.batch_bytes)
@@ -518,7 +521,7 @@ static void batch_insert(struct ch_batch *b)
 	b->q->last_count = b->count;
 	b->q->last_length = b->body.length;
 	ch_batch_token(b, token, sizeof(token));
-	batch_post(b, ch_insert_url(b->q->c, b->q->table, token), rp_bytebuf_span(&b->body),
+	batch_post(b, ch_insert_url(b->q->c, b->q->table, token), ch_batch_insert_body(b),
 		on_inserted);
 }
 
@@ -562,11 +565,17 @@ static void batch_refuse_misfits(struct ch_batch *b)
 			continue;
 		r->fits = ch_rows_fit(&b->q->schema,
 			(struct rp_span){b->body.data + r->offset, r->length}, &misfit);
+		r->needs_rounding = misfit.needs_rounding;
 		if (r->fits)
 			continue;
-		snprintf(why, sizeof(why),
-			"the value for the column %s is outside the range of %s; correct the value, or widen the column",
-			misfit.column, misfit.type_name);
+		if (misfit.is_null)
+			snprintf(why, sizeof(why),
+				"the column %s has null for an %s; send an element, or make the type Nullable, or give the column a DEFAULT",
+				misfit.column, misfit.type_name);
+		else
+			snprintf(why, sizeof(why),
+				"the value for the column %s is outside the range of %s; correct the value, or widen the column",
+				misfit.column, misfit.type_name);
 		r->withdrawn = true;
 		b->withdrawn++;
 		/* After a change of the table, even a retry must omit the row. */

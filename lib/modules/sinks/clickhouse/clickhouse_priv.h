@@ -26,7 +26,8 @@ struct ch_row {
 	 * The queue took the message back, or the sink has refused it, so the sink must not ack it.
 	 */
 	bool withdrawn;
-	bool fits; /**< The message has passed the check against ch_queue.schema. */
+	bool fits;	     /**< The message has passed the check against ch_queue.schema. */
+	bool needs_rounding; /**< That check has found a decimal with too many places. */
 };
 
 enum ch_batch_state {
@@ -47,6 +48,8 @@ struct ch_batch {
 	/** Rows used, rows allocated, and rows that are marked as withdrawn. */
 	uint32_t count, size, withdrawn;
 	struct rp_bytebuf body;
+	/** The body of the last insert, if that needed rounding. A retry may meet another scale. */
+	struct rp_bytebuf rounded;
 	/** The batch was sent at least once, so retries must send the identical body. */
 	bool sent;
 	/**
@@ -193,6 +196,9 @@ void ch_batch_free(struct ch_batch *b);
  * needed; the function checks no batching limit.
  */
 void ch_batch_add(struct ch_batch *b, uint64_t message_id, struct rp_span value);
+
+/** Returns the body for an insert, with rounded decimals. Valid until the next call or change. */
+struct rp_span ch_batch_insert_body(struct ch_batch *b);
 
 /**
  * Moves the second half of the rows into a new batch, which is linked directly after `b`. The batch

@@ -7,23 +7,30 @@
  * and the server judges the rest of the syntax.
  */
 
+#include <math.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
 
 #include <jansson.h>
 
+#include <base/util/alloc.h>
+#include <modules/sinks/clickhouse/decimal_priv.h>
 #include <modules/sinks/clickhouse/schema_priv.h>
 
 /** No date, time or floating-point number is longer. */
 #define TIME_BYTES_MAX 64
 /** The digits of today's Unix time. Milliseconds have three more. */
 #define UNIX_TIME_DIGITS 10
+/** Every floating-point type stores a number of this many digits. */
+#define FLOAT_SAFE_DIGITS 38
 
 /** The rest of a message. */
 struct cursor {
 	const uint8_t *at, *end;
 	struct ch_misfit *misfit;
+	struct rp_bytebuf *out; /**< Receives the rounded rows, or is NULL. */
+	const uint8_t *copied;	/**< The end of the text that `out` has. */
 };
 
 /** A string without its quotes, or a number or a word. */
@@ -60,6 +67,45 @@ static bool integer_fits(const struct ch_type *type, struct rp_span text)
 	if (digits != max_digits)
 		return digits < max_digits;
 	return memcmp(at, max, digits) <= 0;
+}
+
+/* ---- Fractions ---- */
+
+/* Returns false for a finite number that would become infinite. */
+static bool float_fits(const struct ch_type *type, struct rp_span text)
+{
+	bool is_plain = text.length <= FLOAT_SAFE_DIGITS, fits;
+	char *copy;
+
+	/* A negative exponent only makes the number smaller. */
+	for (size_t i = 0; is_plain && i + 1 < text.length; i++)
+		is_plain = (text.data[i] != 'e' && text.data[i] != 'E') || text.data[i + 1] == '-';
+	if (is_plain)
+		return true;
+	copy = memcpy(rp_zalloc(text.length + 1), text.data, text.length);
+	if (type->kind == CH_KIND_FLOAT)
+		fits = !isinf(strtof(copy, NULL));
+	else
+		fits = !isinf(strtod(copy, NULL));
+	free(copy);
+	return fits;
+}
+
+/* Checks a decimal, and replaces it in the cursor's output if the decimal needs rounding. */
+static bool decimal_scan(struct cursor *c, const struct ch_type *type, struct rp_span text)
+{
+	char rounded[CH_DECIMAL_BYTES];
+	enum ch_decimal_fit fit = ch_decimal_round(text, type->precision, type->scale, rounded);
+
+	if (fit != CH_DECIMAL_ROUNDED)
+		return fit == CH_DECIMAL_UNCHANGED;
+	c->misfit->needs_rounding = true;
+	if (c->out) {
+		rp_bytebuf_append(c->out, c->copied, (size_t)(text.data - c->copied));
+		rp_bytebuf_append(c->out, rounded, strlen(rounded));
+		c->copied = text.data + text.length;
+	}
+	return true;
 }
 
 /* ---- Dates and times ---- */
@@ -273,8 +319,17 @@ static bool token_fits(struct cursor *c, const struct ch_type *type, struct toke
 {
 	bool fits = true;
 
+	if (type->refuses_null && !t.is_quoted && rp_span_equal(t.text, rp_span_of("null"))) {
+		c->misfit->type_name = type->type_name;
+		c->misfit->is_null = true;
+		return false;
+	}
 	if (type->kind == CH_KIND_INTEGER)
 		fits = (t.is_quoted && type->has_names) || integer_fits(type, t.text);
+	else if (type->kind == CH_KIND_DECIMAL)
+		fits = decimal_scan(c, type, t.text);
+	else if (type->kind == CH_KIND_FLOAT || type->kind == CH_KIND_DOUBLE)
+		fits = float_fits(type, t.text);
 	else if (type->kind == CH_KIND_DATE || type->kind == CH_KIND_DATETIME ||
 		 type->kind == CH_KIND_TIME)
 		fits = time_fits(type, t);
@@ -391,15 +446,30 @@ static bool value_fits(struct cursor *c, struct ch_type *type)
 	return true;
 }
 
+static bool rows_scan(struct cursor *c, struct ch_type *schema)
+{
+	if (schema->kind == CH_KIND_OTHER)
+		return true;
+	while (cursor_next(c)) {
+		if (!value_fits(c, schema))
+			return false;
+	}
+	return true;
+}
+
 bool ch_rows_fit(struct ch_type *schema, struct rp_span rows, struct ch_misfit *misfit)
 {
 	struct cursor c = {rows.data, rows.data + rows.length, misfit};
 
-	if (schema->kind == CH_KIND_OTHER)
-		return true;
-	while (cursor_next(&c)) {
-		if (!value_fits(&c, schema))
-			return false;
-	}
-	return true;
+	*misfit = (struct ch_misfit){0};
+	return rows_scan(&c, schema);
+}
+
+void ch_rows_round(struct ch_type *schema, struct rp_span rows, struct rp_bytebuf *out)
+{
+	struct ch_misfit ignored;
+	struct cursor c = {rows.data, rows.data + rows.length, &ignored, out, rows.data};
+
+	rows_scan(&c, schema);
+	rp_bytebuf_append(out, c.copied, (size_t)(c.end - c.copied));
 }

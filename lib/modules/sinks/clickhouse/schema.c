@@ -9,6 +9,7 @@
 
 #include <base/util/alloc.h>
 #include <base/util/arena.h>
+#include <modules/sinks/clickhouse/decimal_priv.h>
 #include <modules/sinks/clickhouse/schema_priv.h>
 
 #define TYPE_DEPTH_MAX 32
@@ -192,6 +193,19 @@ static struct ch_type time_parse(
 	return type;
 }
 
+/* Returns a Decimal, or CH_KIND_OTHER. The server describes all its spellings as Decimal(P, S). */
+static struct ch_type decimal_type_parse(const char *arguments)
+{
+	const char *second = next_argument(arguments);
+	long precision = strtol(arguments, NULL, 10);
+	long scale = second ? strtol(second, NULL, 10) : 0;
+
+	if (scale < 0 || scale > precision || precision > CH_DECIMAL_DIGITS_MAX)
+		return (struct ch_type){0};
+	return (struct ch_type){
+		CH_KIND_DECIMAL, "Decimal", .precision = (int)precision, .scale = (int)scale};
+}
+
 static struct ch_type type_parse(
 	const char *text, const struct ch_dialect *dialect, unsigned depth);
 
@@ -225,7 +239,13 @@ static struct ch_type type_parse(const char *text, const struct ch_dialect *dial
 		return (struct ch_type){0};
 	text += strspn(text, " \n");
 	arguments = text[word_length(text)] == '(' ? text + word_length(text) + 1 : NULL;
-	if (is_word(text, "Nullable") || is_word(text, "LowCardinality"))
+	if (is_word(text, "Nullable")) {
+		struct ch_type type = type_parse(arguments, dialect, depth + 1);
+
+		type.refuses_null = false;
+		return type;
+	}
+	if (is_word(text, "LowCardinality"))
 		return type_parse(arguments, dialect, depth + 1);
 	if (is_word(text, "SimpleAggregateFunction") && arguments)
 		return type_parse(next_argument(arguments), dialect, depth + 1);
@@ -241,13 +261,22 @@ static struct ch_type type_parse(const char *text, const struct ch_dialect *dial
 		part_add(&array, container_parse(CH_KIND_TUPLE, arguments, dialect, depth), NULL);
 		return pruned(array);
 	}
+	if (is_word(text, "Decimal") && arguments)
+		return decimal_type_parse(arguments);
+	if (is_word(text, "BFloat16"))
+		return (struct ch_type){CH_KIND_FLOAT, "BFloat16"};
+	if (is_word(text, "Float32"))
+		return (struct ch_type){CH_KIND_FLOAT, "Float32"};
+	if (is_word(text, "Float64"))
+		return (struct ch_type){CH_KIND_DOUBLE, "Float64"};
 	for (size_t i = 0; i < RP_ARRAY_SIZE(integer_types); i++) {
 		const struct integer_type *t = &integer_types[i];
 
 		if (is_word(text, t->name))
 			return (struct ch_type){CH_KIND_INTEGER, t->name,
 				.positive_max = t->positive_max, .negative_max = t->negative_max,
-				.max_digits = strlen(t->positive_max), .has_names = t->has_names};
+				.max_digits = strlen(t->positive_max), .has_names = t->has_names,
+				.refuses_null = t->has_names};
 	}
 	return time_parse(text, arguments, dialect);
 }
@@ -256,13 +285,17 @@ struct ch_type ch_schema_parse(const char *description, const struct ch_dialect 
 {
 	struct ch_type table = {.kind = CH_KIND_TUPLE};
 
-	/* Each line begins with a column's name and type. */
+	/* Each line begins with a column's name, its type, and the kind of its default. */
 	for (const char *line = description; *line != '\0';) {
 		size_t name_length = strcspn(line, "\t\n");
 		const char *at = line + name_length + (line[name_length] == '\t');
-		char *type = unescaped(at, strcspn(at, "\t\n"));
+		size_t type_length = strcspn(at, "\t\n");
+		char *type = unescaped(at, type_length);
+		struct ch_type column = type_parse(type, dialect, 0);
 
-		part_add(&table, type_parse(type, dialect, 0), unescaped(line, name_length));
+		if (at[type_length] == '\t' && word_length(at + type_length + 1) > 0)
+			column.refuses_null = false;
+		part_add(&table, column, unescaped(line, name_length));
 		free(type);
 		line = at + strcspn(at, "\n");
 		line += *line == '\n';

@@ -2,14 +2,15 @@
 #pragma once
 
 /*
- * The ranges of a table's columns. ClickHouse wraps or clamps an integer, a date or a time that
- * its column cannot store, and has no setting against that, so the sink checks each row itself.
+ * The ranges of a table's columns. ClickHouse wraps, clamps or cuts off a number, a date or a time
+ * that its column cannot store, and has no setting against that, so the sink checks each row.
  * schema.c reads the types of the columns, and range.c checks the rows. Neither file does I/O.
  */
 
 #include <stdbool.h>
 #include <stdint.h>
 
+#include <base/util/bytebuf.h>
 #include <base/util/span.h>
 
 /** Combines the first two numbers of a server's version. */
@@ -25,6 +26,9 @@ struct ch_dialect {
 enum ch_kind {
 	CH_KIND_OTHER, /**< A type without a range, or one that the server checks. */
 	CH_KIND_INTEGER,
+	CH_KIND_DECIMAL,
+	CH_KIND_FLOAT,	/**< A number with the range of a C float. */
+	CH_KIND_DOUBLE, /**< A number with the range of a C double. */
 	CH_KIND_DATE,
 	CH_KIND_DATETIME,
 	CH_KIND_TIME,  /**< A number of hours, minutes and seconds. */
@@ -53,6 +57,10 @@ struct ch_type {
 	size_t max_digits; /**< The length of `positive_max`. */
 	/** A string names an element of an Enum, even if it looks like a number. */
 	bool has_names;
+	/** An Enum without Nullable or a DEFAULT would turn null into its first element. */
+	bool refuses_null;
+
+	int precision, scale; /**< A Decimal's digits in all, and after the point. */
 
 	/** The range of a date or a time, in seconds. */
 	int64_t min_s, max_s;
@@ -77,6 +85,11 @@ int64_t ch_day_start_s(int year, int month, int day);
 /** A value that its column cannot store. The strings live as long as the schema. */
 struct ch_misfit {
 	const char *column, *type_name;
+	bool is_null;
+	/**
+	 * A decimal has more places than its column. The check also sets this field if it passes.
+	 */
+	bool needs_rounding;
 };
 
 /**
@@ -86,3 +99,6 @@ struct ch_misfit {
  * @param misfit Receives the first value that is out of range, if the result is false.
  */
 bool ch_rows_fit(struct ch_type *schema, struct rp_span rows, struct ch_misfit *misfit);
+
+/** Appends rows that have passed ch_rows_fit() to `out`, with each decimal rounded to its scale. */
+void ch_rows_round(struct ch_type *schema, struct rp_span rows, struct rp_bytebuf *out);
