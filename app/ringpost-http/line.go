@@ -125,7 +125,7 @@ func (l *line) roundTrip(request *http.Request) (*http.Response, error) {
 			continue
 		}
 		l.limit.N = math.MaxInt64
-		mayContinue := !response.Close && response.StatusCode >= http.StatusOK
+		mayContinue := !request.Close && !response.Close && response.StatusCode >= http.StatusOK
 		if response.Body == http.NoBody {
 			l.isRead = mayContinue
 		} else {

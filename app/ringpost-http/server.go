@@ -4,7 +4,6 @@
 //
 // A server may close a used connection at any time, so only an idempotent request takes one, and is sent again if that
 // happens. Any other request has a new connection: without one it has not reached the server, and with one it may have.
-// No relayed request has `Connection: close`, because Jetty then ends a stream by closing, as a crash would.
 // Every connection goes to the one address of --to, whatever a request or a response says.
 
 package main
@@ -20,6 +19,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -98,10 +98,24 @@ func (s *server) newRequest(head *requestHead, body []byte) (*http.Request, erro
 		overrideHeader(head.header, *s.header.Load())
 	}
 	request := &http.Request{Method: head.method, URL: location, Header: head.header, ContentLength: int64(len(body))}
+	// A server that ignores a body reads it as the next request, unless the server is told to close. No other request asks
+	// for that, because Jetty then ends a stream by closing, and a crash would look like the end.
+	request.Close = hasRequestLine(body)
 	if len(body) > 0 {
 		request.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
 	}
 	return request, nil
+}
+
+// A request line ends with a version, or begins with GET in HTTP/0.9. Servers differ in what they accept as white space.
+var (
+	versionAtLineEnd = regexp.MustCompile(`HTTP/[0-9.]+[^!-~]*(\n|$)`)
+	leadingGet       = regexp.MustCompile(`^[^!-~]*GET[^!-~]`)
+)
+
+// hasRequestLine reports whether a server could find a request in a body. The result is false for all JSON.
+func hasRequestLine(body []byte) bool {
+	return leadingGet.Match(body) || versionAtLineEnd.Match(body)
 }
 
 // connect returns a connection for one request. Only with mayReuse can that be a kept one.

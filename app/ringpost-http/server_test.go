@@ -63,3 +63,15 @@ func TestOnlyACompleteResponseOnLoopbackEndsWithoutAReset(t *testing.T) {
 	expectEqual(t, "a reset after an unread body", isReset(false, false), true)
 	expectEqual(t, "a reset to another host", isReset(true, true), true)
 }
+
+func TestOnlyABodyWithARequestLineAsksForAClose(t *testing.T) {
+	s := newServer(&url.URL{Scheme: "http", Host: "localhost"})
+	for body, want := range map[string]bool{
+		"": false, "GETTING late": false, `{"prompt": "GET / HTTP/1.1\r\n\r\n", "or": "HTTP/1.1"}` + "\n": false,
+		"PUT / HTTP/1.1\r\n\r\n": true, "{}\nPUT / HTTP/1.1 \xa0\nA: b": true, "PUT / HTTP/1.1": true, "\r\nGET /admin": true,
+	} {
+		request, err := s.newRequest(&requestHead{method: http.MethodPost, target: "/", header: http.Header{}}, []byte(body))
+		must(t, err)
+		expectEqual(t, body, request.Close, want)
+	}
+}

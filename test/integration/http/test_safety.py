@@ -215,6 +215,9 @@ def test_a_request_hides_no_other_request_or_model(rig):
         assert fetch(door, "/q/q/ignored", Script(UNREAD, whole(status)).fields, body, method).status == status
         assert fetch(door, "/q/q/next").result == OK
     assert server.targets() == ["/ignored", "/next"] * 4
+    idempotent = rig.door("--idempotent=q")
+    assert fetch(idempotent, "/q/q/ignored", Script(UNREAD, whole()).fields, hidden).result == OK
+    assert (fetch(idempotent, "/q/q/next").result, server.targets()[8:]) == (OK, ["/ignored", "/next"])
     assert [fetch(door, f"/v1/completions?model={name}", body='{"model": "q"}').status for name in ("q", "other")] == [200, 400]
 
 
