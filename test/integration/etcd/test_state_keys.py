@@ -320,6 +320,16 @@ def test_many_queues(start):
     assert ["unreachable" in value for value in rows.values()] == [False, True] * 650
 
 
+def test_the_guide_gives_up_on_a_node_whose_messages_cannot_move(start):
+    c = start(Cluster(2, in_memory=True))
+    a, b = c.nodes
+    follow_guide(c, "empty_node", f"empty_node {b.name}")
+    publish(a, "kept", 3)
+    assert follow_guide(c, "empty_node", f"TRIES=2 empty_node {a.name} || echo failed").endswith("failed\n")
+    assert state(a, "queue/kept")["messages"] == 3
+    assert DO in a.etcdctl("put", "/_ringpost/drain", a.name, check=False).stderr
+
+
 @both_modes
 def test_rolling_restart_under_load(start, in_memory):
     """Three nodes are drained and restarted with only etcdctl and signals, and no job fails."""

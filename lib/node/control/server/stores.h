@@ -15,7 +15,8 @@
 #include <node/control/core/key_space.h>
 #include <node/control/core/queue_proxy_host.h>
 
-#define CONTROL_TEXT_RESERVED "ringpost: keys under /_ringpost/ are written by the nodes only"
+#define CONTROL_TEXT_RESERVED \
+	"ringpost: keys under /_ringpost/ are written by the nodes only; to run a command, put its arguments to /_ringpost/do/COMMAND"
 
 struct control_stores;
 
