@@ -7,6 +7,7 @@
 
 #include <ringpost/v1/admin.pb-c.h>
 
+#include "cluster.h"
 #include "commands.h"
 #include "json.h"
 #include "table.h"
@@ -70,14 +71,23 @@ int show_ports(struct client *c, const struct options *o)
 	Ringpost__V1__PortsRequest q = RINGPOST__V1__PORTS_REQUEST__INIT;
 	Ringpost__V1__PortsReply *r = call_unpack(
 		c, "/ringpost.v1.Admin/Ports", &q.base, &ringpost__v1__ports_reply__descriptor);
+	struct cluster cluster;
 	int rc = 0;
 
 	if (!r)
 		return 1;
+	/* The text needs the node's name. */
+	if (!o->json) {
+		rc = cluster_open(&cluster, c, o);
+		cluster_close(&cluster);
+	}
 	if (o->json)
 		rc = json_print_response("ringpost.show.ports", &r->base);
 	else if (r->n_ports == 0)
-		fputs("the node has no DPDK ports, so its links use kernel sockets\n", stderr);
+		fprintf(stderr, "node %s has no DPDK ports, so its links use kernel sockets\n",
+			NODE_TEXT(r->node));
+	else
+		printf("node %s\n", NODE_TEXT(r->node));
 	for (size_t i = 0; i < r->n_ports && !o->json; i++)
 		port_print(r->ports[i]);
 	ringpost__v1__ports_reply__free_unpacked(r, NULL);

@@ -61,7 +61,7 @@ def test_show_ports(start):
     a.ctl("impair", "0", "cut=1")
     wait_until("the port counts its drops", lambda: any(d["name"].startswith("impair_") for d in port(a)["drops"]))
     text = a.ctl("show", "ports")
-    assert len(text.splitlines()) < 12
+    assert len(text.splitlines()) < 12 and text.startswith(f"node {a.name} ")
     for pattern in r"ports\[0\] +net_memif0", "state +up, .*MTU 1500", "10.77.0.1/24", r"sent .*bit/s, .*pps", "drops +.*impair_":
         assert re.search(pattern, text), text
     b.kill()
