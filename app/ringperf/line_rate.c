@@ -330,6 +330,21 @@ static bool start_consumer(struct test *t)
 	       test_fail(t, "cannot submit a job to queue %s; check --queue", queue);
 }
 
+/* Fails if --consumer-socket leads to no node, which would later look like a missing consumer. */
+static bool reach_consumer_node(struct test *t)
+{
+	const char *socket = t->options->consumer_socket;
+	struct rp_client *client;
+
+	if (!socket)
+		return true;
+	client = perf_run_connect(t->producer.run, socket, t->producer.prefix);
+	if (!client)
+		return test_fail(t, "%s", t->producer.run->why);
+	rp_client_close(client);
+	return true;
+}
+
 /* Waits until every queue has its consumer, whose node thereby becomes the queue's dispatcher. */
 static bool await_consumer(struct test *t)
 {
@@ -338,8 +353,10 @@ static bool await_consumer(struct test *t)
 	for (uint32_t n = 0; n < t->order.queues; n += node != 0) {
 		node = consumer_node(t, n);
 		if (node == 0 && perf_now_ns() > deadline_ns)
-			return test_fail(t,
-				"no consumer has appeared; run `ringperf line-rate --serve` at another node of this cluster, or give --consumer-socket");
+			return test_fail(t, "no consumer has appeared; %s",
+				t->options->consumer_socket
+					? "check with `ringpostctl nodes` that the node at --consumer-socket is online in this cluster"
+					: "run `ringperf line-rate --serve` at another node of this cluster, or give --consumer-socket");
 		if (node == 0 && !may_wait(t))
 			return false;
 	}
@@ -427,6 +444,8 @@ static bool run_test(struct test *t)
 	perf_line_end_free(&t->producer);
 	perf_line_end_init(&t->producer, o, &t->order);
 	name_node(t, &t->result.nodes[PERF_SENDER], t->nodes->node);
+	if (!reach_consumer_node(t))
+		return false;
 	is_complete = define_queues(t) && start_consumer(t) && await_consumer(t) &&
 		      read_stream_window(t) && probe(t) && load(t);
 	perf_line_end_stop(&t->consumer, t->host);

@@ -476,7 +476,8 @@ const struct perf_mode perf_mode_line_rate = {
 		"The mode sends messages from the node at --socket to a consumer at another node. Name "
 		"that node with --consumer-socket, or run `ringperf line-rate --serve` on its host. "
 		"Through --endpoint, or else admin.sock beside --socket, the mode defines its own "
-		"queues, and removes them afterwards. The exit status is 0 whether or not the nodes "
+		"queues, and removes their messages and definitions afterwards. The nodes list the "
+		"empty queues for queues.idle_s. The exit status is 0 whether or not the nodes "
 		"reach the line rate. These defaults replace those below: --size 64k, --seconds 5, "
 		"--warmup-ms 500, --idle adaptive, enough --queues for all shards and links, and a "
 		"--window of 4 MiB.",

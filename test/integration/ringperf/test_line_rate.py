@@ -60,6 +60,8 @@ def test_one_command_loads_all_shards_and_links_and_cleans_up(start):
         assert_clean(a, b)
 
     assert "no link would be measured" in ringperf(*between(a, a), *BRIEF, status=1).stderr
+    down = ringperf("line-rate", "--socket", a.socket, "--consumer-socket", f"{b.socket}.x", "--connect-s", 3, status=1).stderr
+    assert "cannot connect" in down and f"{b.socket}.x" in down
     assert "line-rate --serve" in ringperf("line-rate", "--socket", a.socket, "--connect-s", 3, status=1).stderr
     assert_clean(a, b)
 
