@@ -17,6 +17,7 @@
 
 #include "command_line.h"
 #include "help.h"
+#include "ports.h"
 #include "testpmd.h"
 
 #define OPTIONS_MAX 96
@@ -362,6 +363,7 @@ static void complete(struct perf_options *o)
 
 int perf_command_line_read(int argc, char **argv, struct perf_options *o)
 {
+	char error[RP_PORT_ERROR_SIZE];
 	const char *missing;
 	bool given[OPTIONS_MAX] = {0};
 	int eal = argc - 1, help = 0, rc;
@@ -379,7 +381,8 @@ int perf_command_line_read(int argc, char **argv, struct perf_options *o)
 		return 1;
 	}
 	/* As in testpmd, only -i makes a run with periodic statistics wait for `start`. */
-	o->auto_start |= o->stats_period_s > 0 && !o->interactive;
+	o->is_unattended = o->stats_period_s > 0 && !o->interactive;
+	o->auto_start |= o->is_unattended;
 	o->interactive |= !o->mode || o->auto_start || o->cmdline_file;
 	if (!o->mode)
 		o->mode = &perf_mode_io;
@@ -403,6 +406,8 @@ int perf_command_line_read(int argc, char **argv, struct perf_options *o)
 		missing = perf_options_check(o);
 	if (missing)
 		return usage_error("%s: %s", o->mode->name, missing);
+	if (perf_ports_check_rings(o, error) != 0)
+		return usage_error("%s", error);
 	complete(o);
 	return place_lcores(o);
 }

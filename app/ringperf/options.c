@@ -123,7 +123,7 @@ static bool parse_size(const struct perf_option *option, const char *text, struc
 	return store(option, o, bytes);
 }
 
-static bool parse_rate(const struct perf_option *option, const char *text, struct perf_options *o)
+static bool parse_real(const struct perf_option *option, const char *text, struct perf_options *o)
 {
 	double value;
 
@@ -131,6 +131,21 @@ static bool parse_rate(const struct perf_option *option, const char *text, struc
 		return false;
 	*(double *)field_of(option, o) = value;
 	return true;
+}
+
+/* Parses a number that may have a decimal prefix, as in 10k or 1.5M. */
+static bool parse_rate(const struct perf_option *option, const char *text, struct perf_options *o)
+{
+	static const char prefixes[] = "kKmMgG";
+	int digits = (int)strcspn(text, prefixes);
+	char number[64];
+
+	if (text[digits] == '\0')
+		return parse_real(option, text, o);
+	return snprintf(number, sizeof(number), "%.*se%d", digits, text,
+		       3 + (int)(strchr(prefixes, text[digits]) - prefixes) / 2 * 3) <
+		       (int)sizeof(number) &&
+	       text[digits + 1] == '\0' && parse_real(option, number, o);
 }
 
 /* Stores the position of the word among the choices of option->argument. */
@@ -343,7 +358,7 @@ static const struct perf_option table[] = {
 	{"connect-s", "NUMBER", ALL, "Timeout for connecting and for the last responses (default 10)", TIME(connect_ns, 1, 3600, RP_NS_PER_S)},
 	{"size", "BYTES", PACED LINE, "Message size, such as 100, 64k or 1M (default 64)", SIZE(size)},
 	{"response-size", "BYTES", " fleet ", "Size of a job's response (default: that of --size)", SIZE(response_size)},
-	{"rate", "NUMBER", PACED " udp txonly ", "Operations or frames per second (default 0: as fast as possible)", parse_rate, FIELD(rate), 0, 1e9},
+	{"rate", "NUMBER", PACED " udp txonly ", "Operations or frames per second, such as 10k (default 0: unpaced)", parse_rate, FIELD(rate), 0, 1e9},
 	{"window", "NUMBER", SENDS LINE " jetstream nats " CALLS, "Operations in flight on each connection (open loop: up to 16384)", NUMBER(window, 1, PERF_WINDOW_MAX)},
 	{"connections", "NUMBER", TCP CALLS, "Number of connections (default 1)", NUMBER(connections, 1, PERF_CONNECTIONS_MAX)},
 	{"fill", NULL, " tcp-stream ", "Write every byte before it is sent, as the queue modes do", FLAG(fill)},
@@ -371,7 +386,7 @@ static const struct perf_option table[] = {
 	{"cool-ms", "NUMBER", " udp " LIBRARY PACED, "Unmeasured time after the measurement (default 100)", TIME(cool_ns, 0, 60000, RP_NS_PER_MS)},
 	{"search", "NUMBER", TIMED " udp ", "Find the highest rate without loss, up to NUMBER", parse_rate, FIELD(search), 1, 1e9},
 	{"search-steps", "NUMBER", TIMED " udp ", "Maximum number of runs in a search (default 8)", NUMBER(search_steps, 1, 64)},
-	{"loss-tolerance", "PERCENT", TIMED " udp ", "Loss with which --search or --rate still passes (default 0)", parse_rate, FIELD(loss_percent), 0, 99},
+	{"loss-tolerance", "PERCENT", TIMED " udp ", "Loss with which --search or --rate still passes (default 0)", parse_real, FIELD(loss_percent), 0, 99},
 	{"device", "TEXT", DPDK, "DPDK device, such as net_memif0,role=server,socket=/run/x", parse_device},
 	{"ipv4", "ADDRESS[/LENGTH]", STACK " grpc ", "Local address and prefix length", parse_network, FIELD(addr)},
 	{"gateway", "ADDRESS", STACK, "Default gateway of the DPDK port", parse_address, FIELD(gateway)},

@@ -144,6 +144,7 @@ struct perf_options {
 
 	/* The shell. */
 	bool auto_start, keep_going;
+	bool is_unattended; /**< The shell has no prompt, and reads no input. */
 	uint32_t stats_period_s;
 	const char *cmdline_file;
 };

@@ -72,6 +72,16 @@ static int ring_argument(
 	return 0;
 }
 
+int perf_ports_check_rings(const struct perf_options *o, char *error)
+{
+	char argument[32];
+	int rc = 0;
+
+	for (unsigned i = 0; rc == 0 && i < o->device_count; i++)
+		rc = ring_argument(o->devices[i], o, argument, error);
+	return rc;
+}
+
 int perf_ports_configure(struct perf_ports *p, const struct perf_options *o, char *error)
 {
 	for (unsigned i = 0; i < o->device_count; i++) {

@@ -29,6 +29,9 @@ struct perf_ports {
 	unsigned stream_count;
 };
 
+/** Checks that the devices can follow --rxd and --txd. Returns what perf_ports_configure() does. */
+int perf_ports_check_rings(const struct perf_options *o, char *error);
+
 /**
  * Fills p->configs from the options, before EAL starts.
  *

@@ -30,9 +30,10 @@ static struct {
 	struct perf_run run; /**< The current or last run. Its mode is NULL before the first run. */
 	struct perf_options run_options; /**< The options of `run`, which `set` leaves alone. */
 	bool running;
-	bool failed;	      /**< The last command failed. */
-	bool has_failed_run;  /**< Some run has failed, which the exit status shows. */
-	uint64_t deadline_ns; /**< The current run counts as hung after this time. */
+	bool failed;		       /**< The last command failed. */
+	bool has_failed_run;	       /**< Some run has failed, which the exit status shows. */
+	uint64_t deadline_ns;	       /**< The current run counts as hung after this time. */
+	uint64_t started_ns, shown_ns; /**< The start of the run, and of the --stats-period. */
 	bool quit;
 	unsigned load_depth;
 	bool stopped[PERF_PORTS_MAX]; /**< The ports that `port stop` has stopped. */
@@ -94,6 +95,7 @@ static void start(bool tx_first)
 		return;
 	}
 	shell.deadline_ns = perf_run_deadline_ns(shell.options);
+	shell.started_ns = shell.shown_ns = perf_now_ns();
 	memset(&shell.run, 0, sizeof(shell.run));
 	memset(shell.cleared, 0, sizeof(shell.cleared));
 	shell.run.mode = mode;
@@ -534,16 +536,18 @@ static void complete(const char *line, char *list, size_t size)
 
 static void show_period(void)
 {
-	static uint64_t shown_ns;
+	const struct perf_options *o = shell.options;
 	uint64_t now_ns = perf_now_ns();
+	/* The final report follows at once, or has been printed. */
+	bool is_ending = !shell.running ||
+			 (shell.deadline_ns != RP_NEVER && now_ns - shell.started_ns >= o->run_ns);
 
-	if (shell.options->stats_period_s == 0 ||
-		now_ns - shown_ns < shell.options->stats_period_s * RP_NS_PER_S)
+	if (o->stats_period_s == 0 || now_ns - shell.shown_ns < o->stats_period_s * RP_NS_PER_S)
 		return;
-	shown_ns = now_ns;
+	shell.shown_ns = now_ns;
 	for (unsigned i = 0; i < shell.host->ports.count; i++)
 		shell_show_stats(shell.host, i);
-	if (shell.run.mode)
+	if (!is_ending)
 		shell_show_forward(&shell.run, shell.cleared);
 	terminal_redisplay();
 }
@@ -554,7 +558,7 @@ static void show_period(void)
  */
 static void interact(void)
 {
-	bool input = true;
+	bool input = !shell.options->is_unattended;
 
 	while (!shell.quit && !atomic_load(&perf_stop_requested)) {
 		if (input)
@@ -562,9 +566,9 @@ static void interact(void)
 		else
 			poll(NULL, 0, TICK_MS);
 		perf_host_tick(shell.host);
+		show_period();
 		if (shell.running)
 			watch_run();
-		show_period();
 		if (!input && shell.options->auto_start)
 			shell.quit |= !shell.running;
 		else if (!input)
@@ -589,7 +593,7 @@ int perf_shell(struct perf_host *host, struct perf_options *options)
 		load(options->cmdline_file);
 	if (!shell.failed && !shell.quit && options->auto_start && !shell.running)
 		start(options->tx_first);
-	if (shell.failed || !terminal_open(&ops))
+	if (shell.failed || (!options->is_unattended && !terminal_open(&ops)))
 		status = PERF_EXIT_FAILED;
 	else
 		interact();

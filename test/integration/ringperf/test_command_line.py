@@ -27,6 +27,8 @@ USAGE_ERRORS = {
     "line-rate --copies 2": "--copies requires --durability",
     "line-rate --queue a*": "without spaces, slashes and wildcards",
     "job --loss-tolerance 1": "requires --search or --rate",
+    "job --rate 1.5G": "expected NUMBER from 0 to 1000000000",
+    "job --rate 10kk": "invalid value 10kk",
     "job --size 65M": "expected BYTES from 16 to 67108864",
     "tcp-rr --watchers 5": "--watchers has no effect in the mode tcp-rr",
     "tcp-rr --size 1": "expected BYTES from 16 to 67108864",
@@ -80,7 +82,7 @@ def test_a_wrong_command_line_gets_a_useful_error():
     for words, text in USAGE_ERRORS.items():
         assert text in ringperf(*words.split(), status=2).stderr
     for device, text in (("net_vhost0,iface=/x", "cannot follow --rxd"), ("net_memif0,socket=/x", "the same power of 2")):
-        assert text in ringperf("udp", "--device", device, "--rxd", 512, status=15).stderr
+        assert text in ringperf("udp", "--device", device, "--rxd", 512, status=2).stderr
 
 
 @pytest.mark.long
@@ -129,6 +131,12 @@ def test_the_shell_has_the_commands_of_testpmd(enter, tmp_path):
 
 def shell(lines, *words, status=0):
     return ringperf(*SHARED, *words, input=lines, status=status).stdout
+
+
+def test_a_stats_period_has_no_prompt_and_one_final_report():
+    words = ["--no-huge", "--vdev", "net_ring0", "--", "--forward-mode=txonly", "--stats-period", 1, "--seconds", 1, "--rate", "0.1k"]
+    out = ringperf(*words, *SHARED, input="", status=None).stdout
+    assert "ringperf>" not in out and out.count("Forward statistics") == 1 and " of 100/s" in out
 
 
 def test_the_shell_suggests_commands():
