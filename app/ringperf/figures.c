@@ -181,6 +181,19 @@ static const char *busy_limit(const struct perf_run *r)
 	return "its core was hardly ever idle; divide the load among several ringperf processes";
 }
 
+const char *perf_run_lag_reason(const struct perf_run *r)
+{
+	static const char *const reasons[PERF_OBSTACLES] = {
+		[PERF_NO_OBSTACLE] = "ringperf could not start operations that fast",
+		[PERF_WINDOW_FULL] = "operations completed too slowly, and filled the window",
+		[PERF_BACKPRESSURE] = "the measured system did not accept operations that fast",
+	};
+
+	if (r->pace.holdup == PERF_NO_OBSTACLE && r->pace.unsent == 0)
+		return "too few operations completed in the measured time";
+	return reasons[r->pace.holdup];
+}
+
 const char *perf_run_generator_limit(const struct perf_run *r)
 {
 	double delayed_max = DELAYED_SHARE_MAX * (double)r->pace.planned;

@@ -52,3 +52,6 @@ double perf_run_busy_ratio(const struct perf_run *run);
  * Returns NULL if there is no sign of that.
  */
 const char *perf_run_generator_limit(const struct perf_run *run);
+
+/** Returns why an open loop fell behind its schedule. */
+const char *perf_run_lag_reason(const struct perf_run *r);

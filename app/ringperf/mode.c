@@ -21,6 +21,8 @@
 #define LINE_WINDOW_BYTES_MAX (4u << 20)
 /** The default window of a sweep, which keeps the most simulated workers busy. */
 #define SWEEP_WINDOW (4u * PERF_JOB_WORKERS_MAX)
+/** The time in which an open loop can make up for a stall at its end. */
+#define GRACE_NS RP_NS_PER_S
 /** The extra time after which a run counts as hung. */
 #define SLACK_NS (10 * RP_NS_PER_S)
 
@@ -58,6 +60,8 @@ void perf_run_begin(struct perf_run *r, uint64_t now_ns)
 void perf_run_end(struct perf_run *r, uint64_t now_ns)
 {
 	r->ended_ns = now_ns;
+	if (r->finished && !r->why && !r->mode->generates)
+		perf_pace_give_up(&r->pace);
 	perf_pace_end(&r->pace, now_ns);
 	r->mode->end(r, now_ns);
 	/* A mode that generates frames has only now collected its results. */
@@ -79,6 +83,8 @@ struct perf_pace_config perf_run_schedule(const struct perf_run *run)
 		.warmup_ns = o->warmup_ns,
 		.run_ns = o->run_ns,
 		.cool_ns = o->cool_ns,
+		/* The last operations need the rest of --connect-s for their responses. */
+		.grace_ns = RP_MIN(GRACE_NS, o->connect_ns / 2),
 	};
 }
 

@@ -453,16 +453,10 @@ static void set_phase(struct perf_run *r, enum phase phase, uint64_t now_ns)
 static bool run_jobs(struct perf_run *r, struct fleet *f, uint64_t now_ns)
 {
 	bool worked = respond_due(f, now_ns);
-	/* A rate far above the server's must end too, so the backlog gets half of the timeout. */
-	bool drops_backlog = now_ns > f->deadline_ns - r->options->connect_ns / 2;
 
-	if (!drops_backlog)
-		worked |= submit_due(r, f, now_ns);
+	worked |= submit_due(r, f, now_ns);
 	if (f->open_jobs > 0 || !perf_pace_over(&r->pace, now_ns))
 		return worked;
-	/* The dropped jobs have still arrived, and count as incomplete. */
-	while (perf_is_sweep(r->options) && perf_pace_due(&r->pace, now_ns))
-		perf_pace_take(&r->pace, now_ns);
 	set_phase(r, PHASE_LEAVING, now_ns);
 	return true;
 }

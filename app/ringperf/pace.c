@@ -57,11 +57,16 @@ uint64_t perf_pace_next_of(const struct perf_pace *p, uint64_t number, uint64_t 
 	return unless_over(p, number, p->config.rate > 0 ? perf_pace_time_of(p, number) : now_ns);
 }
 
-uint64_t perf_pace_next(const struct perf_pace *p, uint64_t now_ns)
+static uint64_t next_scheduled(const struct perf_pace *p, uint64_t now_ns)
 {
 	if (p->config.is_poisson)
 		return unless_over(p, p->taken, p->begin_ns + (uint64_t)p->next_offset_ns);
-	return perf_pace_next_of(p, p->taken, now_ns);
+	return perf_pace_next_of(p, p->taken + p->skipped, now_ns);
+}
+
+uint64_t perf_pace_next(const struct perf_pace *p, uint64_t now_ns)
+{
+	return now_ns < end_ns(p) + p->config.grace_ns ? next_scheduled(p, now_ns) : RP_NEVER;
 }
 
 static double draw_gap_ns(struct perf_pace *p)
@@ -94,11 +99,14 @@ void perf_pace_started(struct perf_pace *p, uint64_t planned_ns, uint64_t now_ns
 
 uint64_t perf_pace_take(struct perf_pace *p, uint64_t now_ns)
 {
-	uint64_t planned_ns = perf_pace_next(p, now_ns);
+	uint64_t planned_ns = next_scheduled(p, now_ns);
 
 	perf_pace_started(p, planned_ns, now_ns);
 	if (p->config.is_poisson)
 		p->next_offset_ns += draw_gap_ns(p);
+	/* A run that lags by more than its warm-up could otherwise spend all its time there. */
+	else if (planned_ns < from_ns(p) && now_ns > planned_ns + p->config.warmup_ns)
+		p->skipped = RP_MAX(p->taken + p->skipped, perf_pace_first_measured(p)) - p->taken;
 	return planned_ns;
 }
 
@@ -106,9 +114,8 @@ uint64_t perf_pace_take(struct perf_pace *p, uint64_t now_ns)
 static uint64_t scheduled_before(const struct perf_pace *p, uint64_t at_ns)
 {
 	double exact = (double)(at_ns - p->begin_ns) * p->config.rate / (double)RP_NS_PER_S;
-	uint64_t whole = (uint64_t)exact;
 
-	return whole + ((double)whole < exact);
+	return (uint64_t)ceil(RP_MAX(exact - p->config.phase, 0.0));
 }
 
 uint64_t perf_pace_first_measured(const struct perf_pace *p)
@@ -148,6 +155,8 @@ void perf_pace_add(struct perf_pace *p, const struct perf_pace *other)
 	p->bytes += other->bytes;
 	p->postponed += other->postponed;
 	p->late += other->late;
+	p->unsent += other->unsent;
+	p->holdup = RP_MAX(p->holdup, other->holdup);
 	if (other->obstacle == PERF_WINDOW_FULL)
 		p->obstacle = PERF_WINDOW_FULL;
 	p->busy_ns = RP_MAX(p->busy_ns, other->busy_ns);
@@ -228,6 +237,25 @@ bool perf_pace_over(const struct perf_pace *p, uint64_t now_ns)
 	return now_ns >= end_ns(p) || (p->config.count > 0 && p->taken >= p->config.count);
 }
 
+void perf_pace_give_up(struct perf_pace *p)
+{
+	uint64_t next_ns = next_scheduled(p, RP_NEVER);
+
+	p->holdup = p->obstacle;
+	for (enum perf_obstacle o = PERF_WINDOW_FULL; o < PERF_OBSTACLES; o++)
+		if (p->holdup == PERF_NO_OBSTACLE && p->cleared_ns[o] >= RP_MIN(next_ns, to_ns(p)))
+			p->holdup = o;
+	if (next_ns >= to_ns(p) || p->unsent > 0)
+		return;
+	if (!p->config.is_poisson)
+		p->unsent = perf_pace_left_from(p, p->taken + p->skipped, RP_NEVER);
+	for (; p->config.is_poisson && next_ns < to_ns(p); next_ns = next_scheduled(p, RP_NEVER)) {
+		p->unsent += counts(p, next_ns);
+		p->next_offset_ns += draw_gap_ns(p);
+	}
+	p->planned += p->unsent;
+}
+
 void perf_pace_end(struct perf_pace *p, uint64_t now_ns)
 {
 	const struct perf_pace_config *c = &p->config;
@@ -271,6 +299,7 @@ void perf_pace_verdict(const struct perf_pace *p, struct perf_verdict *v)
 		.achieved = (double)p->ended_in_window / seconds / fan_out,
 		.open = planned > p->done + p->lost ? planned - p->done - p->lost : 0,
 	};
+	v->unsent = RP_MIN(p->unsent * fan_out, v->open);
 	v->met = v->achieved >= least && v->open == 0 && p->done > 0 &&
 		 (double)p->lost <= p->config.loss_share * (double)planned;
 }

@@ -42,6 +42,8 @@ struct perf_pace_config {
 	double loss_share; /**< The share of the operations that may fail in a run that is met. */
 	/** The three phases of a run. Only the middle phase, the measured window, counts. */
 	uint64_t warmup_ns, run_ns, cool_ns;
+	/** The time after the cool-down in which an open loop may still start late operations. */
+	uint64_t grace_ns;
 };
 
 /** The corrected latencies of one interval of the time series. */
@@ -63,19 +65,22 @@ struct perf_pace {
 	/** For a Poisson process, the source of the gaps, and the next time after `begin_ns`. */
 	struct rp_rand rand;
 	double next_offset_ns;
-	uint64_t taken; /**< Operations started in all phases. */
+	uint64_t taken;	  /**< Operations started in all phases. */
+	uint64_t skipped; /**< Operations of the warm-up that were too late to start. */
 	/** Operations scheduled in the window that were started, and that succeeded. */
 	uint64_t planned, done;
 	/** Completions during the window, whenever they were scheduled. */
 	uint64_t ended_in_window;
-	uint64_t lost;	/**< Operations scheduled in the window that failed. */
-	uint64_t units; /**< Bytes or other units of the completions during the window. */
-	uint64_t bytes; /**< Their payload, in the modes that cannot derive it from --size. */
+	uint64_t lost;	 /**< Operations scheduled in the window that failed. */
+	uint64_t unsent; /**< The part of `planned` that perf_pace_give_up() has added. */
+	uint64_t units;	 /**< Bytes or other units of the completions during the window. */
+	uint64_t bytes;	 /**< Their payload, in the modes that cannot derive it from --size. */
 	/** For an open loop, the shortest raw latency so far, and the last shifted completion. */
 	uint64_t shortest_ns, last_end_ns;
 	/** The present obstacle, and the time at which each kind of obstacle has last ended. */
 	enum perf_obstacle obstacle;
 	uint64_t cleared_ns[PERF_OBSTACLES];
+	enum perf_obstacle holdup; /**< The obstacle that delayed the end of the measured window. */
 	/**
 	 * Measured operations that waited for the window, and that were late without an obstacle.
 	 */
@@ -91,6 +96,7 @@ struct perf_pace {
 struct perf_verdict {
 	double wanted, achieved; /**< Operations per second in the measured window. */
 	uint64_t open;		 /**< Operations scheduled in the window that never completed. */
+	uint64_t unsent;	 /**< The part of `open` that never started. */
 	/** The run achieved 99 % of the rate, with nothing open, and no more loss than allowed. */
 	bool met;
 };
@@ -106,12 +112,13 @@ static inline uint64_t perf_pace_time_of(const struct perf_pace *p, uint64_t num
 	return p->begin_ns + (uint64_t)(gaps * (double)RP_NS_PER_S / p->config.rate);
 }
 
-/** Returns the scheduled time of the next operation, or RP_NEVER if no operation is left. */
+/** Returns the next operation's scheduled time, or RP_NEVER if no operation or no time is left. */
 uint64_t perf_pace_next(const struct perf_pace *p, uint64_t now_ns);
 
 /**
- * Does the same as perf_pace_next() for operation `number`. Senders that share one schedule number
- * their operations themselves, and call perf_pace_started() instead of perf_pace_take().
+ * Returns the scheduled time of operation `number`, regardless of the grace time. Senders that
+ * share one schedule number their operations themselves, and call perf_pace_started() instead of
+ * perf_pace_take().
  */
 uint64_t perf_pace_next_of(const struct perf_pace *p, uint64_t number, uint64_t now_ns);
 
@@ -175,6 +182,12 @@ bool perf_pace_in_window(const struct perf_pace *p, uint64_t now_ns);
  * briefly for open operations.
  */
 bool perf_pace_over(const struct perf_pace *p, uint64_t now_ns);
+
+/**
+ * Counts the measured operations that an open loop has not started as unsent, and leaves the cause
+ * in `holdup`. Call it when the run has reached its end.
+ */
+void perf_pace_give_up(struct perf_pace *p);
 
 /**
  * Shortens the measured window if the run has ended early, so that the achieved rate is correct.

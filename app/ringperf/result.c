@@ -95,8 +95,10 @@ static void rate_text(const struct perf_run *r)
 		printf(" of %.10g/s", v.wanted);
 	if (v.wanted > 0 && has_verdict(r))
 		printf(": %s", v.met ? "met" : "NOT MET");
-	if (!r->mode->drains && has_verdict(r) && v.open > 0)
-		printf(", %" PRIu64 " incomplete", v.open);
+	if (!r->mode->drains && has_verdict(r) && v.open > v.unsent)
+		printf(", %" PRIu64 " incomplete", v.open - v.unsent);
+	if (v.unsent > 0)
+		printf(", %" PRIu64 " unsent", v.unsent);
 	if (!r->mode->drains && r->pace.lost > 0)
 		printf(", %" PRIu64 " lost", r->pace.lost);
 	if (r->faults > 0)
@@ -107,6 +109,9 @@ static void rate_text(const struct perf_run *r)
 	if (r->mode != &perf_mode_redeliver)
 		gbit_text(", ", perf_run_gbit_s(r));
 	printf("\n");
+	if (v.unsent > 0 || (v.wanted > 0 && !v.met && r->finished && has_verdict(r) && !r->why &&
+				    !r->mode->generates && r->pace.lost == 0))
+		printf("  the rate was not met, because %s\n", perf_run_lag_reason(r));
 }
 
 static void line_text(const struct perf_run *r)

@@ -307,6 +307,10 @@ bool perf_json_write(FILE *f, const struct perf_result_set *s)
 				"achieved", v.achieved, "met", v.met, "done", (json_int_t)p->done,
 				"open", (json_int_t)v.open, "lost", (json_int_t)p->lost, "wrong",
 				(json_int_t)r->faults));
+		if (v.unsent > 0)
+			json_object_set_new(root, "unsent",
+				json_pack("{s:I, s:s}", "count", (json_int_t)v.unsent, "reason",
+					perf_run_lag_reason(r)));
 		if (r->mode->unit)
 			json_object_set_new(root, "units",
 				json_pack("{s:s, s:f}", "of", r->mode->unit, "per_s",

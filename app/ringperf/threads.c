@@ -156,6 +156,8 @@ static void *part_main(void *arg)
 	poll_until_end(r, &r->whole->stop);
 	if (r->why)
 		atomic_store(&r->whole->stop, true);
+	else if (r->finished)
+		perf_pace_give_up(&r->pace);
 	atomic_store(&p->is_running, false);
 	return NULL;
 }

@@ -98,6 +98,31 @@ static void a_rate_out_of_reach_is_not_met(void **state)
 	free(p);
 }
 
+static void a_backlog_is_given_up_after_the_grace_time(void **state)
+{
+	struct perf_pace *p = malloc(sizeof(*p));
+	struct perf_pace_config c = {.rate = 1000, .run_ns = SEC, .grace_ns = SEC};
+	struct perf_verdict v;
+
+	assert_non_null(p);
+	for (int i = 0; i < 2; i++, c.is_poisson = true) {
+		perf_pace_begin(p, &c, SEC);
+		perf_pace_done(p, perf_pace_take(p, SEC), SEC, 1, SEC + MS);
+		assert_true(perf_pace_due(p, 3 * SEC - 1));
+		assert_false(perf_pace_due(p, 3 * SEC));
+		perf_pace_give_up(p);
+		perf_pace_verdict(p, &v);
+		assert_true(!v.met && v.unsent == v.open && (uint64_t)v.wanted == v.unsent + 1);
+		assert_in_range(v.unsent, 850, 1150);
+	}
+	/* A run that is far behind in its warm-up goes on with the measured window. */
+	perf_pace_begin(p, &config, SEC);
+	perf_pace_take(p, 3 * SEC);
+	assert_int_equal(perf_pace_take(p, 3 * SEC), 2 * SEC);
+	assert_int_equal(p->taken, 2);
+	free(p);
+}
+
 static void lost_operation_fails_the_run(void **state)
 {
 	struct perf_pace_config c = {.rate = 100, .run_ns = SEC};
@@ -218,6 +243,7 @@ int main(void)
 		cmocka_unit_test(stall_shows_only_in_corrected_latency),
 		cmocka_unit_test(a_rate_out_of_reach_is_not_met),
 		cmocka_unit_test(expected_count_is_rounded_down),
+		cmocka_unit_test(a_backlog_is_given_up_after_the_grace_time),
 		cmocka_unit_test(lost_operation_fails_the_run),
 		cmocka_unit_test(latency_does_not_lower_the_rate),
 		cmocka_unit_test(delay_is_blamed_on_its_cause),

@@ -216,10 +216,10 @@ def test_the_nats_modes(tmp_path, mode):
 
 
 @pytest.mark.long
-def test_a_run_that_does_not_end_gives_the_reason(pair):
+def test_a_run_that_cannot_keep_its_schedule_gives_the_reason(pair):
     """A window of one job cannot keep the schedule on any machine."""
     a, b = (node.socket for node in pair)
     with server("job", "--serve", "--socket", a, *CLIENT):
         pair[1].wait_dispatcher("ringperf-messages")
         stalled = ringperf("job", "--socket", b, "--rate", 50_000_000, "--window", 1, *ADAPTIVE, status=1)
-    assert "the run has not ended in time" in stalled.stderr
+    assert " unsent, " in stalled.stdout and "filled the window" in stalled.stdout and not stalled.stderr

@@ -81,6 +81,21 @@ def test_the_network_modes_against_a_long_cable(start, enter):
     assert watch["latency_us"]["raw"]["mean"] < watch["latency_us"]["corrected"]["mean"]
 
 
+def test_an_overloaded_run_ends_and_counts_the_rest_as_unsent(start, enter):
+    """Each backlog would take more than half an hour."""
+    node, = start(with_sockets(Cluster(nodes=1, in_memory=True))).nodes
+    for queue in "job", "deliver":
+        node.ctl("queue", "set", queue, f"delay_ms={DELAY_MS}")
+    job, deliver = ([mode, "--socket", node.socket, "--queue", mode, *CLIENT] for mode in ("job", "deliver"))
+    etcd = ["etcd-put", *at(enter(delaying_relay(node.port, DELAY_MS / 1000)))]
+    enter(server(*job, "--serve"))
+    for words in [*job, "--rate"], [*deliver, "--search-steps", 1, "--search"], [*etcd, "--rate"]:
+        run = ringperf(*words, "100k", "--window", 1, "--seconds", 0.1, *PACED[4:], "--json", status=1)
+        value = schemas.validate("ringperf", json.loads(run.stdout))
+        assert value["unsent"]["count"] == value["rate"]["open"] == 10000 - value["rate"]["done"] > 9900
+        assert "filled the window" in value["unsent"]["reason"]
+
+
 @pytest.mark.parametrize("path", ["kernel", "port"])
 def test_a_stream_reports_no_more_than_its_cable_carries(netns, path):
     if path == "kernel":
