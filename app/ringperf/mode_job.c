@@ -81,7 +81,7 @@ static void extend_pattern(struct state *s, size_t bytes)
 }
 
 /* Returns true if an event's value has the pattern after its head. */
-static bool has_pattern(struct state *s, const struct rp_client_event *e)
+static inline bool has_pattern(struct state *s, const struct rp_client_event *e)
 {
 	const size_t head = sizeof(struct head);
 

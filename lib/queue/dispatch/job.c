@@ -238,7 +238,8 @@ static enum delivery_result delivery_result_of(
 }
 
 /* Learns from the end of a job's delivery. The release of the job updates the worker's credit. */
-static void record_delivery(const struct entry *e, enum rp_queue_outcome outcome, bool is_fault)
+static inline void record_delivery(
+	const struct entry *e, enum rp_queue_outcome outcome, bool is_fault)
 {
 	enum delivery_result result = delivery_result_of(e, outcome, is_fault);
 	struct consumer *c = e->run->consumer;
