@@ -19,7 +19,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -107,15 +106,34 @@ func (s *server) newRequest(head *requestHead, body []byte) (*http.Request, erro
 	return request, nil
 }
 
-// A request line ends with a version, or begins with GET in HTTP/0.9. Servers differ in what they accept as white space.
-var (
-	versionAtLineEnd = regexp.MustCompile(`HTTP/[0-9.]+[^!-~]*(\n|$)`)
-	leadingGet       = regexp.MustCompile(`^[^!-~]*GET[^!-~]`)
-)
+// leadingSpace returns the start of text that has no visible ASCII. Servers differ in what they accept as white space.
+func leadingSpace(text []byte) []byte {
+	for i, b := range text {
+		if b >= '!' && b <= '~' {
+			return text[:i]
+		}
+	}
+	return text
+}
 
 // hasRequestLine reports whether a server could find a request in a body. The result is false for all JSON.
+//
+// A request line ends with a version, or begins with GET in HTTP/0.9. A regular expression would take a second for a large body.
 func hasRequestLine(body []byte) bool {
-	return leadingGet.Match(body) || versionAtLineEnd.Match(body)
+	if rest, isGet := bytes.CutPrefix(body[len(leadingSpace(body)):], []byte("GET")); isGet && len(leadingSpace(rest)) > 0 {
+		return true
+	}
+	for {
+		_, version, isFound := bytes.Cut(body, []byte("HTTP/"))
+		if !isFound {
+			return false
+		}
+		body = bytes.TrimLeft(version, "0123456789.")
+		space := leadingSpace(body)
+		if len(body) < len(version) && (len(space) == len(body) || bytes.IndexByte(space, '\n') >= 0) {
+			return true
+		}
+	}
 }
 
 // connect returns a connection for one request. Only with mayReuse can that be a kept one.
