@@ -11,7 +11,7 @@ from harness.common import WAIT_S
 MAGIC = struct.pack("=II", 0x6D687372, 3)
 SHARED_BYTES, EVENT_RING_BYTES = 65536, 2 << 20
 REQUEST_HEAD, REQUEST_TAIL, EVENT_HEAD, EVENT_TAIL, NODE_SLEEPING, CLIENT_SLEEPING, GOODBYE = range(0, 7 * 128, 128)
-NAME_QUEUE, PUBLISH, SUBSCRIBE, UNSUBSCRIBE, ACK, RETRY, REJECT, RESPOND, SUBMIT, CANCEL, SLOTS, BUSY, RETURN = range(1, 14)
+NAME_QUEUE, PUBLISH, SUBSCRIBE, UNSUBSCRIBE, ACK, RETRY, REJECT, RESPOND, SUBMIT, CANCEL, SLOTS, BUSY, RETURN, OUTSIZE = range(1, 15)
 
 
 def dial(path):
@@ -63,6 +63,13 @@ class Raw:
             raise ConnectionRefusedError(welcome[20:].rstrip(b"\0").decode())
         self.memfd, self.doorbell = fds
         self.memory, self.head = mmap.mmap(self.memfd, 0), 0
+        self.ring_bytes, = struct.unpack_from("=I", welcome, 12)
+
+    def outsize(self, request):
+        """Writes a record to the first slot, which the node must offer, and returns the record that stands for it."""
+        at = SHARED_BYTES + EVENT_RING_BYTES + self.ring_bytes
+        self.memory[at:at + len(request)] = request
+        return record(OUTSIZE, arg=struct.unpack_from("=I", request)[0])
 
     def store(self, offset, value):
         struct.pack_into("=Q", self.memory, offset, value)

@@ -164,7 +164,7 @@ class SharedMemory(Connection):
         super().__init__(eve, raw.sock, reads=True)
         self.raw, self.reads, self.event_tail = raw, reads, 0
         self.ring_at = SHARED_BYTES + EVENT_RING_BYTES
-        self.ring_bytes = len(raw.memory) - self.ring_at
+        self.ring_bytes = raw.ring_bytes
         eve.rings.append(self)
 
     def describe(self, operation):

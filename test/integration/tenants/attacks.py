@@ -741,7 +741,9 @@ def every_shm_request(eve):
     for c in crowd(eve, eve.shm):
         name, _, *others, unsubscribe = shm_wire.valid_records(b"eve-0")
         subscribe = shm_wire.subscribe(b"eve-0", settings=b";prefetch=100000;exact_slots", uuid=new_uuid(eve).bytes)
-        c.send(name, subscribe, *(map(tagged, repeat(request), range(256)) for request in shuffled(eve, others)), unsubscribe)
+        outsize = [c.raw.outsize(record(shm_wire.PUBLISH, shm_wire.message(bytes(40000)), arg=1))] * 8 if c.sock else []
+        c.send(name, subscribe, *outsize, *(map(tagged, repeat(request), range(256)) for request in shuffled(eve, others)),
+               unsubscribe)
     eve.fill("event ")
 
 

@@ -184,7 +184,9 @@ def shm_request(kind, scene, c):
 
 
 for kind, name in enumerate(operations.SHM_REQUESTS, 1):
-    add(f"shm_{name}", "shm", shm_request, kind, has_payload=kind in (shm_wire.PUBLISH, shm_wire.SUBMIT))
+    # The flooded node sets limits.message_bytes, and so takes no outsize record.
+    if kind != shm_wire.OUTSIZE:
+        add(f"shm_{name}", "shm", shm_request, kind, has_payload=kind in (shm_wire.PUBLISH, shm_wire.SUBMIT))
 
 
 # ---- The etcd API and Admin ----
