@@ -42,9 +42,10 @@ def test_only_what_a_compaction_frees_counts(start):
     for i in range(12):
         node.put(f"live/{i}", "v" * 100 * KIB)
     assert stays(node, revision)
-    node.post("kv/deleterange", {"key": b64("live/"), "range_end": b64("live0")})
     later = node.put("k", "later")
     node.put("k", "latest")
+    # The compaction may follow at once, so no write of this step can come after the deletion.
+    node.post("kv/deleterange", {"key": b64("live/"), "range_end": b64("live0")})
     wait_compacted(node, later)
 
     revision = node.put("k", "old")
