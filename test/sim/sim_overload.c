@@ -39,8 +39,8 @@ struct scene {
 	enum traffic traffic;
 	uint32_t bytes;
 	double load;	  /* The offered load, as a multiple of the link's capacity. */
-	unsigned callers; /* Without `load`: so many submit one job after another. */
-	unsigned burst;	  /* So many are submitted at the start. */
+	unsigned callers; /* The callers that submit one job after another. */
+	unsigned burst;	  /* The number of submissions at the start. */
 	uint64_t lifetime_ns;
 	unsigned queues, slots, shards;
 	bool uses_fallback, has_no_lifetime, has_bulk_neighbour;

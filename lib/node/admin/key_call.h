@@ -18,7 +18,7 @@ struct admin_key_call {
 	struct rp_call base;
 	struct rp_admin *admin;
 	void (*step)(struct admin_key_call *c); /**< the next step, which may end the call */
-	struct rp_list inner_calls;		/**< those in progress */
+	struct rp_list inner_calls;		/**< the inner calls in progress */
 	struct rp_loop_timer timer;
 	struct rp_http_work turn;
 };

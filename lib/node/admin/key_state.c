@@ -26,7 +26,7 @@
 
 /* The records that one step examines. */
 #define STATE_STEP_RECORDS 512
-/* Has space for a prefix and two names of nodes, or for a prefix and the name of a queue. */
+/* The longest key consists of a prefix and either two names of nodes or a queue's name. */
 #define STATE_KEY_BYTES 512
 
 enum fetch_kind { FETCH_QUEUES, FETCH_LINKS, FETCH_PORTS, FETCH_PROGRESS, FETCH_KIND_COUNT };

@@ -20,13 +20,13 @@
 #define ENTRY_OVERHEAD_BYTES 32
 
 struct admin_key_entry {
-	struct rp_span key;   /* Followed by a NUL. */
+	struct rp_span key;   /* A NUL follows the key. */
 	struct rp_span value; /* For a queue, the dispatcher's encoded row, or else empty. */
 	int64_t create_revision, mod_revision, version;
 	bool is_queue;
-	uint32_t epoch;	     /* That of `value`. */
+	uint32_t epoch;	     /* The queue's epoch in `value`. */
 	uint32_t forwards;   /* The sum over all nodes. */
-	uint64_t dispatcher; /* As far as any node knows. */
+	uint64_t dispatcher; /* The dispatcher that some node has reported. */
 };
 
 static void *table_alloc(struct admin_key_table *t, size_t bytes)
