@@ -388,6 +388,8 @@ static void node_diagnose(json_t *findings, struct votes *votes, struct cluster 
 	for (size_t i = 0; i < r->n_findings; i++)
 		if (!is_known_path(findings, r->findings[i]))
 			finding_add(findings, m, r->findings[i]);
+	for (size_t i = 0; i < r->n_notes; i++)
+		finding_add(findings, m, r->notes[i]);
 	if (r->omitted > 0)
 		report(findings, m, "warning", "more_findings",
 			"resolve the findings above, and run `ringpostctl doctor` again",
@@ -467,6 +469,22 @@ static void cluster_check(
 
 /* ---- output ---- */
 
+/* Moves the notes, which are no problems, out of the findings. Returns the notes. */
+static json_t *notes_take(json_t *findings)
+{
+	json_t *notes = json_array();
+
+	for (size_t i = json_array_size(findings); i-- > 0;) {
+		json_t *f = json_array_get(findings, i);
+
+		if (strcmp(text_of(f, "severity"), "note") != 0)
+			continue;
+		json_array_insert(notes, 0, f);
+		json_array_remove(findings, i);
+	}
+	return notes;
+}
+
 /* Prints the findings of one severity, and returns their number. */
 static unsigned findings_print(json_t *findings, const char *severity)
 {
@@ -490,8 +508,8 @@ static unsigned findings_print(json_t *findings, const char *severity)
 	return count;
 }
 
-static int doctor_print(
-	const struct cluster *cluster, json_t *findings, const struct votes *votes, bool json)
+static int doctor_print(const struct cluster *cluster, json_t *findings, json_t *notes,
+	const struct votes *votes, bool json)
 {
 	size_t answered = 0;
 	unsigned errors, warnings;
@@ -500,6 +518,7 @@ static int doctor_print(
 		json_t *root = json_head("ringpost.doctor", cluster->members[0].view->node);
 
 		json_object_set(root, "findings", findings);
+		json_object_set(root, "notes", notes);
 		if (votes->voters > 0)
 			json_object_set_new(root, "raft", votes_json(votes));
 		cluster_add_unanswered(cluster, root);
@@ -509,6 +528,7 @@ static int doctor_print(
 		answered += cluster->members[i].error[0] == '\0';
 	errors = findings_print(findings, "error");
 	warnings = findings_print(findings, "warning");
+	findings_print(notes, "note");
 	votes_print(votes);
 	printf("checked %zu of %zu nodes: %u error%s, %u warning%s\n", answered, cluster->count,
 		errors, text_plural(errors), warnings, text_plural(warnings));
@@ -517,18 +537,20 @@ static int doctor_print(
 
 int doctor(struct client *c, const struct options *o)
 {
-	json_t *findings = json_array();
+	json_t *findings = json_array(), *notes = NULL;
 	struct votes votes = {.racks = json_object()};
 	struct cluster cluster;
 	int rc = cluster_open(&cluster, c, o);
 
 	if (rc == 0) {
 		cluster_check(findings, &votes, &cluster, o);
+		notes = notes_take(findings);
 		rc = cluster_failed(&cluster) ||
-		     doctor_print(&cluster, findings, &votes, o->json) != 0 ||
+		     doctor_print(&cluster, findings, notes, &votes, o->json) != 0 ||
 		     json_array_size(findings) > 0;
 	}
 	json_decref(findings);
+	json_decref(notes);
 	json_decref(votes.racks);
 	cluster_close(&cluster);
 	return rc;

@@ -14,6 +14,7 @@ and has the two bridges that nic/rig.py has too, so a host can also be a QEMU gu
     mgmt  10.90.0.1/24   the kernels' NICs, which carry Raft, the gRPC fallback and the clients of Host.nats_url
     wire  10.91.0.1/24   the DPDK ports, which carry the links and the clients of Host.port_url
 """
+import base64
 import collections
 import contextlib
 import glob
@@ -136,17 +137,20 @@ class Host:
         return self.run(f"{self.release}/app/ringpostctl/ringpostctl", "--endpoints", f"unix:{self.home}/admin.sock",
                         f"--command-timeout={self.cluster.wait_s}s", *words)
 
-    def fetch(self, path):
+    def fetch(self, path, **headers):
         context = ssl.create_default_context(cafile=self.cluster.ca)
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context))
+        request = urllib.request.Request(f"https://{self.url_host}:2379{path}", headers=headers)
         with self.space.inside() if self.is_edge else contextlib.nullcontext():
-            with opener.open(f"https://{self.url_host}:2379{path}", timeout=self.cluster.wait_s) as response:
+            with opener.open(request, timeout=self.cluster.wait_s) as response:
                 return response.read().decode()
 
     def stats(self):
         """Returns the sum of each metric over its labels. Names lose ringpost_ and _total."""
         sums = collections.Counter()
-        for name, value in re.findall(r"^ringpost_(\w+)(?:\{.*\})? (\S+)$", self.fetch("/metrics?all"), re.M):
+        login = base64.b64encode(b"prometheus:" + (self.cluster.folder / "metrics-password").read_bytes().strip())
+        page = self.fetch("/metrics?all", Authorization=f"Basic {login.decode()}")
+        for name, value in re.findall(r"^ringpost_(\w+)(?:\{.*\})? (\S+)$", page, re.M):
             sums[name.removesuffix("_total")] += float(value)
         return dict(sums)
 

@@ -10,6 +10,7 @@ static const char introduction[] =
 	"# Metrics\n\n"
 	"<!-- Generated from lib/node/metrics/stable.def by `counters_docs`. -->\n\n"
 	"Each node serves Prometheus metrics at `/metrics` on its client URLs, such as `http://localhost:2379/metrics`.\n"
+	"With auth on, a scrape needs [a login](../how-to/monitoring.md#give-prometheus-a-login).\n"
 	"The metrics on this page are *stable*, so your dashboards and alerts [keep working](../how-to/upgrade.md#compatibility) with the next minor release.\n"
 	"[Monitoring](../how-to/monitoring.md) has ready-made ones.\n"
 	"To write your own, start here:\n\n"

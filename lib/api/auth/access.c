@@ -176,12 +176,12 @@ int rp_auth_check_user(
 	return RP_GRPC_PERMISSION_DENIED;
 }
 
-/* Returns the caller's user if that user has the role of a monitor, and otherwise NULL. */
-static const struct auth_user *monitor_of(struct rp_auth *auth, const struct rp_api_caller *caller)
+bool rp_auth_has_role(struct rp_auth *auth, const struct rp_api_caller *caller, const char *role)
 {
-	const struct auth_user *u = caller->user ? auth_user_find(auth, caller->user) : NULL;
+	struct auth_user *u;
+	const char *message;
 
-	return u && auth_user_has_role(u, RP_AUTH_MONITOR_ROLE) ? u : NULL;
+	return caller_user(auth, caller, &u, &message) == RP_GRPC_OK && auth_user_has_role(u, role);
 }
 
 int rp_auth_check_writer(
@@ -220,7 +220,7 @@ int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call, struct 
 {
 	struct rp_api_caller caller =
 		login ? rp_auth_login_caller(auth, call, login) : rp_auth_identify(auth, call);
-	bool is_monitor = monitor_of(auth, &caller) != NULL;
+	bool is_monitor = rp_auth_has_role(auth, &caller, RP_AUTH_MONITOR_ROLE);
 	int code = rp_auth_check_user(auth, &caller, !(is_monitor && admits_monitor), message);
 
 	if (code == RP_GRPC_PERMISSION_DENIED && is_monitor)
@@ -243,6 +243,19 @@ static bool covers_tasks(const struct rp_rights *rights, enum rp_task_access acc
 		return !rp_rights_check_all_tasks(rights, access, queue);
 	return rp_task_id_is_valid(id) &&
 	       !rp_rights_check_task(rights, access, queue, id, reads_all);
+}
+
+bool rp_auth_reads_tasks(
+	struct rp_auth *auth, const struct rp_api_caller *caller, struct rp_span queue)
+{
+	struct rp_rights rights;
+	const char *message;
+	bool reads_all;
+
+	if (caller_rights(auth, caller, &rights, &message) != RP_GRPC_OK)
+		return false;
+	return rights.root ||
+	       covers_tasks(&rights, RP_TASK_ACCESS_READ, queue, (struct rp_span){0}, &reads_all);
 }
 
 /* Returns the text of a refusal, which is also logged. The next refusal overwrites the text. */

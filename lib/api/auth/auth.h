@@ -213,6 +213,13 @@ int rp_auth_check_writer(
 int rp_auth_check_user(
 	struct rp_auth *auth, const struct rp_api_caller *caller, bool root, const char **message);
 
+/** Returns true if the caller is a known user with this role. A refusal is not counted. */
+bool rp_auth_has_role(struct rp_auth *auth, const struct rp_api_caller *caller, const char *role);
+
+/** Returns true if the caller may list the tasks of a queue. A refusal is not counted. */
+bool rp_auth_reads_tasks(
+	struct rp_auth *auth, const struct rp_api_caller *caller, struct rp_span queue);
+
 /**
  * Checks that the caller of an Admin method has the role root, and logs a refusal. Every caller
  * passes while authentication is disabled.

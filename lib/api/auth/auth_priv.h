@@ -19,6 +19,7 @@
  *   caller.c       identifying the caller of a gRPC call
  *   access.c       the access checks that the services call
  *   login.c        the logins of the protocols that end on the shards
+ *   scrape.c       the logins of requests for the metrics
  *   log.c          the log of applied changes, and the rate-limited log of refusals
  *   interceptor.c  the checks in front of every method
  *   barrier.c      in Raft mode, waiting for a current store before those checks
@@ -247,6 +248,9 @@ struct auth_token *auth_token_check(struct rp_auth *auth, const char *text, size
  */
 void auth_identify_user(
 	struct rp_auth *auth, struct rp_grpc_call *call, struct rp_api_caller *caller);
+
+/** Returns a hash of a client's address without the port. */
+uint64_t auth_source_of(const struct rp_auth *auth, const struct rp_http_conn *conn);
 
 /**
  * Describes a caller for the log, for example 'user "alice" at 10.0.0.1:4711'.

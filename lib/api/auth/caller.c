@@ -93,6 +93,14 @@ struct rp_api_caller rp_auth_identify(struct rp_auth *auth, struct rp_grpc_call 
 	return caller;
 }
 
+uint64_t auth_source_of(const struct rp_auth *auth, const struct rp_http_conn *conn)
+{
+	const char *peer = rp_http_conn_peer(conn);
+	const char *port = strrchr(peer, ':');
+
+	return rp_hash(&auth->hash_key, peer, port ? (size_t)(port - peer) : strlen(peer));
+}
+
 uint64_t rp_auth_user_hash(const struct rp_api_caller *caller)
 {
 	uint64_t h;

@@ -108,15 +108,6 @@ static void authenticate_checked(void *ctx, const char *fault)
 	free(text);
 }
 
-/* Returns a hash of the client's address without the port. */
-static uint64_t source_of(const struct rp_auth *auth, const struct rp_grpc_call *call)
-{
-	const char *peer = rp_http_conn_peer(rp_grpc_call_conn(call));
-	const char *port = strrchr(peer, ':');
-
-	return rp_hash(&auth->hash_key, peer, port ? (size_t)(port - peer) : strlen(peer));
-}
-
 AUTH_HANDLER(authenticate, AuthenticateRequest, authenticate_request, false)
 {
 	struct auth_requester requester;
@@ -129,6 +120,6 @@ AUTH_HANDLER(authenticate, AuthenticateRequest, authenticate_request, false)
 	}
 	requester = auth_call_requester(c, r->password);
 	credentials = (struct auth_credentials){r->name, r->password, requester.owner,
-		requester.line, source_of(auth, c->base.call)};
+		requester.line, auth_source_of(auth, rp_grpc_call_conn(c->base.call))};
 	c->check = auth_password_check(auth->passwords, &credentials, authenticate_checked, c);
 }

@@ -24,7 +24,7 @@ static void *metrics_create(struct control_env *env)
 static int metrics_init(void *ctx, struct control_error *error)
 {
 	struct metrics_module *m = ctx;
-	int rc = prometheus_init(m->prometheus);
+	int rc = prometheus_init(m->prometheus, error->text, error->size);
 
 	return rc != 0 ? rc : telemetry_init(m->telemetry);
 }

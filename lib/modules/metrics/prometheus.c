@@ -3,9 +3,9 @@
 /*
  * Serves /metrics; see prometheus.h.
  *
- * A request needs no login. All waiting requests therefore share one snapshot and one rendering,
- * renderings are rate-limited, and each request gets a copy of the page in the caller's turn.
- * Sorting and printing take milliseconds, and so run on another thread.
+ * A request may come from a stranger. All waiting requests therefore share one snapshot and one
+ * rendering, renderings are rate-limited, and each request gets a copy of the page in the caller's
+ * turn. Sorting and printing take milliseconds, and so run on another thread.
  */
 
 #include <errno.h>
@@ -19,7 +19,10 @@
 #include <api/http/request.h>
 #include <base/loop/pool.h>
 #include <base/util/assert.h>
+#include <base/util/log.h>
 #include <node/control/core/server_limits.h>
+#include <node/control/server/auth.h>
+#include <modules/metrics/login.h>
 #include <modules/metrics/prometheus.h>
 
 /**
@@ -50,8 +53,10 @@ struct rendering {
 struct prometheus {
 	struct control_env *env;
 
-	struct rp_http_handler handler;
-	struct rp_grpc_server *server; /**< for metrics.listen, or NULL */
+	struct rp_http_handler handler;	     /**< checks the login */
+	struct rp_http_handler open_handler; /**< for metrics.listen, unless that needs a login */
+	char password[RP_CONF_PASSWORD_BYTES_MAX + 1]; /**< that of metrics.password_file, or "" */
+	struct rp_grpc_server *server;		       /**< for metrics.listen, or NULL */
 	struct metrics_page pages[PAGE_COUNT];
 	struct rp_list waiting, current;  /**< the requests for the next snapshot, and for `wait` */
 	struct rp_snapshot_wait *wait;	  /**< NULL unless a snapshot is being taken */
@@ -63,10 +68,15 @@ struct prometheus {
 	uint64_t rendering_since_ns; /**< 0 unless the requests in `current` wait for the pool */
 };
 
-/** A request that waits for a snapshot, and then for the caller's turn. */
+/**
+ * A request that waits for the check of its login, then for a snapshot, and then for the caller's
+ * turn.
+ */
 struct scrape {
 	struct rp_list link; /**< in `waiting` or `current`, until the page is rendered */
+	struct prometheus *prometheus;
 	struct rp_http_request *request;
+	struct rp_auth_scrape *login; /**< NULL unless a password is being checked */
 	const char *type;
 	unsigned page_index;
 	struct metrics_page *page; /**< NULL until the page is rendered */
@@ -84,6 +94,8 @@ static void page_release(struct metrics_page *page)
 
 static void scrape_free(struct scrape *scrape)
 {
+	if (scrape->login)
+		rp_auth_scrape_cancel(scrape->login);
 	if (scrape->page)
 		page_release(scrape->page);
 	rp_http_work_cancel(&scrape->reply);
@@ -189,21 +201,56 @@ static void start_snapshot(void *ctx)
 	rp_snapshots_start(p->env->snapshots);
 }
 
-static void on_request(struct rp_http_request *request, void *ctx)
+static struct scrape *scrape_new(struct prometheus *p, struct rp_http_request *request)
 {
 	struct scrape *scrape = calloc(1, sizeof(*scrape));
 	bool wants_all = rp_http_query_get(request, "all", NULL, NULL);
 	enum rp_metrics_scope scope = wants_all ? RP_METRICS_ALL : RP_METRICS_STABLE;
-	struct prometheus *p = ctx;
 	enum rp_metrics_format format;
 
 	RP_ASSERT(scrape != NULL);
+	scrape->prometheus = p;
 	scrape->request = request;
 	format = rp_metrics_format_of(rp_http_header(request, "accept"), &scrape->type);
 	scrape->page_index = scope * FORMAT_COUNT + format;
-	rp_list_push_back(&p->waiting, &scrape->link);
+	rp_list_init(&scrape->link);
 	rp_http_set_user(request, scrape);
-	start_snapshot(p);
+	return scrape;
+}
+
+static void on_login(void *ctx, int status)
+{
+	static const char refusal[] =
+		"/metrics needs a login: that of a user with the role " RP_AUTH_MONITOR_ROLE
+		", or the user prometheus with the password of metrics.password_file\n";
+	struct scrape *scrape = ctx;
+
+	scrape->login = NULL;
+	if (status == 200) {
+		rp_list_push_back(&scrape->prometheus->waiting, &scrape->link);
+		start_snapshot(scrape->prometheus);
+		return;
+	}
+	rp_http_reply(
+		scrape->request, status, "text/plain; charset=utf-8", refusal, strlen(refusal));
+	scrape_free(scrape);
+}
+
+static void on_request(struct rp_http_request *request, void *ctx)
+{
+	struct prometheus *p = ctx;
+	struct scrape *scrape = scrape_new(p, request);
+	struct rp_auth_scrape *login = metrics_login_begin(
+		rp_api_auth(control_api(p->env->services)), p->password, request, on_login, scrape);
+
+	/* Without a pending check, on_login() has run, and may have freed the scrape. */
+	if (login)
+		scrape->login = login;
+}
+
+static void on_open_request(struct rp_http_request *request, void *ctx)
+{
+	on_login(scrape_new(ctx, request), 200);
 }
 
 static void on_cancel(struct rp_http_request *request, void *ctx)
@@ -224,7 +271,8 @@ int prometheus_listen(struct prometheus *p, char *error, size_t error_size)
 	if (!p->server)
 		return -errno;
 	control_limits_allow_browsers(p->server, p->env->conf);
-	rc = rp_grpc_server_add_http(p->server, &p->handler, 1);
+	rc = rp_grpc_server_add_http(p->server,
+		p->env->conf->metrics.listen_needs_login ? &p->handler : &p->open_handler, 1);
 	/* This port serves the probes that have no client certificate, as in etcd. */
 	if (rc == 0)
 		rc = rp_api_add_health(control_api(p->env->services), p->server);
@@ -272,27 +320,46 @@ static void pool_close(struct prometheus *p)
 	close(p->rendered.fd);
 }
 
-int prometheus_init(struct prometheus *p)
+int prometheus_init(struct prometheus *p, char *error, size_t error_size)
 {
-	int rc = pool_open(p);
+	static const struct rp_http_field challenge[] = {
+		{"www-authenticate", "Basic realm=\"Ringpost metrics\", charset=\"UTF-8\""},
+		{NULL, NULL}};
+	char why[300];
+	int rc = control_auth_read_metrics_password(p->env->conf, p->password, why, sizeof(why));
 
+	if (rc < 0)
+		snprintf(error, error_size, "metrics.password_file: %s", why);
+	else
+		rc = pool_open(p);
 	if (rc < 0)
 		return rc;
 	rp_list_init(&p->waiting);
 	rp_list_init(&p->current);
 	rp_loop_timer_setup(&p->pause_timer, start_snapshot, p);
-	p->handler = (struct rp_http_handler){
+	p->open_handler = (struct rp_http_handler){
 		.path = "/metrics",
-		.on_request = on_request,
+		.on_request = on_open_request,
 		.on_cancel = on_cancel,
 		.ctx = p,
 		.any_host = true,
 	};
+	p->handler = p->open_handler;
+	p->handler.on_request = on_request;
+	p->handler.headers = challenge;
 	return rp_grpc_server_add_http(control_server(p->env->services), &p->handler, 1);
 }
 
 void prometheus_reload(struct prometheus *p, const struct rp_conf *next)
 {
+	char password[sizeof(p->password)] = "", why[300];
+
+	/* The reload has tested the file, so only a change in between makes this fail. */
+	if (control_auth_read_metrics_password(next, password, why, sizeof(why)) == 0)
+		memcpy(p->password, password, sizeof(password));
+	else
+		RP_LOG(RP_LOG_CONF, RP_LOG_ERROR, "metrics.password_file: %s; reload again", why);
+	explicit_bzero(password, sizeof(password));
 	if (p->server)
 		control_limits_allow_browsers(p->server, next);
 }
@@ -304,6 +371,7 @@ void prometheus_fini(struct prometheus *p)
 	if (p->wait)
 		rp_snapshots_cancel(p->wait);
 	pool_close(p);
+	explicit_bzero(p->password, sizeof(p->password));
 }
 
 struct prometheus *prometheus_create(struct control_env *env)

@@ -4,7 +4,7 @@
 /*
  * The HTTP path /metrics. The node serves the path on every client listener, and on a listener of
  * its own if metrics.listen is set. The page has the stable metrics, and /metrics?all has every
- * metric. All functions run on the control thread.
+ * metric. login.h says who may read the page. All functions run on the control thread.
  */
 
 #include <api/grpc/server.h>
@@ -22,10 +22,10 @@ struct prometheus *prometheus_create(struct control_env *env);
  */
 int prometheus_listen(struct prometheus *p, char *error, size_t error_size);
 
-/** Registers /metrics with the node's gRPC server. Returns 0 or -errno. */
-int prometheus_init(struct prometheus *p);
+/** Registers /metrics with the node's gRPC server. Returns as prometheus_listen(). */
+int prometheus_init(struct prometheus *p, char *error, size_t error_size);
 
-/** Applies the options cors and host_whitelist of `next` to the listener of metrics.listen. */
+/** Reads metrics.password_file again, and applies cors and host_whitelist to metrics.listen. */
 void prometheus_reload(struct prometheus *p, const struct rp_conf *next);
 
 /**

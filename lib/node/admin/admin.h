@@ -97,6 +97,8 @@ struct rp_admin_ops {
 	bool (*next_condition)(void *ctx, uint32_t *cursor, struct rp_admin_condition *out);
 	/** Calls `fn` with `arg` for each warning about the node's data, backups and CPUs. */
 	void (*list_data_warnings)(void *ctx, rp_admin_warning_fn fn, void *arg);
+	/** Calls `fn` for each fact that an operator should know, but that is no problem. */
+	void (*list_notes)(void *ctx, rp_admin_warning_fn fn, void *arg);
 	/** Describes server `i` of the Raft configuration, or returns false after the last one. */
 	bool (*raft_server)(void *ctx, uint32_t i, struct rp_raft_server *out);
 	/** Counts this dispatcher's queues whose copies must share a rack, and names one. */

@@ -704,14 +704,12 @@ static struct finding *report_saturated(
 	const struct rp_queue_tally *largest = &row->details.groups[0];
 	const char *noun = q->is_pool ? "worker" : "consumer";
 	uint64_t keyed = q->counters.affinity_hits + q->counters.affinity_misses;
-	char group[RP_ESCAPE_BYTES(RP_QUEUE_TALLY_NAME_BYTES) + 64] = "", affinity[64] = "";
-	char name[RP_ESCAPE_BYTES(RP_QUEUE_TALLY_NAME_BYTES)];
+	char group[64] = "", affinity[64] = "";
 	struct finding *x;
 
+	/* A monitor reads the findings, and must not learn the name of a group. */
 	if (row->details.group_count > 0)
-		snprintf(group, sizeof(group), "; the largest group, \"%s\", has %" PRIu64,
-			rp_escape(name, sizeof(name), largest->name, strlen(largest->name)),
-			largest->count);
+		snprintf(group, sizeof(group), "; the largest group has %" PRIu64, largest->count);
 	if (keyed > 0)
 		snprintf(affinity, sizeof(affinity), "; the affinity hit rate is %u %%",
 			(unsigned)(q->counters.affinity_hits * 100 / keyed));
@@ -1263,6 +1261,11 @@ static void describe_vote(struct rp_admin *admin, Ringpost__V1__DiagnoseReply *r
 			r->is_working_voter = server.voter;
 }
 
+static void on_note(void *all, const char *check, const char *text)
+{
+	report_with_remedy(all, /* is_error= */ false, check, text)->f.severity = (char *)"note";
+}
+
 static void diagnose_reply(
 	struct rp_admin *admin, struct admin_scan *scan, struct rp_ranking *rankings)
 {
@@ -1272,6 +1275,9 @@ static void diagnose_reply(
 
 	RP_ASSERT(all != NULL);
 	all->count = 0;
+	admin->ops->list_notes(admin->ctx, on_note, all);
+	r.notes = all->list;
+	r.n_notes = all->count;
 	check_resources(admin, all);
 	check_users(admin, all, admin_scan_users(scan));
 	check_upgrade(admin, all);
@@ -1303,8 +1309,8 @@ static void diagnose_reply(
 	check_conditions(admin, all);
 	r.node = admin->config.self.node;
 	describe_vote(admin, &r);
-	r.findings = all->list;
-	r.n_findings = all->count;
+	r.findings = all->list + r.n_notes;
+	r.n_findings = all->count - r.n_notes;
 	r.omitted += queues->matched - queues->count + consumers->matched - consumers->count;
 	admin_scan_reply(admin, scan, &r.base);
 	free(all);

@@ -81,11 +81,13 @@ static uint64_t peer_deadline_ns(const struct rp_admin *admin, const struct rp_g
 }
 
 static void forward_start(struct rp_admin *admin, struct rp_grpc_call *call, uint64_t node,
-	const char *method, struct rp_span request)
+	const char *method, struct rp_span request, bool reads_messages)
 {
 	struct rp_grpc_channel *channel = admin->ops->peer_channel(admin->ctx, node);
 	char path[64], actor[RP_AUDIT_ACTOR_BYTES], escaped[RP_ESCAPE_BYTES(sizeof(actor))];
-	const struct rp_grpc_header caller = {ADMIN_AUDIT_CALLER, escaped};
+	const struct rp_grpc_header headers[] = {
+		{ADMIN_AUDIT_CALLER, escaped}, {ADMIN_FORWARD_READS_MESSAGES, "true"}};
+	const size_t header_count = reads_messages ? 2 : 1;
 	struct forward *f;
 
 	if (!channel) {
@@ -99,14 +101,14 @@ static void forward_start(struct rp_admin *admin, struct rp_grpc_call *call, uin
 	snprintf(path, sizeof(path), "/ringpost.v1.PeerAdmin/%s", method);
 	admin_audit_actor(admin, call, actor);
 	rp_escape(escaped, sizeof(escaped), actor, strlen(actor));
-	f->peer_call = rp_grpc_channel_unary(channel, path, &caller, 1,
+	f->peer_call = rp_grpc_channel_unary(channel, path, headers, header_count,
 		peer_deadline_ns(admin, call), request.data, request.length, on_response, f);
 	if (!f->peer_call)
 		on_response(f, RP_GRPC_UNAVAILABLE, "the connection is closing", NULL, 0);
 }
 
 bool admin_forward(struct rp_admin *admin, struct rp_grpc_call *call, const char *method,
-	const uint8_t *data, size_t length)
+	const uint8_t *data, size_t length, bool reads_messages)
 {
 	size_t digits;
 	const char *id = rp_grpc_call_metadata(call, "ringpost-node", &digits);
@@ -132,7 +134,8 @@ bool admin_forward(struct rp_admin *admin, struct rp_grpc_call *call, const char
 		rp_grpc_call_finish(call, RP_GRPC_RESOURCE_EXHAUSTED,
 			"ringpost: too many Admin calls are waiting for other nodes; try again");
 	} else {
-		forward_start(admin, call, node, method, (struct rp_span){data, length});
+		forward_start(
+			admin, call, node, method, (struct rp_span){data, length}, reads_messages);
 	}
 	return true;
 }

@@ -14,6 +14,8 @@
 
 /** The largest request that a node forwards or accepts from a peer. */
 #define ADMIN_FORWARD_REQUEST_BYTES 8192
+/** The metadata that a forwarded call has if admin_call_reads_messages() is true for its caller. */
+#define ADMIN_FORWARD_READS_MESSAGES "ringpost-reads-messages"
 
 /** Returns true if peers may call the Admin method with this name, such as "Status". */
 bool admin_forward_allows(const char *method);
@@ -24,10 +26,11 @@ bool admin_forward_allows(const char *method);
  *
  * @param method The method's name in admin.proto.
  * @param data The serialized request, of `length` bytes, which is copied.
+ * @param reads_messages The result of admin_call_reads_messages().
  * @return false if this node must handle the call. Otherwise the call has been forwarded or failed.
  */
 bool admin_forward(struct rp_admin *admin, struct rp_grpc_call *call, const char *method,
-	const uint8_t *data, size_t length);
+	const uint8_t *data, size_t length, bool reads_messages);
 
 /** Cancels the peer's work for a cancelled call. Returns false if the call was not forwarded. */
 bool admin_forward_cancel(struct rp_admin *admin, const struct rp_grpc_call *call);

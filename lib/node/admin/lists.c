@@ -52,8 +52,8 @@ static Ringpost__V1__TaskCounts *tasks_fill(
 	return x;
 }
 
-void admin_queue_fill(
-	struct admin_queue_item *item, struct rp_datapath_view_row *row, uint32_t shard)
+void admin_queue_fill(struct admin_queue_item *item, struct rp_datapath_view_row *row,
+	uint32_t shard, bool names_groups)
 {
 	Ringpost__V1__QueueView *x = &item->q;
 	struct rp_queue_details *d = &row->details;
@@ -119,6 +119,8 @@ void admin_queue_fill(
 		x->tasks = tasks_fill(&item->tasks, q);
 	item->tally_count = 0;
 	x->largest_groups = tallies_add(item, d->groups, d->group_count, &x->n_largest_groups);
+	for (size_t i = 0; i < x->n_largest_groups && !names_groups; i++)
+		x->largest_groups[i]->name = (char *)"(hidden)";
 	x->missing_capabilities =
 		tallies_add(item, d->needs, d->need_count, &x->n_missing_capabilities);
 	x->job_codes = tallies_add(item, d->codes, d->code_count, &x->n_job_codes);
@@ -191,13 +193,14 @@ static void queues_reply(struct rp_admin *admin, struct admin_request *a)
 	struct rp_datapath_view *v = admin->snapshots->view;
 	struct admin_queue_item *items;
 	struct queue_details details;
+	bool names_groups = admin_call_reads_messages(admin, a->call);
 	Ringpost__V1__Page page;
 
 	if (admin_reject_missing_page(admin, a->call))
 		return;
 	items = rp_malloc((v->row_count + 1) * sizeof(*items));
 	for (uint32_t i = 0; i < v->row_count; i++) {
-		admin_queue_fill(&items[i], &v->rows[i], a->args.query.shard);
+		admin_queue_fill(&items[i], &v->rows[i], a->args.query.shard, names_groups);
 		list[i] = &items[i].q;
 	}
 	if (a->args.query.exact && v->row_count > 0)

@@ -27,9 +27,13 @@ struct admin_queue_item {
 	uint32_t tally_count;
 };
 
-/** Fills `item` from the row of a queue on the given shard, without counters and histograms. */
-void admin_queue_fill(
-	struct admin_queue_item *item, struct rp_datapath_view_row *row, uint32_t shard);
+/**
+ * Fills `item` from the row of a queue on the given shard, without counters and histograms.
+ *
+ * @param names_groups The result of admin_call_reads_messages().
+ */
+void admin_queue_fill(struct admin_queue_item *item, struct rp_datapath_view_row *row,
+	uint32_t shard, bool names_groups);
 
 /** Fills `x` from the row of a consumer on the given shard. */
 void admin_consumer_fill(struct rp_admin *admin, struct admin_consumer_item *x,

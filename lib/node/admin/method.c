@@ -74,6 +74,21 @@ bool admin_call_needs_login(struct rp_admin *admin, struct rp_grpc_call *call)
 	return rp_auth_is_enabled(rp_api_auth(admin->config.api));
 }
 
+bool admin_call_reads_messages(struct rp_admin *admin, struct rp_grpc_call *call)
+{
+	struct rp_auth *auth = rp_api_auth(admin->config.api);
+	struct rp_api_caller caller;
+
+	if (admin_call_is_from_peer(call))
+		return rp_grpc_call_metadata(call, ADMIN_FORWARD_READS_MESSAGES, NULL) != NULL;
+	if (admin_is_on_admin_socket(admin, call))
+		return true;
+	if (!rp_auth_is_enabled(auth))
+		return rp_http_conn_is_local(rp_grpc_call_conn(call));
+	caller = rp_auth_identify(auth, call);
+	return rp_auth_has_role(auth, &caller, "root");
+}
+
 /* Checks the caller of a method. `request` is NULL until the request has arrived. */
 static int check_caller(const struct admin_interceptor *method, struct rp_grpc_call *call,
 	const struct rp_span *request, const char **message)
@@ -119,7 +134,8 @@ static void intercept_message(
 	if (reject_unauthorized(method, call, &request))
 		return;
 	admin_audit(method->admin, call, method->name, request);
-	if (!admin_forward(method->admin, call, method->name, data, length))
+	if (!admin_forward(method->admin, call, method->name, data, length,
+		    admin_call_reads_messages(method->admin, call)))
 		method->ops->on_message(call, data, length, method->ctx);
 }
 

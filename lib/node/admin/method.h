@@ -88,6 +88,12 @@ int admin_check_access(struct rp_admin *admin, struct rp_grpc_call *call, const 
 bool admin_call_needs_login(struct rp_admin *admin, struct rp_grpc_call *call);
 
 /**
+ * Returns true if the caller may see parts of messages, such as the name of a group, which may be a
+ * customer's key. For a forwarded call, the node that has checked the caller decides.
+ */
+bool admin_call_reads_messages(struct rp_admin *admin, struct rp_grpc_call *call);
+
+/**
  * Postpones the response until a fresh snapshot is available. The method must use
  * admin_on_cancel().
  *

@@ -47,7 +47,8 @@ static void rank_reply(struct rp_admin *admin, struct admin_scan *scan, struct r
 			admin_consumer_fill(admin, &items[i].consumer, &row->row, row->shard);
 			consumers[r.n_consumers++] = &items[i].consumer.c;
 		} else {
-			admin_queue_fill(&items[i].queue, &row->row, row->shard);
+			admin_queue_fill(&items[i].queue, &row->row, row->shard,
+				admin_scan_request_of(scan)->names_groups);
 			queues[r.n_queues++] = &items[i].queue.q;
 		}
 	}
@@ -92,6 +93,7 @@ static void on_rank(struct rp_grpc_call *call, const uint8_t *data, size_t lengt
 		return;
 	memset(&request, 0, sizeof(request));
 	request.query_count = 1;
+	request.names_groups = admin_call_reads_messages(ctx, call);
 	request.respond = rank_reply;
 	error = query_fill(&request.queries[0], q);
 	if (error)

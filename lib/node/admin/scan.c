@@ -73,6 +73,11 @@ static bool reply_kept(
 	return false;
 }
 
+const struct admin_scan_request *admin_scan_request_of(const struct admin_scan *scan)
+{
+	return &scan->request;
+}
+
 const struct rp_queue_users *admin_scan_users(const struct admin_scan *scan)
 {
 	return scan->users;

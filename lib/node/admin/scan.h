@@ -34,7 +34,8 @@ typedef void (*admin_scan_fn)(
 struct admin_scan_request {
 	struct rp_ranking_query queries[ADMIN_SCAN_RANKINGS_MAX];
 	uint32_t query_count;
-	bool lists_users; /**< the scan also collects the result of admin_scan_users() */
+	bool lists_users;  /**< the scan also collects the result of admin_scan_users() */
+	bool names_groups; /**< the caller may see the names of message groups */
 	admin_scan_fn respond;
 };
 
@@ -52,6 +53,9 @@ void admin_scan_fini(struct rp_admin *admin);
  */
 void admin_scan_begin(struct rp_admin *admin, struct rp_grpc_call *call,
 	const struct admin_scan_request *request);
+
+/** Returns the request of a scan. */
+const struct admin_scan_request *admin_scan_request_of(const struct admin_scan *scan);
 
 /** Returns the largest users of each shard, for a finished scan with `lists_users`. */
 const struct rp_queue_users *admin_scan_users(const struct admin_scan *scan);

@@ -272,14 +272,13 @@ def test_memory(started, is_tenant, monkeypatch):
     # The allocator returns no page to the kernel, as if all attacks came within its delay of one second.
     monkeypatch.setenv("MALLOC_CONF", "dirty_decay_ms:-1")
     budget = 64 * MIB
-    node, anonymous = started(limits={"client_memory_bytes": budget})
+    node, _ = started(limits={"client_memory_bytes": budget})
     _, alice, bob = enable_auth(node)
     headers = {"token": alice.token} if is_tenant else {}
     # Anonymous clients get a third of the budget. Users get all of it, plus the allocator's overhead.
     held_max, grown_max = (budget, budget * 3 // 2) if is_tenant else (budget // 3, budget)
     bob.call(PUT, field(1, b"large") + field(2, bytes(MIB)))
     watch = Watch(bob, "steady")
-    anonymous.http("GET", "/metrics?all")
     before = attacks.memory(node)
     for attack in attacks.MEMORY:
         attacks.reset_peak(node)

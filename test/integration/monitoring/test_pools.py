@@ -202,7 +202,7 @@ def test_waiting(start):
         assert found.keys() == wanted
         return found
     found = wait_until("doctor blames the consumers only where more consumers would help", right)
-    assert found["pool_saturated", "tenants"].endswith('group, "acme", has 8; the affinity hit rate is 75 %'), found
+    assert found["pool_saturated", "tenants"].endswith('the largest group has 8; the affinity hit rate is 75 %'), found
     assert '2 jobs with the need "h100"' in found["no_capable_consumer", "models"], found
     top = site.ctl("top", "-n", "1", "-d", "0.1")
     for row in ("models +no worker ", "tenants +saturated .* 75% 8 acme$", "stopped +paused "):

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Checks the manifests of the Helm chart. test_kubelet.py runs them."""
+import base64
 import re
 
 import pytest
@@ -182,3 +183,23 @@ def test_pool_manifest_is_consistent():
     relay, = pool.POD["containers"]
     assert f"--slots={pool.SLOTS}" in relay["args"]
     assert relay["image"].endswith(f":{build.VERSION}"), "pool.yaml needs the version of meson.build"
+
+
+def test_metrics_need_the_login_of_the_pod_monitor():
+    manifests = render({**SECURE, "podMonitor": {"enabled": True}})
+    secret, pod = find(manifests, "Secret"), find(manifests, "StatefulSet")["spec"]["template"]
+    endpoint, = find(manifests, "PodMonitor")["spec"]["podMetricsEndpoints"]
+    assert endpoint["basicAuth"] == {key: {"name": secret["metadata"]["name"], "key": key} for key in ("username", "password")}
+    assert base64.b64decode(secret["data"]["username"]) == b"prometheus" and len(base64.b64decode(secret["data"]["password"])) >= 16
+    metrics = yaml.safe_load(pod["metadata"]["annotations"]["ringpost/node.yml"])["metrics"]
+    volume, = [v for v in pod["spec"]["volumes"] if v.get("secret", {}).get("secretName") == secret["metadata"]["name"]]
+    mount, = [m for m in pod["spec"]["containers"][0]["volumeMounts"] if m["name"] == volume["name"]]
+    assert metrics["listen_needs_login"] and metrics["password_file"] == f"{mount['mountPath']}/password"
+
+    # At the first upgrade, the check runs before the Secret exists.
+    check = find(manifests, "Pod")["spec"]
+    assert "--metrics-password-file=" in check["containers"][0]["args"]
+    assert [v["name"] for v in check["volumes"] if v.get("secret", {}).get("optional")] == [volume["name"]]
+
+    own = {**SECURE, "secrets": {**SECURE["secrets"], "metricsLogin": "mine"}}
+    assert render(own) == render(own) and not any(m["kind"] == "Secret" for m in render(own) + render({}))

@@ -15,7 +15,7 @@ import pytest
 import yaml
 
 from harness import build, guides, toolchains
-from harness.common import run, wait_until
+from harness.common import run, wait_until, write_private
 from integration.package import hosts, roots
 from integration.package.chart import CHART, NAME, NAMESPACE, SECURE, SMALL, create_secrets, helm
 from integration.package.kubernetes import PATIENCE_S, Kubernetes, eventually, get, kubectl, need_kubernetes
@@ -146,6 +146,8 @@ def scrape_jobs():
     """Returns the guide's job, for a Prometheus that runs outside the cluster."""
     job, = yaml.safe_load(re.search(r"```yaml\n(scrape_configs:.*?)```", GUIDE, re.S)[1])["scrape_configs"]
     job["kubernetes_sd_configs"][0]["kubeconfig_file"] = os.environ["KUBECONFIG"]
+    password = kubectl("get", "secret", f"{NAME}-metrics", "--output=go-template={{.data.password | base64decode}}")
+    job["basic_auth"]["password_file"] = str(write_private(os.path.abspath("ringpost-password"), password))
     return [job]
 
 

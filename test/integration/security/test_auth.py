@@ -347,8 +347,7 @@ def test_admin(start, ca):
     for method in methods:
         assert NO_USER in stranger.unary(f"/ringpost.v1.Admin/{method}").error
         assert DENIED in tenant.unary(f"/ringpost.v1.Admin/{method}").error
-    for page in ("/metrics", "/health"):
-        assert stranger.http("GET", page).status == 200
+    assert [stranger.http("GET", page).status for page in ("/metrics", "/health")] == [401, 200]
     assert stat.S_IMODE(os.stat(n.admin).st_mode) & 0o007 == 0
 
     root = ("--user", f"root:{PASSWORD}")
@@ -490,7 +489,7 @@ def test_output(single_node, log_format):
     wait_until("the dead letter arrives", lambda: depth(n, "dead") == 1)
 
     series = re.findall(r'^ringpost_queue_depth\{queue="t(?!x)(?:[^"\\]|\\["\\n])*",shard="\d+"\}',
-                        printable(User(n).http("GET", "/metrics?all").body), re.M)
+                        printable(User(n, "root").http("GET", "/metrics?all").body), re.M)
     assert len(set(series)) == len(names) and any("t\u00e4" in s for s in series), series
     assert re.search(r" 127\.0\.0\.1:\d+ +alice", n.ctl("consumers"))
     commands = [["queues"], ["consumers"], ["streams"], ["stats"], ["top", "-n", "1", "-d", "0.1"],

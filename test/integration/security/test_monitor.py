@@ -8,7 +8,7 @@ import time
 import grpc
 import pytest
 
-from harness import build, nats_wire
+from harness import build, nats_wire, schemas
 from harness.browser import Browser
 from harness.cluster import Cluster
 from harness.common import b64, run, wait_until, write_private
@@ -185,3 +185,36 @@ def test_log_of_definitions(node):
     nats_wire.connect(node.nats, **login("ann")).add_queue("s")
     assert [line.split(":")[0] for line in new_lines()] == [
         'ann created the definition of the queue "s"', 'ann created the definition of the consumer group "w" of the queue "s"']
+
+
+def test_names_of_groups(start):
+    """The name of a group may be a customer's key, so no reply for a monitor has one, even from another node."""
+    c = start(SecureCluster(nodes=2))
+    add_monitor(c.nodes[0])
+    c.run("publish", "orders", "pizza", "--group", "secret-key", ETCDCTL_ENDPOINTS=c.nodes[1].client)
+    for node in c.nodes:
+        assert "secret-key: 1" in c.run("queue", "show", "orders", "-d", "0", ETCDCTL_ENDPOINTS=node.client).stdout
+        as_monitor = {"ETCDCTL_USER": f"oncall:{PASSWORD}", "ETCDCTL_ENDPOINTS": node.client}
+        assert "(hidden): 1" in c.run("queue", "show", "orders", "-d", "0", **as_monitor).stdout
+        for words in (("queues", "-j"), ("top", "-n", "1", "-d", "0.1", "-j")):
+            text = c.run(*words, **as_monitor).stdout
+            assert "orders" in text and "secret-key" not in text, words
+    for user, name in (("root", b"secret-key"), ("oncall", b"(hidden)")):
+        headers = {"Authorization": c.log_in(user), "Grpc-Metadata-Ringpost-Node": c.nodes[1].hex_id}
+        assert name in c.http("POST", "/ui/api/Rank", {"order": "name", "limit": 1}, headers).body
+
+
+def test_an_open_node_says_so(netns, start):
+    c = Cluster(nodes=2)
+    open_node, local_node = c.nodes
+    open_node.extra["listen_client_urls"] = f"http://0.0.0.0:{open_node.port}"
+    for n in c.nodes:
+        n.extra["links"] = {"secret_file": ""}
+    start(c)
+    for n in c.nodes:
+        n.wait_log("has no cluster secret")
+    report = schemas.ask(open_node, "doctor", "doctor")
+    assert not report["findings"]
+    assert [note["check"] for note in report["notes"]] == ["open_to_clients", "open_to_peers"]
+    assert re.findall(r"^note: (\w+) on node n1", local_node.ctl("doctor"), re.M) == ["open_to_peers"]
+    assert ["without logins" in n.log_text() for n in c.nodes] == [True, False]

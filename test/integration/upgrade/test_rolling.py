@@ -14,6 +14,7 @@ from clients.programs import DOWNLOADS, functions_python
 from clients.sdk.drivers import DRIVERS
 from harness import build, guides, http_proxy, toolchains
 from harness.appliances import Appliances, create_network
+from harness.common import write_private
 from integration.upgrade import previous_release
 from integration.upgrade.traffic import BODY_BYTES, LARGE_BYTES, Traffic
 
@@ -38,6 +39,10 @@ def follow_as_admin(cluster, begin, end):
 
 def install(host, version):
     host.release = previous_release.programs() if version == OLD else build.folder()
+    # The previous release needs no login for its metrics, and refuses this option.
+    host.flags.pop("metrics-password-file", None)
+    if version == NEW:
+        host.flags["metrics-password-file"] = host.cluster.folder / "metrics-password"
 
 
 def upgrade_package(host, version):
@@ -89,7 +94,8 @@ def test_forward_back_and_forward(enter, start, tmp_path, upgrade, flags):
     new_clients |= {"http": toolchains.go_build(http_proxy.SOURCE), "functions": functions_python()}
     cluster = Appliances(tmp_path, by_name=True, release=previous_release.programs(), ports="by hand")
     for host in cluster.hosts:
-        host.flags = flags
+        host.flags = dict(flags)
+    write_private(cluster.folder / "metrics-password", "a password for Prometheus")
     create_network()
     traffic = enter(Traffic(enter, start(cluster)))
     traffic.start(old_clients)

@@ -98,7 +98,11 @@ func (v *visit) http() error {
 	if oneIn(4) {
 		method, path, body = "GET", "/metrics", ""
 	}
-	response, err := client.Do(must(http.NewRequestWithContext(v.ctx, method, "https://"+anyNode().etcd+path, strings.NewReader(body))))
+	request := must(http.NewRequestWithContext(v.ctx, method, "https://"+anyNode().etcd+path, strings.NewReader(body)))
+	if method == "GET" {
+		request.SetBasicAuth("root", *password)
+	}
+	response, err := client.Do(request)
 	if err != nil {
 		return err
 	}

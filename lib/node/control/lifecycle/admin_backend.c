@@ -12,6 +12,7 @@
 #include <node/control/cluster/link_reason.h>
 #include <node/control/monitor/affinity.h>
 #include <node/control/lifecycle/restart_check.h>
+#include <node/control/server/auth.h>
 
 struct control_admin_backend {
 	struct control_env *env;
@@ -79,6 +80,15 @@ static void list_data_warnings(void *ctx, rp_admin_warning_fn fn, void *arg)
 	if (b->env->raft->kv && omissions_warning(b->env, text))
 		fn(arg, "snapshots_only", text);
 	control_affinity_check(b->env, fn, arg);
+}
+
+static void list_notes(void *ctx, rp_admin_warning_fn fn, void *arg)
+{
+	const struct control_admin_backend *b = ctx;
+
+	/* A member that does not serve yet may not know that authentication is on. */
+	if (!b->env->raft->kv || b->env->raft->serving)
+		control_auth_list_openings(b->env->auth, fn, arg);
 }
 
 static bool raft_server(void *ctx, uint32_t i, struct rp_raft_server *out)
@@ -186,6 +196,7 @@ static const struct rp_admin_ops admin_ops = {
 	.node_state = node_state,
 	.next_condition = next_condition,
 	.list_data_warnings = list_data_warnings,
+	.list_notes = list_notes,
 	.raft_server = raft_server,
 	.shared_racks = shared_racks,
 	.crowding = crowding,

@@ -121,6 +121,7 @@ static void probe_credentials(struct rehearsal *r, const struct rp_conf *c)
 		{"links.secret_file", c->links.secret_file, true},
 		{"links.previous_secret_file", c->links.previous_secret_file, true},
 		{"auth.root_password_file", c->auth.root_password_file, c->auth.required},
+		{"metrics.password_file", c->metrics.password_file, true},
 		{"auth.jwt_private_key", c->auth.jwt_private_key, signs_tokens},
 		{"auth.jwt_public_key", c->auth.jwt_public_key, signs_tokens},
 		{"tls.cert_file", c->tls.cert_file, serves_tls},

@@ -13,10 +13,61 @@
 #include <node/control/server/auth.h>
 
 #define PASSWORD_OPTION "auth.root_password_file"
+/* Guesses of the password for the metrics are not paced, so that password must be long. */
+#define METRICS_PASSWORD_BYTES_MIN 16
 
 struct control_auth {
 	struct control_env *env;
+	bool has_logged_openings;
 };
+
+/* ---- what is open to strangers ---- */
+
+static bool is_for_other_hosts(const struct rp_conf_endpoint *e)
+{
+	return !e->is_unix && !rp_conf_endpoint_is_loopback(e);
+}
+
+static bool serves_other_hosts(const struct rp_conf *conf)
+{
+	struct rp_conf_endpoints nats;
+	struct rp_conf_endpoint e;
+	bool is_found = false;
+
+	for (unsigned i = 0; i < conf->listen_client_urls.count; i++)
+		if (rp_conf_endpoint_parse(conf->listen_client_urls.items[i], 2379, &e) == 0)
+			is_found |= is_for_other_hosts(&e);
+	rp_conf_endpoints_parse(conf->nats.listen, &nats);
+	for (unsigned i = 0; i < nats.count; i++)
+		is_found |= is_for_other_hosts(&nats.items[i]);
+	return is_found;
+}
+
+void control_auth_list_openings(const struct control_auth *auth,
+	void (*fn)(void *arg, const char *check, const char *text), void *arg)
+{
+	const struct rp_conf *conf = auth->env->conf;
+
+	if (!rp_auth_is_enabled(rp_api_auth(control_api(auth->env->services))) &&
+		serves_other_hosts(conf))
+		fn(arg, "open_to_clients",
+			"the node serves other hosts without logins, so whoever reaches its client addresses can use all keys and queues; set auth.required and auth.root_password_file, or listen only on localhost");
+	if (rp_conf_is_clustered(conf) && conf->links.secret_file[0] == '\0')
+		fn(arg, "open_to_peers",
+			"the node has no cluster secret, so a stranger who reaches its peer addresses can act as a node; set links.secret_file to the same secret on every node");
+}
+
+static void log_opening(void *arg, const char *check, const char *text)
+{
+	RP_LOG(RP_LOG_ETCD, RP_LOG_INFO, "auth: note: %s", text);
+}
+
+static void log_openings(struct control_auth *auth)
+{
+	if (!auth->has_logged_openings)
+		control_auth_list_openings(auth, log_opening, NULL);
+	auth->has_logged_openings = true;
+}
 
 /* ---- administrators from before auth.required ---- */
 
@@ -32,6 +83,9 @@ void control_auth_review(struct control_auth *auth)
 	char path[PATH_MAX];
 	int fd;
 
+	/* The log that is yet to be applied may turn authentication on. */
+	if (auth->env->raft->ready)
+		log_openings(auth);
 	if (!auth->env->conf->auth.required || access(warned_path(auth, path), F_OK) == 0)
 		return;
 	rp_auth_warn_about_administrators(rp_api_auth(control_api(auth->env->services)));
@@ -67,6 +121,8 @@ static int auth_init(void *ctx, struct control_error *error)
 	if (!auth->env->conf->auth.required) {
 		if (auth->env->conf->data_dir[0] != '\0')
 			unlink(warned_path(auth, path));
+		else
+			log_openings(auth);
 		return 0;
 	}
 	rc = password_read(auth->env->conf, password, why, sizeof(why));
@@ -81,11 +137,33 @@ static int auth_init(void *ctx, struct control_error *error)
 	return 0;
 }
 
+int control_auth_read_metrics_password(const struct rp_conf *conf,
+	char password[RP_CONF_PASSWORD_BYTES_MAX + 1], char *why, size_t why_size)
+{
+	const char *path = conf->metrics.password_file;
+
+	password[0] = '\0';
+	if (path[0] == '\0')
+		return 0;
+	if (rp_conf_password_read(path, password, why, why_size) != 0)
+		return -EINVAL;
+	if (strlen(password) >= METRICS_PASSWORD_BYTES_MIN)
+		return 0;
+	snprintf(why, why_size,
+		"%s has fewer than %d bytes; write a longer password, as with `openssl rand -hex 24`",
+		path, METRICS_PASSWORD_BYTES_MIN);
+	return -EINVAL;
+}
+
 int control_auth_load(const struct rp_conf *c, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
 	struct rp_conf_report *report)
 {
 	char why[300];
 
+	if (control_auth_read_metrics_password(c, password, why, sizeof(why)) != 0) {
+		rp_conf_report_error(report, "metrics.password_file", why);
+		return -EINVAL;
+	}
 	if (password_read(c, password, why, sizeof(why)) == 0)
 		return 0;
 	rp_conf_report_error(report, PASSWORD_OPTION, why);

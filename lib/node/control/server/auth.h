@@ -16,13 +16,27 @@ struct control_auth;
 struct control_auth *control_auth_create(struct control_env *env);
 
 /**
- * Warns about the existing administrators if auth.required is new on this node. Call this function
- * in Raft mode, when the member begins to serve and when the member has caught up with the log.
+ * Logs what is open to strangers, and warns about the existing administrators if auth.required is
+ * new on this node. Call this function in Raft mode, when the member begins to serve and when the
+ * member has caught up with the log.
  */
 void control_auth_review(struct control_auth *auth);
 
+/** Calls `fn` for each way in which strangers can use the node. `text` ends with "; REMEDY". */
+void control_auth_list_openings(const struct control_auth *auth,
+	void (*fn)(void *arg, const char *check, const char *text), void *arg);
+
 /**
- * Reads root's password for a reload.
+ * Reads metrics.password_file. The call blocks.
+ *
+ * @param password Receives the password, or "" if the option is not set.
+ * @return 0, or -EINVAL with the cause and the remedy in `why`.
+ */
+int control_auth_read_metrics_password(const struct rp_conf *conf,
+	char password[RP_CONF_PASSWORD_BYTES_MAX + 1], char *why, size_t why_size);
+
+/**
+ * Reads root's password for a reload, and tests metrics.password_file.
  *
  * @param password Receives the password, or "" if auth.required is not set.
  * @return 0, or -EINVAL with an error in `report`.

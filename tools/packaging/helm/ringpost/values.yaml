@@ -26,6 +26,10 @@ secrets:
   # Required unless allowUnauthenticated is true. Turns authentication on.
   # The key `password` has the password of the user root.
   rootPassword: ""
+  # The keys `username` (prometheus) and `password` (at least 16 bytes) have the login for the nodes' /metrics.
+  # If empty, the chart creates the Secret NAME-metrics. Set this value if your tool only renders the chart, as Argo CD does,
+  # because each rendering would choose another password.
+  metricsLogin: ""
   # Turns TLS on for etcd clients and NATS clients. The keys are tls.crt and tls.key.
   # Front doors also need the key ca.crt, and a certificate that names the Service, as in ringpost.NAMESPACE.svc.
   clientTLS: ""

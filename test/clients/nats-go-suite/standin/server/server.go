@@ -225,7 +225,9 @@ func (s *Server) EnableJetStream(*JetStreamConfig) error { return nil }
 
 // NumClients returns the number of NATS connections, from the node's metrics.
 func (s *Server) NumClients() int {
-	response := must(http.Get(s.etcdURL + "/metrics"))
+	request := must(http.NewRequest("GET", s.etcdURL+"/metrics", nil))
+	request.SetBasicAuth("root", rootPassword)
+	response := must(http.DefaultClient.Do(request))
 	defer response.Body.Close()
 	metrics := must(io.ReadAll(response.Body))
 	match := regexp.MustCompile(`(?m)^ringpost_nats_connections (\d+)`).FindSubmatch(metrics)

@@ -25,6 +25,13 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 
+{{/* The Secret with the login for /metrics, or nothing while authentication is off. */}}
+{{- define "ringpost.metricsLogin" -}}
+{{- if .Values.secrets.rootPassword -}}
+{{- .Values.secrets.metricsLogin | default (printf "%s-metrics" (include "ringpost.name" .)) -}}
+{{- end -}}
+{{- end -}}
+
 {{/* The DPDK device, or nothing. The SR-IOV device plugin names a variable after its resource. */}}
 {{- define "ringpost.device" -}}
 {{- with .Values.dpdk -}}
@@ -95,6 +102,7 @@ $(PCIDEVICE_{{ .resourceName | upper | replace "." "_" | replace "/" "_" }})
 {{- fail "secrets.rootPassword turns authentication on, which contradicts allowUnauthenticated; remove one of the two values" -}}
 {{- else if $values.secrets.rootPassword -}}
 {{- $_ := set $own "auth" (dict "required" true "root_password_file" "/etc/ringpost/root-password/password") -}}
+{{- $_ := merge $own.metrics (dict "listen_needs_login" true "password_file" "/etc/ringpost/metrics-login/password") -}}
 {{- else if $values.allowUnauthenticated -}}
 {{- $_ := set $own "auth" (dict "allow_unauthenticated" true) -}}
 {{- else -}}

@@ -33,6 +33,7 @@ would also reach the pods that a rollout has not replaced. The pods share one fi
 {{- define "ringpost.secrets" -}}
 cluster: {{ required "secrets.cluster is missing; set it to the name of a Secret with the key `secret`" .Values.secrets.cluster | quote }}
 {{- range $volume, $secret := dict "root-password" .Values.secrets.rootPassword "client-tls" .Values.secrets.clientTLS "peer-tls" .Values.secrets.peerTLS
+  "metrics-login" (include "ringpost.metricsLogin" .)
   "clickhouse-url" .Values.secrets.clickhouseURL "postgres-url" .Values.secrets.postgresURL "redis-url" .Values.secrets.redisURL }}
 {{- if $secret }}
 {{ $volume }}: {{ quote $secret }}
@@ -107,6 +108,8 @@ volumeMounts:
 {{- range $volume, $secret := include "ringpost.secrets" . | fromYaml }}
 - name: {{ $volume }}
   # 288 is mode 0440. The node refuses a secret that other accounts can read.
-  secret: {secretName: {{ quote $secret }}, defaultMode: 288}
+  {{- /* The pod that checks an upgrade runs before the chart has created its own Secret. */}}
+  {{- $mayLack := and (eq $volume "metrics-login") $.isCheck (not $.Values.secrets.metricsLogin) }}
+  secret: {secretName: {{ quote $secret }}, defaultMode: 288{{ if $mayLack }}, optional: true{{ end }}}
 {{- end }}
 {{- end -}}

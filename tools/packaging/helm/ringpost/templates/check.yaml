@@ -27,6 +27,9 @@ spec:
       {{- include "ringpost.container" . | nindent 6 }}
       args:
         {{- include "ringpost.arguments" . | nindent 8 }}
+        {{- if not .Values.secrets.metricsLogin }}
+        - --metrics-password-file=
+        {{- end }}
         {{- if include "ringpost.device" . }}
         # This pod lacks the device, the hugepages and the CPUs of a node, so it checks only the options.
         - --ports-0-device=0000:00:00.0
@@ -43,4 +46,4 @@ spec:
   volumes:
     - name: data
       emptyDir: {}
-    {{- include "ringpost.volumes" . | nindent 4 }}
+    {{- include "ringpost.volumes" (dict "isCheck" true "Values" .Values "Release" .Release "Chart" .Chart) | nindent 4 }}

@@ -17,5 +17,11 @@ spec:
     matchExpressions:
       - {key: app.kubernetes.io/name, operator: In, values: [ringpost, ringpost-http, ringpost-relay]}
   podMetricsEndpoints:
-    - {port: metrics, interval: 15s}
+    - port: metrics
+      interval: 15s
+      {{- with include "ringpost.metricsLogin" . }}
+      basicAuth:
+        username: {name: {{ quote . }}, key: username}
+        password: {name: {{ quote . }}, key: password}
+      {{- end }}
 {{- end }}
