@@ -42,6 +42,14 @@ def state(reply):
     return reply.status, described["state"], described["attempt"]
 
 
+def test_a_stored_response_is_not_compressed_for_its_submitter(rig):
+    server, door = rig.server(), rig.door()
+    url = submit(door, "/q/q/", {"Accept-Encoding": "gzip, br", **Script(whole(200, b"page")).fields})
+    assert outcome(door, url).result == (200, b"page")
+    request, = server.requests()
+    assert request.field("Accept-Encoding") == "identity"
+
+
 def test_any_front_door_gives_the_state_and_the_stored_response(rig):
     first = rig.door()
     script = Script(GATE, whole(202, b"made", "Set-Cookie: a=1", "Set-Cookie: b=2", f"{STATE}: running",
