@@ -15,6 +15,8 @@ from harness.common import leave_out, left_out, need, run, skip
 HERE = build.ROOT / "test/clients"
 # The marks of a test that may have to wait for the downloads and builds of other tests, too.
 DOWNLOADS = [pytest.mark.downloads, pytest.mark.timeout(1800)]
+# Debian 12's torch is too old for transformers, and PyPI's needs gigabytes of CUDA libraries.
+TORCH = ["python=3.11", "pytorch[version='>=2.6',build='cpu_generic*']"]
 
 
 class Program(subprocess.Popen):
@@ -80,6 +82,13 @@ def functions_python():
     """Returns an interpreter that has the Python SDK, pydantic, and the frameworks of the guides to functions."""
     return sdk_python("sdk-functions", "-r", HERE / "sdk/function-requirements.txt",
                       "-r", build.ROOT / "docs/examples/fastapi/requirements.txt")
+
+
+def torch_python():
+    """Returns an interpreter that has torch for the CPU, as the base of a virtual environment."""
+    def install(folder):
+        toolchains.download("torch", "micromamba", "create", "-y", "-q", "--no-pyc", "-p", folder, "-c", "conda-forge", *TORCH)
+    return str(toolchains.cached("conda-torch", TORCH, install) / "bin/python")
 
 
 def nats_tool(name):

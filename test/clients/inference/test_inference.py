@@ -16,7 +16,7 @@ import types
 import psutil
 import pytest
 
-from clients.programs import DOWNLOADS, HERE, Program
+from clients.programs import DOWNLOADS, HERE, Program, torch_python
 from harness import build, http_proxy, timing, toolchains
 from harness.cluster import Cluster
 from harness.common import run, wait_until
@@ -28,8 +28,6 @@ pytestmark = DOWNLOADS
 
 EXAMPLE = build.ROOT / "docs/examples/inference"
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
-# Debian 12's torch is too old for the server, and PyPI's needs gigabytes of CUDA libraries.
-TORCH = ["python=3.11", "pytorch[version='>=2.6',build='cpu_generic*']"]
 SLOW_S = 900
 SHORT_TOKENS, ENDLESS_TOKENS = 16, 8000
 
@@ -136,11 +134,8 @@ def test_imitated_server(enter, start):
 
 def install_server():
     """Returns an interpreter that has the example's packages and has downloaded the model from Hugging Face."""
-    def install_torch(folder):
-        toolchains.download("torch", "micromamba", "create", "-y", "-q", "--no-pyc", "-p", folder, "-c", "conda-forge", *TORCH)
-    base = toolchains.cached("conda-torch", TORCH, install_torch) / "bin/python"
     python = toolchains.virtualenv("inference-model", "-r", EXAMPLE / "requirements.txt", "transformers==5.27.1",
-                                   python=str(base), system_packages=True)
+                                   python=torch_python(), system_packages=True)
     toolchains.download(MODEL, python, "-c",
                         f"import huggingface_hub as hub; hub.hf_hub_download({MODEL!r}, 'model.safetensors')")
     return python

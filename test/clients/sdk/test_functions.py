@@ -6,7 +6,7 @@ import shutil
 import psutil
 import pytest
 
-from clients.programs import DOWNLOADS, HERE, Program, functions_python, sdk_python
+from clients.programs import DOWNLOADS, HERE, Program, functions_python, sdk_python, torch_python
 from harness import build, toolchains
 from harness.common import run
 from harness.nats_wire import make_cluster
@@ -56,7 +56,8 @@ def test_function_cases(selection):
     run_cases("function_cases.py", "-k", selection)
 
 
-@pytest.mark.parametrize("cases", ["worker_cases.py", "codec_cases.py", "shortcut_cases.py", "stream_cases.py", "value_cases.py"])
+@pytest.mark.parametrize("cases", ["worker_cases.py", "gpu_cases.py", "codec_cases.py", "shortcut_cases.py", "stream_cases.py",
+                                   "value_cases.py"])
 def test_cases(cases):
     run_cases(cases, "-k", "not busy_pool")
 
@@ -66,11 +67,17 @@ def test_a_loading_worker_joins_a_busy_pool():
     run_cases("worker_cases.py", "-k", "busy_pool")
 
 
-def run_cases(cases, *options):
+@pytest.mark.long
+def test_tensors():
+    python = sdk_python("sdk-torch", "-r", HERE / "sdk/function-requirements.txt", python=torch_python(), system_packages=True)
+    run_cases("tensor_cases.py", python=python)
+
+
+def run_cases(cases, *options, python=None):
     """The cases need the installed SDK and its fixture, so the virtual environment's own pytest runs them."""
     env = dict(os.environ, RINGPOSTD=build.program("ringpostd"), RINGPOSTCTL=build.program("ringpostctl"), PYTEST_ADDOPTS="",
                HYPOTHESIS_STORAGE_DIRECTORY=str(build.cache("hypothesis")))
-    run(functions_python(), "-m", "pytest", "-c", os.devnull, "--noconftest", "-p", "no:cacheprovider", "--tb=short",
+    run(python or functions_python(), "-m", "pytest", "-c", os.devnull, "--noconftest", "-p", "no:cacheprovider", "--tb=short",
         HERE / "sdk" / cases, *options, env=env, timeout=900)
 
 

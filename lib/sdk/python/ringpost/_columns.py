@@ -68,11 +68,17 @@ def _field_names(kind: type) -> tuple[str, ...] | None:
     if issubclass(kind, pydantic.BaseModel):
         return tuple(kind.model_fields) + (EXTRA,) * (kind.model_config.get("extra") == "allow")
     if dataclasses.is_dataclass(kind):
-        return tuple(field.name for field in dataclasses.fields(kind) if field.init or field.compare)
+        return tuple(field.name for field in dataclasses.fields(kind))
     return None
 
 
 field_names: Callable[[type], tuple[str, ...] | None] = functools.lru_cache(maxsize=1024)(_field_names)
+
+
+def is_cache(kind: type, name: str) -> bool:
+    """Returns true for a dataclass's field that no receiver can set, and that the class marks as no part of its value."""
+    field = getattr(kind, "__dataclass_fields__", {}).get(name)
+    return field is not None and not field.init and (not field.compare or name.startswith("_"))
 
 
 def attributes(values: list[Any], name: str) -> list[Any]:
@@ -104,10 +110,13 @@ def _parts(column: Column, only_records: bool) -> Iterable[Column]:
 def _unequal_fields(column: Column, names: tuple[str, ...], seen: set[int]) -> Iterable[str]:
     """Returns the attributes of models or dataclasses that need a column. Most fields of a single instance need none."""
     one, other = column.ones[0], column.others[0]
+    if column.shape.is_fields_only:
+        names = tuple(name for name in names if not is_cache(type(one), name))
     if type(one) is not type(other):
         return names
+    has_private = getattr(one, PRIVATE, None) is not None and not column.shape.is_fields_only
     # A private attribute may lead back to its model.
-    if getattr(one, PRIVATE, None) is not None and not seen.issuperset(map(id, column.ones)):
+    if has_private and not seen.issuperset(map(id, column.ones)):
         seen.update(map(id, column.ones))
         names += (PRIVATE,)
     if len(column.ones) > 1:

@@ -103,10 +103,26 @@ class Retry(Exception):
         return str(self.reason) or "the handler has asked for a retry"
 
 
+class DeviceLost(Exception):
+    """Reports that a handler's process cannot use its GPU or another device any more. With torch, a worker finds out itself.
+
+    The call fails as after any other exception. The worker then replaces its child process, or else exits.
+    """
+
+
 class TaskFailed(JobError):
     """The outcome of a task that has failed or was cancelled. Any other JobError is a failure of the call itself."""
 
     _from_client = True
+
+
+class FieldsOnly:
+    """Accepts that a function's parameter or result arrives without its private attributes and caches.
+
+        def answer(question: str) -> Annotated[ChatCompletion, ringpost.FieldsOnly]: ...
+
+    A cache is a dataclass's field with init=False that also has compare=False, or whose name begins with an underscore.
+    """
 
 
 class Mismatch(TypeError):

@@ -14,6 +14,8 @@ Schema = Mapping[str, Any]
 _RECORDS = ("model", "dataclass", "typed-dict")
 # The attribute with the extra fields of a model.
 EXTRA = "__pydantic_extra__"
+# The key in the metadata of a list's schema that stands for an Iterable.
+ITERABLE = "ringpost.iterable"
 _MUTABLE = (*_RECORDS, "any", "definition-ref")
 _BUILT_IN = {"str": str, "bytes": bytes, "int": int, "dict": dict, "list": list, "tuple": tuple}
 _ANY: Schema = {"type": "any"}
@@ -33,9 +35,11 @@ class Record:
         extra: What the class itself says of other keys: "ignore", "allow", "forbid" or None.
         functions: The kinds of function that run for the record as a whole.
         constants: The defaults of a dataclass that no factory makes.
+        kind: The class.
     """
 
     def __init__(self, schema: Schema) -> None:
+        self.kind: type = schema.get("cls", dict)
         self.is_model = schema["type"] == "model"
         self.is_root = bool(schema.get("root_model"))
         self.has_serializer = "serialization" in schema
@@ -73,11 +77,13 @@ class Shape:
     Attributes:
         choices: The schemas that may validate the place, without the unions and functions around them.
         functions: The kinds of function that run at this place or around it, such as "function-before".
+        own_functions: Those that run for this very place.
         is_any: The place takes any value, which therefore arrives as plain JSON.
+        is_fields_only: The hint has the annotation FieldsOnly.
     """
 
     def __init__(self, schemas: Iterable[Schema], functions: frozenset[str], definitions: dict[str, Schema],
-                 known: dict[object, "Shape"]) -> None:
+                 known: dict[object, "Shape"], is_fields_only: bool) -> None:
         """All shapes of one hint share `definitions` and `known`."""
         self._definitions = definitions
         self._known = known
@@ -85,7 +91,8 @@ class Shape:
         self._parts: dict[object, Shape] = {}
         self.choices: list[Schema] = []
         self._members: list[Schema] = []
-        self.functions = functions
+        self.is_fields_only = is_fields_only
+        self.own_functions: frozenset[str] = frozenset()
         pending, seen = list(self._schemas), set()
         while pending:
             schema = pending.pop(0)
@@ -97,27 +104,33 @@ class Shape:
             elif schema["type"] in _RECORDS:
                 self.choices.append(schema)
             else:
-                self.functions |= _functions_of(schema)
+                self.own_functions |= _functions_of(schema)
                 wrapped = list(_schemas_in([schema[key] for key in _WRAPPED if key in schema]))
                 pending += wrapped
                 if schema["type"] == "union" and "custom_error_type" not in schema:
                     self._members += wrapped
                 if not wrapped:
                     self.choices.append(schema)
+        self.functions = functions | self.own_functions
         self.types = {schema["type"] for schema in self.choices}
         self.is_any = "any" in self.types
         self.typed_dicts = [Record(schema) for schema in self.choices if schema["type"] == "typed-dict"]
         self.records = {schema["cls"]: Record(schema) for schema in self.choices if schema["type"] in ("model", "dataclass")}
 
     @staticmethod
-    def of(schema: Schema) -> "Shape":
+    def of(schema: Schema, is_fields_only: bool) -> "Shape":
         """Returns the shape of a whole hint."""
-        return Shape([schema], frozenset(), {part["ref"]: part for part in schema.get("definitions", ())}, {})
+        return Shape([schema], frozenset(), {part["ref"]: part for part in schema.get("definitions", ())}, {}, is_fields_only)
 
     @functools.cached_property
     def has_records(self) -> bool:
         """True if a record can be at this place or within it."""
         return any(part["type"] in _RECORDS for part in parts(self.choices, self._definitions))
+
+    @functools.cached_property
+    def is_iterable(self) -> bool:
+        """True if the hint has an Iterable at this place."""
+        return any(ITERABLE in schema.get("metadata", ()) for schema in self.choices)
 
     @functools.cached_property
     def classes(self) -> set[object]:
@@ -163,10 +176,14 @@ class Shape:
             return []
         return [self._inner([item]) for item in _items_of(sequences[0])]
 
+    def records_of(self, kind: type) -> list[Record]:
+        """Returns the record of a model or a dataclass, or for `dict` the TypedDicts."""
+        return self.typed_dicts if kind is dict else [self.records[kind]] if kind in self.records else []
+
     def field(self, kind: type, name: str) -> "Shape":
         """Returns the shape of a field of a model or a dataclass, or for `dict` that of the TypedDicts."""
         if (kind, name) not in self._parts:
-            records = self.typed_dicts if kind is dict else [self.records[kind]] if kind in self.records else []
+            records = self.records_of(kind)
             schemas = [record.fields[name]["schema"] for record in records if name in record.fields]
             if kind is dict:
                 schemas += self.values.choices
@@ -182,7 +199,7 @@ class Shape:
         key = tuple(map(id, listed)), around
         # The ids in an app that was pickled mean nothing.
         if key not in self._known or not all(map(operator.is_, listed, self._known[key]._schemas)):
-            self._known[key] = Shape(listed, around, self._definitions, self._known)
+            self._known[key] = Shape(listed, around, self._definitions, self._known, self.is_fields_only)
         return self._known[key]
 
 

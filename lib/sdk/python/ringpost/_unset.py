@@ -57,7 +57,7 @@ def mark_unset(shape: Shape, value: object, dump: object) -> bool:
         return is_named
     is_named = True
     marks: list[_Mark] = []
-    for _, shape, values, dumps, _, _ in _records(shape, value, dump):
+    for _, shape, values, dumps, _, _ in record_columns(shape, value, dump):
         record = shape.records.get(type(values[0]))
         if record is None:
             is_named = is_named and field_names(type(values[0])) is None
@@ -74,7 +74,7 @@ def restore_unset(shape: Shape, value: object, marked: object) -> None:
     if type(value) in shape.flat_models and type(marked) is dict:
         _remove_marked(value, marked)
         return
-    for _, shape, values, sources, _, _ in _records(shape, value, marked):
+    for _, shape, values, sources, _, _ in record_columns(shape, value, marked):
         record = shape.records.get(type(values[0]))
         if record and record.is_model and not record.is_root and type(sources[0]) is dict:
             for model, members in zip(values, sources):
@@ -87,9 +87,9 @@ def unknown_field(name: str, shape: Shape, value: object, source: object, is_giv
     `source` is the value's parsed JSON or, with `is_given`, what the application has passed. A function that runs
     before a record's fields may have used any member of the latter.
     """
-    for path, shape, values, sources, _, _ in _records(shape, value, source):
+    for path, shape, values, sources, _, _ in record_columns(shape, value, source):
         kind = type(values[0])
-        records = shape.typed_dicts if kind is dict else [shape.records[kind]] if kind in shape.records else []
+        records = shape.records_of(kind)
         if not records or not isinstance(sources[0], dict):
             continue
         # Of several TypedDicts, only the value shows which one has taken it.
@@ -108,6 +108,13 @@ def unknown_field(name: str, shape: Shape, value: object, source: object, is_giv
     return None
 
 
+def record_columns(shape: Shape, value: object, other: object) -> Iterable[tuple[str, Shape, list[Any], list[Any], Any, Any]]:
+    """Walks the places that can have records. The usual argument is a record without further ones, and needs no walk."""
+    if shape.nested_fields.get(type(value)) == ():
+        return [("", shape, [value], [other], (), False)]
+    return walk(Column("", shape, [value], [other]), only_records=True)
+
+
 def _move_behind(members: dict[str, Any], key: str, names: list[str]) -> None:
     if names:
         members[key] = 0
@@ -120,13 +127,6 @@ def _remove_marked(model: Any, members: dict[str, Any]) -> None:
     if first in members:
         keys = list(members)
         model.__pydantic_fields_set__.difference_update(keys[keys.index(first):])
-
-
-def _records(shape: Shape, value: object, other: object) -> Iterable[tuple[str, Shape, list[Any], list[Any], Any, Any]]:
-    """Walks the places that can have records. The usual argument is a record without further ones, and needs no walk."""
-    if shape.nested_fields.get(type(value)) == ():
-        return [("", shape, [value], [other], (), False)]
-    return walk(Column("", shape, [value], [other]), only_records=True)
 
 
 def _unset_members(record: Record, values: list[Any], dumps: list[Any]) -> list[_Mark]:
