@@ -288,6 +288,8 @@ static int option_store(struct options *o, const struct entry *e, char *value)
 		return attempts_parse(name, value, &o->attempts);
 	if (!strcmp(name, "--keep"))
 		return keep_parse(name, value, &o->keep_ns);
+	if (!strcmp(name, "--since"))
+		return keep_parse(name, value, &o->since_ns);
 	if (!strcmp(name, "--slots"))
 		return u32_parse(name, value, 1, &o->slots);
 	if (!strcmp(name, "--count"))

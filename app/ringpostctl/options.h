@@ -48,7 +48,7 @@ struct options {
 	char *group, *affinity;
 	char *task_id, *task_state, *task_code, *task_function;
 	uint32_t attempts;
-	uint64_t keep_ns;
+	uint64_t keep_ns, since_ns;
 	bool wait, fail_fast, idempotent, reruns_jobs;
 	char *need, *capabilities;
 	char *directory; /**< --dir */

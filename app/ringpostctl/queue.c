@@ -106,6 +106,8 @@ static void show_tasks(const Ringpost__V1__TaskCounts *t)
 	line_count("  failed", t->failed);
 	line_count("  cancelled", t->cancelled);
 	printf("%-22s %s\n", "bytes of outcomes", text_bytes(text, t->kept_bytes));
+	if (t->old_failures > 0)
+		printf("%-22s %u\n", "old failures", t->old_failures);
 }
 
 static void show_scheduling(const Ringpost__V1__QueueView *q)

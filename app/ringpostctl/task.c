@@ -681,21 +681,38 @@ static int forget_print(const struct request *r, const Ringpost__V1__TaskReply *
 	return 0;
 }
 
-/* Prints how many failed tasks are `done`, such as "retried". Returns 0 or 1. */
-static int count_print(struct client *c, uint64_t node, uint32_t count, const char *done)
+/* Returns the age above which an act on several failed tasks leaves a failure alone. */
+static uint64_t age_max_ns(const struct options *o, const char *act)
+{
+	if (strcmp(act, "retry") != 0)
+		return RP_NEVER;
+	return o->since_ns ?: RP_TASK_OLD_AGE_MS * RP_NS_PER_MS;
+}
+
+/*
+ * Prints how many failed tasks are `done`, such as "retried", and how many were too old for that.
+ * Returns 0 or 1.
+ */
+static int count_print(
+	struct client *c, uint64_t node, uint32_t count, uint64_t older, const char *done)
 {
 	const struct options *o = c->options;
 	json_t *root;
 
 	if (!o->json) {
 		printf("%u failed task%s %s\n", count, text_plural(count), done);
-		if (count == 0)
+		if (older > 0)
+			printf("%" PRIu64 " older failure%s left; `--since 366d` takes all\n",
+				older, text_plural(older));
+		else if (count == 0)
 			emptiness_report(c);
 		return 0;
 	}
 	root = json_head("ringpost.task", node);
 	json_object_set_new(root, "queue", json_text(o->argv[0]));
 	json_object_set_new(root, done, json_integer(count));
+	if (older > 0)
+		json_object_set_new(root, "older", json_integer((json_int_t)older));
 	return json_print(root);
 }
 
@@ -725,16 +742,23 @@ static int act_on_filtered(
 	struct client *c, const struct options *o, const char *act, const char *done)
 {
 	json_t *tasks = json_array();
+	uint64_t node = 0, older = 0;
 	uint32_t count = 0;
-	uint64_t node = 0;
 	int rc = queue_name_check(o->argv[0]) ?: client_connect(c);
 
 	if (rc == 0)
 		rc = list_fetch(c, "failed", UINT32_MAX, tasks, &node);
-	for (size_t i = 0; rc == 0 && i < json_array_size(tasks); i++)
-		rc = act_on_listed(c, act, json_array_get(tasks, i), &count);
+	for (size_t i = 0; rc == 0 && i < json_array_size(tasks); i++) {
+		const json_t *task = json_array_get(tasks, i);
+		uint64_t age_ns = (uint64_t)json_integer_value(json_object_get(task, "age_ns"));
+
+		if (age_ns > age_max_ns(o, act))
+			older++;
+		else
+			rc = act_on_listed(c, act, task, &count);
+	}
 	json_decref(tasks);
-	return rc ?: count_print(c, node, count, done);
+	return rc ?: count_print(c, node, count, older, done);
 }
 
 /* Runs an act of Admin.Clear on all failed tasks, which the output then calls `done`. */
@@ -749,11 +773,12 @@ static int act_on_failures(
 		return rc;
 	q.queue = o->argv[0];
 	q.act = (char *)act;
+	q.since_ms = o->since_ns / RP_NS_PER_MS;
 	m = scan_call(
 		c, "/ringpost.v1.Admin/Clear", &q.base, &ringpost__v1__clear_reply__descriptor);
 	if (!m)
 		return 1;
-	rc = count_print(c, m->node, m->messages, done);
+	rc = count_print(c, m->node, m->messages, m->older, done);
 	ringpost__v1__clear_reply__free_unpacked(m, NULL);
 	return rc;
 }
@@ -773,6 +798,9 @@ static int act_on_selection(struct client *c, const struct options *o, const cha
 		return bad_usage(
 			"task %s: give either the id of a task, or --all, --code or --function",
 			act);
+	if (has_id && o->since_ns > 0)
+		return bad_usage(
+			"--since: the option needs --all, --code or --function, and no id");
 	if (has_filter(o))
 		return act_on_filtered(c, o, act, done);
 	if (o->all)

@@ -68,7 +68,7 @@ bool rp_attributes_take(struct rp_attributes *a, struct rp_span *rest)
 
 static enum rp_task_state task_state_of(const struct rp_task_header *h)
 {
-	return h->state & ~RP_TASK_HAS_FINGERPRINT;
+	return h->state & ~(RP_TASK_HAS_FINGERPRINT | RP_TASK_YIELDS);
 }
 
 static bool task_keep_is_valid(const struct rp_task_header *h)
@@ -84,6 +84,8 @@ static bool task_header_is_valid(const struct rp_task_header *h)
 		(size_t)(h->code_bytes & ~RP_TASK_HAS_INPUT) > RP_TASK_CODE_BYTES_MAX)
 		return false;
 	if (!task_keep_is_valid(h))
+		return false;
+	if ((h->state & RP_TASK_YIELDS) && task_state_of(h) != RP_TASK_FAILED)
 		return false;
 	if (task_state_of(h) == RP_TASK_WAITING)
 		return h->last_attempt == 0 && h->code_bytes == 0;
@@ -129,6 +131,7 @@ static bool task_part_read(struct rp_fields *out, struct rp_span *rest)
 		.last_attempt = h->last_attempt,
 		.code.length = h->code_bytes & ~RP_TASK_HAS_INPUT,
 		.has_input = h->code_bytes & RP_TASK_HAS_INPUT,
+		.yields = h->state & RP_TASK_YIELDS,
 	};
 	if ((h->state & RP_TASK_HAS_FINGERPRINT) && !task_fingerprint_read(&out->task, rest))
 		return false;
@@ -243,7 +246,8 @@ static uint8_t *task_part_write(uint8_t *out, const struct rp_task_fields *task)
 		.max_bytes = task->max_bytes,
 		.attempts = task->attempts,
 		.last_attempt = task->last_attempt,
-		.state = (uint8_t)task->state | (task->fingerprint ? RP_TASK_HAS_FINGERPRINT : 0),
+		.state = (uint8_t)task->state | (task->fingerprint ? RP_TASK_HAS_FINGERPRINT : 0) |
+			 (task->yields ? RP_TASK_YIELDS : 0),
 		.code_bytes =
 			(uint8_t)task->code.length | (task->has_input ? RP_TASK_HAS_INPUT : 0),
 	};

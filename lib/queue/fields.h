@@ -84,6 +84,9 @@ static inline bool rp_task_is_finished(enum rp_task_state state)
 #define RP_TASK_HAS_INPUT 0x80
 /** A flag in rp_task_header.state; see rp_task_fields.fingerprint. */
 #define RP_TASK_HAS_FINGERPRINT 0x80
+/** A flag in rp_task_header.state, and the cluster version that allows it; see `yields`. */
+#define RP_TASK_YIELDS 0x40
+#define RP_TASK_YIELDS_VERSION 12
 
 struct RP_PACKED rp_task_header {
 	uint64_t submitter, keep_ms;
@@ -107,6 +110,8 @@ struct rp_task_fields {
 	struct rp_span code;
 	/** The value is the encoded task instead. Set in every failure. */
 	bool has_input;
+	/** The failure becomes old after its first day; see task.h. */
+	bool yields;
 	struct rp_span reason; /**< With `has_input`, a result of rp_task_error_brief(). */
 };
 

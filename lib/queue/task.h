@@ -9,6 +9,9 @@
  * An outcome is never delivered, and expires after the task's `keep_ms`. An id is *known* while the
  * queue has the task or the outcome.
  *
+ * A failure whose task has no `keep_ms` becomes *old* after its first day. An old failure can still
+ * be read and retried, but gives up its space to other work, and its id to a new task.
+ *
  * The functions are pure and may be called from any thread.
  */
 
@@ -20,9 +23,12 @@
 
 /** The backoffs between this many attempts last over five minutes; see task_backoff_ns(). */
 #define RP_TASK_ATTEMPTS_DEFAULT 12
-/** How long a success, and any other outcome, is kept if neither task nor queue sets a time. */
+/** How long each kind of outcome is kept if neither task nor queue sets a time. */
 #define RP_TASK_SUCCESS_KEEP_MS (3600 * UINT64_C(1000))
-#define RP_TASK_FAILURE_KEEP_MS (24 * RP_TASK_SUCCESS_KEEP_MS)
+#define RP_TASK_CANCELLED_KEEP_MS (24 * RP_TASK_SUCCESS_KEEP_MS)
+#define RP_TASK_FAILURE_KEEP_MS (30 * RP_TASK_CANCELLED_KEEP_MS)
+/** The age at which a failure becomes old. */
+#define RP_TASK_OLD_AGE_MS (24 * 3600 * UINT64_C(1000))
 /** The longest wait of one RP_QUEUE_TASK_GET. A longer wait is cut. */
 #define RP_TASK_WAIT_MS_MAX 60000u
 
@@ -95,6 +101,7 @@ struct RP_PACKED rp_queue_task_cancel {
  */
 struct RP_PACKED rp_queue_task_retry {
 	struct rp_task_caller caller;
+	uint8_t ends_delay; /**< A delayed task becomes ready. */
 	RP_GROWN_FIELD;
 };
 
@@ -119,6 +126,8 @@ struct RP_PACKED rp_task_report_header {
 	uint16_t progress_bytes;
 	uint64_t fingerprint;
 	uint16_t history_bytes;
+	uint16_t attempts_max;
+	uint64_t next_attempt_at_ms;
 	RP_GROWN_FIELD;
 };
 
@@ -134,6 +143,8 @@ struct rp_task_report {
 	struct rp_span result;	 /**< Empty without RP_TASK_WANT_RESULT. */
 	uint32_t result_bytes;	 /**< The size of the result, whether included or not. */
 	uint64_t fingerprint;	 /**< 0 if the task has none, and in a listing. */
+	uint16_t attempts_max;	 /**< The limit on failed attempts, or 0 if unknown. */
+	uint64_t next_attempt_at_ms; /**< The wall-clock time at which a delay ends, or 0. */
 };
 
 /**
@@ -154,6 +165,8 @@ struct RP_PACKED rp_queue_task_list {
 	uint8_t states;		/**< A bit for each enum rp_task_state to list. */
 	uint8_t wants_progress; /**< As RP_TASK_WANT_PROGRESS. */
 	uint32_t rows_to_skip;	/**< The tasks to pass over first. */
+	/** Unless 0, the rows say which tasks call the function with this rp_task_code_hash(). */
+	uint64_t function_hash;
 	RP_GROWN_FIELD;
 };
 
@@ -165,6 +178,7 @@ struct RP_PACKED rp_task_row_header {
 	uint8_t code_bytes, id_bytes;
 	uint8_t state;
 	uint16_t progress_bytes;
+	uint8_t calls_function;
 	RP_GROWN_FIELD;
 };
 
@@ -177,7 +191,8 @@ static inline size_t rp_task_row_text_bytes(const struct rp_task_row_header *h)
 /** A listed task. The spans are borrowed. */
 struct rp_task_row {
 	struct rp_span id;
-	uint64_t age_ns; /**< The age of the outcome, or else of the task. */
+	uint64_t age_ns;     /**< The age of the outcome, or else of the task. */
+	bool calls_function; /**< See rp_queue_task_list.function_hash. */
 	struct rp_task_report report;
 };
 

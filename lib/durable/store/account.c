@@ -315,7 +315,7 @@ static uint64_t message_state_bytes(const struct log_ref *ref, struct vector *gr
 	if (rp_flags_have_task(log_summary(ref).flags)) {
 		/* An outcome is in the heap of expiries, and on no list. */
 		if (rp_task_is_finished(task_fields(ref).state))
-			return OUTCOME_ITEM_BYTES + DELAYED_BYTES;
+			return outcome_item_bytes(task_fields(ref).state) + DELAYED_BYTES;
 		bytes += TASK_BYTES;
 	}
 	/* A delayed message gets a group only while the memory allows that. */

@@ -833,7 +833,7 @@ static void report_failed_tasks(struct findings *all, struct rp_datapath_view_ro
 {
 	uint32_t count = row->queue.tasks_to_repair;
 	/* A declined task would only fail again, and its outcome is an answer that must stay. */
-	bool has_declined = count < row->queue.tasks[RP_TASK_FAILED];
+	bool has_declined = count + row->queue.old_failures < row->queue.tasks[RP_TASK_FAILED];
 	const char *selection = has_declined ? "--code CODE" : "--all";
 	const char *word = shell_word(row->name);
 	struct finding *x = report(all, false, "failed_tasks", "queue \"%s\" has %u failed task%s",

@@ -49,6 +49,7 @@ static Ringpost__V1__TaskCounts *tasks_fill(
 	x->failed = q->tasks[RP_TASK_FAILED];
 	x->cancelled = q->tasks[RP_TASK_CANCELLED];
 	x->kept_bytes = q->kept_bytes;
+	x->old_failures = q->old_failures;
 	return x;
 }
 

@@ -18,6 +18,7 @@
 #include <node/admin/admin_priv.h>
 #include <node/admin/page.h>
 #include <model/key.h>
+#include <queue/task.h>
 
 /* ---- Admin.Messages ---- */
 
@@ -140,6 +141,7 @@ struct clear_call {
 	char queue[RP_NAME_BYTES_MAX + 1], key[RP_MESSAGE_KEY_BYTES_MAX + 1];
 	const struct act *act; /**< NULL for a Cancel */
 	uint32_t count;	       /**< the messages that the call's earlier commands have handled */
+	uint64_t too_old;      /**< the failures that those commands have left for their age */
 };
 
 static void clear_free(struct clear_call *x)
@@ -240,6 +242,7 @@ static void on_result(struct rp_operation *op, const struct rp_queue_result *ans
 			rp_qstatus_text(answer->status));
 	} else if (answer->data.length == sizeof(struct rp_queue_purge)) {
 		x->count += answer->changed;
+		x->too_old += answer->too_old;
 		clear_submit(x, RP_QUEUE_PURGE, answer->data.data, answer->data.length);
 		return;
 	} else {
@@ -248,6 +251,8 @@ static void on_result(struct rp_operation *op, const struct rp_queue_result *ans
 		r.act = (char *)x->act->name;
 		r.messages = x->count + answer->changed;
 		r.kept = answer->kept;
+		if (x->act->how == RP_QUEUE_RETRY_FAILED && x->act->command == RP_QUEUE_PURGE)
+			r.older = x->too_old + answer->too_old;
 		r.reason = (char *)kept_reason(answer);
 		admin_reply(x->call, &r.base);
 	}
@@ -308,7 +313,8 @@ static void clear_ask(
 		clear_submit(x, RP_QUEUE_REMOVE, "", 0);
 	else if (act->command)
 		clear_submit(x, RP_QUEUE_PURGE,
-			&(struct rp_queue_purge){q->id, q->id ? q->id + 1 : UINT64_MAX, act->how},
+			&(struct rp_queue_purge){q->id, q->id ? q->id + 1 : UINT64_MAX, act->how,
+				q->since_ms ?: RP_TASK_OLD_AGE_MS},
 			sizeof(struct rp_queue_purge));
 	else
 		clear_all(x, q->max);

@@ -170,10 +170,12 @@ static void add_named(struct rp_metrics *m, enum rp_metric_id id, const char *qu
 	rp_metrics_add(m, id, labels, value);
 }
 
-/* The declined failures have a series of their own, so that an alert can leave them out. */
+/*
+ * The declined and the old failures have series of their own, so that an alert can leave them out.
+ */
 static void add_task_counts(struct rp_metrics *m, const char *queue, const struct rp_queue_info *i)
 {
-	uint32_t declined = i->tasks[RP_TASK_FAILED] - i->tasks_to_repair;
+	uint32_t declined = i->tasks[RP_TASK_FAILED] - i->old_failures - i->tasks_to_repair;
 	char labels[RP_METRICS_LABEL_BYTES(RP_NAME_BYTES_MAX) + 64];
 
 	for (unsigned state = 0; state < RP_TASK_STATE_COUNT; state++)
@@ -182,6 +184,9 @@ static void add_task_counts(struct rp_metrics *m, const char *queue, const struc
 	snprintf(labels, sizeof(labels), "declined=\"true\",state=\"failed\",queue=\"%s\"", queue);
 	if (declined > 0)
 		rp_metrics_add(m, RP_METRIC_by_queue_tasks, labels, declined);
+	if (i->old_failures > 0)
+		add_named(m, RP_METRIC_by_queue_tasks, queue, "state", "old_failure",
+			i->old_failures);
 }
 
 /* Adds the metrics of a queue that has details. `queue` is the escaped name. */

@@ -207,10 +207,11 @@ struct backlog {
 	uint32_t kept;		    /**< The number of outcomes, which are in state DESC_KEPT. */
 	uint64_t kept_bytes;	    /**< Their encoded size. */
 	uint64_t kept_value_bytes;  /**< The part of that size which a pager keeps on disk. */
-	struct vector expiries;	    /**< A heap of struct delay with the ends of the outcomes. */
-	struct log *lender;	    /**< Receives the log when the state ends, or is NULL. */
-	struct log *returned;	    /**< The lender, until marks_detach() has ended, or NULL. */
-	uint64_t detach_id;	    /**< The next message for marks_detach(). */
+	/** A heap of struct delay with the times at which outcomes expire or become old. */
+	struct vector expiries;
+	struct log *lender;   /**< Receives the log when the state ends, or is NULL. */
+	struct log *returned; /**< The lender, until marks_detach() has ended, or NULL. */
+	uint64_t detach_id;   /**< The next message for marks_detach(). */
 	/** The culprit with the most pauses, which may have gone. 0 until there has been one. */
 	uint64_t culprit_id;
 };
@@ -327,9 +328,9 @@ void backlog_schedule(struct state *s, const struct log_ref *r);
 
 /**
  * Returns true if a valid message from a merge or a backup must not be appended, because the queue
- * has a task or an outcome with the same id that has to stay.
+ * has a task or an outcome with the same id that has to stay. `age_ns` is the message's age.
  */
-bool backlog_has_better_task(struct state *s, const struct rp_message *m);
+bool backlog_has_better_task(struct state *s, const struct rp_message *m, uint64_t age_ns);
 
 /** Returns how often the reply queue of an assigned job is asked whether it still wants the job. */
 uint64_t job_check_interval_ns(const struct state *s);

@@ -28,6 +28,7 @@ struct task_counts {
 	uint64_t states[RP_TASK_STATE_COUNT];
 	uint64_t items, item_bytes, declined, histories, progress_values, kept_bytes,
 		kept_value_bytes;
+	struct old_failures old;
 };
 
 /* Checks the order of the heap of expiries, and notes the outcomes that will expire in time. */
@@ -44,10 +45,12 @@ static void check_expiries(struct check *c, const struct backlog *b)
 			"the expiries form a heap: position %zu", i);
 		if (!log_find(&log, heap[i].id, &r))
 			continue;
-		CHECK(c,
-			log_desc(&r)->state == DESC_KEPT && heap[i].at_ns >= log_desc(&r)->until_ns,
-			"only an outcome expires, and not early: message %" PRIu64, heap[i].id);
-		if (heap[i].at_ns == log_desc(&r)->until_ns &&
+		CHECK(c, log_desc(&r)->state == DESC_KEPT,
+			"only an outcome expires: message %" PRIu64, heap[i].id);
+		/* An earlier time makes a failure old. */
+		CHECK(c, heap[i].at_ns >= log_desc(&r)->until_ns || task_fields(&r).yields,
+			"no outcome expires early: message %" PRIu64, heap[i].id);
+		if (heap[i].at_ns <= log_desc(&r)->until_ns &&
 			!tally_find(c, log_desc(&r), TALLY_KEPT_DESC))
 			tally_add(c, log_desc(&r), TALLY_KEPT_DESC);
 	}
@@ -57,9 +60,10 @@ static void check_outcome(
 	struct check *c, const struct state *s, const struct log_ref *r, struct task_counts *counts)
 {
 	const struct rp_task_fields fields = task_fields(r);
+	const bool is_old = task_is_old_failure(s, r);
 	enum rp_task_state state = fields.state;
 
-	CHECK(c, tally_find(c, log_desc(r), TALLY_KEPT_DESC),
+	CHECK(c, is_old || tally_find(c, log_desc(r), TALLY_KEPT_DESC),
 		"every outcome will expire: message %" PRIu64, log_id(r));
 	counts->kept_bytes += log_size(r, 1);
 	counts->kept_value_bytes += task_paged_bytes(r);
@@ -72,8 +76,14 @@ static void check_outcome(
 		log_id(r));
 	counts->states[state]++;
 	counts->items++;
-	counts->declined += task_is_declined(&fields);
-	counts->item_bytes += OUTCOME_ITEM_BYTES;
+	counts->item_bytes += outcome_item_bytes(state);
+	if (!is_old) {
+		counts->declined += task_is_declined(&fields);
+		return;
+	}
+	counts->old.count++;
+	counts->old.bytes += log_size(r, 1);
+	counts->old.paged_bytes += task_paged_bytes(r);
 }
 
 static void check_unfinished(
@@ -151,6 +161,9 @@ void check_tasks(struct check *c, const struct state *s, uint64_t restored_id)
 	CHECK_EQUAL(c, counted, table->item_bytes, counts.item_bytes);
 	CHECK_EQUAL(c, counted, check_list(c, &table->histories, "histories"), counts.histories);
 	CHECK_EQUAL(c, counted, table->declined, counts.declined);
+	CHECK_EQUAL(c, counted, table->old.count, counts.old.count);
+	CHECK_EQUAL(c, counted, table->old.bytes, counts.old.bytes);
+	CHECK_EQUAL(c, counted, table->old.paged_bytes, counts.old.paged_bytes);
 	CHECK_EQUAL(c, counted, check_list(c, &table->progress_values, "progress values"),
 		counts.progress_values);
 	CHECK_EQUAL(c, counted, b->kept_bytes, counts.kept_bytes);

@@ -38,6 +38,7 @@ struct command_progress {
 	uint64_t end_id;  /**< The end of a purge's range. */
 	uint32_t visited; /**< The messages that the command has examined. */
 	uint32_t count;	  /**< The messages that were removed, or that a count has left out. */
+	uint32_t too_old; /**< The failures that a retry has left for their age. */
 	uint64_t dropped_bytes; /**< The memory that a publish has freed under drop_oldest. */
 	bool awaits_read;	/**< The command waits for lib/durable, and not for budget. */
 	/** The findings of RP_QUEUE_STAT or RP_QUEUE_SEARCH so far. */

@@ -317,6 +317,15 @@ static bool requeue_item(struct state *s, const struct log_ref *r)
 	return true;
 }
 
+/* Returns true for a failure that a retry of many failures leaves because of its age. */
+static bool is_too_old(
+	const struct state *s, const struct rp_queue_purge *in, const struct log_ref *r)
+{
+	if (in->act != RP_QUEUE_RETRY_FAILED || in->age_max_ms == 0 || !task_can_be_retried(s, r))
+		return false;
+	return (s->qs->now_ns - log_desc(r)->born_ns) / RP_NS_PER_MS > in->age_max_ms;
+}
+
 /* Applies the act of a purge to the item at `r`. Returns false if the act leaves the item alone. */
 static bool purge_item(struct state *s, const struct log_ref *r, uint8_t act, struct rp_span filter)
 {
@@ -365,8 +374,10 @@ enum rp_qstatus scan_purge(struct state *s, const struct rp_queue_purge *in, str
 		progress.end_id = RP_MIN(in->end_id, s->queue->next_id);
 	remaining = (struct rp_queue_purge){.first_id = RP_MAX(in->first_id, progress.next_id),
 		.end_id = progress.end_id,
-		.act = in->act};
+		.act = in->act,
+		.age_max_ms = in->age_max_ms};
 	while (purge_seek(s, &remaining, &r)) {
+		const bool stays = is_too_old(s, in, &r);
 		enum rp_qstatus status;
 		bool is_purged;
 
@@ -378,7 +389,7 @@ enum rp_qstatus scan_purge(struct state *s, const struct rp_queue_purge *in, str
 		/* The search for a parked message can use up the budget, so it is not repeated. */
 		progress.next_id = log_id(&r);
 		status = begin_visit(s, &progress, &r, filter);
-		if (status == RP_Q_OK && in->act == RP_QUEUE_RETRY_FAILED &&
+		if (status == RP_Q_OK && in->act == RP_QUEUE_RETRY_FAILED && !stays &&
 			task_can_be_retried(s, &r))
 			status = task_prepare_retry(s, &r, &progress);
 		if (status != RP_Q_OK)
@@ -386,10 +397,15 @@ enum rp_qstatus scan_purge(struct state *s, const struct rp_queue_purge *in, str
 		progress.visited++;
 		remaining.first_id = log_id(&r) + 1;
 		work_spend(s->qs, RP_COST_STEP);
+		if (stays) {
+			progress.too_old++;
+			continue;
+		}
 		is_purged = purge_item(s, &r, in->act, filter);
 		if (is_purged)
 			progress.count++;
 	}
+	result->too_old = progress.too_old;
 	result->changed = progress.count;
 	return RP_Q_OK;
 }

@@ -197,6 +197,8 @@ static enum rp_qstatus report_task(struct state *s, const struct log_ref *r, uin
 		report.result_bytes = (uint32_t)report.result.length;
 	}
 	append_report(s, &report);
+	if (fields.state == RP_TASK_FAILED)
+		task_failure_at(s, r)->was_read = true;
 	return RP_Q_OK;
 }
 

@@ -12,16 +12,28 @@ struct ending {
 	struct rp_span code, value;
 };
 
-/* Returns how long an outcome is kept. `keep_ms` is the submitter's choice, or 0. */
-static uint64_t keep_ms_of(const struct state *s, enum rp_task_state state, uint64_t keep_ms)
+static uint64_t default_keep_ms(const struct state *s, enum rp_task_state state)
 {
-	uint64_t success_ms = s->policy->keep_success_ms ?: RP_TASK_SUCCESS_KEEP_MS;
+	if (state == RP_TASK_SUCCEEDED)
+		return s->policy->keep_success_ms ?: RP_TASK_SUCCESS_KEEP_MS;
+	if (state == RP_TASK_CANCELLED)
+		return RP_TASK_CANCELLED_KEEP_MS;
+	/* An older node could not make a failure give way. */
+	if (!rp_catalog_has_version(s->qs->catalog, RP_TASK_YIELDS_VERSION))
+		return RP_TASK_OLD_AGE_MS;
+	return s->policy->keep_failure_ms ?: RP_TASK_FAILURE_KEEP_MS;
+}
 
-	if (keep_ms == 0)
-		keep_ms = state == RP_TASK_SUCCEEDED ? success_ms : RP_TASK_FAILURE_KEEP_MS;
+/* Decides how long an outcome is kept. `task->keep_ms` is the submitter's choice, or 0. */
+static void choose_keep(const struct state *s, struct rp_task_fields *task)
+{
+	const bool is_default = task->keep_ms == 0;
+	uint64_t keep_ms = is_default ? default_keep_ms(s, task->state) : task->keep_ms;
+
 	if (s->policy->keep_max_ms)
 		keep_ms = RP_MIN(keep_ms, s->policy->keep_max_ms);
-	return RP_MAX(keep_ms, RP_TASK_KEEP_MS_MIN);
+	task->keep_ms = RP_MAX(keep_ms, RP_TASK_KEEP_MS_MIN);
+	task->yields = is_default && task->state == RP_TASK_FAILED && keep_ms > RP_TASK_OLD_AGE_MS;
 }
 
 static struct ending ending_with(enum rp_process_code code, const char *reason)
@@ -98,8 +110,8 @@ struct new_outcome outcome_encode(struct state *s, const struct log_ref *r,
 	struct rp_task_history history;
 	uint8_t *out;
 
-	fields.task.keep_ms = keep_ms_of(s, ending.state, fields.task.keep_ms);
 	fields.task.state = ending.state;
+	choose_keep(s, &fields.task);
 	fields.task.code = ending.code;
 	fields.task.last_attempt = (uint16_t)RP_MIN(attempt, (uint32_t)UINT16_MAX);
 	if (outcome_needs_input(cause)) {

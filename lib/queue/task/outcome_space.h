@@ -13,6 +13,8 @@
  * A node applies these rules only to the tenants (base/tenant.h) with the most outcomes. No rule
  * stops a tenant without outcomes, and every outcome expires, so every task ends.
  *
+ * Old failures (lib/queue/task.h) leave before any of these rules, or a full limit, stops anybody.
+ *
  * Only the shard's thread may call these functions.
  */
 
@@ -29,6 +31,9 @@ bool outcome_space_admits_results(const struct state *s);
 
 /** Returns true if outcomes take over three quarters of the space at which tasks stop. */
 bool outcome_space_is_low(const struct state *s);
+
+/** Returns true if a queue that has old failures must drop one, because space is getting short. */
+bool outcome_space_needs_old_failure(const struct state *s);
 
 /**
  * Returns true if a disk of the queue is full. Outcomes stop before they fill a disk, so they are

@@ -10,8 +10,8 @@
  *
  * Invariants, which check/task.c verifies:
  * - No two items have the same key.
- * - An item whose message is in state DESC_KEPT is a bare struct task_item. Any other item is the
- *   first member of a struct open_task.
+ * - The item of a failure is the first member of a struct failed_task, and that of another outcome
+ *   is a bare struct task_item. Any other item is the first member of a struct open_task.
  * - Every unfinished task has an item. An outcome without an item has expired.
  *
  * Only the shard's thread may call these functions.
@@ -23,6 +23,7 @@
 
 #include <queue/base/directory.h>
 #include <queue/base/stats.h>
+#include <queue/base/tree.h>
 #include <queue/log/log.h>
 #include <queue/task_history.h>
 
@@ -69,10 +70,33 @@ struct open_task {
 	uint16_t attempts;
 };
 
+/** The outcome of a failed task. */
+struct failed_task {
+	struct task_item item;
+	struct tree_node by_end; /**< With `is_old`: a place in task_table.old.by_end. */
+	uint64_t end_ns;	 /**< With `is_old`: the time at which the failure expires. */
+	bool is_old;
+	bool was_read; /**< This dispatcher has reported the failure to a client. */
+};
+
 /** The memory of an item, including the slab's header and a share of the table's buckets. */
 #define TASK_ITEM_EXTRA_BYTES 24
 #define TASK_BYTES (sizeof(struct open_task) + TASK_ITEM_EXTRA_BYTES)
 #define OUTCOME_ITEM_BYTES (sizeof(struct task_item) + TASK_ITEM_EXTRA_BYTES)
+#define FAILURE_ITEM_BYTES (sizeof(struct failed_task) + TASK_ITEM_EXTRA_BYTES)
+
+/** Returns the memory of the item of an outcome. */
+static inline size_t outcome_item_bytes(enum rp_task_state state)
+{
+	return state == RP_TASK_FAILED ? FAILURE_ITEM_BYTES : OUTCOME_ITEM_BYTES;
+}
+
+/** The old failures of a queue; see lib/queue/task.h. They are not in backlog.expiries. */
+struct old_failures {
+	struct tree_node *by_end;
+	uint32_t count;
+	uint64_t bytes, paged_bytes; /**< As backlog.kept_bytes and .kept_value_bytes. */
+};
 
 struct task_table {
 	struct rp_hmap by_key;
@@ -81,7 +105,9 @@ struct task_table {
 	size_t freed_chains; /**< The progress of task_table_fini(). */
 	/** Every unfinished task is in one of the first three. */
 	uint32_t counts[RP_TASK_STATE_COUNT];
-	uint32_t declined; /**< The failed outcomes that have a handler's own code. */
+	uint32_t declined; /**< The failures that have a handler's own code, and are not old. */
+	struct old_failures old;
+	uint64_t drops_logged_until_ns; /**< Limits the rate of task_report_drop()'s lines. */
 	struct recent_results attempts;
 	struct rp_queue_times run; /**< The times for which deliveries have occupied a slot. */
 };
@@ -127,6 +153,29 @@ static inline struct open_task *task_at(const struct state *s, const struct log_
 {
 	return RP_CONTAINER_OF(task_item_at(s, r), struct open_task, item);
 }
+
+/** Returns the item of the failure at `r`, or NULL for any other task or outcome. */
+struct failed_task *task_failure_at(const struct state *s, const struct log_ref *r);
+
+/** Returns true if the task or the outcome at `r` is an old failure. */
+static inline bool task_is_old_failure(const struct state *s, const struct log_ref *r)
+{
+	const struct failed_task *failure = task_failure_at(s, r);
+
+	return failure && failure->is_old;
+}
+
+/** Makes the failure at `r` old. The failure must have an item. */
+void task_table_make_old(struct state *s, const struct log_ref *r);
+
+/** Returns the old failure that expires first, or NULL. */
+const struct failed_task *task_table_first_old(const struct state *s);
+
+/**
+ * Counts and logs the coming removal of the outcome at `r`, if that is a failure which no client
+ * has read. `cause` continues the sentence "the failed task ...".
+ */
+void task_report_drop(struct state *s, const struct log_ref *r, const char *cause);
 
 /** Adds the item for a task or an outcome whose key has none. A task counts as waiting. */
 void task_table_add(struct state *s, const struct log_ref *r, const struct rp_task_fields *fields);

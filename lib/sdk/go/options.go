@@ -191,7 +191,7 @@ func WithFingerprint(fingerprint uint64) TaskOption {
 }
 
 // WithKeep sets how long the queue keeps a task's outcome and id. The time is from 1 s to 366 days. By default, a
-// success is kept for an hour and any other outcome for a day.
+// success is kept for an hour, a failure for up to 30 days, and a cancelled task for a day.
 func WithKeep(keep time.Duration) TaskOption {
 	var err error
 	if keep < time.Second || keep > keepMax {

@@ -321,6 +321,19 @@ def keep_success_ms(t):
         worker.finish(worker.take())
 
 
+@field(keep_failure_ms=1000)
+def keep_failure_ms(t):
+    def submit():
+        headers = {"Ringpost-Task-Id": "a", "Ringpost-Max-Bytes": "1"}
+        return b'"created":true' in t.nats.take(t.nats.start(f"$RP.TASK.SUBMIT.{t.queue}", "task", headers)).data
+
+    # The result of this worker is too large.
+    worker = t.open(Worker, t.home, t.queue)
+    for _ in range(2):
+        wait_until("the id is free", submit)
+        worker.finish(worker.take())
+
+
 @field(keep_max_ms=1000)
 def keep_max_ms(t):
     def ask(verb):

@@ -113,7 +113,7 @@ def test_counts(node):
 
     assert "tasks" not in schemas.ask(node, "queue_show", "queue", "show", "plain", "-d", "0")["queue"]
     queue = schemas.ask(node, "queue_show", "queue", "show", "sh", "-d", "0")["queue"]
-    counts = {"waiting": 1, "delayed": 1, "running": 1, "succeeded": 2, "failed": 1, "cancelled": 1}
+    counts = {"waiting": 1, "delayed": 1, "running": 1, "succeeded": 2, "failed": 1, "cancelled": 1, "old_failures": 0}
     assert queue["tasks"].pop("kept_bytes") > 0
     assert (queue["tasks"], queue["messages"]) == (counts, 3)
     assert ["succeeded", "2"] in [line.split() for line in node.ctl("queue", "show", "sh", "-d", "0").splitlines()]

@@ -17,7 +17,7 @@
 #define RETRY_CODE "OVEN_COLD"
 /** No run uses up this many attempts, or outlasts this time. */
 #define MANY_ATTEMPTS 1000
-#define LONG_KEEP_MS RP_TASK_FAILURE_KEEP_MS
+#define LONG_KEEP_MS RP_TASK_CANCELLED_KEEP_MS
 
 /**
  * An outcome that a worker proposes. The offers of two deliveries differ, unless both are empty.

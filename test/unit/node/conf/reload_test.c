@@ -422,7 +422,8 @@ static void test_each_item_option(void **state)
 				value = "11.0.0.0/8";
 			if (strcmp(e->name, "mtu") == 0)
 				value = "1400";
-			if (strcmp(e->name, "keep_success_ms") == 0)
+			if (strcmp(e->name, "keep_success_ms") == 0 ||
+				strcmp(e->name, "keep_failure_ms") == 0)
 				value = "1000";
 			/* A value that `auto` resolved to at startup is not a change. */
 			if (strcmp(e->name, "rings") == 0)

@@ -204,8 +204,9 @@ static void random_items(struct rp_rand *r, struct args *a, const struct conf_en
 			if (strcmp(e->name, "delay_ms") == 0 || strcmp(e->name, "reply_to") == 0 ||
 				strcmp(e->name, "job_ttl_max_ms") == 0)
 				continue;
-			/* A random keep_max_ms could contradict this option. */
-			if (strcmp(e->name, "keep_success_ms") == 0)
+			/* A random keep_max_ms could contradict these options. */
+			if (strcmp(e->name, "keep_success_ms") == 0 ||
+				strcmp(e->name, "keep_failure_ms") == 0)
 				continue;
 			if (crossed(e))
 				snprintf(value, sizeof(value),
