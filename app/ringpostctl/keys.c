@@ -11,6 +11,7 @@
 #include <etcdserverpb/rpc.pb-c.h>
 #include <ringpost/v1/admin.pb-c.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/base64.h>
 #include <catalog/definition.h>
@@ -33,13 +34,18 @@ int queue_name_check(const char *queue)
 int headers_fill(json_t *headers, const struct options *o)
 {
 	for (uint32_t i = 0; i < o->header_count; i++) {
-		char *value = o->headers[i], *name = strsep(&value, ":");
+		char *text = rp_format("%s", o->headers[i]), *value = text;
+		const char *name = strsep(&value, ":");
+		int rc = 0;
 
 		if (!json_object_get(headers, name))
 			json_object_set_new(headers, name, json_array());
 		if (!value || json_array_append_new(json_object_get(headers, name),
 				      json_string(value + strspn(value, " "))) != 0)
-			return bad_usage("--header: \"%s\" is not NAME:VALUE in UTF-8", name);
+			rc = bad_usage("--header: \"%s\" is not NAME:VALUE in UTF-8", name);
+		free(text);
+		if (rc != 0)
+			return rc;
 	}
 	/* The node also gives a worker a list only for a repeated name. */
 	for (void *i = json_object_iter(headers); i; i = json_object_iter_next(headers, i))

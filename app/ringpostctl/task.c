@@ -19,6 +19,7 @@
 #include "json.h"
 #include "keys.h"
 #include "table.h"
+#include "task_fingerprint.h"
 #include "task_text.h"
 
 /** The default of --timeout, except for `task result`. */
@@ -31,6 +32,7 @@
 /** The exit status of `task result` after its timeout. */
 #define STATUS_UNFINISHED 4
 #define LIST_COUNT_DEFAULT 1000
+#define TASK_SETTINGS_BYTES (SETTINGS_BYTES + sizeof(";fingerprint=18446744073709551615"))
 /** The timeout of a call that visits all tasks of a queue. */
 #define SCAN_TIMEOUT_NS (600 * RP_NS_PER_S)
 
@@ -39,7 +41,7 @@ struct request {
 	struct client *client;
 	const char *queue, *id;
 	uint64_t deadline_ns; /**< May be RP_NEVER. */
-	char key[KEY_BYTES + SETTINGS_BYTES];
+	char key[KEY_BYTES + TASK_SETTINGS_BYTES];
 	bool outage_reported;
 	uint64_t node; /**< The node that has answered last. */
 	json_t *task;  /**< The value of the key in that answer, or NULL. */
@@ -246,34 +248,94 @@ static int outcome_print(const struct request *r)
 
 /* ---- submit ---- */
 
+/* Returns what a user can do about a known task, whose status may be NULL, to run it again. */
+static const char *rerun_remedy(const json_t *task)
+{
+	if (task_is(task, "failed"))
+		return "; use `task retry` or `task forget` to run it again";
+	if (task_is_finished(task))
+		return "; use `task forget` to run it again";
+	return "";
+}
+
+/*
+ * Reports that the id of a submission is known. Returns 0, or 1 if the known task has other data.
+ * A task without a fingerprint passes.
+ */
+static int known_id_report(struct request *r, uint64_t fingerprint)
+{
+	Etcdserverpb__RangeRequest q = ETCDSERVERPB__RANGE_REQUEST__INIT;
+	Etcdserverpb__RangeResponse *m;
+	struct response a;
+	uint64_t known;
+
+	q.key = request_key(r, "");
+	request_call(r, KV_RANGE, &q.base, &a);
+	if (a.failed)
+		return request_fail(r, "read", &a);
+	m = response_unpack(&a, &etcdserverpb__range_response__descriptor);
+	/* The outcome may have expired since the submission. */
+	if (m && m->n_kvs > 0)
+		request_take_task(r, m->header, m->kvs, m->n_kvs);
+	etcdserverpb__range_response__free_unpacked(m, NULL);
+	known = strtoull(member_text(r->task, "fingerprint"), NULL, 10);
+	if (fingerprint != 0 && known != 0 && known != fingerprint) {
+		fprintf(stderr,
+			"ringpostctl: task \"%s\" already exists with other data, and is unchanged; give another --id, or free this one with `task forget`\n",
+			ESCAPED(r->id));
+		return 1;
+	}
+	if (!r->client->options->json)
+		fprintf(stderr, "ringpostctl: task \"%s\" already exists, and is unchanged%s\n",
+			ESCAPED(r->id), rerun_remedy(r->task));
+	return 0;
+}
+
 /* Prints the confirmation of a submission. Returns 0 or 1. */
 static int submission_print(struct request *r, const Etcdserverpb__PutResponse *m)
 {
 	if (!r->client->options->json) {
 		puts(r->id);
-		if (m->prev_kv)
-			fprintf(stderr,
-				"ringpostctl: task \"%s\" already exists, and is unchanged; use `task retry` or `task forget` to run it again\n",
-				ESCAPED(r->id));
 		return 0;
 	}
 	r->node = m->header ? m->header->member_id : 0;
+	json_decref(r->task);
 	r->task = json_pack("{s:o, s:b}", "id", json_text(r->id), "created", !m->prev_kv);
 	return task_print_json(r);
+}
+
+/* Puts the task. `fingerprint` may be 0. */
+static void submission_put(struct request *r, const char *settings, uint64_t fingerprint,
+	const struct rp_bytebuf *data, struct response *a)
+{
+	Etcdserverpb__PutRequest q = ETCDSERVERPB__PUT_REQUEST__INIT;
+	char all[TASK_SETTINGS_BYTES];
+
+	/* The headers must be the last setting. */
+	if (fingerprint != 0) {
+		snprintf(all, sizeof(all), "/;fingerprint=%" PRIu64 "%s", fingerprint,
+			settings + strspn(settings, "/"));
+		settings = all;
+	}
+	q.key = request_key(r, settings);
+	q.value = (ProtobufCBinaryData){.data = data->data, .len = data->length};
+	q.prev_kv = true;
+	request_call(r, KV_PUT, &q.base, a);
 }
 
 /* Puts the task, and prints its id. Returns 0 or 1. */
 static int submit(struct request *r, const char *settings, const struct rp_bytebuf *data)
 {
-	Etcdserverpb__PutRequest q = ETCDSERVERPB__PUT_REQUEST__INIT;
+	const struct options *o = r->client->options;
+	const uint64_t fingerprint = o->task_id ? task_fingerprint(o, data) : 0;
 	Etcdserverpb__PutResponse *m;
 	struct response a;
-	int rc;
+	int rc = 0;
 
-	q.key = request_key(r, settings);
-	q.value = (ProtobufCBinaryData){.data = data->data, .len = data->length};
-	q.prev_kv = true;
-	request_call(r, KV_PUT, &q.base, &a);
+	submission_put(r, settings, fingerprint, data, &a);
+	/* A node of 0.11 does not know the setting. */
+	if (fingerprint != 0 && a.failed && strstr(a.text, "invalid settings segment"))
+		submission_put(r, settings, /* fingerprint= */ 0, data, &a);
 	if (a.failed) {
 		request_fail(r, "submit", &a);
 		if (r->outage_reported || is_temporary(a.code))
@@ -283,7 +345,11 @@ static int submit(struct request *r, const char *settings, const struct rp_byteb
 		return 1;
 	}
 	m = response_unpack(&a, &etcdserverpb__put_response__descriptor);
-	rc = m ? submission_print(r, m) : 1;
+	if (!m)
+		return 1;
+	if (m->prev_kv)
+		rc = known_id_report(r, fingerprint);
+	rc = rc ?: submission_print(r, m);
 	etcdserverpb__put_response__free_unpacked(m, NULL);
 	return rc;
 }
@@ -491,8 +557,11 @@ static bool passes_filter(const struct options *o, const Ringpost__V1__TaskView 
 
 	if (o->task_code && strcmp(view->code, o->task_code) != 0)
 		return false;
-	if (!o->task_function)
+	if (!o->task_function || view->calls_function)
 		return true;
+	/*
+	 * A success and a cancelled task keep no headers, but the SDKs also put the name in the id.
+	 */
 	length = strlen(o->task_function);
 	return strncmp(view->id, o->task_function, length) == 0 && view->id[length] == ':';
 }
@@ -509,6 +578,7 @@ static int list_fetch(
 
 	q.queue = c->options->argv[0];
 	q.state = (char *)state;
+	q.function = c->options->task_function ?: "";
 	do {
 		Ringpost__V1__TasksReply *m;
 
@@ -667,8 +737,8 @@ static int retry_print(const struct request *r, const Ringpost__V1__TaskReply *m
 			r, "its input is missing, so forget the task and submit it again");
 	if (task_is(r->task, "delayed"))
 		return act_refuse(r,
-			"it runs by itself after its delay, which `ringpostctl queue peek` shows");
-	return act_refuse(r, "only a failed task can be retried");
+			"its dispatcher is too old to end a delay, so the task runs by itself afterwards");
+	return act_refuse(r, "only a failed or delayed task can be retried");
 }
 
 static int forget_print(const struct request *r, const Ringpost__V1__TaskReply *m)

@@ -90,6 +90,7 @@ static void attempt_print(const json_t *attempt)
 
 static void history_print(const json_t *history)
 {
+	const json_int_t attempts_max = member_number(history, "attempts_max");
 	const json_t *attempt;
 	size_t i;
 
@@ -99,6 +100,10 @@ static void history_print(const json_t *history)
 	time_line("submitted", member_number(history, "submitted_at_ms"));
 	if (json_object_get(history, "waited_ms"))
 		duration_line("waited", member_number(history, "waited_ms"));
+	if (attempts_max > 0)
+		printf("%-*s %" JSON_INTEGER_FORMAT " failed attempt%s\n", HISTORY_WIDTH, "limit",
+			attempts_max, text_plural((uint64_t)attempts_max));
+	time_line("next run", member_number(history, "next_attempt_at_ms"));
 	if (json_is_true(json_object_get(history, "incomplete")))
 		printf("%-*s %s\n", HISTORY_WIDTH, "history",
 			"incomplete, as after a restart or a failover, or during an upgrade");

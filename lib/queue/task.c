@@ -57,6 +57,8 @@ bool rp_task_report_read(struct rp_task_report *out, struct rp_span data)
 	out->state = h->state;
 	out->attempt = h->attempt;
 	out->fingerprint = h->fingerprint;
+	out->attempts_max = h->attempts_max;
+	out->next_attempt_at_ms = h->next_attempt_at_ms;
 	out->code = (struct rp_span){span_take(&data, h->code_bytes), h->code_bytes};
 	report_take_brief(out, &data, h->reason_bytes);
 	out->progress = (struct rp_span){span_take(&data, h->progress_bytes), h->progress_bytes};
@@ -73,6 +75,7 @@ bool rp_task_row_take(struct rp_task_row *out, struct rp_span *rows)
 	if (!h || h->state >= RP_TASK_STATE_COUNT || rows->length < rp_task_row_text_bytes(h))
 		return false;
 	out->age_ns = h->age_ns;
+	out->calls_function = h->calls_function;
 	out->id = (struct rp_span){span_skip(rows, h->id_bytes), h->id_bytes};
 	out->report = (struct rp_task_report){
 		.state = h->state, .attempt = h->attempt, .result_bytes = h->result_bytes};

@@ -51,13 +51,17 @@ static uint8_t *attempt_object_write(uint8_t *out, struct rp_task_attempt attemp
 	return rp_span_write(out, rp_span_of("}"));
 }
 
-static uint8_t *history_member_write(uint8_t *out, const struct rp_task_history *history)
+static uint8_t *history_member_write(
+	uint8_t *out, const struct rp_task_report *report, const struct rp_task_history *history)
 {
 	out += sprintf((char *)out, ",\"history\":{\"incomplete\":%s",
 		history->is_incomplete ? "true" : "false");
 	out = time_member_write(out, "submitted_at_ms", history->submitted_ms);
 	if (!history->is_incomplete)
 		out += sprintf((char *)out, ",\"waited_ms\":%" PRIu64, history->waited_ms);
+	if (report->attempts_max > 0)
+		out += sprintf((char *)out, ",\"attempts_max\":%u", report->attempts_max);
+	out = time_member_write(out, "next_attempt_at_ms", report->next_attempt_at_ms);
 	out = rp_span_write(out, rp_span_of(",\"attempts\":["));
 	for (unsigned i = 0; i < history->count; i++) {
 		if (i > 0)
@@ -85,5 +89,5 @@ uint8_t *rp_task_json_write(uint8_t *out, struct rp_span id, const struct rp_tas
 	rp_task_history_read(&history, report->history);
 	error.traceback = rp_task_history_error(&history).traceback;
 	p = error_member_write(p, error);
-	return history_member_write(p, &history);
+	return history_member_write(p, report, &history);
 }

@@ -26,6 +26,7 @@ enum setting {
 	SETTING_ATTEMPTS = RP_ATTRIBUTE_COUNT,
 	SETTING_KEEP_MS,
 	SETTING_MAX_BYTES,
+	SETTING_FINGERPRINT,
 	SETTING_WAIT_MS,
 	SETTING_UNKNOWN,
 };
@@ -43,6 +44,8 @@ static unsigned setting_find(struct rp_span name)
 		return SETTING_KEEP_MS;
 	if (rp_span_is(name, "max_bytes"))
 		return SETTING_MAX_BYTES;
+	if (rp_span_is(name, "fingerprint"))
+		return SETTING_FINGERPRINT;
 	return rp_span_is(name, "wait_ms") ? SETTING_WAIT_MS : SETTING_UNKNOWN;
 }
 
@@ -68,6 +71,9 @@ static bool setting_store(struct etcd_task *t, unsigned setting, struct rp_span 
 			return false;
 		task->max_bytes = (uint32_t)number;
 		return true;
+	case SETTING_FINGERPRINT:
+		task->fingerprint = number;
+		return number >= 1 && number <= UINT64_C(1) << 63;
 	case SETTING_WAIT_MS:
 		t->wait_ms = (uint32_t)number;
 		return number <= RP_TASK_WAIT_MS_MAX;
@@ -101,7 +107,7 @@ static const char *settings_error_text(enum rp_kv_op_type type)
 		return "task key: invalid settings segment; a get takes only ;wait_ms=0 to 60000";
 	if (type == RP_KV_OP_DELETE)
 		return "task key: a delete cannot have a settings segment";
-	return "task key: invalid settings segment; expected ;attempts=1 to 65535, ;keep_ms=1000 up to 366 days, ;max_bytes= up to limits.message_bytes, and the attributes of a message, each at most once";
+	return "task key: invalid settings segment; expected ;attempts=1 to 65535, ;keep_ms=1000 up to 366 days, ;max_bytes= up to limits.message_bytes, ;fingerprint=1 to 2^63, and the attributes of a message, each at most once";
 }
 
 /* ---- Responses ---- */

@@ -63,6 +63,7 @@ static void item_fill(struct task_item *item, const struct rp_task_row *row)
 	item->view.progress = item->progress;
 	item->view.frame = item->frame;
 	item->view.age_ns = row->age_ns;
+	item->view.calls_function = row->calls_function;
 }
 
 /* ---- Calls ---- */
@@ -181,7 +182,8 @@ static void listing_ask(struct task_call *x, const Ringpost__V1__TasksRequest *q
 		.rows_left = x->capacity,
 		.states = rp_task_states_of(rp_span_of(q->state)),
 		.wants_progress = true,
-		.rows_to_skip = q->skip};
+		.rows_to_skip = q->skip,
+		.function_hash = rp_task_code_hash(rp_span_of(q->function))};
 
 	x->op.done = on_page;
 	if (listing.states)
@@ -313,7 +315,7 @@ static void task_ask(struct task_call *x, const Ringpost__V1__TaskRequest *q)
 			request.flags |= RP_TASK_WANT_INPUT | RP_TASK_WANT_LONG;
 		task_call_submit(x, RP_QUEUE_TASK_GET, &request, sizeof(request));
 	} else if (strcmp(q->act, "retry") == 0) {
-		const struct rp_queue_task_retry request = {caller};
+		const struct rp_queue_task_retry request = {caller, .ends_delay = !q->only_failed};
 
 		task_call_submit(x, RP_QUEUE_TASK_RETRY, &request, sizeof(request));
 	} else if (strcmp(q->act, "forget") == 0) {

@@ -2,6 +2,7 @@
 
 /* Reports, lists, cancels, retries and forgets tasks. See task_report.h. */
 
+#include <queue/backlog/history.h>
 #include <queue/dispatch/ack.h>
 #include <queue/dispatch/common.h>
 #include <queue/dispatch/progress.h>
@@ -10,7 +11,9 @@
 #include <queue/journal.h>
 #include <queue/redelivery/marks.h>
 #include <queue/redelivery/orphan.h>
+#include <queue/redelivery/poison.h>
 #include <queue/task/attempts.h>
+#include <queue/task/function.h>
 #include <queue/task/outcome.h>
 
 /* A report has a result of up to this size without RP_TASK_WANT_LONG. */
@@ -80,6 +83,8 @@ static void append_report(struct state *s, const struct rp_task_report *report)
 		.progress_bytes = (uint16_t)report->progress.length,
 		.fingerprint = report->fingerprint,
 		.history_bytes = (uint16_t)report->history.length,
+		.attempts_max = report->attempts_max,
+		.next_attempt_at_ms = report->next_attempt_at_ms,
 	};
 
 	found_append(s->qs, &header, sizeof(header));
@@ -141,10 +146,16 @@ static bool includes_result(const struct state *s, uint8_t flags, size_t bytes)
 	       memory_fits(s->client_memory, bytes, MEMORY_NEW_WORK);
 }
 
+/* Returns the message of a task, or of a failure's task, that is in memory, or an empty span. */
+static struct rp_span encoded_task_of(const struct log_ref *r)
+{
+	return log_desc(r)->state == DESC_KEPT ? outcome_task(r) : log_bytes(r, 1);
+}
+
 /* Returns the input of a task or an outcome that is in memory, or an empty span. */
 static struct rp_span input_of(const struct log_ref *r)
 {
-	struct rp_span task = log_desc(r)->state == DESC_KEPT ? outcome_task(r) : log_bytes(r, 1);
+	struct rp_span task = encoded_task_of(r);
 
 	return task.length > 0 ? rp_message_read(task.data).value : task;
 }
@@ -160,6 +171,34 @@ static struct rp_span history_of(
 	else
 		attempts_describe(&history, s, r, message_deliveries(r), backlog_task_state(r));
 	return rp_task_history_write(out, &history);
+}
+
+/* Returns the limit on the failed attempts of a task or an outcome. */
+static uint16_t attempts_max_of(const struct state *s, const struct log_ref *r)
+{
+	bool is_finished = log_desc(r)->state == DESC_KEPT;
+	uint16_t own = is_finished ? task_fields(r).attempts : task_at(s, r)->attempts;
+
+	if (s->policy->deliveries_max == 0)
+		return own;
+	return (uint16_t)RP_MIN((uint32_t)own, s->policy->deliveries_max);
+}
+
+static bool is_delayed(const struct log_ref *r)
+{
+	return log_desc(r)->state != DESC_KEPT && backlog_task_state(r) == RP_TASK_DELAYED;
+}
+
+/* Returns the wall-clock time at which a delayed task becomes ready, or 0 for any other item. */
+static uint64_t next_attempt_at_ms(const struct state *s, const struct log_ref *r)
+{
+	const struct entry *e = entry_if_any(r);
+	uint64_t at_ns;
+
+	if (!is_delayed(r))
+		return 0;
+	at_ns = e ? s->qs->now_ns + poison_delay_left_ns(e) : log_desc(r)->until_ns;
+	return (at_ns + (uint64_t)s->qs->wall_offset_ns) / RP_NS_PER_MS;
 }
 
 /* Reports a task. Returns RP_Q_STALL for an interrupted command, whose value is being read. */
@@ -190,8 +229,11 @@ static enum rp_qstatus report_task(struct state *s, const struct log_ref *r, uin
 		}
 	}
 	report = report_of(s, r, flags & RP_TASK_WANT_PROGRESS, brief);
-	if (adds_history)
+	if (adds_history) {
 		report.history = history_of(s, r, history);
+		report.attempts_max = attempts_max_of(s, r);
+		report.next_attempt_at_ms = next_attempt_at_ms(s, r);
+	}
 	if (adds_result || adds_input) {
 		report.result = adds_input ? input_of(r) : log_message(r).value;
 		report.result_bytes = (uint32_t)report.result.length;
@@ -248,6 +290,17 @@ enum rp_qstatus task_execute_cancel(
 
 /* ---- Retrying and forgetting ---- */
 
+static void end_delay(struct state *s, const struct log_ref *r)
+{
+	struct entry *e = backlog_entry(s, r);
+
+	if (poison_is_waiting(e))
+		entry_forget_blame(e);
+	entry_ready_at(e, s->qs->now_ns);
+	entry_record(e);
+	queue_wake(s->qs, s->queue);
+}
+
 enum rp_qstatus task_execute_retry(struct state *s, const struct rp_queue_task_retry *request,
 	struct rp_span body, struct frame_result *result)
 {
@@ -258,6 +311,11 @@ enum rp_qstatus task_execute_retry(struct state *s, const struct rp_queue_task_r
 	status = find_for_caller(s, &request->caller, body, &r);
 	if (status != RP_Q_OK)
 		return status;
+	if (request->ends_delay && is_delayed(&r)) {
+		end_delay(s, &r);
+		result->changed = 1;
+		return report_task(s, &r, /* flags= */ 0);
+	}
 	if (!task_can_be_retried(s, &r))
 		return report_unchanged(s, &r, /* flags= */ 0);
 	status = task_prepare_retry(s, &r, /* progress= */ NULL);
@@ -322,22 +380,41 @@ static bool is_listed(const struct state *s, const struct log_ref *r, uint8_t st
 	return (states & (1u << task_fields(r).state)) && task_item_at(s, r);
 }
 
-/* Appends the row of a task to the result data. Returns false while its reason is being read. */
-static bool append_row(struct state *s, const struct log_ref *r, bool wants_progress)
+/* Returns true if a task, or a failure, that is in memory calls the function with a hash. */
+static bool calls_function(struct state *s, const struct log_ref *r, uint64_t function_hash)
+{
+	const struct rp_span task = encoded_task_of(r);
+	struct rp_fields fields;
+	struct rp_message m;
+
+	if (task.length == 0)
+		return false;
+	m = rp_message_read(task.data);
+	rp_fields_read(&fields, &m);
+	work_spend(s->qs, rp_cost_parse(fields.headers.length));
+	return rp_task_code_hash(task_function_name(fields.headers)) == function_hash;
+}
+
+/* Appends the row of a task to the result data. Returns false while the task is being read. */
+static bool append_row(
+	struct state *s, const struct log_ref *r, const struct rp_queue_task_list *in)
 {
 	const struct rp_task_fields fields = task_fields(r);
+	/* A success and a cancelled task keep no headers. */
+	const bool has_headers = fields.has_input || !rp_task_is_finished(fields.state);
+	const bool reads_headers = in->function_hash != 0 && has_headers;
 	const struct rp_span id = log_summary(r).key;
 	uint8_t brief[RP_TASK_BRIEF_BYTES_MAX];
 	struct rp_task_row_header header;
 	struct rp_task_report report;
 
-	if (has_reason_as_value(&fields)) {
-		bool is_in_memory = state_fetch(s, r, FETCH_ONE);
+	if (has_reason_as_value(&fields) || reads_headers) {
+		bool is_in_memory = state_fetch(s, r, reads_headers ? FETCH_SCAN : FETCH_ONE);
 
 		if (!is_in_memory)
 			return false;
 	}
-	report = report_of(s, r, wants_progress, brief);
+	report = report_of(s, r, in->wants_progress, brief);
 	header = (struct rp_task_row_header){
 		.age_ns = s->qs->now_ns - log_desc(r)->born_ns,
 		.attempt = report.attempt,
@@ -348,6 +425,8 @@ static bool append_row(struct state *s, const struct log_ref *r, bool wants_prog
 		.state = (uint8_t)report.state,
 		.progress_bytes = (uint16_t)report.progress.length,
 	};
+	if (reads_headers)
+		header.calls_function = calls_function(s, r, in->function_hash);
 	found_append(s->qs, &header, sizeof(header));
 	found_append(s->qs, id.data, id.length);
 	append_report_texts(s, &report);
@@ -379,7 +458,7 @@ enum rp_qstatus task_execute_list(struct state *s, const struct rp_queue_task_li
 
 			if (next.rows_left == 0 || s->qs->found.length >= LIST_BYTES_MAX)
 				break;
-			is_appended = append_row(s, &r, in->wants_progress);
+			is_appended = append_row(s, &r, in);
 			if (!is_appended && visits > 0)
 				break;
 			if (!is_appended) {

@@ -183,6 +183,19 @@ def test_an_error_is_printed_as_plain_text(app, serve, caplog, capfd):
     assert "\nValueError: é" in logged and logged.replace("\n", "").isprintable()
 
 
+def test_the_frame_is_in_the_code_of_the_application(app, ringpost_node):
+    @app.function(attempts=1)
+    def convert() -> None:
+        subprocess.run(["false"], check=True)
+
+    ringpost_node.serve(app)
+    task = convert.submit()
+    with fails_with(codes.WORKER_ERROR):
+        task.result(WAIT_S)
+    error = task.status().error
+    assert re.match(r"function_cases.py:\d+ in convert", error.frame) and "subprocess.py" in error.traceback
+
+
 def test_the_frame_explains_an_exception_without_a_text(app, ringpost_node):
     @app.function(attempts=1)
     def bare() -> None:

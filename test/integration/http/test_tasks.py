@@ -274,7 +274,7 @@ def test_without_keys_only_the_whole_url_reaches_a_task(rig):
 def test_a_task_without_a_fingerprint_keeps_its_url(rig):
     """The front door of 0.10 has submitted its tasks in this way."""
     task = "http-" + hashlib.sha256(b'jobs "" "order-17"').hexdigest()[:32]
-    rig.node.run_ctl("task", "submit", "q", "--id", task, "a echo")
+    rig.node.etcdctl("put", f"/q/q/t/{task}", "a echo")
     door = rig.door()
     assert submit(door, "/jobs/q", {"Idempotency-Key": "order-17"}, "a echo") == "/tasks/jobs/q/order-17"
     assert rig.node.run_ctl("task", "list", "q").stdout.count("http-") == 1

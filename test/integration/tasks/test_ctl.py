@@ -32,7 +32,7 @@ def wait_file(path):
 def test_results(node):
     sh = Shell(node.cluster)
     assert task(sh, "submit", "cat", "early", "--id", "a")["created"]
-    assert not task(sh, "submit", "cat", "repeated", "--id", "a")["created"]
+    assert not task(sh, "submit", "cat", "early", "--id", "a")["created"]
     assert sh.ctl("task", "status", "cat", "a").startswith(b"state    waiting\nattempt  0\n\nsubmitted ")
     assert "still waiting" in sh.ctl("task", "result", "cat", "a", "-t", "50ms", status=4)
 

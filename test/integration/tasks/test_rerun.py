@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import subprocess
+import time
 
 import pytest
 
@@ -12,6 +13,7 @@ from harness.common import wait_until
 from harness.members import SmallCluster
 from harness.shell import Shell
 from integration.tasks.test_nats import ask, error_of
+from modules.nats.job_clients import Worker
 
 # The worker fails each task for good until the file `fixed` exists.
 HANDLER = ("--", "sh", "-c", "[ -e fixed ] && exec cat; echo no database >&2; exit 65")
@@ -37,13 +39,13 @@ def test_an_operator_repairs_failures(node):
     assert [t["state"] for t in listed(sh)] == 4 * ["failed"] + ["delayed"]
     assert b"no database" in sh.ctl("task", "list", "q")
     assert [sh.ctl("task", "input", "q", task_id) for task_id in ("a", "later")] == [b"A", b"soon"]
-    again = sh.start("task", "submit", "q", "other", "--id", "a", stderr=subprocess.PIPE)
-    assert b"already exists" in again.stderr.read()
+    again = sh.start("task", "submit", "q", "A", "--id", "a", stderr=subprocess.PIPE)
+    assert b"already exists, and is unchanged; use `task retry` or `task forget`" in again.stderr.read()
 
     (sh.folder / "fixed").touch()
     assert schemas.validate("task", json.loads(sh.ctl("task", "retry", "q", "a", "-j")))["attempt"] == 0
     assert sh.ctl("task", "result", "q", "a") == b"A"
-    assert "only a failed task" in sh.ctl("task", "retry", "q", "a", status=1)
+    assert "only a failed or delayed task" in sh.ctl("task", "retry", "q", "a", status=1)
     assert "cancel the task" in sh.ctl("task", "forget", "q", "later", status=1)
     assert sh.ctl("task", "forget", "q", "b") == b'task "b" forgotten\n'
     assert "has no task" in sh.ctl("task", "retry", "q", "b", status=1)
@@ -87,11 +89,67 @@ def test_a_misspelt_queue_differs_from_one_without_failures(start, command, opti
     assert 'queue "taks" has no tasks in any state' in node.run_ctl("task", command, "taks", *options).stderr
 
 
-def test_the_retry_of_a_delayed_task_says_that_the_task_will_run(start):
+def test_a_retry_by_id_runs_a_delayed_task_now(start):
     node, = start(nats_wire.make_cluster()).nodes
-    node.ctl("task", "submit", "q", "data", "--id", "later", "--delay", "1h")
-    assert "runs by itself after its delay" in node.run_ctl("task", "retry", "q", "later", status=1).stderr
-    assert "left" in node.ctl("queue", "peek", "q")
+    sh = Shell(node.cluster)
+    before_ms = time.time() * 1000
+    sh.ctl("task", "submit", "q", "data", "--id", "mail:later", "--delay", "1h", "--attempts", "5")
+    history = schemas.validate("task", json.loads(sh.ctl("task", "status", "q", "mail:later", "-j")))["history"]
+    assert history["attempts_max"] == 5
+    assert before_ms - 1000 < history["next_attempt_at_ms"] - 3600_000 < time.time() * 1000 + 1000
+    assert b"limit      5 failed attempts\nnext run   20" in sh.ctl("task", "status", "q", "mail:later")
+
+    for selection in (["--all"], ["--function", "mail"]):
+        assert sh.ctl("task", "retry", "q", *selection) == b"0 failed tasks retried\n"
+    assert [t["state"] for t in listed(sh)] == ["delayed"]
+    assert sh.ctl("task", "retry", "q", "mail:later").startswith(b"state    waiting")
+
+    worker = Worker(node.nats, "q")
+    worker.reply(worker.job(), headers={"Nats-Service-Error-Code": "BUSY", "Ringpost-Retry": "3600000"})
+    wait_until("the task awaits its next attempt", lambda: [t["state"] for t in listed(sh)] == ["delayed"])
+    sh.ctl("task", "retry", "q", "mail:later")
+    worker.reply(worker.job(), b"done")
+    assert sh.ctl("task", "result", "q", "mail:later") == b"done"
+
+
+def test_a_known_id_with_other_data_is_refused(node):
+    def submit(data, task_id, *options, status=0):
+        return node.run_ctl("task", "submit", "q", data, "--id", task_id, *options, status=status)
+
+    submit("alice", "a")
+    refusal = submit("bob", "a", status=1)
+    assert "already exists with other data" in refusal.stderr and refusal.stdout == ""
+    node.ctl("task", "cancel", "q", "a")
+    assert submit("alice", "a").stderr.endswith("is unchanged; use `task forget` to run it again\n")
+
+    as_json = ("--header", "Content-Type: application/json; function=bill")
+    submit('{"name": "alice", "cents": 1}', "b", *as_json)
+    submit('{"cents":1,"name":"alice"}', "b", *as_json)
+    submit('{"cents":2,"name":"alice"}', "b", *as_json, status=1)
+
+    node.etcdctl("put", "/q/q/t/without-fingerprint", "alice")
+    submit("bob", "without-fingerprint")
+
+
+def test_a_function_is_also_found_by_the_content_type(start):
+    node, = start(nats_wire.make_cluster()).nodes
+    sh = Shell(node.cluster)
+    types = {"a": "application/json; function=mail", "b": 'application/json;Function="mail"; exact=1',
+             "c": "application/json; function=mailer", "d": "function=mail"}
+    for task_id, content_type in types.items():
+        sh.ctl("task", "submit", "q", "exit 65", "--id", task_id, "--header", f"content-TYPE: {content_type}")
+    assert [t["id"] for t in listed(sh, "--function", "mail")] == ["a", "b"]
+
+    worker = sh.work("q", "--", "sh")
+    sh.ctl("task", "result", "q", "d", status=1)
+    worker.terminate()
+    worker.wait()
+    # After a restart, the headers are only on disk.
+    node.stop()
+    node.start()
+    wait_until("the node is ready", node.ready)
+    assert sh.ctl("task", "retry", "q", "--function", "mail") == b"2 failed tasks retried\n"
+    assert [t["id"] for t in listed(sh, "--state", "failed")] == ["c", "d"]
 
 
 def test_a_full_queue_retries_and_forgets(start):

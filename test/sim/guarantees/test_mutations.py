@@ -289,7 +289,7 @@ MUTATIONS = [
      "changes_sign(&now.bytes, 0); remote->state = REMOTE_FILLED; remote_send(dq, remote, &now);\n"
      "remote->state = REMOTE_FILLING; changes_free(io_memory_of(dq), &now); return; if (false) changes_add_range("),
     ("G10", "a repeated submission creates a second task", "queue/dispatch/publish.c",
-     "if (task_table_find(s, m.key, &known)) {", "if (false) {"),
+     "if (is_known && !task_is_old_failure(s, &known)) {", "is_known = false; if (false) {"),
     ("G10", "the dispatcher does not tell a waiter", "queue/dispatch/task_report.c",
      "task_watch(s, task_at(s, &r), node);", ";"),
     ("G10", "a waiter does not ask a new dispatcher", "queue/relay/task_wait.c",

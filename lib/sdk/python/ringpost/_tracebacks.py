@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Carries the traceback of a handler's exception from the worker to the exception of its caller."""
 import os
+import sysconfig
 import traceback
 from typing import NamedTuple, TypeVar
 
@@ -13,6 +14,8 @@ _TRACEBACK_BYTES = 4096
 # An exception with a long text must not push the frames out of the traceback.
 _PART_CHARS = 1000
 _SDK_FOLDER = os.path.dirname(__file__) + os.sep
+_STANDARD_LIBRARY = sysconfig.get_path("stdlib") + os.sep
+_PACKAGE_FOLDERS = ("site-packages", "dist-packages")
 
 E = TypeVar("E", bound=JobError)
 
@@ -65,10 +68,25 @@ def _describe(error: BaseException) -> Origin:
         return Origin()
     # The frames that have called the handler are the same for every failure.
     del summary.stack[:summary.stack.index(own[0])]
-    last = own[-1]
+    handler_package = _package_of(own[0].filename)
+    last = next((frame for frame in reversed(own) if _is_of_application(frame.filename, handler_package)), own[-1])
     place = f"{os.path.basename(last.filename)}:{last.lineno} in {last.name}"
     parts = (part if len(part) <= _PART_CHARS else part[:_PART_CHARS] + "...\n" for part in summary.format())
     return Origin(f"{place}: {last.line}" if last.line else place, "".join(parts).rstrip("\n"))
+
+
+def _package_of(path: str) -> str | None:
+    """Returns the installed package that has a file, or None."""
+    parts = path.split(os.sep)
+    return next((name for folder, name in zip(parts, parts[1:]) if folder in _PACKAGE_FOLDERS), None)
+
+
+def _is_of_application(path: str, handler_package: str | None) -> bool:
+    """Returns false for the file of a library. The application may be an installed package too, which then has the handler."""
+    package = _package_of(path)
+    if package is not None:
+        return package == handler_package
+    return not path.startswith((_STANDARD_LIBRARY, "<frozen "))
 
 
 def _encode(text: str) -> bytes:

@@ -322,6 +322,18 @@ func TestASubmissionWithoutANodeHasItsId(t *testing.T) {
 	expect(t, <-result, ringpost.CodeCancelled, "closed")
 }
 
+func TestTheFrameOfAPanicIsInTheCodeOfTheApplication(t *testing.T) {
+	client := connect(t, os.Getenv("RP_NATS"))
+	task := submit(t, client, t.Name(), "", ringpost.WithAttempts(1))
+	serve(t, client, t.Name(), func(_ context.Context, job *ringpost.Job) ([]byte, error) {
+		return []byte(strings.Repeat("x", len(job.Data)-1)), nil
+	})
+	failure := awaitState(t, task, ringpost.TaskFailed, 1).Error
+	if !strings.HasPrefix(failure.Frame, "task_test.go:") || !strings.Contains(failure.Traceback, "strings.Repeat") {
+		t.Errorf("the error is %#v", failure)
+	}
+}
+
 func TestAPanicLeavesItsFrameAndTheHistoryNamesTheWorker(t *testing.T) {
 	client := connect(t, os.Getenv("RP_NATS"))
 	const delay = 100 * time.Millisecond
