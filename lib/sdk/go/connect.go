@@ -194,18 +194,21 @@ func errInvalidURL(server, servers string) error {
 // chooseLogin makes an option's login win over those of the URLs. Otherwise a URL without a login gets that of the first
 // URL with one.
 func chooseLogin(nodes []node, settings *nats.Options) {
-	hasOption := settings.User != "" || settings.UserInfo != nil || settings.Token != "" || settings.TokenHandler != nil
 	var first *url.Userinfo
 	for _, n := range nodes {
 		first = cmp.Or(first, n.url.User)
 	}
 	for i := range nodes {
-		if hasOption {
+		if hasLogin(settings) {
 			nodes[i].url.User = nil
 		} else if nodes[i].url.User == nil {
 			nodes[i].url.User = first
 		}
 	}
+}
+
+func hasLogin(settings *nats.Options) bool {
+	return settings.User != "" || settings.UserInfo != nil || settings.Token != "" || settings.TokenHandler != nil
 }
 
 // settingsOf combines the client's defaults, the application's options, and the settings on which the client depends.

@@ -31,7 +31,8 @@ const (
 	headerDelimiters = `"(),/:;<=>?@[\]{}`
 )
 
-// A Header maps names to values, and has the methods Get, Values, Set, Add and Del. Names are case-sensitive.
+// A Header maps names to values, and has the methods Get, Values, Set, Add and Del. Names are case-sensitive,
+// except in [Job.HeaderValue].
 type Header = nats.Header
 
 // A JobOption configures [Client.Call] or [Client.Stream].

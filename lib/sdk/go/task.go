@@ -56,8 +56,12 @@ type Task struct {
 	// A submission that the client has repeated after a lost reply can find its own task, and then gives false.
 	Created bool
 
-	client *Client
+	client   *Client
+	idPrefix string // of a function's task
 }
+
+// Key returns the id within the queue, which ringpostctl and the logs show. For a function's task, that is FUNCTION:ID.
+func (t *Task) Key() string { return t.idPrefix + t.ID }
 
 // Task refers to a task that any process has submitted. The call sends nothing.
 func (c *Client) Task(queue, id string) *Task { return &Task{Queue: queue, ID: id, client: c} }
@@ -69,6 +73,10 @@ func (c *Client) Task(queue, id string) *Task { return &Task{Queue: queue, ID: i
 // a [*JobError]. After [CodeOutcomeUnknown], [CodeDeadlineExceeded] or [CodeCancelled], the task may be in the queue, and
 // the error's TaskID lets the caller ask about the task or submit it again.
 func (c *Client) Submit(ctx context.Context, queue string, data []byte, options ...TaskOption) (*Task, error) {
+	return c.submit(ctx, queue, "", data, options)
+}
+
+func (c *Client) submit(ctx context.Context, queue, idPrefix string, data []byte, options []TaskOption) (*Task, error) {
 	randomID := rand.Text()
 	options = append([]TaskOption{WithID(randomID)}, options...)
 	header, err := headerOf(queue, options, TaskOption.applyToTask)
@@ -76,6 +84,8 @@ func (c *Client) Submit(ctx context.Context, queue string, data []byte, options 
 		return nil, err
 	}
 	task := c.Task(queue, header.Get(attributePrefix+idAttribute))
+	task.idPrefix = idPrefix
+	header.Set(attributePrefix+idAttribute, task.Key())
 	answer, err := task.ask(ctx, "SUBMIT", data, header)
 	if err != nil {
 		return nil, err
@@ -146,7 +156,7 @@ func (t *Task) resultQuery(ctx context.Context) query {
 		wait = min(wait, max(time.Until(deadline), 0)+time.Millisecond)
 	}
 	header := Header{attributePrefix + "Timeout-Ms": {strconv.FormatInt(wait.Milliseconds(), 10)}}
-	return query{prefix: taskPrefix + "RESULT", queue: t.Queue, data: []byte(t.ID), header: header, isWait: true}
+	return query{prefix: taskPrefix + "RESULT", queue: t.Queue, data: []byte(t.Key()), header: header, isWait: true}
 }
 
 // stateOf returns the state in the reply to a resultQuery, which is empty unless the node has found the task.
@@ -159,7 +169,7 @@ func hasOwnError(r reply) bool { return stateOf(r) == TaskFailed || stateOf(r) =
 func isInterruption(code string) bool { return code == CodeUnavailable || code == CodeOutcomeUnknown }
 
 func (t *Task) askStatus(ctx context.Context, verb string) (TaskStatus, error) {
-	data, err := t.ask(ctx, verb, []byte(t.ID), nil)
+	data, err := t.ask(ctx, verb, []byte(t.Key()), nil)
 	if err != nil {
 		return TaskStatus{}, err
 	}
@@ -221,7 +231,7 @@ func (t *Task) check(ctx context.Context) error {
 	if ctx == nil {
 		return errNilContext()
 	}
-	return cmp.Or(checkName("queue name", t.Queue), checkName("task id", t.ID))
+	return cmp.Or(checkName("queue name", t.Queue), checkName("task id", t.ID), checkName("task id", t.Key()))
 }
 
 // errorOf returns an error that names the task. The state is empty unless the error is the task's own.

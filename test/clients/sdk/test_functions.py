@@ -57,7 +57,7 @@ def test_function_cases(selection):
 
 
 @pytest.mark.parametrize("cases", ["worker_cases.py", "gpu_cases.py", "codec_cases.py", "shortcut_cases.py", "stream_cases.py",
-                                   "value_cases.py"])
+                                   "value_cases.py", "vector_cases.py"])
 def test_cases(cases):
     run_cases(cases, "-k", "not busy_pool")
 

@@ -15,7 +15,7 @@ import psutil
 import pytest
 
 from clients.programs import DOWNLOADS, functions_python, sdk_python
-from harness import build, faults, http_proxy
+from harness import build, faults, http_proxy, toolchains
 from harness.common import need, run, skip, wait_until
 from harness.guides import follow, section
 from harness.namespaces import enter_new_network
@@ -127,6 +127,17 @@ def test_http_servers(tmp_path):
 
 def curl(path, *options):
     return run("curl", "-s", "--noproxy", "*", *options, f"localhost:8000{path}").stdout
+
+
+@pytest.mark.downloads
+@pytest.mark.timeout(1800)
+def test_mixed_example(tmp_path):
+    """The example is built outside the checkout, with the commands of its page."""
+    need("curl")
+    folder = toolchains.copy_sources("docs/examples/mixed", tmp_path / "shop")
+    run(toolchains.GO, "mod", "edit", "-replace", f"ringpost={build.ROOT}/lib/sdk/go", cwd=folder)
+    toolchains.go(folder, "build", "-o", "bin/", "./...")
+    follow_page(folder, (folder / "README.md").read_text(), functions_python())
 
 
 @pytest.mark.downloads

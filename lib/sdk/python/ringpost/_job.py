@@ -55,6 +55,12 @@ class Job:
         """The seconds from now until the deadline, and at least 0. A task or a plain message has math.inf."""
         return max(0.0, self._deadline - time.monotonic())
 
+    def header(self, name: str) -> str | None:
+        """Returns the value of the header that has this name in any letter case. Go's HTTP packages capitalize names."""
+        if name in self.headers:
+            return self.headers[name]
+        return next((value for other, value in self.headers.items() if other.lower() == name.lower()), None)
+
     def mark_fault(self) -> None:
         """Marks the handler's coming result, whether an error or a success, as the fault of this worker.
 
