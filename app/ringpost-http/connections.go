@@ -92,6 +92,7 @@ func (all *connections) Accept() (net.Conn, error) {
 }
 
 func (all *connections) add(s *socket) *connection {
+	s.pieceTimeout = writeTimeout
 	c := &connection{Conn: s, socket: s, all: all}
 	if all.tls != nil {
 		c.Conn = tls.Server(s, all.tls)

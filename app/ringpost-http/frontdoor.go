@@ -63,7 +63,8 @@ func (d *frontDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "/readyz":
 		d.monitor.serveReadiness(w, r)
 	default:
-		x := &exchange{door: d, writer: w, controller: http.NewResponseController(w), request: r, startedAt: time.Now()}
+		x := &exchange{door: d, writer: w, controller: http.NewResponseController(w), request: r, startedAt: time.Now(),
+			hasTLS: connectionOf(r).all.tls != nil}
 		x.end(x.serve())
 	}
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// This file keeps the connections of `work` between two idempotent requests.
+// This file keeps the connections of `work` between two requests.
 
 package main
 

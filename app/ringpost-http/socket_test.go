@@ -66,6 +66,15 @@ func TestSocketKeepsItsDeadlines(t *testing.T) {
 	}
 }
 
+func TestSocketRenewsTheDeadlineOfAWriteThatAdvances(t *testing.T) {
+	s, _ := socketPair(t)
+	s.pieceTimeout = 20 * time.Millisecond
+	// The write has no other deadline, and stalls when it has filled the buffers.
+	if n, err := s.Write(make([]byte, socketBufferExcess)); n < pieceBytes || !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("Write returns %d, %v", n, err)
+	}
+}
+
 func TestSocketReportsAResetAndAClose(t *testing.T) {
 	s, peer := socketPair(t)
 	_ = peer.SetLinger(0)

@@ -28,7 +28,8 @@ type outbox struct {
 	responses fifo[*Job]
 	// reports has the workers whose slots may have changed.
 	reports fifo[*worker]
-	// expectsChunks is set if a job has gained a chunk while other handlers of its worker run.
+	// expectsChunks is set if a job has gained a chunk while other handlers of its worker run, or is submitted while other
+	// jobs run, whose callers may submit their next ones at the same moment.
 	expectsChunks bool
 }
 

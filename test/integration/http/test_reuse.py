@@ -50,6 +50,20 @@ def test_a_request_is_sent_again_if_its_kept_connection_ends(rig):
     assert "has failed" not in server.relay.log_text()
 
 
+def test_keep_alive_shares_connections_and_sends_no_request_twice(rig):
+    server, door = rig.server("--slots=1", "--keep-alive"), rig.door()
+    reuse(server, door, body=b"body")
+    tired, replies = Script(TIRED, whole()), []
+
+    def has_failed():
+        replies.append(fetch(door, "/q/q/", tired.fields, b"once"))
+        return replies[-1].status != 200
+    wait_until("a request meets a used connection", has_failed)
+    assert replies[-1].error == (502, "WORKER_LOST")
+    assert fetch(door, "/q/q/").result == OK
+    assert [request.body for request in server.requests()].count(b"once") == len(replies)
+
+
 @pytest.mark.parametrize("ending", [[whole() + b"HTTP/1.1 500 Late\r\n\r\n"], [whole(), CLOSE],
                                     [whole(200, b"ok", "Connection: close")]], ids=["spare bytes", "closed", "announced"])
 def test_a_spoilt_connection_is_not_kept(rig, ending):
