@@ -1152,3 +1152,29 @@ def test_programs_of_the_readme():
         finally:
             worker.send_signal(signal.SIGINT)
     assert worker.returncode == 0
+
+
+def test_no_call_that_races_with_close_is_left_waiting(queue):
+    def call(rp, start):
+        start.wait()
+        try:
+            rp.call(queue, timeout=500)
+        except (ringpost.JobError, RuntimeError) as error:
+            return str(error)
+
+    for _ in range(20):
+        rp, start = ringpost.connect_blocking(URL), threading.Barrier(9)
+        with concurrent.futures.ThreadPoolExecutor(8) as pool:
+            calls = [pool.submit(call, rp, start) for _ in range(8)]
+            start.wait()
+            rp.close()
+            assert {each.result(WAIT_S) for each in calls} <= {"CANCELLED: the client was closed", "the client is closed"}
+
+
+def test_a_call_that_close_overtakes_is_cancelled(queue, monkeypatch):
+    rp = ringpost.connect_blocking(URL)
+    connection = rp._runner.client._requester.connection
+    post = connection.post
+    monkeypatch.setattr(connection, "post", lambda callback: rp.close() or post(callback))
+    with pytest.raises(ringpost.JobError, match="CANCELLED"):
+        rp.call(queue, timeout=500)
