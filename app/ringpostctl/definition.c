@@ -59,9 +59,11 @@ void settings_print(const Ringpost__V1__SettingsReply *settings)
 	table_init(&t, columns);
 	for (size_t i = 0; i < settings->n_settings; i++) {
 		const Ringpost__V1__QueueSetting *s = settings->settings[i];
-		const char *value = is_automatic_durability(settings, s) ? "automatic" : s->value;
+		const char *value = s->applies[0] ? s->applies : s->value;
 		char(*row)[TABLE_CELL_SIZE] = table_row(&t);
 
+		if (is_automatic_durability(settings, s))
+			value = "automatic";
 		snprintf(row[0], TABLE_CELL_SIZE, "%s", s->name);
 		snprintf(row[1], TABLE_CELL_SIZE, "%s", value[0] ? value : "-");
 		snprintf(row[2], TABLE_CELL_SIZE, "%s", s->source);

@@ -24,6 +24,9 @@
 /** The most differing options to report for one node. */
 #define DIFFERENCES_MAX 10
 
+/** The most queues that a finding names. */
+#define NAMES_MAX 20
+
 /* The options that should be equal on all nodes. A trailing dot selects a whole section. */
 static const char *const shared_options[] = {"auth.required", "auth.token", "deliver.",
 	"limits.message_bytes", "limits.queue_bytes", "limits.queue_depth", "links.dead_after_ms",
@@ -372,6 +375,20 @@ static void remove_echoes(json_t *findings)
 	}
 }
 
+static void report_omitted(
+	json_t *findings, const struct member *m, const Ringpost__V1__DiagnoseReply *r)
+{
+	char kinds[900] = "";
+
+	for (size_t i = 0; i < r->n_omitted_by_check; i++)
+		snprintf(kinds + strlen(kinds), sizeof(kinds) - strlen(kinds), "%s%" PRIu64 " %s",
+			i == 0 ? ": " : ", ", r->omitted_by_check[i]->count,
+			r->omitted_by_check[i]->name);
+	report(findings, m, "warning", "more_findings",
+		"resolve the findings above, and run `ringpostctl doctor` again; the status page lists all queues with each problem",
+		"the node has %u more finding%s%s", r->omitted, text_plural(r->omitted), kinds);
+}
+
 static void node_diagnose(json_t *findings, struct votes *votes, struct cluster *cluster,
 	struct member *m, double stuck_s)
 {
@@ -391,9 +408,7 @@ static void node_diagnose(json_t *findings, struct votes *votes, struct cluster 
 	for (size_t i = 0; i < r->n_notes; i++)
 		finding_add(findings, m, r->notes[i]);
 	if (r->omitted > 0)
-		report(findings, m, "warning", "more_findings",
-			"resolve the findings above, and run `ringpostctl doctor` again",
-			"%u more queues and consumers have problems", r->omitted);
+		report_omitted(findings, m, r);
 	ringpost__v1__diagnose_reply__free_unpacked(r, NULL);
 }
 
@@ -439,6 +454,62 @@ static void report_silence(json_t *findings, const struct cluster *cluster, cons
 			m->error);
 }
 
+static bool has_finding(json_t *findings, const char *check)
+{
+	json_t *f;
+	size_t i;
+
+	json_array_foreach(findings, i, f)
+	{
+		if (strcmp(text_of(f, "check"), check) == 0)
+			return true;
+	}
+	return false;
+}
+
+/* Names the queues that have no dispatcher since `m` was their last one. */
+static void report_lost_queues(json_t *findings, struct cluster *cluster, const struct member *m)
+{
+	Ringpost__V1__QueueNamesRequest q = RINGPOST__V1__QUEUE_NAMES_REQUEST__INIT;
+	/* A node of 0.11 lacks the method, and must not count as silent for that. */
+	struct member first = cluster->members[0];
+	uint64_t node = m->view->node;
+	Ringpost__V1__QueueNamesReply *r;
+	char names[900] = "";
+	uint32_t named = 0;
+
+	q.limit = NAMES_MAX;
+	q.only_lost = true;
+	q.dispatcher = node;
+	q.silent = &node;
+	q.n_silent = m->error[0] != '\0';
+	r = cluster_call(cluster, &first, "QueueNames", &q.base);
+	/* The rest of the buffer has space for the longest name. */
+	for (; r && named < r->n_queues && strlen(names) < 560; named++)
+		snprintf(names + strlen(names), sizeof(names) - strlen(names), "%s\"%s\" (%s)",
+			named == 0 ? "" : ", ", r->queues[named]->name, r->queues[named]->state);
+	if (named > 0 && named < r->matched)
+		snprintf(names + strlen(names), sizeof(names) - strlen(names),
+			", and %u more, which the status page lists", r->matched - named);
+	if (named > 0)
+		report(findings, m, "error", "queues_unreachable",
+			"bring the node back; an unreachable queue starts again on another node when a client uses it, without the messages in this node's memory, and `ringpostctl copies` shows what an offline queue waits for",
+			"%u queue%s of this node %s out of service: %s", r->matched,
+			text_plural(r->matched), r->matched == 1 ? "is" : "are", names);
+	ringpost__v1__queue_names_reply__free_unpacked(r, NULL);
+}
+
+static void lost_queues_check(json_t *findings, struct cluster *cluster)
+{
+	bool has_offline = has_finding(findings, "queue_offline");
+
+	for (const struct member *m = cluster->members; m < cluster->members + cluster->count;
+		m++) {
+		if (m->view->node != 0 && (member_is_missed(m) || has_offline))
+			report_lost_queues(findings, cluster, m);
+	}
+}
+
 static void cluster_check(
 	json_t *findings, struct votes *votes, struct cluster *cluster, const struct options *o)
 {
@@ -462,6 +533,7 @@ static void cluster_check(
 			report_silence(findings, cluster, m);
 		json_decref(own.options);
 	}
+	lost_queues_check(findings, cluster);
 	remove_echoes(findings);
 	votes_check(findings, first, votes);
 	json_decref(expected.options);

@@ -119,6 +119,17 @@ class Browser:
         self.evaluate(f"(e => {{ e.focus(); e.select(); }})(document.querySelector({json.dumps(selector)}))")
         self.send("Input.insertText", text=text)
 
+    def log_in(self, name, password):
+        """Fills in the login form of the status page."""
+        self.wait_text("Log in")
+        self.type("[name=user]", name)
+        self.type("[name=password]", password)
+        self.click("Log in")
+
+    def texts(self, selector):
+        """Returns the text of each element that matches."""
+        return self.evaluate(f"[...document.querySelectorAll({json.dumps(selector)})].map(e => e.textContent)")
+
     def screenshot(self, name):
         """Saves a picture of the page if RP_SCREENSHOTS names a folder."""
         if folder := os.environ.get("RP_SCREENSHOTS"):

@@ -254,7 +254,11 @@ bool rp_auth_reads_tasks(
 
 	if (caller_rights(auth, caller, &rights, &message) != RP_GRPC_OK)
 		return false;
-	return rights.root ||
+	if (rights.root)
+		return true;
+	if (queue.length == 0)
+		return rights.readable.count + rights.writable.count > 0;
+	return rp_queue_name_is_valid(queue) &&
 	       covers_tasks(&rights, RP_TASK_ACCESS_READ, queue, (struct rp_span){0}, &reads_all);
 }
 

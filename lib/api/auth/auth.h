@@ -216,7 +216,11 @@ int rp_auth_check_user(
 /** Returns true if the caller is a known user with this role. A refusal is not counted. */
 bool rp_auth_has_role(struct rp_auth *auth, const struct rp_api_caller *caller, const char *role);
 
-/** Returns true if the caller may list the tasks of a queue. A refusal is not counted. */
+/**
+ * Returns true if the caller may list the tasks of a queue. A refusal is not counted.
+ *
+ * @param queue If empty, the result says whether the caller has a permission on any key.
+ */
 bool rp_auth_reads_tasks(
 	struct rp_auth *auth, const struct rp_api_caller *caller, struct rp_span queue);
 

@@ -365,14 +365,17 @@ static json_t *next_value(struct rp_span *body, const char **why)
 	return json;
 }
 
+/* rp_gateway_json_in() or rp_gateway_json_in_escaped(). */
+typedef typeof(rp_gateway_json_in) json_in_fn;
+
 /* Appends the message for a JSON value to gateway_call.requests, or sets `out->why`. */
-static void append_request(
-	struct rp_grpc_unpacked *out, const ProtobufCMessageDescriptor *type, const json_t *json)
+static void append_request(struct rp_grpc_unpacked *out, const ProtobufCMessageDescriptor *type,
+	const json_t *json, json_in_fn *json_in)
 {
 	size_t start = out->bytes.length, length = 0;
 
 	rp_gateway_append(&out->bytes, &length, sizeof(length));
-	if (!rp_gateway_json_in(&out->bytes, type, json, &out->why) || out->bytes.bad) {
+	if (!json_in(&out->bytes, type, json, &out->why) || out->bytes.bad) {
 		out->why = out->why ?: "out of memory";
 		out->bytes.length = start;
 		return;
@@ -382,7 +385,8 @@ static void append_request(
 }
 
 /* Converts the values of a body, up to the first fault. Any thread may call the function. */
-static void convert_body(const struct rp_grpc_unpack_request *request, struct rp_grpc_unpacked *out)
+static void convert_values(const struct rp_grpc_unpack_request *request,
+	struct rp_grpc_unpacked *out, json_in_fn *json_in)
 {
 	struct rp_span body = request->input;
 	size_t count = 0;
@@ -397,7 +401,7 @@ static void convert_body(const struct rp_grpc_unpack_request *request, struct rp
 		if (count == GATEWAY_VALUES_MAX)
 			out->why = TEXT_TOO_MANY_VALUES;
 		else
-			append_request(out, request->format, json);
+			append_request(out, request->format, json, json_in);
 		json_decref(json);
 	}
 	/*
@@ -405,7 +409,18 @@ static void convert_body(const struct rp_grpc_unpack_request *request, struct rp
 	 * message.
 	 */
 	if (count == 0 && request->limit == 1 && !out->why)
-		append_request(out, request->format, json_null());
+		append_request(out, request->format, json_null(), json_in);
+}
+
+static void convert_body(const struct rp_grpc_unpack_request *request, struct rp_grpc_unpacked *out)
+{
+	convert_values(request, out, rp_gateway_json_in);
+}
+
+static void convert_escaped_body(
+	const struct rp_grpc_unpack_request *request, struct rp_grpc_unpacked *out)
+{
+	convert_values(request, out, rp_gateway_json_in_escaped);
 }
 
 /* Passes the next request message to the service. Returns false if no further message follows. */
@@ -463,7 +478,9 @@ static void on_converted(void *ctx, struct rp_grpc_unpacked *result)
 /* Converts a small body at once, and a large one on another thread. May free `g`. */
 static void convert_and_send(struct gateway_call *g, struct rp_span body)
 {
-	const struct rp_grpc_unpack_request request = {.run = convert_body,
+	const bool is_escaped = g->route->style && g->route->style->escape_reversibly;
+	const struct rp_grpc_unpack_request request = {
+		.run = is_escaped ? convert_escaped_body : convert_body,
 		.done = on_converted,
 		.ctx = g,
 		.input = body,
@@ -472,7 +489,7 @@ static void convert_and_send(struct gateway_call *g, struct rp_span body)
 	struct rp_grpc_unpacked result = {0};
 
 	if (body.length <= RP_GRPC_UNPACK_INLINE_BYTES) {
-		convert_body(&request, &result);
+		request.run(&request, &result);
 	} else if (rp_grpc_unpack(g->call, &request) < 0) {
 		result.why = "out of memory";
 	} else {

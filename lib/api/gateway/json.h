@@ -50,6 +50,10 @@ bool rp_gateway_unbase64(struct rp_bytebuf *out, const char *text, size_t length
 bool rp_gateway_json_in(struct rp_bytebuf *out, const ProtobufCMessageDescriptor *d,
 	const json_t *json, const char **why);
 
+/** Works as rp_gateway_json_in(), but reads each \xNN in a string field as one byte. */
+bool rp_gateway_json_in_escaped(struct rp_bytebuf *out, const ProtobufCMessageDescriptor *d,
+	const json_t *json, const char **why);
+
 /** Deviations from the proto3 JSON mapping. A zeroed struct selects the mapping that etcd uses. */
 struct rp_gateway_json_style {
 	/** Also write absent scalar fields with their default values, and empty lists. */
@@ -58,6 +62,11 @@ struct rp_gateway_json_style {
 	bool uint64_as_number;
 	/** Write invalid UTF-8 as rp_escape() does, instead of replacing non-ASCII bytes by '?'. */
 	bool escape_invalid;
+	/**
+	 * With `escape_invalid`, also write a backslash before an x as \x5c, so that
+	 * rp_gateway_json_in_escaped() restores every string.
+	 */
+	bool escape_reversibly;
 	/** Omit the fields with these names, separated by spaces, at any depth. May be NULL. */
 	const char *omit;
 	/** Write the fixed64 fields with these names in hexadecimal. May be NULL. */

@@ -7,6 +7,7 @@
  */
 
 #include <ctype.h>
+#include <ctype.h>
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -17,6 +18,7 @@
 struct json_in {
 	const char *why;
 	unsigned depth;
+	bool unescapes;
 };
 
 static bool in_fail(struct json_in *in, const char *why)
@@ -121,6 +123,21 @@ static bool in_enum(
 static bool in_message(struct json_in *in, struct rp_bytebuf *out,
 	const ProtobufCMessageDescriptor *d, const json_t *json);
 
+/* Appends a text in which \xNN stands for one byte. \x00 stays as it is. */
+static void in_escaped(struct rp_bytebuf *out, const char *text)
+{
+	while (*text) {
+		bool is_escape = text[0] == '\\' && text[1] == 'x' && isxdigit((uint8_t)text[2]) &&
+				 isxdigit((uint8_t)text[3]);
+		uint8_t byte =
+			is_escape ? (uint8_t)strtoul((char[]){text[2], text[3], '\0'}, NULL, 16)
+				  : 0;
+
+		rp_gateway_append(out, byte ? (const void *)&byte : text, 1);
+		text += byte ? 4 : 1;
+	}
+}
+
 /* Encodes a length-delimited field: a nested message, a string or base64 bytes. */
 static bool in_bytes(struct json_in *in, struct rp_bytebuf *out, const ProtobufCFieldDescriptor *f,
 	const json_t *v)
@@ -133,7 +150,10 @@ static bool in_bytes(struct json_in *in, struct rp_bytebuf *out, const ProtobufC
 	} else if (!json_is_string(v)) {
 		good = in_fail(in, "json: a string is expected");
 	} else if (f->type == PROTOBUF_C_TYPE_STRING) {
-		rp_gateway_append(&inner, json_string_value(v), json_string_length(v));
+		if (in->unescapes)
+			in_escaped(&inner, json_string_value(v));
+		else
+			rp_gateway_append(&inner, json_string_value(v), json_string_length(v));
 		/* protobuf-c uses C strings, so a zero byte would silently truncate the value. */
 		good = strlen(json_string_value(v)) == json_string_length(v);
 		if (!good)
@@ -302,11 +322,9 @@ static bool in_message(struct json_in *in, struct rp_bytebuf *out,
 	return true;
 }
 
-bool rp_gateway_json_in(struct rp_bytebuf *out, const ProtobufCMessageDescriptor *d,
+static bool in_body(struct json_in in, struct rp_bytebuf *out, const ProtobufCMessageDescriptor *d,
 	const json_t *json, const char **why)
 {
-	struct json_in in = {0};
-
 	/* etcd treats a body of null as an empty message. */
 	if (json_is_null(json))
 		return true;
@@ -314,4 +332,16 @@ bool rp_gateway_json_in(struct rp_bytebuf *out, const ProtobufCMessageDescriptor
 		return true;
 	*why = in.why ? in.why : "out of memory";
 	return false;
+}
+
+bool rp_gateway_json_in(struct rp_bytebuf *out, const ProtobufCMessageDescriptor *d,
+	const json_t *json, const char **why)
+{
+	return in_body((struct json_in){0}, out, d, json, why);
+}
+
+bool rp_gateway_json_in_escaped(struct rp_bytebuf *out, const ProtobufCMessageDescriptor *d,
+	const json_t *json, const char **why)
+{
+	return in_body((struct json_in){.unescapes = true}, out, d, json, why);
 }

@@ -72,10 +72,9 @@ static int out_scalar(const struct rp_gateway_json_writer *out, json_t *value)
 	return result == 0 ? 0 : -EINVAL;
 }
 
-/* Converts a string field. JSON requires UTF-8, so the style decides how other bytes appear. */
-static json_t *out_string(const struct rp_gateway_json_writer *out, const struct rp_pb_field *f)
+/* Converts a string. JSON requires UTF-8, so the style decides how other bytes appear. */
+static json_t *out_utf8(const struct rp_gateway_json_writer *out, struct rp_span s)
 {
-	struct rp_span s = f->bytes;
 	json_t *value = json_stringn((const char *)s.data, s.length);
 	size_t size = out->style.escape_invalid ? RP_ESCAPE_BYTES(s.length) : s.length + 1;
 	char *text;
@@ -93,6 +92,24 @@ static json_t *out_string(const struct rp_gateway_json_writer *out, const struct
 		value = json_stringn(text, s.length);
 	}
 	free(text);
+	return value;
+}
+
+static json_t *out_string(const struct rp_gateway_json_writer *out, const struct rp_pb_field *f)
+{
+	const struct rp_span s = f->bytes;
+	struct rp_bytebuf text = {0};
+	json_t *value;
+
+	if (!out->style.escape_reversibly || s.length == 0 || !memchr(s.data, '\\', s.length))
+		return out_utf8(out, s);
+	for (size_t i = 0; i < s.length; i++) {
+		rp_gateway_append(&text, s.data + i, 1);
+		if (s.data[i] == '\\' && i + 1 < s.length && s.data[i + 1] == 'x')
+			rp_gateway_append(&text, "x5c", 3);
+	}
+	value = text.bad ? NULL : out_utf8(out, rp_bytebuf_span(&text));
+	rp_bytebuf_free(&text);
 	return value;
 }
 

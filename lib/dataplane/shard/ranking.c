@@ -14,7 +14,6 @@ struct step {
 	struct rp_ranking *r;
 	const struct rp_queues *queues;
 	uint32_t shard;
-	size_t contains_bytes;
 };
 
 /* Compares a name with a string as strcmp() does. A name contains no zero byte. */
@@ -26,20 +25,46 @@ static int name_compare(struct rp_span name, const char *text)
 	return text[name.length] ? -1 : 0;
 }
 
-static bool name_contains(struct rp_span name, const char *text, size_t length)
+static bool name_contains(struct rp_span name, const struct rp_name_filter *f)
 {
-	for (size_t i = 0; i + length <= name.length; i++)
-		if (name.data[i] == (uint8_t)text[0] && memcmp(name.data + i, text, length) == 0)
+	for (size_t start = 0; start < name.length; start++) {
+		const char *at = (const char *)name.data + start;
+		size_t i = 0;
+
+		while (start + i < name.length &&
+			(at[i] == f->contains[i] || at[i] == f->other_case[i]))
+			i++;
+		if (f->contains[i] == '\0')
 			return true;
+	}
 	return false;
 }
 
-static bool name_selected(const struct step *s, struct rp_span name)
+const char *rp_name_filter_set(struct rp_name_filter *filter, const char *contains,
+	const char *other_case, const char *after)
+{
+	if (strlen(contains) > RP_NAME_BYTES_MAX || strlen(after) > RP_NAME_BYTES_MAX)
+		return "ringpost: contains and after may have at most 255 bytes";
+	if (other_case[0] != '\0' && strlen(other_case) != strlen(contains))
+		return "ringpost: other_case must be empty, or have as many bytes as contains";
+	strcpy(filter->contains, contains);
+	strcpy(filter->other_case, other_case[0] ? other_case : contains);
+	strcpy(filter->after, after);
+	return NULL;
+}
+
+bool rp_name_filter_selects(const struct rp_name_filter *filter, struct rp_span name)
+{
+	return name_compare(name, filter->after) > 0 &&
+	       (filter->contains[0] == '\0' || name_contains(name, filter));
+}
+
+static inline bool name_selected(const struct step *s, struct rp_span name)
 {
 	const struct rp_ranking_query *q = &s->r->query;
+	bool has_filter = q->names.contains[0] != '\0' || q->names.after[0] != '\0';
 
-	return name_compare(name, q->after) > 0 &&
-	       (s->contains_bytes == 0 || name_contains(name, q->contains, s->contains_bytes)) &&
+	return (!has_filter || rp_name_filter_selects(&q->names, name)) &&
 	       (!q->dead_letters || rp_queues_is_dead_letter_queue(s->queues, name));
 }
 
@@ -113,20 +138,43 @@ static enum rp_queue_problem problem_of(const struct step *s, const struct rp_qu
 		return RP_QUEUE_PROBLEM_NO_CONSUMER;
 	if (q->unmatched && !unattended)
 		return RP_QUEUE_PROBLEM_UNMATCHED;
+	if (q->saturated && q->waits_for && strcmp(q->waits_for, "trial") == 0)
+		return RP_QUEUE_PROBLEM_TRIALS;
 	return q->saturated ? RP_QUEUE_PROBLEM_SATURATED : RP_QUEUE_PROBLEM_NONE;
 }
 
-static enum rp_queue_problem problem_of_results(const struct rp_queue_info *q)
+/* Returns a bit for each enum rp_queue_problem that a queue reports. */
+static uint32_t problems_of(const struct step *s, const struct rp_queue_info *q)
 {
-	if (q->is_unanswered && !q->paused)
-		return RP_QUEUE_PROBLEM_UNANSWERED;
+	enum rp_queue_problem worst = problem_of(s, q);
+	uint32_t problems = 0;
+
+	if (worst != RP_QUEUE_PROBLEM_NONE)
+		problems |= 1u << worst;
+	else if (q->is_unanswered && !q->paused)
+		problems |= 1u << RP_QUEUE_PROBLEM_UNANSWERED;
 	if (q->tasks_failing)
-		return RP_QUEUE_PROBLEM_TASKS_FAILING;
-	if (q->outcomes_nearly_full)
-		return RP_QUEUE_PROBLEM_OUTCOMES_NEARLY_FULL;
+		problems |= 1u << RP_QUEUE_PROBLEM_TASKS_FAILING;
+	if (q->outcomes_nearly_full && !q->refuses_tasks)
+		problems |= 1u << RP_QUEUE_PROBLEM_OUTCOMES_NEARLY_FULL;
 	if (q->tasks_to_repair > 0)
-		return RP_QUEUE_PROBLEM_FAILED_TASKS;
-	return RP_QUEUE_PROBLEM_NONE;
+		problems |= 1u << RP_QUEUE_PROBLEM_FAILED_TASKS;
+	return problems;
+}
+
+/* Counts a queue's problems. Returns the bits of those for which the ranking still needs rows. */
+static uint32_t problems_count(struct rp_ranking *r, uint32_t problems)
+{
+	uint32_t needed = 0;
+
+	for (; problems != 0; problems &= problems - 1) {
+		unsigned problem = (unsigned)__builtin_ctz(problems);
+
+		r->problem_counts[problem]++;
+		if (r->problem_counts[problem] <= r->query.rows_per_problem)
+			needed |= 1u << problem;
+	}
+	return needed;
 }
 
 static uint64_t queue_score(const struct step *s, const struct rp_queue_info *q)
@@ -139,11 +187,13 @@ static uint64_t queue_score(const struct step *s, const struct rp_queue_info *q)
 	case RP_RANKING_OLDEST:
 		return RP_MAX(q->ready_oldest_ns, q->unacked_oldest_ns);
 	case RP_RANKING_PROBLEMS:
-		return RP_MAX(problem_of(s, q), problem_of_results(q));
+		return 31 - (unsigned)__builtin_clz(problems_of(s, q));
 	case RP_RANKING_SILENT:
 		return q->silent_ns;
 	case RP_RANKING_FAILURES:
 		return (uint64_t)q->recent.failed + q->recent_attempts.failed;
+	case RP_RANKING_FAILED_TASKS:
+		return q->tasks[RP_TASK_FAILED];
 	case RP_RANKING_MESSAGES:
 		return q->depth;
 	case RP_RANKING_BYTES:
@@ -160,16 +210,21 @@ static void on_queue(void *ctx, const struct rp_queue_info *info)
 {
 	const struct step *s = ctx;
 	struct rp_datapath_view_row *row;
-	uint64_t score;
+	uint32_t needed = 0;
 
 	if (!info->local || !name_selected(s, info->name))
 		return;
-	score = queue_score(s, info);
-	if (s->r->query.order == RP_RANKING_PROBLEMS && score == RP_QUEUE_PROBLEM_NONE)
+	if (s->r->query.problems != 0 && (problems_of(s, info) & s->r->query.problems) == 0)
 		return;
-	row = offer(s, score, info->name);
+	if (s->r->query.order == RP_RANKING_PROBLEMS) {
+		needed = problems_count(s->r, problems_of(s, info));
+		if (needed == 0)
+			return;
+	}
+	row = offer(s, queue_score(s, info), info->name);
 	if (!row)
 		return;
+	RP_CONTAINER_OF(row, struct rp_ranking_row, row)->problems = needed;
 	row->queue = *info;
 	rp_queue_describe(s->queues, info->name, &row->details);
 }
@@ -189,12 +244,13 @@ static void on_consumer(void *ctx, const struct rp_queue_consumer_info *info)
 {
 	const struct step *s = ctx;
 	enum rp_ranking_order order = s->r->query.order;
+	bool needs_problem = order == RP_RANKING_PROBLEMS || s->r->query.problems != 0;
 	struct rp_span match = info->match;
 	struct rp_datapath_view_row *row;
 
 	if (!info->dispatched || !name_selected(s, info->name))
 		return;
-	if (order == RP_RANKING_PROBLEMS && !consumer_has_problem(info, s->r->query.stuck_ns))
+	if (needs_problem && !consumer_has_problem(info, s->r->query.stuck_ns))
 		return;
 	row = offer(s,
 		order == RP_RANKING_NAME      ? 0
@@ -212,10 +268,7 @@ static void on_consumer(void *ctx, const struct rp_queue_consumer_info *info)
 void rp_ranking_step(struct rp_ranking *r, const struct rp_queues *queues, uint32_t shard)
 {
 	const struct rp_queue_page page = {.cursor = r->cursor, .rows_max = RP_RANKING_STEP_ROWS};
-	struct step s = {.r = r,
-		.queues = queues,
-		.shard = shard,
-		.contains_bytes = strlen(r->query.contains)};
+	struct step s = {.r = r, .queues = queues, .shard = shard};
 
 	r->cursor = r->query.consumers ? rp_queue_list_consumers(queues, &page, on_consumer, &s)
 				       : rp_queues_list(queues, &page, on_queue, &s);

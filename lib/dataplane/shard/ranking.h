@@ -24,8 +24,9 @@ enum rp_ranking_order {
 	RP_RANKING_UNACKED,
 	RP_RANKING_OLDEST, /**< The age of the oldest ready or unacked message. */
 	/**
-	 * Selects the rows with a problem. A queue's score is an enum rp_queue_problem. A
-	 * consumer's score is that of RP_RANKING_SILENT.
+	 * Selects the rows with a problem. A queue's score is its most urgent enum
+	 * rp_queue_problem, and the ranking keeps some queues with each problem. A consumer's score
+	 * is that of RP_RANKING_SILENT.
 	 */
 	RP_RANKING_PROBLEMS,
 	RP_RANKING_SILENT, /**< The longest time for which a delivery has shown no progress. */
@@ -35,9 +36,13 @@ enum rp_ranking_order {
 	RP_RANKING_CONSUMERS,
 	RP_RANKING_ENQUEUED,
 	RP_RANKING_FAILURES, /**< The jobs and the attempts of tasks that have failed recently. */
+	RP_RANKING_FAILED_TASKS, /**< The failed tasks that the queue keeps. */
 };
 
-/** The problems of a queue, from the least to the most urgent. A queue reports its most urgent. */
+/**
+ * The problems of a queue, from the least to the most urgent. A queue reports each of the first
+ * three, and its most urgent other problem.
+ */
 enum rp_queue_problem {
 	RP_QUEUE_PROBLEM_NONE,
 	/** The queue keeps failed tasks. They stay for long, and must not hide another problem. */
@@ -48,8 +53,9 @@ enum rp_queue_problem {
 	RP_QUEUE_PROBLEM_TASKS_FAILING,
 	/** See rp_queue_info.is_unanswered. The next problems would explain this one. */
 	RP_QUEUE_PROBLEM_UNANSWERED,
-	/** A message has waited for a free slot or for its trial for a third of `stuck_ns`. */
+	/** A message has waited for a free slot for a third of `stuck_ns`. */
 	RP_QUEUE_PROBLEM_SATURATED,
+	RP_QUEUE_PROBLEM_TRIALS, /**< A message has waited equally long for its trial. */
 	/** A message has waited equally long, and none of the queue's consumers accepts it. */
 	RP_QUEUE_PROBLEM_UNMATCHED,
 	/** A message has waited for `stuck_ns` without a consumer. */
@@ -63,6 +69,7 @@ enum rp_queue_problem {
 	RP_QUEUE_PROBLEM_FAILING,      /**< See rp_queue_info.failing. */
 	RP_QUEUE_PROBLEM_FULL,
 	RP_QUEUE_PROBLEM_OUTCOMES, /**< See rp_queue_info.refuses_tasks. */
+	RP_QUEUE_PROBLEM_COUNT,
 };
 
 /** A handler may take this long to notice that its job was revoked. */
@@ -91,21 +98,44 @@ static inline bool rp_ranking_is_stuck(const struct rp_queue_consumer_info *c, u
 	return c->message_silent_ns > 0 && c->message_silent_ns >= stuck_ns;
 }
 
+/** Selects queues by their names. A zeroed struct selects all. */
+struct rp_name_filter {
+	char contains[RP_NAME_BYTES_MAX + 1]; /**< The name must contain this text. */
+	/** Has the length of `contains`. Each byte of the name may match either text. */
+	char other_case[RP_NAME_BYTES_MAX + 1];
+	char after[RP_NAME_BYTES_MAX + 1]; /**< The name must sort after this name. */
+};
+
+/**
+ * Fills a zeroed filter from a request. `other_case` may be empty. Any thread may call this
+ * function.
+ *
+ * @return NULL, or a static text that says why the request is invalid.
+ */
+const char *rp_name_filter_set(struct rp_name_filter *filter, const char *contains,
+	const char *other_case, const char *after);
+
+/** Returns true if a filter selects a name. Any thread may call this function. */
+bool rp_name_filter_selects(const struct rp_name_filter *filter, struct rp_span name);
+
 /** The rows that a ranking selects, and their order. */
 struct rp_ranking_query {
 	bool consumers; /**< Ranks consumers instead of queues. */
 	enum rp_ranking_order order;
-	uint32_t limit;			      /**< From 1 to RP_RANKING_ROWS_MAX. */
-	char contains[RP_NAME_BYTES_MAX + 1]; /**< The queue's name must contain this text. */
-	char after[RP_NAME_BYTES_MAX + 1];    /**< The queue's name must sort after this name. */
-	bool dead_letters;		      /**< The queue must be a dead-letter queue. */
-	uint64_t stuck_ns;		      /**< For RP_RANKING_PROBLEMS. */
+	uint32_t limit; /**< From 1 to RP_RANKING_ROWS_MAX. */
+	struct rp_name_filter names;
+	bool dead_letters; /**< The queue must be a dead-letter queue. */
+	/** If not 0, a queue needs a problem in this mask of bits, and a consumer any problem. */
+	uint32_t problems;
+	uint32_t rows_per_problem; /**< For RP_RANKING_PROBLEMS of queues. */
+	uint64_t stuck_ns;	   /**< For `problems` and RP_RANKING_PROBLEMS. */
 };
 
 /** A row that a ranking has kept. */
 struct rp_ranking_row {
 	uint64_t score;
 	uint32_t shard;
+	uint32_t problems; /**< For RP_RANKING_PROBLEMS: the bits for which a queue is kept. */
 	struct rp_datapath_view_row row;
 };
 
@@ -116,6 +146,8 @@ struct rp_ranking {
 	uint64_t cursor;  /**< Where the next step begins; 0 after a shard's last step. */
 	uint32_t matched; /**< The selected rows so far, including those that were not kept. */
 	uint32_t count;	  /**< The kept rows. */
+	/** For RP_RANKING_PROBLEMS: the queues with each problem, whether kept or not. */
+	uint32_t problem_counts[RP_QUEUE_PROBLEM_COUNT];
 	struct rp_ranking_row *sorted[RP_RANKING_ROWS_MAX]; /**< The kept rows, in order. */
 	struct rp_ranking_row rows[RP_RANKING_ROWS_MAX];
 };

@@ -17,6 +17,7 @@
 static int (*const register_functions[])(struct rp_admin *admin) = {
 	admin_restart_init,
 	admin_scan_init,
+	admin_access_register,
 	admin_backup_register,
 	admin_capture_register,
 	admin_config_register,
@@ -31,6 +32,7 @@ static int (*const register_functions[])(struct rp_admin *admin) = {
 	admin_tasks_register,
 	admin_network_register,
 	admin_ports_register,
+	admin_queue_names_register,
 	admin_rank_register,
 	admin_route_register,
 	admin_settings_register,

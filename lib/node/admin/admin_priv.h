@@ -109,6 +109,10 @@ int admin_diagnose_register(struct rp_admin *admin);
 int admin_history_register(struct rp_admin *admin);
 /** Returns the increase of the network's faults during about the last minute. */
 struct admin_network_faults admin_history_faults(const struct rp_admin *admin);
+/** Registers Admin.Access. Returns 0 or an error of admin_add_methods(). */
+int admin_access_register(struct rp_admin *admin);
+/** Registers Admin.QueueNames. Returns 0 or an error of admin_add_methods(). */
+int admin_queue_names_register(struct rp_admin *admin);
 /** Registers Admin.Rank. Returns 0 or an error of admin_add_methods(). */
 int admin_rank_register(struct rp_admin *admin);
 /** Registers Admin.Drain. Returns 0 or an error of admin_add_methods(). */

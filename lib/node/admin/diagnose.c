@@ -25,15 +25,16 @@
 #include <model/key.h>
 #include <model/restore_key.h>
 #include <node/admin/admin_priv.h>
+#include <node/admin/findings.h>
 #include <node/admin/restart.h>
 #include <node/admin/scan.h>
 
-#define STUCK_DEFAULT_NS (30 * RP_NS_PER_S)
-/** The most queues to report, and separately the most consumers and sinks. */
+/** The most findings of one kind, and that number for a caller that polls. */
 #define ROWS_MAX 20
+#define POLLED_ROWS_MAX 5
 /** The most users to report. The node's memory holds no more users at their limit. */
 #define FULL_USERS_MAX 4
-#define FINDINGS_MAX 272
+#define FINDINGS_MAX 512
 /** A resource is reported when this share of its limit is in use. */
 #define USED_PERCENT 80
 #define DAY_S 86400
@@ -58,6 +59,7 @@ struct findings {
 	struct finding items[FINDINGS_MAX];
 	Ringpost__V1__Finding *list[FINDINGS_MAX];
 	uint32_t count;
+	struct admin_kinds kinds;
 	/** The peers that are lost through each port. */
 	struct lost_peers {
 		uint64_t nodes[RP_PEERS_MAX];
@@ -72,11 +74,15 @@ struct findings {
 __attribute__((format(printf, 4, 5))) static struct finding *report(
 	struct findings *all, bool error, const char *check, const char *format, ...)
 {
-	struct finding *x = all->count < FINDINGS_MAX ? &all->items[all->count] : &all->overflow;
+	struct finding *x = &all->overflow;
 	va_list args;
 
-	if (all->count < FINDINGS_MAX)
+	if (all->count == FINDINGS_MAX) {
+		admin_kinds_omit(&all->kinds, check, 1);
+	} else if (admin_kinds_admit(&all->kinds, check)) {
+		x = &all->items[all->count];
 		all->list[all->count++] = &x->f;
+	}
 	ringpost__v1__finding__init(&x->f);
 	x->f.check = (char *)check;
 	x->f.severity = (char *)(error ? "error" : "warning");
@@ -359,7 +365,7 @@ static void check_definitions(struct rp_admin *admin, struct findings *all)
 {
 	struct rp_span path = rp_span_of("");
 
-	for (unsigned i = 0; i < ROWS_MAX; i++) {
+	for (;;) {
 		const struct rp_definition *d =
 			rp_catalog_next(admin->config.catalog, RP_CATALOG_PARTIAL, path);
 		char text[RP_DEFINITION_ERROR_BYTES];
@@ -436,11 +442,11 @@ static void check_restart(struct rp_admin *admin, struct findings *all)
 /* Reports the broken paths between nodes that this node reaches, and thus knows to be running. */
 static void check_broken_paths(struct rp_admin *admin, struct findings *all)
 {
-	uint32_t count, reported = 0;
+	uint32_t count;
 	const struct rp_broken_path *paths =
 		rp_queue_proxy_broken_paths(admin->queue_proxy, &count);
 
-	for (uint32_t i = 0; i < count && reported < ROWS_MAX; i++) {
+	for (uint32_t i = 0; i < count; i++) {
 		uint64_t from = paths[i].from, to = paths[i].to;
 		struct finding *x;
 
@@ -457,7 +463,6 @@ static void check_broken_paths(struct rp_admin *admin, struct findings *all)
 			"check the network and the firewalls between the two nodes, for their peer URLs and their link addresses, in both directions; `ringpostctl --node %" RP_PRI_NODE
 			" links` shows the addresses",
 			from);
-		reported++;
 	}
 }
 
@@ -861,6 +866,7 @@ static void report_outcomes_nearly_full(struct findings *all, struct rp_datapath
 	x->f.queue = row->name;
 }
 
+/* Reports the most urgent problem of a queue, which is the row's score. */
 static void report_queue(struct findings *all, struct rp_ranking_row *row)
 {
 	const char *name = ESCAPED(row->row.name), *word = shell_word(row->row.name);
@@ -892,7 +898,7 @@ static void report_queue(struct findings *all, struct rp_ranking_row *row)
 		x = report_unanswered(all, &row->row);
 	} else if (row->score == RP_QUEUE_PROBLEM_NO_WORKER) {
 		x = report_no_worker(all, &row->row);
-	} else if (row->score == RP_QUEUE_PROBLEM_SATURATED && waits_for(q, "trial")) {
+	} else if (row->score == RP_QUEUE_PROBLEM_TRIALS) {
 		x = report_trials(all, &row->row);
 	} else if (row->score == RP_QUEUE_PROBLEM_SATURATED) {
 		x = report_saturated(all, &row->row);
@@ -935,6 +941,33 @@ static void report_queue(struct findings *all, struct rp_ranking_row *row)
 			q->paused ? " and resume the paused queue" : "", word);
 	}
 	x->f.queue = row->row.name;
+}
+
+static bool is_kept_for(const struct rp_ranking_row *row, uint64_t problem)
+{
+	return (row->problems & 1u << problem) != 0;
+}
+
+static void check_queues(struct findings *all, struct rp_ranking *queues)
+{
+	for (uint32_t i = 0; i < queues->count; i++) {
+		struct rp_ranking_row *row = queues->sorted[i];
+
+		if (row->score > RP_QUEUE_PROBLEM_TASKS_FAILING && is_kept_for(row, row->score))
+			report_queue(all, row);
+		if (is_kept_for(row, RP_QUEUE_PROBLEM_TASKS_FAILING))
+			report_tasks_failing(all, &row->row);
+		if (is_kept_for(row, RP_QUEUE_PROBLEM_FAILED_TASKS))
+			report_failed_tasks(all, &row->row);
+		if (is_kept_for(row, RP_QUEUE_PROBLEM_OUTCOMES_NEARLY_FULL))
+			report_outcomes_nearly_full(all, &row->row);
+	}
+	for (enum rp_queue_problem p = RP_QUEUE_PROBLEM_NONE + 1; p < RP_QUEUE_PROBLEM_COUNT; p++) {
+		uint32_t count = queues->problem_counts[p];
+
+		admin_kinds_omit(&all->kinds, admin_check_of_problem(p),
+			count - RP_MIN(count, queues->query.rows_per_problem));
+	}
 }
 
 /** A consumer with a problem, and the texts that its findings share. */
@@ -1108,7 +1141,6 @@ static struct finding *report_ailment(
 /** A visit of the sinks. */
 struct sink_check {
 	struct findings *all;
-	uint32_t failing;
 	const struct suspect *who; /**< The consumer of a sink that has not acked for a while. */
 };
 
@@ -1118,8 +1150,7 @@ static void on_failing_sink(void *ctx, const struct rp_admin_sink *sink)
 	char source[RP_NAME_BYTES_MAX + 1];
 	struct finding *x;
 
-	check->failing += sink->failures > 0;
-	if (sink->failures == 0 || check->failing > ROWS_MAX)
+	if (sink->failures == 0)
 		return;
 	snprintf(source, sizeof(source), "%.*s", (int)sink->source.length, sink->source.data);
 	x = report(check->all, true, "sink_failing",
@@ -1139,15 +1170,13 @@ static void on_failing_sink(void *ctx, const struct rp_admin_sink *sink)
 			shell_word(source), shell_word(source));
 }
 
-/* Returns the number of the failing sinks that are not reported. */
-static uint32_t check_sinks(struct rp_admin *admin, struct findings *all)
+static void check_sinks(struct rp_admin *admin, struct findings *all)
 {
 	struct sink_check check = {.all = all};
 
 	if (admin->list_sinks)
 		admin->list_sinks(
 			admin->sinks_ctx, &(struct rp_admin_sink_visitor){on_failing_sink, &check});
-	return check.failing - RP_MIN(check.failing, (uint32_t)ROWS_MAX);
 }
 
 static void on_slow_sink(void *ctx, const struct rp_admin_sink *sink)
@@ -1275,6 +1304,7 @@ static void diagnose_reply(
 
 	RP_ASSERT(all != NULL);
 	all->count = 0;
+	all->kinds = (struct admin_kinds){.shown_max = queues->query.rows_per_problem};
 	admin->ops->list_notes(admin->ctx, on_note, all);
 	r.notes = all->list;
 	r.n_notes = all->count;
@@ -1290,33 +1320,23 @@ static void diagnose_reply(
 	check_racks(admin, all);
 	check_broken_paths(admin, all);
 	check_network(admin, all);
-	r.omitted = check_sinks(admin, all);
-	for (uint32_t i = 0; i < queues->count; i++) {
-		struct rp_ranking_row *row = queues->sorted[i];
-
-		if (row->score > RP_QUEUE_PROBLEM_TASKS_FAILING)
-			report_queue(all, row);
-		if (row->row.queue.tasks_failing)
-			report_tasks_failing(all, &row->row);
-		if (row->row.queue.tasks_to_repair > 0)
-			report_failed_tasks(all, &row->row);
-		if (row->row.queue.outcomes_nearly_full && !row->row.queue.refuses_tasks)
-			report_outcomes_nearly_full(all, &row->row);
-	}
+	check_sinks(admin, all);
+	check_queues(all, queues);
 	for (uint32_t i = 0; i < consumers->count; i++)
 		report_consumer(admin, all, consumers->sorted[i], consumers->query.stuck_ns);
-	/* Only the conditions, of which each peer can cause several, may exceed FINDINGS_MAX. */
+	admin_kinds_omit(&all->kinds, ADMIN_CHECK_CONSUMERS, consumers->matched - consumers->count);
 	check_conditions(admin, all);
 	r.node = admin->config.self.node;
 	describe_vote(admin, &r);
 	r.findings = all->list + r.n_notes;
 	r.n_findings = all->count - r.n_notes;
-	r.omitted += queues->matched - queues->count + consumers->matched - consumers->count;
+	admin_kinds_fill(&all->kinds, &r);
 	admin_scan_reply(admin, scan, &r.base);
 	free(all);
 }
 
-static void begin_scan(struct rp_grpc_call *call, uint64_t stuck_ns, void *ctx)
+static void begin_scan(struct rp_admin *admin, struct rp_grpc_call *call, uint64_t stuck_ns,
+	uint32_t rows_per_problem)
 {
 	struct admin_scan_request request;
 
@@ -1327,10 +1347,21 @@ static void begin_scan(struct rp_grpc_call *call, uint64_t stuck_ns, void *ctx)
 	for (uint32_t i = 0; i < request.query_count; i++) {
 		request.queries[i].consumers = i == 1;
 		request.queries[i].order = RP_RANKING_PROBLEMS;
-		request.queries[i].limit = ROWS_MAX;
+		request.queries[i].limit = i == 1 ? ROWS_MAX : RP_RANKING_ROWS_MAX;
+		request.queries[i].rows_per_problem = rows_per_problem;
 		request.queries[i].stuck_ns = stuck_ns;
 	}
-	admin_scan_begin(ctx, call, &request);
+	admin_scan_begin(admin, call, &request);
+}
+
+static void begin_full_scan(struct rp_grpc_call *call, uint64_t stuck_ns, void *ctx)
+{
+	begin_scan(ctx, call, stuck_ns, ROWS_MAX);
+}
+
+static void begin_polled_scan(struct rp_grpc_call *call, uint64_t stuck_ns, void *ctx)
+{
+	begin_scan(ctx, call, stuck_ns, POLLED_ROWS_MAX);
 }
 
 static void on_diagnose(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
@@ -1340,8 +1371,9 @@ static void on_diagnose(struct rp_grpc_call *call, const uint8_t *data, size_t l
 
 	if (admin_reject_malformed(call, q))
 		return;
-	admin_restart_await(ctx, call, q->polls ? RESTART_CHECK_AGE_NS : 0, begin_scan,
-		q->stuck_ns ? q->stuck_ns : STUCK_DEFAULT_NS, ctx);
+	admin_restart_await(ctx, call, q->polls ? RESTART_CHECK_AGE_NS : 0,
+		q->polls ? begin_polled_scan : begin_full_scan,
+		q->stuck_ns ? q->stuck_ns : ADMIN_STUCK_DEFAULT_NS, ctx);
 	ringpost__v1__diagnose_request__free_unpacked(q, NULL);
 }
 

@@ -53,6 +53,19 @@ static Ringpost__V1__TaskCounts *tasks_fill(
 	return x;
 }
 
+/* Returns the discarded messages. The same causes end a task, whose outcome is then kept. */
+static uint64_t discarded_of(const struct rp_queue_counters *c)
+{
+	const uint64_t *n = c->outcomes;
+	uint64_t ended = n[RP_QUEUE_EXPIRED] + n[RP_QUEUE_OVERFLOWED] + n[RP_QUEUE_EXHAUSTED] +
+			 n[RP_QUEUE_REJECTED];
+	uint64_t other_failures = n[RP_QUEUE_FAILED] + n[RP_QUEUE_WORKER_LOST] +
+				  n[RP_QUEUE_TOO_LARGE] + n[RP_QUEUE_DEADLINE];
+	uint64_t tasks = c->tasks_failed - RP_MIN(c->tasks_failed, other_failures);
+
+	return ended - RP_MIN(ended, tasks);
+}
+
 void admin_queue_fill(struct admin_queue_item *item, struct rp_datapath_view_row *row,
 	uint32_t shard, bool names_groups)
 {
@@ -85,8 +98,7 @@ void admin_queue_fill(struct admin_queue_item *item, struct rp_datapath_view_row
 	x->delayed = q->delayed;
 	x->parked = q->parked;
 	x->dead_lettering = q->ending;
-	x->discarded = c->outcomes[RP_QUEUE_EXPIRED] + c->outcomes[RP_QUEUE_OVERFLOWED] +
-		       c->outcomes[RP_QUEUE_EXHAUSTED] + c->outcomes[RP_QUEUE_REJECTED];
+	x->discarded = discarded_of(c);
 	x->dead_letters = c->dead_letters;
 	x->puts = c->puts;
 	x->deliveries = c->deliveries_local + c->deliveries_remote;

@@ -13,6 +13,7 @@
 #include <base/util/node_name.h>
 #include <base/util/assert.h>
 #include <api/rpc/rpc.h>
+#include <cluster/raft/raft.h>
 #include <node/admin/admin_priv.h>
 #include <node/admin/audit.h>
 #include <node/admin/forward.h>
@@ -24,9 +25,10 @@
  * The methods that the role RP_AUTH_MONITOR_ROLE may call, and anybody while auth is off. None of
  * these methods changes anything, or returns a secret or a part of a message.
  */
-static const char *const monitor_methods[] = {"Bus", "Config", "Connections", "Consumers", "Copies",
-	"Diagnose", "History", "Links", "Neighbours", "Nodes", "Ports", "Queues", "Quotas", "Rank",
-	"Route", "SafeToStop", "Settings", "Stats", "Status", "Streams"};
+static const char *const monitor_methods[] = {"Access", "Bus", "Config", "Connections", "Consumers",
+	"Copies", "Diagnose", "History", "Links", "Neighbours", "Nodes", "Ports", "QueueNames",
+	"Queues", "Quotas", "Rank", "Route", "SafeToStop", "Settings", "Stats", "Status",
+	"Streams"};
 
 static bool admits_monitor(const char *method)
 {
@@ -72,6 +74,33 @@ bool admin_call_needs_login(struct rp_admin *admin, struct rp_grpc_call *call)
 	if (admin_is_on_admin_socket(admin, call) || admin_call_is_from_peer(call))
 		return false;
 	return rp_auth_is_enabled(rp_api_auth(admin->config.api));
+}
+
+int admin_admit_any_user(struct rp_admin *admin, struct rp_grpc_call *call, struct rp_span request,
+	const char **message)
+{
+	struct rp_auth *auth = rp_api_auth(admin->config.api);
+	const struct rp_api_caller caller = rp_auth_identify(auth, call);
+	const struct rp_raft_status *raft = admin_node_state(admin).raft;
+
+	/* The user may have been deleted since. */
+	if (raft && raft->behind != RP_RAFT_BEHIND_NONE) {
+		*message = RP_API_TEXT_BEHIND;
+		return RP_GRPC_UNAVAILABLE;
+	}
+	return rp_auth_check_user(auth, &caller, /* root= */ false, message);
+}
+
+bool admin_call_sees_cluster(struct rp_admin *admin, struct rp_grpc_call *call)
+{
+	struct rp_auth *auth = rp_api_auth(admin->config.api);
+	struct rp_api_caller caller;
+
+	if (!admin_call_needs_login(admin, call))
+		return true;
+	caller = rp_auth_identify(auth, call);
+	return rp_auth_has_role(auth, &caller, "root") ||
+	       rp_auth_has_role(auth, &caller, RP_AUTH_MONITOR_ROLE);
 }
 
 bool admin_call_reads_messages(struct rp_admin *admin, struct rp_grpc_call *call)

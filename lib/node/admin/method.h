@@ -87,6 +87,12 @@ int admin_check_access(struct rp_admin *admin, struct rp_grpc_call *call, const 
  */
 bool admin_call_needs_login(struct rp_admin *admin, struct rp_grpc_call *call);
 
+/** Admits every known user. Use this function as the `check` of a method. */
+admin_check_fn admin_admit_any_user;
+
+/** Returns true if the caller may call the methods of the role RP_AUTH_MONITOR_ROLE. */
+bool admin_call_sees_cluster(struct rp_admin *admin, struct rp_grpc_call *call);
+
 /**
  * Returns true if the caller may see parts of messages, such as the name of a group, which may be a
  * customer's key. For a forwarded call, the node that has checked the caller decides.

@@ -10,6 +10,7 @@
 
 #include <base/util/assert.h>
 #include <node/admin/admin_priv.h>
+#include <node/admin/findings.h>
 #include <node/admin/lists.h>
 #include <node/admin/scan.h>
 
@@ -23,6 +24,7 @@ static const struct {
 	{"oldest", RP_RANKING_OLDEST, true},
 	{"silent", RP_RANKING_SILENT, true},
 	{"failures", RP_RANKING_FAILURES, false},
+	{"failed_tasks", RP_RANKING_FAILED_TASKS, false},
 	{"messages", RP_RANKING_MESSAGES, false},
 	{"bytes", RP_RANKING_BYTES, false},
 	{"consumers", RP_RANKING_CONSUMERS, false},
@@ -69,18 +71,18 @@ static const char *query_fill(struct rp_ranking_query *query, const Ringpost__V1
 	while (i < RP_ARRAY_SIZE(orders) && strcmp(orders[i].name, q->order) != 0)
 		i++;
 	if (i == RP_ARRAY_SIZE(orders) || (q->consumers && !orders[i].for_consumers))
-		return "ringpost: order: expected name, unacked, oldest or silent, or for queues also messages, bytes, consumers, enqueued or failures";
+		return "ringpost: order: expected name, unacked, oldest or silent, or for queues also messages, bytes, consumers, enqueued, failures or failed_tasks";
 	if (q->limit == 0 || q->limit > RP_RANKING_ROWS_MAX)
 		return "ringpost: limit: expected a number from 1 to 500";
-	if (strlen(q->contains) > RP_NAME_BYTES_MAX || strlen(q->after) > RP_NAME_BYTES_MAX)
-		return "ringpost: contains and after may have at most 255 bytes";
+	query->problems = admin_problems_of_check(q->problem);
+	if (q->problem[0] != '\0' && query->problems == 0)
+		return "ringpost: problem: expected the kind of a finding about queues, such as no_consumer, or consumer_problems";
+	query->stuck_ns = ADMIN_STUCK_DEFAULT_NS;
 	query->consumers = q->consumers;
 	query->order = orders[i].order;
 	query->limit = q->limit;
 	query->dead_letters = q->dead_letters;
-	strcpy(query->contains, q->contains);
-	strcpy(query->after, q->after);
-	return NULL;
+	return rp_name_filter_set(&query->names, q->contains, q->other_case, q->after);
 }
 
 static void on_rank(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)

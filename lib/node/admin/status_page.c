@@ -23,7 +23,7 @@
 /** The methods that the page may call. None of these methods changes a queue or the node. */
 static const char *const page_methods[] = {"Status", "Nodes", "Links", "Route", "Copies", "Queues",
 	"Settings", "Quotas", "Consumers", "Messages", "Tasks", "PeekTask", "Trace", "Rank",
-	"Diagnose", "History", "Stats", NULL};
+	"Diagnose", "History", "Stats", "Ports", "Access", "QueueNames", NULL};
 
 /* Trusted Types make the browser refuse every assignment of a string as HTML. */
 static const struct rp_http_field page_headers[] = {
@@ -37,6 +37,8 @@ static const struct rp_http_field page_headers[] = {
 	{NULL, NULL},
 };
 
+#define SCRIPT_TYPE "text/javascript; charset=utf-8"
+
 static const struct page_file {
 	const char *path, *type;
 	const unsigned char *data;
@@ -44,10 +46,25 @@ static const struct page_file {
 } files[] = {
 	{"/ui", "text/html; charset=utf-8", index_html, sizeof(index_html)},
 	{"/ui/", "text/html; charset=utf-8", index_html, sizeof(index_html)},
-	{"/ui/app.js", "text/javascript; charset=utf-8", app_js, sizeof(app_js)},
-	{"/ui/cluster.js", "text/javascript; charset=utf-8", cluster_js, sizeof(cluster_js)},
-	{"/ui/task.js", "text/javascript; charset=utf-8", task_js, sizeof(task_js)},
-	{"/ui/widgets.js", "text/javascript; charset=utf-8", widgets_js, sizeof(widgets_js)},
+	{"/ui/api.js", SCRIPT_TYPE, api_js, sizeof(api_js)},
+	{"/ui/app.js", SCRIPT_TYPE, app_js, sizeof(app_js)},
+	{"/ui/cluster.js", SCRIPT_TYPE, cluster_js, sizeof(cluster_js)},
+	{"/ui/consumers.js", SCRIPT_TYPE, consumers_js, sizeof(consumers_js)},
+	{"/ui/dead_letters.js", SCRIPT_TYPE, dead_letters_js, sizeof(dead_letters_js)},
+	{"/ui/findings.js", SCRIPT_TYPE, findings_js, sizeof(findings_js)},
+	{"/ui/lists.js", SCRIPT_TYPE, lists_js, sizeof(lists_js)},
+	{"/ui/nodes.js", SCRIPT_TYPE, nodes_js, sizeof(nodes_js)},
+	{"/ui/overview.js", SCRIPT_TYPE, overview_js, sizeof(overview_js)},
+	{"/ui/queue.js", SCRIPT_TYPE, queue_js, sizeof(queue_js)},
+	{"/ui/queue_parts.js", SCRIPT_TYPE, queue_parts_js, sizeof(queue_parts_js)},
+	{"/ui/queues.js", SCRIPT_TYPE, queues_js, sizeof(queues_js)},
+	{"/ui/rates.js", SCRIPT_TYPE, rates_js, sizeof(rates_js)},
+	{"/ui/replicas.js", SCRIPT_TYPE, replicas_js, sizeof(replicas_js)},
+	{"/ui/task.js", SCRIPT_TYPE, task_js, sizeof(task_js)},
+	{"/ui/tasks.js", SCRIPT_TYPE, tasks_js, sizeof(tasks_js)},
+	{"/ui/trace.js", SCRIPT_TYPE, trace_js, sizeof(trace_js)},
+	{"/ui/usage.js", SCRIPT_TYPE, usage_js, sizeof(usage_js)},
+	{"/ui/widgets.js", SCRIPT_TYPE, widgets_js, sizeof(widgets_js)},
 	{"/ui/style.css", "text/css; charset=utf-8", style_css, sizeof(style_css)},
 	{"/ui/icon.svg", "image/svg+xml", icon_svg, sizeof(icon_svg)},
 };
@@ -94,8 +111,10 @@ int admin_status_page_register(struct rp_admin *admin)
 		{.path = "/ui", .on_request = on_request, .headers = page_headers},
 		{.path = "/ui/", .on_request = on_request, .headers = page_headers},
 	};
-	static const struct rp_gateway_json_style style = {
-		.defaults = true, .uint64_as_number = true, .escape_invalid = true};
+	static const struct rp_gateway_json_style style = {.defaults = true,
+		.uint64_as_number = true,
+		.escape_invalid = true,
+		.escape_reversibly = true};
 	static const struct rp_gateway_service api = {
 		.prefix = "/ui/api/",
 		.service = &ringpost__v1__admin__descriptor,

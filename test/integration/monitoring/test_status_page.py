@@ -9,6 +9,7 @@ import uuid
 
 import pytest
 
+from harness import build
 from harness.browser import Browser
 from harness.common import WAIT_S, b64, wait_until
 from harness.durable import dispatcher, fill, wait_state
@@ -17,8 +18,9 @@ from integration.durable.clusters import make_cluster
 from modules.nats.job_clients import requester, worker
 
 READING = ("Status", "Nodes", "Links", "Route", "Queues", "Consumers", "Messages", "Trace", "Rank", "Diagnose", "History",
-           "Quotas", "Stats")
+           "Quotas", "Stats", "Ports")
 OTHERS = ("Clear", "Cancel", "Drain", "SafeToStop", "Reload", "Log", "Impair", "ResetPort", "Config", "Capture", "Task")
+PAGE_FILES = build.ROOT / "lib/node/admin/status_page"
 HOSTILE = "<img src=x onerror=hacked=1>\"'&#?\u202e"
 
 
@@ -34,7 +36,7 @@ def check_files(c):
         assert set(re.findall(r"https?://[^\s\"']+", text)) <= {"http://www.w3.org/2000/svg"}, path
         assert "innerHTML" not in text, path
         paths += set(re.findall(r'"(/ui/\w+\.\w+)"', text)) - seen
-    assert len(seen) == 8
+    assert len(seen) == 2 + len(list(PAGE_FILES.glob("*.js"))) + 2
     assert [c.http(*request).status for request in (("GET", "/ui/none"), ("GET", "/ui/../ui"), ("POST", "/ui"),
                                                     ("GET", "/ui/api/Status"), ("HEAD", "/ui"))] == [404, 404, 405, 405, 200]
     root = c.http("GET", "/")
@@ -87,7 +89,8 @@ def check_ranking(connection, depths):
         names += [q["name"] for q in page]
     assert names == sorted(depths)
     for request in ({"order": "name"}, {"order": "name", "limit": 501}, {"order": "colour", "limit": 1},
-                    {"order": "bytes", "limit": 1, "consumers": True}, {"order": "name", "limit": 1, "after": "a" * 256}):
+                    {"order": "bytes", "limit": 1, "consumers": True}, {"order": "name", "limit": 1, "after": "a" * 256},
+                    {"order": "name", "limit": 1, "problem": "colour"}):
         assert rank(**request)["code"] == 3, request
     # A scan of several steps is kept for a while, so some request soon repeats the previous response.
     times = set()
@@ -109,6 +112,13 @@ def test_many_queues(node):
     check_ranking(connection, depths)
     r = post(connection, "/ui/api/Diagnose", {"stuck_ns": 1})
     assert len(r["findings"]) == 20 and r["omitted"] == len(depths) - 20, r
+    assert r["omitted_by_check"] == [{"name": "no_consumer", "count": r["omitted"]}]
+    names = []
+    while page := post(connection, "/ui/api/QueueNames", {"limit": 500, "after": names[-1] if names else ""})["queues"]:
+        names += [q["name"] for q in page]
+    assert names == sorted(depths)
+    for request in ({}, {"limit": 501}, {"limit": 1, "contains": "ab", "other_case": "A"}, {"limit": 1, "after": "a" * 256}):
+        assert post(connection, "/ui/api/QueueNames", request)["code"] == 3, request
 
     def sampled():
         last = post(connection, "/ui/api/History", {})["samples"][-1]
@@ -132,21 +142,17 @@ def test_totals(start):
 # ---- the page in a browser ----
 
 
-def log_in(b, name, password):
-    b.type("[name=user]", name)
-    b.type("[name=password]", password)
-    b.click("Log in")
-
-
 def visit_login(c, b):
     b.open(f"{c.nodes[0].client}/ui")
     b.wait_text("Log in")
-    log_in(b, "root", "wrong")
+    b.log_in("root", "wrong")
     b.wait_text("password is wrong")
     b.screenshot("login")
-    log_in(b, "app", PASSWORD)
-    b.wait_text("User app does not have the role root")
-    log_in(b, "root", PASSWORD)
+    b.log_in("app", PASSWORD)
+    b.wait_text("Your queues")
+    b.click("Log out")
+    b.evaluate("location.hash = ''")
+    b.log_in("root", PASSWORD)
     b.wait_text("3 of 3", "all nodes ready", 'queue "small" is full', 'dead-letter queue "mail-dead" has 1 message')
     b.screenshot("overview")
 
@@ -219,7 +225,7 @@ def visit_nodes(c, b):
     c.nodes[0].kill()
     b.wait_text("does not answer. The figures below are from")
     b.click("Log out")
-    b.wait_text("needs a user with the role root")
+    b.wait_text("Log in")
     assert b.evaluate("sessionStorage.length") == 0
 
 
@@ -254,13 +260,15 @@ def test_ports(enter, cluster):
     """The nodes are joined as in the quickstart. The page shows their traffic, and then a cable that drops every frame."""
     b = enter(Browser())
     b.open(f"http://{cluster.nodes[0].client}/ui#/nodes")
-    b.wait_text("n0 ports[0] up", "n1 ports[0] up", "n0 n1 up DPDK ports[0]", "n1 shard 0")
+    b.wait_text("n0 ports[0] up", "n1 ports[0] up", "n0 n1 up DPDK ports[0]", "n1 shard 0", "MTU 1500", "10.77.0.1/24", "packets/s")
     # The links' heartbeats are traffic too.
     wait_until("both ports have rates", lambda: len(re.findall(r"[1-9][\d.]* k?bit/s", b.text())) >= 4)
     b.screenshot("ports")
     cluster.nodes[0].ctl("impair", "0", "drop=1")
     wait_until("the fallback carries the messages", lambda: re.search(r"n0 n1 \w+ fallback", b.text()))
-    wait_until("the port shows its drops", lambda: re.search(r"\d \(\+[\d.]+/s\)", b.text()))
+    wait_until("the port shows its drops", lambda: re.search(r"impair \w+ drops \d+ \(\+[\d.]+/s\)", b.text()))
+    wait_until("the link has its reason", lambda: cluster.nodes[0].ctl_json("links")["links"][0]["reason"][:20] in b.text())
+    b.screenshot("ports-cut")
     assert not b.problems, b.problems
 
 

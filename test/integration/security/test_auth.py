@@ -334,7 +334,7 @@ def test_consumers(single_node):
 
 
 def test_admin(start, ca):
-    """Every Admin method needs the role root, except on admin_socket. Metrics and health need no login."""
+    """Every Admin method needs the role root, except on admin_socket and those that describe a user's own rights."""
     methods = re.findall(r"^\trpc (\w+)", (build.ROOT / "proto/ringpost/v1/admin.proto").read_text(), re.M)
     assert len(methods) > 20
     c = AuthCluster()
@@ -346,7 +346,7 @@ def test_admin(start, ca):
     stranger, tenant = User(n), User(n, "root").tenant("app", readwrite=["\0"])
     for method in methods:
         assert NO_USER in stranger.unary(f"/ringpost.v1.Admin/{method}").error
-        assert DENIED in tenant.unary(f"/ringpost.v1.Admin/{method}").error
+        assert (DENIED in tenant.unary(f"/ringpost.v1.Admin/{method}").error) == (method not in ("Access", "QueueNames")), method
     assert [stranger.http("GET", page).status for page in ("/metrics", "/health")] == [401, 200]
     assert stat.S_IMODE(os.stat(n.admin).st_mode) & 0o007 == 0
 

@@ -21,8 +21,8 @@ from harness.users import DENIED, NO_USER, User
 
 ROLE = "ringpost-monitor"
 METHODS = re.findall(r"^\trpc (\w+)", (build.ROOT / "proto/ringpost/v1/admin.proto").read_text(), re.M)
-READING = {"Bus", "Config", "Connections", "Consumers", "Copies", "Diagnose", "History", "Links", "Neighbours", "Nodes", "Ports",
-           "Queues", "Quotas", "Rank", "Route", "SafeToStop", "Settings", "Stats", "Status", "Streams"}
+READING = {"Access", "Bus", "Config", "Connections", "Consumers", "Copies", "Diagnose", "History", "Links", "Neighbours", "Nodes", "Ports",
+           "QueueNames", "Queues", "Quotas", "Rank", "Route", "SafeToStop", "Settings", "Stats", "Status", "Streams"}
 
 
 def login(user):
@@ -87,11 +87,11 @@ def test_remote_caller_without_auth(netns, start):
     remote.channel = grpc.insecure_channel(far, [("grpc.enable_http_proxy", 0)])
 
     requests = {"Route": field(1, "orders"), "Settings": field(1, "orders"), "Rank": field(2, "name") + field(5, 10),
-                "Diagnose": field(1, 1), "Clear": field(1, "orders") + field(2, "purge")}
+                "Diagnose": field(1, 1), "QueueNames": field(4, 10), "Clear": field(1, "orders") + field(2, "purge")}
     to_peer = [("ringpost-node", peer.ctl_json("status")["node"])]
     for method in METHODS:
         call = f"/ringpost.v1.Admin/{method}", requests.get(method, b"")
-        for metadata in ((), to_peer):
+        for metadata in ((),) if method in ("Access", "QueueNames") else ((), to_peer):
             if method in READING:
                 assert private.encode() not in remote.call(*call, metadata), method
             else:
@@ -147,12 +147,9 @@ def test_monitor_on_the_page(enter, node):
     add_monitor(node)
     node.ctl("publish", "orders", "pizza")
     b.open(f"http://{node.client}/ui#/queue?name=orders")
-    b.wait_text("needs a user")
-    b.type("input[name=user]", "oncall")
-    b.type("input[name=password]", PASSWORD)
-    b.click("Log in")
+    b.log_in("oncall", PASSWORD)
     b.wait_text("dispatched by", "Only a user with the role root sees messages")
-    assert "pizza" not in b.text()
+    assert "pizza" not in b.text() and "Tasks" not in b.texts("nav a")
     b.click("Nodes")
     wait_until("the page shows the disk", lambda: re.search(r"(?is)\bdisk\b.*B of .*B of ", b.text()))
 

@@ -11,7 +11,6 @@ from harness.common import wait_until
 from harness.members import RaftCluster
 from harness.shell import Shell
 from harness.users import PASSWORD, AuthCluster, User
-from integration.monitoring.test_status_page import log_in
 from modules.nats.job_clients import requester, worker
 
 FRAME = "shop.py:12 in charge: assert total"
@@ -255,12 +254,10 @@ def test_status_page(start, enter):
 
     b = enter(Browser())
     b.open(f"http://{node.client}/ui")
-    b.wait_text("Log in")
-    b.click("look up its tasks")
-    log_in(b, "eve", PASSWORD)
+    b.log_in("eve", PASSWORD)
     b.wait_text("Find a task")
     b.type("[name=queue]", "q")
-    b.type("[name=task]", f"id&{markup}")
+    b.type("[name=id]", f"id&{markup}")
     b.click("Find")
     b.wait_text("running", f"page {markup}", f"input {markup}", "the first 1 KiB of 2 KiB", "<b>w", "no database")
     w.command(f"fail.{second}", b"BROKEN\n" + with_origin(markup, f"frame {markup}", f"{TRACEBACK} {markup}"))
@@ -270,12 +267,12 @@ def test_status_page(start, enter):
     assert b.evaluate("document.querySelectorAll('main img, main td b').length") == 0
 
     b.click("Log out")
-    log_in(b, "bob", PASSWORD)
+    b.log_in("bob", PASSWORD)
     b.wait_text("get read permission on the prefix")
     assert "BROKEN" not in b.text()
 
     b.click("Log out")
-    log_in(b, "root", PASSWORD)
+    b.log_in("root", PASSWORD)
     b.wait_text("BROKEN")
     b.open(f"http://{node.client}/ui#/queue?name=q")
     b.wait_text("Failed tasks", f"frame {markup}", "Times of tasks")
@@ -283,7 +280,7 @@ def test_status_page(start, enter):
     b.wait_text("Traceback")
     b.open(f"http://{node.client}/ui#/queue?name=q")
     b.wait_text("Failed tasks")
-    b.type("[name=task]", "unknown")
+    b.type("[name=id]", "unknown")
     b.click("Find")
-    b.wait_text("the queue has no task with this id")
+    b.wait_text('Queue "q" has no task "unknown"')
     assert not b.problems

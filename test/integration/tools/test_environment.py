@@ -158,7 +158,7 @@ def test_unknown_part_of_the_long_tier(host):
 
 
 @pytest.mark.parametrize("options, wanted, unwanted", [
-    (["--full"], {"qemu-system-x86", "cargo"}, {"clang", "chromium", "podman"}),
+    (["--full"], {"qemu-system-x86", "cargo", "chromium"}, {"clang", "podman"}),
     (["--long=fuzz"], {"clang"}, {"qemu-system-x86", "cargo", "etcd-server"}),
     (["--long=nics,guarantees"], {"qemu-system-x86", "driverctl", "spin"}, {"clang", "cargo", "podman"}),
     (["--long"], {"cargo", "driverctl", "spin", "clang", "podman"}, set()),

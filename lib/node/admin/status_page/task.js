@@ -1,26 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// The part of the status page that explains one task: its attempts, its error, its progress and its input.
+// The view of one task: its attempts, its error, its progress and its input.
 
-import {DASH, bar, bytes, card, count, duration, el, note, pill, table, tiles} from "/ui/widgets.js";
+import {INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, call, queuesCalled} from "/ui/api.js";
+import {queueLink, taskLink} from "/ui/queue_parts.js";
+import {TASK_STATES, errorText, missingQueue, taskSearch, taskState} from "/ui/tasks.js";
+import {DASH, bar, bytes, card, count, dateAndTime, duration, el, link, multiline, note, pill, table, tiles, url} from "/ui/widgets.js";
 
-const STATE_COLOURS = {succeeded: "green", failed: "red", cancelled: "muted"};
 const CAUSE_COLOURS = {running: "blue", succeeded: "green", cancelled: "muted", worker_left: "amber"};
+// The search for a task without its function's name lists this many pages of tasks in each refresh.
+const SEARCH_PAGES = 2, FUNCTIONS_MAX = 32;
 
-export const isFinished = status => status.state in STATE_COLOURS;
-export const taskState = status => pill(status.state, STATE_COLOURS[status.state]);
-
+const isFinished = status => ["succeeded", "failed", "cancelled"].includes(status.state);
 const milliseconds = ms => duration(ms * 1e6);
-const clock = ms => ms ? new Date(ms).toLocaleString("sv-SE") : DASH;
-const errorText = error => error ? [`${error.code}: ${error.reason}`, error.frame && el("div.mono.muted", error.frame)] : DASH;
-
-// el() escapes each control character, so a text keeps its layout only line by line.
-const lines = text => el("pre.mono", text.split("\n").map(line => el("div", line.replaceAll("\t", "    ") || " ")));
+const errorOf = error => error ? errorText(`${error.code}: ${error.reason}`, error.frame) : DASH;
+const lines = text => el("pre.mono", multiline(text));
 
 // Shows the wait and the attempts on a line from the submission to the end of the last attempt.
-function attemptsCard(status) {
+function attemptsCard(status, node_ms) {
 	const {history} = status, start_ms = history.submitted_at_ms;
-	const now_ms = isFinished(status) ? 0 : Date.now();
+	const now_ms = isFinished(status) ? 0 : node_ms;
 	const rows = history.attempts.map(a => ({...a, name: `Attempt ${a.attempt}`, cause: a.cause ?? "running", until_ms: a.ended_at_ms ?? now_ms}));
 	if (history.waited_ms !== undefined)
 		rows.unshift({name: "In the queue", started_at_ms: start_ms, until_ms: start_ms + history.waited_ms});
@@ -30,11 +29,11 @@ function attemptsCard(status) {
 	return card("Attempts", el("span.muted", "The last failed attempt and the latest one, on the dispatcher's clock"), table([
 		["Step", "", r => r.name],
 		["Worker", "text", r => r.worker ?? DASH],
-		["Started", "", r => clock(r.started_at_ms)],
+		["Started", "", r => dateAndTime(r.started_at_ms)],
 		["Timeline", "wide", r => r.started_at_ms ? bar(share(r.started_at_ms), share(r.until_ms), colour(r)) : DASH],
 		["Lasted", "number", r => r.started_at_ms ? milliseconds(Math.max(0, r.until_ms - r.started_at_ms)) : DASH],
 		["Cause", "", r => r.cause && pill(r.cause.replaceAll("_", " "), colour(r))],
-		["Error", "wrap", r => errorText(r.error)],
+		["Error", "wrap", r => errorOf(r.error)],
 	], rows, "No attempt is known."),
 	history.incomplete && note("The history is incomplete, as after a restart or a failover, or during an upgrade."));
 }
@@ -45,19 +44,97 @@ function inputCard(input, input_bytes) {
 	return card("Input", el("span.muted", extent), lines(new TextDecoder().decode(start)));
 }
 
-// Shows the status and the input of a task.
-export function taskCards({status, input, input_bytes}) {
+// Shows the status and the input of a task. `node_ms` is the time on the node's clock, which may differ from the browser's.
+function taskCards({status, input, input_bytes}, node_ms) {
 	const {history, error} = status;
 	return [
 		tiles([
-			["Submitted", clock(history.submitted_at_ms), "or last retried"],
+			["Submitted", dateAndTime(history.submitted_at_ms), "or last retried"],
 			["Waited", milliseconds(history.waited_ms), "for the first delivery"],
-			["Attempts", count(status.attempt), isFinished(status) ? "in total" : "so far"],
+			["Attempts", count(status.attempt), isFinished(status) ? "in total" : status.next_attempt_at_ms ? `so far, the next at ${dateAndTime(status.next_attempt_at_ms)}` : "so far"],
 		]),
-		status.progress && card("Progress", null, note(status.progress)),
-		error && card(isFinished(status) ? "Error" : "Last error", null, note(errorText(error))),
+		status.progress && card("Progress", null, el("div.note", multiline(status.progress))),
+		error && card(isFinished(status) ? "Error" : "Last error", null, el("div.note.error", errorOf(error))),
 		error?.traceback && card("Traceback", null, lines(error.traceback)),
-		attemptsCard(status),
+		attemptsCard(status, node_ms),
 		input_bytes > 0 && inputCard(input, input_bytes),
 	];
 }
+
+// Returns the status of a task, or the CallError `refusal`. With `withInput`, the result also has the start of the input.
+async function peek(queue, id, withInput) {
+	try {
+		const reply = await call("PeekTask", {queue, id, act: withInput ? "input" : ""});
+		return {status: JSON.parse(reply.status), input: reply.input, input_bytes: reply.input_bytes};
+	} catch (e) {
+		if (e.needsLogin || ![INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED].includes(e.code))
+			throw e;
+		return {refusal: e};
+	}
+}
+
+// The node logs each read of an input, so the page reads the input once for each submission of the task.
+async function peekWithInput(queue, id, visit) {
+	const found = await peek(queue, id, false), submitted_ms = found.status?.history.submitted_at_ms;
+	if (found.status && (!visit.first || visit.submitted_ms !== submitted_ms))
+		Object.assign(visit, {first: await peek(queue, id, true), submitted_ms});
+	return {...found, input: visit.first?.input, input_bytes: visit.first?.input_bytes};
+}
+
+// Returns the ids FUNCTION:ID of the queue's tasks for an ID. The names of the functions come from the listed tasks: from
+// the first ones in each state, and then from further pages in each refresh.
+async function idsWithFunction(queue, id, visit) {
+	const replies = visit.functions ? [] : await Promise.all(TASK_STATES.map(state => call("Tasks", {queue, state, max: 32})));
+	visit.functions ??= new Set();
+	for (let i = 0; i < SEARCH_PAGES && visit.cursor !== "0"; i++) {
+		replies.push(await call("Tasks", {queue, cursor: visit.cursor}));
+		visit.cursor = replies.at(-1).cursor;
+	}
+	const listed = replies.flatMap(r => r.tasks).map(t => t.id);
+	for (const other of listed.filter(other => other.includes(":")))
+		if (visit.functions.size < FUNCTIONS_MAX || other.endsWith(`:${id}`))
+			visit.functions.add(other.endsWith(`:${id}`) ? other.slice(0, -id.length) : other.slice(0, other.indexOf(":") + 1));
+	const ids = [...visit.functions].map(prefix => prefix + id), results = await Promise.all(ids.map(other => peek(queue, other, false)));
+	return ids.filter((other, i) => results[i].status);
+}
+
+// Looks for what the user may have meant by a queue and an id that name no task.
+async function search(access, {queue, id}, refusal, visit) {
+	const similar = refusal.code === INVALID_ARGUMENT ? [] : await queuesCalled(queue);
+	if (similar.length === 1 && similar[0].name !== queue)
+		return {redirect: url("task", {queue: similar[0].name, id})};
+	if (refusal.code !== NOT_FOUND || !access.reads_tasks)
+		return {refusal};
+	if (similar[0]?.name !== queue)
+		return {similar};
+	const ids = await idsWithFunction(queue, id, visit);
+	return ids.length === 1 ? {redirect: url("task", {queue, id: ids[0]})} : {ids, isSearching: visit.cursor !== "0"};
+}
+
+function noTask({refusal, similar, ids, isSearching}, {queue, id}) {
+	if (similar)
+		return missingQueue(queue, similar, name => url("task", {queue: name, id}));
+	if (refusal)
+		return card("No task to show", null, note(refusal.message));
+	if (ids.length > 0)
+		return card("Which task?", null, note("Several functions have a task with this id: ", ids.map((other, i) => [i > 0 && ", ", taskLink(queue, other)])));
+	return card("No such task", null, note(`Queue "${queue}" has no task "${id}". Its outcome may have expired. `,
+		isSearching && "The page is still looking for the id among the tasks of further functions. ", link(url("tasks", {queue}), "List the queue's tasks")));
+}
+
+const taskHead = (context, settings, status) =>
+	el("div.title", el("h1", queueLink(settings.queue), " / ", settings.id), taskSearch(settings), status && taskState(status.state));
+
+export const taskView = {
+	parent: "tasks",
+	isForOwners: true,
+	queueOf: settings => settings.queue,
+	head: taskHead,
+	async load({access}, settings, visit) {
+		if (!settings.queue || !settings.id)
+			return {redirect: url("tasks", {queue: settings.queue})};
+		const found = await peekWithInput(settings.queue, settings.id, visit);
+		return found.status ? {...found, node_ms: access.wall_us / 1000} : search(access, settings, found.refusal, visit);
+	},
+	draw: (context, found, settings) => [taskHead(context, settings, found.status), found.status ? taskCards(found, found.node_ms) : noTask(found, settings)],
+};

@@ -7,9 +7,10 @@
 
 const SVG_TAGS = new Set(["svg", "g", "line", "path", "rect", "text"]);
 
-// Replaces control characters, and the characters that reorder text, with visible escapes.
+// Replaces control characters, and the characters that reorder text, with visible escapes. The node writes a backslash
+// before an x as \x5c.
 function printable(text) {
-	return text.replace(/[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu, c => {
+	return text.replaceAll("\\x5cx", "\\x").replace(/[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu, c => {
 		const code = c.codePointAt(0).toString(16);
 		return code.length <= 2 ? `\\x${code.padStart(2, "0")}` : `\\u${code.padStart(4, "0")}`;
 	});
@@ -60,6 +61,26 @@ export function patch(parent, wanted) {
 		parent.lastChild.remove();
 }
 
+// Runs a patch, which may give the focused link another target, as when a list sorts itself. The focus then follows the
+// old target, or ends if that is gone.
+export function keepingFocus(root, change) {
+	const focused = document.activeElement, href = focused?.matches("a:not(.button)") && root.contains(focused) && focused.getAttribute("href");
+	change();
+	if (!href || (focused.isConnected && focused.getAttribute("href") === href))
+		return;
+	focused.blur();
+	[...root.querySelectorAll("a")].find(a => a.getAttribute("href") === href)?.focus({preventScroll: true});
+}
+
+// ---- links ----
+
+export const url = (view, settings = {}) => {
+	const query = String(new URLSearchParams(Object.entries(settings).filter(([, value]) => value)));
+	return `#/${view}${query && "?"}${query}`;
+};
+export const link = (href, text) => el("a", {href}, text);
+export const button = (href, text) => el("a.button", {href}, text);
+
 // ---- formats; each shows an unknown value as a dash ----
 
 export const DASH = "\u2013";
@@ -92,6 +113,11 @@ export const duration = format(ns => {
 // Formats an age, for which the node reports 0 if there is no message.
 export const age = ns => duration(ns || NaN);
 
+export const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? "" : "s"}`;
+
+export const timeOfDay = ms => new Date(ms).toLocaleTimeString("en-GB", {timeZoneName: "short"});
+export const dateAndTime = ms => ms ? `${new Date(ms).toLocaleDateString("sv-SE")} ${timeOfDay(ms)}` : DASH;
+
 // ---- small parts ----
 
 const STATE_COLOURS = {
@@ -99,7 +125,7 @@ const STATE_COLOURS = {
 	blue: ["unacked", "running", "delivered", "full", "replayed", "transferred", "merged"],
 	muted: ["idle", "delayed", "put", "enqueued", "waiting"],
 	red: ["unhealthy", "down", "no answer", "discarded", "rejected", "parked", "dead-lettering", "offline", "too few copies", "failing",
-		"ejected", "silent", "wrong clock"],
+		"refusing frames", "ejected", "silent", "wrong clock"],
 };
 
 // Returns the colour of a state. A state that the table above lacks is a warning.
@@ -117,6 +143,9 @@ export function bar(from, to, colour) {
 
 // Shows how much of a limit is in use.
 export const meter = share => bar(0, share, share >= 0.9 ? "red" : share >= 0.7 ? "amber" : "blue");
+
+// el() escapes each control character, so a text keeps its layout only line by line.
+export const multiline = text => el("div.lines", text.split(/\r?\n/).map(line => el("div", line.replaceAll("\t", "    ") || " ")));
 
 export const note = (...text) => el("p.note", text);
 export const banner = (colour, ...text) => el(`div.banner.${colour}`, {role: "alert"}, text);
@@ -183,7 +212,7 @@ export function chart(title, points, series, legend, axis, least = 2) {
 	const current = cursor === null ? shown.at(-1) : shown.find(p => x(p.ms) >= cursor * 100);
 	const before = seconds => seconds % 60 ? `${seconds} s ago` : `${seconds / 60} min ago`;
 	return el("section.card.chart",
-		el("div.title", el("h2", title), cursor !== null && current && el("span.muted.mono", new Date(current.ms).toLocaleTimeString("en-GB"))),
+		el("div.title", el("h2", title), cursor !== null && current && el("span.muted.mono", timeOfDay(current.ms))),
 		el("div.legend", series.map(([label, key, colour]) =>
 			el(`span.${colour}`, el("i", label, " "), el("b", legend(current?.[key]))))),
 		el("svg.plot", {role: "img", "aria-label": title},
