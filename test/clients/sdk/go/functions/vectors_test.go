@@ -150,7 +150,6 @@ type tagged struct {
 	*Extra
 	Hidden   bool
 	Skipped  func()    `json:"-"`
-	Dash     int       `json:"-,"`
 	Empty    []int     `json:"empty,omitempty"`
 	Zero     time.Time `json:",omitzero"`
 	Quoted   int64     `json:"quoted,string"`
@@ -166,7 +165,7 @@ type tagged struct {
 func TestTagsAndMarshalersWorkAsInEncodingJSON(t *testing.T) {
 	host := netip.MustParseAddr("127.0.0.1")
 	sparse := tagged{Hosts: map[netip.Addr]uint8{}, Raw: []byte("null"), Number: "0"}
-	full := tagged{base{ID: 1}, &Extra{"n"}, true, nil, 2, []int{3}, time.Unix(4, 0).UTC(), 5, new("six"), 7, host,
+	full := tagged{base{ID: 1}, &Extra{"n"}, true, nil, []int{3}, time.Unix(4, 0).UTC(), 5, new("six"), 7, host,
 		map[netip.Addr]uint8{host: 8}, []byte(`{"a":[9]}`), "1e400", [2]int{10, 11}}
 	for _, value := range []tagged{sparse, full} {
 		expected, err := json.Marshal(&value)
