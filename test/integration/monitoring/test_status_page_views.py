@@ -110,6 +110,8 @@ def test_search(enter, node):
     b.evaluate("history.go(-2)")
     b.wait_text("No such task")
     assert b.evaluate("[...document.querySelectorAll('input')].map(e => e.value)") == ["Übersee", "none"]
+    client.put("/q/Übersee/t/rotate:none", "x")
+    b.wait_text("Übersee / rotate:none")
     b.click("Queues")
     b.wait_text("3 of 3")
     b.type("[type=search]", " üb ")

@@ -82,13 +82,14 @@ async function peekWithInput(queue, id, visit) {
 }
 
 // Returns the ids FUNCTION:ID of the queue's tasks for an ID. The names of the functions come from the listed tasks: from
-// the first ones in each state, and then from further pages in each refresh.
+// the first ones in each state, and then from further pages in each refresh. The listing starts again after its end.
 async function idsWithFunction(queue, id, visit) {
 	const replies = visit.functions ? [] : await Promise.all(TASK_STATES.map(state => call("Tasks", {queue, state, max: 32})));
 	visit.functions ??= new Set();
-	for (let i = 0; i < SEARCH_PAGES && visit.cursor !== "0"; i++) {
+	for (let i = 0; i < SEARCH_PAGES && (i === 0 || visit.cursor !== "0"); i++) {
 		replies.push(await call("Tasks", {queue, cursor: visit.cursor}));
 		visit.cursor = replies.at(-1).cursor;
+		visit.hasListedAll ||= visit.cursor === "0";
 	}
 	const listed = replies.flatMap(r => r.tasks).map(t => t.id);
 	for (const other of listed.filter(other => other.includes(":")))
@@ -108,7 +109,7 @@ async function search(access, {queue, id}, refusal, visit) {
 	if (similar[0]?.name !== queue)
 		return {similar};
 	const ids = await idsWithFunction(queue, id, visit);
-	return ids.length === 1 ? {redirect: url("task", {queue, id: ids[0]})} : {ids, isSearching: visit.cursor !== "0"};
+	return ids.length === 1 ? {redirect: url("task", {queue, id: ids[0]})} : {ids, isSearching: !visit.hasListedAll};
 }
 
 function noTask({refusal, similar, ids, isSearching}, {queue, id}) {
