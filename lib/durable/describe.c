@@ -57,7 +57,8 @@ static const char *follower_word(const struct durable_queue *dq, const struct re
 /* Returns the state of a queue that this node dispatches, and that has `in_sync` good copies. */
 static enum rp_durable_state state_at_leader(const struct durable_queue *dq, unsigned in_sync)
 {
-	if (leader_is_stalled(dq))
+	/* A queue that still serves has all its copies, and only waits for their disks. */
+	if (leader_is_stalled(dq) && dq->leader->service != SERVICE_SERVING)
 		return RP_DURABLE_FEW_COPIES;
 	if (dq->leader->service != SERVICE_SERVING)
 		return RP_DURABLE_STARTING;

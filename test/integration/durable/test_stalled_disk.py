@@ -1,8 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the jobs of a default queue while the disk of a lone node returns from no sync, as during a snapshot."""
+"""Runs the jobs of a default queue while disks return from no sync, as during a snapshot."""
+import contextlib
+
 import pytest
 
-from harness import faults
+from harness import durable, faults
 from harness.common import wait_until
 from harness.members import SmallCluster
 from harness.nats_wire import connect
@@ -66,3 +68,41 @@ def test_a_job_behind_an_uncommitted_task_outlasts_the_timeout_of_commands(node)
     pool.command(f"final.{id_}.0.1", data)
     assert outcome(client, job) == b"job"
     assert status(client, "stalled")["state"] == "running"
+
+
+@pytest.mark.parametrize("dispatcher_hangs", [False, True])
+def test_no_job_fails_while_the_disks_of_three_copies_stall(start, dispatcher_hangs):
+    """The dispatcher's disk is the last to stall, by one sync, and the last to recover."""
+    cluster = SmallCluster(3)
+    for n in cluster.nodes:
+        faults.allow_slow_disk(n)
+    start(cluster)
+    assert not error_of(submit(connect(cluster.nodes[0].nats), "first"))
+    cluster.nodes[0].ctl("task", "cancel", "q", "first")
+    wait_until("the queue has three copies", lambda: cluster.nodes[0].ctl("copies").count("in sync") == 2)
+    home = durable.dispatcher(cluster, "q")
+    followers = [n for n in cluster.nodes if n is not home]
+    client, pool = connect(followers[0].nats), Worker(home.nats, "q")
+    delayed = {"Ringpost-Delay-Ms": 600_000}
+
+    def run_job(data):
+        sid = client.start("$RP.JOB.q", data, LONG_DEADLINE)
+        pool.reply(pool.job(), data)
+        assert outcome(client, sid) == data
+
+    run_job(b"before")
+    with contextlib.ExitStack() as own_stall:
+        with faults.hung_disks(*followers):
+            submission = start_task(client, **delayed)
+            run_job(b"after the followers have stalled")
+            if dispatcher_hangs:
+                own_stall.enter_context(faults.hung_disks(home))
+                client.start("$RP.TASK.SUBMIT.q", b"second", delayed)
+            assert error_of(client.take(submission)) == "OUTCOME_UNKNOWN"
+            run_job(b"after the timeout")
+            sid = client.start("$RP.JOB.q", b"running", LONG_DEADLINE)
+            running = pool.job()
+        wait_until("a follower has recovered", lambda: "in sync" in home.ctl("copies"))
+    pool.reply(running, b"running")
+    assert outcome(client, sid) == b"running"
+    assert status(client, "stalled")["state"] == "delayed"
