@@ -26,6 +26,9 @@
 /** The default time for which the commands wait for a failover. */
 #define BACKUP_PATIENCE_NS (30 * RP_NS_PER_S)
 #define BACKUP_HASH_BYTES 32u
+/** The limits on the pages that are in flight together. A larger page travels alone. */
+#define BACKUP_WAVE_CALLS_MAX 256
+#define BACKUP_WAVE_BYTES_MAX (8u << 20)
 /** The file name that selects standard output for `backup`, and standard input for `restore`. */
 #define BACKUP_STANDARD_STREAM "-"
 
@@ -61,6 +64,10 @@ int backup_name_compare(struct rp_span a, struct rp_span b);
  * @param queue The queue that an error names. May be empty.
  */
 void *backup_call(struct client *c, const char *path, const ProtobufCMessage *request,
+	const ProtobufCMessageDescriptor *response, struct rp_span queue);
+
+/** Works as backup_call() for a call whose first attempt call_together() has made. */
+void *backup_call_finish(struct client *c, const char *path, struct joint_call *x,
 	const ProtobufCMessageDescriptor *response, struct rp_span queue);
 
 /**

@@ -385,6 +385,25 @@ void call_silently(
 		call_once(c, path, request, TIMEOUT_NS, a);
 }
 
+void call_together(struct client *c, const char *path, struct joint_call *calls, size_t count)
+{
+	uint64_t timeout_ns = c->options->command_timeout_ns ?: c->timeout_ns ?: TIMEOUT_NS;
+	uint64_t deadline_ns = rp_loop_clock_ns() + timeout_ns;
+
+	for (struct joint_call *x = calls; x < calls + count; x++) {
+		x->response = (struct response){0};
+		call_start(c, path, x->request, deadline_ns, on_response, &x->response);
+	}
+	for (struct joint_call *x = calls; x < calls + count; x++) {
+		while (!x->response.done && rp_loop_run_once(c->loop, TIMEOUT_NS) >= 0)
+			;
+	}
+	for (struct joint_call *x = calls; x < calls + count; x++) {
+		if (c->token && needs_login(x->response.text))
+			call_silently(c, path, x->request, &x->response);
+	}
+}
+
 int call(struct client *c, const char *path, const ProtobufCMessage *request, struct response *a)
 {
 	*a = (struct response){0};

@@ -178,6 +178,18 @@ int call(struct client *c, const char *path, const ProtobufCMessage *request, st
 void call_silently(
 	struct client *c, const char *path, const ProtobufCMessage *request, struct response *a);
 
+/** One of the calls of call_together(). */
+struct joint_call {
+	const ProtobufCMessage *request;
+	struct response response;
+};
+
+/**
+ * Works as call_silently() for several calls of one method, which are all in flight at the same
+ * time, so that the node can commit them with the same sync.
+ */
+void call_together(struct client *c, const char *path, struct joint_call *calls, size_t count);
+
 /** Decodes a successful response as a `type`, and frees its data. Returns as call_unpack() does. */
 void *response_unpack(struct response *a, const ProtobufCMessageDescriptor *type);
 

@@ -74,6 +74,7 @@ struct saved_queue {
 	unsigned copies;
 	bool exists;		     /**< The cluster has a durable queue of this name. */
 	uint32_t position;	     /**< The pages that the queue has already. */
+	bool is_in_wave;	     /**< A call for the queue is about to be sent. */
 	struct rp_durable_size size; /**< What each copy needs for the other pages. */
 	/** The nodes of the copies. restore_plan() puts the dispatcher first. */
 	uint64_t nodes[RP_DURABLE_COPIES_MAX];

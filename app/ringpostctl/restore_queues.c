@@ -6,6 +6,8 @@
  * Each queue counts the pages that it has received, in the same commit as their messages. That
  * *position* tells a repeated command where to continue. The queues move to their nodes while they
  * are still empty, so no message is stored twice.
+ *
+ * The calls travel in *waves*, each with at most one call for a queue, so many queues share a sync.
  */
 
 #include <inttypes.h>
@@ -223,18 +225,73 @@ static Ringpost__V1__ImportRequest import_request(
 	return request;
 }
 
-/* Calls Admin.Import, and updates `q->position`. Returns 0, or 1 after printing the failure. */
-static int import(struct client *c, const Ringpost__V1__ImportRequest *request,
-	struct saved_queue *q, Ringpost__V1__ImportReply *out)
-{
-	Ringpost__V1__ImportReply *reply = backup_call(
-		c, IMPORT, &request->base, &ringpost__v1__import_reply__descriptor, q->name);
+/* A call of Admin.Import. */
+struct import {
+	struct saved_queue *queue;
+	Ringpost__V1__ImportRequest request;
+};
 
-	if (!reply)
+/* The calls of Admin.Import that have yet to be sent. */
+struct wave {
+	struct client *client;
+	/* Judges a reply. Returns 0, or 1 after printing an error. NULL ignores all responses. */
+	int (*check)(
+		struct client *c, const struct import *x, const Ringpost__V1__ImportReply *reply);
+	const char *remedy; /* A line that follows the error of a failed call, or NULL. */
+	size_t count, bytes;
+	struct import imports[BACKUP_WAVE_CALLS_MAX];
+};
+
+/* Takes the response to a call, and updates the queue's position. Returns as wave_send() does. */
+static int import_finish(struct wave *w, const struct import *x, struct joint_call *call)
+{
+	Ringpost__V1__ImportReply *reply = backup_call_finish(
+		w->client, IMPORT, call, &ringpost__v1__import_reply__descriptor, x->queue->name);
+	int rc;
+
+	if (!reply) {
+		fputs(w->remedy ?: "", stderr);
 		return 1;
-	*out = *reply;
-	q->position = reply->position;
+	}
+	x->queue->position = reply->position;
+	rc = w->check(w->client, x, reply);
 	ringpost__v1__import_reply__free_unpacked(reply, NULL);
+	return rc;
+}
+
+/* Makes the calls of a wave, and empties the wave. Returns 0, or 1 after printing the failure. */
+static int wave_send(struct wave *w)
+{
+	struct joint_call calls[BACKUP_WAVE_CALLS_MAX];
+	int rc = 0;
+
+	for (size_t i = 0; i < w->count; i++)
+		calls[i].request = &w->imports[i].request.base;
+	w->client->timeout_ns = BACKUP_PATIENCE_NS;
+	call_together(w->client, IMPORT, calls, w->count);
+	for (size_t i = 0; i < w->count; i++) {
+		w->imports[i].queue->is_in_wave = false;
+		if (rc == 0 && w->check)
+			rc = import_finish(w, &w->imports[i], &calls[i]);
+		else
+			free(calls[i].response.data);
+	}
+	w->count = 0;
+	w->bytes = 0;
+	return rc;
+}
+
+/* Adds a call to a wave, which is first sent if the call does not fit. Returns as wave_send(). */
+static int wave_add(struct wave *w, struct saved_queue *q, Ringpost__V1__ImportRequest request)
+{
+	bool is_full = w->count == BACKUP_WAVE_CALLS_MAX ||
+		       w->bytes + request.page.len > BACKUP_WAVE_BYTES_MAX;
+
+	if ((is_full || q->is_in_wave) && wave_send(w) != 0)
+		return 1;
+	w->imports[w->count++] = (struct import){q, request};
+	w->bytes += request.page.len;
+	q->is_in_wave = true;
 	return 0;
 }
 
@@ -369,22 +426,17 @@ static int predict_storage(struct client *c, const struct restore_queues *r, str
 }
 
 /* Learns what an earlier attempt has put into a queue, and refuses a queue with other messages. */
-static int inspect(struct client *c, const struct restore_queues *r, struct saved_queue *q)
+static int check_inspected(
+	struct client *c, const struct import *x, const Ringpost__V1__ImportReply *reply)
 {
-	const Ringpost__V1__ImportRequest request = import_request(r, q, POSITION_NONE);
-	Ringpost__V1__ImportReply reply;
+	struct saved_queue *q = x->queue;
 	Ringpost__V1__PlaceReply *place;
 
-	if (import(c, &request, q, &reply) != 0) {
-		fputs("ringpostctl: start the nodes that have the queue, or delete the queue with `ringpostctl queue remove`\n",
-			stderr);
-		return 1;
-	}
-	if (!reply.begun && reply.messages > 0) {
+	if (!reply->begun && reply->messages > 0) {
 		fprintf(stderr,
 			"ringpostctl: queue \"%s\" already has %" PRIu64
 			" message%s; consume the messages, or delete the queue with `ringpostctl queue remove`\n",
-			QUEUE_TEXT(q->name), reply.messages, text_plural(reply.messages));
+			QUEUE_TEXT(q->name), reply->messages, text_plural(reply->messages));
 		return 1;
 	}
 	if (q->position == 0)
@@ -399,6 +451,21 @@ static int inspect(struct client *c, const struct restore_queues *r, struct save
 		q->nodes[i] = place->nodes[i];
 	ringpost__v1__place_reply__free_unpacked(place, NULL);
 	return 0;
+}
+
+static int inspect_all(struct client *c, struct restore_queues *r)
+{
+	struct wave wave = {c, check_inspected,
+		"ringpostctl: start the nodes that have the queue, or delete the queue with `ringpostctl queue remove`\n"};
+
+	for (struct saved_queue *q = r->queues; q < r->queues + r->count; q++) {
+		/* The call would create a missing queue, which only matters for a durable one. */
+		if (!q->exists && q->durability != RP_QUEUE_MEMORY)
+			continue;
+		if (wave_add(&wave, q, import_request(r, q, POSITION_NONE)) != 0)
+			return 1;
+	}
+	return wave_send(&wave);
 }
 
 /* Adds the messages of a page to the size of their queue. The node rejects a malformed page. */
@@ -433,9 +500,10 @@ int restore_queues_prepare(
 	for (struct saved_queue *q = r->queues; q < r->queues + r->count; q++) {
 		if (predict_storage(c, r, q, definitions) != 0)
 			return 1;
-		/* The call would create a missing queue, which only matters for a durable one. */
-		if ((q->exists || q->durability == RP_QUEUE_MEMORY) && inspect(c, r, q) != 0)
-			return 1;
+	}
+	if (inspect_all(c, r) != 0)
+		return 1;
+	for (struct saved_queue *q = r->queues; q < r->queues + r->count; q++) {
 		if (q->position > 0)
 			continue;
 		q->size.memory_bytes = QUEUE_MEMORY_BYTES;
@@ -448,28 +516,35 @@ int restore_queues_prepare(
 
 /* ---- The messages ---- */
 
+static int check_created(
+	struct client *c, const struct import *x, const Ringpost__V1__ImportReply *reply)
+{
+	const struct saved_queue *q = x->queue;
+
+	if (reply->durability >= q->saved_durability)
+		return 0;
+	progress_clear();
+	fprintf(stderr,
+		"ringpostctl: queue \"%s\" had the durability %s, but is restored with %s; set the durability in its definition or in queues.policies\n",
+		QUEUE_TEXT(q->name), durability_word(q->saved_durability),
+		durability_word(reply->durability));
+	return 0;
+}
+
 /*
  * Creates all queues, and starts their counts. The dead letters of a restored queue are then not
  * mistaken for the messages of a client.
  */
 static int create_all(struct client *c, struct restore_queues *r)
 {
-	for (struct saved_queue *q = r->queues; q < r->queues + r->count; q++) {
-		const Ringpost__V1__ImportRequest request = import_request(r, q, 0);
-		Ringpost__V1__ImportReply reply;
+	struct wave wave = {c, check_created};
 
+	for (struct saved_queue *q = r->queues; q < r->queues + r->count; q++) {
 		progress_show("creating queues", (uint64_t)(q - r->queues), r->count);
-		if (import(c, &request, q, &reply) != 0)
+		if (wave_add(&wave, q, import_request(r, q, 0)) != 0)
 			return 1;
-		if (reply.durability >= q->saved_durability)
-			continue;
-		progress_clear();
-		fprintf(stderr,
-			"ringpostctl: queue \"%s\" had the durability %s, but is restored with %s; set the durability in its definition or in queues.policies\n",
-			QUEUE_TEXT(q->name), durability_word(q->saved_durability),
-			durability_word(reply.durability));
 	}
-	return 0;
+	return wave_send(&wave);
 }
 
 /* Starts the next move of each queue. Returns the number of queues on their way, or -1. */
@@ -516,16 +591,12 @@ static int place_all(struct client *c, struct restore_queues *r)
 	return 0;
 }
 
-static int fill_page(struct client *c, const struct restore_queues *r, const struct walk *w)
+static int check_filled(
+	struct client *c, const struct import *x, const Ringpost__V1__ImportReply *reply)
 {
-	struct saved_queue *q = w->queue;
-	Ringpost__V1__ImportRequest request = import_request(r, q, q->visited - 1);
-	Ringpost__V1__ImportReply reply;
+	const struct saved_queue *q = x->queue;
 
-	request.page = (ProtobufCBinaryData){w->page.length, (uint8_t *)w->page.data};
-	if (import(c, &request, q, &reply) != 0)
-		return 1;
-	if (q->position >= q->visited)
+	if (reply->position > x->request.position)
 		return 0;
 	progress_clear();
 	fprintf(stderr,
@@ -536,6 +607,7 @@ static int fill_page(struct client *c, const struct restore_queues *r, const str
 
 int restore_queues_fill(struct client *c, struct restore_queues *r)
 {
+	struct wave wave = {c, check_filled};
 	bool resumes = false;
 	uint64_t count = 0;
 
@@ -544,12 +616,18 @@ int restore_queues_fill(struct client *c, struct restore_queues *r)
 	if (create_all(c, r) != 0 || place_all(c, r) != 0)
 		return 1;
 	for (struct walk w = walk_begin(r); walk_next(r, &w);) {
-		if (fill_page(c, r, &w) != 0)
+		Ringpost__V1__ImportRequest request =
+			import_request(r, w.queue, w.queue->visited - 1);
+
+		request.page = (ProtobufCBinaryData){w.page.length, (uint8_t *)w.page.data};
+		if (wave_add(&wave, w.queue, request) != 0)
 			return 1;
 		count += w.message_count;
 		progress_show(
 			"restoring messages", r->parts.length - w.rest.length, r->parts.length);
 	}
+	if (wave_send(&wave) != 0)
+		return 1;
 	progress_clear();
 	printf("restored %" PRIu64 " message%s%s\n", count, text_plural(count),
 		resumes ? ", after those of the interrupted restore" : "");
@@ -558,12 +636,13 @@ int restore_queues_fill(struct client *c, struct restore_queues *r)
 
 void restore_queues_finish(struct client *c, const struct restore_queues *r)
 {
-	for (const struct saved_queue *q = r->queues; q < r->queues + r->count; q++) {
+	struct wave wave = {c};
+
+	for (struct saved_queue *q = r->queues; q < r->queues + r->count; q++) {
 		Ringpost__V1__ImportRequest request = import_request(r, q, q->page_count);
-		struct response a;
 
 		request.finish = true;
-		call_silently(c, IMPORT, &request.base, &a);
-		free(a.data);
+		wave_add(&wave, q, request);
 	}
+	wave_send(&wave);
 }

@@ -347,11 +347,13 @@ def test_forwarded_work(moves):
 
     with running(1) as (c, node):
         node.define("ballast", **DISK)
-        client, saved = Client(node), b""
+        # A queue of this size shares no wave with the later ones.
+        fill(node, "ballast", 17, MIB // 2)
+        client, saved = Client(node), bytearray()
         enter(0)
         with subprocess.Popen(node.ctl_command("backup", "-"), stdout=subprocess.PIPE, stderr=subprocess.PIPE) as backup:
             for number in range(moves):
-                while f"<{number}>   ".encode() not in saved:
+                while f"<{number}>   ".encode() not in saved[-8192:]:
                     assert (data := backup.stdout.read(4096)), "the backup has ended early"
                     saved += data
                 order = Consumer(stage(number)).start(node).take()
@@ -367,6 +369,59 @@ def test_forwarded_work(moves):
     with running(1) as (c, node):
         ctl(node, "restore", "file")
         assert drain(c, stage(moves)) == [0]
+
+
+def test_a_backlog_that_grows_faster_than_the_file_gets_its_backup():
+    """Each round finds 24 MiB of new messages, so the rounds end at 64 MiB, long before the limit of moves."""
+    with running(1) as (c, node):
+        node.define("q", **DISK)
+        fill(node, "q", 1, MIB)
+        with subprocess.Popen(node.ctl_command("backup", "-"), stdout=subprocess.PIPE, stderr=subprocess.PIPE) as backup:
+            # The command blocks within the last message of each round, because that message exceeds the pipe.
+            assert len(backup.stdout.read(MIB // 2)) == MIB // 2
+            for _ in range(3):
+                fill(node, "q", 24, MIB)
+                assert len(backup.stdout.read(24 * MIB)) == 24 * MIB
+            fill(node, "q", 1, MIB)
+            backup.stdout.read()
+            report = backup.stderr.read().decode()
+    assert backup.returncode == 0, report
+    assert '3 moves between queues; these queues were still receiving: "q"\n' in report and "73 messages" in report
+
+
+def test_many_queues_share_their_syncs():
+    count = 1000
+
+    def syncs_of(node, *words):
+        counter = pathlib.Path(node.dir, "sync-count")
+        counter.write_bytes(b"")
+        ctl(node, *words)
+        return counter.stat().st_size
+
+    def with_slow_disk():
+        c = SmallCluster(1, queues={"disk_reserve_bytes": "4 MiB"}, limits={"queue_memory_bytes": "64 MiB"})
+        faults.allow_slow_disk(c.nodes[0])
+        return c
+
+    with with_slow_disk() as c:
+        node, = c.nodes
+        c.wait_ready()
+        faults.slow_down_disk(node, 5)
+        client = nats_wire.Client(node.nats)
+        for sid in [client.start(f"$RP.PUB.q{i}", b"x") for i in range(count)]:
+            client.take(sid)
+        # A slow machine may have let a first message time out.
+        saved = int(re.search(r"of (\d+) queues", ctl(node, "backup", "file"))[1])
+        assert saved > count / 2
+        assert syncs_of(node, "backup", "file") <= saved / 2
+        c.kill()
+    with with_slow_disk() as c:
+        node, = c.nodes
+        c.wait_ready()
+        faults.slow_down_disk(node, 5)
+        assert 0 < syncs_of(node, "restore", "file") <= saved / 2
+        assert f"of {saved} queues" in ctl(node, "backup", "again")
+        c.kill()
 
 
 def test_tasks():
