@@ -35,6 +35,7 @@
 #include <string.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
+#include <sys/uio.h>
 #include <unistd.h>
 
 #define SYNC_US 500
@@ -145,6 +146,28 @@ EXPORT ssize_t pwrite64(int fd, const void *data, size_t bytes, off64_t offset)
 EXPORT ssize_t pwrite(int fd, const void *data, size_t bytes, off_t offset)
 {
 	return pwrite64(fd, data, bytes, offset);
+}
+
+/* Each part counts as a write, so that a power failure can tear a gathered write anywhere. */
+EXPORT ssize_t pwritev64(int fd, const struct iovec *parts, int count, off64_t offset)
+{
+	ssize_t done = 0;
+
+	for (int i = 0; i < count; i++) {
+		ssize_t result = pwrite64(fd, parts[i].iov_base, parts[i].iov_len, offset + done);
+
+		if (result < 0)
+			return done > 0 ? done : result;
+		done += result;
+		if ((size_t)result < parts[i].iov_len)
+			break;
+	}
+	return done;
+}
+
+EXPORT ssize_t pwritev(int fd, const struct iovec *parts, int count, off_t offset)
+{
+	return pwritev64(fd, parts, count, offset);
 }
 
 EXPORT int openat64(int directory_fd, const char *name, int flags, ...)
