@@ -8,6 +8,8 @@
 #include <stdarg.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include <cmocka.h>
@@ -70,11 +72,40 @@ static void test_malformed_json_keeps_its_reply_list(void **state)
 	json_decref(m);
 }
 
+/* Checks that a message with a large `dat`, which ends with `end`, is read and written whole. */
+static void check_large_data(const char *end)
+{
+	char text[8192], *formatted;
+	json_t *m, *expected, *again;
+
+	snprintf(text, sizeof(text),
+		"{\"dat\":\"first\",\"cmd\":\"a\",\"dat\":\"%04000d%s\",\"ret\":\"b\"}", 7, end);
+	expected = json_loads(text, 0, NULL);
+	m = rp_rmb_parse(rp_span_of(text), error);
+	assert_true(json_equal(json_object_get(m, "dat"), json_object_get(expected, "dat")));
+	assert_string_equal(json_string_value(json_object_get(m, "ret")), "b");
+	formatted = rp_rmb_format(m);
+	again = json_loads(formatted, JSON_REJECT_DUPLICATES, NULL);
+	assert_true(json_equal(m, again));
+	free(formatted);
+	json_decref(again);
+	json_decref(expected);
+	json_decref(m);
+}
+
+static void test_large_data_stays_the_same(void **state)
+{
+	check_large_data("+/==");
+	check_large_data("\\/");
+	check_large_data("\\\"\\n\\u00e9");
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(test_a_lifetime_never_grows),
 		cmocka_unit_test(test_a_repeated_destination_counts_once),
+		cmocka_unit_test(test_large_data_stays_the_same),
 		cmocka_unit_test(test_malformed_json_keeps_its_reply_list),
 	};
 
