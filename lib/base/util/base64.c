@@ -4,6 +4,7 @@
 
 #include <endian.h>
 #include <errno.h>
+#include <stdbool.h>
 #include <string.h>
 
 #include <base/util/base64.h>
@@ -49,7 +50,20 @@ uint8_t *rp_base64_encode(uint8_t *out, struct rp_span data)
 	return out;
 }
 
-ssize_t rp_base64_decode(uint8_t *out, struct rp_span text)
+uint8_t *rp_base64url_encode(uint8_t *out, struct rp_span data)
+{
+	const uint8_t *end = rp_base64_encode(out, data);
+
+	for (; out < end && *out != '='; out++) {
+		if (*out == '+')
+			*out = '-';
+		else if (*out == '/')
+			*out = '_';
+	}
+	return out;
+}
+
+static ssize_t base64_decode(uint8_t *out, struct rp_span text, bool allows_url)
 {
 	unsigned count = 0, padding = 0;
 	uint8_t values[256], *at = out;
@@ -58,6 +72,10 @@ ssize_t rp_base64_decode(uint8_t *out, struct rp_span text)
 	memset(values, 64, sizeof(values));
 	for (uint8_t i = 0; i < 64; i++)
 		values[(uint8_t)digits[i]] = i;
+	if (allows_url) {
+		values['-'] = values['+'];
+		values['_'] = values['/'];
+	}
 	/* Most texts have no line break, and only their last group needs the second loop. */
 	for (; text.length >= 4; text.data += 4, text.length -= 4) {
 		uint32_t a = values[text.data[0]], b = values[text.data[1]];
@@ -91,4 +109,14 @@ ssize_t rp_base64_decode(uint8_t *out, struct rp_span text)
 	for (unsigned i = 1; i < count; i++)
 		*at++ = (uint8_t)(bits >> (24 - 8 * i));
 	return at - out;
+}
+
+ssize_t rp_base64_decode(uint8_t *out, struct rp_span text)
+{
+	return base64_decode(out, text, /* allows_url= */ false);
+}
+
+ssize_t rp_base64url_decode(uint8_t *out, struct rp_span text)
+{
+	return base64_decode(out, text, /* allows_url= */ true);
 }

@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * Base64 with the standard alphabet (RFC 4648, section 4), for data that is not secret. The
+ * Base64 (RFC 4648, section 4), for any data but keys and passwords. The
  * functions use tables, and are ten times faster than the constant-time functions of mbedtls. Any
  * thread may call them.
  */
@@ -24,7 +24,13 @@ uint8_t *rp_base64_encode(uint8_t *out, struct rp_span data);
 /**
  * Decodes base64. Line breaks are ignored, and padding is optional.
  *
- * @param out Receives at most text.length bytes. May be text.data.
+ * @param out Receives at most three quarters of text.length bytes. May be text.data.
  * @return The number of bytes, or -EINVAL.
  */
 ssize_t rp_base64_decode(uint8_t *out, struct rp_span text);
+
+/** Works as rp_base64_encode() with the alphabet for URLs (section 5), and without padding. */
+uint8_t *rp_base64url_encode(uint8_t *out, struct rp_span data);
+
+/** Works as rp_base64_decode(), but also accepts the alphabet for URLs. */
+ssize_t rp_base64url_decode(uint8_t *out, struct rp_span text);
