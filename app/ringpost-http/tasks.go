@@ -95,8 +95,8 @@ func (x *exchange) submitTask(kind taskKind, job *submission) error {
 	var fingerprint uint64
 	if len(x.taskNames) > 0 {
 		fingerprint = x.fingerprint(kind, name, job.body)
-		options = append(options, ringpost.WithFingerprint(fingerprint))
 	}
+	options = append(options, ringpost.WithFingerprint(fingerprint))
 	if kind == relayedTask {
 		options = append(options, ringpost.WithHeader(timeoutHeader, job.timeout.String()))
 		if x.isIdempotent {

@@ -17,6 +17,7 @@ import (
 const (
 	CodeCancelled        = "CANCELLED"         // The requester or an operator cancelled the job, or the client was closed.
 	CodeDeadlineExceeded = "DEADLINE_EXCEEDED" // The deadline passed.
+	CodeIDReused         = "ID_REUSED"         // The id of a submission belongs to a task with other data.
 	CodeInternal         = "INTERNAL"          // No other code applies.
 	CodeInvalidArgument  = "INVALID_ARGUMENT"  // The queue's name or an option is invalid.
 	CodeNoWorker         = "NO_WORKER"         // No worker has the needed capabilities, or WithFailFast found no worker.
@@ -48,6 +49,8 @@ type JobError struct {
 	TaskID string
 	// TaskState is set only if the error is the task's own, and not that of a call about the task.
 	TaskState TaskState
+	// Task is set only with [CodeIDReused], and refers to the first task with the id.
+	Task *Task
 
 	retry      retryChoice
 	retryAfter time.Duration // for retryRequested

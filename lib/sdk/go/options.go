@@ -181,12 +181,12 @@ func WithAttempts(attempts int) TaskOption {
 	return attribute("Attempts", strconv.Itoa(attempts), checkRange("the number of attempts", attempts, 1, attemptsMax))
 }
 
-// WithFingerprint stores a number from 1 to 2^63 with a new task, such as a hash of its data. [Task.Status] reports the
-// number, so the submitter of a known id can tell whether the task is the one that it means.
+// WithFingerprint stores a number up to 2^63 with a new task, in place of the hash of its data, or with 0 stores none.
+// [Client.Submit] then accepts any known id, and the caller can compare the number that [Task.Status] reports.
 func WithFingerprint(fingerprint uint64) TaskOption {
 	var err error
-	if fingerprint == 0 || fingerprint > 1<<63 {
-		err = errorf(CodeInvalidArgument, "the fingerprint is %d, but must be from 1 to 2^63", fingerprint)
+	if fingerprint > 1<<63 {
+		err = errorf(CodeInvalidArgument, "the fingerprint is %d, but must be at most 2^63", fingerprint)
 	}
 	return attribute("Fingerprint", strconv.FormatUint(fingerprint, 10), err)
 }

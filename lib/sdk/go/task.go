@@ -40,7 +40,7 @@ type TaskStatus struct {
 	Error   *JobError // the last error of the task, or nil
 	// Progress is the last value of [Job.SetProgress] while the task runs, and otherwise empty.
 	Progress string
-	// Fingerprint is the number of [WithFingerprint], or 0.
+	// Fingerprint is the number that the submitter has derived from the data or given with [WithFingerprint], or 0.
 	Fingerprint uint64 `json:",string"`
 	// History has the workers, times and causes of the attempts. Only [Task.Status] sets it.
 	History *TaskHistory
@@ -67,7 +67,7 @@ func (t *Task) Key() string { return t.idPrefix + t.ID }
 func (c *Client) Task(queue, id string) *Task { return &Task{Queue: queue, ID: id, client: c} }
 
 // Submit enqueues a task, and returns when the queue has the task. A task runs at least once. While the queue knows the id
-// of [WithID], a further submission returns the same task, and changes nothing.
+// of [WithID], a further submission changes nothing. It returns the same task, or [CodeIDReused] if its data differs.
 //
 // Submit keeps trying until ctx ends, or for 30 s if ctx has no deadline. ctx has no effect on the task itself. Any error is
 // a [*JobError]. After [CodeOutcomeUnknown], [CodeDeadlineExceeded] or [CodeCancelled], the task may be in the queue, and
@@ -86,6 +86,13 @@ func (c *Client) submit(ctx context.Context, queue, idPrefix string, data []byte
 	task := c.Task(queue, header.Get(attributePrefix+idAttribute))
 	task.idPrefix = idPrefix
 	header.Set(attributePrefix+idAttribute, task.Key())
+	var fingerprint uint64
+	if chosen := header.Get(fingerprintHeader); chosen == "0" {
+		delete(header, fingerprintHeader)
+	} else if chosen == "" && task.ID != randomID {
+		fingerprint = fingerprintOf(data, header)
+		header.Set(fingerprintHeader, strconv.FormatUint(fingerprint, 10))
+	}
 	answer, err := task.ask(ctx, "SUBMIT", data, header)
 	if err != nil {
 		return nil, err
@@ -96,6 +103,11 @@ func (c *Client) submit(ctx context.Context, queue, idPrefix string, data []byte
 	}
 	// Only this call can have submitted the random id.
 	task.Created = receipt.Created || task.ID == randomID
+	if !task.Created && fingerprint != 0 {
+		if err := task.checkFingerprint(ctx, fingerprint); err != nil {
+			return nil, err
+		}
+	}
 	return task, nil
 }
 

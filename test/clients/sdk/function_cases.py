@@ -183,6 +183,26 @@ def test_an_error_is_printed_as_plain_text(app, serve, caplog, capfd):
     assert "\nValueError: é" in logged and logged.replace("\n", "").isprintable()
 
 
+def test_the_order_of_a_set_or_a_dict_is_no_other_input(app, ringpost_node):
+    @app.function
+    def tag(tags: set[int], weights: dict[str, int], path: list[int]) -> None:
+        pass
+
+    ringpost_node.serve(app)
+    submit = tag.options(id="1").submit
+    # These two numbers share a bucket, so a set keeps them in the order of their insertion.
+    assert submit({0, 8}, {"a": 1, "b": 2}, [1, 2]).created
+    assert not submit(path=[1, 2], weights={"b": 2, "a": 1}, tags=set([8, 0])).created
+    assert not submit([8, 0], {"a": 1, "b": 2}, [1, 2]).created
+    for other in (({0, 9}, {"a": 1, "b": 2}, [1, 2]), ({0, 8}, {"a": 1, "b": 2}, [2, 1])):
+        with pytest.raises(ringpost.IdReused):
+            submit(*other)
+    # ringpostctl computes the same fingerprint.
+    subprocess.run([os.environ["RINGPOSTCTL"], "--endpoints", ringpost_node.endpoint, "task", "submit", "tasks", "--id", "tag:1",
+                    "--header", "Content-Type: application/json; function=tag",
+                    '{"weights": {"b": 2, "a": 1}, "tags": [0, 8], "path": [1, 2]}'], check=True)
+
+
 def test_the_frame_is_in_the_code_of_the_application(app, ringpost_node):
     @app.function(attempts=1)
     def convert() -> None:
@@ -523,7 +543,11 @@ def test_each_function_has_its_own_ids(app, serve):
     serve(app)
     assert charge.options(id="17").options(headers={"Lang": "en"}).submit(1).created
     assert ship.options(id="17").submit(2).created
-    assert not ship.options(id="17").submit(3).created
+    assert not ship.options(id="17").submit(order=2).created
+    with pytest.raises(ringpost.IdReused) as refusal:
+        ship.options(id="17").submit(3)
+    assert (refusal.value.task_id, refusal.value.task.result(WAIT_S)) == ("17", 2)
+    assert cloudpickle.loads(cloudpickle.dumps(refusal.value)).code == codes.ID_REUSED
     assert charge.task("17").result(WAIT_S) == "charge:17 en"
     assert ship.task("17").result(WAIT_S) == 2
     assert ship.task("17").forget()

@@ -440,7 +440,10 @@ async def test_a_caller_retries_and_forgets_a_task(rp, queue):
     task = await rp.submit(queue, b"first", id="a")
     assert task.created
     assert not await task.forget()
-    assert not (await rp.submit(queue, b"ignored", id="a")).created
+    assert not (await rp.submit(queue, b"first", id="a", priority=3)).created
+    with pytest.raises(ringpost.IdReused, match="ID_REUSED: task 'a' already exists with other data") as refusal:
+        await rp.submit(queue, b"other", id="a")
+    assert (await refusal.value.task.status()).state == "waiting"
     async with working(rp, queue, handle):
         await reaches(task, "failed")
         assert (await task.retry()).state != "failed"
@@ -472,7 +475,7 @@ async def test_the_life_of_a_task(rp, queue):
         assert await reaches(task, "running") == ("running", 1, None)
         release.set()
         assert await task.result() == b"first second"
-        assert await (await rp.submit(queue, b"other", id=id)).result(0) == b"first second"
+        assert await (await rp.submit(queue, b"first", id=id)).result(0) == b"first second"
     assert await task.cancel() == ("succeeded", 1, None)
     assert [(job.key, job.headers) for job in jobs] == [(id, {"lang": "en"})]
 

@@ -24,7 +24,7 @@ from ._client import Client, connect
 from ._functions import BatchFunction, Function, FunctionTask, GeneratorFunction
 from ._history import TaskAttempt, TaskHistory
 from ._job import Handler, Job
-from ._protocol import DeviceLost, Fail, FieldsOnly, JobError, Reject, Retry, TaskFailed
+from ._protocol import DeviceLost, Fail, FieldsOnly, IdReused, JobError, Reject, Retry, TaskFailed
 from ._requester import Stream
 from ._runs import Hook, Run, current_job, process_index, progress
 from ._slots import Slots
@@ -33,6 +33,6 @@ from ._tasks import ListedTask, Task, TaskPage, TaskStatus
 __version__ = "0.12.0"
 
 __all__ = ["App", "BatchFunction", "BlockingClient", "BlockingStream", "BlockingTask", "Client", "DeviceLost", "Fail",
-           "FieldsOnly", "Function", "FunctionTask", "GeneratorFunction", "Handler", "Hook", "Job", "JobError", "ListedTask",
-           "Reject", "Retry", "Run", "Slots", "Stream", "Task", "TaskAttempt", "TaskFailed", "TaskHistory", "TaskPage",
-           "TaskStatus", "codes", "connect", "connect_blocking", "current_job", "process_index", "progress"]
+           "FieldsOnly", "Function", "FunctionTask", "GeneratorFunction", "Handler", "Hook", "IdReused", "Job", "JobError",
+           "ListedTask", "Reject", "Retry", "Run", "Slots", "Stream", "Task", "TaskAttempt", "TaskFailed", "TaskHistory",
+           "TaskPage", "TaskStatus", "codes", "connect", "connect_blocking", "current_job", "process_index", "progress"]

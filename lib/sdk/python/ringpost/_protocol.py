@@ -6,6 +6,7 @@ import os
 import re
 import socket
 from collections.abc import Iterable, Mapping
+from typing import Any
 
 from . import codes
 from ._printable import printable
@@ -114,6 +115,27 @@ class TaskFailed(JobError):
     """The outcome of a task that has failed or was cancelled. Any other JobError is a failure of the call itself."""
 
     _from_client = True
+
+
+class IdReused(JobError):
+    """Refuses a submission whose id belongs to a task with other data. The code is "ID_REUSED", and that task is unchanged.
+
+    Attributes:
+        task: The object for the first task, as submit() would return it. A copy or a pickle of the exception has None.
+    """
+
+    task: Any = None
+    _from_client = True
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), self.args, {**vars(self), "task": None}
+
+
+def id_reused(task: Any, key: str) -> IdReused:
+    """Returns the error for a submission under the id of `task`, which is `key` within its queue."""
+    error = IdReused(codes.ID_REUSED, f"task {key!r} already exists with other data; use another id, or forget that task first")
+    error.task, error.task_id = task, key
+    return error
 
 
 class FieldsOnly:

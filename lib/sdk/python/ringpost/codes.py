@@ -11,6 +11,8 @@ from typing import Final
 CANCELLED: Final = "CANCELLED"
 # A job's deadline, a task's ack timeout or a function's time limit has passed.
 DEADLINE_EXCEEDED: Final = "DEADLINE_EXCEEDED"
+# The id of a submission belongs to a task with other data.
+ID_REUSED: Final = "ID_REUSED"
 # No other code applies.
 INTERNAL: Final = "INTERNAL"
 # The queue's name, an attribute or an argument of a function is invalid.

@@ -51,7 +51,7 @@ func TestAnotherClientFetchesTheResult(t *testing.T) {
 	submitter, reader := connect(t, os.Getenv("RP_NATS")), connect(t, os.Getenv("RP_NATS"))
 	const id = "order 17.größe"
 	submit(t, submitter, t.Name(), "first", ringpost.WithID(id), ringpost.WithHeader("Size", "large"), ringpost.WithKeep(time.Hour))
-	submit(t, submitter, t.Name(), "second", ringpost.WithID(id))
+	submit(t, submitter, t.Name(), "first", ringpost.WithID(id))
 	delayed := submit(t, submitter, t.Name(), "", ringpost.WithDelay(time.Hour))
 	awaitState(t, delayed, ringpost.TaskDelayed, 0)
 	submitter.Close()
@@ -75,6 +75,23 @@ func TestAnotherClientFetchesTheResult(t *testing.T) {
 	expect(t, err, ringpost.CodeNotFound, "")
 }
 
+func TestAKnownIDWithOtherDataIsRefused(t *testing.T) {
+	client, id := connect(t, os.Getenv("RP_NATS")), ringpost.WithID("a")
+	asJSON := ringpost.WithHeader("Content-Type", "application/json")
+	submit(t, client, t.Name(), `{"name": "<alice>", "cents": 1}`, id, asJSON)
+	submit(t, client, t.Name(), `{"cents":1,"name":"<alice>"}`, id, asJSON)
+	_, err := client.Submit(t.Context(), t.Name(), []byte(`{"cents":1,"name":"bob"}`), id, asJSON)
+	expect(t, err, ringpost.CodeIDReused, "other data")
+	refusal, _ := errors.AsType[*ringpost.JobError](err)
+	// Python and ringpostctl compute this number too.
+	if status := awaitState(t, refusal.Task, ringpost.TaskWaiting, 0); status.Fingerprint != 4873583071613388555 {
+		t.Errorf("the fingerprint is %d", status.Fingerprint)
+	}
+
+	submit(t, client, t.Name(), "alice", ringpost.WithID("b"), ringpost.WithFingerprint(0))
+	submit(t, client, t.Name(), "bob", ringpost.WithID("b"))
+}
+
 func TestACallerRetriesAndForgetsATask(t *testing.T) {
 	client, id := connect(t, os.Getenv("RP_NATS")), ringpost.WithID("a")
 	task := submit(t, client, t.Name(), "first", id)
@@ -85,7 +102,7 @@ func TestACallerRetriesAndForgetsATask(t *testing.T) {
 		}
 	}
 	forget(false)
-	if repeated := submit(t, client, t.Name(), "ignored", id); !task.Created || repeated.Created {
+	if repeated := submit(t, client, t.Name(), "first", id); !task.Created || repeated.Created {
 		t.Errorf("Created is %v, and then %v", task.Created, repeated.Created)
 	}
 	var calls atomic.Int32
