@@ -380,8 +380,11 @@ static void test_the_chunks_for_another_node_count_for_their_own_user(void **sta
 	}
 }
 
-static void test_a_full_quota_lets_a_node_merge_its_own_messages(void **state)
+/* Fills a queue, and makes its node merge the messages into its own next state. */
+static void merge_own_messages(bool has_full_node)
 {
+	const char *queue = "eve-q";
+	uint64_t others_bytes;
 	unsigned count = 0;
 
 	start(2);
@@ -389,23 +392,37 @@ static void test_a_full_quota_lets_a_node_merge_its_own_messages(void **state)
 	cluster_crash(c, 0);
 	cluster_start(c, 0);
 	cluster_run(c, 5 * SEC);
-	while (put(0, "eve-q", "k", 100000) == RP_Q_OK)
+	while (put(0, queue, "k", 100000) == RP_Q_OK)
 		count++;
-	while (put(0, "eve-q", "k", 1000) == RP_Q_OK)
+	while (put(0, queue, "k", 1000) == RP_Q_OK)
 		count++;
 
 	/* Node 1 wins a split brain, but crashes, so that node 0 succeeds itself. */
 	cluster_set_zone(c, 1, 1);
-	assert_int_equal(put(1, "eve-q", "k", 1), RP_Q_OK);
+	assert_int_equal(put(1, queue, "k", 1), RP_Q_OK);
 	cluster_set_zone(c, 1, 0);
 	for (unsigned i = 0; i < 100000 && cluster_totals(c, 0).counters.ownership_lost == 0; i++)
 		cluster_run(c, MS / 100);
 	cluster_crash(c, 1);
+	/* Other queues take the rest of the memory. */
+	others_bytes = has_full_node ? BUDGET_BYTES - c->nodes[0].budget.used_bytes - 200000 : 0;
+	c->nodes[0].budget.used_bytes += others_bytes;
 	cluster_run(c, 10 * SEC);
-	cluster_subscribe(c, 0, "eve-q", 1, 1, 0, "");
+	cluster_subscribe(c, 0, queue, 1, 1, 0, "");
 	cluster_run(c, 2 * SEC);
 	assert_int_equal(cluster_totals(c, 0).counters.ownership_lost, 1);
 	assert_int_equal(event_count, count);
+	c->nodes[0].budget.used_bytes -= others_bytes;
+}
+
+static void test_a_full_quota_lets_a_node_merge_its_own_messages(void **state)
+{
+	merge_own_messages(/* has_full_node= */ false);
+}
+
+static void test_a_full_node_merges_its_own_messages(void **state)
+{
+	merge_own_messages(/* has_full_node= */ true);
 }
 
 static void test_a_full_node_creates_no_queue(void **state)
@@ -470,6 +487,7 @@ int main(void)
 			test_the_chunks_for_another_node_count_for_their_own_user, stop),
 		cmocka_unit_test_teardown(
 			test_a_full_quota_lets_a_node_merge_its_own_messages, stop),
+		cmocka_unit_test_teardown(test_a_full_node_merges_its_own_messages, stop),
 		cmocka_unit_test_teardown(test_a_full_node_creates_no_queue, stop),
 		cmocka_unit_test_teardown(test_an_inbox_keeps_its_user_in_a_transfer, stop),
 		cmocka_unit_test_teardown(
