@@ -102,6 +102,8 @@ func (x *exchange) submitTask(kind taskKind, job *submission) error {
 		if x.isIdempotent {
 			options = append(options, ringpost.WithHeader(idempotentHeader, "true"))
 		}
+	} else {
+		options = append(options, ringpost.WithHeader(ceilingHeader, "true"))
 	}
 	if x.isRevoked() {
 		return errRevoked

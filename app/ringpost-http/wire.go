@@ -43,6 +43,9 @@ const timeoutHeader = "timeout"
 // idempotentHeader is the header of a task that may run again while a server still works on it. The value is "true".
 const idempotentHeader = "idempotent"
 
+// ceilingHeader is the header of a task whose limit on attempts may be lowered by its function. The value is "true".
+const ceilingHeader = "attempts-ceiling"
+
 // requestIDHeader is the header of a job or a task that has the id of the request in the front door's log.
 const requestIDHeader = "request-id"
 

@@ -105,10 +105,10 @@ void slot_report_update(struct slot_report *r, uint32_t slots, uint32_t busy)
 		put_start(r, now_ns);
 }
 
-void slot_report_close(struct slot_report *r)
+void slot_report_close(struct slot_report *r, int64_t begun_revision)
 {
-	/* The event 0 would say nothing about the jobs that the worker has received. */
-	int64_t event = RP_MAX(consumer_last_revision(r->consumer), (int64_t)1);
+	/* The event 0 would say nothing about the deliveries that the worker has begun. */
+	int64_t event = RP_MAX(begun_revision, (int64_t)1);
 
 	put_cancel(r);
 	settings_write_at(r, /* slots= */ 0, /* busy= */ 0, event);

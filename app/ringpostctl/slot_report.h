@@ -50,7 +50,7 @@ void slot_report_update(struct slot_report *r, uint32_t slots, uint32_t busy);
 
 /**
  * Cancels the put in progress, and reports that the worker stops. When the consumer then leaves,
- * the jobs that are still on their way go to other workers, and only those that it has received
- * fail.
+ * only the jobs and the last attempts of tasks up to `begun_revision` fail. The later deliveries go
+ * to other workers.
  */
-void slot_report_close(struct slot_report *r);
+void slot_report_close(struct slot_report *r, int64_t begun_revision);

@@ -20,6 +20,7 @@
 
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
+#include <base/util/cluster_version.h>
 #include <base/util/process_name.h>
 #include <base/util/rand.h>
 #include <base/util/span.h>
@@ -99,6 +100,7 @@ struct delivery {
 	bool owes_progress;
 	enum request request;
 	char *pending;
+	bool names_attempt;   /**< `pending` follows the words that name the attempt. */
 	bool sends_traceback; /**< The child's standard error follows `pending`. */
 	struct rp_grpc_client_call *call;
 	uint64_t retry_ns;
@@ -111,6 +113,7 @@ struct worker {
 	struct readiness readiness;
 	struct slot_report report;
 	uint32_t command_count; /**< The commands that have not exited. */
+	int64_t begun_revision; /**< The last delivery whose command has been started. */
 	bool is_stopping;
 	struct rp_rand rand;
 };
@@ -310,6 +313,7 @@ static void task_report_too_large(struct delivery *d, const char *limit)
 
 	RP_ASSERT(rc >= 0);
 	d->request = REQUEST_WORD;
+	d->names_attempt = true;
 	d->state = DELIVERY_REPORTING;
 }
 
@@ -320,6 +324,7 @@ static void delivery_report(struct delivery *d, enum verdict verdict, const char
 				     : message_report(d, verdict, failure);
 
 	RP_ASSERT(rc >= 0);
+	d->names_attempt = d->request == REQUEST_WORD;
 	d->state = DELIVERY_REPORTING;
 }
 
@@ -355,6 +360,7 @@ static void delivery_start(struct delivery *d, uint64_t now_ns)
 		span_of(d->input), d->kind != KIND_MESSAGE);
 	if (rc == 0) {
 		w->command_count++;
+		w->begun_revision = d->revision;
 		d->progress_ns = now_ns;
 		d->state = DELIVERY_RUNNING;
 	} else {
@@ -436,6 +442,11 @@ static void on_sent(
 		task_report_too_large(d, "the node's max_request_bytes");
 		return;
 	}
+	/* A node of cluster version 11 refuses the words that name an attempt. */
+	if (RP_IS_GATED(12) && d->names_attempt && code == RP_GRPC_INVALID_ARGUMENT) {
+		d->names_attempt = false;
+		return;
+	}
 	if (is_temporary(code) || code == RP_GRPC_RESOURCE_EXHAUSTED || needs_login(message)) {
 		d->retry_ns = rp_loop_now_ns(c->loop) + RETRY_NS;
 		return;
@@ -455,6 +466,23 @@ static void on_sent(
 				ESCAPED(message_key(d)), rp_grpc_code_name(code), ESCAPED(message));
 		delivery_stop(d);
 	}
+}
+
+/* Writes the value of REQUEST_WORD. */
+static void word_write(const struct delivery *d, struct rp_bytebuf *out)
+{
+	char attempt[32];
+
+	snprintf(attempt, sizeof(attempt), "attempt:%" PRId64 ":", d->attempt);
+	if (d->names_attempt)
+		rp_gateway_append(out, attempt, strlen(attempt));
+	rp_gateway_append(out, d->pending, strlen(d->pending));
+	if (d->sends_traceback) {
+		/* The frame between the two zero bytes is empty. */
+		rp_gateway_append(out, "\0\0", 2);
+		rp_gateway_append(out, d->child.tail, strlen(d->child.tail));
+	}
+	RP_ASSERT(!out->bad);
 }
 
 static void delivery_send(struct delivery *d)
@@ -480,12 +508,8 @@ static void delivery_send(struct delivery *d)
 		put.value = bytes_of("extend");
 	else if (!is_ack)
 		put.value = bytes_of(d->pending);
-	if (d->request == REQUEST_WORD && d->sends_traceback) {
-		/* The frame between the two zero bytes is empty. */
-		rp_gateway_append(&report, d->pending, strlen(d->pending));
-		rp_gateway_append(&report, "\0\0", 2);
-		rp_gateway_append(&report, d->child.tail, strlen(d->child.tail));
-		RP_ASSERT(!report.bad);
+	if (d->request == REQUEST_WORD) {
+		word_write(d, &report);
 		put.value = (ProtobufCBinaryData){.data = report.data, .len = report.length};
 	}
 	/* The call has no deadline, because a put waits while the requester is behind. */
@@ -621,7 +645,7 @@ int work(struct client *c, const struct options *o)
 		worker_slots(&w));
 	consumer_open(&w.consumer, c, o->argv[0]);
 	rc = worker_run(&w);
-	slot_report_close(&w.report);
+	slot_report_close(&w.report, w.begun_revision);
 	readiness_close(&w.readiness);
 	return consumer_leave(&w.consumer) || rc;
 }

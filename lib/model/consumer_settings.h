@@ -84,18 +84,26 @@ struct rp_consumer_settings {
 	struct rp_span backoff;
 };
 
-/**
- * Returns the last event whose job a worker may have begun, if its record is deleted now. A worker
- * with exact slots reports that it stops before it deletes its own record, and begins no job that
- * was still on its way. A worker with fixed settings never deletes its own record.
- */
-static inline uint64_t rp_consumer_begun_event(const struct rp_consumer_settings *settings)
-{
-	bool has_reported_stop = settings->stopped && settings->exact_slots && !settings->fixed;
+/** The last events whose jobs and tasks a worker may have begun when it leaves, or 0 for none. */
+struct rp_begun {
+	uint64_t job_event, task_event;
+};
 
-	if (has_reported_stop && settings->busy_event > 0)
-		return settings->busy_event;
-	return UINT64_MAX;
+/** Returns what a worker may have begun if its record is deleted now. */
+static inline struct rp_begun rp_consumer_begun(const struct rp_consumer_settings *settings)
+{
+	const struct rp_begun all = {UINT64_MAX, UINT64_MAX};
+
+	/* Such a worker never deletes its own record, so an operator has interrupted the worker. */
+	if (settings->fixed)
+		return all;
+	/* Such a consumer leaves in this way, and may only have prefetched its tasks. */
+	if (!settings->exact_slots)
+		return (struct rp_begun){.job_event = UINT64_MAX};
+	/* The worker has reported its stop, and begins nothing that was still on its way. */
+	if (settings->stopped && settings->busy_event > 0)
+		return (struct rp_begun){settings->busy_event, settings->busy_event};
+	return all;
 }
 
 /** Returns the number of timeouts in `backoff`. */

@@ -68,7 +68,8 @@ bool rp_attributes_take(struct rp_attributes *a, struct rp_span *rest)
 
 static enum rp_task_state task_state_of(const struct rp_task_header *h)
 {
-	return h->state & ~(RP_TASK_HAS_FINGERPRINT | RP_TASK_YIELDS);
+	return h->state &
+	       ~(RP_TASK_HAS_FINGERPRINT | RP_TASK_YIELDS | RP_TASK_HAS_DEFAULT_ATTEMPTS);
 }
 
 static bool task_keep_is_valid(const struct rp_task_header *h)
@@ -132,6 +133,7 @@ static bool task_part_read(struct rp_fields *out, struct rp_span *rest)
 		.code.length = h->code_bytes & ~RP_TASK_HAS_INPUT,
 		.has_input = h->code_bytes & RP_TASK_HAS_INPUT,
 		.yields = h->state & RP_TASK_YIELDS,
+		.has_default_attempts = h->state & RP_TASK_HAS_DEFAULT_ATTEMPTS,
 	};
 	if ((h->state & RP_TASK_HAS_FINGERPRINT) && !task_fingerprint_read(&out->task, rest))
 		return false;
@@ -247,7 +249,8 @@ static uint8_t *task_part_write(uint8_t *out, const struct rp_task_fields *task)
 		.attempts = task->attempts,
 		.last_attempt = task->last_attempt,
 		.state = (uint8_t)task->state | (task->fingerprint ? RP_TASK_HAS_FINGERPRINT : 0) |
-			 (task->yields ? RP_TASK_YIELDS : 0),
+			 (task->yields ? RP_TASK_YIELDS : 0) |
+			 (task->has_default_attempts ? RP_TASK_HAS_DEFAULT_ATTEMPTS : 0),
 		.code_bytes =
 			(uint8_t)task->code.length | (task->has_input ? RP_TASK_HAS_INPUT : 0),
 	};

@@ -87,6 +87,9 @@ static inline bool rp_task_is_finished(enum rp_task_state state)
 /** A flag in rp_task_header.state, and the cluster version that allows it; see `yields`. */
 #define RP_TASK_YIELDS 0x40
 #define RP_TASK_YIELDS_VERSION 12
+/** A flag in rp_task_header.state, and the cluster version that allows the flag. */
+#define RP_TASK_HAS_DEFAULT_ATTEMPTS 0x20
+#define RP_TASK_DEFAULT_ATTEMPTS_VERSION 12
 
 struct RP_PACKED rp_task_header {
 	uint64_t submitter, keep_ms;
@@ -97,8 +100,9 @@ struct RP_PACKED rp_task_header {
 
 /** The task part of a message's fields. A zeroed struct stands for any other message. */
 struct rp_task_fields {
-	uint16_t attempts;  /**< The limit on failed deliveries. At least 1 in a task. */
-	uint32_t max_bytes; /**< The size limit of the result. */
+	uint16_t attempts;	   /**< The limit on failed deliveries. At least 1 in a task. */
+	bool has_default_attempts; /**< The submitter has named no limit. */
+	uint32_t max_bytes;	   /**< The size limit of the result. */
 	/** From RP_TASK_KEEP_MS_MIN to _MAX. In an unfinished task, 0 selects the defaults. */
 	uint64_t keep_ms;
 	uint64_t submitter;   /**< See rp_task_user(). */

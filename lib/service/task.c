@@ -24,7 +24,7 @@ static struct rp_task_caller caller_of(const struct rp_task_ref *task)
 
 int rp_service_submit_task(struct rp_service *service, struct rp_operation *op,
 	const struct rp_task_ref *task, struct rp_fields *fields, struct rp_span value,
-	struct rp_buffer *buffer)
+	struct rp_buffer *buffer, uint8_t cluster_version)
 {
 	struct rp_queue_request request = request_for(RP_QUEUE_TASK_SUBMIT, task->queue);
 	const struct rp_queue_task_submit start = {caller_of(task)};
@@ -33,8 +33,11 @@ int rp_service_submit_task(struct rp_service *service, struct rp_operation *op,
 	size_t fields_bytes, head_bytes;
 	int rc;
 
-	if (fields->task.attempts == 0)
+	if (fields->task.attempts == 0) {
 		fields->task.attempts = RP_TASK_ATTEMPTS_DEFAULT;
+		fields->task.has_default_attempts =
+			cluster_version >= RP_TASK_DEFAULT_ATTEMPTS_VERSION;
+	}
 	fields->task.submitter = start.caller.user;
 
 	fields_bytes = rp_fields_size(fields);
@@ -158,7 +161,7 @@ int rp_service_report(
 	if (v->must_repeat)
 		ref.flags |= RP_QUEUE_REPEAT;
 	if (v->kind == RP_VERDICT_PROGRESS) {
-		const struct rp_queue_extend extend = {ref};
+		const struct rp_queue_extend extend = {ref, .attempts = v->attempts};
 
 		rest = rp_task_progress_cut(v->progress);
 		return rp_service_submit(service, op, &request, SPAN_OF(extend), rest);

@@ -508,8 +508,8 @@ static int ask_task(struct rp_service *service, struct request *r)
 		r->command.name, text(task->id), task->user, task->reads_all};
 
 	if (task->type == RP_QUEUE_TASK_SUBMIT)
-		return rp_service_submit_task(
-			service, &r->operation, &ref, &task->fields, r->body, NULL);
+		return rp_service_submit_task(service, &r->operation, &ref, &task->fields, r->body,
+			NULL, RP_CLUSTER_VERSION_MAX);
 	if (task->type != RP_QUEUE_TASK_GET)
 		return rp_service_change_task(service, &r->operation, &ref, task->type);
 	return rp_service_get_task(service, &r->operation, &ref, task->wait_ms, task->wants);

@@ -489,7 +489,8 @@ static void cancel(struct etcd_call *c)
 
 static void finish_message(struct etcd_call *c, struct rp_queue_message_ref ref)
 {
-	const struct rp_queue_finish head = {ref, .is_failure = c->ops->code.length > 0};
+	const struct rp_queue_finish head = {
+		ref, c->ops->attempt, .is_failure = c->ops->code.length > 0};
 	uint8_t error[RP_TASK_ERROR_BYTES_MAX];
 	struct rp_span rest = c->ops->value;
 
@@ -516,9 +517,12 @@ static void refer_to_message(struct etcd_call *c)
 		submit(c, op->command, RP_COMMAND_SPAN((struct rp_queue_extend){ref}),
 			rp_task_progress_cut(op->value));
 	} else if (op->command == RP_QUEUE_REJECT) {
-		submit(c, op->command, RP_COMMAND_SPAN((struct rp_queue_reject){ref}), reason);
+		const struct rp_queue_reject head = {ref, .attempt = op->attempt};
+
+		submit(c, op->command, RP_COMMAND_SPAN(head), reason);
 	} else if (op->command == RP_QUEUE_RETRY) {
-		const struct rp_queue_retry head = {ref, .delay_ms = op->delay_ms};
+		const struct rp_queue_retry head = {
+			ref, .delay_ms = op->delay_ms, .attempt = op->attempt};
 
 		/* A traceback may follow the reason, and the dispatcher cuts both. */
 		reason.length = RP_MIN(op->value.length, RP_TASK_ERROR_BYTES_MAX);
@@ -549,7 +553,7 @@ static void submit_task_command(struct etcd_call *c)
 		refuse(c, RP_Q_TOO_LARGE, NULL);
 	else
 		rp_service_submit_task(b->service, &c->operation, &t->ref, &t->fields, op->value,
-			/* buffer= */ NULL);
+			/* buffer= */ NULL, b->cluster_version ? b->cluster_version(b->ctx) : 0);
 }
 
 /* ---- All commands ---- */

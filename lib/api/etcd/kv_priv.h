@@ -54,7 +54,8 @@ struct etcd_queue_op {
 	struct rp_span value;	   /**< A message, a chunk, a result, or a reason. */
 	struct rp_span code; /**< The code with which RP_QUEUE_FINISH fails a message, or empty. */
 	uint32_t delay_ms;
-	bool is_fault;		 /**< The worker marks a retry as its own fault. */
+	uint32_t attempt; /**< The delivery that a retry, a reject or a failure names, or 0. */
+	bool is_fault;	  /**< The worker marks a retry as its own fault. */
 	uint64_t returned_event; /**< The delivery that a return names. */
 	bool wants_message;	 /**< The response includes the message. */
 	struct etcd_task *task;	 /**< NULL unless the key is that of a task. */

@@ -88,6 +88,31 @@ static int fail_op_of(struct etcd_queue_op *out, const char **message)
 	return RP_GRPC_INVALID_ARGUMENT;
 }
 
+/*
+ * Removes an optional `attempt:N:` from the value. Returns false if it is malformed, or if the rest
+ * is no word that can name an attempt.
+ */
+static bool take_attempt(struct etcd_queue_op *out)
+{
+	static const char *const words[] = {"retry", "fault", "reject", "fail"};
+	uint64_t attempt = 0;
+
+	if (!take_word(&out->value, "attempt", strlen("attempt")))
+		return true;
+	if (!rp_json_unsigned(rp_subject_cut(&out->value, ':'), &attempt))
+		return false;
+	if (attempt == 0 || attempt > UINT32_MAX)
+		return false;
+	out->attempt = (uint32_t)attempt;
+	for (size_t i = 0; i < RP_ARRAY_SIZE(words); i++) {
+		struct rp_span rest = out->value;
+
+		if (take_word(&rest, words[i], strlen(words[i])))
+			return true;
+	}
+	return false;
+}
+
 /* Completes the operation for a Put: an enqueue, a chunk, or a word on a delivered key. */
 static int put_op_of(struct etcd_queue_op *out, const struct rp_kv_put *p, const char **message)
 {
@@ -106,6 +131,11 @@ static int put_op_of(struct etcd_queue_op *out, const struct rp_kv_put *p, const
 				       ? RP_QUEUE_RESPOND
 				       : RP_QUEUE_PUBLISH;
 		return RP_GRPC_OK;
+	}
+	if (!take_attempt(out)) {
+		*message =
+			"queue key: `attempt:` must name the version of the delivery before a retry, a reject or a failure, as in `attempt:2:retry`";
+		return RP_GRPC_INVALID_ARGUMENT;
 	}
 	out->command = RP_QUEUE_EXTEND;
 	if (take_word(&out->value, "extend", strlen("extend")))

@@ -102,6 +102,7 @@ struct rp_ring_subscribe {
 struct rp_ring_unsubscribe {
 	uint64_t handle;
 	enum rp_queue_close how;
+	uint64_t begun_task_event;
 };
 
 /** WRITTEN and RECALLED carry the arguments of rp_queue_written() and rp_queue_recalled(). */

@@ -149,12 +149,12 @@ static int channel_subscribe(
 	return 0;
 }
 
-static void channel_unsubscribe(
-	struct rp_channel *channel, uint32_t hash, uint64_t handle, enum rp_queue_close how)
+static void channel_unsubscribe(struct rp_channel *channel, uint32_t hash, uint64_t handle,
+	enum rp_queue_close how, uint64_t begun_task_event)
 {
 	send_by_hash(channel, hash,
-		&(struct rp_ring_msg){
-			.type = RP_RING_MSG_UNSUBSCRIBE, .unsubscribe = {handle, how}});
+		&(struct rp_ring_msg){.type = RP_RING_MSG_UNSUBSCRIBE,
+			.unsubscribe = {handle, how, begun_task_event}});
 }
 
 static void channel_written(

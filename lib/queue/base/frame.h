@@ -166,6 +166,7 @@ struct RP_PACKED rp_queue_detach {
 	uint8_t how;	       /**< An enum rp_queue_close other than RP_QUEUE_CLOSE_REMOVED. */
 	/** With RP_QUEUE_CLOSE_LEFT: the client may have begun the jobs up to this event. */
 	uint64_t begun_event;
+	uint64_t begun_task_event; /**< The same for its tasks. */
 	RP_GROWN_FIELD;
 };
 
@@ -225,6 +226,7 @@ struct RP_PACKED frame_task_ended {
 struct RP_PACKED frame_task_error {
 	uint64_t id;
 	uint8_t is_history; /**< The task's whole history follows, in place of its last error. */
+	uint16_t attempts;  /**< The task's present limit, which its worker may have set, or 0. */
 	RP_GROWN_FIELD;
 };
 

@@ -229,6 +229,9 @@ static void restore_entry(
 
 	if (wait.kind != WAIT_RETRY)
 		entry_seek_group(e);
+	/* Only the mark remembers a limit that the worker has set. */
+	if (entry_task(e) && wait_is_delivery(wait) && wait.is_last)
+		e->task->attempts = (uint16_t)RP_MIN(e->failures + 1, (uint32_t)e->task->attempts);
 	if (wait_is_delivery(wait))
 		entry_orphan(e, wait, until_ns);
 	else

@@ -29,6 +29,14 @@ bool orphan_belongs_to(const struct entry *e, const uint8_t uuid[RP_UUID_BYTES])
 void orphan_adopt(struct consumer *c, struct entry *e);
 
 /**
+ * Gives an attaching consumer the last permitted deliveries that its client lacks according to
+ * `from`, which is as for orphans_claim(). The resume may be one that the client has abandoned long
+ * ago, so no other worker may get them. They keep their event numbers, and a later resume therefore
+ * skips those that the client has after all.
+ */
+void orphans_keep_last(struct consumer *c, uint64_t from);
+
+/**
  * Gives an attached consumer its orphans or their roll calls, and requeues those that have never
  * reached the client.
  *

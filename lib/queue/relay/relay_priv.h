@@ -208,6 +208,7 @@ struct subscription {
 	uint64_t passed_event, written_event;
 	/** The first event that the owner has dropped at the close, or 0. */
 	uint64_t dropped_event;
+	uint64_t begun_task_event; /**< See rp_queue_unsubscribe(). */
 	uint64_t report_event; /**< The dispatcher must be notified when this event is written. */
 	/**
 	 * The size of the passed events becomes credit when the events are written. Two sums

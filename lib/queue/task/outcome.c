@@ -112,6 +112,7 @@ struct new_outcome outcome_encode(struct state *s, const struct log_ref *r,
 
 	fields.task.state = ending.state;
 	choose_keep(s, &fields.task);
+	fields.task.attempts = task_at(s, r)->attempts;
 	fields.task.code = ending.code;
 	fields.task.last_attempt = (uint16_t)RP_MIN(attempt, (uint32_t)UINT16_MAX);
 	if (outcome_needs_input(cause)) {

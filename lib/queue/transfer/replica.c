@@ -329,9 +329,12 @@ static void send_task_history(
 {
 	struct rp_span text = {kept->text, kept->bytes};
 	struct frame_task_error *out;
+	struct log_ref r;
 
 	out = replica_frame(s, to, FRAME_TASK_ERROR, sizeof(*out) + text.length);
 	*out = (struct frame_task_error){.id = kept->id, .is_history = true};
+	if (log_find(&s->backlog.log, kept->id, &r))
+		out->attempts = task_at(s, &r)->attempts;
 	rp_span_write((uint8_t *)(out + 1), text);
 }
 
@@ -727,6 +730,8 @@ static bool apply_task_error(
 		return false;
 	if (!log_desc(&r)->is_task)
 		return false;
+	if (in->attempts > 0)
+		task_at(s, &r)->attempts = in->attempts;
 	if (in->is_history) {
 		rp_task_history_read(&history, text);
 		task_set_history(s, task_at(s, &r), &history);

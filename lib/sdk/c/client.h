@@ -357,7 +357,8 @@ int rp_client_stop(struct rp_client_consumer *consumer);
 /**
  * Ends and frees a consumer, which may be NULL. Earlier acks count, and the other messages go to
  * other consumers. If the program has got a job and has not ended it, the consumer's jobs end as
- * after a crash. Events that the program already has may still point to the consumer.
+ * after a crash. A task that the program has got and has not ended fails if it is in its last
+ * attempt. Events that the program already has may still point to the consumer.
  */
 void rp_client_unsubscribe(struct rp_client_consumer *consumer);
 

@@ -186,10 +186,10 @@ enum shm_request_type {
 	SHM_NAME_QUEUE = 1, /**< Gives the queue `target` the name in the body. */
 	SHM_PUBLISH,	    /**< `arg` messages in the format of struct shm_message. */
 	SHM_SUBSCRIBE,	    /**< A uuid, a queue name of `arg` bytes, and the settings as text. */
-	SHM_UNSUBSCRIBE,
-	SHM_ACK,     /**< An array of struct shm_range. */
-	SHM_RETRY,   /**< Message `id`, after `arg` milliseconds. The body is the reason. */
-	SHM_REJECT,  /**< Message `id`. The body is the reason. */
+	SHM_UNSUBSCRIBE,    /**< The program has got the deliveries up to the event `id`. */
+	SHM_ACK,	    /**< An array of struct shm_range. */
+	SHM_RETRY,	    /**< Message `id`, after `arg` milliseconds. The body is the reason. */
+	SHM_REJECT,	    /**< Message `id`. The body is the reason. */
 	SHM_RESPOND, /**< `arg` chunks, as struct shm_message, for the job in message `id`. */
 	SHM_SUBMIT,  /**< struct shm_job, the queue name, the needs, the headers and the data. */
 	SHM_CANCEL,  /**< Cancels the job that was submitted with `tag`. */

@@ -36,7 +36,11 @@ func (c *Client) Serve(ctx context.Context, mux *Mux, options ...WorkOption) err
 	if mux == nil || len(mux.routes) == 0 {
 		return errorf(CodeInvalidArgument, "the Mux has no function; add each one with its method Handle")
 	}
-	return c.Work(ctx, mux.queue, mux.handle, options...)
+	withLimits := func(w *worker) error {
+		w.attemptsOf = mux.attemptsOf
+		return nil
+	}
+	return c.Work(ctx, mux.queue, mux.handle, append([]WorkOption{withLimits}, options...)...)
 }
 
 // Handle adds the function to a Mux. The handler's context and errors are those of a [Handler], and [CurrentJob] gives its
@@ -123,6 +127,14 @@ func (m *Mux) handle(ctx context.Context, job *Job) ([]byte, error) {
 		return nil, job.refuse(newerCall(fmt.Sprintf("the worker has no function %.100s() on this queue", name)))
 	}
 	return route.run(context.WithValue(ctx, jobKey{}, job), job, contentType)
+}
+
+// attemptsOf returns the limit of the function that a task names, or 0.
+func (m *Mux) attemptsOf(job *Job) int {
+	if route := m.routes[calledName(job.HeaderValue(contentTypeHeader))]; route != nil {
+		return route.attempts
+	}
+	return 0
 }
 
 // calledName returns the function that a content type names, or "".

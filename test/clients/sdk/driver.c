@@ -244,6 +244,7 @@ static int work(const char *queue, const char *slots_text, const char *capabilit
 	int added_slots = 0;
 
 	signal(SIGUSR1, on_signal);
+	signal(SIGUSR2, on_signal);
 	signal(SIGTERM, on_signal);
 	consumer = rp_client_subscribe(client, queue, &settings);
 	if (!consumer)
@@ -267,6 +268,8 @@ static int work(const char *queue, const char *slots_text, const char *capabilit
 				return 1;
 			}
 		}
+		if (stopping == SIGUSR2)
+			break;
 		if (stopping && !stopped)
 			stopped = rp_client_stop(consumer) == 0;
 		for (; added_slots < slot_signals; added_slots++)

@@ -131,6 +131,7 @@ async def main(role, urls, queue="", slots="", capabilities=""):
             if role == "work":
                 SLOTS.set(int(slots))
                 signal.signal(signal.SIGUSR1, lambda *_: SLOTS.set(SLOTS.count + 1))
+                asyncio.get_running_loop().add_signal_handler(signal.SIGUSR2, asyncio.current_task().cancel)
                 await rp.work(queue, handle, slots=SLOTS, capabilities=capabilities.split(",") if capabilities else (),
                               name=WORKER_NAME)
             else:
@@ -138,6 +139,8 @@ async def main(role, urls, queue="", slots="", capabilities=""):
     except (ConnectionError, ringpost.JobError) as error:
         say("fatal", error)
         return 1
+    except asyncio.CancelledError:
+        pass
     return 0
 
 

@@ -9,6 +9,7 @@ RP_KEY. They read the token for each login from the file RP_TOKEN_FILE, and wait
 A driver prints `ready` when it is connected, or prints `fatal TEXT` and exits with 1. CRC is a CRC-32.
 
 A worker runs until SIGTERM. Its name is RP_NAME, if that is set. SLOTS may be 0, and SIGUSR1 adds a slot.
+SIGUSR2 makes the worker leave at once, in the middle of its handlers.
 The first line of a job or message is `NAME STEP...`, and empty data means `- echo`.
 The worker prints `start NAME ATTEMPT LEFT_MS SIZE CRC HEADERS`, runs the steps, and prints `end NAME` or
 `cancelled NAME`. LEFT_MS is 0 for a plain message, and HEADERS is a sorted list of NAME:VALUE, or `-`.

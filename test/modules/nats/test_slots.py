@@ -25,7 +25,8 @@ def take_job(w):
 def check_busy_slot(a, b):
     """A cancelled job's slot stays taken while its handler runs, also after a resume at another node."""
     r, w = requester(a.nats), exact_worker(b, slots=1, name="gpu3:4711")
-    assert json.loads(w.opened[1])["abilities"] == ["exact_slots", "at_most_once", "tasks", "backoff", "recovery", "history"]
+    assert json.loads(w.opened[1])["abilities"] == ["exact_slots", "at_most_once", "tasks", "backoff", "recovery", "history",
+                                                    "reruns_jobs", "limits"]
     r.command("submit.1.600000.q", "hangs")
     take_job(w)
     r.command("cancel.1")
@@ -103,11 +104,11 @@ def test_a_worker_says_what_it_can_take(start):
     check_many_cancellations(a, b)
 
 
-def test_a_job_of_an_at_most_once_worker_does_not_survive_its_crash(start):
+def test_a_job_does_not_survive_the_crash_of_its_worker_by_default(start):
     a, b = start(make_cluster(2, in_memory=True)).nodes
-    r, other = requester(a.nats), exact_worker(a, slots=0)
+    r, other = requester(a.nats), worker(a.nats, "q", slots=0, abilities=["exact_slots", "reruns_jobs"])
     b.wait_dispatcher("q")
-    w = worker(b.nats, "q", slots=3, abilities=["exact_slots", "at_most_once"])
+    w = exact_worker(b, slots=3)
     for number, data in enumerate(["rejected", "returned", "lost"], 1):
         r.command(f"submit.{number}.600000.q", data)
     rejected, returned, _ = (take_job(w) for _ in range(3))
@@ -122,7 +123,7 @@ def test_a_job_of_an_at_most_once_worker_does_not_survive_its_crash(start):
     tokens, error = r.event()
     assert tokens == ["error", "3"] and error.startswith(b"WORKER_LOST")
 
-    # Without the ability, a job that has no chunk goes to another worker. With the ability, `close` still passes a job on.
+    # With `reruns_jobs`, a job that has no chunk goes to another worker. Without that ability, `close` still passes a job on.
     other.close()
     w = worker(b.nats, "q", slots=2, abilities=["at_most_once"])
     assert {take_job(w)[3] for _ in range(2)} == {b"rejected", b"returned"}

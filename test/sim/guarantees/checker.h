@@ -106,8 +106,6 @@ struct message {
 	struct milestone retried;
 	uint64_t retry_due_ns;
 	struct milestone last_delivery; /**< The arrival of the last permitted delivery. */
-	/** A resume from before that delivery has been sent after the delivery. */
-	bool meets_late_resume;
 	bool park_sent;
 	uint64_t parked_ns;   /**< When the parking was confirmed, or 0. */
 	uint64_t requeued_ns; /**< The first confirmed retry or reject in a durable queue, or 0. */
@@ -273,9 +271,6 @@ void checker_on_parked(struct message *m);
 
 /** Reports that an operator requeues a parked message, or all parked messages if `m` is NULL. */
 void checker_on_unpark(struct message *m);
-
-/** Reports that an abandoned resume of a consumer is on its way to the dispatcher. */
-void checker_on_late_resume(unsigned consumer);
 
 /** Reports that a dispatcher may take a consumer for dead, and give its messages to others. */
 void checker_on_consumer_lost(unsigned consumer);

@@ -25,7 +25,7 @@
 #define SMALL_WORK_MAX 64
 
 /* The first byte of a worker's uuid, which is also the handle of its subscription. */
-enum { FIRST = 1, SECOND, WORKER_END };
+enum { FIRST = 1, SECOND, LATE /* A further handle of FIRST. */, WORKER_END };
 
 static struct cluster *const c = &world;
 static struct rp_queue_policy policy;
@@ -547,6 +547,79 @@ static void a_delivery_that_never_arrived_uses_no_attempt(void **state)
 	assert_int_equal(workers[FIRST].deliveries, 1);
 }
 
+/* Lets a resume from before a last delivery reach a new dispatcher, which SECOND is waiting at. */
+static void resume_late(const char *settings)
+{
+	const uint64_t from = 1000000001;
+
+	start_with(1, RP_QUEUE_DISK);
+	policy.resume_ns = 30 * SEC;
+	cluster_set_policies(c, 0, &policy, 1);
+	workers[FIRST].settings = settings;
+	cluster_subscribe(c, 0, "q", FIRST, FIRST, from, settings);
+	run(SEC);
+	assert_int_equal(workers[FIRST].received, 1);
+	restart_all();
+	/* The live worker has none of the events that the late resume attracts. */
+	cluster_subscribe(c, 0, "q", FIRST, LATE, from, settings);
+	cluster_subscribe(c, 0, "q", SECOND, SECOND, 0, "");
+	run(100 * MS);
+	cluster_unsubscribe(c, 0, "q", LATE, RP_QUEUE_CLOSE_LOST);
+}
+
+static void a_late_resume_leaves_a_last_delivery_with_its_worker(void **state)
+{
+	resume_late(SESSION ";deliveries_max=1");
+	cluster_subscribe(
+		c, 0, "q", FIRST, FIRST, workers[FIRST].event + 1, workers[FIRST].settings);
+	run(60 * SEC);
+	assert_int_equal(workers[FIRST].received, 1);
+	assert_int_equal(workers[SECOND].received, 0);
+	assert_int_equal(send_for(FIRST, 0, RP_QUEUE_EXTEND, 0), RP_Q_OK);
+}
+
+static void a_last_delivery_is_parked_if_only_a_late_resume_arrives(void **state)
+{
+	resume_late(";deliveries_max=1");
+	run(60 * SEC);
+	assert_int_equal(workers[SECOND].received, 0);
+	assert_int_equal(info().parked, 1);
+}
+
+static void a_repeated_command_does_not_end_the_next_delivery(void **state)
+{
+	struct rp_queue_retry by_attempt, by_event;
+	struct rp_queue_reject reject;
+
+	start_with(1, RP_QUEUE_DISK);
+	subscribe(FIRST, 0, "");
+	by_attempt = (struct rp_queue_retry){{{FIRST}, workers[FIRST].id}, .attempt = 1};
+	by_event =
+		(struct rp_queue_retry){by_attempt.message, .end_event = workers[FIRST].event + 1};
+	reject = (struct rp_queue_reject){by_attempt.message, .attempt = 1};
+	for (unsigned i = 0; i < 2; i++) {
+		cluster_submit(c, 0, "q", RP_QUEUE_RETRY, RP_COMMAND_SPAN(by_event), text(""),
+			on_done, NULL);
+		assert_int_equal(await(), i == 0 ? RP_Q_OK : RP_Q_EXISTS);
+		run(SEC);
+	}
+	cluster_submit(
+		c, 0, "q", RP_QUEUE_RETRY, RP_COMMAND_SPAN(by_attempt), text(""), on_done, NULL);
+	assert_int_equal(await(), RP_Q_EXISTS);
+	cluster_submit(
+		c, 0, "q", RP_QUEUE_REJECT, RP_COMMAND_SPAN(reject), text(""), on_done, NULL);
+	assert_int_equal(await(), RP_Q_EXISTS);
+	assert_int_equal(workers[FIRST].received, 2);
+
+	/* No later delivery tells a worker that another worker has the message. */
+	subscribe(SECOND, 0, "");
+	cluster_unsubscribe(c, 0, "q", FIRST, RP_QUEUE_CLOSE_LEFT);
+	run(SEC);
+	cluster_submit(
+		c, 0, "q", RP_QUEUE_RETRY, RP_COMMAND_SPAN(by_attempt), text(""), on_done, NULL);
+	assert_int_equal(await(), RP_Q_NOT_HOLDER);
+}
+
 static void a_worker_can_report_progress_after_a_long_absence(void **state)
 {
 	start_with(1, RP_QUEUE_DISK);
@@ -618,6 +691,9 @@ int main(int argc, char **argv)
 		TEST(an_ack_timeout_does_not_extend_the_resume_time),
 		TEST(a_named_delivery_stays_until_the_ack_timeout),
 		TEST(a_delivery_that_never_arrived_uses_no_attempt),
+		TEST(a_late_resume_leaves_a_last_delivery_with_its_worker),
+		TEST(a_last_delivery_is_parked_if_only_a_late_resume_arrives),
+		TEST(a_repeated_command_does_not_end_the_next_delivery),
 		TEST(a_worker_can_report_progress_after_a_long_absence),
 		TEST(progress_reports_do_not_grow_the_files),
 	};

@@ -877,6 +877,58 @@ static void a_worker_that_resumes_learns_of_the_cancellation_of_its_orphan(void 
 	assert_int_equal(revoked_id, delivered[0]);
 }
 
+/* Starts a task whose worker sets a limit on the attempts. Returns the dispatcher. */
+static unsigned start_limited_task(uint16_t attempts)
+{
+	struct rp_queue_extend extend = {{{WORKER}}, .attempts = attempts};
+	unsigned node;
+
+	assert_int_equal(submit("a"), RP_Q_OK);
+	node = leave_dispatcher();
+	start_worker("");
+	extend.message.id = delivered[0];
+	assert_int_equal(command(RP_QUEUE_EXTEND, RP_COMMAND_SPAN(extend), text("")), RP_Q_OK);
+	return node;
+}
+
+static void crash_worker_and_expect(enum rp_task_state expected)
+{
+	stop_worker(RP_QUEUE_CLOSE_CRASHED);
+	assert_task("a", expected, 1, "WORKER_LOST");
+}
+
+static void the_limit_of_a_worker_survives_a_failover(void **state)
+{
+	cluster_crash(c, start_limited_task(1));
+	cluster_run(c, 5 * SEC);
+	assert_task("a", RP_TASK_RUNNING, 1, "");
+	crash_worker_and_expect(RP_TASK_FAILED);
+}
+
+static void the_limit_of_a_worker_survives_a_handover(void **state)
+{
+	unsigned node;
+
+	start_limited_task(1);
+	node = dispatcher(&(struct rp_queue_info){0});
+	cluster_set_mode(c, node, RP_QUEUES_DRAINING);
+	cluster_run(c, 2 * SEC);
+	assert_int_not_equal(dispatcher(&(struct rp_queue_info){0}), node);
+	home = (node + 1) % c->node_count;
+	cluster_run(c, 30 * SEC);
+	/* The drain has evicted the worker, which does not return. */
+	assert_task("a", RP_TASK_FAILED, 1, "WORKER_LOST");
+}
+
+static void a_worker_raises_only_the_default_limit(void **state)
+{
+	fields.task.attempts = 1;
+	fields.task.has_default_attempts = policy.durability == RP_QUEUE_DISK;
+	start_limited_task(2);
+	crash_worker_and_expect(
+		fields.task.has_default_attempts ? RP_TASK_DELAYED : RP_TASK_FAILED);
+}
+
 static void an_orphan_beyond_its_ttl_lets_the_dispatcher_sleep(void **state)
 {
 	struct rp_queue_info unused;
@@ -1375,6 +1427,10 @@ int main(int argc, char **argv)
 		ONCE(a_node_without_the_policy_does_not_deny_a_task, on_disk),
 		ONCE(a_node_that_still_converts_the_queue_does_not_deny_a_task, in_memory),
 		ONCE(a_worker_that_resumes_learns_of_the_cancellation_of_its_orphan, on_disk),
+		ONCE(the_limit_of_a_worker_survives_a_failover, on_disk),
+		ONCE(the_limit_of_a_worker_survives_a_handover, in_memory),
+		ONCE(a_worker_raises_only_the_default_limit, on_disk),
+		ONCE(a_worker_raises_only_the_default_limit, in_memory),
 		ONCE(an_orphan_beyond_its_ttl_lets_the_dispatcher_sleep, on_disk),
 		ONCE(orphans_count_towards_the_limit_of_their_group, on_disk),
 		ONCE(a_merge_keeps_one_outcome_for_each_id, in_memory),

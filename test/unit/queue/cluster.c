@@ -488,7 +488,7 @@ void cluster_unsubscribe(struct cluster *c, unsigned node, const char *queue, ui
 	struct shard *s = shard_of(&c->nodes[node], queue);
 
 	drop_events(s, handle, true);
-	rp_queue_unsubscribe(s->qs, handle, how, c->now_ns);
+	rp_queue_unsubscribe(s->qs, handle, how, /* begun_task_event= */ 0, c->now_ns);
 }
 
 /* ---- Ownership records ---- */

@@ -272,7 +272,8 @@ static void test_a_stop_waits_for_a_job_while_the_examined_clients_leave(void **
 	for (unsigned first = 0; first < CROWD; first += LEAVERS) {
 		assert_true(rp_queues_is_handing_over(home));
 		for (unsigned i = first; i < first + LEAVERS; i++)
-			rp_queue_unsubscribe(home, i, RP_QUEUE_CLOSE_LEFT, c->now_ns);
+			rp_queue_unsubscribe(
+				home, i, RP_QUEUE_CLOSE_LEFT, /* begun_task_event= */ 0, c->now_ns);
 		cluster_run(c, MS);
 	}
 }

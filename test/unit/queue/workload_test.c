@@ -450,7 +450,8 @@ static void test_consumers_that_come_and_go_write_few_records(void **state)
 
 	for (request.handle = 0; request.handle < 3000; request.handle++) {
 		rp_queue_subscribe(qs, &request, now_ns);
-		rp_queue_unsubscribe(qs, request.handle, RP_QUEUE_CLOSE_LEFT, now_ns);
+		rp_queue_unsubscribe(
+			qs, request.handle, RP_QUEUE_CLOSE_LEFT, /* begun_task_event= */ 0, now_ns);
 		settle();
 	}
 	assert_int_equal(seen.records, 2 * 1024);
@@ -545,8 +546,8 @@ static void redeliver_from_full_queue(const char *queue)
 	subscribe(queue, 2, 1000000);
 	fill(queue);
 	assert_true(seen.delivered > 10000);
-	rp_queue_unsubscribe(qs, 1, RP_QUEUE_CLOSE_CRASHED, now_ns);
-	rp_queue_unsubscribe(qs, 2, RP_QUEUE_CLOSE_CRASHED, now_ns);
+	rp_queue_unsubscribe(qs, 1, RP_QUEUE_CLOSE_CRASHED, /* begun_task_event= */ 0, now_ns);
+	rp_queue_unsubscribe(qs, 2, RP_QUEUE_CLOSE_CRASHED, /* begun_task_event= */ 0, now_ns);
 	settle();
 	assert_int_equal(state_of(queue)->backlog.entries[ENTRY_READY], seen.delivered);
 	fill(queue);

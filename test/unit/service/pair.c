@@ -56,10 +56,10 @@ static int subscribe(struct rp_channel *channel, const struct rp_queue_subscript
 	return 0;
 }
 
-static void unsubscribe(
-	struct rp_channel *channel, uint32_t hash, uint64_t handle, enum rp_queue_close how)
+static void unsubscribe(struct rp_channel *channel, uint32_t hash, uint64_t handle,
+	enum rp_queue_close how, uint64_t begun_task_event)
 {
-	rp_queue_unsubscribe(engine_of(channel), handle, how, pair.now_ns);
+	rp_queue_unsubscribe(engine_of(channel), handle, how, begun_task_event, pair.now_ns);
 }
 
 static void written(struct rp_channel *channel, uint32_t hash, uint64_t handle, uint64_t event)

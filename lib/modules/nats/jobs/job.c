@@ -152,6 +152,9 @@ static bool execute_command(struct job_session *s, struct rp_span verb, struct r
 	int rc;
 
 	if (rp_span_equal(verb, SPAN("close"))) {
+		/* The number is optional. */
+		if (s->role->is_worker)
+			job_take_number(&arguments, &s->subscriber->begun_task_event);
 		job_session_end(s, "left", "", RP_QUEUE_CLOSE_LEFT);
 		return true;
 	}

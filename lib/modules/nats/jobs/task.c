@@ -534,8 +534,8 @@ static enum execution execute_submit(struct request *r)
 		return EXECUTION_REFUSED;
 	}
 	op = operation_new(r, s.value.length + s.fields.headers.length, on_submitted);
-	rc = rp_service_submit_task(
-		nats->config.service, op, &r->task, &s.fields, s.value, s.buffer);
+	rc = rp_service_submit_task(nats->config.service, op, &r->task, &s.fields, s.value,
+		s.buffer, nats->definitions.catalog->cluster_version);
 	return operation_check(op, rc);
 }
 

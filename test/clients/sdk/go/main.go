@@ -307,6 +307,10 @@ func main() {
 	client, err := dial(os.Args[2], options)
 	check(err)
 	defer client.Close()
+	if os.Args[1] == "limits" {
+		serveLimits(client)
+		return
+	}
 	if os.Args[1] == "request" {
 		fmt.Println("ready")
 		request(client)
@@ -316,6 +320,9 @@ func main() {
 	defer stop()
 	check(slots.Set(number(os.Args[4])))
 	addSlotOnSignal()
+	interrupted, release := signal.NotifyContext(context.Background(), syscall.SIGUSR2)
+	defer release()
+	context.AfterFunc(interrupted, func() { client.Close() })
 	settings := []ringpost.WorkOption{ringpost.WithSlotsFrom(&slots), ringpost.WithCapabilities(list(os.Args[5])...)}
 	if workerName != "" {
 		settings = append(settings, ringpost.WithName(workerName))

@@ -81,10 +81,10 @@ static int service_subscribe(struct rp_channel *s, const struct rp_queue_subscri
 	return 0;
 }
 
-static void service_unsubscribe(
-	struct rp_channel *s, uint32_t hash, uint64_t handle, enum rp_queue_close how)
+static void service_unsubscribe(struct rp_channel *s, uint32_t hash, uint64_t handle,
+	enum rp_queue_close how, uint64_t begun_task_event)
 {
-	rp_queue_unsubscribe(rig.queues, handle, how, rig.now_ns);
+	rp_queue_unsubscribe(rig.queues, handle, how, begun_task_event, rig.now_ns);
 }
 
 static void service_prefetch(struct rp_channel *s, const struct rp_span *names, unsigned count)

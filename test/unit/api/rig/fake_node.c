@@ -387,8 +387,8 @@ static int subscribe(struct rp_channel *channel, const struct rp_queue_subscript
 	return 0;
 }
 
-static void unsubscribe(
-	struct rp_channel *channel, uint32_t hash, uint64_t handle, enum rp_queue_close why)
+static void unsubscribe(struct rp_channel *channel, uint32_t hash, uint64_t handle,
+	enum rp_queue_close why, uint64_t begun_task_event)
 {
 	struct fake_node *n = node_of(channel);
 	struct rp_list *l, *t;
