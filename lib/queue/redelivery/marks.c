@@ -6,6 +6,7 @@
 #include <queue/ready/group.h>
 #include <queue/redelivery/marks.h>
 #include <queue/redelivery/requeue.h>
+#include <queue/task/attempts.h>
 
 /* ---- Computing marks ---- */
 
@@ -231,7 +232,8 @@ static void restore_entry(
 		entry_seek_group(e);
 	/* Only the mark remembers a limit that the worker has set. */
 	if (entry_task(e) && wait_is_delivery(wait) && wait.is_last)
-		e->task->attempts = (uint16_t)RP_MIN(e->failures + 1, (uint32_t)e->task->attempts);
+		attempts_set_limit(
+			e->task, (uint16_t)RP_MIN(e->failures + 1, (uint32_t)e->task->attempts));
 	if (wait_is_delivery(wait))
 		entry_orphan(e, wait, until_ns);
 	else

@@ -30,6 +30,12 @@ void attempt_claim(struct state *s, struct open_task *task, uint32_t number, str
 void attempt_set_error(
 	struct state *s, struct open_task *task, uint32_t number, struct rp_task_error error);
 
+/** Replaces the limit on a task's failed attempts with one that its worker has set. */
+static inline void attempts_set_limit(struct open_task *task, uint16_t attempts)
+{
+	task->attempts = attempts;
+}
+
 /**
  * Records why an attempt has ended without a result.
  *

@@ -731,7 +731,7 @@ static bool apply_task_error(
 	if (!log_desc(&r)->is_task)
 		return false;
 	if (in->attempts > 0)
-		task_at(s, &r)->attempts = in->attempts;
+		attempts_set_limit(task_at(s, &r), in->attempts);
 	if (in->is_history) {
 		rp_task_history_read(&history, text);
 		task_set_history(s, task_at(s, &r), &history);
