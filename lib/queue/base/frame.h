@@ -85,7 +85,7 @@ struct RP_PACKED frame_result {
 	uint64_t from; /**< The dispatcher's queue id, which replaces the name in later commands. */
 	/* struct rp_queue_result explains both unions. */
 	union {
-		uint64_t first_id, next_event, too_old;
+		uint64_t first_id, next_event;
 	};
 	union {
 		uint32_t duplicates, missing, changed, next_chunk, count;

@@ -405,7 +405,8 @@ enum rp_qstatus scan_purge(struct state *s, const struct rp_queue_purge *in, str
 		if (is_purged)
 			progress.count++;
 	}
-	result->too_old = progress.too_old;
+	/* The client reads this member of the union as `too_old`. */
+	result->first_id = progress.too_old;
 	result->changed = progress.count;
 	return RP_Q_OK;
 }
