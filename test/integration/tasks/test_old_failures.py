@@ -77,6 +77,16 @@ def test_a_failure_of_friday_is_there_on_monday(node):
     wait_until("the log names the task", lambda: '"unread" with the code WORKER_ERROR has expired' in node.log_text())
 
 
+def test_a_failure_becomes_old_and_expires_while_its_node_runs(node):
+    node.define("q", keep_failure_ms=(DAY_S + 2) * 1000)
+    fail(node, "q", ["read", "unread"])
+    restart_on_day(node, (DAY_S - 3) / DAY_S)
+    node.run_ctl("task", "status", "q", "read", status=None)
+    wait_until("the failures have expired", lambda: failed_ids(node) == [])
+    assert '"unread" with the code WORKER_ERROR has expired' in node.log_text()
+    assert "failed_tasks" not in findings(node)
+
+
 def test_a_task_with_its_own_keep_never_gives_way(node):
     fail(node, "q", ["own"], headers={"Ringpost-Keep-Ms": str(7 * DAY_S * 1000)})
     restart_on_day(node, 2)

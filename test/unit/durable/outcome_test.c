@@ -1293,6 +1293,39 @@ static void by_default_a_success_is_kept_for_an_hour_and_a_failure_for_longer(vo
 	assert_task(id_of(0), RP_TASK_FAILED, 1, "TOO_LARGE");
 }
 
+/* Lets a task fail at a cluster version, and returns the stored fields of its outcome. */
+static struct rp_task_fields failure_at_version(const char *id, uint8_t version)
+{
+	struct rp_queue_info unused;
+	struct rp_queues *engine;
+	struct log_ref r;
+
+	for (unsigned i = 0; i < c->node_count; i++)
+		rp_catalog_set_cluster_version(c->nodes[i].catalog, version, /* has_raft= */ false);
+	assert_int_equal(submit(id), RP_Q_OK);
+	assert_int_equal(
+		respond(RP_QUEUE_FINISH, /* has_code= */ true, 0, text("BAD\ninput")), RP_Q_OK);
+	engine = cluster_engine(c, dispatcher(&unused), "q");
+	assert_non_null(task_table_find(
+		queue_state_unpromoted(directory_find(engine, text("q"), rp_queue_hash("q", 1))),
+		text(id), &r));
+	return task_fields(&r);
+}
+
+static void a_failure_stays_beyond_a_day_only_after_the_upgrade(void **state)
+{
+	struct rp_task_fields failure;
+
+	fields.task.keep_ms = 0;
+	start_worker("");
+	failure = failure_at_version("before", RP_TASK_YIELDS_VERSION - 1);
+	assert_int_equal(failure.keep_ms, 24ull * HOUR_MS);
+	assert_false(failure.yields);
+	failure = failure_at_version("after", RP_TASK_YIELDS_VERSION);
+	assert_int_equal(failure.keep_ms, 30ull * 24 * HOUR_MS);
+	assert_true(failure.yields);
+}
+
 static void a_message_displaces_a_large_task_under_drop_oldest(void **state)
 {
 	const struct rp_message m = {.key = text("m"), .value = {large, 5000}};
@@ -1447,6 +1480,7 @@ int main(int argc, char **argv)
 		ONCE(a_result_without_space_counts_as_progress_until_outcomes_expire, NULL),
 		ONCE(only_unfinished_tasks_count_towards_the_depth, in_memory),
 		ONCE(by_default_a_success_is_kept_for_an_hour_and_a_failure_for_longer, in_memory),
+		ONCE(a_failure_stays_beyond_a_day_only_after_the_upgrade, in_memory),
 		ONCE(a_message_displaces_a_large_task_under_drop_oldest, in_memory),
 		ONCE(an_outcome_on_disk_takes_at_most_150_bytes_besides_its_id, NULL),
 		ONCE(a_history_adds_at_most_a_tenth_to_an_outcome_in_memory, NULL),
