@@ -24,7 +24,13 @@ def price(dish: str) -> int:
 @app.function
 def appraise(image: bytes) -> Offer:
     dish = image.decode(errors="replace")
-    return Offer(dish, price.call(dish), timedelta(minutes=12))
+    try:
+        cents = price.call(dish)
+    except ringpost.JobError as error:
+        if error.code == "UNKNOWN_DISH":
+            raise ringpost.Fail(error.code, error.reason) from error
+        raise    # becomes WORKER_ERROR, after which a task is retried
+    return Offer(dish, cents, timedelta(minutes=12))
 
 
 @app.function

@@ -65,6 +65,20 @@ func show(w io.Writer, offer functions.Offer) error {
 	return err
 }
 
+// statusOf tells the mistakes of a client from the failures behind this server.
+func statusOf(failure *ringpost.JobError) int {
+	switch failure.Code {
+	case ringpost.CodeInvalidArgument:
+		return http.StatusBadRequest
+	case ringpost.CodeNotFound:
+		return http.StatusNotFound
+	case ringpost.CodeIDReused, "UNKNOWN_DISH":
+		return http.StatusUnprocessableEntity
+	default:
+		return http.StatusBadGateway
+	}
+}
+
 // route takes the body of each request for a photo. A client learns only the code of an error.
 func route(pattern string, handler func(http.ResponseWriter, *http.Request, functions.Photo) error) {
 	http.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
@@ -75,7 +89,7 @@ func route(pattern string, handler func(http.ResponseWriter, *http.Request, func
 		}
 		if failure, ok := errors.AsType[*ringpost.JobError](handler(w, r, functions.Photo{Image: image})); ok {
 			log.Print(failure)
-			http.Error(w, failure.Code, http.StatusBadGateway)
+			http.Error(w, failure.Code, statusOf(failure))
 		}
 	})
 }
