@@ -17,6 +17,9 @@ import (
 // resultWaitMax is the longest wait of one query. A node keeps a wait for so long even if its caller has left.
 const resultWaitMax = time.Minute
 
+// lastStatusWait is the longest time by which a slow node delays the return of [Task.Result] beyond its deadline.
+const lastStatusWait = 250 * time.Millisecond
+
 // A TaskState tells how far a task has come.
 type TaskState string
 
@@ -136,7 +139,8 @@ func (t *Task) Forget(ctx context.Context) (bool, error) {
 // node. The end of ctx ends only the wait.
 //
 // A task that has failed or was cancelled gives its own error, whose TaskState is set. Only the end of the wait matches
-// [context.DeadlineExceeded] or [context.Canceled].
+// [context.DeadlineExceeded] or [context.Canceled]. After a deadline, the error's reason has the task's state and last
+// error, if a node reports them within a further 250 ms.
 func (t *Task) Result(ctx context.Context) ([]byte, error) {
 	if err := t.check(ctx); err != nil {
 		return nil, err
@@ -153,12 +157,32 @@ func (t *Task) Result(ctx context.Context) ([]byte, error) {
 			return r.data, nil
 		case hasOwnError(r):
 			return nil, t.errorOf(r.err, stateOf(r))
+		case ctx.Err() == context.DeadlineExceeded:
+			return nil, t.deadlineError()
 		case ctx.Err() != nil:
 			return nil, t.errorOf(contextError(ctx).(*JobError), "")
 		case r.code() != CodeDeadlineExceeded:
 			return nil, t.errorOf(r.err, "")
 		}
 	}
+}
+
+// deadlineError returns the error of a wait that has reached its deadline, and tells why the task has no outcome yet.
+func (t *Task) deadlineError() error {
+	err := t.errorOf(errDeadline().(*JobError), "")
+	ctx, cancel := context.WithTimeout(context.Background(), lastStatusWait)
+	defer cancel()
+	// The query is not repeated, so a client without a connection returns at once.
+	r := t.client.ask(ctx, query{prefix: taskPrefix + "STATUS", queue: t.Queue, data: []byte(t.Key())})
+	var status TaskStatus
+	if r.err != nil || json.Unmarshal(r.data, &status) != nil || status.State.IsFinal() {
+		return err
+	}
+	err.Reason += "; the task is " + string(status.State)
+	if status.Error != nil {
+		err.Reason += ", and its last error was " + status.Error.Code + ": " + status.Error.Reason
+	}
+	return err
 }
 
 // resultQuery returns a query that the node keeps no longer than the deadline of ctx.

@@ -75,6 +75,29 @@ func TestAnotherClientFetchesTheResult(t *testing.T) {
 	expect(t, err, ringpost.CodeNotFound, "")
 }
 
+func TestTheEndOfAWaitNamesTheStateAndTheLastError(t *testing.T) {
+	client := connect(t, os.Getenv("RP_NATS"))
+	serve(t, client, t.Name(), func(context.Context, *ringpost.Job) ([]byte, error) {
+		return nil, ringpost.Retry(time.Hour, "the oven is cold")
+	})
+	task := submit(t, client, t.Name(), "")
+	awaitState(t, task, ringpost.TaskDelayed, 1)
+	var err error
+	// A busy machine can miss the short wait for the status.
+	for range 100 {
+		short, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+		_, err = task.Result(short)
+		cancel()
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("the end of a wait gives %v", err)
+		}
+		if strings.Contains(err.Error(), "the task is") {
+			break
+		}
+	}
+	expect(t, err, ringpost.CodeDeadlineExceeded, "the task is delayed, and its last error was WORKER_ERROR: the oven is cold")
+}
+
 func TestAKnownIDWithOtherDataIsRefused(t *testing.T) {
 	client, id := connect(t, os.Getenv("RP_NATS")), ringpost.WithID("a")
 	asJSON := ringpost.WithHeader("Content-Type", "application/json")
