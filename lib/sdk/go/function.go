@@ -112,7 +112,8 @@ func decodeResult[Result any](s *signature, data []byte, err error) (Result, err
 	if s.result.IsBytes() {
 		value.SetBytes(data)
 	} else if err := s.result.Decode(data, value); err != nil {
-		return none, s.errorf(CodeInternal, "the function has run, but %v", err.In("result"))
+		return none, s.errorf(CodeInternal, "the function has run, but its result does not fit the caller's type %v: %v",
+			value.Type(), err.In("result"))
 	}
 	return result, nil
 }

@@ -31,6 +31,11 @@ class Options(pydantic.BaseModel):
     note: str = ""
 
 
+class Limits(pydantic.BaseModel):
+    max_n: int
+    min_n: int = 1
+
+
 @app.function(queue="go")
 def echo(value: Everything) -> Everything:
     raise NotImplementedError
@@ -60,6 +65,8 @@ def relay(value: Everything) -> Everything:
 def call_go(task_id: str) -> None:
     """Checks the calls from Python to Go. Go has submitted the task."""
     assert reverse.call(b"\xff\0") == reverse.submit(b"\xff\0").result() == reverse.task(task_id).result() == b"\0\xff"
+    # The fingerprints agree only if Go also sends the bytes without JSON.
+    assert not reverse.options(id="raw").submit(b"\1").created
     assert list(count.stream(2)) == [timedelta(seconds=0), timedelta(seconds=1)]
     assert configure.call(Options(dry_run=True)) is None
     try:
@@ -78,6 +85,21 @@ def describe(data: bytes, wait: timedelta = timedelta(), options: Options = Opti
 @app.function
 def split(data: bytes) -> Iterator[bytes]:
     yield from data.split(b",")
+
+
+@app.function
+def limits() -> Limits:
+    return Limits(max_n=5)
+
+
+@app.function
+def all_limits() -> Iterator[list[Limits]]:
+    yield [Limits(max_n=5)]
+
+
+@app.function
+def set_limits(value: list[Limits]) -> None:
+    pass
 
 
 @app.batch(size=4, idempotent=True)

@@ -19,6 +19,7 @@ _CONVERTERS = frozenset(("function-before", "function-wrap", "function-plain"))
 _SEPARATORS = re.compile("[-_]")
 _STRING_FOR_BYTES = 'is a string, which may be base64 or text; send bytes as {"$bytes": "BASE64"}'
 _NUMBER_FOR_DURATION = 'is a number without a unit; send a duration in ISO 8601, such as "PT1.5S"'
+_Location = tuple[int | str, ...]
 
 
 def ambiguous_value(root: Column) -> str | None:
@@ -49,6 +50,15 @@ def misspelled_field(name: str, shape: Shape, value: object, source: object) -> 
             for value, members in zip(values, sources):
                 if fault := misspelling(members.keys() - record.keys, _missing_keys(record, value, members)):
                     return f"{name}{path}: {fault}"
+    return None
+
+
+def misspelled_location(name: str, unknown: list[_Location], missing: list[_Location]) -> str | None:
+    """Works as misspelled_field() for a value that pydantic has refused, from the locations of its faults."""
+    for location in unknown:
+        record = location[:-1]
+        if fault := misspelling(location[-1:], (str(other[-1]) for other in missing if other and other[:-1] == record)):
+            return f"{'.'.join(map(str, (name, *record)))}: {fault}"
     return None
 
 

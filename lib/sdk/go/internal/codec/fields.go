@@ -20,7 +20,7 @@ type field struct {
 	isTagged bool
 	// These are the options omitempty, omitzero and string.
 	omitsEmpty, omitsZero, isQuoted bool
-	// isOptional marks an argument that a call may lack.
+	// isOptional marks a field that an object may lack.
 	isOptional bool
 }
 

@@ -24,6 +24,8 @@ type reader struct {
 	depth int
 	// isExact makes an unknown field an error, unless the sender has marked the field as unset.
 	isExact bool
+	// allowsMissing lets an object lack required fields, during the search for an unknown field.
+	allowsMissing bool
 }
 
 // peek skips white space, and returns the next byte, or 0 at the end.

@@ -50,7 +50,7 @@ func (s *record) write(w *writer, v reflect.Value) *Error {
 	return nil
 }
 
-// read reads an object. For the arguments of a call, an unknown member is always an error, and so is a missing one.
+// read reads an object. For the arguments of a call, an unknown member is always an error.
 func (s *record) read(r *reader, v reflect.Value, isCall bool) *Error {
 	const usualFieldsMax = 64
 	isRead := append(make([]bool, 0, usualFieldsMax), make([]bool, len(s.fields))...)
@@ -81,24 +81,33 @@ func (s *record) read(r *reader, v reflect.Value, isCall bool) *Error {
 	if err != nil {
 		return err
 	}
-	for i, key := range lookalikes {
-		if !isRead[i] {
-			err := errorf("is unknown; spell it %q, or give that field the tag `json:%q`", s.fields[i].name, shownKey(key))
+	for i := 0; lookalikes != nil && i < len(s.fields); i++ {
+		if key, isAlike := lookalikes[i]; isAlike && !isRead[i] {
+			err := s.fields[i].misspelledAs(shownKey(key))
 			// Between two versions of a function, the new spelling may be the intended one.
 			err.IsUnknown = r.isExact
-			return err.In(shownKey(key))
+			return err
 		}
 	}
-	if unknown != nil || !isCall {
+	if unknown != nil || r.allowsMissing {
 		return unknown
 	}
-	return s.checkArguments(isRead)
+	return s.checkRequired(isRead)
 }
 
-func (s *record) checkArguments(isRead []bool) *Error {
+// misspelledAs returns the error for a key that differs from the field's name only in letter case, underscores or hyphens.
+func (f *field) misspelledAs(key string) *Error {
+	if !f.isTagged {
+		return errorf("is unknown, because the Go field %s has no name in a tag; give that field the tag `json:%q`",
+			f.name, key).In(key)
+	}
+	return errorf("is unknown; spell it %q, or give that field the tag `json:%q`", f.name, key).In(key)
+}
+
+func (s *record) checkRequired(isRead []bool) *Error {
 	for i := range s.fields {
 		if f := &s.fields[i]; !isRead[i] && !f.isOptional {
-			return errorf("is missing; send the argument, or give its field a pointer type or the option omitzero").In(f.name)
+			return errorf("is missing; send it, or give its Go field a pointer type or the option omitzero").In(f.name)
 		}
 	}
 	return nil
@@ -110,7 +119,19 @@ func (c *Codec) DecodeCall(data []byte, arguments reflect.Value, isExact bool) *
 	if len(data) == 0 {
 		data = []byte("{}")
 	}
-	r := reader{data: data, isExact: isExact}
+	err := c.readCall(reader{data: data, isExact: isExact}, arguments)
+	if err == nil || err.IsUnknown {
+		return err
+	}
+	// A newer version may have moved a missing field to another place, and a newer worker can then take the call.
+	arguments.SetZero()
+	if other := c.readCall(reader{data: data, isExact: isExact, allowsMissing: true}, arguments); other != nil && other.IsUnknown {
+		return other
+	}
+	return err
+}
+
+func (c *Codec) readCall(r reader, arguments reflect.Value) *Error {
 	var err *Error
 	if c.isBytes {
 		err = readOnlyArgument(&r, arguments)
@@ -156,5 +177,5 @@ func (c *Codec) SetRawCall(data []byte, arguments reflect.Value) *Error {
 	place.SetBytes(data)
 	isRead := make([]bool, len(fields))
 	isRead[0] = true
-	return c.record.checkArguments(isRead)
+	return c.record.checkRequired(isRead)
 }

@@ -204,6 +204,8 @@ func TestPythonCallsGo(t *testing.T) {
 	if !task.Created || task.Key() != "reverse:"+task.ID {
 		t.Errorf("got the task %+v", task.Task)
 	}
+	_, err = ringpost.NewFunction[[]byte, []byte]("go", "reverse").Submit(t.Context(), client, []byte{1}, ringpost.WithID("raw"))
+	must(t, err)
 	_, err = ringpost.NewFunction[callGoArgs, struct{}]("python", "call_go").Call(t.Context(), client, callGoArgs{task.ID})
 	must(t, err)
 }
@@ -229,7 +231,7 @@ func TestGoCallsPython(t *testing.T) {
 	_, err = describe(t, client, describeArgs[[]byte, int64, int]{Wait: 30e9})
 	expect(t, err, ringpost.CodeInvalidArgument, "wait is a number")
 	_, err = describe(t, client, describeArgs[[]byte, int, struct{ DryRun bool }]{Options: struct{ DryRun bool }{true}})
-	expect(t, err, ringpost.CodeRejected, "options.DryRun")
+	expect(t, err, ringpost.CodeRejected, "options: 'DryRun' is unknown; spell it 'dry_run'")
 	_, err = ringpost.NewFunction[[]byte, int]("python", "describe").Call(t.Context(), client, nil)
 	expect(t, err, ringpost.CodeInternal, "result must be an integer")
 
@@ -253,6 +255,49 @@ func TestGoCallsPython(t *testing.T) {
 	}
 }
 
+func TestAResultThatDoesNotFitNamesTheField(t *testing.T) {
+	type misnamed struct {
+		Data []byte `json:"data"`
+	}
+	type untagged struct{ MaxN, MinN int }
+	client, ctx := serveGo(t), t.Context()
+	function := ringpost.NewFunction[struct{}, misnamed]("python", "limits")
+	_, err := function.Call(ctx, client, struct{}{})
+	expect(t, err, ringpost.CodeInternal, "result.data is missing")
+	task, err := function.Submit(ctx, client, struct{}{})
+	must(t, err)
+	_, err = task.Result(ctx)
+	expect(t, err, ringpost.CodeInternal, "result.data is missing")
+	for _, err = range ringpost.NewGenerator[struct{}, []misnamed]("python", "all_limits").Stream(ctx, client, struct{}{}) {
+	}
+	expect(t, err, ringpost.CodeInternal, "result.0.data is missing")
+
+	_, err = ringpost.NewFunction[struct{}, untagged]("python", "limits").Call(ctx, client, struct{}{})
+	expect(t, err, ringpost.CodeInternal,
+		"type functions.untagged: result.max_n is unknown, because the Go field MaxN has no name in a tag")
+}
+
+func TestACallerReadsTheResultOfAnOlderWorker(t *testing.T) {
+	type newer struct {
+		MinN    int      `json:"min_n"`
+		Pointer *int     `json:"pointer"`
+		Zero    options  `json:"zero,omitzero"`
+		Empty   []string `json:"empty,omitempty"`
+		*Extra
+	}
+	result, err := ringpost.NewFunction[struct{}, newer]("python", "limits").Call(t.Context(), serveGo(t), struct{}{})
+	if err != nil || !reflect.DeepEqual(result, newer{MinN: 1}) {
+		t.Errorf("got %+v, %v", result, err)
+	}
+}
+
+func TestPythonNamesTheSpellingOfARequiredField(t *testing.T) {
+	type untagged struct{ MaxN int }
+	_, err := ringpost.NewFunction[field[[]untagged], struct{}]("python", "set_limits").Call(t.Context(), serveGo(t),
+		field[[]untagged]{[]untagged{{1}}})
+	expect(t, err, ringpost.CodeRejected, "value.0: 'MaxN' is unknown; spell it 'max_n'")
+}
+
 func TestAGoWorkerJudgesPlainJSON(t *testing.T) {
 	client := serveGo(t)
 	call := func(name, data string) error {
@@ -263,7 +308,8 @@ func TestAGoWorkerJudgesPlainJSON(t *testing.T) {
 	for _, refusal := range [][4]string{
 		{"configure", `{"options": {"DryRun": true}}`, ringpost.CodeInvalidArgument, `options.DryRun is unknown; spell it "dry_run"`},
 		{"configure", "", ringpost.CodeInvalidArgument, "options is missing"},
-		{"configure", `{"options": {}} 1`, ringpost.CodeInvalidArgument, "not valid JSON"},
+		{"configure", `{"options": {}}`, ringpost.CodeInvalidArgument, "options.dry_run is missing"},
+		{"configure", `{"options": {"dry_run": true}} 1`, ringpost.CodeInvalidArgument, "not valid JSON"},
 		{"reverse", `{"data": "/w=="}`, ringpost.CodeInvalidArgument, `data must be bytes in the form {"$bytes"`},
 		{"", "{}", ringpost.CodeInvalidArgument, "names no function"},
 		{"configure", `{"options": {}, "force": true}`, ringpost.CodeRejected, "force is unknown"},
