@@ -29,7 +29,7 @@ def give_back(session, id_, event):
     session.command(f"return.{id_}.{event}")
 
 
-@pytest.mark.parametrize("command", ["retry.{}.0.1", "reject.{}", "result.{}", "ack.{}"])
+@pytest.mark.parametrize("command", ["retry.{}.0.1", "reject.{}", "result.{}", "ack.{}", "limit.{}.1"])
 def test_a_refusal_does_not_revoke_a_later_delivery(node, command):
     client = connect(node.nats)
     assert not error_of(submit(client, "t"))
@@ -47,8 +47,10 @@ def test_a_refusal_does_not_revoke_a_later_delivery(node, command):
         late.command(f"slots.1.0.{first_event}")
         late.flush()
         give_back(other, id_, other_event)
-        assert take_task(late)[0] == id_
-    assert late.event()[0] == ["resend", id_]
+        first = late.event()[0][:2]
+    # The delivery ends the question about a limit, for whose answer the worker would otherwise wait for good.
+    verbs = ["resend", "task"] if command.startswith("limit") else ["task", "resend"]
+    assert [first, late.event()[0][:2]] == [[verb, id_] for verb in verbs]
 
 
 def test_a_refusal_revokes_the_task_of_another_worker(node):
