@@ -203,6 +203,19 @@ def test_the_order_of_a_set_or_a_dict_is_no_other_input(app, ringpost_node):
                     '{"weights": {"b": 2, "a": 1}, "tags": [0, 8], "path": [1, 2]}'], check=True)
 
 
+def test_a_set_does_not_hide_the_order_of_a_list_beside_it(app, ringpost_node):
+    @app.function
+    def move(order: tuple[list[str], set[str]]) -> None:
+        pass
+
+    ringpost_node.serve(app)
+    submit = move.options(id="1").submit
+    assert submit((["alice", "bob"], {"x", "y"})).created
+    assert not submit((["alice", "bob"], {"y", "x"})).created
+    with pytest.raises(ringpost.IdReused):
+        submit((["bob", "alice"], {"x", "y"}))
+
+
 def test_the_frame_is_in_the_code_of_the_application(app, ringpost_node):
     @app.function(attempts=1)
     def convert() -> None:
