@@ -467,7 +467,7 @@ static bool has_finding(json_t *findings, const char *check)
 	return false;
 }
 
-/* Names the queues that have no dispatcher since `m` was their last one. */
+/* Names the queues that are out of service, and whose last dispatcher is `m`. */
 static void report_lost_queues(json_t *findings, struct cluster *cluster, const struct member *m)
 {
 	Ringpost__V1__QueueNamesRequest q = RINGPOST__V1__QUEUE_NAMES_REQUEST__INIT;
@@ -493,7 +493,7 @@ static void report_lost_queues(json_t *findings, struct cluster *cluster, const 
 			", and %u more, which the status page lists", r->matched - named);
 	if (named > 0)
 		report(findings, m, "error", "queues_unreachable",
-			"bring the node back; an unreachable queue starts again on another node when a client uses it, without the messages in this node's memory, and `ringpostctl copies` shows what an offline queue waits for",
+			"start the missing nodes; an unreachable queue starts again on another node when a client uses it, without the messages in this node's memory, and `ringpostctl copies` shows what a durable queue waits for",
 			"%u queue%s of this node %s out of service: %s", r->matched,
 			text_plural(r->matched), r->matched == 1 ? "is" : "are", names);
 	ringpost__v1__queue_names_reply__free_unpacked(r, NULL);
@@ -501,11 +501,12 @@ static void report_lost_queues(json_t *findings, struct cluster *cluster, const 
 
 static void lost_queues_check(json_t *findings, struct cluster *cluster)
 {
-	bool has_offline = has_finding(findings, "queue_offline");
+	bool lacks_copies =
+		has_finding(findings, "queue_offline") || has_finding(findings, "few_copies");
 
 	for (const struct member *m = cluster->members; m < cluster->members + cluster->count;
 		m++) {
-		if (m->view->node != 0 && (member_is_missed(m) || has_offline))
+		if (m->view->node != 0 && (member_is_missed(m) || lacks_copies))
 			report_lost_queues(findings, cluster, m);
 	}
 }

@@ -4,9 +4,9 @@
  * Admin.QueueNames: lists queues from the records, which every node has. The list thus has the
  * queues of a node that is down, and asks no other node.
  *
- * A listing reads the dispatcher records, and then the records of the durable queues, which exist
- * even without a dispatcher. Any user may call the method, so a listing works in short steps, each
- * in the caller's turn.
+ * A listing reads the dispatcher records for the memory queues, and then the records of the durable
+ * queues, which exist even without a dispatcher. Any user may call the method, so a listing works
+ * in short steps, each in the caller's turn.
  */
 
 #include <stdlib.h>
@@ -48,7 +48,7 @@ struct name_listing {
 	struct name_row rows[]; /* Sorted by name. There is space for one row beyond the limit. */
 };
 
-static bool dispatcher_is_down(const struct name_listing *l, uint64_t node)
+static bool node_is_down(const struct name_listing *l, uint64_t node)
 {
 	enum rp_repl_state state =
 		rp_repl_state_of(rp_queue_proxy_repl(l->admin->queue_proxy), node);
@@ -98,6 +98,7 @@ static uint64_t recorded_dispatcher(struct rp_span value)
 	return rp_route_dispatcher_parse(&record, value.data, value.length) == 0 ? record.node : 0;
 }
 
+/* Adds a memory queue. */
 static void names_on_dispatcher(struct name_listing *l, struct rp_span name, struct rp_span value)
 {
 	const struct rp_kv *keys = l->admin->config.keys;
@@ -109,27 +110,45 @@ static void names_on_dispatcher(struct name_listing *l, struct rp_span name, str
 	if (memchr(name.data, '/', name.length))
 		return;
 	node = recorded_dispatcher(value);
-	is_down = dispatcher_is_down(l, node);
+	is_down = node_is_down(l, node);
 	if (node == 0 || (l->request->only_lost && !is_down) || !name_is_listed(l, name, node))
 		return;
-	if (!is_down)
-		name_add(l, name, node, "");
-	else if (keys && rp_durable_record_find(keys, name, &durable))
-		name_add(l, name, node, "offline");
-	else
-		name_add(l, name, node, "unreachable");
+	if (!keys || !rp_durable_record_find(keys, name, &durable))
+		name_add(l, name, node, is_down ? "unreachable" : "");
 }
 
-/* Adds a durable queue unless the first phase has found a dispatcher for the queue. */
+/* Returns true if the copies that are up cannot commit a change of a durable queue. */
+static bool lacks_copies(const struct name_listing *l, const struct rp_durable_record *record)
+{
+	const struct rp_raft_status *raft = admin_node_state(l->admin).raft;
+	unsigned up = 0;
+
+	for (unsigned i = 0; i < record->count; i++) {
+		if (!node_is_down(l, record->copy_set[i].node))
+			up++;
+	}
+	if (up < record->storage.min_copies)
+		return true;
+	/* A commit waits for the whole copy set, and only Raft can remove a copy from the set. */
+	return up < record->count && raft && raft->leader == 0;
+}
+
+/* Adds a durable queue. */
 static void names_on_durable(struct name_listing *l, struct rp_span name, struct rp_span value)
 {
 	struct rp_kv *records = rp_queue_proxy_kv(l->admin->queue_proxy);
 	struct rp_durable_record record;
+	uint64_t node;
 
 	if (!rp_durable_record_read(value, &record) || !name_is_listed(l, name, record.dispatcher))
 		return;
-	if (recorded_dispatcher(admin_dispatcher_record(records, name)) == 0)
+	node = recorded_dispatcher(admin_dispatcher_record(records, name));
+	if (node_is_down(l, node))
 		name_add(l, name, record.dispatcher, "offline");
+	else if (lacks_copies(l, &record))
+		name_add(l, name, record.dispatcher, "too few copies");
+	else if (!l->request->only_lost)
+		name_add(l, name, record.dispatcher, "");
 }
 
 /* Visits the next records whose key is `prefix` and a name. Returns true after the last one. */

@@ -54,6 +54,7 @@ static const struct page_file {
 	{"/ui/findings.js", SCRIPT_TYPE, findings_js, sizeof(findings_js)},
 	{"/ui/lists.js", SCRIPT_TYPE, lists_js, sizeof(lists_js)},
 	{"/ui/nodes.js", SCRIPT_TYPE, nodes_js, sizeof(nodes_js)},
+	{"/ui/outage.js", SCRIPT_TYPE, outage_js, sizeof(outage_js)},
 	{"/ui/overview.js", SCRIPT_TYPE, overview_js, sizeof(overview_js)},
 	{"/ui/queue.js", SCRIPT_TYPE, queue_js, sizeof(queue_js)},
 	{"/ui/queue_parts.js", SCRIPT_TYPE, queue_parts_js, sizeof(queue_parts_js)},

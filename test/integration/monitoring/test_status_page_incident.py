@@ -6,6 +6,8 @@ The steps share one cluster and one browser, which take most of the time.
 import json
 import os
 
+import pytest
+
 from harness.browser import Browser
 from harness.common import wait_until, write_private
 from harness.durable import wait_state
@@ -26,13 +28,19 @@ def start_cluster(start):
     return start(c)
 
 
+def dispatcher(c, queue):
+    """Finds the node without the etcd API, which needs a login here."""
+    holder = wait_state(c, queue)["dispatcher"]
+    return next(n for n in c.nodes if n.ctl_json("status")["node"] == holder)
+
+
 def go(b, fragment):
     b.evaluate(f"location.hash = {json.dumps(fragment)}")
 
 
 def visit_as_owner(b, root):
     b.log_in("shop", PASSWORD)
-    b.wait_text("Your queues", "2 of 2", "shop-bulk in service", "shop-orders")
+    b.wait_text("Your queues", "2 of 2", "shop-bulk in service 0", "shop-orders in service 1")
     assert b.texts("nav a") == ["Your queues"] and "payroll" not in b.text()
     b.screenshot("owner")
 
@@ -41,8 +49,9 @@ def visit_as_owner(b, root):
     b.click("Next page")
     b.wait_text("10 tasks on this page", "print:59")
     b.type("[name=function]", " print ")
-    b.click("Filter")
+    b.send("Input.dispatchKeyEvent", type="keyDown", key="Enter", text="\r")
     b.wait_text("30 tasks, oldest first")
+    assert b.evaluate("document.activeElement.name") == "function"
     assert "mail:" not in b.text()
 
     b.click("Your queues")
@@ -55,6 +64,13 @@ def visit_as_owner(b, root):
     b.screenshot("owner-task")
     b.click("shop-orders")
     b.wait_text("shop-orders / Tasks", "Log out shop")
+
+    go(b, "#/tasks?queue=BULK")
+    b.wait_text('Queue "BULK" is not among your queues, but these are: shop-bulk')
+    go(b, "#/task?queue=orders&id=Charge%3A7")
+    b.wait_text("but these are: shop-orders")
+    b.click("shop-orders")
+    b.wait_text('has no task "Charge:7". Ids are case-sensitive.')
 
     # A refusal ends no login, and is not remembered.
     go(b, "#/nodes")
@@ -73,6 +89,7 @@ def watch_tasks(b, sh):
     sh.release("funds")
     sh.ctl("task", "retry", "shop-orders", "charge:7")
     wait_until("the page shows the success", lambda: b.texts("main .title .pill") == ["succeeded"])
+    b.wait_text("Attempts 1 since the submission or the last retry")
     go(b, "#/task?queue=shop-orders&id=later")
     b.wait_text('has no task "later"')
     sh.ctl("task", "submit", "shop-orders", "true", "--id", "later")
@@ -83,13 +100,18 @@ def lose_a_node(b, c, victim, server):
     go(b, "#/queue?name=Pool-memory")
     b.wait_text("all nodes ready", f"dispatched by {victim.name}")
     c.kill(victim)
-    b.wait_text("1 node unreachable", f'Queue "Pool-memory" is unreachable. Its last dispatcher is node {victim.name}.',
-                "The figures below are from")
+    b.wait_text("1 node unreachable", f'Queue "Pool-memory" is out of service. Its last dispatcher is node {victim.name}.',
+                "are lost if the node has crashed", "Remedy: Start or reconnect the node", "the queue had 1 message.")
     b.screenshot("dead-queue")
+    go(b, "#/queue?name=none")
+    b.wait_text('Queue "none" does not exist', "1 node unreachable")
+    go(b, "#/queue?name=single")
+    b.wait_text("1 durable queue is offline", "ringpostctl recover --all --dry-run")
 
     lost = [f"Pool-memory unreachable {victim.name}", f"single offline {victim.name}"]
     b.click("Overview")
-    b.wait_text("Out of service: 2 queues", *lost)
+    b.wait_text("Out of service: 2 queues", 'the durable queue "single" is offline', *lost)
+    assert b.text().count("is offline") == 1
     b.screenshot("dead-overview")
     b.click("Queues")
     b.wait_text("Out of service: 2 queues", "shop-bulk", *lost)
@@ -105,8 +127,7 @@ def lose_a_node(b, c, victim, server):
 def test_incident(enter, start):
     b, c = enter(Browser()), start_cluster(start)
     c.nodes[0].ctl("publish", "single", "x")
-    holder = wait_state(c, "single")["dispatcher"]
-    victim, = [n for n in c.nodes if n.ctl_json("status")["node"] == holder]
+    victim = dispatcher(c, "single")
     server = c.others(victim)[0]
     victim.ctl("publish", "Pool-memory", "x")
     root, sh = User(server, "root"), Shell(c)
@@ -136,4 +157,59 @@ def test_incident(enter, start):
     c.kill(server)
     b.wait_text("disconnected", "The node that serves this page does not answer. The figures below are from")
     assert b.evaluate("document.querySelector('main').className") == "stale"
+    assert not b.problems, b.problems
+
+
+@pytest.mark.long
+def test_loss_of_the_majority(enter, start):
+    """The survivor's own durable queue stops, and no queue of a dead node can be taken over."""
+    b, c = enter(Browser(width=1300)), start_cluster(start)
+    root = User(c.nodes[0], "root")
+    root.add_user("shop", readwrite=["/q/shop-"])
+    queues = {}
+
+    def two_nodes_dispatch():
+        name = f"shop-{len(queues):02}"
+        c.nodes[len(queues) % 3].ctl("publish", name, "x")
+        queues[name] = dispatcher(c, name)
+        return len({n.name for n in queues.values()}) > 1
+    wait_until("two nodes have a durable queue", two_nodes_dispatch)
+    (own, survivor), *_, (other, victim) = queues.items()
+    victim.ctl("publish", "shop-memory", "x")
+    survivor_id = int(survivor.ctl_json("status")["node"], 16)
+    b.open(f"http://{survivor.client}/ui#/queues")
+    b.log_in("root", PASSWORD)
+    b.wait_text("shop-memory", "all nodes ready")
+    killed = c.others(survivor)
+    c.kill(*killed)
+
+    b.wait_text(f"{own} too few copies {survivor.name}", f"{other} offline {victim.name}", f"shop-memory unreachable {victim.name}")
+    b.screenshot("majority-queues")
+    b.type("[type=search]", own)
+    b.wait_text("Out of service: 1 queue", f"{own} too few copies")
+    b.click(own)
+    b.wait_text(f'Queue "{own}" is out of service', "Its messages are safe", "resolve no_leader first", "force-new-cluster")
+    b.screenshot("majority-queue")
+    b.click("Replicas")
+    b.wait_text(f"{own} disk too few copies {survivor.name}", f"{other} disk offline {victim.name}")
+    findings = json.loads(survivor.run_ctl("doctor", "-j", status=1).stdout)["findings"]
+    assert any(f'"{own}" (too few copies)' in f["message"] for f in findings), findings
+
+    b.click("Log out")
+    b.log_in("shop", PASSWORD)
+    b.wait_text("Your queues", f"{own} too few copies on node {survivor_id:x}", f"{other} offline on node")
+    b.screenshot("majority-owner")
+    b.click(own)
+    b.wait_text(f'Queue "{own}" is out of service', "Remedy: Start the missing nodes")
+
+    for n in killed:
+        n.start()
+    b.wait_text("No task matches")
+    b.click("Log out")
+    b.log_in("root", PASSWORD)
+    b.wait_text("Log out root")
+    go(b, "#/queue?name=shop-memory")
+    b.wait_text(f"Its last dispatcher is node {victim.name}, which has been up for", "are lost if that node has crashed")
+    assert "up for \u2013" not in b.text()
+    b.screenshot("majority-restart")
     assert not b.problems, b.problems

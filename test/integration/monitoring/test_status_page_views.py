@@ -105,9 +105,11 @@ def test_search(enter, node):
     b.wait_text("No such task")
     find(b, "TWIN", "a")
     b.wait_text("but these do: Twin, twin")
+    find(b, "SEE", "photo-1")
+    b.wait_text("but these do: Übersee")
     find(b, "none", "a")
     b.wait_text("No such queue")
-    b.evaluate("history.go(-2)")
+    b.evaluate("history.go(-3)")
     b.wait_text("No such task")
     assert b.evaluate("[...document.querySelectorAll('input')].map(e => e.value)") == ["Übersee", "none"]
     client.put("/q/Übersee/t/rotate:none", "x")
@@ -134,6 +136,10 @@ def test_readable_and_operable(enter, node):
     for scheme in ("dark", "light"):
         b.send("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
         assert b.evaluate(LOWEST_CONTRAST) >= 4.5, scheme
+    assert b.evaluate("""(cell => {
+        cell.replaceChildren(Object.assign(document.createElement("span"), {textContent: "192.168.100.200"}));
+        return cell.firstChild.getClientRects().length;
+    })(document.querySelector("td[data-heading=Dispatcher]"))""") == 1, "a node's address wraps"
 
     b.evaluate("document.querySelector('td a').focus()")
     for number in range(2, 5):

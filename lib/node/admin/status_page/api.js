@@ -96,3 +96,12 @@ export async function queuesCalled(name, silent = []) {
 	const {queues} = await queueNames({...containing(name), whole_name: true, limit: 25, silent});
 	return queues.some(q => q.name === name) ? queues.filter(q => q.name === name) : queues;
 }
+
+// Returns the records of the queues that a user may mean by a text: those of queuesCalled(), or else those whose name
+// contains the text. `spelling` is set if the text differs from a single queue's name only in its case.
+export async function queuesMeant(text) {
+	const called = await queuesCalled(text);
+	if (called.length === 0)
+		return {similar: (await queueNames({...containing(text), limit: 25})).queues};
+	return {similar: called, spelling: called.length === 1 && called[0].name !== text && called[0].name};
+}

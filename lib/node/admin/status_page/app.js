@@ -44,6 +44,8 @@ let frame = {};
 let page;
 // The text for the login form, or null while the page needs no login.
 let login = null;
+// The selector of the control from which the user has submitted a form, until the resulting view is shown.
+let submittedFrom = null;
 let timer, refreshes = 0;
 
 const isFresh = loaded => Date.now() - loaded.loaded_ms < FRESH_MS;
@@ -95,11 +97,23 @@ function content() {
 	return [el("div.banners", banners), shown ? view.draw(shown.context, shown.data, shown.settings) : view.head?.(frame.context ?? {}, page.settings) || null];
 }
 
+// New settings replace a form, so the same control of the new form gets the focus.
+function refocusForm() {
+	const control = submittedFrom && document.activeElement === document.body && document.querySelector(submittedFrom);
+	if (control) {
+		control.focus();
+		control.select?.();
+	}
+	if (page.shown)
+		submittedFrom = null;
+}
+
 function draw() {
 	const main = document.querySelector("main");
 	main.classList.toggle("stale", isStale() && login === null);
 	patch(document.querySelector("header"), header());
 	keepingFocus(main, () => patch(main, login === null ? content() : [loginForm()]));
+	refocusForm();
 }
 
 // Returns an error for the screen, and asks for a login if that is the remedy.
@@ -214,6 +228,8 @@ document.addEventListener("submit", async event => {
 	if (event.target.dataset.view) {
 		const settings = Object.fromEntries([...fields].filter(f => f.name).map(f => [f.name, f.type === "hidden" ? f.value : f.value.trim()]));
 		const target = url(event.target.dataset.view, settings);
+		const control = event.target.contains(document.activeElement) && document.activeElement;
+		submittedFrom = control && `form[data-view=${event.target.dataset.view}] ${control.name ? `[name=${control.name}]` : "button"}`;
 		if (target !== location.hash)
 			history.pushState(null, "", target);
 		navigate();

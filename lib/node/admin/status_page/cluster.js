@@ -58,6 +58,10 @@ export class Cluster {
 			for (const q of reply.queues)
 				if (!rows.has(q.name) || rows.get(q.name).state === "remote" || q.dispatcher === reply.node)
 					rows.set(q.name, {...q, fromDispatcher: q.dispatcher === reply.node});
+		// A node calls a queue "starting" during a takeover, which never ends while Raft has no leader.
+		for (const q of rows.values())
+			if (q.state === "starting" && this.silentIds.includes(q.dispatcher))
+				q.state = "offline";
 		return {rows: [...rows.values()].sort((a, b) => (a.state === "ok") - (b.state === "ok") || compareNames(a.name, b.name)),
 			more: results.some(r => r.reply.more)};
 	}
@@ -87,23 +91,30 @@ export class Cluster {
 		return results.filter(Boolean);
 	}
 
-	// Returns the reply to a QueueNamesRequest for the queues that are unreachable or offline.
+	// Returns the reply to a QueueNamesRequest for the queues that are out of service.
 	async lostQueues(request) {
-		const hasOffline = this.members.some(m => m.status?.conditions.some(c => c.name === "queue_offline"));
-		if (!hasOffline && this.members.every(m => m.status))
+		const lacksCopies = this.members.some(m => m.status?.conditions.some(c => ["queue_offline", "few_copies"].includes(c.name)));
+		if (!lacksCopies && this.members.every(m => m.status))
 			return {queues: [], matched: 0};
 		return queueNames({...request, only_lost: true, silent: this.silentIds});
 	}
 
-	// Returns the id of a queue's dispatcher, or throws an error that says why the queue has none.
-	async dispatcher(queue) {
+	// Returns {node} with the id of a queue's dispatcher, or else {record} with its QueueName. The record's state is empty
+	// for a memory queue whose node is up, but no longer has the queue. Throws an error if the queue does not exist.
+	async locate(queue) {
 		const node = await this.#route(queue);
 		if (node)
-			return node;
+			return {node};
 		const record = (await queuesCalled(queue, this.silentIds)).find(q => q.name === queue);
-		if (record?.state)
-			throw new CallError(`Queue "${queue}" is ${record.state}. Its last dispatcher is node ${this.label(record.dispatcher)}.`, 0);
-		throw new CallError(`Queue "${queue}" ${record ? "has no dispatcher at the moment" : "does not exist"}.`, NOT_FOUND);
+		if (!record)
+			throw new CallError(`Queue "${queue}" does not exist.`, NOT_FOUND);
+		if (record.state)
+			return {record};
+		// The records do not show every cause of a stop, such as a slow disk.
+		const [result] = await this.askAll("Copies", {queue, exact: true}, this.members.filter(m => m.node === record.dispatcher));
+		if (!result)
+			throw new CallError(`Queue "${queue}" has no dispatcher at the moment.`, NOT_FOUND);
+		return {record: {...record, state: result.reply.queues[0]?.state ?? ""}};
 	}
 
 	async #route(queue) {

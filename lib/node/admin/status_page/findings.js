@@ -2,7 +2,7 @@
 
 // The findings of the nodes' diagnosis, in one group for each kind.
 
-import {queueLink} from "/ui/queue_parts.js";
+import {OUT_OF_SERVICE, queueLink} from "/ui/queue_parts.js";
 import {banner, card, count, el, link, pill, plural, url} from "/ui/widgets.js";
 
 const SHOWN_IN_GROUP = 3;
@@ -28,10 +28,20 @@ export async function loadFindings(cluster) {
 		if (reply.omitted > 0 && reply.omitted_by_check.length === 0)
 			groupOf("other").omitted += reply.omitted;
 	}
+	// Every node reports the offline queues of the whole cluster.
+	groups.get("queue_offline")?.list.splice(1);
 	// The findings about nodes and consumers precede those about queues, which they often cause.
 	return [...groups.values()]
 		.map(g => ({...g, total: g.list.length + g.omitted, severity: g.list.sort(bySeverity)[0]?.severity ?? "warning"}))
 		.sort((a, b) => bySeverity(a, b) || QUEUE_CHECKS.indexOf(a.check) - QUEUE_CHECKS.indexOf(b.check) || a.check.localeCompare(b.check));
+}
+
+// A node only counts the offline queues. Their names replace the count if `lost`, a reply of Cluster.lostQueues(), has all of them.
+export function nameOfflineQueues(groups, lost) {
+	const finding = groups.find(g => g.check === "queue_offline")?.list[0];
+	const names = lost.queues.filter(q => q.state === "offline").map(q => `"${q.name}"`);
+	if (finding && names.length > 0 && lost.queues.length === lost.matched)
+		finding.message = names.length > 1 ? `the durable queues ${names.join(", ")} are offline` : `the durable queue ${names[0]} is offline`;
 }
 
 // A remedy has its commands in backquotes.
@@ -39,7 +49,12 @@ export const withCommands = text => text.split("`").map((part, i) => i % 2 ? el(
 
 const kindName = check => check.replaceAll("_", " ");
 const queuesUrl = check => url("queues", {problem: check, order: check === "failed_tasks" && check});
-const subjectLink = f => f.queue ? link(url("queue", {name: f.queue}), "Open queue") : link(url("nodes"), `Node ${f.member.label}`);
+
+function subjectLink(f) {
+	if (f.check === "queue_offline")
+		return link(queuesUrl(OUT_OF_SERVICE), "List the queues");
+	return f.queue ? link(url("queue", {name: f.queue}), "Open queue") : link(url("nodes"), `Node ${f.member.label}`);
+}
 
 // Leads to the findings of a group beyond the `shown` ones.
 function moreLink({check, list, total}, shown) {

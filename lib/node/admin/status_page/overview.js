@@ -2,10 +2,10 @@
 
 // The first view: the state of the whole cluster.
 
-import {failingPools, findingsCard, loadFindings} from "/ui/findings.js";
+import {failingPools, findingsCard, loadFindings, nameOfflineQueues} from "/ui/findings.js";
 import {nodeTable} from "/ui/nodes.js";
-import {CLUSTER_WORDS, charts, lostCard, queueTable} from "/ui/queue_parts.js";
-import {OUT_OF_SERVICE} from "/ui/queues.js";
+import {lostCard} from "/ui/outage.js";
+import {CLUSTER_WORDS, OUT_OF_SERVICE, charts, queueTable} from "/ui/queue_parts.js";
 import {bytes, card, count, link, rate, tiles, url} from "/ui/widgets.js";
 
 const QUEUES_SHOWN = 8;
@@ -16,6 +16,7 @@ export const overviewView = {
 		const [points, findings, queues, consumers, lost] = await Promise.all([cluster.history(), loadFindings(cluster),
 			cluster.rank({order: "messages", limit: QUEUES_SHOWN}), cluster.rank({order: "name", limit: 1, consumers: true}),
 			cluster.lostQueues({limit: QUEUES_SHOWN})]);
+		nameOfflineQueues(findings, lost);
 		return {points, findings, queues, consumers, lost};
 	},
 	draw({cluster}, {points, findings, queues, consumers, lost}, settings) {

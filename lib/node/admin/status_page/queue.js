@@ -4,10 +4,12 @@
 
 import {CallError, call} from "/ui/api.js";
 import {QUEUE_SCORES} from "/ui/cluster.js";
+import {findingsCard, loadFindings} from "/ui/findings.js";
+import {isOutage, outageCard, outageFindings} from "/ui/outage.js";
 import {charts, consumerColumns, failedFigure, firstMessages, hiddenNote, isPool, lower, messageTable, queueState, recentResults, taskLink, wordsOf} from "/ui/queue_parts.js";
 import {trackConsumers, trackQueues} from "/ui/rates.js";
 import {TASK_STATES, errorText, taskSearch} from "/ui/tasks.js";
-import {DASH, age, bar, button, bytes, card, count, duration, el, link, multiline, note, percent, pill, plural, table, tiles, url} from "/ui/widgets.js";
+import {DASH, age, bar, button, bytes, card, count, duration, el, link, multiline, note, percent, pill, plural, table, tiles, timeOfDay, url} from "/ui/widgets.js";
 
 const TASKS_SHOWN = 25;
 
@@ -94,11 +96,69 @@ function slotsTile(q) {
 	return ["Free slots", count(q.slots_free), plural(all, lower(wordsOf(q).consumer))];
 }
 
+const queueHeading = name => el("h1", link(url("queues"), "Queues"), " / ", name);
+
+// Shows a queue that no node dispatches. `lastSeen` describes the queue's contents if this visit has seen them.
+function absentQueue(cluster, {record, findings, lastSeen}) {
+	const node = cluster.label(record.dispatcher), uptime_ns = cluster.members.find(m => m.node === record.dispatcher)?.status?.uptime_ns;
+	if (isOutage(record.state))
+		return [queueHeading(record.name), outageCard(record, node, lastSeen), findingsCard(outageFindings(findings, record.state))];
+	if (record.state)
+		return [queueHeading(record.name), card("Starting", null, note(`Queue "${record.name}" is durable, and is being started or taken over. Its last dispatcher is node ${node}.`))];
+	return [queueHeading(record.name), card("Not running", null,
+		el("p.note.error", `No node has queue "${record.name}" now. Its last dispatcher is node ${node}, which has been up for ${duration(uptime_ns)}. `,
+			"The queue was only in memory, so its messages and jobs are lost if that node has crashed. The queue starts again, empty, when a client uses it."),
+		lastSeen && note(lastSeen))];
+}
+
+const runningQueue = ({cluster, access}, {q, words, attached, moreConsumers, clients, messages, parked, running, failures, durable, settings}) => [
+	el("div.title", queueHeading(q.name), queueState(q),
+		el("span.muted", `dispatched by ${cluster.label(q.dispatcher)}, shard ${q.shard}`),
+		!messages.hidden && button(url("trace", {queue: q.name}), `Trace the next ${words.item}`)),
+	tiles([
+		[words.items, count(q.messages), q.depth_max >= 2 ** 32 - 1 ? "no limit" : q.depth_max ? `limit ${count(q.depth_max)}` : "empty"],
+		[words.ready, count(q.ready), `oldest ${age(q.ready_oldest_ns)}`],
+		[words.unacked, count(q.in_flight), `oldest ${age(q.in_flight_oldest_ns)}`],
+		slotsTile(q),
+		...(isPool(q) ? [["Failed in 5 min", failedFigure(q), `of ${plural(recentResults(q), q.recent_attempts > 0 ? "attempt" : words.item)}`]] : []),
+		...(keyed(q) > 0 ? [["Affinity hits", percent(q.affinity_hits / keyed(q)), `of ${count(keyed(q))} with a key`]] : []),
+		["Size", bytes(q.bytes), q.bytes_max >= 2 ** 60 ? "no limit" : q.bytes_max ? `limit ${bytes(q.bytes_max)}` : "empty"],
+		["Redelivered", count(q.redeliveries), `${count(q.dead_letters)} dead-lettered`],
+		["Refused", count(q.refused), q.tasks && q.discarded === 0 ? "submissions" : `${count(q.discarded)} discarded`],
+	]),
+	...(q.tasks ? [taskCard(q, access.reads_tasks)] : []),
+	...(running ? [runningCard(q.name, q.tasks.running, running)] : []),
+	...(failures ? [failureCard(q.name, q.tasks, failures)] : []),
+	charts(q.points, words),
+	poolCards(q),
+	...(durable ? [card("Copies", el("span.muted", `${durable.durability}, ${durable.state}, ${durable.copies_wanted} wanted, at least ${durable.min_copies}`), table([
+		["Node", "text.node", c => cluster.label(c.node)],
+		["State", "", c => pill(c.state)],
+		["Lag", "number", c => bytes(c.lag_bytes)],
+		["Waiting for", "number", c => age(c.lag_ns)],
+	], durable.copies, "The queue has no copy."))] : []),
+	card(words.consumers, moreConsumers && link(url("consumers", {filter: q.name}), `${attached.length} of ${count(QUEUE_SCORES.consumers(q))}: list all`), table([
+		...consumerColumns(cluster, words),
+		["Client", "text", c => [clients.get(c.uuid)?.user, clients.get(c.uuid)?.client].filter(Boolean).join(" at ") || DASH],
+	], attached, `The queue has no ${lower(words.consumer)}.`)),
+	...(parked ? [card("Parked messages", el("span.muted", `${plural(q.parked, "message")}; requeue with `, el("code", "ringpostctl parked requeue QUEUE")),
+		messageTable(q, parked))] : []),
+	card(`Queued ${lower(words.items)}`, !messages.hidden && el("span.muted", `Select a ${words.item} to trace it`), messageTable(q, messages)),
+	card("Definition", el("span.muted", "Change it with ", el("code", "ringpostctl queue set")), table([
+		["Setting", "mono", s => s.name], ["Value", "text", s => s.applies || s.value], ["Source", "text", s => s.source], ["Meaning", "wrap.muted", s => s.help],
+	], settings.filter(s => !["default", "limits.queue_bytes"].includes(s.source)), "Every setting has its default.")),
+	card("Counters on the dispatcher", null, table([
+		["Counter", "mono", c => c.name], ["Value", "number", c => count(c.value)], ["Meaning", "wrap.muted", c => c.text],
+	], q.counters.filter(c => c.value > 0), "All counters are zero.")),
+];
+
 export const queueView = {
 	parent: "queues",
 	queueOf: settings => settings.name,
-	async load({cluster, access}, {name = ""}) {
-		const node = await cluster.dispatcher(name), request = {queue: name, exact: true};
+	async load({cluster, access}, {name = ""}, visit) {
+		const {node, record} = await cluster.locate(name), request = {queue: name, exact: true};
+		if (record)
+			return {record, findings: isOutage(record.state) && await loadFindings(cluster), lastSeen: visit.lastSeen};
 		const [state, attached, messages, {settings}] = await Promise.all([call("Queues", request, node), call("Consumers", request, node),
 			firstMessages(access, name, node), call("Settings", {queue: name}, node)]);
 		// A busy node refuses this call, and the page then omits the copies.
@@ -117,46 +177,8 @@ export const queueView = {
 		const replies = [attached, ...(await cluster.askAll("Consumers", request, others)).map(r => r.reply)];
 		const clients = new Map(replies.flatMap(r => r.consumers).filter(c => c.here).map(c => [c.uuid, c]));
 		const [q] = trackQueues(state);
+		visit.lastSeen = `At ${timeOfDay(Date.now())}, the queue had ${count(q.messages)} ${lower(q.messages === 1 ? wordsOf(q).item : wordsOf(q).items)}.`;
 		return {q, words: wordsOf(q), attached: trackConsumers(attached), moreConsumers: attached.page?.more, clients, messages, parked, running, failures, durable, settings};
 	},
-	draw: ({cluster, access}, {q, words, attached, moreConsumers, clients, messages, parked, running, failures, durable, settings}) => [
-		el("div.title", el("h1", link(url("queues"), "Queues"), " / ", q.name), queueState(q),
-			el("span.muted", `dispatched by ${cluster.label(q.dispatcher)}, shard ${q.shard}`),
-			!messages.hidden && button(url("trace", {queue: q.name}), `Trace the next ${words.item}`)),
-		tiles([
-			[words.items, count(q.messages), q.depth_max >= 2 ** 32 - 1 ? "no limit" : q.depth_max ? `limit ${count(q.depth_max)}` : "empty"],
-			[words.ready, count(q.ready), `oldest ${age(q.ready_oldest_ns)}`],
-			[words.unacked, count(q.in_flight), `oldest ${age(q.in_flight_oldest_ns)}`],
-			slotsTile(q),
-			...(isPool(q) ? [["Failed in 5 min", failedFigure(q), `of ${plural(recentResults(q), q.recent_attempts > 0 ? "attempt" : words.item)}`]] : []),
-			...(keyed(q) > 0 ? [["Affinity hits", percent(q.affinity_hits / keyed(q)), `of ${count(keyed(q))} with a key`]] : []),
-			["Size", bytes(q.bytes), q.bytes_max >= 2 ** 60 ? "no limit" : q.bytes_max ? `limit ${bytes(q.bytes_max)}` : "empty"],
-			["Redelivered", count(q.redeliveries), `${count(q.dead_letters)} dead-lettered`],
-			["Refused", count(q.refused), q.tasks && q.discarded === 0 ? "submissions" : `${count(q.discarded)} discarded`],
-		]),
-		...(q.tasks ? [taskCard(q, access.reads_tasks)] : []),
-		...(running ? [runningCard(q.name, q.tasks.running, running)] : []),
-		...(failures ? [failureCard(q.name, q.tasks, failures)] : []),
-		charts(q.points, words),
-		poolCards(q),
-		...(durable ? [card("Copies", el("span.muted", `${durable.durability}, ${durable.state}, ${durable.copies_wanted} wanted, at least ${durable.min_copies}`), table([
-			["Node", "text", c => cluster.label(c.node)],
-			["State", "", c => pill(c.state)],
-			["Lag", "number", c => bytes(c.lag_bytes)],
-			["Waiting for", "number", c => age(c.lag_ns)],
-		], durable.copies, "The queue has no copy."))] : []),
-		card(words.consumers, moreConsumers && link(url("consumers", {filter: q.name}), `${attached.length} of ${count(QUEUE_SCORES.consumers(q))}: list all`), table([
-			...consumerColumns(cluster, words),
-			["Client", "text", c => [clients.get(c.uuid)?.user, clients.get(c.uuid)?.client].filter(Boolean).join(" at ") || DASH],
-		], attached, `The queue has no ${lower(words.consumer)}.`)),
-		...(parked ? [card("Parked messages", el("span.muted", `${plural(q.parked, "message")}; requeue with `, el("code", "ringpostctl parked requeue QUEUE")),
-			messageTable(q, parked))] : []),
-		card(`Queued ${lower(words.items)}`, !messages.hidden && el("span.muted", `Select a ${words.item} to trace it`), messageTable(q, messages)),
-		card("Definition", el("span.muted", "Change it with ", el("code", "ringpostctl queue set")), table([
-			["Setting", "mono", s => s.name], ["Value", "text", s => s.applies || s.value], ["Source", "text", s => s.source], ["Meaning", "wrap.muted", s => s.help],
-		], settings.filter(s => !["default", "limits.queue_bytes"].includes(s.source)), "Every setting has its default.")),
-		card("Counters on the dispatcher", null, table([
-			["Counter", "mono", c => c.name], ["Value", "number", c => count(c.value)], ["Meaning", "wrap.muted", c => c.text],
-		], q.counters.filter(c => c.value > 0), "All counters are zero.")),
-	],
+	draw: (context, data) => data.record ? absentQueue(context.cluster, data) : runningQueue(context, data),
 };

@@ -4,12 +4,15 @@
 
 import {call, user} from "/ui/api.js";
 import {QUEUE_SCORES} from "/ui/cluster.js";
-import {DASH, age, bytes, card, chart, compact, count, duration, el, link, meter, multiline, note, percent, pill, plural, rate, table, url} from "/ui/widgets.js";
+import {DASH, age, bytes, chart, compact, count, duration, el, link, meter, multiline, note, percent, pill, rate, table, url} from "/ui/widgets.js";
 
 const VALUE_CHARS_SHOWN = 60;
 const MESSAGES_WANTED = 10, MESSAGE_CALLS_MAX = 20, MESSAGE_PAUSE_MS = 20;
 // The nodes report a delivery without progress as a finding after this time.
 const STUCK_NS = 30e9;
+
+// The setting `problem` with which the list of queues has only those that are out of service.
+export const OUT_OF_SERVICE = "out_of_service";
 
 export const queueLink = name => el("a", {href: url("queue", {name}), title: name}, name);
 export const taskLink = (queue, id) => link(url("task", {queue, id}), id);
@@ -97,7 +100,7 @@ export function queueTable(cluster, rows, empty, sort = () => null) {
 	return table([
 		["Queue", "text", q => queueLink(q.name), sort("name")],
 		["State", "state", queueState],
-		["Dispatcher", "text.minor", q => cluster.label(q.dispatcher)],
+		["Dispatcher", "text.node.minor", q => cluster.label(q.dispatcher)],
 		["Of limit", "minor", q => meter(fillOf(q))],
 		["Queued", "number", q => withUnit(q.messages, wordsOf(q).item, wordsOf(q).items), sort("messages")],
 		["In flight", "number.minor", q => count(q.in_flight), sort("unacked")],
@@ -113,26 +116,12 @@ export function queueTable(cluster, rows, empty, sort = () => null) {
 	], rows, empty);
 }
 
-const LOST_MEANINGS = {
-	unreachable: "The queue's messages and jobs were in that node's memory. The queue starts again on another node when a client uses it.",
-	offline: "The queue is durable, and waits for a copy that may take over.",
-};
-
-// Shows the reply of Cluster.lostQueues().
-export const lostCard = (cluster, {queues, matched}, extras) =>
-	card(`Out of service: ${queues.length < matched ? `${count(queues.length)} of ` : ""}${plural(matched, "queue")}`, extras, table([
-		["Queue", "text", q => queueLink(q.name)],
-		["State", "state", q => pill(q.state, "red")],
-		["Node", "text", q => cluster.label(q.dispatcher)],
-		["Meaning", "wrap.muted.minor", q => LOST_MEANINGS[q.state]],
-	], queues, "No such queue is unreachable or offline."));
-
 const revokedHandlers = c => c.busy > 0 &&
 	el("div.amber", {title: "Handlers that still run for jobs that were cancelled or have timed out"}, `+ ${count(c.busy)} revoked`);
 
 export const consumerColumns = (cluster, words, sort = () => null) => [
 	[words.consumer, "text", c => el("span", {title: c.uuid}, c.name || c.uuid)],
-	["Node", "text", c => cluster.label(c.node)],
+	["Node", "text.node", c => cluster.label(c.node)],
 	["State", "", c => pill(c.failing && ["ready", "full"].includes(c.state) ? "failing" : c.state)],
 	[words.unacked, "number", c => [count(c.unacked), revokedHandlers(c)], sort("unacked")],
 	[words.prefetch, "number", c => count(c.prefetch)],

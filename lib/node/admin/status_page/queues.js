@@ -4,11 +4,9 @@
 
 import {QUEUE_SCORES} from "/ui/cluster.js";
 import {ROW_LIMITS, listTitle, rankRequest, rankedList} from "/ui/lists.js";
-import {lostCard, queueTable} from "/ui/queue_parts.js";
+import {lostCard} from "/ui/outage.js";
+import {OUT_OF_SERVICE, queueTable} from "/ui/queue_parts.js";
 import {button, count, url} from "/ui/widgets.js";
-
-// The setting `problem` with which the list has only the queues that are out of service.
-export const OUT_OF_SERVICE = "out_of_service";
 
 function lostPages(settings, {queues, matched}) {
 	if (settings.problem !== OUT_OF_SERVICE)

@@ -17,6 +17,7 @@ export const replicasView = {
 			["Queue", "text", q => queueLink(q.name)],
 			["Durability", "", q => q.durability],
 			["State", "", q => pill(q.state === "remote" ? "no answer" : q.state)],
+			["Dispatcher", "text.node", q => cluster.label(q.dispatcher)],
 			["Copies", "wrap", q => q.copies.map(c => [pill(`${cluster.label(c.node)}: ${c.state}`, stateColour(c.state)), " "])],
 			["Wanted", "number", q => count(q.copies_wanted)],
 			["Minimum", "number", q => count(q.min_copies)],

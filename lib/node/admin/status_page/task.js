@@ -2,7 +2,7 @@
 
 // The view of one task: its attempts, its error, its progress and its input.
 
-import {INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, call, queuesCalled} from "/ui/api.js";
+import {INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, call, queuesMeant} from "/ui/api.js";
 import {queueLink, taskLink} from "/ui/queue_parts.js";
 import {TASK_STATES, errorText, missingQueue, taskSearch, taskState} from "/ui/tasks.js";
 import {DASH, bar, bytes, card, count, dateAndTime, duration, el, link, multiline, note, pill, table, tiles, url} from "/ui/widgets.js";
@@ -51,7 +51,7 @@ function taskCards({status, input, input_bytes}, node_ms) {
 		tiles([
 			["Submitted", dateAndTime(history.submitted_at_ms), "or last retried"],
 			["Waited", milliseconds(history.waited_ms), "for the first delivery"],
-			["Attempts", count(status.attempt), isFinished(status) ? "in total" : status.next_attempt_at_ms ? `so far, the next at ${dateAndTime(status.next_attempt_at_ms)}` : "so far"],
+			["Attempts", count(status.attempt), isFinished(status) ? "since the submission or the last retry" : status.next_attempt_at_ms ? `so far, the next at ${dateAndTime(status.next_attempt_at_ms)}` : "so far"],
 		]),
 		status.progress && card("Progress", null, el("div.note", multiline(status.progress))),
 		error && card(isFinished(status) ? "Error" : "Last error", null, el("div.note.error", errorOf(error))),
@@ -101,25 +101,27 @@ async function idsWithFunction(queue, id, visit) {
 
 // Looks for what the user may have meant by a queue and an id that name no task.
 async function search(access, {queue, id}, refusal, visit) {
-	const similar = refusal.code === INVALID_ARGUMENT ? [] : await queuesCalled(queue);
-	if (similar.length === 1 && similar[0].name !== queue)
-		return {redirect: url("task", {queue: similar[0].name, id})};
+	if (refusal.code === INVALID_ARGUMENT)
+		return {refusal};
+	const {similar, spelling} = await queuesMeant(queue), exists = similar[0]?.name === queue;
+	if (spelling)
+		return {redirect: url("task", {queue: spelling, id})};
+	if (!exists && (similar.length > 0 || access.reads_tasks))
+		return {similar};
 	if (refusal.code !== NOT_FOUND || !access.reads_tasks)
 		return {refusal};
-	if (similar[0]?.name !== queue)
-		return {similar};
 	const ids = await idsWithFunction(queue, id, visit);
 	return ids.length === 1 ? {redirect: url("task", {queue, id: ids[0]})} : {ids, isSearching: !visit.hasListedAll};
 }
 
-function noTask({refusal, similar, ids, isSearching}, {queue, id}) {
+function noTask({access}, {refusal, similar, ids, isSearching}, {queue, id}) {
 	if (similar)
-		return missingQueue(queue, similar, name => url("task", {queue: name, id}));
+		return missingQueue(access, queue, similar, name => url("task", {queue: name, id}));
 	if (refusal)
 		return card("No task to show", null, note(refusal.message));
 	if (ids.length > 0)
 		return card("Which task?", null, note("Several functions have a task with this id: ", ids.map((other, i) => [i > 0 && ", ", taskLink(queue, other)])));
-	return card("No such task", null, note(`Queue "${queue}" has no task "${id}". Its outcome may have expired. `,
+	return card("No such task", null, note(`Queue "${queue}" has no task "${id}". Ids are case-sensitive. If the id is right, the task's outcome may have expired. `,
 		isSearching && "The page is still looking for the id among the tasks of further functions. ", link(url("tasks", {queue}), "List the queue's tasks")));
 }
 
@@ -137,5 +139,5 @@ export const taskView = {
 		const found = await peekWithInput(settings.queue, settings.id, visit);
 		return found.status ? {...found, node_ms: access.wall_us / 1000} : search(access, settings, found.refusal, visit);
 	},
-	draw: (context, found, settings) => [taskHead(context, settings, found.status), found.status ? taskCards(found, found.node_ms) : noTask(found, settings)],
+	draw: (context, found, settings) => [taskHead(context, settings, found.status), found.status ? taskCards(found, found.node_ms) : noTask(context, found, settings)],
 };

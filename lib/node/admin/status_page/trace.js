@@ -23,7 +23,7 @@ function timeline(cluster, t) {
 			["Step", "", s => pill(s.step)],
 			["Timeline", "wide", s => bar(s.at_ns / end_ns, Math.max(s.until_ns / end_ns, 1e-9), s.step === "delivered" ? "blue" : s.last && t.ended ? "green" : "amber")],
 			["Lasted", "number", s => s.last && t.ended ? DASH : duration(Math.max(0, s.until_ns - s.at_ns))],
-			["Node", "text", s => s.node === "0" ? DASH : cluster.label(s.node)],
+			["Node", "text.node", s => s.node === "0" ? DASH : cluster.label(s.node)],
 			["Consumer", "mono", s => s.consumer],
 			["Cause", "text", s => s.why],
 		], steps, "No step has been recorded.")),
@@ -35,7 +35,9 @@ export const traceView = {
 	async load({cluster}, {queue: name = "", id}, visit) {
 		if (visit.trace?.ended)
 			return visit.trace;
-		visit.node ??= await cluster.dispatcher(name);
+		visit.node ??= (await cluster.locate(name)).node;
+		if (!visit.node)
+			return {redirect: url("queue", {name})};
 		id ??= visit.trace?.id;
 		if (!id && !(Date.now() < visit.until_ms)) {
 			visit.above = (await call("Trace", {queue: name, next: 1, for_ns: String(TRACE_WAIT_S * 1e9)}, visit.node)).above;

@@ -528,6 +528,7 @@ static void check_durable(struct control_health *h)
 {
 	const struct control_durable_report *d = control_durable_report(h->env->durable);
 	const struct rp_durable_stats *s = &d->stats;
+	const uintmax_t lacking = s->queues_degraded + s->queues_few_copies;
 
 	if (d->clock_error_s != 0)
 		report(h, CONTROL_CONDITION_wrong_clock, 0,
@@ -562,18 +563,20 @@ static void check_durable(struct control_health *h)
 			(uintmax_t)s->messages_damaged, (uintmax_t)s->copies_damaged,
 			h->env->conf->data_dir, (uintmax_t)s->files_set_aside,
 			(uintmax_t)s->messages_missing);
-	if (s->queues_degraded + s->queues_few_copies > 0)
+	if (lacking > 0)
 		report(h, CONTROL_CONDITION_few_copies, 0,
-			"%ju durable queues lack copies, and %ju of those have stopped; see `ringpostctl copies`, and wait for a copy that is syncing, start the missing nodes, or %s",
-			(uintmax_t)(s->queues_degraded + s->queues_few_copies),
-			(uintmax_t)s->queues_few_copies,
+			"%ju durable %s copies, and %ju of those %s stopped; see `ringpostctl copies`, and wait for a copy that is syncing, start the missing nodes, or %s",
+			lacking, lacking == 1 ? "queue lacks" : "queues lack",
+			(uintmax_t)s->queues_few_copies, s->queues_few_copies == 1 ? "has" : "have",
 			lacks_leader(h)
 				? "resolve no_leader first"
 				: "add members with free space, or lower copies and min_copies with `ringpostctl queue set`");
 	if (s->queues_offline > 0)
 		report(h, CONTROL_CONDITION_queue_offline, 0,
-			"%ju durable queues are offline; see `ringpostctl copies`, and start the missing nodes, or %s",
-			(uintmax_t)s->queues_offline, offline_remedy(h, s->disk_failed > 0));
+			"%ju durable %s offline; see `ringpostctl copies`, and start the missing nodes, or %s",
+			(uintmax_t)s->queues_offline,
+			s->queues_offline == 1 ? "queue is" : "queues are",
+			offline_remedy(h, s->disk_failed > 0));
 }
 
 #define TEXT_BEHIND "this member is behind the Raft leader and refuses clients, because "
