@@ -199,6 +199,7 @@ def test_an_idempotent_job_waits_for_the_workers_of_a_lost_node(enter, trio, set
     victim, other, _ = trio.cluster.nodes
     proxy = enter(Proxy(other.nats))
     worker, requester = trio.worker(victim, slots=1, capabilities="gpu"), trio.requester(other, proxy.url)
+    requester.wait("ready")
     with faults.frozen(worker.process):
         victim.kill()
         wait_until("the loss is noticed", lambda: any(node.stat("queue_dispatchers_lost") for node in trio.cluster.running()))
