@@ -121,7 +121,7 @@ ELSEWHERE = {
     "links.tls": "unit/node/conf/reload: it wants certificates", "auth.token": "unit/node/conf/reload: it wants keys",
     "auth.allow_unauthenticated": "integration/package: this node has no authentication",
     "auth.required": "unit/node/conf/reload", "auth.root_password_file": "integration/security",
-    "metrics.password_file": "integration/security",
+    "metrics.password_file": "modules/metrics",
     "nats.tls": "modules/nats", "nats.advertise": "it needs nats.listen", "nats.port_advertise": "it needs a DPDK port",
     **{n: "unit/node/conf/reload: each needs the other" for n in ("store.url", "store.twin")},
     **{n: "integration/security, and unit/node/conf/reload" for n in (

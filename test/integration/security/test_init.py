@@ -370,7 +370,8 @@ def test_edge_files(tmp_path):
     before = contents(folder)
     init(folder)
     assert before.items() <= contents(folder).items()
-    assert sorted(os.listdir(folder / "edge")) == ["ca.pem", "cluster-secret", "node.key", "node.pem", "ringpost.yml"]
+    assert sorted(os.listdir(folder / "edge")) == ["ca.pem", "cluster-secret", "metrics-password", "node.key", "node.pem",
+                                                   "ringpost.yml"]
     edge = yaml.safe_load((folder / "edge/ringpost.yml").read_text())
     for option in ("initial_cluster", "initial_cluster_token", "links", "tls"):
         assert edge[option] == configuration(folder, "a")[option]
