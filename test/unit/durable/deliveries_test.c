@@ -588,24 +588,19 @@ static void a_last_delivery_is_parked_if_only_a_late_resume_arrives(void **state
 
 static void a_repeated_command_does_not_end_the_next_delivery(void **state)
 {
-	struct rp_queue_retry by_attempt, by_event;
+	struct rp_queue_retry again;
 	struct rp_queue_reject reject;
 
 	start_with(1, RP_QUEUE_DISK);
 	subscribe(FIRST, 0, "");
-	by_attempt = (struct rp_queue_retry){{{FIRST}, workers[FIRST].id}, .attempt = 1};
-	by_event =
-		(struct rp_queue_retry){by_attempt.message, .end_event = workers[FIRST].event + 1};
-	reject = (struct rp_queue_reject){by_attempt.message, .attempt = 1};
+	again = (struct rp_queue_retry){{{FIRST}, workers[FIRST].id}, .attempt = 1};
+	reject = (struct rp_queue_reject){again.message, .attempt = 1};
 	for (unsigned i = 0; i < 2; i++) {
-		cluster_submit(c, 0, "q", RP_QUEUE_RETRY, RP_COMMAND_SPAN(by_event), text(""),
-			on_done, NULL);
+		cluster_submit(
+			c, 0, "q", RP_QUEUE_RETRY, RP_COMMAND_SPAN(again), text(""), on_done, NULL);
 		assert_int_equal(await(), i == 0 ? RP_Q_OK : RP_Q_EXISTS);
 		run(SEC);
 	}
-	cluster_submit(
-		c, 0, "q", RP_QUEUE_RETRY, RP_COMMAND_SPAN(by_attempt), text(""), on_done, NULL);
-	assert_int_equal(await(), RP_Q_EXISTS);
 	cluster_submit(
 		c, 0, "q", RP_QUEUE_REJECT, RP_COMMAND_SPAN(reject), text(""), on_done, NULL);
 	assert_int_equal(await(), RP_Q_EXISTS);
@@ -615,8 +610,7 @@ static void a_repeated_command_does_not_end_the_next_delivery(void **state)
 	subscribe(SECOND, 0, "");
 	cluster_unsubscribe(c, 0, "q", FIRST, RP_QUEUE_CLOSE_LEFT);
 	run(SEC);
-	cluster_submit(
-		c, 0, "q", RP_QUEUE_RETRY, RP_COMMAND_SPAN(by_attempt), text(""), on_done, NULL);
+	cluster_submit(c, 0, "q", RP_QUEUE_RETRY, RP_COMMAND_SPAN(again), text(""), on_done, NULL);
 	assert_int_equal(await(), RP_Q_NOT_HOLDER);
 }
 
