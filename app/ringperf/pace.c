@@ -99,8 +99,14 @@ void perf_pace_started(struct perf_pace *p, uint64_t planned_ns, uint64_t now_ns
 
 uint64_t perf_pace_take(struct perf_pace *p, uint64_t now_ns)
 {
-	uint64_t planned_ns = next_scheduled(p, now_ns);
+	uint64_t planned_ns;
 
+	/* A closed loop has no schedule. */
+	if (p->config.rate == 0) {
+		perf_pace_started(p, now_ns, now_ns);
+		return now_ns;
+	}
+	planned_ns = next_scheduled(p, now_ns);
 	perf_pace_started(p, planned_ns, now_ns);
 	if (p->config.is_poisson)
 		p->next_offset_ns += draw_gap_ns(p);
