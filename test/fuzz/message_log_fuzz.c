@@ -9,9 +9,9 @@
 #include <stdlib.h>
 
 #include <base/util/log.h>
-#include <durable/check/check.h>
+#include <check/durable/check.h>
 #include <durable/format/split.h>
-#include <queue/check/check.h>
+#include <check/queue/check.h>
 #include <sim_disk.h>
 
 #define OWNER 7

@@ -14,7 +14,7 @@
 #include <base/util/log.h>
 #include <catalog/catalog.h>
 #include <model/inbox.h>
-#include <queue/check/check.h>
+#include <check/queue/check.h>
 #include <queue/queue.h>
 #include <queue/task.h>
 

@@ -5,7 +5,7 @@ import re
 from lint import tree
 
 SOURCES = {tree.name(path): tree.without_comments(path.read_text())
-           for path in tree.files("*.c", "*.h", under=["lib/queue", "lib/durable"]) if path.parent.name != "check"}
+           for path in tree.files("*.c", "*.h", under=["lib/queue", "lib/durable"])}
 # These files define the accessors, or only prefetch.
 READERS = {"lib/queue/base/directory.h", "lib/queue/warm.c"}
 # Before you add a use, make sure that the code is right for a state with fast records; see lib/queue/dispatch/fast.h.

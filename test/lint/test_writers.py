@@ -65,7 +65,7 @@ def faults(path, text):
 
 
 def test_each_field_has_one_writer():
-    paths = [path for path in tree.files("*.c", "*.h", under=["lib/queue", "lib/durable"]) if path.parent.name != "check"]
+    paths = [path for path in tree.files("*.c", "*.h", under=["lib/queue", "lib/durable"])]
     found = [fault for path in paths for fault in faults(path, tree.without_comments(path.read_text()))]
     assert not found, "\n".join(found)
 

@@ -21,7 +21,7 @@
 #include <base/util/assert.h>
 #include <base/util/list.h>
 #include <base/util/mbuf.h>
-#include <queue/check/check.h>
+#include <check/queue/check.h>
 
 #include "sim_priv.h"
 #include "../eal.h"

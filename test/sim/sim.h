@@ -26,7 +26,7 @@
 #include <model/inbox.h>
 #include <node/queue_proxy/catalog_feed.h>
 #include <node/queue_proxy/queue_proxy.h>
-#include <queue/check/pace.h>
+#include <check/queue/pace.h>
 #include <queue/service.h>
 #include <queue/task.h>
 

@@ -16,7 +16,7 @@
  * A copy that is being refilled has been *promised* a final size. The reserve and the node's disk
  * space include the missing part of that size, so two refills never count on the same space.
  *
- * Invariants, which check/account.c verifies:
+ * Invariants, which test/check/durable/account.c verifies:
  * - The queue's account includes `reserved_bytes`, `filling_bytes` and `writing_bytes`.
  * - `unstored_bytes`, `block_count` and `file_bytes` are sums over the copy's segments and files.
  */

@@ -12,7 +12,7 @@
  *   therefore always admitted, and finds a bounded amount of other messages ahead.
  * - The window of a quota is also limited to a part of the quota's memory.
  *
- * Invariants, which check/account.c verifies:
+ * Invariants, which test/check/durable/account.c verifies:
  * - A tenant's figures are the sums over the members, and a window's size is the sum of the
  *   tenants.
  * - A tenant exists exactly while the tenant has a member.

@@ -11,7 +11,7 @@
  * An ack leaves the reservation to the next delivery. Puts thus cannot take the memory with which a
  * full queue is drained, and a steady flow of messages does not touch the account.
  *
- * Invariants, which check/backlog.c verifies:
+ * Invariants, which test/check/queue/backlog.c verifies:
  * - backlog.reserved is at least backlog.assigned.
  * - The state's account includes RESERVATION_BYTES for each of backlog.reserved.
  *

@@ -15,7 +15,7 @@
  * The accounts of one quota or user add up in a *sum* (see tenant.h), and all accounts add up in
  * the shard's allocator. Both report to counters of the whole node, in batches.
  *
- * Invariants, which check/memory.c verifies:
+ * Invariants, which test/check/queue/memory.c verifies:
  * - An account equals the memory that is reachable from its owner.
  * - A sum equals its accounts, and the allocator's total equals all accounts.
  * - A sum has at most MEMORY_SUM_LAG_BYTES that it has not reported.

@@ -10,7 +10,7 @@
  *   the requester's node. Elsewhere, such inboxes share the user with the empty name.
  * - Any other queue is a tenant by itself, and has no struct tenant.
  *
- * Invariants, which check/memory.c verifies:
+ * Invariants, which test/check/queue/memory.c verifies:
  * - A struct tenant exists exactly while a queue with roles belongs to the tenant.
  * - The sums of a tenant equal the accounts of those queues.
  *

@@ -12,7 +12,7 @@
  * the shard's *common* workload. The common queues have no tenant in common, so the limits on a
  * tenant's open commands and calls do not apply there.
  *
- * Invariants, which check/base.c verifies:
+ * Invariants, which test/check/queue/base.c verifies:
  * - A workload whose line of some kind is not empty is on rp_queues.turns of that kind. A workload
  *   may stay there after the line has been emptied, until the next turn.
  * - `references` counts the roles, publishers and calls that point to a workload.

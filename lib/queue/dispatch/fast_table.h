@@ -4,7 +4,7 @@
 /*
  * The records of a state's fast path (fast.h), and the rule by which a state avoids that path.
  *
- * Invariants, which check/fast.c verifies:
+ * Invariants, which test/check/queue/fast.c verifies:
  * - state.fast_count is the number of records and kept responses, and at most FAST_RECORDS_MAX.
  * - state.fast_events is the number of fast jobs and kept responses. Their events follow all runs
  *   of their consumers, and the ids of the jobs follow all ids in the log.

@@ -21,7 +21,7 @@
  * A *transient* segment has only jobs that no file and no other node gets; see
  * lib/durable/replica/transient.h. Such a segment is never paged out.
  *
- * Invariants, which check/log.c verifies:
+ * Invariants, which test/check/queue/log.c verifies:
  * - The ids ascend through the whole log, with or without gaps.
  * - Every segment but the last has a live message.
  * - The counts and sizes of a segment and of the log equal those of the live messages.

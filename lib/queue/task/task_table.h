@@ -8,7 +8,7 @@
  * The keys stay in the log, whose summaries of tasks and outcomes are always in memory. A new
  * dispatcher therefore builds the table from the log, without reading a file.
  *
- * Invariants, which check/task.c verifies:
+ * Invariants, which test/check/queue/task.c verifies:
  * - No two items have the same key.
  * - The item of a failure is the first member of a struct failed_task, and that of another outcome
  *   is a bare struct task_item. Any other item is the first member of a struct open_task.

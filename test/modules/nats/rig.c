@@ -7,7 +7,7 @@
 #include <api/auth/login.h>
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
-#include <queue/check/check.h>
+#include <check/queue/check.h>
 #include <service/channel.h>
 
 #include "rig.h"

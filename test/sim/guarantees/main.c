@@ -41,7 +41,7 @@
 #include <stdlib.h>
 
 #include <base/util/log.h>
-#include <durable/check/check.h>
+#include <check/durable/check.h>
 
 #include "checker.h"
 #include "clients.h"

@@ -383,7 +383,7 @@ MUTATIONS = [
      "is_transient = state_has_transient_jobs(s) &&", "is_transient = s->journal && state_has_transient_jobs(s) &&"),
     ("a disk has refused", "a full disk refuses a transient job", "queue/dispatch/publish.c",
      "if (s->asks_journal && !is_transient) {", "if (s->journal || (s->asks_journal && !is_transient)) {"),
-    # One mutation for each group of the invariants in lib/queue/check.
+    # One mutation for each group of the invariants in test/check/queue.
     ("in exactly one place", "a requeued message stays in its run", "queue/consumer/release.c",
      "entry_set_run(e, NULL);", ""),
     ("the backlog counts its messages", "a message that gets an entry is counted twice", "queue/backlog/backlog.c",

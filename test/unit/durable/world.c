@@ -3,7 +3,7 @@
 /* Connects the engines of cluster.h to their disks and Raft members. See world.h. */
 
 #include <base/util/alloc.h>
-#include <durable/check/check.h>
+#include <check/durable/check.h>
 #include <queue/base/directory.h>
 
 #include "world.h"

@@ -9,7 +9,7 @@
 
 #include <base/util/assert.h>
 #include <queue/base/frame.h>
-#include <queue/check/check.h>
+#include <check/queue/check.h>
 
 #include "cluster.h"
 

@@ -11,7 +11,7 @@
 
 #include <base/util/list.h>
 #include <base/util/rand.h>
-#include <queue/check/pace.h>
+#include <check/queue/pace.h>
 #include <queue/fields.h>
 #include <queue/queue.h>
 

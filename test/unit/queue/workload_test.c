@@ -14,7 +14,7 @@
 #include <cmocka.h>
 
 #include <catalog/catalog.h>
-#include <queue/check/check.h>
+#include <check/queue/check.h>
 #include <queue/fields.h>
 #include <queue/backlog/reservation.h>
 

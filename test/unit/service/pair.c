@@ -6,7 +6,7 @@
 
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
-#include <queue/check/check.h>
+#include <check/queue/check.h>
 
 #include "pair.h"
 

@@ -13,7 +13,7 @@
 #include <base/util/log.h>
 #include <model/job_meta.h>
 #include <model/key.h>
-#include <queue/check/check.h>
+#include <check/queue/check.h>
 #include <service/channel.h>
 
 #include "rig.h"

@@ -3,7 +3,7 @@
 /* The invariants of the table of queues and of the workloads. */
 
 #include <queue/base/stats.h>
-#include <queue/check/check_priv.h>
+#include <check/queue/check_priv.h>
 
 /* The queues of the table, by the list that each belongs on. */
 struct queue_counts {

@@ -2,7 +2,7 @@
 
 /* The entry point of the checker, and the totals of the allocators. See check.h. */
 
-#include <durable/check/check_priv.h>
+#include <check/durable/check_priv.h>
 
 void rp_durable_check(struct check *c)
 {

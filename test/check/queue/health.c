@@ -2,7 +2,7 @@
 
 /* The invariants of a state's teams and trials. */
 
-#include <queue/check/check_priv.h>
+#include <check/queue/check_priv.h>
 
 /* What the pools of a team add up to. */
 struct team_counts {

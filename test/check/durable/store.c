@@ -8,7 +8,7 @@
  * and has nothing to do with struct block.
  */
 
-#include <durable/check/check_priv.h>
+#include <check/durable/check_priv.h>
 
 /* What the walk has found in the whole store. */
 struct store_sums {

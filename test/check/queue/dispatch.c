@@ -2,7 +2,7 @@
 
 /* The invariants of a whole state, and of its reply streams, calls and sessions. */
 
-#include <queue/check/check_priv.h>
+#include <check/queue/check_priv.h>
 #include <queue/dispatch/call.h>
 #include <queue/dispatch/clearing.h>
 #include <queue/dispatch/progress.h>

@@ -2,7 +2,7 @@
 
 /* The invariants of a state's filters, pools, ready lists and consumer groups. */
 
-#include <queue/check/check_priv.h>
+#include <check/queue/check_priv.h>
 
 /* Adds an object with a key. An object that is not hidden must be in the shard's table. */
 static void add_keyed(struct check *c, const struct keyed *k, size_t size, bool is_hidden)

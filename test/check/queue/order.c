@@ -2,7 +2,7 @@
 
 /* The invariants of a state's message groups, run times, shares and affinity. */
 
-#include <queue/check/check_priv.h>
+#include <check/queue/check_priv.h>
 #include <queue/order/affinity.h>
 #include <queue/order/affinity_index.h>
 #include <queue/order/group_depth.h>

@@ -2,7 +2,7 @@
 
 /* The invariants of transfers and followers. A state has exactly one owner at any time. */
 
-#include <queue/check/check_priv.h>
+#include <check/queue/check_priv.h>
 #include <queue/transfer/transfer_priv.h>
 
 /*

@@ -2,7 +2,7 @@
 
 /* The invariants of the fast path. See dispatch/fast_table.h. */
 
-#include <queue/check/check_priv.h>
+#include <check/queue/check_priv.h>
 #include <queue/dispatch/fast_table.h>
 
 #define COUNTED "a state counts the records of its fast path"

@@ -3,7 +3,7 @@
 /* The entry points of the checker, and the totals of a shard. See check.h. */
 
 #include <base/util/assert.h>
-#include <queue/check/check_priv.h>
+#include <check/queue/check_priv.h>
 
 /* Compares the shard's counters and tables with the objects that its queues have. */
 static void check_totals(struct check *c)

@@ -2,7 +2,7 @@
 
 /* The invariants of a state's consumers and their runs. */
 
-#include <queue/check/check_priv.h>
+#include <check/queue/check_priv.h>
 #include <queue/consumer/lingering.h>
 
 /*

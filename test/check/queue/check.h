@@ -13,7 +13,7 @@
 
 #include <setjmp.h>
 
-#include <queue/check/pace.h>
+#include <check/queue/pace.h>
 #include <queue/state.h>
 
 /** The sums of the counters of all workloads; see struct workload. */

@@ -7,7 +7,7 @@
  * memory of the objects, which check.c compares with the allocators' totals.
  */
 
-#include <durable/check/check_priv.h>
+#include <check/durable/check_priv.h>
 #include <durable/replica/inbox.h>
 #include <durable/replica/held.h>
 

@@ -18,7 +18,7 @@
 
 #include <inttypes.h>
 
-#include <queue/check/check.h>
+#include <check/queue/check.h>
 
 #define ONE_PLACE "every message is in exactly one place"
 

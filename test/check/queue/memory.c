@@ -6,7 +6,7 @@
  * shard.
  */
 
-#include <queue/check/check_priv.h>
+#include <check/queue/check_priv.h>
 
 /* Adds `bytes` to the amount that the check has found for an account or a sum. */
 static void add_found(struct check *c, const void *object, enum tally_kind kind, uint64_t bytes)

@@ -2,7 +2,7 @@
 
 /* The invariants of the resources that copies take from tenants: the accounts and the windows. */
 
-#include <durable/check/check_priv.h>
+#include <check/durable/check_priv.h>
 
 /* Compares the counters of a copy's account with the copy's segments and files. */
 static void check_counters(struct check *c, const struct copy *copy)

@@ -6,7 +6,7 @@
 #include <stdio.h>
 
 #include <base/util/alloc.h>
-#include <queue/check/check_priv.h>
+#include <check/queue/check_priv.h>
 
 #define TALLIES_MIN 64
 

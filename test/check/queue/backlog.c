@@ -3,7 +3,7 @@
 /* The invariants of a state's messages. */
 
 #include <queue/backlog/reservation.h>
-#include <queue/check/check_priv.h>
+#include <check/queue/check_priv.h>
 
 void backlog_inventory(struct check *c, const struct backlog *b)
 {

@@ -4,7 +4,7 @@
 
 #include <queue/backlog/match.h>
 #include <queue/backlog/reservation.h>
-#include <queue/check/check_priv.h>
+#include <check/queue/check_priv.h>
 
 void schedule_inventory(struct check *c, const struct state *s)
 {

@@ -4,7 +4,7 @@
 
 #include <inttypes.h>
 
-#include <queue/check/check.h>
+#include <check/queue/check.h>
 
 /*
  * Adds a segment's memory to the sums that the engine has charged. The log's account pays for all

@@ -2,7 +2,7 @@
 
 /* The invariants of tasks, of their outcomes and of the clients that wait for them. */
 
-#include <queue/check/check_priv.h>
+#include <check/queue/check_priv.h>
 #include <queue/relay/relay_priv.h>
 #include <queue/state.h>
 #include <queue/task/outcome.h>

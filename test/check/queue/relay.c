@@ -2,7 +2,7 @@
 
 /* The invariants of publishers, subscriptions and the recent removals. */
 
-#include <queue/check/check_priv.h>
+#include <check/queue/check_priv.h>
 #include <queue/relay/relay_priv.h>
 
 /*

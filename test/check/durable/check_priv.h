@@ -5,9 +5,9 @@
 
 #include <inttypes.h>
 
-#include <durable/check/check.h>
+#include <check/durable/check.h>
 #include <durable/replica/durable_queue.h>
-#include <queue/check/check.h>
+#include <check/queue/check.h>
 
 /** Returns the memory that a list of changes counts against its allocator. */
 static inline uint64_t check_changes_bytes(const struct change_list *list)
