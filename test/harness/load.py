@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the load client of tools/load against two or three nodes, and follows its progress reports."""
+"""Runs the load client of test/load against two or three nodes, and follows its progress reports."""
 import os
 import subprocess
 import threading
@@ -19,7 +19,7 @@ class Load:
     """The options are those of load_client. `last` is the latest progress report."""
 
     def __init__(self, nodes, **options):
-        command = [build.built("tools/load/load_client"), "--seed", str(SEED)]
+        command = [build.built("test/load/load_client"), "--seed", str(SEED)]
         for n in nodes:
             command += ["--endpoint", n.client]
         for name, value in options.items():

@@ -37,7 +37,7 @@ def commented_files():
     return tree.files("*.c", "*.h", "*.def", under=["lib", "app", "test", "tools"])
 
 
-def c_files(folders=("lib", "app", "test", "tools/load")):
+def c_files(folders=("lib", "app", "test")):
     return tree.files("*.c", "*.h", under=folders)
 
 

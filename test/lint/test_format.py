@@ -7,7 +7,7 @@ from lint import layout, tree
 
 
 @pytest.mark.style
-@pytest.mark.parametrize("folders", [["lib"], ["app", "test", "tools/load"]], ids=["lib", "others"])
+@pytest.mark.parametrize("folders", [["lib"], ["app", "test"]], ids=["lib", "others"])
 def test_clang_format(folders):
     program = layout.clang_format()
     if not program:

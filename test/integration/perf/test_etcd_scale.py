@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One ringpostd serves many etcd clients, which tools/load/etcd_load.c simulates."""
+"""One ringpostd serves many etcd clients, which test/load/etcd_load.c simulates."""
 import json
 import os
 import pathlib
@@ -22,7 +22,7 @@ def node(enter):
 
 def load(node, mode, **options):
     words = [word for option in options.items() for word in option]
-    return json.loads(run(build.built("tools/load/etcd_load"), node.client, mode, *words, timeout=900).stdout)
+    return json.loads(run(build.built("test/load/etcd_load"), node.client, mode, *words, timeout=900).stdout)
 
 
 def memory_mib(node, field):

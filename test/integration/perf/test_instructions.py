@@ -38,7 +38,7 @@ def check(what, measured):
     for layer, program in PROGRAMS.items() for what, (mode, n) in instructions.MODES[layer].items()])
 def test_instructions(program, what, mode, n):
     need_comparable_counts()
-    check(what, instructions.cost(build.built(f"tools/load/{program}"), mode, n))
+    check(what, instructions.cost(build.built(f"test/load/{program}"), mode, n))
 
 
 @pytest.mark.long

@@ -29,7 +29,7 @@ def put(node, queue, items):
 
 def start_flood(node, queue, count, first=0, rate=0):
     """Starts to put the rows {"id": n, "text": "row n"}, one in each message."""
-    command = [build.built("tools/load/sink_load"), node.client, queue, str(first), str(count), str(rate)]
+    command = [build.built("test/load/sink_load"), node.client, queue, str(first), str(count), str(rate)]
     return subprocess.Popen(command, stdout=subprocess.DEVNULL)
 
 

@@ -31,7 +31,7 @@
 #include <net/port/port.h>
 #include <net/tcp/tcp.h>
 
-#include "../../test/eal.h"
+#include "../eal.h"
 #include "callgrind.h"
 
 #define BURST 32
@@ -571,7 +571,7 @@ int main(int argc, char **argv)
 		churn(n ? n : 1000000);
 		connections = 0;
 	} else {
-		die("expected stream, rr, rr-offload, many or churn; see tools/load/tcp_cost.c");
+		die("expected stream, rr, rr-offload, many or churn; see test/load/tcp_cost.c");
 	}
 	close_all();
 	rest(20 * RP_NS_PER_MS);

@@ -29,7 +29,7 @@
 #include <net/port/port.h>
 #include <queue/service.h>
 
-#include "../../test/eal.h"
+#include "../eal.h"
 #include "callgrind.h"
 
 #define BURST 32
