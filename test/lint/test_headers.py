@@ -14,7 +14,7 @@ def check_syntax(sources):
              "-Wall", "-Wextra", "-Wno-unused-parameter", "-Wno-missing-field-initializers", "-Werror",
              *run("pkg-config", "--cflags", "libdpdk").stdout.split()]
     if run("pkg-config", "--max-version=22.99", "libdpdk", status=None).returncode == 0:
-        flags.append(f"-I{tree.ROOT}/lib/compat")
+        flags.append(f"-I{tree.ROOT}/lib/x86intrin_shim")
     run(build.compiler(), *flags, "-fsyntax-only", *sources, timeout=None)
 
 

@@ -7,7 +7,7 @@
  * Any other message waits in the outbox, and the ring counts as full until that outbox is empty.
  * The outbox needs no limit of its own: each such message concerns a request, a subscription, a
  * queue or a bundle, whose numbers are limited, and the queues postpone their record writes while
- * it is in use. service/requester.c limits the commands for jobs, links.c limits the received
+ * it is in use. service/submission.c limits the commands for jobs, links.c limits the received
  * frames, and dataplane/ring/message.h gives the bound for each message of a component.
  */
 

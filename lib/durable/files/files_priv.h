@@ -9,7 +9,7 @@
  *   version.c     reads and writes the version of a log
  *   reserve.c     measures the free space, and keeps space in reserve
  *   failure.c     finds out whether a restart would cure a failed log
- *   worker.c      performs the batches of the start and of the I/O threads
+ *   io_worker.c   performs the batches of the start and of the I/O threads
  *   generation.c  rewrites the logs for another number of shards
  *   listing.c     lists the files of each shard, for a start or a survey
  *   files.c       opens and closes the files
@@ -22,7 +22,7 @@
 #include <durable/files/fs.h>
 #include <durable/files/name.h>
 #include <durable/files/reserve.h>
-#include <durable/files/worker.h>
+#include <durable/files/io_worker.h>
 
 struct shard {
 	struct worker workers[RP_DURABLE_WORKER_COUNT];

@@ -157,7 +157,7 @@ MUTATIONS = [
      "RP_MIN(in->count, reply->chunk_count - number);", "0;"),
     ("G9", "a chunk after a gap is accepted", "queue/dispatch/reply_stream.c",
      "bool has_gap = number > reply->chunk_count;", "bool has_gap = false;\nnumber = RP_MIN(number, reply->chunk_count);"),
-    ("G9", "a resumed requester skips a chunk", "service/requester.c",
+    ("G9", "a resumed requester skips a chunk", "service/submission.c",
      "job->next_number = chunk_count;", "job->next_number = chunk_count + (chunk_count > 0);"),
     ("presence", "a worker adopts the deliveries that it has not named", "queue/redelivery/orphan.c",
      "\tif (orphan_unseen_event(e, from) != 0) {",

@@ -6,7 +6,7 @@
 
 #include <modules/nats/core/inbox_priv.h>
 #include <modules/nats/jobs/job_priv.h>
-#include <modules/nats/jobs/requester_priv.h>
+#include <modules/nats/jobs/job_request_priv.h>
 #include <modules/nats/jobs/task_priv.h>
 
 /* A longer `open` has many jobs to resume, and waits for its turn in a lane. */

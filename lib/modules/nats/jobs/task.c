@@ -18,7 +18,7 @@
 #include <modules/nats/conn/limit_priv.h>
 #include <modules/nats/conn/request_priv.h>
 #include <modules/nats/core/inbox_priv.h>
-#include <modules/nats/jobs/requester_priv.h>
+#include <modules/nats/jobs/job_request_priv.h>
 #include <modules/nats/jobs/task_list_priv.h>
 #include <modules/nats/jobs/task_priv.h>
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The requesters of jobs over NATS. See requester_priv.h. */
+/* The requesters of jobs over NATS. See job_request_priv.h. */
 
 #include <errno.h>
 #include <stdio.h>
@@ -8,7 +8,7 @@
 #include <model/key.h>
 #include <modules/nats/conn/request_priv.h>
 #include <modules/nats/core/inbox_priv.h>
-#include <modules/nats/jobs/requester_priv.h>
+#include <modules/nats/jobs/job_request_priv.h>
 
 #define TTL_MS_DEFAULT 30000
 /* The limit on a requester's jobs. */

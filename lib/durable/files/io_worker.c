@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Performs the batches of the start and of the I/O threads. See worker.h. */
+/* Performs the batches of the start and of the I/O threads. See io_worker.h. */
 
 #include <errno.h>
 #include <fcntl.h>

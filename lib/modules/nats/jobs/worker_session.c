@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The workers of jobs over NATS. See worker_priv.h. */
+/* The workers of jobs over NATS. See worker_session_priv.h. */
 
 #include <errno.h>
 #include <stdio.h>
@@ -8,7 +8,7 @@
 #include <modules/nats/conn/headers_priv.h>
 #include <modules/nats/conn/request_priv.h>
 #include <modules/nats/jobs/running_priv.h>
-#include <modules/nats/jobs/worker_priv.h>
+#include <modules/nats/jobs/worker_session_priv.h>
 #include <model/job_output.h>
 #include <model/key.h>
 #include <model/record.h>
