@@ -31,7 +31,7 @@ API_REQUESTS = {**{name: int(count) for name, count in found(r'^\t\{"([A-Z.]+)",
                 **{name: 1 for name in found(r'"([A-Z.]+\.(?:GET|DELETE))\."', "lib/modules/nats/jetstream/message.c")},
                 "CONSUMER.MSG.NEXT": 2}
 ACKS = ["+ACK", "+NXT", "-NAK", "+WPI", "+TERM"]
-SESSION_COMMANDS = sorted({"open", "close", *(verb for name in ("job_request", "worker_session") for verb in
+SESSION_COMMANDS = sorted({"open", "close", *(verb for name in ("job_request", "worker_verbs") for verb in
                                               found(r'equal\(verb, SPAN\("(\w+)"', f"lib/modules/nats/jobs/{name}.c"))})
 TASK_VERBS = found(r'equal\(verb, SPAN\("([A-Z]+)"', "lib/modules/nats/jobs/task.c")
 SHM_REQUESTS = re.findall(r"^\tSHM_(\w+)", found(r"enum shm_request_type \{([^}]*)", "lib/sdk/c/layout.h")[0], re.M)

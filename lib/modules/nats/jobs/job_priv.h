@@ -6,7 +6,7 @@
  * (docs/reference/nats-jobs.md), and what the state of a connection means for its jobs.
  */
 
-#include <modules/nats/jobs/worker_session_priv.h>
+#include <modules/nats/jobs/worker_priv.h>
 
 /** Returns true if a subject or a pattern belongs to jobs, and not to core NATS. */
 static inline bool nats_is_job_subject(struct rp_span subject)
