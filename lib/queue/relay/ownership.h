@@ -9,7 +9,7 @@
  * queue at a higher epoch. Records spread too slowly to keep two nodes from claiming at once, so a
  * claimant first asks the queue's arbiter, which rendezvous hashing picks among the reachable
  * nodes. Nodes that agree on which nodes are reachable therefore agree on one dispatcher. Nodes
- * that disagree may produce a split brain, which transfer.c resolves.
+ * that disagree may produce a split brain, which merge.c resolves.
  *
  * A node that is cut off claims the queues of its clients, and would outrank their healthy
  * dispatchers when it returns. While a member is missing, the dispatchers on the side of Raft's
