@@ -15,7 +15,8 @@ THROUGH = {"initial_advertise_peer_urls": "rp_conf_peers",
            "log_level": "rp_conf_levels_use", "log_levels": "rp_conf_levels_use"}
 
 # Search only the folders that use the configuration, because other structs have fields of the same names.
-HOLDERS = ("startup", "embed", "control", "raft", "admin", "ringpostd", "module.c", "driver.c", "prefixes.c", "prometheus.c")
+HOLDERS = ("startup", "embed", "control", "raft", "admin", "ringpostd", "module.c", "module_listen.c", "module_settings.c",
+           "driver.c", "prefixes.c", "prometheus.c")
 
 
 def test_options():
