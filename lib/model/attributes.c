@@ -2,6 +2,7 @@
 
 /* Parses the text form of a message's attributes. See attributes.h. */
 
+#include <base/util/decimal.h>
 #include <base/util/span.h>
 #include <model/attributes.h>
 #include <model/job_meta.h>
@@ -11,13 +12,10 @@ static bool number_read(struct rp_span text, uint32_t max, uint32_t *out)
 {
 	uint64_t number = 0;
 
-	for (size_t i = 0; i < text.length; i++) {
-		if (text.data[i] < '0' || text.data[i] > '9' ||
-			(number = number * 10 + (text.data[i] - '0')) > max)
-			return false;
-	}
+	if (rp_decimal_parse(text, max, &number) != 0)
+		return false;
 	*out = (uint32_t)number;
-	return text.length > 0;
+	return true;
 }
 
 const char *rp_attribute_set(struct rp_attributes *a, enum rp_attribute which, struct rp_span text)

@@ -11,6 +11,7 @@
 
 #include <string.h>
 
+#include <base/util/decimal.h>
 #include <model/json.h>
 
 #define DEPTH_MAX 2048
@@ -340,15 +341,12 @@ struct rp_span rp_json_next(struct rp_span *rest)
 
 bool rp_json_unsigned(struct rp_span value, uint64_t *out)
 {
+	const struct rp_span digits = rp_decimal_prefix(value);
+
 	*out = 0;
-	for (size_t i = 0; i < value.length; i++) {
-		if (!is_digit(value.data[i]))
-			return false;
-		if (__builtin_mul_overflow(*out, 10, out) ||
-			__builtin_add_overflow(*out, value.data[i] - '0', out))
-			*out = UINT64_MAX;
-	}
-	return value.length > 0;
+	if (rp_decimal_parse(digits, UINT64_MAX, out) == -ERANGE)
+		*out = UINT64_MAX;
+	return value.length > 0 && digits.length == value.length;
 }
 
 size_t rp_json_string_read(uint8_t *out, size_t size, struct rp_span value)

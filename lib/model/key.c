@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include <base/util/bytes.h>
+#include <base/util/decimal.h>
 #include <base/util/span.h>
 #include <model/key.h>
 
@@ -86,19 +87,9 @@ static unsigned key_split(struct rp_span rest, struct rp_span *parts, unsigned m
 /* Parses a message id as the server writes it: decimal, without a sign or leading zeros. */
 static int key_message_id(struct rp_span s, uint64_t *message_id)
 {
-	uint64_t value = 0;
-
-	if (s.length == 0 || s.length > 20 || (s.length > 1 && s.data[0] == '0'))
+	if (s.length > 20 || (s.length > 1 && s.data[0] == '0'))
 		return -EINVAL;
-	for (size_t i = 0; i < s.length; i++) {
-		if (s.data[i] < '0' || s.data[i] > '9')
-			return -EINVAL;
-		if (__builtin_mul_overflow(value, 10, &value) ||
-			__builtin_add_overflow(value, s.data[i] - '0', &value))
-			return -ERANGE;
-	}
-	*message_id = value;
-	return 0;
+	return rp_decimal_parse(s, UINT64_MAX, message_id);
 }
 
 /* Returns true if `t` has the form `table` or `db.table`. */

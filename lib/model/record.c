@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include <base/util/assert.h>
+#include <base/util/decimal.h>
 #include <base/util/span.h>
 #include <model/key.h>
 #include <model/record.h>
@@ -73,24 +74,6 @@ static bool record_next(struct rp_span *rest, struct record_field *field)
 	return true;
 }
 
-static int record_u64(struct rp_span s, uint64_t max, uint64_t *out)
-{
-	uint64_t value = 0;
-
-	if (s.length == 0)
-		return -EINVAL;
-	for (size_t i = 0; i < s.length; i++) {
-		if (s.data[i] < '0' || s.data[i] > '9' ||
-			__builtin_mul_overflow(value, 10, &value) ||
-			__builtin_add_overflow(value, s.data[i] - '0', &value))
-			return -EINVAL;
-	}
-	if (value > max)
-		return -EINVAL;
-	*out = value;
-	return 0;
-}
-
 /* Consumes the first part of a record. Returns the node id, or 0 if the part is not a number. */
 static uint64_t record_node(struct rp_span *rest)
 {
@@ -98,7 +81,7 @@ static uint64_t record_node(struct rp_span *rest)
 	uint64_t node = 0;
 
 	if (record_cut(rest, ';', &part))
-		record_u64(part, UINT64_MAX, &node);
+		rp_decimal_parse(part, UINT64_MAX, &node);
 	return node;
 }
 
@@ -127,7 +110,7 @@ static void dispatcher_field(struct rp_dispatcher_record *r, const struct record
 		r->pinned = !f->has_value ||
 			    !(rp_span_is(f->value, "0") || rp_span_is(f->value, "false"));
 	} else if (rp_span_is(f->name, "epoch")) {
-		if (record_u64(f->value, RP_EPOCH_MAX, &value) == 0)
+		if (rp_decimal_parse(f->value, RP_EPOCH_MAX, &value) == 0)
 			r->epoch = (uint32_t)value;
 	}
 }
@@ -158,9 +141,9 @@ static bool consumer_known(struct rp_span name)
 /* Parses a number of 32 bits into *out. Leaves *out unchanged if the text is not such a number. */
 static void field_u32(struct rp_span text, uint32_t *out)
 {
-	uint64_t value;
+	uint64_t value = 0;
 
-	if (record_u64(text, UINT32_MAX, &value) == 0)
+	if (rp_decimal_parse(text, UINT32_MAX, &value) == 0)
 		*out = (uint32_t)value;
 }
 
@@ -184,20 +167,20 @@ static void consumer_field(struct rp_consumer_settings *s, const struct record_f
 		if (!name_fault(f->value))
 			s->name = f->value;
 	} else if (rp_span_is(f->name, "max_bytes")) {
-		if (f->value.length == 0 || record_u64(f->value, UINT64_MAX, &value) == 0)
+		if (f->value.length == 0 || rp_decimal_parse(f->value, UINT64_MAX, &value) == 0)
 			s->max_bytes = value;
 	} else if (rp_span_is(f->name, "prefetch")) {
-		if (f->value.length == 0 || record_u64(f->value, UINT32_MAX, &value) == 0) {
+		if (f->value.length == 0 || rp_decimal_parse(f->value, UINT32_MAX, &value) == 0) {
 			s->prefetch = (uint32_t)value;
 			s->stopped = f->value.length > 0 && value == 0;
 		}
 	} else if (rp_span_is(f->name, "exact_slots")) {
 		s->exact_slots = !f->has_value;
 	} else if (rp_span_is(f->name, "busy")) {
-		if (f->value.length == 0 || record_u64(f->value, UINT32_MAX, &value) == 0)
+		if (f->value.length == 0 || rp_decimal_parse(f->value, UINT32_MAX, &value) == 0)
 			s->busy = (uint32_t)value;
 	} else if (rp_span_is(f->name, "busy_event")) {
-		if (f->value.length == 0 || record_u64(f->value, UINT64_MAX, &value) == 0)
+		if (f->value.length == 0 || rp_decimal_parse(f->value, UINT64_MAX, &value) == 0)
 			s->busy_event = value;
 	} else if (rp_span_is(f->name, "at_most_once")) {
 		s->reruns_jobs = rp_span_is(f->value, "false");
@@ -304,9 +287,9 @@ static bool record_names(struct rp_span text, struct rp_span name)
 
 static bool number_is_valid(struct rp_span text, uint64_t max)
 {
-	uint64_t value;
+	uint64_t value = 0;
 
-	return text.length == 0 || (record_u64(text, max, &value) == 0 && value > 0);
+	return text.length == 0 || (rp_decimal_parse(text, max, &value) == 0 && value > 0);
 }
 
 static bool flag_is_valid(struct rp_span text)

@@ -14,6 +14,7 @@
 #include <authpb/auth.pb-c.h>
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
+#include <base/util/decimal.h>
 #include <base/util/fnv.h>
 #include <base/util/log.h>
 #include <base/util/span.h>
@@ -243,12 +244,12 @@ static struct rp_span span_skip(struct rp_span s, size_t n)
 	return (struct rp_span){.data = s.data + n, .length = s.length - n};
 }
 
+/* Returns the number with which a text begins, or 0. */
 static uint64_t parse_decimal(struct rp_span s)
 {
 	uint64_t n = 0;
 
-	for (size_t i = 0; i < s.length && s.data[i] >= '0' && s.data[i] <= '9'; i++)
-		n = n * 10 + (uint64_t)(s.data[i] - '0');
+	rp_decimal_parse(rp_decimal_prefix(s), UINT64_MAX, &n);
 	return n;
 }
 

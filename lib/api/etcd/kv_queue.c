@@ -19,6 +19,7 @@
 
 #include <api/etcd/job_json.h>
 #include <etcdserverpb/rpc.pb-c.h>
+#include <base/util/decimal.h>
 #include <model/json.h>
 #include <model/record.h>
 #include <model/subject.h>
@@ -44,17 +45,16 @@ static bool take_word(struct rp_span *value, const char *word, size_t length)
 /* Parses the optional delay of a retry, which precedes the reason. Returns false if too long. */
 static bool take_delay(struct etcd_queue_op *out)
 {
-	uint64_t delay_ms = 0;
-	size_t digits = 0;
+	const struct rp_span digits = rp_decimal_prefix(out->value);
+	uint64_t delay_ms = UINT64_MAX;
+	int rc = rp_decimal_parse(digits, UINT32_MAX, &delay_ms);
 
-	for (; digits < out->value.length && isdigit(out->value.data[digits]); digits++)
-		delay_ms = RP_MIN(delay_ms * 10 + out->value.data[digits] - '0', UINT32_MAX + 1ull);
-	if (digits == 0 || !take_word(&out->value, (const char *)out->value.data, digits)) {
+	if (rc == -EINVAL || !take_word(&out->value, (const char *)digits.data, digits.length)) {
 		out->delay_ms = RP_QUEUE_RETRY_DEFAULT;
 		return true;
 	}
 	out->delay_ms = (uint32_t)RP_MIN(delay_ms, RP_QUEUE_RETRY_MS_MAX);
-	return delay_ms <= UINT32_MAX;
+	return rc == 0;
 }
 
 /* Completes the operation for `return:REVISION`, whose word has been removed from the value. */

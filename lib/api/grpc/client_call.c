@@ -16,6 +16,7 @@
 
 #include "client_priv.h"
 #include <base/util/assert.h>
+#include <base/util/decimal.h>
 
 #define CALL_FIXED_HEADERS 8
 #define CALL_HEADERS_MAX 64
@@ -138,9 +139,11 @@ void grpc_client_on_header(struct rp_grpc_client_call *call, const uint8_t *name
 
 #define IS(text) (name_length == sizeof(text) - 1 && memcmp(name, text, sizeof(text) - 1) == 0)
 	if (IS(":status")) {
-		call->http_status = 0;
-		for (size_t i = 0; i < value_length && i < 3 && v[i] >= '0' && v[i] <= '9'; i++)
-			call->http_status = call->http_status * 10 + (v[i] - '0');
+		const struct rp_span text = {value, RP_MIN(value_length, (size_t)3)};
+		uint64_t status = 0;
+
+		rp_decimal_parse(rp_decimal_prefix(text), UINT64_MAX, &status);
+		call->http_status = (int)status;
 	} else if (IS("content-type")) {
 		call->grpc_type =
 			value_length >= sizeof(type) - 1 && memcmp(v, type, sizeof(type) - 1) == 0;

@@ -8,6 +8,7 @@
 #include <stdbool.h>
 #include <stdio.h>
 
+#include <base/util/decimal.h>
 #include <base/util/hex.h>
 #include <base/util/units.h>
 
@@ -55,16 +56,12 @@ enum rp_grpc_code rp_grpc_code_from_http(int status)
 
 enum rp_grpc_code rp_grpc_code_parse(const char *text, size_t length)
 {
-	unsigned v = 0;
+	const struct rp_span digits = {(const uint8_t *)text, length};
+	uint64_t code = 0;
 
-	if (length == 0 || length > 2)
+	if (length > 2 || rp_decimal_parse(digits, RP_GRPC_CODE_COUNT - 1, &code) != 0)
 		return RP_GRPC_UNKNOWN;
-	for (size_t i = 0; i < length; i++) {
-		if (text[i] < '0' || text[i] > '9')
-			return RP_GRPC_UNKNOWN;
-		v = v * 10 + (unsigned)(text[i] - '0');
-	}
-	return v < RP_GRPC_CODE_COUNT ? (enum rp_grpc_code)v : RP_GRPC_UNKNOWN;
+	return (enum rp_grpc_code)code;
 }
 
 size_t rp_grpc_message_encode(char *out, size_t size, const char *text, size_t length)
@@ -124,15 +121,11 @@ static const struct status_unit status_units[] = {
 
 int rp_grpc_timeout_parse(const char *text, size_t length, uint64_t *ns)
 {
+	const struct rp_span digits = {(const uint8_t *)text, length - 1};
 	uint64_t v = 0;
 
-	if (length < 2 || length > 9)
+	if (length < 2 || length > 9 || rp_decimal_parse(digits, UINT64_MAX, &v) != 0)
 		return -EINVAL;
-	for (size_t i = 0; i < length - 1; i++) {
-		if (text[i] < '0' || text[i] > '9')
-			return -EINVAL;
-		v = v * 10 + (uint64_t)(text[i] - '0');
-	}
 	for (size_t i = 0; i < RP_ARRAY_SIZE(status_units); i++) {
 		if (status_units[i].letter != text[length - 1])
 			continue;

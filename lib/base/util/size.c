@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <strings.h>
 
+#include <base/util/decimal.h>
 #include <base/util/size.h>
 #include <base/util/units.h>
 
@@ -52,16 +53,13 @@ bool rp_size_parse(const char *text, uint64_t *value)
 		{"GB", 1000000000},
 		{"TB", 1000000000000},
 	};
+	const struct rp_span digits = rp_decimal_prefix(rp_span_of(text));
 	uint64_t whole = 0, millionths, v;
 	__uint128_t bytes;
 
-	if (!isdigit((unsigned char)*text))
+	if (rp_decimal_parse(digits, UINT64_MAX, &whole) != 0)
 		return false;
-	for (; isdigit((unsigned char)*text); text++) {
-		if (__builtin_mul_overflow(whole, 10, &whole) ||
-			__builtin_add_overflow(whole, (uint64_t)(*text - '0'), &whole))
-			return false;
-	}
+	text += digits.length;
 	if (!fraction_parse(&text, &millionths))
 		return false;
 	while (*text == ' ')

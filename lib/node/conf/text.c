@@ -14,6 +14,7 @@
 #include <string.h>
 #include <strings.h>
 
+#include <base/util/decimal.h>
 #include <model/key.h>
 
 int rp_conf_uuid_parse(const char *text, uint8_t uuid[RP_UUID_BYTES])
@@ -58,19 +59,7 @@ void rp_conf_uuid_format(const uint8_t uuid[RP_UUID_BYTES], char text[37])
 
 bool conf_u64_parse(const char *text, uint64_t *value)
 {
-	uint64_t v = 0;
-
-	if (!*text)
-		return false;
-	for (; *text; text++) {
-		if (!isdigit((unsigned char)*text))
-			return false;
-		if (__builtin_mul_overflow(v, 10, &v) ||
-			__builtin_add_overflow(v, (uint64_t)(*text - '0'), &v))
-			return false;
-	}
-	*value = v;
-	return true;
+	return rp_decimal_parse(rp_span_of(text), UINT64_MAX, value) == 0;
 }
 
 static bool host_ok(const char *host)
@@ -257,19 +246,16 @@ static bool cpu_range_parse(const char **text, unsigned *first, unsigned *last)
 	unsigned *out[2] = {first, last};
 
 	for (unsigned i = 0; i < 2; i++) {
-		unsigned v = 0;
+		const struct rp_span digits = rp_decimal_prefix(rp_span_of(*text));
+		uint64_t v = 0;
 
-		if (!isdigit((unsigned char)**text))
+		if (rp_decimal_parse(digits, 1023, &v) != 0)
 			return false;
-		for (; isdigit((unsigned char)**text); (*text)++) {
-			v = v * 10 + (unsigned)(**text - '0');
-			if (v > 1023)
-				return false;
-		}
-		*out[i] = v;
+		*text += digits.length;
+		*out[i] = (unsigned)v;
 		if (i == 1)
 			break;
-		*last = v;
+		*last = (unsigned)v;
 		if (**text != '-')
 			break;
 		(*text)++;

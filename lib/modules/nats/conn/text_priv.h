@@ -7,6 +7,7 @@
 
 #include <jansson.h>
 
+#include <base/util/decimal.h>
 #include <modules/nats/nats.h>
 #include <base/util/span.h>
 #include <model/subject.h>
@@ -77,17 +78,7 @@ static inline bool nats_is_visible(uint8_t c)
 /** Parses a decimal number of 1 to NUMBER_DIGITS_MAX digits. Returns false for any other text. */
 static inline bool nats_number(struct rp_span text, uint64_t *out)
 {
-	uint64_t value = 0;
-
-	if (text.length == 0 || text.length > NUMBER_DIGITS_MAX)
-		return false;
-	for (size_t i = 0; i < text.length; i++) {
-		if (text.data[i] < '0' || text.data[i] > '9')
-			return false;
-		value = value * 10 + (text.data[i] - '0');
-	}
-	*out = value;
-	return true;
+	return text.length <= NUMBER_DIGITS_MAX && rp_decimal_parse(text, UINT64_MAX, out) == 0;
 }
 
 /** Returns true for a well-formed subject that is not too long, and that may have wildcards. */
