@@ -5,8 +5,8 @@
  * Reference-counted buffers for large messages, and the pools that supply them.
  *
  * The creator of a buffer fills the buffer, and nobody changes the bytes once a second reference
- * exists. Any thread may read a buffer, and take or drop a reference. One thread owns a pool, and
- * only that thread may allocate from the pool.
+ * exists. Any thread may read a buffer, and take or drop a reference. One thread owns a pool. Other
+ * threads may call rp_buffer_new() for the pool, and no thread ever waits for another.
  *
  * A pool first uses its region, which is memory that network devices can read. When the region is
  * full or absent, buffers come from the heap. The pool keeps returned heap buffers for a second, so
@@ -74,8 +74,12 @@ struct rp_buffer_stats {
  */
 struct rp_buffer_pool *rp_buffer_pool_create(const struct rp_buffer_region *region);
 
-/** Frees a pool, which may be NULL. No buffer of the pool may be used or dropped afterwards. */
-void rp_buffer_pool_destroy(struct rp_buffer_pool *pool);
+/**
+ * Frees a pool, which may be NULL, and from which no thread allocates any more.
+ *
+ * @return False if a buffer is still in use. The pool then stays, and its region must stay too.
+ */
+bool rp_buffer_pool_destroy(struct rp_buffer_pool *pool);
 
 /**
  * Gives a bounded amount of unused heap memory back to the kernel. Only the pool's thread may call
@@ -87,7 +91,7 @@ void rp_buffer_pool_destroy(struct rp_buffer_pool *pool);
 uint64_t rp_buffer_pool_trim(struct rp_buffer_pool *pool, uint64_t now_ns);
 
 /** Returns true if no buffer is in use or cached. Only the pool's thread may call this function. */
-bool rp_buffer_pool_is_idle(const struct rp_buffer_pool *pool);
+bool rp_buffer_pool_is_idle(struct rp_buffer_pool *pool);
 
 /** Fills `stats`. Only the pool's thread may call this function. */
 void rp_buffer_pool_stats(struct rp_buffer_pool *pool, struct rp_buffer_stats *stats);
@@ -96,7 +100,7 @@ void rp_buffer_pool_stats(struct rp_buffer_pool *pool, struct rp_buffer_stats *s
  * Allocates a buffer with `bytes` uninitialised bytes, which must be less than 2 GiB. Aborts if the
  * process is out of memory.
  *
- * @param pool The calling thread's pool, or NULL for a plain block of the heap.
+ * @param pool A pool, or NULL for a plain block of the heap.
  * @return The buffer, with one reference that belongs to the caller.
  */
 struct rp_buffer *rp_buffer_new(struct rp_buffer_pool *pool, size_t bytes);
@@ -108,8 +112,8 @@ struct rp_buffer *rp_buffer_new(struct rp_buffer_pool *pool, size_t bytes);
 struct rp_buffer *rp_buffer_new_in_region(struct rp_buffer_pool *pool, size_t bytes);
 
 /**
- * Copies `bytes` into a new buffer, from `offset` of its data on. Only the thread that has
- * allocated the buffer may call this function.
+ * Copies `bytes` into a new buffer, from `offset` of its data on. Only the pool's thread
+ * may call this function.
  *
  * If a device reads the pool's buffers, an ordinary store must first fetch its cache line back from
  * that reader. The cost depends on the reader's distance, so the pool times its copies, and

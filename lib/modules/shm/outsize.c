@@ -13,8 +13,6 @@
 
 #include <modules/shm/session.h>
 
-#define RECORD_OFFSET (RP_BUFFER_HEADROOM_BYTES - sizeof(struct shm_request))
-
 void shm_large_drop(struct shm_session *s)
 {
 	rp_buffer_put(s->large);
@@ -37,7 +35,7 @@ static bool begin_copy(struct shm_session *s, const struct shm_request *r)
 	if (p->copier)
 		return false;
 	p->copier = s;
-	s->large = rp_buffer_new(rp_service_buffers(p->service), RECORD_OFFSET + r->arg);
+	s->large = rp_buffer_new(rp_service_buffers(p->service), SHM_RECORD_OFFSET + r->arg);
 	s->large_request = *r;
 	s->large_copied_bytes = 0;
 	return true;
@@ -55,13 +53,13 @@ int shm_outsize_copy(struct shm_session *s, const struct shm_request *r, struct 
 	if (!s->large && !begin_copy(s, r))
 		return -EINPROGRESS;
 	part = RP_MIN(r->arg - s->large_copied_bytes, RP_BUFFER_COPY_BYTES_MAX);
-	if (pread(s->memory, s->large->data + RECORD_OFFSET + s->large_copied_bytes, part,
+	if (pread(s->memory, s->large->data + SHM_RECORD_OFFSET + s->large_copied_bytes, part,
 		    (off_t)(slot_offset + s->large_copied_bytes)) != (ssize_t)part)
 		return -EPROTO;
 	s->large_copied_bytes += part;
 	*work += part;
 	if (s->large_copied_bytes < r->arg)
 		return -EINPROGRESS;
-	memcpy(record, s->large->data + RECORD_OFFSET, sizeof(*record));
+	memcpy(record, s->large->data + SHM_RECORD_OFFSET, sizeof(*record));
 	return record->bytes == r->arg ? 0 : -EPROTO;
 }

@@ -138,6 +138,8 @@ static bool connection_free(struct shm_connection *c, bool reclaim)
 	}
 	if (c->session && c->session->doorbell >= 0)
 		close(c->session->doorbell);
+	if (c->session)
+		shm_lender_close(c->session);
 	rp_list_remove(&c->link);
 	free(c->session);
 	free(c);
@@ -270,16 +272,18 @@ static int serve(struct shm_connection *c)
 		return fds[0];
 	s->memory = fds[0];
 	s->slot_bytes = shm_slot_bytes(outsize_bytes);
+	for (uint32_t i = 0; !c->has_main_queue && i < shm->poller_count; i++)
+		c->shard = shm->sessions[i] < shm->sessions[c->shard] ? i : c->shard;
+	s->poller = shm->pollers[c->shard];
+	s->trusted = c->quota->total == shm->local;
+	if (s->trusted)
+		shm_lender_open(s);
 	rc = shm_socket_welcome(c->socket, welcome, fds);
 	if (rc != 0)
 		return rc;
-	for (uint32_t i = 0; !c->has_main_queue && i < shm->poller_count; i++)
-		c->shard = shm->sessions[i] < shm->sessions[c->shard] ? i : c->shard;
 	s->socket = c->socket;
-	s->poller = shm->pollers[c->shard];
 	s->owner = c;
 	s->client = rp_client_info_of(c->address, rp_rights_user(c->rights));
-	s->trusted = c->quota->total == shm->local;
 	s->rights = rp_rights_ref(c->rights);
 	s->user_consumers = &c->quota->consumers;
 	shm->sessions[c->shard]++;

@@ -90,6 +90,9 @@ int rp_eal_start(const struct rp_eal_config *config, struct rp_eal_info *info, c
  */
 void rp_eal_stop(void);
 
+/** Makes rp_eal_stop() leave EAL running, so that its memory stays until the process exits. */
+void rp_eal_keep_memory(void);
+
 /** Returns the lcore id on which a shard runs, for rte_eal_remote_launch(). */
 static inline unsigned rp_eal_shard_lcore(uint32_t shard)
 {

@@ -140,7 +140,10 @@ int rp_ringpost_run(struct rp_ringpost *rp);
  */
 void rp_ringpost_stop(struct rp_ringpost *rp);
 
-/** Frees the node together with its remaining watches. `rp` may be NULL. */
+/**
+ * Frees the node together with its remaining watches. `rp` may be NULL. Close the clients first: if
+ * an open client still has a large message, DPDK's memory stays until the process exits.
+ */
 void rp_ringpost_destroy(struct rp_ringpost *rp);
 
 /**
@@ -304,6 +307,9 @@ void rp_ringpost_unwatch(struct rp_ringpost_watch *w);
 /**
  * Connects a client of libringpost to this node. The client needs no login and has every
  * permission. The client's requests are executed once rp_ringpost_run() has started.
+ *
+ * A message, a job or a chunk of more than 32 KiB is not copied between such a client and the node:
+ * the client writes it into a buffer of the node, and an event's `value` points into one.
  *
  * @param main_queue The queue whose shard serves the client, or NULL.
  * @param on_event If NULL, the program polls and closes the client, on any one thread. Otherwise

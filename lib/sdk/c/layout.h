@@ -81,6 +81,8 @@ struct shm_shared {
 	_Alignas(128) char goodbye[SHM_REASON_BYTES];
 	/** The largest value in an outsize record, or 0 without slots. Set before the welcome. */
 	uint32_t outsize_value_bytes_max;
+	/** NULL unless the client is in the node's process. Set before the welcome. */
+	struct shm_lender *lender;
 };
 
 /**
@@ -200,6 +202,11 @@ enum shm_request_type {
 	 * Stands for the SHM_PUBLISH, SHM_RESPOND or SHM_SUBMIT of `arg` bytes in slot `target`.
 	 */
 	SHM_OUTSIZE,
+	/**
+	 * Stands for such a request in the lender's place `target`. The body begins with that
+	 * request's header, and is otherwise unwritten.
+	 */
+	SHM_LENT_REQUEST,
 };
 
 #define SHM_REQUEST_FAULT 0x01 /**< The worker marks an SHM_ACK or SHM_RETRY as its own fault. */
@@ -291,6 +298,11 @@ enum shm_event_type {
 	SHM_ENDED,    /**< The node no longer has the consumer. */
 	SHM_OUTPUT,   /**< `count` chunks of the job `tag`, none of which is final. */
 	SHM_FRAGMENT, /**< The next part of a record of `id` bytes, which exceeds the ring. */
+	/**
+	 * Stands for a record with one value, which is at the address `id`. The body begins with
+	 * the rest of that record, and is otherwise unwritten.
+	 */
+	SHM_LENT_EVENT,
 };
 
 /** Stands for a queue that sets no prefetch. */
@@ -312,3 +324,32 @@ struct shm_event {
 	uint64_t job_id, waited_us; /**< Only for a job. */
 	uint64_t event; /**< The consumer's event number for a revocation or the first message. */
 };
+
+/* ---- Loans ---- */
+
+/** The most lent records in each ring. */
+#define SHM_LOANS_MAX 64u
+
+/**
+ * A node lends its buffers to a client in the same process, for the records that exceed
+ * SHM_BATCH_BYTES_MAX. Such a record still takes its space in the ring, so the rings limit the lent
+ * memory as they limit the copies. The functions are the node's, because the client's library can
+ * have another version. They also work after the node has been destroyed.
+ */
+struct shm_lender {
+	/** Set by a client that uses the lender, before rp_client_adopt() returns. */
+	_Atomic bool has_borrower;
+	/** Returns the memory for a record of `bytes` bytes, in the free place `place`. */
+	struct shm_request *(*lend_request)(
+		struct shm_lender *lender, uint32_t place, size_t bytes);
+	/** Takes the oldest `count` lent events back, before the client frees their space. */
+	void (*return_events)(struct shm_lender *lender, uint32_t count);
+	/** Ends all loans. This is the client's last use of the lender. */
+	void (*leave)(struct shm_lender *lender);
+};
+
+/** Returns the space that a lent record of `bytes` bytes takes in a ring of `ring_bytes` bytes. */
+static inline uint32_t shm_loan_space(size_t bytes, uint32_t ring_bytes)
+{
+	return (uint32_t)RP_MIN(RP_MAX(bytes, ring_bytes / SHM_LOANS_MAX), ring_bytes / 2);
+}

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The client's slots for the requests that do not fit in its ring. See layout.h. */
+/* The memory for the client's requests that stay outside its ring. See layout.h. */
 
 #include <errno.h>
 #include <sys/mman.h>
@@ -16,6 +16,12 @@ int client_outsize_open(struct client_outsize *o, const struct shm_map *map, int
 	uint8_t *slots;
 
 	*o = (struct client_outsize){.ring_record_bytes_max = SIZE_MAX};
+	if (map->shared->lender) {
+		o->lender = map->shared->lender;
+		o->lender->has_borrower = true;
+		o->ring_record_bytes_max = SHM_BATCH_BYTES_MAX;
+		return 0;
+	}
 	if (slot_bytes == 0)
 		return 0;
 	slots = mmap(NULL, SHM_OUTSIZE_SLOTS * slot_bytes, PROT_READ | PROT_WRITE, MAP_SHARED, fd,
@@ -30,6 +36,9 @@ int client_outsize_open(struct client_outsize *o, const struct shm_map *map, int
 
 void client_outsize_close(struct client_outsize *o)
 {
+	if (o->lender)
+		o->lender->leave(o->lender);
+	o->lender = NULL;
 	if (o->slots)
 		munmap(o->slots, SHM_OUTSIZE_SLOTS * o->slot_bytes);
 	o->slots = NULL;
@@ -41,6 +50,7 @@ bool client_outsize_choose(struct client_outsize *o, uint64_t tail)
 	for (uint32_t i = 0; i < SHM_OUTSIZE_SLOTS; i++) {
 		if (o->free_at[i] <= tail) {
 			o->chosen = i;
+			o->record = (struct shm_request *)(o->slots + i * o->slot_bytes);
 			return true;
 		}
 	}

@@ -290,6 +290,43 @@ static void test_queues(void)
 	printf("queues: passed through three clients\n");
 }
 
+#define LARGE_BYTES 100000u
+
+static void *reserve_large(struct rp_client_queue *queue)
+{
+	void *value;
+
+	CHECK(rp_client_reserve(queue, "k", 1, LARGE_BYTES, &value) > 0);
+	return memset(value, 'v', LARGE_BYTES);
+}
+
+static bool is_large_value(const char *value)
+{
+	return value[0] == 'v' && memcmp(value, value + 1, LARGE_BYTES - 1) == 0;
+}
+
+static const void *receive_large(void)
+{
+	struct rp_client_event e;
+
+	do
+		CHECK(rp_client_poll(own, &e, 1, 60000) == 1 && e.status == RP_CLIENT_OK);
+	while (e.type != RP_CLIENT_MESSAGE);
+	CHECK(e.value_bytes == LARGE_BYTES);
+	return e.value;
+}
+
+/* Returns the value of the client's last event, which is a large message. */
+static const void *test_large(struct rp_client_queue *queue)
+{
+	const void *written;
+
+	CHECK(rp_client_subscribe(own, "large", NULL));
+	written = reserve_large(queue);
+	CHECK(receive_large() == written);
+	return written;
+}
+
 static void link_now(void *ctx)
 {
 	struct rp_ringpost_kv kv;
@@ -369,7 +406,6 @@ static void test_node(void)
 	CHECK(metric_count > 100 && puts_counted == 12);
 	run(node_now, NULL);
 	CHECK(reconfigured == 1);
-	run(drain_now, NULL);
 }
 
 /* ---- a service of the program's own ---- */
@@ -446,6 +482,8 @@ static void start(int count, const char *const *list)
 int main(int argc, char *argv[])
 {
 	static const char *const wrong[] = {"--limits.queue-depht", "5"};
+	struct rp_client_queue *large;
+	const void *kept;
 	char line[16];
 
 	/* An invalid flag makes the creation fail without ending the process. */
@@ -459,6 +497,9 @@ int main(int argc, char *argv[])
 	test_keys();
 	test_queues();
 	test_node();
+	large = rp_client_queue_open(own, "large");
+	kept = test_large(large);
+	run(drain_now, NULL);
 	printf("port %u\n", rp_ringpost_port(node));
 	fflush(stdout);
 	/* Wait until test_embed.py has called the custom service. */
@@ -468,6 +509,8 @@ int main(int argc, char *argv[])
 	pthread_join(node_thread, NULL);
 	/* The tests leave messages in the queues, so the stop reports a loss. */
 	CHECK(run_status == 16 && stops == 1);
+	/* A client outlives its node, and so does the memory that the client has got. */
+	CHECK(is_large_value(kept) && is_large_value(reserve_large(large)));
 	rp_client_close(own);
 	rp_client_close(on_shard);
 	printf("passed\n");

@@ -37,9 +37,12 @@ def test_example_consumes_messages(tmp_path):
     assert process.returncode == 0 and "job job-2: hello" in output and "3 so far" in output
 
 
-def test_whole_api_with_a_custom_service(tmp_path):
+# With a port, large messages lie in DPDK's memory.
+@pytest.mark.parametrize("ports", ["[]", "[{device: net_null0, ipv4: 10.91.0.1/24}]"], ids=["sockets", "port"])
+def test_whole_api_with_a_custom_service(tmp_path, ports):
+    (tmp_path / "node.yml").write_text(f"ports: {ports}\n")
     process, address = launch("test/integration/embed/embed_test", tmp_path, "port ",
-                              "--readonly-prefix=readonly/", "--name=inside")
+                              "--config=node.yml", "--readonly-prefix=readonly/", "--name=inside")
     with grpc.insecure_channel(address) as channel:
         echo = channel.unary_unary("/example.Echo/Hello")
         assert echo(b"from a client", timeout=WAIT_S, metadata=[("traceparent", "00-trace-span-01")]) == b"from a client"

@@ -216,6 +216,8 @@ struct rig_connection *rig_connect(struct rp_rights *rights)
 	c->session.memory = memory;
 	c->session.slot_bytes = shm_slot_bytes(rig.outsize_value_bytes_max);
 	c->owns_resources = true;
+	if (rig.lends)
+		shm_lender_open(&c->session);
 	c->client = rp_client_adopt(ends[1]);
 	RP_ASSERT(c->client != NULL);
 	return c;
@@ -234,6 +236,7 @@ void rig_hang_up(struct rig_connection *c)
 static void connection_free(struct rig_connection *c)
 {
 	RP_ASSERT(c->released);
+	shm_lender_close(&c->session);
 	if (c->owns_resources) {
 		shm_map_close(&c->session.map);
 		close(c->session.socket);

@@ -32,6 +32,7 @@ struct rig {
 	bool busy;	  /**< The service refuses commands and subscriptions with -EAGAIN. */
 	unsigned user;	  /**< The user of the next sessions, which is 0 or 1. */
 	uint32_t outsize_value_bytes_max; /**< For the next rig_connect(); see struct shm_shared. */
+	bool lends; /**< The next rig_connect() makes a client of the node's own process. */
 	/** The success of an unawaited chunk comes as late as from another node. */
 	bool confirms_late;
 	uint64_t late_token, late_ns; /**< The one such success that is withheld, or 0. */

@@ -172,6 +172,53 @@ static void buffers_return_from_other_threads_and_never_overlap(void **state)
 	free(memory);
 }
 
+/* Allocates, fills and checks buffers. Returns the number that somebody else has changed. */
+static void *allocate_and_check(void *pool)
+{
+	struct rp_buffer *held[8] = {0};
+	uintptr_t damaged = 0;
+	const pthread_t self = pthread_self();
+
+	for (unsigned i = 0; i < 200000; i++) {
+		struct rp_buffer **b = &held[i % RP_ARRAY_SIZE(held)];
+
+		damaged += *b && memcmp((*b)->data, &self, sizeof(self)) != 0;
+		rp_buffer_put(*b);
+		*b = rp_buffer_new(pool, 16 * KIB);
+		memcpy((*b)->data, &self, sizeof(self));
+	}
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(held); i++)
+		rp_buffer_put(held[i]);
+	return (void *)damaged;
+}
+
+static void other_threads_can_allocate(void **state)
+{
+	static const uint64_t addresses[2];
+	uint8_t *memory = aligned_alloc(PAGE, PAGE);
+	struct rp_buffer_pool *pool =
+		rp_buffer_pool_create(&(struct rp_buffer_region){memory, 200 * KIB, addresses});
+	pthread_t thread;
+	void *damaged;
+
+	assert_int_equal(pthread_create(&thread, NULL, allocate_and_check, pool), 0);
+	assert_null(allocate_and_check(pool));
+	pthread_join(thread, &damaged);
+	assert_null(damaged);
+	assert_true(rp_buffer_pool_destroy(pool));
+	free(memory);
+}
+
+static void a_pool_stays_while_a_buffer_is_in_use(void **state)
+{
+	struct rp_buffer_pool *pool = rp_buffer_pool_create(NULL);
+	struct rp_buffer *b = rp_buffer_new(pool, 16 * KIB);
+
+	assert_false(rp_buffer_pool_destroy(pool));
+	rp_buffer_put(b);
+	assert_true(rp_buffer_pool_destroy(pool));
+}
+
 /* After a device has read a buffer, the next buffers are filled with other instructions. */
 static void a_fill_copies_every_length_to_every_offset(void **state)
 {
@@ -245,6 +292,8 @@ int main(void)
 		cmocka_unit_test(a_backlog_leaves_the_reserve_of_a_region_for_sending),
 		cmocka_unit_test(a_fill_copies_every_length_to_every_offset),
 		cmocka_unit_test(buffers_return_from_other_threads_and_never_overlap),
+		cmocka_unit_test(other_threads_can_allocate),
+		cmocka_unit_test(a_pool_stays_while_a_buffer_is_in_use),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
