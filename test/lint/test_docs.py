@@ -110,6 +110,17 @@ def test_the_first_pages_show_real_output():
     assert not faults, "\n".join(["show the output of a real run, as test/harness/guides.py describes:", *faults])
 
 
+def test_the_figures_of_the_readme_are_on_the_page_of_results():
+    """A figure is any number of the first screen but Debian's versions, and a later one with a unit of speed or time."""
+    number = r"\d[\d,]*(?:\.\d+)?"
+    readme = re.sub(r"```.*?```|\]\(.*?\)|Debian \d+ or \d+", "", (tree.ROOT / "README.md").read_text(), flags=re.S)
+    first_screen, _, rest = readme.partition("\n## ")
+    figures = re.findall(rf"\b{number}", first_screen) + re.findall(rf"({number}) (?:[µm]s|.bit/s|times|\w+ a second)\b", rest)
+    cells = re.findall(r"^\|.*?\|(.*)", (tree.ROOT / "docs/results.md").read_text(), re.M)
+    assert 1 <= len(figures) <= 5
+    assert set(figures) <= set(re.findall(number, " ".join(cells)))
+
+
 def test_no_password_is_an_argument_of_kubectl_exec():
     """The API server writes the arguments into its audit log."""
     pages = [*tree.files("*.md"), tree.ROOT / "tools/packaging/helm/ringpost/templates/NOTES.txt"]

@@ -3,7 +3,7 @@
 
 A benchmark is a module with these names:
 
-  SECONDS                the default of args.seconds, with which the published results are measured
+  SECONDS                the default of args.seconds
   TABLES                 a list of tables.Table, which has all text of the benchmark's report
   measure(args, found)   makes the runs that found.rounds() yields, and passes the figures of each to found.add()
   RUNS                   optional: the least number of rounds, which is all that a row without a ratio gets

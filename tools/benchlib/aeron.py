@@ -28,17 +28,21 @@ class Load(typing.NamedTuple):
     figure: str
     size: int
     window: int = 0    # the round trips in flight, or 0 for messages in one direction
+    mode: str = 'job'  # ringperf's mode for a round trip
 
 
-LOADS = {'lone': Load('median round trip of 64 bytes, µs', 'p50', 64, 1),
-         'pipelined': Load(f'round trips a second, {latency.WINDOW} in flight', 'rate', 64, latency.WINDOW),
+LOADS = {'lone': Load('median round trip of a job of 64 bytes, µs', 'p50', 64, 1),
+         'lone-echo': Load('median round trip of a message of 64 bytes, µs', 'p50', 64, 1, 'rr'),
+         'pipelined': Load(f'jobs a second, {latency.WINDOW} in flight', 'rate', 64, latency.WINDOW),
+         'pipelined-echo': Load(f'echoed messages a second, {latency.WINDOW} in flight', 'rate', 64, latency.WINDOW, 'rr'),
          'small': Load('one way, messages of 64 bytes a second', 'rate', 64),
          'large': Load('one way, messages of 64 KiB, Gbit/s', 'gbit', 64 * throughput.KIB)}
 # {part: its columns}. Aeron is in both ratios of the first part, so it runs in the middle.
 PARTS = {'nodes': ('dpdk', 'aeron', 'kernel'), 'shm': ('ringpost', 'aeron')}
 
 NODES = """**Aeron is a transport without a queue, and runs on kernel sockets,** here UDP on the loopback interface.
-With Ringpost, a round trip is a job, and the one-way messages pass a queue in memory, with confirmations and acks.
+Aeron echoes a message in each round trip, and Ringpost either runs a job or echoes a message through two queues.
+Ringpost's messages pass queues in memory, with confirmations and acks.
 Each end polls on one core, which runs the client together with Ringpost's node or with the driver that sends for Aeron.
 Aeron has its Java driver and its recommended settings for latency and throughput, but the driver gets no cores of its own.
 With the three further cores that those settings ask for, Aeron may be faster."""
@@ -97,7 +101,7 @@ def job_figures(report: dict) -> dict[str, float]:
 
 def across_link(args: argparse.Namespace, link: str, load: Load) -> dict[str, float]:
     if load.window:
-        return job_figures(embedded.run_jobs(args, latency.PORTS[link], [], job_words(args, load)))
+        return job_figures(embedded.run_jobs(args, latency.PORTS[link], [], job_words(args, load), load.mode))
     gbit = throughput.queue_rate(args, load.size, tls=False, port=latency.PORTS[link])
     return {'rate': gbit / throughput.gbit(1, load.size)}
 
@@ -107,9 +111,9 @@ def through_shm(args: argparse.Namespace, load: Load) -> dict[str, float]:
     with embedded.nodes(args, 1, None) as (cluster, start):
         node, = cluster.nodes
         systems.open_ways_in(node)
-        inside = start(node, *(['job', *queue, '--serve'] if load.window else throughput.consumer_words(args)))
+        inside = start(node, *([load.mode, *queue, '--serve'] if load.window else throughput.consumer_words(args)))
         node.wait_dispatcher(throughput.QUEUE)
-        words = ['job', *queue, '--json', *job_words(args, load)] if load.window else throughput.producer_words(load.size)
+        words = [load.mode, *queue, '--json', *job_words(args, load)] if load.window else throughput.producer_words(load.size)
         with results.reporting(['taskset', '-c', cpu_of(1), args.ringperf, *words, '--socket', node.socket,
                                 '--connect-s', PATIENCE_S]) as outside:
             report = results.read_report(outside if load.window else inside)
@@ -138,5 +142,7 @@ def measure(args: argparse.Namespace, found: results.Results) -> None:
     found.add_peer('Java', 'java', '--version')
     groups = ([(part, name, column) for column in PARTS[part]] for part in args.parts for name in LOADS)
     for part, name, column in found.rounds(groups):
+        if not found.wants(f'{part}-{name}-{column}'):
+            continue
         found.wait_until_quiet()
         found.add(f'{part}-{name}-{column}', {LOADS[name].figure: one_run(args, part, LOADS[name], column)})

@@ -14,6 +14,9 @@ from .tables import HIGHER, Contest, Row, Table
 SECONDS = 2
 # The number of nodes, the client's options, and the configuration of nats-server or None for Ringpost.
 RATES = {
+    'default-ringpost': (3, ['--replicas=3', '--file'], None),
+    'default-jetstream': (3, ['--replicas=3', '--file'], ''),
+    'default-always': (3, ['--replicas=3', '--file'], systems.SYNC_ALWAYS),
     'replicated-ringpost': (3, ['--replicas=3'], None),
     'replicated-jetstream': (3, ['--replicas=3'], ''),
     'disk-ringpost': (1, ['--file'], None),
@@ -24,7 +27,6 @@ PARTS = [*RATES, 'failover-ringpost']
 
 METHOD = """The same program uses a JetStream work queue on both systems, through nats.go.
 It publishes messages of 1 KiB asynchronously with 256 in flight, and a pull consumer acknowledges each message.
-In the first row, both systems keep three copies in memory.
 On disk, Ringpost syncs a message before it confirms the message, as it does by default.
 JetStream has the same durability only with `sync_interval: always`, and otherwise syncs in the background.
 The failover is that of a queue with three copies, and was not measured for JetStream.
@@ -32,7 +34,8 @@ A killed process closes its connections, so a host that falls silent takes longe
 TABLES = [
     Table('Durable queues', METHOD,
           {'ringpost': 'Ringpost', 'jetstream': 'JetStream', 'always': 'JetStream, `sync_interval: always`'},
-          [Row('three copies in memory, messages a second', 'replicated', 'rate', HIGHER),
+          [Row('three copies on disk, messages a second', 'default', 'rate', HIGHER),
+           Row('three copies in memory, messages a second', 'replicated', 'rate', HIGHER),
            Row('one copy on disk, messages a second', 'disk', 'rate', HIGHER),
            Row("time from the dispatcher's `kill -9` to the next delivery, ms", 'failover', 'ms')],
           [Contest("against JetStream's faster setting", 'ringpost', ('jetstream', 'always'))]),
@@ -87,7 +90,7 @@ def failover():
 
 def measure(args, found):
     version = found.add_peer('nats-server', args.nats_server, '--version')
-    if 'disk-always' in args.parts:
+    if any(name.endswith('-always') for name in args.parts):
         systems.require_sync_always(args.nats_server, version)
     args.workqueue = common.build_go('workqueue', args.build)
     for name in found.rounds(results.by_row(args.parts)):

@@ -33,9 +33,9 @@ def nodes(args, count, port):
         yield cluster, start
 
 
-def run_jobs(args, port, worker_words, requester_words):
-    """Returns the report of `ringperf job`. The workers' node is the dispatcher."""
-    job = ['job', '--queue', 'bench']
+def run_jobs(args, port, worker_words, requester_words, mode='job'):
+    """Returns the report of `ringperf job`, or of another mode with --serve. The workers' node is the dispatcher."""
+    job = [mode, '--queue', 'bench']
     with nodes(args, 2, port) as (cluster, start):
         dispatcher, other = cluster.nodes
         start(dispatcher, *job, '--serve', *worker_words)

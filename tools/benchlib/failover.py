@@ -53,7 +53,7 @@ In a silent loss, the server's host stops answering, as after a power failure. N
 
 The clients use kernel sockets, which the kernel resets after `kill -9`.
 **A DPDK port sends no resets after a crash,** so its clients see every crash as a silent loss, and their streams pause for about 5 s.
-Other NATS clients [need shorter ping settings](../how-to/nics.md#when-a-node-crashes) there, or an idle one stays deaf for minutes.
+Other NATS clients need shorter ping settings there, or an idle one stays deaf for minutes.
 
 Ringpost has its default timers.
 nats-server carries core request/reply with a queue group, which promises no delivery, so a stream with a gap counts as failed.
@@ -80,7 +80,7 @@ Half of the jobs stream a chunk each second, and the others are idempotent and s
 The dispatcher is then lost, so a third of the clients must connect again, and all jobs must be rejoined.
 The clients run in one process, and share the machine's CPUs with the nodes.
 An idempotent job runs again if its rejoin takes too long, so a slower machine repeats more jobs.
-[The sizing guide](../how-to/sizing.md#three-or-five-appliances) has advice for larger fleets."""
+The sizing guide has advice for larger fleets."""
 FLEET_FIGURES = {'failed': 'failed jobs', 'repeated': 'repeated runs of idempotent jobs', 'pause': 'longest pause of a stream, s'}
 TABLES = [
     Table('The loss of a node', METHOD, {'ringpost': 'Ringpost', 'nats': 'nats-server'},

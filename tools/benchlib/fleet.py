@@ -84,7 +84,7 @@ METHOD = """Half of the clients are requesters with one job of 64 bytes in fligh
 Each client has its own connection, without a login.
 The server has one CPU, and `ringperf fleet` polls on another.
 Ringpost's clients use the SDKs' sessions, and those of nats-server use request/reply with a queue group.
-With more cores, nats-server would spread that group over them, and Ringpost [its clients](#one-queue-on-several-shards).
+With more cores, nats-server would spread that group over them, and Ringpost its clients.
 A run lasts two seconds, except in the closed loop of 512 clients.
 
 The CPU time is that of the whole server, whose shard sleeps as soon as it is idle.
@@ -373,7 +373,10 @@ def measure(args, found):
         args.ca = Authority(folder)
         args.ca.issue('node', names=f'{NODE_NAMES},IP:{LINK_ADDRESSES[0]},IP:{LINK_ADDRESSES[1]},IP:{WORKERS_ADDRESS}')
         for name, kind, tls in found.rounds(setups):
+            loads = {f'{load.name}-{"tls-" if tls else ""}{kind}': load for load in parts[name].loads}
+            if not found.wants(*loads):
+                continue
             found.wait_until_quiet()
             with STARTS[kind](args, name, tls) as server:
-                for load in parts[name].loads:
-                    found.add(f'{load.name}-{"tls-" if tls else ""}{kind}', one_run(args, server, load, tls, parts[name].shards > 0))
+                for measurement in filter(found.wants, loads):
+                    found.add(measurement, one_run(args, server, loads[measurement], tls, parts[name].shards > 0))

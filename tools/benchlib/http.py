@@ -19,7 +19,8 @@ SERVICE_S, UTILIZATION = 0.1, 0.8
 QUEUE = 'pool'
 WARM_UP_S = 1
 SYSTEMS = {'ringpost': 'Ringpost, four front doors', 'leastconn': 'four HAProxies, shared servers',
-           'random': 'the same with `balance random`', 'divided': 'four HAProxies, divided servers', 'haproxy': 'one HAProxy'}
+           'random': 'the same with `balance random`', 'divided': 'four HAProxies, divided servers', 'haproxy': 'one HAProxy',
+           'keep-alive': 'Ringpost with `--keep-alive`', 'closing': 'one HAProxy without reuse'}
 
 HAPROXY = """
 global
@@ -31,7 +32,7 @@ defaults
     log global
     option httplog
     option forwardfor
-    option http-keep-alive
+    option {connections}
     option http-no-delay
     option abortonclose
     timeout connect 3s
@@ -41,7 +42,7 @@ defaults
 listen pool
     bind 127.0.0.1:{port}
     balance {balance}
-    http-reuse always
+    http-reuse {reuse}
     option httpchk GET /health
     default-server maxconn {slots} check inter 1s
 """
@@ -73,6 +74,7 @@ Four HAProxies that share the servers do not know of each other's requests, so s
 The usual remedy is to divide `maxconn`, which with one slot means that each HAProxy gets four servers of its own.
 A request may then wait at one HAProxy while the servers of another are idle.
 One HAProxy is the reference: it has a single queue, which all requests pass, just as they pass Ringpost's one node.
+By default Ringpost connects to a server for each POST, so it is also measured with `--keep-alive`, and HAProxy without reuse.
 Both systems check each server once a second and write an access log, and neither needs code in the application."""
 OVERHEAD = """A request passes three of Ringpost's processes, against one HAProxy, which matters more the shorter it is.
 In the first load, the same servers answer 100 requests a second at once.
@@ -85,7 +87,8 @@ TABLES = [
     Table('Four front ends', POOL, SYSTEMS,
           [Row(text, 'pool', figure, LOWER)
            for figure, text in {**LATENCIES, 'most': 'most requests at one server', 'cpu': 'CPU time for a request, µs'}.items()],
-          [Contest('against the best set-up of four HAProxies', 'ringpost', ('leastconn', 'random', 'divided')), AGAINST_ONE]),
+          [Contest('against the best set-up of four HAProxies', 'ringpost', ('leastconn', 'random', 'divided')), AGAINST_ONE,
+           Contest('both with reuse', 'keep-alive', ('haproxy',)), Contest('both without reuse', 'ringpost', ('closing',))]),
     Table('Short requests and streams', OVERHEAD, {system: SYSTEMS[system] for system in PARTS['streams'].systems},
           [Row('an instant request, median latency, ms', 'instant', 'p50', LOWER),
            *(Row(f'{streams} streams, {text}', name, figure, LOWER)
@@ -99,8 +102,12 @@ def wait_for_url(url):
     wait_until(f'{url} answers', lambda: urllib.request.urlopen(url, timeout=5).status == 200, systems.START_S)
 
 
+def relay_options(port: int, slots: int, reuses: bool) -> list[str]:
+    return ['--to', f'http://127.0.0.1:{port}', '--slots', str(slots), '--health', '/health', *(['--keep-alive'] if reuses else [])]
+
+
 @contextlib.contextmanager
-def ringpost(args, server_ports, slots):
+def ringpost(args, server_ports, slots, reuses):
     """Yields the URLs of the front ends, and the (group, pid) pairs of the system's processes."""
     def listen(node):
         node.nats_port = free_port()
@@ -118,8 +125,7 @@ def ringpost(args, server_ports, slots):
         fronts = [f'127.0.0.1:{free_port()}' for _ in range(FRONTS)]
         pids = [('node', node.process.pid)]
         pids += [start('serve', '--queue', QUEUE, '--listen', front) for front in fronts]
-        pids += [start('work', QUEUE, '--to', f'http://127.0.0.1:{port}', '--slots', str(slots), '--health', '/health')
-                 for port in server_ports]
+        pids += [start('work', QUEUE, *relay_options(port, slots, reuses)) for port in server_ports]
         wait_until('all slots are offered', has_all_slots, systems.START_S)
         for front in fronts:
             wait_for_url(f'http://{front}/readyz')
@@ -127,7 +133,7 @@ def ringpost(args, server_ports, slots):
 
 
 @contextlib.contextmanager
-def haproxies(pools, slots, balance='leastconn'):
+def haproxies(pools, slots, balance='leastconn', reuses=True):
     """Starts an HAProxy for each list of server ports in `pools`, and yields the same as ringpost()."""
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix='rpbench-')))
@@ -136,7 +142,9 @@ def haproxies(pools, slots, balance='leastconn'):
             port = free_port()
             servers = ''.join(f'    server s{server} 127.0.0.1:{server}\n' for server in server_ports)
             config = folder / f'{port}.cfg'
-            config.write_text(HAPROXY.format(port=port, slots=slots, balance=balance) + servers, encoding='ascii')
+            text = HAPROXY.format(port=port, slots=slots, balance=balance, reuse='always' if reuses else 'never',
+                                  connections='http-keep-alive' if reuses else 'http-server-close')
+            config.write_text(text + servers, encoding='ascii')
             pids.append(('haproxy', stack.enter_context(systems.process(['haproxy', '-db', '-f', config])).pid))
             urls.append(f'http://127.0.0.1:{port}')
             wait_for_url(urls[-1] + '/health')
@@ -144,10 +152,10 @@ def haproxies(pools, slots, balance='leastconn'):
 
 
 def start_system(args, system, server_ports, slots):
-    if system == 'ringpost':
-        return ringpost(args, server_ports, slots)
-    if system == 'haproxy':
-        return haproxies([server_ports], slots)
+    if system in ('ringpost', 'keep-alive'):
+        return ringpost(args, server_ports, slots, reuses=system == 'keep-alive')
+    if system in ('haproxy', 'closing'):
+        return haproxies([server_ports], slots, reuses=system == 'haproxy')
     if system == 'divided':
         return haproxies([server_ports[i::FRONTS] for i in range(FRONTS)], slots)
     return haproxies([server_ports] * FRONTS, slots, balance=system)
@@ -191,7 +199,8 @@ def measure(args, found):
 
     def runs(name):
         # The pools mostly sleep, whereas the other loads would compete for the CPUs.
-        together = [PARTS[name].systems] if name == 'pool' else [(system,) for system in PARTS[name].systems]
+        wanted = [system for system in PARTS[name].systems if found.wants(f'{name}-{system}')]
+        together = [wanted] if name == 'pool' else [(system,) for system in wanted]
         return [(name, names_of_systems) for names_of_systems in together]
 
     for name, names_of_systems in found.rounds(map(runs, args.parts)):

@@ -17,6 +17,8 @@ QUEUE = 'bench'
 BYTES_IN_FLIGHT, BYTES_OF_A_STREAM = 4_000_000, 8_000_000
 WINDOW_MAX, CHUNKS_MAX = 32, 100
 KEYS = 16
+# The clients of pyload that use nats-py.
+NATS_CLIENTS = ('nats', 'nats+json', 'nats_threads', 'nats_threads+json')
 
 
 class Way(typing.NamedTuple):
@@ -34,7 +36,7 @@ class Shape(typing.NamedTuple):
 
     @classmethod
     def of(cls, kind: str, size: int) -> 'Shape':
-        chunks = min(CHUNKS_MAX, BYTES_OF_A_STREAM // size) if kind == 'streams' else 1
+        chunks = min(CHUNKS_MAX, BYTES_OF_A_STREAM // size) if kind in ('streams', 'paced') else 1
         return cls(size, min(WINDOW_MAX, BYTES_IN_FLIGHT // size), chunks)
 
 
@@ -80,12 +82,13 @@ def python_caller(words: list[object], shape: Shape, variables: dict[str, str] |
 
 
 def python_client(stack: contextlib.ExitStack, args: argparse.Namespace, way: Way, shape: Shape) -> Run:
-    is_peer = way.client == 'nats-py'
+    is_peer = way.client in NATS_CLIENTS
     url = f'nats://127.0.0.1:{start_nats_server(stack, args, way.kind) if is_peer else start_node(stack, args).nats_port}'
-    words = [args.sdk_python, PYLOAD / 'main.py', 'nats' if is_peer else way.client]
+    words = [args.sdk_python, PYLOAD / 'main.py', way.client]
+    worker, caller = ('work_paced', 'streams') if way.kind == 'paced' else ('work', way.kind)
     if way.kind != 'messages':
-        start_worker(stack, [*words, 'work', url, 0, shape.window, shape.size, shape.chunks])
-    return python_caller([*words, way.kind, url], shape)
+        start_worker(stack, [*words, worker, url, 0, shape.window, shape.size, shape.chunks])
+    return python_caller([*words, caller, url], shape)
 
 
 def start_python_worker(stack: contextlib.ExitStack, words: list[object], variables: dict[str, str]) -> None:
@@ -94,7 +97,7 @@ def start_python_worker(stack: contextlib.ExitStack, words: list[object], variab
 
 def python_functions(stack: contextlib.ExitStack, args: argparse.Namespace, way: Way, shape: Shape) -> Run:
     url = f'nats://127.0.0.1:{start_node(stack, args).nats_port}'
-    module = 'batches' if way.client == 'batches' else 'functions'
+    module = 'functions' if way.client == 'processes' else way.client
     pool = ('--processes', tasks_load.POOL_SIZE) if way.client == 'processes' else ('--slots', shape.window)
     start_python_worker(stack, [args.sdk_python, '-m', 'ringpost', 'worker', f'with_{module}:app', *pool], {'RINGPOST_SERVERS': url})
     return python_caller([args.sdk_python, PYLOAD / 'main.py', module, way.kind, url], shape, {'RINGPOST_SERVERS': url})
@@ -138,12 +141,12 @@ def libringpost(stack: contextlib.ExitStack, args: argparse.Namespace, way: Way,
 
 def http_requests(stack: contextlib.ExitStack, args: argparse.Namespace, way: Way, shape: Shape) -> Run:
     ports = stack.enter_context(http.servers(args, count=1))
-    if way.client == 'haproxy':
-        (url,), _ = stack.enter_context(http.haproxies([ports], shape.window))
+    if way.client in ('haproxy', 'closing'):
+        (url,), _ = stack.enter_context(http.haproxies([ports], shape.window, reuses=way.client == 'haproxy'))
     else:
         nats_url, front = f'nats://127.0.0.1:{start_node(stack, args).nats_port}', f'127.0.0.1:{free_port()}'
         for words in (['serve', '--queue', QUEUE, '--listen', front],
-                      ['work', QUEUE, '--to', f'http://127.0.0.1:{ports[0]}', '--slots', str(shape.window), '--health', '/health']):
+                      ['work', QUEUE, *http.relay_options(ports[0], shape.window, reuses=way.client == 'keep-alive')]):
             stack.enter_context(systems.process([args.program, *words, '--servers', nats_url]))
         url = f'http://{front}/q/{QUEUE}'
         http.wait_for_url(f'{url}/health')
@@ -165,12 +168,12 @@ def key_operations(stack: contextlib.ExitStack, args: argparse.Namespace, way: W
 
 
 STARTERS = {
-    'asyncio': python_client, 'blocking': python_client, 'nats-py': python_client,
-    'functions': python_functions, 'batches': python_functions, 'processes': python_functions,
+    'asyncio': python_client, 'blocking': python_client, **dict.fromkeys(NATS_CLIENTS, python_client),
+    'functions': python_functions, 'async_functions': python_functions, 'batches': python_functions, 'processes': python_functions,
     'celery': celery, 'prefork': celery,
     'go': go, 'nats.go': go,
     'libringpost': libringpost,
-    'http': http_requests, 'haproxy': http_requests,
+    'http': http_requests, 'keep-alive': http_requests, 'haproxy': http_requests, 'closing': http_requests,
     'keys': key_operations, 'etcd': key_operations,
 }
 

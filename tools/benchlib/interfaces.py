@@ -24,22 +24,26 @@ class Pair(typing.NamedTuple):
     peer: Way | None = None
 
 
-def python(text: str, client: str, *kinds: str) -> list[Pair]:
+def python(text: str, client: str, nats_client: str, *kinds: str) -> list[Pair]:
     peers = {'tasks': 'prefork' if client == 'processes' else 'celery'}
-    return [Pair(f'Python, {text}, {kind}', Way(client, kind), Way(peers.get(kind, 'nats-py'), kind)) for kind in kinds]
+    return [Pair(f'Python, {text}, {"paced streams" if kind == "paced" else kind}', Way(client, kind),
+                 Way(peers.get(kind, nats_client), kind)) for kind in kinds]
 
 
 PARTS = {
-    'asyncio': python('asyncio', 'asyncio', 'jobs', 'streams', 'tasks', 'messages'),
-    'blocking': python('blocking', 'blocking', 'jobs', 'streams', 'tasks', 'messages'),
-    'functions': python('functions', 'functions', 'jobs', 'streams', 'tasks'),
-    'batches': python('batches', 'batches', 'jobs', 'tasks'),
-    'processes': python('processes', 'processes', 'jobs', 'streams', 'tasks'),
+    'asyncio': python('asyncio', 'asyncio', 'nats', 'jobs', 'streams', 'paced', 'tasks', 'messages'),
+    'blocking': python('blocking', 'blocking', 'nats_threads', 'jobs', 'streams', 'tasks', 'messages'),
+    'functions': python('functions', 'functions', 'nats_threads+json', 'jobs', 'streams', 'tasks'),
+    'async_functions': python('async functions', 'async_functions', 'nats+json', 'jobs', 'streams'),
+    'batches': python('batches', 'batches', 'nats_threads+json', 'jobs', 'tasks'),
+    'processes': python('processes', 'processes', 'nats_threads+json', 'jobs', 'streams', 'tasks'),
     'go': [Pair(f'Go, {kind}', Way('go', kind), None if kind == 'tasks' else Way('nats.go', kind))
            for kind in ('jobs', 'streams', 'tasks', 'messages')],
     'c': [Pair(f'libringpost, {kind}', Way('libringpost', kind)) for kind in ('jobs', 'streams', 'messages')],
-    'http': [Pair(f'HTTP, {kind}', Way('http', kind), None if kind == 'tasks' else Way('haproxy', kind))
+    'http': [Pair(f'HTTP, {kind}', Way('http', kind), None if kind == 'tasks' else Way('closing', kind))
              for kind in ('jobs', 'streams', 'tasks')],
+    'keep-alive': [Pair(f'HTTP with `--keep-alive`, {kind}', Way('keep-alive', kind), Way('haproxy', kind))
+                   for kind in ('jobs', 'streams')],
     'etcd': [Pair(f'etcd API, {kind}', Way('keys', kind), Way('etcd', kind)) for kind in ('put', 'get', 'watch')],
 }
 
@@ -48,16 +52,17 @@ of a stream.
 Each system is one server with its default settings, and the workers return what they get.
 Small payloads have 64 bytes, with 32 operations in flight and 100 chunks in a stream.
 Large ones have 1 MB, with 4 in flight and 8 chunks, and `--sizes` selects others.
+A stream has all its chunks ready at once, and a paced stream has one every 5 to 15 ms.
 
 The peer of jobs and streams is core request/reply on nats-server, which has no slots, deadlines or backpressure, through nats-py
-with asyncio or through nats.go.
-The peer of messages is JetStream, that of tasks is [Celery on Redis](tasks.md#tasks), and both sync each write, as Ringpost does.
-HTTP is compared with one HAProxy, and the etcd API with etcd.
+or nats.go.
+The program with nats-py has threads and JSON wherever Ringpost's has them.
+The peer of messages is JetStream, that of tasks is Celery on Redis, and both sync each write, as Ringpost does.
+HTTP is compared with one HAProxy, which reuses its connections to the server only where Ringpost does, and the etcd API with etcd.
 Functions and Celery encode their text as JSON, a pool has two processes, and each watched put goes to one watcher.
 A Python generator in a thread waits until each value is written, because its next step could hold the GIL; an asynchronous
 generator has no such wait."""
-LONE = """One client makes a put of a small value, waits for the response, and makes the next.
-[Keys](cluster.md#keys) has the bytes that such a put writes."""
+LONE = """One client makes a put of a small value, waits for the response, and makes the next."""
 COLUMNS = {'small': 'small', 'small-peer': 'small, peer', 'large': 'large', 'large-peer': 'large, peer'}
 TABLES = [
     Table('CPU time', METHOD, COLUMNS,
@@ -99,16 +104,17 @@ def lone_put_us(args: argparse.Namespace, client: str) -> float:
 def prepare(args: argparse.Namespace, found: results.Results) -> None:
     """Builds the programs, and checks the peers, that the selected parts need."""
     peers = {pair.peer.client for part in args.parts for pair in PARTS[part] if pair.peer}
-    if peers & {'nats-py', 'nats.go'}:
+    if peers & {*interface_loads.NATS_CLIENTS, 'nats.go'}:
         args.nats_version = found.add_peer('nats-server', args.nats_server, '--version')
-    if 'nats-py' in peers:
+    if peers & set(interface_loads.NATS_CLIENTS):
         args.sdk_python = common.install_sdk(args.build)
+    if peers & {'celery', 'prefork'}:
         args.celery_python = toolchains.virtualenv('celery', 'celery[redis]', 'hiredis')
         found.add_peer('Celery', args.celery_python, '-c', 'import celery; print(celery.__version__)')
         found.add_peer('Redis', 'redis-server', '--version')
     if 'go' in args.parts:
         args.jobload, args.workqueue = (common.build_go(name, args.build) for name in ('jobload', 'workqueue'))
-    if 'http' in args.parts:
+    if 'haproxy' in peers or 'closing' in peers:
         found.add_peer('HAProxy', 'haproxy', '-v')
         args.program, args.httpload = http.build_program(args.build / 'bench-http'), common.build_go('httpload', args.build)
     if 'etcd' in args.parts:
@@ -138,6 +144,8 @@ def groups(args: argparse.Namespace) -> list[list[tuple[Way, int, list[str]]]]:
 def measure(args: argparse.Namespace, found: results.Results) -> None:
     prepare(args, found)
     for way, size, names in found.rounds(groups(args)):
+        if not found.wants(*names):
+            continue
         cost = cpu_us(args, found, way, Shape.of(way.kind, size))
         for name in names:
             found.add(name, {'cpu': cost})

@@ -25,7 +25,7 @@ PARTS = {
 METHOD = """One producer and one consumer exchange messages of 64 bytes.
 Each server keeps one copy of a message in memory, confirms the message, and removes it after its ack.
 No message survives a crash: Ringpost has no data directory, JetStream has memory storage, and Redis has no persistence.
-By default, a queue of Ringpost is [on disk](#durable-queues) instead.
+By default, a queue of Ringpost is on disk instead.
 The rate has 256 messages in flight, which **the application's code batches** into pipelines of 64 for Redis, and into
 transactions of 64 for etcd's client.
 The latency counts from publish to delivery, with one message in flight."""

@@ -15,6 +15,8 @@ CONFIDENCE = 0.95
 ROUNDS_MIN = 6
 # An interval is narrow if both of its ends are within this share of the median.
 TOLERANCE = 0.1
+# The ends of a published interval are at most this factor apart.
+PUBLISHED_FACTOR = 1.5
 
 
 class Ratio(typing.NamedTuple):
@@ -26,6 +28,9 @@ class Ratio(typing.NamedTuple):
     def is_narrow(self) -> bool:
         return (self.rounds >= ROUNDS_MIN and
                 self.low >= self.median * (1 - TOLERANCE) and self.high <= self.median * (1 + TOLERANCE))
+
+    def is_publishable(self) -> bool:
+        return self.rounds >= ROUNDS_MIN and self.high <= self.low * PUBLISHED_FACTOR
 
 
 def quotient(ours: float, theirs: float) -> float:

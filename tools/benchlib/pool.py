@@ -57,7 +57,7 @@ errors in a row.
 nats-server has `ping_interval: 1s` and `ping_max: 2`, so that it drops a frozen worker about as soon as HAProxy does."""
 POISON = """The same pool has a backlog, and one job kills every worker that runs it.
 No system repeats a job here, so the other jobs of that worker fail too.
-Ringpost repeats [idempotent jobs](../reference/guarantees.md#idempotent-jobs), which saves those and lets the poison kill again.
+Ringpost repeats idempotent jobs, which saves those and lets the poison kill again.
 HAProxy can make the same trade with `retry-on empty-response`, and NATS with a retry in the requester's code."""
 AFFINITY = """The same pool has 200 waiting jobs, each with one of 100 keys.
 A hit is a job that goes to the worker which last had its key, and so would find a warm cache.

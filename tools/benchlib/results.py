@@ -11,7 +11,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from . import common, paired, rounds, tables
+from . import common, pages, paired, published, rounds, speeds, tables
 
 RUNS = 3
 LIMIT_S = 180
@@ -20,9 +20,11 @@ OPENSSL_VERSION_COMMAND = (sys.executable, '-c', 'import ssl; print(ssl.OPENSSL_
 
 
 class Results:
-    def __init__(self, args, benchmark_tables):
-        self.args, self.tables = args, benchmark_tables
+    def __init__(self, args, name, benchmark_tables):
+        self.args, self.name, self.tables = args, name, benchmark_tables
         self.rounds = rounds.Rounds(args.runs, args.limit, self.ratios_of)
+        if args.published:
+            self.rounds = rounds.Rounds(args.runs, args.limit, self.published_estimates, is_enough=paired.Ratio.is_publishable)
         self.values = {}
         self.peers = []
         self.quiet = common.Quiet()
@@ -32,6 +34,14 @@ class Results:
                        for table in self.tables for contest in table.contests for row in table.rows
                        if tables.measurement(row, contest.ours) in measurements)
         return [found.ratio for found in comparisons if found]
+
+    def published_estimates(self, measurements: set[str]) -> list[paired.Ratio]:
+        return [pages.estimate(entry, {self.name: {'results': self.values}}) for entry in published.ENTRIES
+                if entry.benchmark == self.name and tables.measurement(entry.row(), entry.ours) in measurements]
+
+    def wants(self, *measurements: str) -> bool:
+        """Returns false for a run that the benchmark can omit, because it adds only measurements that are not published."""
+        return not self.args.published or not pages.measurements(self.name).isdisjoint(measurements)
 
     def add(self, name, figures):
         self.rounds.note(name)
@@ -94,12 +104,12 @@ def json_of(words, timeout_s=300):
     return json.loads(r.stdout)
 
 
-def add_shared_arguments(parser):
+def add_shared_arguments(parser, limit_s=LIMIT_S):
     """Adds the options that `renew` passes on to the benchmarks."""
     parser.add_argument('--nats-server', metavar='PATH', default='nats-server', help='the program for comparisons with NATS')
     parser.add_argument('--build', metavar='DIR', help='use this build folder instead of building a release')
-    parser.add_argument('--limit', type=common.bounded(float, 0, 86400), default=LIMIT_S, metavar='SECONDS',
-                        help="the time after which a row's interval may stay wider than 10 %% (default %(default)s)")
+    parser.add_argument('--limit', type=common.bounded(float, 0, 86400), default=limit_s, metavar='SECONDS',
+                        help="the time after which a row's interval may stay wide (default %(default)s)")
     parser.add_argument('--smoke', action='store_true', help='only check that the benchmark works, with one short run')
 
 
@@ -117,6 +127,8 @@ def add_arguments(parser, benchmark):
         parser.add_argument('--seconds', type=common.bounded(float, 0.1, 600), help='duration of a run (default %(default)s)')
     if parts:
         parser.add_argument('--only', dest='parts', type=names, metavar='PART,...', help='parts to run: ' + ', '.join(parts))
+    parser.add_argument('--published', action='store_true',
+                        help='measure only the rows of docs/results.md, until their intervals are within a factor of 1.5')
     parser.add_argument('--json', type=Path, metavar='FILE', help='write the figures of all runs to FILE')
     add_shared_arguments(parser)
     if hasattr(benchmark, 'add_arguments'):
@@ -142,10 +154,10 @@ def run(args, name, benchmark):
         args.runs = getattr(benchmark, 'RUNS', RUNS)
     args.build = common.build(args.build)
     args.ringperf = str(args.build / 'app/ringperf/ringperf')
-    found = Results(args, benchmark.TABLES)
+    found = Results(args, name, benchmark.TABLES)
     benchmark.measure(args, found)
     conditions = dict(common.machine_facts(), command=command_line(args, name), peers=found.peers,
-                      busy_runs=found.quiet.busy_runs)
+                      busy_runs=found.quiet.busy_runs, speeds=speeds.describe())
     record = {'conditions': conditions, 'results': found.values}
     if args.json:
         args.json.write_text(json.dumps(record) + '\n', encoding='utf-8')

@@ -20,13 +20,15 @@ class Group(typing.Generic[Run]):
 
 class Rounds:
     """Gives each group `count` rounds. Unless `limit_s` is None, a group with ratios gets enough rounds for an interval, and then
-    goes on until all its intervals are narrow, or until the group has taken `limit_s`.
+    goes on until all its intervals satisfy `is_enough`, or until the group has taken `limit_s`.
 
     ratios_of(measurements) returns the ratios that those measurements have so far.
     """
 
     def __init__(self, count: int, limit_s: float | None, ratios_of: Callable[[set[str]], list[paired.Ratio]],
-                 clock: Callable[[], float] = time.monotonic) -> None:
+                 clock: Callable[[], float] = time.monotonic,
+                 is_enough: Callable[[paired.Ratio], bool] = paired.Ratio.is_narrow) -> None:
+        self.is_enough = is_enough
         self.count, self.limit_s, self.ratios_of, self.clock = count, limit_s, ratios_of, clock
         self.index = 0    # of the current round, which can serve as a random seed
         self.group: Group = Group(())
@@ -56,4 +58,4 @@ class Rounds:
             return False
         if self.index < paired.ROUNDS_MIN:
             return True
-        return group.spent_s < self.limit_s and not all(ratio.is_narrow() for ratio in ratios)
+        return group.spent_s < self.limit_s and not all(map(self.is_enough, ratios))

@@ -28,7 +28,7 @@ PARTS = {'slow': Part(True, 1), 'slow-three': Part(True, 3), 'local': Part(False
 COLUMNS = {'go': 'Ringpost, Go', 'python': 'Ringpost, Python', 'redis': 'Redis Streams', 'jetstream': 'JetStream',
            'baseline': 'Go, the build of `--baseline`'}
 CONTESTS = [Contest('Go against Redis', 'go', ('redis',)), Contest('Go against JetStream', 'go', ('jetstream',)),
-            Contest('Go against the baseline', 'go', ('baseline',), has_losses=False)]
+            Contest('Go against the baseline', 'go', ('baseline',))]
 
 SLOW = f"""Each server keeps its files in memory, and each of its sync calls takes {SYNC_MS} ms, as on a cloud's disk.
 Writes with `O_SYNC`, which Ringpost and JetStream use for metadata, get no delay.
@@ -163,4 +163,5 @@ def measure(args: argparse.Namespace, found: results.Results) -> None:
                 'go', 'jetstream', 'python']
 
     for name, column in found.rounds([(name, column) for column in columns(name)] for name in args.parts):
-        found.add(f'{name}-{column}', one_run(args, found, PARTS[name], column))
+        if found.wants(f'{name}-{column}'):
+            found.add(f'{name}-{column}', one_run(args, found, PARTS[name], column))

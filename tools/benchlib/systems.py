@@ -42,19 +42,19 @@ def open_ways_in(node):
     node.extra.update(nats=f'{{listen: "127.0.0.1:{node.nats_port}"}}', shm=f'{{socket: {node.socket}}}')
 
 
-def configure(nodes, port, config):
-    """Returns a cluster.Cluster that has not started, with the daemon's default memory and no data directory.
+def configure(nodes, port, config, in_memory=True):
+    """Returns a cluster.Cluster that has not started, with the daemon's default memory.
 
     The gRPC fallback is off, so that only the intended links can carry messages.
     """
     defaults = {'dpdk': '{hugepages: auto}', 'stop': '{grace_ms: 0}', 'deliver': '{grpc_fallback: false}'}
-    return Cluster(nodes, port, config={**defaults, **(config or {})}, resume_ms=None, in_memory=True)
+    return Cluster(nodes, port, config={**defaults, **(config or {})}, resume_ms=None, in_memory=in_memory)
 
 
 @contextlib.contextmanager
-def ringpost(nodes=1, port=None, config=None, prepare=None):
+def ringpost(nodes=1, port=None, config=None, prepare=None, in_memory=True):
     """Yields a running cluster.Cluster. prepare(node) may adjust each node's options."""
-    cluster = configure(nodes, port, config)
+    cluster = configure(nodes, port, config, in_memory)
     for node in cluster.nodes if prepare else ():
         prepare(node)
     with cluster:

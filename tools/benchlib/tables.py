@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Formats the figures of a benchmark as tables, with the ratios that decide which rows are wins and losses."""
 import math
-import re
 import statistics
 import typing
 
@@ -29,7 +28,6 @@ class Contest(typing.NamedTuple):
     text: str
     ours: str
     peers: tuple
-    has_losses: bool = True    # false if the other columns are no competitors
 
 
 class Table(typing.NamedTuple):
@@ -96,25 +94,18 @@ def compare(record: dict, row: Row, contest: Contest) -> Comparison | None:
                key=lambda found: (found.outcome, row.better * found.ratio.median), default=None)
 
 
+def ratio_text(found: Comparison) -> str:
+    """Formats a ratio with its interval. A win is bold."""
+    median, low, high = map(ratio_number, (found.ratio.median, found.ratio.low, found.ratio.high))
+    text = f'**{median}**' if found.outcome == WIN else median
+    return f'{text} ({low}–{high})' if found.ratio.rounds > 1 else text
+
+
 def ratio_cell(record: dict, row: Row, contest: Contest) -> str:
-    """Formats a row's ratio with its interval. A win is bold."""
     found = compare(record, row, contest)
     if not found:
         return '-'
-    median, low, high = map(ratio_number, (found.ratio.median, found.ratio.low, found.ratio.high))
-    text = f'**{median}**' if found.outcome == WIN else median
-    if found.ratio.rounds > 1:
-        text += f' ({low}–{high})'
-    return text if found.ratio.is_narrow() else text + WIDE
-
-
-def losses(table, contest, record):
-    """Yields the description of each lost row."""
-    for row in table.rows if contest.has_losses else ():
-        found = compare(record, row, contest)
-        if found and found.outcome == LOSS:
-            ours, theirs = (cell(record, row, column, with_range=False) for column in (contest.ours, found.peer))
-            yield f'{row.text}: {ours} against {theirs} (ratio {ratio_number(found.ratio.median)})'
+    return ratio_text(found) + ('' if found.ratio.is_narrow() else WIDE)
 
 
 def grid(table, record):
@@ -129,11 +120,6 @@ def grid(table, record):
                 for contest in table.contests]
     columns = [(heading, cells) for heading, cells in columns if set(cells) != {'-'}]
     return [[heading for heading, _ in columns], *zip((row.text for row in rows), *(cells for _, cells in columns))]
-
-
-def link(table):
-    anchor = re.sub(r'[^\w -]', '', table.title.lower()).replace(' ', '-')
-    return f'[{table.title}](#{anchor})'
 
 
 def conditions(facts, earlier):

@@ -34,8 +34,8 @@ speed.
 Celery's guide advises a large prefetch for short tasks, so its workers have no limit: `{' '.join(tasks_load.CELERY_WORKER)}`.
 
 These are the rates of a burst.
-A node [keeps each result](../reference/tasks.md) for an hour by default, so its memory
-[limits the sustained rate](../how-to/sizing.md#how-many-tasks-a-second-can-a-node-sustain)."""
+A node keeps each result for an hour by default, so its memory
+limits the sustained rate."""
 POOLS = {'threads': 'Ringpost, threads', 'processes': 'Ringpost, processes', 'prefork': 'Celery, prefork'}
 POOLS_METHOD = f"""The servers sync every write to disk, as in the previous table, and one worker has {tasks_load.POOL_SIZE} threads or child
 processes.
@@ -48,13 +48,13 @@ TABLES = [
            Row('tasks a second, asyncio', 'tasks', 'rate', HIGHER),
            Row('median time from submission to result, ms', 'tasks', 'ms', LOWER)],
           [Contest('functions against Celery', 'functions', ('celery',)),
-           Contest('functions against bytes', 'functions', ('ringpost',), has_losses=False)]),
+           Contest('functions against bytes', 'functions', ('ringpost',))]),
     Table('Threads and processes', POOLS_METHOD, POOLS,
           [Row("the worker's CPU time for an empty task, µs", 'pools', 'cpu_us', LOWER),
            Row('empty tasks a second', 'pools', 'rate', HIGHER),
            Row('computing tasks a second', 'pools', 'compute_rate', HIGHER)],
           [Contest("processes against Celery's prefork pool", 'processes', ('prefork',)),
-           Contest('processes against threads', 'processes', ('threads',), has_losses=False)]),
+           Contest('processes against threads', 'processes', ('threads',))]),
 ]
 
 

@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Measures messages through a queue between two nodes: Gbit/s by size, with and without TLS and TSO, and the CPU time."""
+"""Measures messages through a queue between two nodes: Gbit/s by set-up and by size, with and without TLS and TSO, and the CPU time."""
 import argparse
 import contextlib
 from pathlib import Path
 
 from harness.certificates import Authority, secure_links
+from harness.cluster import Node
 from harness.common import wait_until
 
 from . import common, embedded, latency, results, systems
@@ -33,7 +34,16 @@ Many NICs have no LRO, so plan with the columns without those offloads, in which
 CPU = """Two sleeping nodes carry messages of 64 KiB through a queue in memory, between libringpost clients,
 with TSO and LRO and without TLS.
 The CPU time is that of both nodes together, without their clients."""
+SETUPS = """Messages of 64 KiB pass a queue, and the consumer reads every byte.
+Embedded clients run inside two polling nodes, and share those nodes' buffers.
+Clients in other processes use libringpost and sleeping nodes, and all processes share the CPUs.
+The default queue has three nodes, which sync each message to the same disk, and whose links are kernel sockets because the virtual
+cable has only two ends."""
 TABLES = [
+    Table('Throughput by set-up', SETUPS, latency.LINKS,
+          [Row('a queue in memory, embedded clients, Gbit/s', 'embedded', 'gbit'),
+           Row('a queue in memory, clients in other processes, Gbit/s', 'processes', 'gbit'),
+           Row('the default queue with three copies on disk, Gbit/s', 'default', 'gbit')]),
     Table('Throughput by message size', SIZES, {link: heading for link, (heading, _, _) in LINKS.items()},
           [Row(f'{kib} KiB, Gbit/s for each core', f'{kib}k', 'gbit') for kib in SIZES_KIB]),
     Table('CPU time of large messages', CPU, latency.LINKS, [Row('Gbit for each CPU second', 'cpu', 'gbit', HIGHER)],
@@ -97,9 +107,20 @@ def queue_rate(args, size, tls, port_options=None, port='vhost'):
 
 def measure_sizes(args, found):
     for kib, link in found.rounds([(kib, link) for link in LINKS] for kib in SIZES_KIB):
+        if not found.wants(f'{kib}k-{link}'):
+            continue
         _, tls, port_options = LINKS[link]
         found.wait_until_quiet()
         found.add(f'{kib}k-{link}', {'gbit': queue_rate(args, kib * KIB, tls, port_options)})
+
+
+def client_words(args: argparse.Namespace, consumer: Node, producer: Node) -> list[object]:
+    """Creates the queue, and returns the command of a ringperf that is a client of both nodes."""
+    # The first message makes the consumer's node the dispatcher. ringperf ignores that message.
+    wait_until('the queue exists', lambda: consumer.etcdctl('put', f'/q/{QUEUE}/producer/first', 'x'))
+    producer.wait_dispatcher(QUEUE)
+    return [args.ringperf, 'deliver', '--socket', producer.socket, '--consumer-socket', consumer.socket,
+            '--idle', 'adaptive', '--connect-s', PATIENCE_S, *load(64 * KIB)]
 
 
 @contextlib.contextmanager
@@ -107,11 +128,7 @@ def daemons(args, port):
     """Yields the consumer's node, the producer's node, and the command of a ringperf that is a client of both."""
     with systems.ringpost(2, port, prepare=systems.open_ways_in) as cluster:
         consumer, producer = cluster.nodes
-        # The first message makes the consumer's node the dispatcher. ringperf ignores that message.
-        wait_until('the queue exists', lambda: consumer.etcdctl('put', f'/q/{QUEUE}/producer/first', 'x'))
-        producer.wait_dispatcher(QUEUE)
-        yield consumer, producer, [args.ringperf, 'deliver', '--socket', producer.socket, '--consumer-socket', consumer.socket,
-                                   '--idle', 'adaptive', '--connect-s', PATIENCE_S, *load(64 * KIB)]
+        yield consumer, producer, client_words(args, consumer, producer)
 
 
 def cpu_seconds(*nodes):
@@ -134,7 +151,38 @@ def measure_cpu(args, found):
         found.add(f'cpu-{link}', {'gbit': gbit_per_cpu_second(args, port)})
 
 
-PARTS = {'sizes': measure_sizes, 'cpu': measure_cpu}
+def delivered_gbit(args: argparse.Namespace, client: list[object]) -> float:
+    report = results.json_of([*client, '--seconds', args.seconds, '--warmup-ms', WARMUP_MS], PATIENCE_S + args.seconds)
+    return gbit(report['rate']['achieved'], 64 * KIB)
+
+
+def setup_rate(args: argparse.Namespace, setup: str, port: str | None) -> float:
+    if setup == 'embedded':
+        return queue_rate(args, 64 * KIB, tls=False, port=port)
+    if setup == 'processes':
+        with daemons(args, port) as (_, _, client):
+            return delivered_gbit(args, client)
+    with systems.ringpost(3, prepare=systems.open_ways_in, in_memory=False) as cluster:
+        consumer, producer, _ = cluster.nodes
+        client = client_words(args, consumer, producer)
+        wait_until('the queue has three copies', lambda: consumer.ctl('copies').count('in sync') == 2, systems.START_S)
+        rate = delivered_gbit(args, client)
+        # A planned stop would first move the queue.
+        for node in cluster.nodes:
+            node.kill()
+        return rate
+
+
+def measure_setups(args: argparse.Namespace, found: results.Results) -> None:
+    groups = [[(setup, link) for link in latency.PORTS] for setup in ('embedded', 'processes')]
+    for setup, link in found.rounds([*groups, [('default', 'kernel')]]):
+        if not found.wants(f'{setup}-{link}'):
+            continue
+        found.wait_until_quiet()
+        found.add(f'{setup}-{link}', {'gbit': setup_rate(args, setup, latency.PORTS[link])})
+
+
+PARTS = {'setups': measure_setups, 'sizes': measure_sizes, 'cpu': measure_cpu}
 
 
 def measure(args, found):

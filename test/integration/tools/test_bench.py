@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Checks that the commands of tools/bench work. The tests do not judge the results."""
 import json
+import re
 import shutil
 import sys
 
@@ -11,9 +12,12 @@ from harness import build
 from harness.common import need, need_root, run, skip
 from integration.tools.commands import run_tool
 
+sys.path.append(str(build.ROOT / "tools"))
+from benchlib import pages, published, syncs  # noqa: E402
+
 # The benchmarks take hugepages if the host has some, and load/test_peer_loss.py counts the free pages.
 pytestmark = pytest.mark.xdist_group("hugepages")
-RESULTS = build.ROOT / "docs/results"
+DOCS = build.ROOT / "docs"
 
 
 def bench(*words):
@@ -26,36 +30,41 @@ def contents(folder):
 
 @pytest.mark.long
 @pytest.mark.downloads
-@pytest.mark.parametrize("step, programs, page, row", [pytest.param(*case, id=case[0]) for case in [
-    ("http", ["haproxy"], "pool.md", "most requests at one server | 1"),
-    ("pool", ["haproxy", "nats-server"], "pool.md", "workers killed"),
-    ("jobs", ["nats-server"], "jobs.md", "a busy pool, p99, µs"),
-    ("failover", ["nats-server"], "jobs.md", "silent loss: longest pause of a stream, s"),
-    ("tasks", ["redis-server"], "tasks.md", "tasks a second, asyncio"),
-    ("messages", ["nats-server", "redis-server"], "tasks.md", "messages a second"),
-    ("interfaces", ["etcd", "haproxy", "nats-server", "redis-server"], "interfaces.md", "etcd API, watch"),
-    ("fleet", ["nats-server", "ip"], "appliance.md", "4,096 clients, jobs a second"),
-    ("latency", [], "appliance.md", "sleeping, median latency, µs"),
-    ("queueing", [], "appliance.md", "jobs of 200 µs, median latency, µs"),
-    ("throughput", [], "appliance.md", "64 KiB, Gbit/s for each core"),
-    ("tcp", ["ip", "iperf3"], "appliance.md", "bulk transfer, Gbit/s"),
-    ("aeron", ["javac", "mvn"], "appliance.md", "one way, messages of 64 KiB, Gbit/s"),
-    ("sizing", [], "cluster.md", "a queue on three disks"),
-    ("keys", ["etcd"], "cluster.md", "bytes written for a lone put, with a large store"),
+@pytest.mark.parametrize("name, programs, row", [pytest.param(*case, id=case[0]) for case in [
+    ("http", ["haproxy"], "most requests at one server | 1"),
+    ("pool", ["haproxy"], "workers killed"),
+    ("jobs", [], "a busy pool, p99, µs"),
+    ("failover", [], "silent loss: longest pause of a stream, s"),
+    ("tasks", ["redis-server"], "tasks a second, asyncio"),
+    ("durable", [], "three copies on disk, messages a second"),
+    ("messages", ["redis-server"], "messages a second"),
+    ("interfaces", ["etcd", "haproxy", "redis-server"], "etcd API, watch"),
+    ("fleet", ["ip"], "4,096 clients, jobs a second"),
+    ("latency", [], "sleeping, median latency, µs"),
+    ("queueing", [], "jobs of 200 µs, median latency, µs"),
+    ("throughput", [], "the default queue with three copies on disk, Gbit/s"),
+    ("tcp", ["ip", "iperf3"], "bulk transfer, Gbit/s"),
+    ("aeron", ["javac", "mvn"], "one way, messages of 64 KiB, Gbit/s"),
+    ("sizing", [], "a queue on three disks"),
+    ("keys", ["etcd"], "bytes written for a lone put, with a large store"),
 ]])
-def test_renew(tmp_path, step, programs, page, row):
+def test_benchmark(name, programs, row):
     need_root()
     need(*programs)
-    bench("renew", step, "--folder", tmp_path)
-    assert f"| {row} |" in (tmp_path / page).read_text()
+    assert f"| {row} |" in bench(name, "--nats-server", nats_tool("nats-server"))
 
 
 @pytest.mark.long
 @pytest.mark.downloads
-def test_durable():
-    """Debian's nats-server is too old for the part `disk-always`."""
-    need("nats-server")
-    assert "| one copy on disk" in bench("durable", "--only", "disk-ringpost,disk-jetstream,failover-ringpost")
+@pytest.mark.timeout(3600)
+def test_a_renewal_measures_every_row(tmp_path):
+    need_root()
+    need("etcd", "haproxy", "redis-server", "ip", "iperf3", "javac", "mvn")
+    bench("renew", "--folder", tmp_path, "--nats-server", nats_tool("nats-server"))
+    page = (tmp_path / "results.md").read_text()
+    for entry in published.ENTRIES:
+        row = re.search(rf"^\| {re.escape(entry.text)} \| \d.*", page, re.M)
+        assert row and (not entry.peers or any(f"| {peer}: " in row[0] for peer in entry.peers.values())), entry.text
 
 
 @pytest.mark.long
@@ -72,9 +81,7 @@ def test_syncs(tmp_path):
 
 
 @pytest.mark.parametrize("call", ["os.fsync(fd)", "os.fdatasync(fd)", "assert ctypes.CDLL(None).syncfs(fd) == 0"])
-def test_the_slow_disk_delays_each_kind_of_sync(monkeypatch, tmp_path, call):
-    monkeypatch.syspath_prepend(build.ROOT / "tools")
-    from benchlib import syncs
+def test_the_slow_disk_delays_each_kind_of_sync(tmp_path, call):
     script = ("import ctypes, os, time; fd = os.memfd_create('file'); began = time.monotonic()\n"
               f"{call}; print(time.monotonic() - began)")
     assert float(run(syncs.build_slow_disk(tmp_path), 200000, sys.executable, "-c", script).stdout) >= 0.2
@@ -101,57 +108,37 @@ def test_noise():
     assert "| trial 10 |" in bench("noise")
 
 
-def test_the_pages_and_the_chart_have_the_recorded_figures(tmp_path):
-    shutil.copy(RESULTS / "samples.json", tmp_path)
-    run(build.ROOT / "tools/bench", "pages", "--folder", tmp_path)
-    assert contents(tmp_path) == contents(RESULTS), "run tools/bench pages"
+def test_the_page_has_the_recorded_figures_in_3000_words():
+    page = (DOCS / "results.md").read_text()
+    assert pages.render(pages.load(DOCS)) == page, "run tools/bench pages"
+    assert len(page.replace("|", " ").split()) <= 3000
 
 
-def test_the_readme_has_the_recorded_figures(monkeypatch):
-    monkeypatch.syspath_prepend(build.ROOT / "tools")
-    from benchlib import pages
+def test_the_readme_has_the_recorded_figures():
     readme = pages.README.read_text()
-    assert pages.with_table(readme, pages.load(RESULTS)) == readme, "run tools/bench pages"
-    assert "n/a" not in pages.finding(pages.README_TABLE, pages.load(RESULTS))
+    assert pages.HEADLINES_START + pages.headlines(pages.load(DOCS)) + "\n" in readme, "run tools/bench pages"
 
 
-@pytest.mark.parametrize("page", sorted(RESULTS.glob("*.md")), ids=lambda page: page.stem)
-def test_a_page_opens_with_at_most_ten_lines_and_its_losses(page):
-    opening, first_section, *_ = page.read_text().split("\n## ")
-    _title, *lines = filter(None, opening.splitlines())
-    assert len(lines) <= 10
-    assert "n/a" not in opening, "a finding in tools/benchlib/pages.py names a figure that samples.json lacks"
-    assert first_section.startswith("Losses\n")
-
-
-def test_the_findings_and_the_losses_follow_the_samples(tmp_path):
-    facts = dict.fromkeys(("command", "date", "version", "processor", "memory", "system", "DPDK", "peers", "busy_runs"), "")
-    # The ranges of the CPU time overlap, but Ringpost is behind in each run. Its p99 is behind in only two runs.
-    figures = {"pool-ringpost": {"p50": [20, 21, 22], "p99": [90, 150, 160], "cpu": [1111, 1234, 1345]},
-               "pool-leastconn": {"p50": [34, 35, 36], "p99": [150, 160, 170], "cpu": [170, 180, 1200]},
-               "pool-random": {"cpu": [500, 600, 700]},
-               "pool-divided": {"p50": [26, 27, 28], "p99": [120, 140, 150], "cpu": [2000, 2100, 2200]},
-               "pool-haproxy": {"p50": [17, 18, 19]}}
-    (tmp_path / "samples.json").write_text(json.dumps({"http": {"conditions": facts, "results": figures}}))
+def test_the_losses_and_the_rows_follow_the_samples(tmp_path):
+    facts = dict.fromkeys(("date", "version", "processor", "memory", "system", "DPDK", "peers", "busy_runs"), 0) | {"peers": []}
+    figures = {"pool-ringpost": {"p50": [20, 21, 22]}, "pool-leastconn": {"p50": [34, 35, 36]},
+               "pool-divided": {"p50": [26, 27, 28]}, "pool-haproxy": {"p50": [17, 18, 19]}}
+    (tmp_path / "results.json").write_text(json.dumps({"http": {"conditions": facts, "results": figures}}))
 
     run(build.ROOT / "tools/bench", "pages", "--folder", tmp_path)
 
-    page = (tmp_path / "pool.md").read_text()
-    opening, losses, *_ = page.split("\n## ")
-    assert "takes 21 ms with Ringpost, and 27 ms with four HAProxies" in opening
-    assert [line for line in losses.splitlines() if line.startswith(("* ", "  * "))] == [
-        "* [Four front ends](#four-front-ends), against the best set-up of four HAProxies",
-        "  * CPU time for a request, µs: 1,200 against 180 (ratio 6.54)",
-        "* [Four front ends](#four-front-ends), against one HAProxy",
-        "  * median latency, ms: 21 against 18 (ratio 1.17)"]
-    assert "| 1,200 | 180 | 600 | 2,100 | - | 6.54 (1.12–6.86)† |" in page
+    page = (tmp_path / "results.md").read_text()
+    assert page.split("\n## ")[1] == "Losses\n\n* **HAProxy:** median latency if one front end is enough.\n"
+    assert "| 21 | four HAProxies: 27 | **0.78** (0.77–0.79)† |" in page
 
 
 def test_a_failed_step_keeps_the_results_and_the_next_step_runs(tmp_path):
-    folder = shutil.copytree(RESULTS, tmp_path / "results")
+    for name in ("results.md", "results.json"):
+        shutil.copy(DOCS / name, tmp_path)
+    before = contents(tmp_path)
 
-    r = run(build.ROOT / "tools/bench", "renew", "jobs", "durable", "--folder", folder, "--build", build.folder(),
+    r = run(build.ROOT / "tools/bench", "renew", "messages", "durable", "--folder", tmp_path, "--build", build.folder(),
             "--nats-server", "missing", status=1)
 
-    assert "repeat these failed steps: jobs durable" in r.stderr
-    assert contents(folder) == contents(RESULTS)
+    assert "repeat these failed steps: messages durable" in r.stderr
+    assert contents(tmp_path) == before

@@ -43,12 +43,13 @@ def with_noise(seed, advantage=1):
 
 
 def table_of(better, **columns):
-    """Returns the cells of a table's only row, and its losses."""
+    """Returns the cells of a table's only row, and the peers against which the row is lost."""
     contest = tables.Contest("against the peers", "ours", tuple(name for name in columns if name != "ours"))
     table = tables.Table("Title", "", {name: name for name in columns}, [tables.Row("row", "r", "f", better)], [contest])
     record = {"results": {f"r-{name}": {"f": values} for name, values in columns.items()}}
     _headings, (_text, *cells) = tables.grid(table, record)
-    return cells, list(tables.losses(table, contest, record))
+    found = tables.compare(record, table.rows[0], contest)
+    return cells, [found.peer] if found and found.outcome == tables.LOSS else []
 
 
 @pytest.mark.parametrize("count, low, high", [(1, 1, 1), (5, 1, 5), (6, 1, 6), (8, 1, 8), (9, 2, 8), (12, 3, 10), (20, 6, 15),
@@ -117,7 +118,7 @@ def test_a_win_or_a_loss_follows_from_the_interval(better, ours, cell, is_lost):
 def test_a_sure_loss_is_not_hidden_by_a_faster_but_erratic_peer():
     cells, losses = table_of(tables.HIGHER, ours=[100] * 6, erratic=[50] + [400] * 5, steady=[200] * 6)
     assert cells[-1] == "0.5 (0.5–0.5)"
-    assert losses == ["row: 100 against 200 (ratio 0.5)"]
+    assert losses == ["steady"]
 
 
 def test_a_row_without_a_ratio_shows_its_range_and_no_empty_column():

@@ -3,6 +3,7 @@
 import asyncio
 import concurrent.futures
 import json
+import random
 import time
 import typing
 from collections.abc import Awaitable, Callable
@@ -17,6 +18,17 @@ class Load(typing.NamedTuple):
     window: int
     body: bytes
     chunks: int
+    is_json: bool = False
+
+    def value(self) -> bytes | str:
+        """Returns the payload as the application has it."""
+        return self.body.decode() if self.is_json else self.body
+
+    def encode(self, value: typing.Any) -> bytes:
+        return json.dumps(value).encode() if self.is_json else value
+
+    def decode(self, data: bytes) -> object:
+        return json.loads(data) if self.is_json else data
 
 
 class Meter:
@@ -35,6 +47,11 @@ class Meter:
 
 def announce_worker() -> None:
     print("ready", flush=True)
+
+
+async def next_token() -> None:
+    """Waits as for a language model. The time varies, so that the streams do not fall into step."""
+    await asyncio.sleep(random.uniform(0.005, 0.015))
 
 
 async def in_tasks(operation: Callable[[], Awaitable[None]], load: Load) -> None:

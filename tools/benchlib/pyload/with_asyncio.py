@@ -4,7 +4,16 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 
 import ringpost
-from loops import QUEUE, TIMEOUT_S, Load, Meter, announce_worker, expect, in_tasks
+from loops import QUEUE, TIMEOUT_S, Load, Meter, announce_worker, expect, in_tasks, next_token
+
+
+def serve(load: Load, handler: Callable[[ringpost.Job], Awaitable[bytes] | AsyncIterator[bytes]]) -> None:
+    async def run() -> None:
+        async with ringpost.connect(load.url) as rp:
+            announce_worker()
+            await rp.work(QUEUE, handler, slots=load.window)
+
+    asyncio.run(run())
 
 
 def work(load: Load) -> None:
@@ -15,12 +24,16 @@ def work(load: Load) -> None:
         for _ in range(load.chunks):
             yield job.data
 
-    async def serve() -> None:
-        async with ringpost.connect(load.url) as rp:
-            announce_worker()
-            await rp.work(QUEUE, echo if load.chunks == 1 else repeat, slots=load.window)
+    serve(load, echo if load.chunks == 1 else repeat)
 
-    asyncio.run(serve())
+
+def work_paced(load: Load) -> None:
+    async def repeat(job: ringpost.Job) -> AsyncIterator[bytes]:
+        for _ in range(load.chunks):
+            await next_token()
+            yield job.data
+
+    serve(load, repeat)
 
 
 def drain(load: Load) -> None:
