@@ -251,6 +251,16 @@ static void io_check_end(struct http_io *io)
 	io->ops->linger(io);
 }
 
+/*
+ * A write can find the server gone while its last responses are still unread. A client therefore
+ * leaves the end of such a connection to the read that follows them.
+ */
+static void io_write_failed(struct http_io *io, int error)
+{
+	if (io->ops->linger || (error != -EPIPE && error != -ECONNRESET))
+		http_io_lost(io, error, strerror(-error));
+}
+
 static void io_flush(struct http_io *io)
 {
 	int error = 0;
@@ -265,7 +275,7 @@ static void io_flush(struct http_io *io)
 		(!io->socket.tls || rp_tls_open(io->socket.tls)))
 		error = io_flush_session(io);
 	if (error < 0) {
-		http_io_lost(io, error, strerror(-error));
+		io_write_failed(io, error);
 		return;
 	}
 	io_report_written(io);
@@ -430,7 +440,8 @@ static void io_read(struct http_io *io, uint64_t before)
 			return;
 		}
 		if (n <= 0) {
-			const char *why = n == 0 ? "closed by peer" : strerror((int)-n);
+			bool is_closed = n == 0 || n == -ECONNRESET;
+			const char *why = is_closed ? "closed by peer" : strerror((int)-n);
 
 			if (io->socket.tls && (n == -EPROTO || n == -EACCES)) {
 				why = rp_tls_error(io->socket.tls);
@@ -520,11 +531,12 @@ static void io_on_events(struct http_io *io, uint32_t events)
 	if (events & EPOLLOUT) {
 		int error = http_socket_flush(&io->socket);
 
-		if (error < 0) {
-			http_io_lost(io, error, strerror(-error));
+		if (error < 0)
+			io_write_failed(io, error);
+		else
+			http_io_post_flush(io);
+		if (io->dead)
 			return;
-		}
-		http_io_post_flush(io);
 	}
 	if ((io->socket.input_paused || io->socket.waiting) && (events & (EPOLLERR | EPOLLHUP)))
 		http_io_lost(io, -ECONNRESET, strerror(ECONNRESET));

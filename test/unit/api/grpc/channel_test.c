@@ -103,6 +103,42 @@ static void test_connection_lost(void **state)
 	run_iterations(3);
 }
 
+/* A write can find the server gone before the client has read the server's last frames. */
+static void test_input_outlives_failed_write(void **state)
+{
+	static const char goaway[] = "\0\0\13\7\0\0\0\0\0"
+				     "\0\0\0\0\0\0\0\0bye";
+	int fds[2];
+
+	channel = rp_grpc_channel_new(loop, "test:1", &channel_config);
+	assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM, 0, fds), 0);
+	assert_int_equal(rp_grpc_channel_attach(channel, fds[0]), 0);
+	assert_int_equal(write(fds[1], "\0\0\0\4\0\0\0\0\0", 9), 9);
+	run_until(is_ready);
+	assert_int_equal(shutdown(fds[1], SHUT_RD), 0);
+	rp_grpc_channel_unary(channel, "/t.S/Echo", NULL, 0, RP_NEVER, "x", 1, on_done, NULL);
+	run_iterations(3);
+	assert_int_equal(rp_grpc_channel_state(channel), RP_GRPC_CHANNEL_READY);
+	assert_int_equal(write(fds[1], goaway, sizeof(goaway) - 1), sizeof(goaway) - 1);
+	close(fds[1]);
+	run_until(is_lost);
+	assert_string_equal(got.reason, "grpc: the server is going away: bye");
+}
+
+/* The kernel reports a reset if the server closes with unread input. */
+static void test_close_with_unread_input(void **state)
+{
+	int fds[2];
+
+	channel = rp_grpc_channel_new(loop, "test:1", &channel_config);
+	assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM, 0, fds), 0);
+	assert_int_equal(rp_grpc_channel_attach(channel, fds[0]), 0);
+	run_iterations(3);
+	close(fds[1]);
+	run_until(is_lost);
+	assert_string_equal(got.reason, "closed by peer");
+}
+
 /*
  * A server that accepts bytes but never responds is detected after the ping interval plus the
  * timeout.
@@ -438,6 +474,8 @@ int main(void)
 #define T(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 	const struct CMUnitTest tests[] = {
 		T(test_connection_lost),
+		T(test_input_outlives_failed_write),
+		T(test_close_with_unread_input),
 		T(test_keepalive),
 		T(test_too_many_pings),
 		T(test_server_keepalive),
