@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The submission of jobs, and the inboxes of requesters (docs/internals/client-interface.md).
+ * The submission of jobs, and the inboxes of requesters (lib/service/README.md).
  *
  * A submission first opens a reply stream at the reply queue, and then publishes the job to the
  * workers' queue. If that queue refuses the job, the reply stream is removed again. A job without a

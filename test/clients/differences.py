@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Helpers for the tests that compare the NATS listener with nats-server. RP_SEED selects their operations.
 
-Every place that tolerates a difference calls differs() with the name under which docs/reference/nats.md describes
+Every place that tolerates a difference calls differs() with the name under which nats-differences.md describes
 that difference. A test fails unless both lists of names are the same.
 """
 import contextlib
@@ -22,8 +22,8 @@ def differs(name):
 
 
 def documented(heading):
-    """Returns the names of the differences in a section of the reference."""
-    section = (build.ROOT / "docs/reference/nats.md").read_text().split(heading)[1].split("\n#")[0]
+    """Returns the names of the differences in a section of that page."""
+    section = (build.ROOT / "test/clients/nats-differences.md").read_text().split(heading)[1].split("\n#")[0]
     return set(re.findall(r"^\| `([a-z-]+)` \|", section, re.M))
 
 

@@ -477,4 +477,4 @@ def test_responses_differ_only_as_documented(enter, start):
     comparison.back_off()
     comparison.settle_late()
     comparison.random_operations(RANDOM_OPERATIONS)
-    assert tolerated == documented("## Differences from nats-server")
+    assert tolerated == documented("## JetStream")

@@ -215,4 +215,4 @@ def test_traffic_differs_only_as_documented():
             if nodes == 1:
                 compare_lines(theirs, cluster.nodes[0].nats)
             compare_operations(*sides, random.Random(SEED + nodes), RANDOM_OPERATIONS)
-    assert tolerated == documented("### Core NATS differences")
+    assert tolerated == documented("## Core NATS")

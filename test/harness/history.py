@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Checks the guarantees G1 to G8 of docs/reference/guarantees.md on three real nodes, for a test and the soak.
+"""Checks the guarantees G1 to G8 of test/rules/guarantees.md on three real nodes, for a test and the soak.
 
 Producers, consumers, a requester and workers run against the cluster, and record what they see. Each round starts
 the load, disturbs the cluster, restores the cluster, waits until the queues are empty, and checks the history.

@@ -61,7 +61,7 @@ def faults(page):
 
 def test_pages():
     # The changelog also names commands that were removed.
-    pages = [path for path in (*tree.pages(), *tree.files("README.md", under=["lib"])) if path.name != "CHANGELOG.md"]
+    pages = [path for path in tree.pages() if path.name != "CHANGELOG.md"]
     found = [f"{tree.name(path)}: {fault}" for path in pages for fault in faults(path.read_text())]
     assert not found, "\n".join(found)
 

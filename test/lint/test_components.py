@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Checks that the components of the control thread follow the rules of docs/internals/control-thread.md."""
+"""Checks that the components of the control thread follow the rules of lib/node/control/control.h."""
 import re
 
 from lint import tree

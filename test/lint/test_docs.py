@@ -35,8 +35,10 @@ def anchors(path):
 
 def page_faults(path, defined, metrics):
     """Yields the line number and the description of each fault."""
+    in_code = False
     for number, line in enumerate(path.read_text().splitlines(), 1):
-        for target, anchor in re.findall(r"\]\(([^)#\s]*)#?([^)\s]*)\)", line):
+        in_code ^= line.lstrip().startswith("```")
+        for target, anchor in re.findall(r"\]\(([^)#\s]*)#?([^)\s]*)\)", "" if in_code else line):
             if "://" in target:
                 continue
             page = path.parent / target if target else path
@@ -150,7 +152,7 @@ def test_policies_explain_every_field():
 
 
 def test_origins_name_existing_tests():
-    cited = re.findall(r"`([\w/]+\.py)(?:::(\w+))?`", (tree.ROOT / "docs/origins.md").read_text())
+    cited = re.findall(r"`([\w/]+\.py)(?:::(\w+))?`", (tree.ROOT / "test/rules/origins.md").read_text())
     for path, function in cited:
         assert f"def {function or 'test_'}" in (tree.ROOT / "test" / path).read_text(), f"{path} has no {function}"
     assert cited
@@ -166,7 +168,7 @@ def test_comments():
 
 def test_pages_that_the_sources_name():
     """Covers error messages, help texts, scripts, alerts, the chart, the SDKs and the tests."""
-    pages = [*tree.pages(), *tree.files("*.md", under=["lib", "app", "tools"])]
+    pages = [*tree.pages(), *tree.files("*.md", under=["app", "tools"])]
     sources = [path for path in tree.files("*", under=["lib", "app", "tools", "test"])
                if not {"node_modules", "corpus", ".pytest_cache"} & set(path.relative_to(tree.ROOT).parts)]
     faults = [f"{tree.name(path)}:{number}: {fault}" for path in sources

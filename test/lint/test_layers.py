@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Checks that includes follow the layers of docs/internals/layers.md, and that meson.build names each layer used."""
+"""Checks that includes follow the layers of lib/README.md, and that meson.build names each layer used."""
 import re
 
 import pytest
@@ -92,7 +92,7 @@ def folder_faults(folder):
 
 def test_library():
     folders = sorted(str(path.parent.relative_to(tree.LIB)) for path in tree.LIB.rglob("meson.build"))
-    assert folders and set(folders) <= set(table), "docs/internals/layers.md lacks a folder"
+    assert folders and set(folders) <= set(table), "lib/README.md lacks a folder"
     faults = [fault for folder in folders for fault in folder_faults(folder)]
     assert not faults, "\n".join(faults)
 

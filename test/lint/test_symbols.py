@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Checks that the sans-I/O libraries perform no I/O and have no global variables.
 
-For each folder that docs/internals/layers.md marks as sans-I/O, the library must not call clocks, sockets, files or
+For each folder that lib/README.md marks as sans-I/O, the library must not call clocks, sockets, files or
 rings, and must have no writable data. Unless the folder is marked as allocating, only functions whose name indicates
 creation may allocate memory.
 """

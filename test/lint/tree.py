@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Helpers for the lint tests: finding files, reading docs/internals/layers.md, and scanning C."""
+"""Helpers for the lint tests: finding files, reading lib/README.md, and scanning C."""
 import functools
 import re
 
@@ -21,8 +21,8 @@ def files(*patterns, under=("lib", "app", "test", "tools", "proto", "docs")):
 
 def pages():
     """Returns the Markdown pages."""
-    found = [*sorted(ROOT.glob("*.md")), *files("*.md", under=["docs", "drivers-config", "test"])]
-    return [path for path in found if "node_modules" not in path.parts]
+    found = [*sorted(ROOT.glob("*.md")), *files("*.md", under=["docs", "drivers-config", "lib", "proto", "test"])]
+    return [path for path in found if not {"node_modules", ".pytest_cache"} & set(path.parts)]
 
 
 def folder_files(folder, *patterns):
@@ -36,7 +36,7 @@ def name(path):
 
 
 class Folder:
-    """One row of the table in docs/internals/layers.md."""
+    """One row of the table in lib/README.md."""
 
     def __init__(self, position, kind):
         self.position = position
@@ -46,14 +46,14 @@ class Folder:
 
 @functools.cache
 def layers():
-    """Returns the table of docs/internals/layers.md as a dictionary from the path below lib/ to its Folder."""
-    rows = re.findall(r"^\| ([a-z0-9_/]+) \|([^|]*)\|", (ROOT / "docs/internals/layers.md").read_text(), re.M)
+    """Returns the table of lib/README.md as a dictionary from the path below lib/ to its Folder."""
+    rows = re.findall(r"^\| ([a-z0-9_/]+) \|([^|]*)\|", (ROOT / "lib/README.md").read_text(), re.M)
     return {folder: Folder(position, kind) for position, (folder, kind) in enumerate(rows[1:])}
 
 
 def parts(folder):
-    """Returns the paths below lib/ of a folder's parts, lowest first, as docs/internals/layers.md lists them."""
-    return re.findall(rf"^\| `({folder}/\w+)` \|", (ROOT / "docs/internals/layers.md").read_text(), re.M)
+    """Returns the paths below lib/ of a folder's parts, lowest first, as lib/README.md lists them."""
+    return re.findall(rf"^\| `({folder}/\w+)` \|", (ROOT / "lib/README.md").read_text(), re.M)
 
 
 def call_graph(folder):

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Decodes requests within a memory budget (docs/internals/control-thread.md). A small protobuf
+ * Decodes requests within a memory budget (lib/node/control/control.h). A small protobuf
  * message can decode to a much larger structure, so protobuf-c gets an allocator that fails when
  * the budget is used up. The time for decoding grows with the number of fields, which is counted
  * first.

@@ -107,7 +107,7 @@ bool rp_rpc_has_too_many_fields(
 	const struct rp_rpc *rpc, const ProtobufCMessageDescriptor *d, struct rp_span message);
 
 /**
- * Decodes a protobuf message with bounded memory and time (docs/internals/control-thread.md).
+ * Decodes a protobuf message with bounded memory and time (lib/node/control/control.h).
  *
  * @param d The type of the message.
  * @param data,length The encoded message.

@@ -3,7 +3,7 @@
 
 /*
  * Deliver streams: reliable, ordered byte streams between the shards of two nodes. The queue engine
- * sends its frames on streams. docs/internals/wire-protocol.md specifies the protocol.
+ * sends its frames on streams. proto/wire-protocol.md specifies the protocol.
  *
  * A queue's hash selects a shard on each node and a link of the bundle. Two nodes therefore divide
  * the hashes into intervals within which all of these choices are the same. Each interval has one

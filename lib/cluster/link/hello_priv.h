@@ -3,7 +3,7 @@
 
 /*
  * The messages of the link handshake and their MAC. See "Handshake" in
- * docs/internals/wire-protocol.md.
+ * proto/wire-protocol.md.
  *
  * The preamble is plaintext and never changes. Each message of messages.def is a head and a struct
  * that can grow (base/util/growth.h). handshake.c runs the exchange.

@@ -3,7 +3,7 @@
 
 /*
  * Links: the authenticated TCP connections that carry frames between two nodes.
- * docs/internals/wire-protocol.md specifies the protocol.
+ * proto/wire-protocol.md specifies the protocol.
  *
  * Two nodes are connected by a bundle of k links (links.per_peer), so that several shards can share
  * the traffic. The node with the lower id dials. A bundle is up when all k links have completed the

@@ -2,7 +2,7 @@
 
 /*
  * Judges the packets that a link loses on the way to the peer. See "Lossy links" in
- * docs/internals/wire-protocol.md.
+ * proto/wire-protocol.md.
  *
  * A retransmission counts as a loss, except in these cases:
  * - The peer reports a duplicate (D-SACK), as after reordering or a pause.

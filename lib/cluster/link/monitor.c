@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The monitors that test the paths to a peer. See "Paths" in docs/internals/wire-protocol.md.
+ * The monitors that test the paths to a peer. See "Paths" in proto/wire-protocol.md.
  *
  * If a peer has several paths, the dialing node's lead keeps a monitor on each path. A single path
  * has a monitor while its bundle is held down. A monitor is an authenticated link that belongs to

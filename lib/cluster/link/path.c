@@ -2,7 +2,7 @@
 
 /*
  * The states of the paths to a peer, and the choice of the path for the bundle. See "Paths" in
- * docs/internals/wire-protocol.md. Only the dialer's lead judges the paths, from the results of the
+ * proto/wire-protocol.md. Only the dialer's lead judges the paths, from the results of the
  * tests in monitor.c.
  *
  * A path is down if a connection on it has failed, or if a test has had no response for a third of

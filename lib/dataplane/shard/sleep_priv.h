@@ -3,7 +3,7 @@
 
 /*
  * The rules for when an idle shard sleeps, and for how long. The rules are pure functions so that
- * they can be tested. See "Idle shards" in docs/internals/ports.md.
+ * they can be tested. See "Idle shards" in lib/net/port/README.md.
  */
 
 #include <stdbool.h>

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Limits the share of the store's quota that leases take (docs/internals/control-thread.md).
+ * Limits the share of the store's quota that leases take (lib/node/control/control.h).
  * Granting a lease needs no permission, so without these limits any user could raise the NOSPACE
  * alarm.
  *

@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * Joins the parts of the NATS listener; see docs/internals/core-nats.md.
+ * Joins the parts of the NATS listener; see lib/modules/nats/README.md.
  *
  * The listener and each connection consist of a few fields that all parts share, and of the structs
  * that the parts declare in their types_priv.h. A part changes only its own structs. It may read

@@ -2,7 +2,7 @@
 
 /*
  * The module shm: the node's side of libringpost, whose clients exchange messages with a shard
- * through shared memory. docs/internals/shared-memory.md describes the design.
+ * through shared memory. shm.h describes the design.
  *
  * This file connects the server (shm.h) to the shards and to the options `shm`. The server exists
  * even without shm.socket, because a program that embeds the node needs no socket.

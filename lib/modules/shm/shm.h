@@ -2,10 +2,50 @@
 #pragma once
 
 /*
- * The node's side of libringpost. docs/internals/shared-memory.md describes the design.
+ * The node's side of libringpost. lib/sdk/c is the library, and lib/sdk/c/layout.h defines the
+ * bytes.
  *
- * The control thread accepts a client on a unix socket, checks the login, and hands the client's
- * rings to one shard. That shard then moves the client's messages, jobs and chunks.
+ * A socket costs a program two system calls and two copies for each message. libringpost avoids
+ * both by sharing two rings with a shard. The control thread accepts a client on a unix socket,
+ * checks the login, and hands the client's rings to one shard. That shard then moves the client's
+ * messages, jobs and chunks, and the control thread handles only hangups and changes of
+ * permissions.
+ *
+ *   program                        control thread                 shard
+ *      | -- hello on the socket ------> | login                     |
+ *      | <-- welcome, memfd, eventfd -- | -- session, by message -> |
+ *      | == request ring =========================================> | -> queue service
+ *      | <=========================================== event ring == | <- results, deliveries
+ *
+ * A client writes messages in the queue engine's own batch format, and names a queue by a number
+ * after the first use. The shard therefore copies a batch once, checks each header, and submits one
+ * command. Deliveries are batches too, which the program reads in place. Acks travel as ranges.
+ *
+ * A request that exceeds the ring goes into one of two slots behind the rings, and the ring carries
+ * only a reference. The slots are a hole in the memfd until the client writes to them, so they are
+ * in no budget of the node. A shard copies one such request at a time, with pread(), which
+ * allocates no page for a hole.
+ *
+ * A side makes a system call only to wake the other side from its sleep. The client wakes the shard
+ * through an eventfd. The shard watches the eventfd edge-triggered and never reads or writes it,
+ * because the client could make either call block. The shard wakes the client with a byte on the
+ * socket, sent with MSG_DONTWAIT. The same socket tells the client that the node has died.
+ *
+ * A client in another process can change any byte at any time, so the shard copies a request before
+ * it checks the request, and a malformed record ends the connection. The node seals the memfd, so
+ * that the client cannot shrink the memory, and survives a descriptor whose close() blocks
+ * (socket.h). A client must not forge a job or a reply queue either, so the shard accepts only
+ * plain messages with valid headers, and raw chunks. The shard writes the fields of each job
+ * itself, and a response goes to the reply queue of a job that the shard has delivered to that
+ * consumer.
+ *
+ * A client in the node's own process is trusted, so the node lends it buffers in place of those
+ * copies (lender.c). The client writes a record of more than 32 KiB into a buffer of its shard, and
+ * reads a large value where the node has received it. A lent record still takes space in its ring,
+ * so flow control and the bound on memory stay the same. A lent buffer can outlive the node,
+ * because an event's pointers must stay valid until the client's next poll.
+ *
+ * The functions are called in this order:
  *
  *   1. Call rp_shm_create(), and rp_shm_add_shard() for each shard before the shards start.
  *   2. Call rp_shm_listen(), rp_shm_connect_local() or both.

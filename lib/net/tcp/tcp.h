@@ -4,7 +4,7 @@
 /*
  * The TCP stack of one lcore, including the network layer (net/ip) below it. The stack is sans-I/O:
  * the caller supplies frames and the time, and receives frames and events. All memory is allocated
- * at creation. docs/internals/tcp.md describes the design.
+ * at creation. lib/net/tcp/README.md describes the design.
  *
  * 1. rp_tcp_create() takes the interface, the mbuf pools, the limits and a secret.
  * 2. rp_tcp_transport() returns the interface of base/util/transport.h: dial, listen, send and

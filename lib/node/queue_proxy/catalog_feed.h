@@ -3,7 +3,7 @@
 
 /*
  * Carries the definitions from the keys of the store to the shards. See
- * docs/internals/definitions.md.
+ * lib/catalog/README.md.
  *
  * The feed parses changed keys into a catalog, and sends snapshots of that catalog in SET_CATALOG.
  * A shard reads a snapshot until the next one has been applied, so the feed frees a snapshot only

@@ -3,7 +3,7 @@
 
 /*
  * The protocol between libringpost and the node: the handshake on the unix socket, and the layout
- * of the shared memory. docs/internals/shared-memory.md describes the design. This header is not
+ * of the shared memory. lib/modules/shm/shm.h describes the design. This header is not
  * installed. Both sides must have the same SHM_VERSION, and integers have the host's byte order.
  */
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// This file has the pauses between attempts. docs/reference/nats-jobs.md, "Reconnecting", has the rule for connections.
+// This file has the pauses between attempts. proto/sessions.md, "Reconnecting", has the rule for connections.
 
 package ringpost
 

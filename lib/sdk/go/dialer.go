@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// This file finds a node that accepts a connection. docs/reference/nats-jobs.md, "Reconnecting", has the rules.
+// This file finds a node that accepts a connection. proto/sessions.md, "Reconnecting", has the rules.
 //
 // A client cannot tell a busy node from one that has frozen. So the dialer does not choose between waiting and leaving:
 // the dialer keeps a slow attempt, and tries the next node beside it. Each node has one goroutine with its own backoff,

@@ -17,7 +17,7 @@ import (
 	"ringpost/internal/codec"
 )
 
-// The function's name is a parameter of the content type. docs/reference/functions.md has the format.
+// The function's name is a parameter of the content type. proto/function-calls.md has the format.
 const (
 	contentTypeHeader = "content-type"
 	jsonType, rawType = "application/json", "application/octet-stream"

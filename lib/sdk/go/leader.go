@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// This file leaves a node that has no Raft leader. docs/reference/nats-jobs.md, "Nodes without a leader", has the rules.
+// This file leaves a node that has no Raft leader. proto/sessions.md, "Nodes without a leader", has the rules.
 //
 // Such a node cannot know whether it is cut off or the majority is down, but a client that reaches the other nodes can.
 // A probe only reads a node's greeting, so a probe costs the node no TLS and no login.

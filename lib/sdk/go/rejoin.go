@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// This file is the requester's side of the recovery of jobs, which docs/reference/nats-jobs.md describes.
+// This file is the requester's side of the recovery of jobs, which proto/sessions.md describes.
 //
 // Each submission of a job is a leg, and has a number of its own. When a node loses a leg, the requester rejoins the
 // worker whose ticket it has. If that is impossible, the job fails, or starts again if the job is idempotent.

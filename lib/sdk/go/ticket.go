@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// This file is the worker's side of the recovery of jobs, which docs/reference/nats-jobs.md describes.
+// This file is the worker's side of the recovery of jobs, which proto/sessions.md describes.
 //
 // A job that does not end at once sends its requester a ticket. After the loss of a node, the requester presents that
 // ticket in a rejoin, and the response continues in the rejoin's delivery. A rejoin never starts a handler.

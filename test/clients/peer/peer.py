@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """An independent implementation of a cluster node, which tests that the wire protocol is fully documented.
 
-The node follows only docs/internals/wire-protocol.md and proto/ringpost/v1. Its streams use the gRPC fallback,
+The node follows only proto/wire-protocol.md and proto/ringpost/v1. Its streams use the gRPC fallback,
 the method DeliverOne of ringpost.v1.Peer. The class Link has the handshake and the frames of a link.
 
     peer = Peer(pb, cluster_uuid, secret)      # pb has the message classes of the .proto files

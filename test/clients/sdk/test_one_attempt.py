@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A task never starts beyond its last attempt, however its worker stops (G11 of docs/reference/guarantees.md)."""
+"""A task never starts beyond its last attempt, however its worker stops (G11 of test/rules/guarantees.md)."""
 import contextlib
 import json
 import signal

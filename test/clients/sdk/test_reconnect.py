@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How our clients find a node again (docs/reference/nats-jobs.md, "Reconnecting")."""
+"""How our clients find a node again (proto/sessions.md, "Reconnecting")."""
 import os
 import select
 import socket

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The SDKs at a node that is silent, gets a resume late, or lacks memory (docs/reference/nats-jobs.md)."""
+"""The SDKs at a node that is silent, gets a resume late, or lacks memory (proto/sessions.md)."""
 import contextlib
 import json
 import re

@@ -22,7 +22,7 @@ from integration.ringperf.programs import PATIENT, SHARED, result
 
 NODE4, NODE6, NATS_PORT = "10.77.0.1", "fd77::1", 4222
 NODE_MAC = bytes.fromhex("020000007701")
-# See docs/internals/wire-protocol.md.
+# See proto/wire-protocol.md.
 LINK_PREAMBLE = b"RPLK" + bytes([3, 1, 0, 1]) + bytes([1] * 8)
 
 # ---- strangers ----

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The workers and requesters of docs/reference/nats-jobs.md, at the level of the protocol."""
+"""The workers and requesters of docs/reference/nats-jobs.md and proto/sessions.md, at the level of the protocol."""
 import json
 import uuid
 

@@ -21,7 +21,7 @@ LARGE = Scenario((SERVE, ONE_FOR_EACH_PERIOD + ' --size 65536'), BODY)
 PIPELINED = Scenario((SERVE, 'job --window 256 --seconds 60 --warmup-ms 0'), BODY, tuple(range(0, lockstep.PERIOD_NS, 125_000)))
 TOKENS = Scenario((SERVE, 'job --chunks 1000'), BODY, tuple(range(0, lockstep.PERIOD_NS, 10_000)), TOKEN_GAP_NS)
 
-# docs/internals/wire-protocol.md describes the frames of a checked link.
+# proto/wire-protocol.md describes the frames of a checked link.
 ETHERNET_BYTES, IP_BYTES = 14, 20
 LINK_HEADER, QUEUE_HEADER = struct.Struct('<4xBxH4x'), struct.Struct('<IB')
 LINK_DATA = 5

@@ -3,7 +3,7 @@
 
 /*
  * Core NATS: passes each published message to the matching subscriptions on all shards and nodes.
- * docs/internals/core-nats.md describes the design.
+ * lib/modules/nats/README.md describes the design.
  *
  * The publisher's shard searches the local tree of interests. The shard delivers to the local
  * subscriptions, chooses one member of each queue group, and sends one copy to every other shard

@@ -17,7 +17,7 @@
  *   and receives events on $RP.E.>.
  * - kept reply: a basic worker's reply to a task, which the listener repeats until the queue has
  *   decided. It is an open question that no delivery overtakes.
- * - leg, rejoin, ticket: see docs/internals/job-recovery.md.
+ * - leg, rejoin, ticket: see lib/queue/dispatch/README.md.
  * - mark: an event that the client echoes, to confirm that it has all chunks before the mark.
  * - open question: a retry or a progress report without a result. A redelivery of the message can
  *   overtake that result, which must then not seem to concern the new delivery.

@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * The definitions of queues on this node; see docs/internals/definitions.md.
+ * The definitions of queues on this node; see lib/catalog/README.md.
  *
  * The component follows the keys below /ringpost/, gives snapshots to the shards, and waits until
  * this node and its peers have applied a change. catalog_write.h takes the writes to those keys.

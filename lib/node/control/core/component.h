@@ -19,7 +19,7 @@
  *   3. In assembly.c, add the component at the same place in create_components(), and at its place
  *      in the order of the start in list_components().
  *
- * See docs/internals/control-thread.md. All functions run on the control thread.
+ * See lib/node/control/control.h. All functions run on the control thread.
  */
 
 #include <stdbool.h>

@@ -36,7 +36,7 @@ void control_proof_nonce(uint8_t nonce[CONTROL_NONCE_BYTES]);
 
 /**
  * Computes the HMAC-SHA-256 with which `sender` proves knowledge of `secret`. See "A peer without
- * links" in docs/internals/wire-protocol.md.
+ * links" in proto/wire-protocol.md.
  *
  * @param secret_length The size of the secret in bytes.
  * @param in The cluster UUID, and the ids and nonces of both nodes.

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The pauses between attempts. docs/reference/nats-jobs.md, "Reconnecting", has the rule for connections."""
+"""The pauses between attempts. proto/sessions.md, "Reconnecting", has the rule for connections."""
 import random
 from collections.abc import Iterator
 

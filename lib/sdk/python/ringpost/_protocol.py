@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Encodes the values of docs/reference/nats-jobs.md, and checks the application's arguments."""
+"""Encodes the values of proto/sessions.md, and checks the application's arguments."""
 import functools
 import math
 import os

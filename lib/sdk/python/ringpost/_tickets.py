@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a worker keeps so that a requester can rejoin a job. docs/reference/nats-jobs.md, "Recovery", has the rules."""
+"""What a worker keeps so that a requester can rejoin a job. proto/sessions.md, "Recovery", has the rules."""
 import collections
 import itertools
 import secrets

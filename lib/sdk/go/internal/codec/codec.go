@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package codec converts the arguments and results of functions to and from the JSON of docs/reference/functions.md.
+// Package codec converts the arguments and results of functions to and from the JSON of proto/function-calls.md.
 //
 // The package follows the tags and marshalers of encoding/json. That package cannot do the work, because it writes bytes and
 // durations in forms that other languages misread, refuses NaN, and changes or drops what does not fit without an error.
