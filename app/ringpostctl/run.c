@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The command `run`, which submits a job through etcd keys (docs/reference/jobs.md) and copies the
+ * The command `run`, which submits a job through etcd keys (proto/etcd-jobs.md) and copies the
  * response to standard output. Each invocation has a temporary reply queue (model/inbox.h).
  */
 

@@ -3,7 +3,7 @@
 
 /*
  * Tells the dispatcher how many jobs `ringpostctl work` can take, through the consumer's record
- * (docs/reference/jobs.md, "Exact slots").
+ * (proto/etcd-jobs.md, "Exact slots").
  *
  * A put on the record is a write to the cluster's store, so the worker puts only when the
  * dispatcher's view is wrong. The dispatcher keeps the slot of a revoked job by itself. A job that

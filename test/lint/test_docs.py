@@ -14,6 +14,7 @@ FUNCTION_PAGES = ("docs/internals/life-of-a-message.md", "docs/how-to/embedding.
 PAGE_NAME = re.compile(r"(?<![\w./*}%$-])([\w./-]*\w\.md)\b(?:#([\w-]+))?")
 # Reports that tools and tests write, and a placeholder in a help text.
 NOT_PAGES = {"check-long.md", "nic-report.md", "report.md", "0.md", "PAGE.md"}
+MANUAL_WORDS_MAX = 80_000
 
 
 def functions():
@@ -103,6 +104,23 @@ def test_pages():
               for number, fault in page_faults(path, defined, metrics)]
     assert not faults, "\n".join(faults)
     assert tree.pages()
+
+
+def words(text):
+    """Counts the words of a page. The bars and the rulers of a table are no words."""
+    return sum(not re.fullmatch(r"\|[-|]*", word) for word in text.split())
+
+
+def test_the_manual_stays_short():
+    """The manual is the README and the pages in docs/, without the generated reference."""
+    texts = [path.read_text() for path in (tree.ROOT / "README.md", *tree.files("*.md", under=["docs"]))
+             if not {"node_modules", "venv"} & set(path.relative_to(tree.ROOT).parts)]
+    total = sum(words(text) for text in texts if "\n<!-- Generated from " not in text)
+    assert 0 < total <= MANUAL_WORDS_MAX, "remove what is repeated or needless, and do not pack the sentences"
+
+
+def test_a_table_has_only_the_words_of_its_cells():
+    assert words("| a | b c |\n|---|---|\n| | d |\n") == 4
 
 
 def test_the_first_pages_show_real_output():

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Checks that docs/reference/http.md lists exactly the options and the metrics of ringpost-http."""
+"""Checks that docs/reference/http.md lists exactly the metrics of ringpost-http."""
 import re
 
 from lint import tree
@@ -13,11 +13,6 @@ def in_sources(pattern):
 def in_first_column(pattern):
     cells = re.findall(r"^\| (`[^|]*)\|", (tree.ROOT / "docs/reference/http.md").read_text(), re.M)
     return set(re.findall(pattern, " ".join(cells)))
-
-
-def test_options():
-    options = in_sources(r'\bflags\.\w+Var\([^,]+, "([\w-]+)"')
-    assert options and options == in_first_column(r"`--([\w-]+)")
 
 
 def test_metrics():

@@ -53,7 +53,7 @@ class Results:
         """Records the version of another program, and returns its major and minor number."""
         match = re.search(r'(\d+)\.(\d+)\.\d+', common.output_of(*version_command))
         if not match:
-            raise common.Failed(f'cannot run {version_command[0]}; install {name} as docs/reference/performance.md describes')
+            raise common.Failed(f'cannot run {version_command[0]}; install {name} as tools/benchlib/README.md describes')
         self.peers.append(f'{name} {match[0]}')
         return int(match[1]), int(match[2])
 

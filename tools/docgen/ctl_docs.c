@@ -53,7 +53,7 @@ static const char permissions[] =
 	"To watch a cluster, the role ringpost-monitor is enough.\n"
 	"That role allows doctor, safe-to-stop, config, stats, and the commands that show nodes, links, queues and consumers.\n\n"
 	"To administer a cluster, log in with the role root, or use the unix socket of the option admin_socket, which needs no login.\n"
-	"The commands backup, restore and member need root even there.\n"
+	"The commands backup and member need root even there.\n"
 	"While authentication is off, local callers count as root, and others as ringpost-monitor.\n\n"
 	"To use a queue, log in as a user with permissions on that queue, even on the unix socket.\n"
 	"That applies to publish, consume, run, task, work and consumer remove, and to changing a definition or removing a queue.\n"

@@ -9,6 +9,8 @@ metadata:
   namespace: queues
 spec:
   # The autoscaler sets `replicas`.
+  # A rollout starts a new pod before it stops an old one. Without a spare GPU, add:
+  #   strategy: {rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}
   selector:
     matchLabels: {app.kubernetes.io/name: ringpost-relay, app.kubernetes.io/component: chat}
   template:
@@ -20,6 +22,7 @@ spec:
         app.kubernetes.io/component: chat
     spec:
       # A request may take 10 minutes. The pod ends as soon as its last request has finished.
+      # If you raise the front door's --timeout in the chart's http.args, raise this value and http.stopGraceSeconds too.
       terminationGracePeriodSeconds: 660
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -36,7 +39,9 @@ spec:
             - work
             - chat
             - --to=http://127.0.0.1:8080
+            # A path that fails until the model is loaded.
             - --health=/health
+            # The number of requests that one server runs at a time, such as llama.cpp's --parallel.
             - --slots=4
             - --servers=ringpost.queues.svc:4222
             - --cacert=/etc/ringpost-http/ca/ca.crt
@@ -75,6 +80,7 @@ metadata:
 spec:
   scaleTargetRef: {name: chat}
   minReplicaCount: 0
+  # The most servers that you can afford.
   maxReplicaCount: 8
   pollingInterval: 5
   # The last pod stops when the query has given 0 for so many seconds.
@@ -90,6 +96,7 @@ spec:
         query: |
           (
             # Requests that wait, requests that run, and slots that are held for clients that have left.
+            # Without the last, a pool whose clients give up would look idle just when it is overloaded.
             sum({__name__=~"ringpost_queue_ready|ringpost_queue_in_flight|ringpost_http_relay_jobs_abandoned",
                  namespace="queues", queue="chat"}) > 0
             # Short requests can begin and end between two scrapes, and still need one slot.

@@ -3,7 +3,7 @@
 /*
  * Encodes the queue operations of a KV call as one command (queue/command.h), and submits the
  * command to the service. A put becomes a job if its value is an envelope; see
- * docs/reference/jobs.md.
+ * proto/etcd-jobs.md.
  */
 
 #include <errno.h>

@@ -20,12 +20,9 @@ from harness.common import need, run, skip, wait_until
 from harness.guides import follow, section
 from harness.namespaces import enter_new_network
 
-FUNCTIONS_GUIDE = "how-to/python-functions.md"
-DJANGO_HEADING = "\n## Run background tasks in Django"
-
 
 @pytest.mark.parametrize("path", [
-    *(pytest.param(f"docs/tutorial/{name}.md", marks=pytest.mark.core) for name in ("first-queue", "etcd-job")),
+    pytest.param("docs/tutorial/etcd-job.md", marks=pytest.mark.core),
     "docs/how-to/worker-pool.md",
     "docs/how-to/dead-letters.md"],
     ids=os.path.basename)
@@ -33,7 +30,7 @@ def test_page(tmp_path, path):
     follow_page(tmp_path, (build.ROOT / path).read_text())
 
 
-@pytest.mark.parametrize("name", ["jobs", "keys"])
+@pytest.mark.parametrize("name", ["jobs", pytest.param("keys", marks=pytest.mark.core)])
 def test_etcd_protocol_reference(tmp_path, name):
     follow_page(tmp_path, (build.ROOT / f"docs/reference/{name}.md").read_text())
 
@@ -110,7 +107,7 @@ def test_programmer_path(tmp_path):
 @pytest.mark.downloads
 @pytest.mark.timeout(1800)
 def test_python_functions(tmp_path):
-    follow_page(tmp_path, section(FUNCTIONS_GUIDE, "\n## 1.", DJANGO_HEADING), functions_python())
+    follow_page(tmp_path, (build.ROOT / "docs/how-to/python-functions.md").read_text(), functions_python())
 
 
 def test_tasks(tmp_path):
@@ -164,17 +161,17 @@ def test_fastapi_example(tmp_path):
 
 
 @pytest.fixture
-def django_page(postgres, monkeypatch):
-    """The guide's first step and its part on Django, with the database that the guide expects."""
+def django_page(tmp_path, postgres, monkeypatch):
+    """The page of the Django example, with its files and the database that it expects."""
     need("curl")
     monkeypatch.setenv("PGHOST", postgres.dir)
     monkeypatch.setenv("PGUSER", "postgres")
-    page = (build.ROOT / "docs" / FUNCTIONS_GUIDE).read_text()
-    return section(FUNCTIONS_GUIDE, "\n## 1.", "\n## 2.") + page[page.index(DJANGO_HEADING):]
+    shutil.copytree(build.ROOT / "docs/examples/django", tmp_path, dirs_exist_ok=True)
+    return (tmp_path / "README.md").read_text()
 
 
 def order(dish):
-    """Posts an order to the application of the guide to Django, and waits for its report."""
+    """Posts an order to the Django example, and waits for its report."""
     url = json.loads(curl("/orders", "-d", dish))["url"]
     wait_until(f"{url} has its report", lambda: json.loads(curl(url)) == {"report": [dish.upper()]})
 
@@ -207,8 +204,9 @@ def test_background_tasks(tmp_path, django_page, preload):
 @pytest.mark.parametrize("is_async", [False, True], ids=["blocking", "async"])
 def test_the_django_worker_outlasts_a_restart_of_its_database(tmp_path, django_page, postgres, is_async):
     if is_async:
-        django_page = django_page.replace("def make_report", "async def make_report")
-        django_page = django_page.replace("Order.objects.get(id=order_id)", "(await Order.objects.aget(id=order_id))")
+        tasks = tmp_path / "shop/tasks.py"
+        text = tasks.read_text().replace("def make_report", "async def make_report")
+        tasks.write_text(text.replace("Order.objects.get(id=order_id)", "(await Order.objects.aget(id=order_id))"))
     # With one slot, every run meets the connection of the previous run.
     follow_page(tmp_path, django_page.replace("--slots 4", "--slots 1").partition("$ curl -s localhost:8000/orders -d ''")[0]
                 + "```\n", functions_python())

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Checks what docs/reference/limits.md promises: whatever one tenant does, another tenant is neither refused nor delayed.
+"""Checks what test/rules/guarantees.md promises: whatever one tenant does, another tenant is neither refused nor delayed.
 
 attacks.py has the attacks, other_tenant.py the requests of the other tenant, and stopwatch.py the measurement.
 RP_SEED selects the order of the attacks and all their choices. RP_ATTACKS selects attacks by name, separated by commas,

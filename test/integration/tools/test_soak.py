@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs tools/soak, which docs/internals/testing.md describes, and checks its verdict."""
+"""Runs tools/soak, which test/README.md describes, and checks its verdict."""
 import runpy
 
 import pytest
