@@ -2,11 +2,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Summarises test logs in meson's JSON format.
 
-usage: summary.py [--failed-builds N] [--page FILE] [--times FILE] [--runs FILE] [--built DIR]... NAME=LOG...
+usage: summary.py [--failed-builds N] [--page FILE] [--times FILE] [--costs FILE] [--runs FILE] [--built DIR]...
+                  NAME=LOG...
 
 Failed tests are printed with the end of their output, skipped ones with their reason. The last line is
 "N passed, N failed, N skipped"; the line before it names the failed tests.
---page writes a Markdown page with every test.
+--page writes a Markdown page with every test, and --costs a table with the times of every test file.
 The costliest test files and tests come first, with the steps of the file --times and the slowest targets of each folder
 --built. If the file --runs lists earlier runs, the summary says which of their results the latest run has not repeated.
 """
@@ -73,8 +74,11 @@ def print_steps(path: pathlib.Path) -> None:
         print(f"    {cpu_s[step]:5} s of CPU in {wall_s[step]:5} s  {step}")
 
 
-def print_costliest_files(tests: list[tuple[str, results.Result]]) -> None:
-    """Prints the times of the test files, with their child processes. A C test only computes, so its duration counts."""
+def print_costliest_files(tests: list[tuple[str, results.Result]], table: pathlib.Path | None) -> None:
+    """Prints the times of the test files, with their child processes. A C test only computes, so its duration counts.
+
+    `table` gets the times of all files.
+    """
     wall_s, cpu_s, counts = collections.Counter(), collections.Counter(), collections.Counter()
     for name, test in tests:
         file = f"{name}: {results.source_of(test)}"
@@ -84,6 +88,10 @@ def print_costliest_files(tests: list[tuple[str, results.Result]]) -> None:
     print(f"costliest test files, of {cpu_s.total():.0f} s of CPU time in all:")
     for file, seconds in cpu_s.most_common(COSTLIEST_FILES):
         print(f"    {seconds:7.1f} s of CPU in {wall_s[file]:7.1f} s  {file} ({counts[file]})")
+    if table:
+        rows = [f"{seconds:.1f}\t{wall_s[file]:.1f}\t{counts[file]}\t{file}\n" for file, seconds in cpu_s.most_common()]
+        table.write_text("cpu_s\twall_s\ttests\tfile\n" + "".join(rows))
+        print(f"    {table} has all {len(rows)} files")
 
 
 def changed_since(commit: str) -> list[pathlib.Path]:
@@ -140,6 +148,7 @@ def main():
     parser.add_argument("--failed-builds", type=int, default=0)
     parser.add_argument("--page", type=pathlib.Path)
     parser.add_argument("--times", type=pathlib.Path)
+    parser.add_argument("--costs", type=pathlib.Path)
     parser.add_argument("--runs", type=pathlib.Path)
     parser.add_argument("--built", type=pathlib.Path, action="append", default=[])
     parser.add_argument("logs", nargs="*")
@@ -149,7 +158,7 @@ def main():
         print_steps(args.times)
     for folder in args.built:
         print_slowest(f"targets in {folder.name}", target_seconds(folder))
-    print_costliest_files(tests)
+    print_costliest_files(tests, args.costs)
     print_slowest("tests", {f"{name}: {short_name(test['name'])}": test["duration"] for name, test in tests})
     passed = [t for t in tests if t[1]["result"] in PASSED]
     skipped = [t for t in tests if t[1]["result"] in SKIPPED]

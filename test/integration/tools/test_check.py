@@ -31,9 +31,9 @@ endforeach
     "pytest.ini": "[pytest]\ntestpaths = test\naddopts = -p harness.reporting -p no:cacheprovider\n",
     **{f"test/{path}.py": f"import os, pytest\n{marker}\ndef test_it(): assert os.system('sh case {path[-1]}') == 0\n"
        for path, marker in (("test_p", ""), ("test_q", ""), ("test_r", "@pytest.mark.sanitizer"),
-                            ("lint/test_s", "@pytest.mark.style"))}}
+                            ("lint/test_s", "@pytest.mark.style"), ("lint/test_clang_tidy_t", "@pytest.mark.style"))}}
 # The C tests and the test r run in two builds.
-ALL = "aabbccpqrrs"
+ALL = "aabbccpqrrst"
 
 
 class Project:
@@ -80,14 +80,15 @@ def project(tmp_path):
 
 def test_a_run_of_the_same_commit_resumes_except_in_ci(project):
     assert project.check(broken="bp") == ALL
-    assert project.output.endswith("8 passed, 3 failed, 0 skipped\n")
+    assert project.output.endswith("9 passed, 3 failed, 0 skipped\n")
     assert project.check(broken="bp", ci="true") == ALL
 
     assert project.check() == "bbp"
     assert "failed before it passed: build-release: python: test/test_p.py::test_it\n" in project.output
-    assert "not repeated: 8 of the passed tests, which an earlier run of this commit" in project.output
+    assert "not repeated: 9 of the passed tests, which an earlier run of this commit" in project.output
     assert "build-release: python: test/test_q.py (1)\n" in project.output
-    assert project.output.endswith("11 passed, 0 failed, 0 skipped\n")
+    assert "\t1\tbuild-release: lint-c: test/lint/" in (project.root / "build-release/check-costs-full.tsv").read_text()
+    assert project.output.endswith("12 passed, 0 failed, 0 skipped\n")
     assert "no unfinished run" in run(project.root / "tools/check", "--full", "--no-install", "--resume", status=1,
                                       env=dict(os.environ, CI="")).stderr
 
@@ -99,7 +100,7 @@ def test_other_sources_start_again_unless_the_run_is_resumed(project):
 
     project.append("test/test_q.py", "\n")
     project.commit()
-    assert project.check("--resume") == "pqs"
+    assert project.check("--resume") == "pqst"
     assert "not repeated: 8 of the passed tests, which have passed only with other sources" in project.output
     assert "the 2 files that differ from that commit concern 8 of those tests" in project.output
 
