@@ -26,17 +26,24 @@ METRIC_PREFIX = "ringpost_http_"
 FAULT_REPORT = re.compile(r"WARNING: DATA RACE|^panic: |^fatal error: |http: panic serving", re.M)
 
 
-def go_with_race(command, *arguments):
+def has_race_detector():
+    """The detector needs a second build of Go's standard library, so only the long tests and the sanitizer builds get it."""
+    return bool(os.environ.get("RP_TEST_IS_LONG")) or build.is_sanitized()
+
+
+def go(command, *arguments):
     """Runs a Go command in the program's module."""
-    return toolchains.go(SOURCE, command, "-race", *arguments, CGO_ENABLED="1")
+    race = has_race_detector()
+    return toolchains.go(SOURCE, command, f"-race={race}", *arguments, CGO_ENABLED="1" if race else "0")
 
 
 def program():
-    """Returns the path of the program, which has the race detector. A test that calls this needs the marker `downloads`."""
+    """Returns the path of the program. A test that calls this needs the marker `downloads`."""
     def make(folder):
-        go_with_race("build", "-o", folder / "ringpost-http")
+        go("build", "-o", folder / "ringpost-http")
     sources = [path for path in sorted(SOURCE.iterdir()) if not path.name.endswith("_test.go")]
-    return str(toolchains.cached("ringpost-http", [*sources, build.ROOT / "lib/sdk/go"], make) / "ringpost-http")
+    name = "ringpost-http-race" if has_race_detector() else "ringpost-http"
+    return str(toolchains.cached(name, [*sources, build.ROOT / "lib/sdk/go"], make) / "ringpost-http")
 
 
 class Command:

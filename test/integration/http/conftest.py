@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The fixtures of the tests of ringpost-http, which all run the program with the race detector."""
+"""The fixtures of the tests of ringpost-http."""
 import glob
 
 import pytest
