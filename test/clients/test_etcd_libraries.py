@@ -16,6 +16,7 @@ MARKS = {"etcdctl": [], "go-3.6": DOWNLOADS, "python-etcd3": [], "python-etcd3gw
 LONG = [*DOWNLOADS, pytest.mark.long]
 
 
+@pytest.mark.repetition(keep=["go-3.6", "python-etcd3"])
 @pytest.mark.parametrize("client", [pytest.param(c, marks=MARKS.get(c, LONG)) for c in matrix.CLIENTS])
 def test_results_agree_with_etcd_and_with_the_page(client):
     column = matrix.run_client(client)

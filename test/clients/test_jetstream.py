@@ -101,6 +101,7 @@ def through_failures(cluster, commands, enter):
         program.kill()
 
 
+@pytest.mark.repetition(keep=["go", "python"])
 @pytest.mark.parametrize("library", ["go", "python", "node",
                                      *(pytest.param(name, marks=pytest.mark.long) for name in ("python-core", "rust"))])
 def test_library(start, library):

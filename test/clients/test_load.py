@@ -84,6 +84,7 @@ def uses_only_the_fallback(node):
     return node.ready() and 0 < streams["stream_open"] == streams["stream_on_fallback"]
 
 
+@pytest.mark.repetition
 @pytest.mark.parametrize("layout", ["links", *(pytest.param(name, marks=pytest.mark.long) for name in ("node", "fallback"))])
 def test_mixed_sizes_reach_fast_and_slow_readers(enter, layout):
     def play(scenario):

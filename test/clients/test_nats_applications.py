@@ -129,6 +129,7 @@ def test_cli(ends, spawn):
     assert nats("server", "check", "connection", *limits).startswith("OK")
 
 
+@pytest.mark.repetition(keep=["one_node-go", "two_nodes-node"])
 @pytest.mark.parametrize("prepare", [nats_go, lambda: nats_node("service.js")], ids=["go", "node"])
 def test_service(ends, spawn, prepare):
     near, far = ends

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Selects the tests that `tools/check --long=sanitizers` repeats against the builds with sanitizers.
 
-The part takes only tests of the shorter tiers, and none with the marker `unsanitized`. The paths are relative to test/.
+The part takes only tests of the shorter tiers and their repetitions, and none with the marker `unsanitized`.
+The paths are relative to test/.
 """
 import pathlib
 

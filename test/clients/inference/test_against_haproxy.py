@@ -29,11 +29,13 @@ def checked_run(names, **options):
     return results
 
 
-def test_slots_hold_and_sound_servers_give_no_errors():
-    others = ("llama", "overload-stopping")
-    results = checked_run([name for name in SCENARIOS if name not in others], proxies=("ringpost", "haproxy"))
+@pytest.mark.parametrize("names", [
+    pytest.param({"audio", "timeout", "early-stop"}, id="short"),
+    pytest.param(SCENARIOS.keys() - {"llama", "overload-stopping"}, id="all", marks=pytest.mark.long)])
+def test_slots_hold_and_sound_servers_give_no_errors(names):
+    results = checked_run([name for name in SCENARIOS if name in names], proxies=("ringpost", "haproxy"))
 
-    for name in ("audio", "slow-link", "timeout", "early-stop"):
+    for name in names & {"audio", "slow-link", "timeout", "early-stop"}:
         assert results[name, "ringpost"].outcomes == results[name, "haproxy"].outcomes, name
 
 

@@ -99,7 +99,7 @@ def as_foreign_json(value):
         return b"1" * 5000
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in (1, 2, 3))])
 def test_the_shortcuts_change_no_byte_value_or_error(seed):
     rng = random.Random(seed)
     plain_hints = refusals = 0

@@ -48,7 +48,8 @@ def test_no_value_waits_for_a_step_that_holds_the_gil(worker, slots):
 
 
 @with_both_kinds_of_slot
-@pytest.mark.parametrize("read, is_list", [(read_blocking, False), (read_blocking, True), (read_async, True)])
+@pytest.mark.parametrize("read, is_list", [
+    pytest.param(read_blocking, False, marks=pytest.mark.long), (read_blocking, True), (read_async, True)])
 def test_small_values_pause_for_a_slow_reader_and_leaving_closes_the_generator(worker, slots, read, is_list):
     def count():
         return int(pathlib.Path("count").read_text())

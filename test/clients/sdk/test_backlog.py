@@ -55,6 +55,7 @@ def check_end(cluster, worker, kind, faults_count):
     assert sum(worker.runs(str(i)) for i in range(COUNT)) <= COUNT + faults_count * SLOTS
 
 
+@pytest.mark.repetition(keep=["go-tasks"])
 @pytest.mark.parametrize("sdk, kind", CASES)
 def test_one_dispatcher_is_killed_and_the_next_is_cut_off(enter, monkeypatch, sdk, kind):
     command = DRIVERS[sdk]()  # The namespaces allow no download.
@@ -88,6 +89,7 @@ def test_one_dispatcher_is_killed_and_the_next_is_cut_off(enter, monkeypatch, sd
     check_end(cluster, worker, kind, faults_count=2)
 
 
+@pytest.mark.repetition(keep=["python-messages"])
 @pytest.mark.parametrize("sdk, kind", CASES)
 def test_a_lone_node_is_killed(enter, start, sdk, kind):
     cluster = SmallCluster(1)

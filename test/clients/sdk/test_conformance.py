@@ -237,6 +237,7 @@ def sdk(request):
     return DRIVERS[request.param]()
 
 
+@pytest.mark.repetition(keep=["python"])
 def test_jobs_run_once_through_cut_connections(enter, start, sdk):
     cluster = Cluster(nodes=1, resume_ms=LONG_RESUME_MS)
     # The node announces a closed port, so that the clients cannot bypass their proxies.
@@ -291,6 +292,7 @@ def cut_at_messages(front, back, requester, worker):
     return jobs
 
 
+@pytest.mark.repetition(keep=["python"])
 def test_tls_and_logins(enter, ca, sdk):
     """The node requires TLS and a client certificate. A password selects another user than the certificate."""
     def certificate(user):
@@ -372,6 +374,7 @@ def replace_text(path, text):
     draft.replace(path)
 
 
+@pytest.mark.repetition(keep=["go"])
 def test_expiring_tokens(enter, tmp_path, sdk):
     """A renewed token keeps a job running. Without one, a worker exits, and a requester fails until it gets one."""
     def start_drivers(token):

@@ -136,6 +136,7 @@ def test_a_resubmitted_job_precedes_the_backlog(trio):
     assert starts(worker) == [running, lost, *backlog]
 
 
+@pytest.mark.repetition(keep=["go"])
 @both_sdks
 def test_a_lost_job_runs_ahead_of_its_credit_up_to_a_limit(lone):
     node, gate = lone.cluster.nodes[0], Gate()
@@ -176,6 +177,7 @@ def test_the_lost_jobs_of_a_worker_share_their_memory(lone):
     assert count_sent() <= total_pieces + 8 * slots
 
 
+@pytest.mark.repetition(keep=["go"])
 @both_sdks
 def test_an_idempotent_job_leaves_an_absent_worker_and_cancels_that_run_later(enter, lone):
     node, gate = lone.cluster.nodes[0], Gate()
@@ -224,6 +226,7 @@ def test_an_idempotent_job_waits_for_the_workers_of_a_restarted_node(enter, lone
     requester.expect(name, chunks(16))
 
 
+@pytest.mark.repetition
 @pytest.mark.parametrize("sdk, durability, lost", [
     ("go", "disk", "dispatcher"), long("python", "memory", "dispatcher"), long("go", "memory", "caller")])
 def test_group_limit_waits_for_a_rejoin(trio, durability, lost):
@@ -248,6 +251,7 @@ def test_group_limit_waits_for_a_rejoin(trio, durability, lost):
     eager.expect(second, chunks(16))
 
 
+@pytest.mark.repetition
 @pytest.mark.parametrize("sdk", ["go"])
 def test_a_lost_job_holds_only_its_own_group(trio):
     """The held group has no message when the hold begins."""

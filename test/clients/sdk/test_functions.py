@@ -33,25 +33,23 @@ asyncio.run(main())
 """
 
 
-@pytest.fixture
-def checkers():
-    """An interpreter with the type checkers. They find the other packages through functions_python()."""
-    return toolchains.virtualenv("type-checkers", "mypy==2.5.0", "pyright[nodejs]==1.1.414")
-
-
-def test_mypy(checkers):
-    run(checkers, "-m", "mypy", "--strict", "--python-version", "3.10", "--python-executable", functions_python(),
+def test_mypy():
+    python = toolchains.virtualenv("mypy", "mypy==2.5.0")
+    run(python, "-m", "mypy", "--strict", "--python-version", "3.10", "--python-executable", functions_python(),
         "--cache-dir", build.cache("mypy"), build.ROOT / "lib/sdk/python/ringpost", HERE / "sdk/function_types.py",
         timeout=600)
 
 
-def test_pyright(checkers, tmp_path):
-    run(checkers, "-m", "pyright", "--pythonpath", functions_python(), HERE / "sdk/function_types.py", cwd=tmp_path,
+@pytest.mark.repetition
+def test_pyright(tmp_path):
+    python = toolchains.virtualenv("pyright", "pyright[nodejs]==1.1.414")
+    run(python, "-m", "pyright", "--pythonpath", functions_python(), HERE / "sdk/function_types.py", cwd=tmp_path,
         env=dict(os.environ, PYRIGHT_PYTHON_IGNORE_WARNINGS="1"), timeout=600)
 
 
 @pytest.mark.parametrize("selection", [pytest.param("not processes and not batch", marks=pytest.mark.core, id="plain"),
-                                       pytest.param("not processes and batch", marks=pytest.mark.core, id="batches"), "processes"])
+                                       pytest.param("not processes and batch", id="batches"),
+                                       pytest.param("processes", marks=pytest.mark.long)])
 def test_function_cases(selection):
     run_cases("function_cases.py", "-k", selection)
 
@@ -59,12 +57,13 @@ def test_function_cases(selection):
 @pytest.mark.parametrize("cases", ["worker_cases.py", "gpu_cases.py", "codec_cases.py", "shortcut_cases.py", "stream_cases.py",
                                    "value_cases.py", "vector_cases.py"])
 def test_cases(cases):
-    run_cases(cases, "-k", "not busy_pool")
+    run_cases(cases, "-m", "not long")
 
 
 @pytest.mark.long
-def test_a_loading_worker_joins_a_busy_pool():
-    run_cases("worker_cases.py", "-k", "busy_pool")
+@pytest.mark.parametrize("cases", ["worker_cases.py", "shortcut_cases.py", "stream_cases.py"])
+def test_long_cases(cases):
+    run_cases(cases, "-m", "long")
 
 
 @pytest.mark.long
@@ -78,7 +77,7 @@ def run_cases(cases, *options, python=None):
     env = dict(os.environ, RINGPOSTD=build.program("ringpostd"), RINGPOSTCTL=build.program("ringpostctl"), PYTEST_ADDOPTS="",
                HYPOTHESIS_STORAGE_DIRECTORY=str(build.cache("hypothesis")))
     run(python or functions_python(), "-m", "pytest", "-c", os.devnull, "--noconftest", "-p", "no:cacheprovider", "--tb=short",
-        HERE / "sdk" / cases, *options, env=env, timeout=900)
+        "-o", "markers=long", HERE / "sdk" / cases, *options, env=env, timeout=900)
 
 
 def test_an_app_without_pydantic_names_the_remedy():

@@ -51,6 +51,7 @@ def test_only_marked_results_count_against_a_worker(enter, start, command):
     assert (listed["name"], int(listed["failures"])) == ("gpu3", 5)
 
 
+@pytest.mark.repetition
 def test_a_frozen_worker_keeps_its_job_and_gets_no_other(enter, start, command):
     node, = start(with_sockets(Cluster(nodes=1))).nodes
     requester, frozen = enter(Requester(command, node.socket)), enter(Worker(command, node.socket, "q", slots=4))

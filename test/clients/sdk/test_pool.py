@@ -249,6 +249,7 @@ def new_pool(request, enter, start):
     return lambda: Pool(command, node, requester)
 
 
+@pytest.mark.repetition(keep=["go"])
 def test_exact_slots(new_pool):
     for case in CASES:
         with new_pool() as p:

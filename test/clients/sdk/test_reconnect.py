@@ -68,12 +68,14 @@ def assert_backs_off(server):
     assert time.monotonic() - began > 2.5
 
 
+@pytest.mark.repetition(keep=["go"])
 def test_the_pauses_grow(enter, listen, sdk):
     server, address = listen()
     enter(Requester(sdk, address, wait="1"))
     assert_backs_off(server)
 
 
+@pytest.mark.repetition(keep=["go"])
 def test_a_slow_login_is_awaited(enter, node, sdk):
     proxy = enter(Proxy(node.nats))
     proxy.hidden = b"connect_urls"
@@ -148,6 +150,7 @@ def test_python_reconnects_with_renewed_tls_files(enter, start, ca, tmp_path):
     requester.expect(requester.start("q", "", verb="publish"), [])
 
 
+@pytest.mark.repetition(keep=["python"])
 def test_a_client_leaves_a_frozen_node_for_an_announced_one(enter, start, freeze, sdk):
     cluster = start(with_listeners(Cluster(nodes=2, in_memory=True)))
     own, other = cluster.nodes
@@ -179,6 +182,7 @@ def test_large_messages_cross_a_slow_link_on_one_connection(enter, node):
     assert [proxy.seen[UP].count(b"CONNECT {") for proxy in proxies] == [1, 1, 1, 1]
 
 
+@pytest.mark.repetition
 def test_ringpostctl_sends_a_large_job_over_a_slow_link(enter, node):
     proxy = enter(Proxy(node.client))
     proxy.bytes_per_s = 200_000
@@ -187,6 +191,7 @@ def test_ringpostctl_sends_a_large_job_over_a_slow_link(enter, node):
     assert subprocess.check_output(command, input=b"job chunks:1:1:0\n".ljust(1_400_000), timeout=WAIT_S).strip() == b"0"
 
 
+@pytest.mark.repetition(keep=["python"])
 def test_a_worker_cancels_a_job_that_was_lost_with_its_node(enter, node, sdk):
     """The handler sends no chunk, whose refusal would reveal the loss."""
     worker, requester = enter(Worker(sdk, node.nats, "q")), enter(Requester(sdk, node.nats))

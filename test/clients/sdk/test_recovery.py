@@ -202,6 +202,7 @@ def test_jobs_in_every_state_outlive_a_lone_node(enter, lone):
     assert {lone.runs(name) for name in (silent, unread, failing, confirmed, ending, cancelled)} == {1}
 
 
+@pytest.mark.repetition(keep=["go"])
 @both_sdks
 def test_a_stopping_worker_keeps_its_response_through_an_outage(lone):
     node, gate = lone.cluster.nodes[0], Gate()
@@ -271,6 +272,7 @@ def test_functions_in_a_child_process_outlive_their_dispatcher(enter, monkeypatc
     assert caller.lines == [["first", "1"], ["square", "9"], ["rest", "2"]]
 
 
+@pytest.mark.repetition(keep=["python"])
 @both_sdks
 def test_an_idempotent_job_is_submitted_again_three_times(lone):
     node = lone.cluster.nodes[0]
@@ -282,6 +284,7 @@ def test_an_idempotent_job_is_submitted_again_three_times(lone):
     requester.expect(name, [], "error", "OUTCOME_UNKNOWN")
 
 
+@pytest.mark.repetition(keep=["options0-ending0-1-python", "options1-ending1-2-go"])
 @both_sdks
 @pytest.mark.parametrize("options, ending, runs", [([], ["error", "WORKER_LOST"], 1), (["idempotent=1"], ["done"], 2)])
 def test_only_an_idempotent_job_outlives_its_worker(lone, options, ending, runs):
@@ -297,6 +300,7 @@ def test_only_an_idempotent_job_outlives_its_worker(lone, options, ending, runs)
     assert lone.runs(name) == runs
 
 
+@pytest.mark.repetition(keep=["go"])
 @both_sdks
 def test_the_crash_of_a_worker_does_not_repeat_an_idempotent_job_that_has_a_chunk(lone):
     node = lone.cluster.nodes[0]
@@ -326,6 +330,7 @@ def test_a_job_ends_if_its_other_end_dies_with_the_node(lone):
     lone.check_slots(requesters[0], 1)
 
 
+@pytest.mark.repetition(keep=["python"])
 @both_sdks
 def test_a_rejoin_outlasts_broken_connections(enter, lone):
     node, gate = lone.cluster.nodes[0], Gate()

@@ -97,6 +97,7 @@ def judge(load, workers, how):
         assert sum(worker.runs(name) for worker in workers) <= 1, name
 
 
+@pytest.mark.repetition(keep=["go-sigterm"])
 @pytest.mark.parametrize("sdk, how", [
     ("python", "drain"), ("go", "sigterm"),
     *(pytest.param(*case, marks=pytest.mark.long)
@@ -141,6 +142,7 @@ def test_jobs_outlast_a_rolling_restart(enter, start, sdk, how):
     judge(load, workers, how)
 
 
+@pytest.mark.repetition(keep=["python"])
 @pytest.mark.parametrize("sdk", ["python", "go"])
 def test_a_stopping_node_confirms_a_slow_publish(enter, start, freeze, sdk):
     config = {"links": {"dead_after_ms": 30000}, "stop": {"grace_ms": 60000}}

@@ -49,6 +49,7 @@ def wait_search(*proxies):
 
 # ---- Silence ----
 
+@pytest.mark.repetition(keep=["python"])
 def test_a_silent_connection_stays_in_use_and_ends_the_search_when_it_speaks(lone):
     node, = lone.cluster.nodes
     proxies = at_worker, at_requester = only_path(lone, node), only_path(lone, node)
@@ -74,6 +75,7 @@ def test_a_silent_connection_stays_in_use_and_ends_the_search_when_it_speaks(lon
     assert [worker.runs(name) for name in (own, observed, late)] == [1] * 3
 
 
+@pytest.mark.repetition(keep=["python"])
 def test_a_job_that_has_expired_in_the_network_does_not_start(lone):
     node, = lone.cluster.nodes
     proxy = only_path(lone, node)
@@ -90,6 +92,7 @@ def test_a_job_that_has_expired_in_the_network_does_not_start(lone):
     assert worker.runs(expired) == 0
 
 
+@pytest.mark.repetition(keep=["go"])
 def test_the_jobs_that_expire_on_their_way_to_a_silent_node_are_cancelled(lone):
     """The node counts a job's time from its arrival. One job expires before the silence is noticed, and one afterwards."""
     node, = lone.cluster.nodes
@@ -111,6 +114,7 @@ def test_the_jobs_that_expire_on_their_way_to_a_silent_node_are_cancelled(lone):
     assert [worker.runs(name) for name in expired] == [0, 0]
 
 
+@pytest.mark.repetition(keep=["go"])
 def test_a_silent_connection_ends_only_when_its_successor_has_logged_in(lone):
     node, = lone.cluster.nodes
     proxy, gate = only_path(lone, node), Gate()
@@ -128,6 +132,7 @@ def test_a_silent_connection_ends_only_when_its_successor_has_logged_in(lone):
     assert worker.runs(job) == 1
 
 
+@pytest.mark.repetition(keep=["python"])
 def test_the_loss_of_a_silent_connection_keeps_the_login_that_is_under_way(lone):
     node, = lone.cluster.nodes
     proxy = only_path(lone, node)
@@ -288,6 +293,7 @@ def trio(enter, start, sdk):
     return FullNode(enter, start, sdk)
 
 
+@pytest.mark.repetition(keep=["go"])
 def test_a_node_without_memory_sends_a_resuming_caller_on(trio):
     finding, = (f for f in trio.findings() if f["check"] == "user_memory_full")
     assert finding["name"] == "n1" and "the user 127.0.0.1 " in finding["message"]
@@ -303,6 +309,7 @@ def test_a_node_without_memory_sends_a_resuming_caller_on(trio):
     assert (trio.worker.runs(trio.job), logins(other_path)) == (1, 1)
 
 
+@pytest.mark.repetition(keep=["python"])
 def test_a_resuming_caller_tries_the_same_node_again(trio):
     trio.crash_and_wait_refused()
     for hog in trio.hogs:

@@ -43,6 +43,7 @@ def begin(server, worker, queue, id, data):
     wait_until(f"task {id} has begun", lambda: f"began {id}" in worker.lines())
 
 
+@pytest.mark.repetition(keep=["python"])
 def test_one_stuck_handler_ends_the_process_after_the_others(enter, server, command, tmp_path):
     worker = enter(Program(*command, server.nats, "600"))
     for queue in ("watched", "other"):

@@ -125,6 +125,7 @@ def restart_each_node(rig):
         rig.cluster.start(node)
 
 
+@pytest.mark.repetition
 @pytest.mark.parametrize("fault", [crash_the_dispatcher, pytest.param(restart_each_node, marks=pytest.mark.long)])
 def test_a_long_task_runs_once(enter, start, tmp_path, fault):
     """Each node has a worker with a task. No handler reports progress, and one of the workers is stopping."""

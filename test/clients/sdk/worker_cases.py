@@ -114,6 +114,7 @@ def test_a_loading_worker_stops_at_once(worker, slots):
 
 
 @with_both_kinds_of_slot
+@pytest.mark.long
 def test_a_worker_that_loads_for_25_s_fails_no_call_of_a_busy_pool(worker, slots):
     def call_until_the_newcomer_answers(_):
         wait_until(lambda: programs.where.options(timeout=5).call(0.1)[0] not in veterans)
@@ -197,7 +198,7 @@ def test_sys_exit_costs_one_attempt_and_one_child(worker):
     assert (process.poll(), len(lines("exits"))) == (None, 1)
 
 
-@pytest.mark.parametrize("how", ["crash", "exit", "kill", "leak"])
+@pytest.mark.parametrize("how", ["crash", *(pytest.param(how, marks=pytest.mark.long) for how in ("exit", "kill", "leak"))])
 def test_a_task_that_has_ended_a_child_returns_after_twice_the_start_time(worker, how):
     """The usual backoff is at most a second, and the other child would take the task."""
     worker("--processes", "2", "--max-memory", "200", "--ready-file", "ready", ON_START="time.sleep(0.6)")
@@ -445,7 +446,7 @@ def test_the_waiting_items_of_a_worker_without_a_child_go_to_another_worker(work
     assert waiting.result(WAIT_S)
 
 
-@pytest.mark.parametrize("helper", ["thread", "daemon", "executor"])
+@pytest.mark.parametrize("helper", ["thread", *(pytest.param(x, marks=pytest.mark.long) for x in ("daemon", "executor"))])
 def test_a_cancellation_reaches_a_helper_thread_which_keeps_the_slot(worker, helper):
     worker("--processes", "1")
     stream = programs.chat.stream(helper)

@@ -22,6 +22,7 @@ def driver(sandbox):
     return command
 
 
+@pytest.mark.repetition(keep=["by_address"])
 @pytest.mark.parametrize("by_name", [False, True], ids=["by_address", "by_name"])
 def test_faults(enter, start, tmp_path, by_name):
     python, go, http = DRIVERS["python"](), DRIVERS["go"](), http_proxy.program()

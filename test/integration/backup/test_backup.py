@@ -537,6 +537,7 @@ def test_refusals():
         assert output.count("had the durability") == 1 and view(c, "q1")["messages"] == 1
 
 
+@pytest.mark.repetition
 def test_partial():
     """A backup saves the available queues, also without a leader, names the rest, and keeps an earlier file."""
     with running(3, queues={"disk_reserve_bytes": "4 MiB", "rebalance_s": 0}) as (c, node):
@@ -623,6 +624,7 @@ def test_more_nodes_than_copies():
             assert drain(c, name, MESSAGE_BYTES) == list(range(count))
 
 
+@pytest.mark.repetition
 def test_shortage():
     """A restore that lacks disk space, durable queues or the memory for an index changes nothing."""
     def refusal(node, *queues):

@@ -77,6 +77,7 @@ def start_workers(middle, far):
     return local, remote
 
 
+@pytest.mark.repetition(keep=["members"])
 @pytest.mark.parametrize("cluster", CLUSTERS, indirect=True)
 def test_jobs_avoid_the_broken_path(cluster):
     middle, near, far = roles(cluster)
@@ -138,6 +139,7 @@ def test_named_reply_queues(cluster):
         assert [r.wait(WAIT_S) for r in requesters] == [0] * len(requesters)
 
 
+@pytest.mark.repetition
 @pytest.mark.parametrize("cluster", ["edges"], indirect=True)
 def test_path_that_has_never_worked(cluster):
     middle, near, far = roles(cluster)

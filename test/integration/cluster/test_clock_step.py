@@ -18,6 +18,7 @@ def round_trip(producer, host, watch, queue, value):
     assert delete(host, watch.wait(value)) == 1
 
 
+@pytest.mark.repetition(keep=["ahead"])
 @pytest.mark.parametrize("offset_s", [7200, -7200], ids=["ahead", "behind"])
 def test_corrected_clock(start, offset_s):
     # The periodic sync is too rare to help, so the recovery has to start its own.

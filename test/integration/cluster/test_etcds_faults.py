@@ -149,6 +149,7 @@ def test_forged_x_peer(cluster):
     assert a.stat("etcd_peer_unauthenticated") >= before + 3
 
 
+@pytest.mark.repetition
 @pytest.mark.cluster(nodes=3, config={"links": {"dead_after_ms": 15000}, "repl": "{ack_ms: 500}"}, in_memory=True)
 def test_hung_peer_and_a_put(cluster, freeze):
     """A hung peer delays a put only by repl.ack_ms. In etcds a put waited for every peer indefinitely."""

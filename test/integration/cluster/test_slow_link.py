@@ -39,6 +39,7 @@ def wait_large(node, text):
     wait_until("the key has arrived", lambda: value(node, "large") == text, seconds=120)
 
 
+@pytest.mark.repetition
 def test_write(nodes):
     """The key travels in a request."""
     sender, receiver = nodes
@@ -82,6 +83,7 @@ def fill(node, queues, messages, size):
             node.etcdctl("put", f"/q/q{queue}/p/{i}", data=b"x" * size)
 
 
+@pytest.mark.repetition(keep=["backlog"])
 @pytest.mark.parametrize("queues, messages, size", [(1, 20, 50_000), (1, 1, 1_000_000), (4, 5, 50_000)],
                          ids=["backlog", "large message", "several queues"])
 def test_stop_finishes_a_transfer(hasty_nodes, queues, messages, size):

@@ -157,6 +157,7 @@ def test_a_frozen_worker_gets_no_more_jobs_than_it_has_slots(sh):
     assert sh.run("q", "x") == b"frozen\n"
 
 
+@pytest.mark.repetition
 def test_a_frozen_worker_is_silent_until_it_wakes_up(sh):
     node = sh.cluster.nodes[0]
     sh.work("idle", "--name", "idle", "--", "true")

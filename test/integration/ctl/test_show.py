@@ -64,6 +64,7 @@ def show_neighbours(a, b):
     assert "local, valid" in table and used[0]["mac"] in table, table
 
 
+@pytest.mark.repetition(keep=["ipv6"])
 @pytest.mark.parametrize("ipv6", [False, True], ids=["ipv4", "ipv6"])
 def test_show(start, ipv6):
     a, b = start(Cluster(port="memif", ipv6=ipv6, in_memory=True)).nodes

@@ -176,6 +176,7 @@ def order(dish):
     wait_until(f"{url} has its report", lambda: json.loads(curl(url)) == {"report": [dish.upper()]})
 
 
+@pytest.mark.repetition(keep=["preload"])
 @pytest.mark.parametrize("preload", [pytest.param(flag, marks=DOWNLOADS) for flag in (" --preload", "")],
                          ids=["preload", "plain"])
 def test_background_tasks(tmp_path, django_page, preload):
@@ -199,6 +200,7 @@ def test_background_tasks(tmp_path, django_page, preload):
     assert "Traceback" not in (tmp_path / "web.log").read_text()
 
 
+@pytest.mark.repetition(keep=["blocking"])
 @pytest.mark.downloads
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("is_async", [False, True], ids=["blocking", "async"])

@@ -153,6 +153,7 @@ def test_a_team_without_a_disk_quota_runs_jobs_but_stores_nothing(start):
     assert not view(c, "q")
 
 
+@pytest.mark.repetition(keep=["converted"])
 @pytest.mark.parametrize("is_converted", [False, True], ids=["in memory", "converted"])
 def test_jobs_go_on_while_a_full_disk_refuses_tasks(start, is_converted):
     c = make_cluster(1)
@@ -293,6 +294,7 @@ def test_ten_thousand_queues_keep_a_message_each(start, nodes):
         assert drain(c, name) == [0]
 
 
+@pytest.mark.repetition(keep=["full"])
 @pytest.mark.parametrize("fault", ["full", "slow"])
 def test_one_sick_disk_of_three_fails_no_first_put(start, fault):
     """The queue with the worker begins on the sick node, and so do the new queues."""

@@ -47,6 +47,7 @@ def shrunk_cluster(start):
     return c
 
 
+@pytest.mark.repetition(keep=["1"])
 @pytest.mark.parametrize("missing", [1, 2])
 def test_stop_in_turn(start, missing):
     """Either of the last two nodes resumes the queue, although the very last one could not write to Raft."""
@@ -76,6 +77,7 @@ def test_stop_five_in_turn(start):
     assert drain(c, "wide") == list(range(10))
 
 
+@pytest.mark.repetition
 def test_old_image(start, tmp_path):
     """An image from an earlier orderly stop does not pass for the copy that has stopped last."""
     c = shrunk_cluster(start)
@@ -107,6 +109,7 @@ def test_forced_cluster(start):
     assert "or a forced cluster has forgotten" in survivor.run_ctl("recover", "disk", "--dry-run").stdout
 
 
+@pytest.mark.repetition
 @pytest.mark.parametrize("nodes, queues", [
     (3, 20), pytest.param(5, 20, marks=pytest.mark.long), pytest.param(3, 3000, marks=pytest.mark.long)])
 def test_stop_at_once(start, nodes, queues):
@@ -135,6 +138,7 @@ def test_stop_at_once(start, nodes, queues):
     assert set(confirmed) <= set(drain(c, "disk"))
 
 
+@pytest.mark.repetition(keep=["2-copies1"])
 @pytest.mark.parametrize("founders, copies", [(1, {}), (2, {"copies": 3})])
 def test_adding_a_member(start, founders, copies):
     """A queue confirms writes while a new voter has not started, and until that voter has its copy."""

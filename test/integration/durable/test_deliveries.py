@@ -23,6 +23,7 @@ def next_after_marker(client, name):
     return client.fetch(name)[0].data
 
 
+@pytest.mark.repetition(keep=["kill"])
 @pytest.mark.parametrize("end", ["stop", "kill"])
 def test_restart(start, end):
     """A confirmed nak and a last permitted delivery survive a crash, and a clean stop keeps every delivery."""

@@ -102,6 +102,7 @@ def test_a_write_that_may_be_repeated_does_not_fail_the_log(start):
     assert drain(c, "q") == list(range(5))
 
 
+@pytest.mark.repetition
 def test_a_lasting_fault_keeps_the_voter(start):
     c = start_with_messages(start, 3)
     sick, sound, third = c.nodes

@@ -107,6 +107,7 @@ def test_a_backlog_reaches_a_limit(start, tmp_path, limit):
     wait_puts_work(node)
 
 
+@pytest.mark.repetition
 @pytest.mark.parametrize("takes", ["bytes", pytest.param("inodes", marks=pytest.mark.long)])
 def test_another_program_takes_all_that_becomes_free(start, tmp_path, takes):
     """Acks and jobs work through several crashes, although clients have also tried to fill the Raft log."""

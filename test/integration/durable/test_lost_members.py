@@ -96,6 +96,7 @@ def holders(c, name):
     return {c.member(copy["node"]) for copy in wait_state(c, name)["copies"]}
 
 
+@pytest.mark.repetition(keep=["running"])
 @pytest.mark.parametrize("power_fails", [True, False], ids=["restarted", "running"])
 def test_three_of_five(start, power_fails):
     """The guide recovers every message that has a surviving copy, although the command runs on an outdated survivor."""

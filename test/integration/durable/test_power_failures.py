@@ -254,6 +254,7 @@ def test_cluster(start, count):
     outages.finish()
 
 
+@pytest.mark.repetition
 @pytest.mark.parametrize("count", [5, pytest.param(30, marks=LONG)])
 def test_single_node(start, count):
     """A power failure after a confirmation loses nothing with one copy either, as Jepsen tested with NATS 2.12.1."""

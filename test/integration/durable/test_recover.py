@@ -100,6 +100,7 @@ def lose_index_and_log(node):
         shutil.rmtree(path)
 
 
+@pytest.mark.repetition(keep=["lose_index_and_log"])
 @pytest.mark.parametrize("harm", [lose_index, pytest.param(damage_index, marks=pytest.mark.long), lose_index_and_log])
 def test_rebuilt_index(start, harm):
     """The data files supply the messages of several epochs in their order, large messages and the deduplication keys."""

@@ -74,6 +74,7 @@ def wait_healthy(c):
         wait_until(f"{node.name} is healthy", lambda: is_ready(node) and not node.conditions())
 
 
+@pytest.mark.repetition(keep=["behind"])
 @HOURS
 def test_a_member_that_starts_with_a_wrong_clock_waits_for_its_correction(start, offset_s):
     c, clocks = start_with_clocks(start, 3)
@@ -100,6 +101,7 @@ def test_a_member_that_starts_with_a_wrong_clock_waits_for_its_correction(start,
     shared.check_ages()
 
 
+@pytest.mark.repetition(keep=["ahead"])
 @pytest.mark.parametrize("offset_s", [7200, -7200, 90], ids=["ahead", "behind", "slightly"])
 def test_a_leader_whose_clock_jumps_gives_up_its_copies(start, offset_s):
     """The member leads both Raft and the queue, and messages are put before anyone has noticed the jump."""

@@ -11,6 +11,7 @@ import threading
 import time
 
 import psutil
+import pytest
 from etcd3.etcdrpc import rpc_pb2 as pb
 
 from harness import build, timing
@@ -61,6 +62,7 @@ def flooding(server, kind):
     flooder.result()
 
 
+@pytest.mark.repetition
 @timing.has_bounds
 def test_floods(ringpostd):
     put_cpu_s, growth_mib = (PUT_CPU_ASAN_S, GROWTH_ASAN_MIB) if build.is_sanitized() else (PUT_CPU_S, GROWTH_MIB)

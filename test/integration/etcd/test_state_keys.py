@@ -330,6 +330,7 @@ def test_the_guide_gives_up_on_a_node_whose_messages_cannot_move(start):
     assert DO in a.etcdctl("put", "/_ringpost/drain", a.name, check=False).stderr
 
 
+@pytest.mark.repetition(keep=["raft"])
 @both_modes
 def test_rolling_restart_under_load(start, in_memory):
     """Three nodes are drained and restarted with only etcdctl and signals, and no job fails."""

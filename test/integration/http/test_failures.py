@@ -128,6 +128,7 @@ def test_a_crashed_dispatcher_fails_only_its_waiting_requests(enter, program, st
     assert kept.reply().result == OK
 
 
+@pytest.mark.repetition
 def test_requests_end_while_a_lone_node_stays_down(rig):
     server, door = rig.server("--slots=1"), rig.door()
     calls = [Call(door, "/q/q/", Script(GATE, whole()).fields) for _ in range(2)]
@@ -226,6 +227,7 @@ def test_an_idempotent_request_ends_with_the_crash_of_its_server(rig):
     assert survivor.targets() == []
 
 
+@pytest.mark.repetition
 def test_a_request_at_a_frozen_relay_gets_no_503(rig, freeze):
     """Nobody can tell whether the relay has sent the request before it froze."""
     server, door = rig.server(), rig.door("--wait=1s")

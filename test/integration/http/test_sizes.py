@@ -71,6 +71,7 @@ def test_uploads_for_a_cold_model_wait_unread_and_others_pass(rig):
         assert [upload.result().result for upload in uploads] == [OK] * UPLOADS
 
 
+@pytest.mark.repetition
 def test_uploads_that_name_a_cold_model_last_are_refused_beyond_its_share(rig):
     rig.server()
     door, order = rig.door("--model=q", "--model=cold", "--memory-mib=16"), ("image", "model")
@@ -109,6 +110,7 @@ def test_a_reloaded_size_limit_needs_no_restart(enter, program, start):
     wait_until("the relay stores a large result", lambda: outcome(door, submit(door, "/q/q/", large.fields)).body == body)
 
 
+@pytest.mark.repetition(keep=["queue_bytes"])
 @pytest.mark.parametrize("option", ["queue_bytes", "queue_memory_bytes"])
 def test_uploads_wait_for_a_full_queue(enter, program, start, option):
     rig = Rig(enter, program, start(with_listeners(Cluster(nodes=1, resume_ms=None, config={"limits": {option: "4 MiB"}}))))

@@ -153,6 +153,7 @@ def test_rules(cluster):
     another_worker(a, b, c)
 
 
+@pytest.mark.repetition(keep=["-crash", ";at_most_once=false-delete"])
 @pytest.mark.parametrize("end", ["crash", "delete"])
 @pytest.mark.parametrize("settings", ["", ";at_most_once=false"])
 def test_a_job_runs_at_most_once_unless_either_side_allows_more(cluster, end, settings):

@@ -105,6 +105,7 @@ def kernel_closes_first(link):
     return counters
 
 
+@pytest.mark.repetition(keep=["tap-True", "jumbo-packet-True"])
 @pytest.mark.parametrize("device, ecn", [
     ("tap", True), ("packet", False), ("jumbo-packet", True),
     *(pytest.param(*case, marks=pytest.mark.long) for case in (("tap", False), ("packet", True), ("jumbo-tap", False)))])

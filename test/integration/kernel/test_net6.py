@@ -68,6 +68,7 @@ def link_local_address():
     return ipaddress.IPv6Address(b"\xfe\x80" + bytes(6) + bytes([mac[0] ^ 2]) + mac[1:3] + b"\xff\xfe" + mac[3:])
 
 
+@pytest.mark.repetition(keep=["100"])
 @pytest.mark.parametrize("vlan", [0, 100])
 def test_neighbour_and_router(ours, namespace, vlan):
     far = namespace("far")

@@ -223,6 +223,7 @@ def ctl_message(node, far, largest):
 
 
 # Each setup needs up to 3 GiB of memory.
+@pytest.mark.repetition(keep=["port-tls-tight-scaled"])
 @pytest.mark.xdist_group("memory")
 @pytest.mark.parametrize("words", [*SETUPS, *(pytest.param(words, marks=pytest.mark.long) for words in LONG_SETUPS)])
 def test_largest_message(enter, ca, words):
@@ -254,6 +255,7 @@ def test_largest_message(enter, ca, words):
         assert node.stat("port_tx_bytes") > least
 
 
+@pytest.mark.repetition
 @pytest.mark.unsanitized
 def test_large_pauses():
     """On no path does a shard copy more in one loop iteration than a link's window, a client's ring and a socket take."""

@@ -266,6 +266,7 @@ def wait_quiet(node):
     wait_until("the node has stopped reading", is_quiet)
 
 
+@pytest.mark.repetition(keep=["tenant"])
 @pytest.mark.parametrize("is_tenant", [False, True], ids=["stranger", "tenant"])
 def test_memory(started, is_tenant, monkeypatch):
     """No attack grows the node beyond the budget, only the attacker is evicted, and all memory is released."""

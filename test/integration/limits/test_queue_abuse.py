@@ -17,6 +17,7 @@ def policies(*items):
     return {"queues": {"policies": list(items)}, "stop": {"grace_ms": 100}}
 
 
+@pytest.mark.repetition
 @pytest.mark.cluster(config=SMALL_NODE)
 def test_unacked(node, kv):
     """A consumer that never acks does not let its queue use up the reserve."""
@@ -60,6 +61,7 @@ def test_reads(cluster):
     assert far.delete_batch(keys) == [1] * len(keys)
 
 
+@pytest.mark.repetition
 @pytest.mark.cluster(config={"max_request_bytes": 8 * MIB + 4096, "stop": {"grace_ms": 100}})
 def test_reads_of_several_queues(cluster):
     """Concurrent requests for the largest messages of several queues do not overflow the stream either."""
@@ -101,6 +103,7 @@ def test_zero_byte(node, kv):
 
 
 # The small window makes the link slower than the replay.
+@pytest.mark.repetition
 @pytest.mark.cluster(config={"deliver": {"window_kib": 64}} | policies(
     {"match": "source", "dead_letter": "dead", "ttl_ms": 1, "bytes_max": 1 << 30}, {"match": "dead", "bytes_max": 1 << 30}))
 def test_large_replay(cluster):

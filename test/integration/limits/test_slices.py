@@ -226,6 +226,7 @@ def deletes(node, user):
     assert keys == [key(i) for i in range(KEYS)]
 
 
+@pytest.mark.repetition(keep=["untimed-raft"])
 @pytest.mark.parametrize("kind", [Cluster, RaftCluster], ids=["broadcast", "raft"])
 @timing.has_bounds
 def test_slices(start, ca, kind):

@@ -63,6 +63,7 @@ def test_history_of_definitions_on_three_members(start):
     assert not users[0].put(f"{DEFINITIONS}eve-0", LARGE).error
 
 
+@pytest.mark.repetition
 def test_history_without_data_dir(start):
     root, eve, bob = start_with_tenants(start)
     assert NO_SHARE in first_refusal([eve], f"{DEFINITIONS}eve-0", LARGE)

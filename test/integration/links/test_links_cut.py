@@ -200,6 +200,7 @@ def slow_clients_are_closed(acceptor):
     assert refused["timeout"] >= 200 and refused["timeout"] + refused["handshake_limit"] >= STRANGERS
 
 
+@pytest.mark.repetition
 def test_hostile_clients(c):
     dialer, acceptor = c.nodes
     invalid_handshakes_are_refused(dialer, acceptor)

@@ -16,6 +16,7 @@ from integration.links.windows import LARGE_BYTES, SMALL_BYTES, keep_queue, make
 WINDOW_BYTES = 3 * MIB
 
 
+@pytest.mark.repetition(keep=["messages-small", "jobs-large", "deliveries-small"])
 @pytest.mark.parametrize("size", [SMALL_BYTES, LARGE_BYTES], ids=["small", "large"])
 @pytest.mark.parametrize("traffic", ["messages", "jobs", "deliveries"])
 def test_one_client_fills_the_window(start, traffic, size):

@@ -133,6 +133,7 @@ def impair(c, spec):
         n.ctl("impair", "0", spec)
 
 
+@pytest.mark.repetition(keep=["short-with_fallback"])
 @pytest.mark.parametrize("fallback", [False, True], ids=["without_fallback", "with_fallback"])
 @pytest.mark.parametrize("port, size", [("vhost", SHORT), pytest.param("vhost", FULL, marks=LONG),
                                         pytest.param("memif", FULL, marks=LONG)], ids=["short", "vhost", "memif"])
@@ -161,6 +162,7 @@ def test_only_the_grpc_fallback_crosses_a_cut(start, start_load, port, fallback,
     check_end(c, growth, pools, result)
 
 
+@pytest.mark.repetition
 @pytest.mark.parametrize("port", ["vhost", pytest.param("memif", marks=pytest.mark.long)])
 def test_large_messages_exceed_the_receive_buffers_and_frame_queues(start, start_load, port):
     c = start(make_cluster(port, fallback=False, dead_after_ms=3000))

@@ -60,6 +60,7 @@ def restart_under_load(c, v, stop_signal, times):
     assert [files_of(n) for n in c.nodes] == [[], []]
 
 
+@pytest.mark.repetition(keep=["0"])
 @each_victim
 def test_a_killed_node_rejoins(start, victim):
     restart_under_load(start(make_cluster("vhost", hugepages="off")), victim, signal.SIGKILL, times=1)

@@ -31,10 +31,9 @@ def check(what, measured):
     assert measured <= recorded * TOLERANCE
 
 
-@pytest.mark.core
 @pytest.mark.few_drivers
 @pytest.mark.parametrize("program, what, mode, n", [
-    pytest.param(program, what, mode, n, id=f"{layer}-{mode}")
+    pytest.param(program, what, mode, n, id=f"{layer}-{mode}", marks=[pytest.mark.core] if mode == "deliver" else [])
     for layer, program in PROGRAMS.items() for what, (mode, n) in instructions.MODES[layer].items()])
 def test_instructions(program, what, mode, n):
     need_comparable_counts()

@@ -147,6 +147,7 @@ def test_planned_stop(start):
     assert any(waits_for_a_follower() for _ in range(3))
 
 
+@pytest.mark.repetition
 @pytest.mark.parametrize("role, state", [("follower", "slow"), *(pytest.param(*case, marks=pytest.mark.long) for case in [
     ("dispatcher", "slow"), ("follower", "full"), ("dispatcher", "full")])])
 def test_impaired_disk(start, role, state):

@@ -161,6 +161,7 @@ def test_copies(enter):
     bulk.wait_served(c, ["large"], ("offline",))
 
 
+@pytest.mark.repetition
 def test_slow_copies_delay_the_exit(enter):
     """A stopping dispatcher waits for the commit of a put, although no copy is fast enough to take the queue meanwhile."""
     c = enter(bulk.make_cluster_with_faulty_disks(False, stop=ENDLESS_GRACE, links={"dead_after_ms": 600000}))
@@ -296,6 +297,7 @@ def count_refills(c, name):
     return sum(n.log_text().count(f"queue {name}: changing the set of copies; 3 of 3") for n in c.nodes)
 
 
+@pytest.mark.repetition
 @pytest.mark.parametrize("rounds", [1, pytest.param(10, marks=[pytest.mark.long, pytest.mark.timeout(1800)])])
 def test_rolling(netns, enter, rounds):
     """Rolling restarts that wait only for /readyz lose nothing and stop no queue, although a refill is slow.

@@ -5,6 +5,8 @@ import re
 import subprocess
 import time
 
+import pytest
+
 from harness import bulk, durable, faults
 from harness.common import KIB, MIB, WAIT_S, wait_until
 
@@ -69,6 +71,7 @@ def check_drain_fails_until_a_purge(node, remedy):
     node.ctl("drain", "--seconds", str(WAIT_S))
 
 
+@pytest.mark.repetition
 def test_drain_fails_if_a_memory_queue_fits_nowhere(start):
     source = start(make_unequal_cluster(1)).nodes[0]
     source.define("large", durability="memory")
@@ -76,6 +79,7 @@ def test_drain_fails_if_a_memory_queue_fits_nowhere(start):
     check_drain_fails_until_a_purge(source, "raise limits.queue_memory_bytes")
 
 
+@pytest.mark.repetition
 def test_a_purge_waits_for_an_attempt_to_move_the_queue(start, freeze):
     source, *others = start(make_unequal_cluster(1)).nodes
     source.define("large", durability="memory")
@@ -92,6 +96,7 @@ def test_a_purge_waits_for_an_attempt_to_move_the_queue(start, freeze):
     source.wait_stat("queue_messages", 0)
 
 
+@pytest.mark.repetition
 def test_drain_fails_if_a_further_copy_fits_nowhere(start):
     c = start(make_unequal_cluster(2))
     source, _, tight = c.nodes

@@ -38,6 +38,7 @@ def test_mtu_shrinks(start):
     assert total(cluster, "link_downs") == 0
 
 
+@pytest.mark.repetition
 def test_mtu_low_at_start(start):
     """The probe of a new link finds the fault before there is any message, also on a shard that is not the lead."""
     switch_drops("meta length gt 1400")
@@ -46,6 +47,7 @@ def test_mtu_low_at_start(start):
     exchange_on_link(cluster, "q", SIZES)
 
 
+@pytest.mark.repetition
 def test_mtu_too_low(enter):
     """If even the smaller packets are dropped, the link stays down, and messages use the gRPC fallback."""
     switch_drops("meta length gt 800")

@@ -18,6 +18,7 @@ def port(index, family, kind, vlan):
     return {**device, family: ADDRESSES[family].format(index + 1), **({"vlan": vlan} if vlan else {})}
 
 
+@pytest.mark.repetition(keep=["ipv4-plain-100", "ipv4-lacp-100", "ipv6-active-backup-100"])
 @pytest.mark.parametrize("family, kind, vlan", [
     ("ipv4", "plain", 100), ("ipv4", "active-backup", 0), ("ipv4", "lacp", 100),
     ("ipv6", "plain", 0), ("ipv6", "active-backup", 100), ("ipv6", "lacp", 0),

@@ -90,6 +90,7 @@ def site(request, netns, start, ca):
     return node, peer, (address, NATS_PORT), (address, link_port), strangers
 
 
+@pytest.mark.repetition(keep=["port"])
 def test_peer_links_during_a_flood(site):
     node, peer, _, links, strangers = site
     flood = multiprocessing.get_context("fork").Process(target=strangers.flood, args=(links, 300_000), daemon=True)
@@ -181,6 +182,7 @@ class Hosts6:
         return "syn-ack" if frame[20] == 6 else "reply" if frame[54] == 136 else None, frame[38:54]
 
 
+@pytest.mark.repetition(keep=["ipv6"])
 @pytest.mark.parametrize("hosts", [Hosts4(), Hosts6()], ids=["ipv4", "ipv6"])
 def test_new_hosts_reach_every_shard(netns, start, hosts):
     """Hosts arrive in groups. After a failover they ask for the node's MAC address, and after a restart they know it."""

@@ -91,6 +91,7 @@ def test_gateway_outside_host_prefix(netns, start, family, base, length):
     exchange_on_link(cluster, "q", [100, 100_000])
 
 
+@pytest.mark.repetition(keep=["ipv4"])
 @pytest.mark.parametrize("listen, base, suffix", [(NODE4, "10.78.1.0", "/16"), (f"[{NODE6}]", "fd78::1:0", "/64 nodad")],
                          ids=["ipv4", "ipv6"])
 def test_many_hosts(start_node, listen, base, suffix):

@@ -64,6 +64,7 @@ def test_exactly_the_models_are_called_modelled():
     assert {path.stem for path in files if "\ntested: modelled\n" in path.read_text()} == DRIVERS.keys()
 
 
+@pytest.mark.repetition(keep=["net_mlx5-ipv4", "net_ena-ipv6"])
 @pytest.mark.parametrize("driver, family", [
     pytest.param(driver, family, marks=() if (driver, family) in SHORT else pytest.mark.long)
     for driver in DRIVERS for family in ADDRESSES])

@@ -49,6 +49,7 @@ def wait_flow(survivor, peer):
     assert not peer.has_exited()
 
 
+@pytest.mark.repetition(keep=["memif-listener-SIGKILL-3", "vhost-dialer-SIGKILL-3"])
 @pytest.mark.parametrize("kind, role, signal_name, times", [
     *itertools.product(("memif", "vhost"), ROLES, ["SIGKILL"], [3]),
     *(pytest.param(*case, marks=pytest.mark.long) for case in itertools.product(DEVICES, ROLES, ("SIGTERM", "SIGKILL"), [10]))])

@@ -36,6 +36,7 @@ def test_kernel_interface(netns, start, kind):
     ping("10.91.0.11")
 
 
+@pytest.mark.repetition(keep=["vhost"])
 @pytest.mark.parametrize("kind", ["memif", "vhost"])
 def test_both_ends_of_a_virtual_cable(start, kind):
     cluster = start(nats_wire.with_listeners(Cluster(nodes=2, port=kind, in_memory=True)))

@@ -184,6 +184,7 @@ class Load:
         self.consumer.result()
 
 
+@pytest.mark.repetition
 @pytest.mark.parametrize("rounds", [3, pytest.param(20, marks=[pytest.mark.long, pytest.mark.timeout(3600)])])
 def test_durable_queues(enter, rounds):
     """Either switch fails at random under durable queues. Nothing is lost, and the fallback carries nothing."""

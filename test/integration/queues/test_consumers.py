@@ -46,6 +46,7 @@ def kernel_limits_probe_interval():
     return True
 
 
+@pytest.mark.repetition
 def test_vanished_host(netns, start, freeze):
     """With the default options, the messages of a vanished host are redelivered, but a frozen process keeps its own."""
     need("nft")

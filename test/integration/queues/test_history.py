@@ -10,6 +10,7 @@ from harness.namespaces import NamespaceCluster
 LONG = [pytest.mark.long, pytest.mark.timeout(3600)]
 
 
+@pytest.mark.repetition(keep=["faults-3"])
 @pytest.mark.parametrize("scenario, rounds", [
     ("graceful", 1), ("faults", 3), pytest.param("graceful", 10, marks=LONG), pytest.param("faults", 10, marks=LONG),
     pytest.param("drains", 15, marks=LONG)])

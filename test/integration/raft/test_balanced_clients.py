@@ -64,6 +64,7 @@ def hosts(enter):
     return c
 
 
+@pytest.mark.repetition
 def test_a_member_that_is_behind(start, ca):
     need("curl")
     c = SmallCluster(queues=SMALL_RESERVE)

@@ -116,6 +116,7 @@ def test_wrong_role(c):
     assert first.get("k") == "v"
 
 
+@pytest.mark.repetition(keep=["another"])
 @pytest.mark.parametrize("token", ["etcd-cluster", "another"])
 def test_cluster_founded_again(c, token):
     """An edge node notices that its cluster has been replaced, as after a restore, with the same ids or with others."""

@@ -273,6 +273,7 @@ def take_failures(hosts):
     return [host.failed.pop() for host in hosts for _ in range(len(host.failed))]
 
 
+@pytest.mark.repetition
 @pytest.mark.parametrize("waves, size", [(1, 4), pytest.param(10, 10, marks=pytest.mark.long)])
 def test_churn(start, waves, size):
     """Edge nodes come and go under load. Half of each wave gets SIGTERM, and the other half is killed."""

@@ -65,6 +65,7 @@ def check_stepped_aside(s, cause):
         create_stream(n, f"STREAM-{n.name}")
 
 
+@pytest.mark.repetition
 @pytest.mark.downloads
 @pytest.mark.parametrize(("leads", "timed"), [(False, False), *MEASURED])
 def test_full_disk(enter, leads, timed):
@@ -84,6 +85,7 @@ def test_hung_disk(enter, leads, timed):
     wait_return(s.sick)
 
 
+@pytest.mark.repetition
 def test_logins(start):
     """A member that is behind ends its sessions, and refuses old tokens and new logins, until it has caught up."""
     c = SmallCluster(queues=SMALL_RESERVE)
@@ -122,6 +124,7 @@ def test_logins(start):
     assert "authentication failed" in User(sick).post("auth/authenticate", name="leaver", password=PASSWORD).error
 
 
+@pytest.mark.repetition
 def test_definitions_with_silent_member(start):
     """Changes of definitions succeed while a frozen member still counts as connected."""
     c = SmallCluster(election_timeout=2000)

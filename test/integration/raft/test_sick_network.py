@@ -53,6 +53,7 @@ CASES = [(fault, number % 2 == 0, False) for number, fault in enumerate(FAULTS)]
 CASES += [pytest.param(fault, leads, True, marks=pytest.mark.timing) for fault in FAULTS for leads in (True, False)]
 
 
+@pytest.mark.repetition(keep=["partition-True-False", "firewall-False-False"])
 @pytest.mark.downloads
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("fault, leads, timed", CASES)
@@ -149,6 +150,7 @@ def test_a_node_tells_its_clients(cluster):
     wait_report(True)
 
 
+@pytest.mark.repetition
 @pytest.mark.downloads
 @pytest.mark.timeout(1800)
 def test_clients_stay_until_another_node_has_a_leader(enter, sdks, cluster):
@@ -190,6 +192,7 @@ def test_clients_stay_until_another_node_has_a_leader(enter, sdks, cluster):
             wait_until("a new client avoids the node", connects_elsewhere)
 
 
+@pytest.mark.repetition(keep=["frozen"])
 @pytest.mark.parametrize("fault", ["partition", "frozen"])
 def test_ringpostctl_moves(enter, cluster, fault):
     node, other, _ = cluster.nodes

@@ -56,6 +56,7 @@ def test_txonly_sends_the_segments_of_txpkts():
     assert port["tx_bytes"] == 100 * port["tx_packets"] > 0
 
 
+@pytest.mark.repetition(keep=["64-memif", "1514-vhost"])
 @pytest.mark.parametrize("device", DEVICES)
 @pytest.mark.parametrize("size", [64, 1514])
 def test_frames_return_unchanged_through_macswap(tmp_path, device, size):

@@ -20,6 +20,7 @@ def ends(path, folder):
             ["--device", dialer, "--ipv4", "10.9.0.2/24", "--peer", "10.9.0.1", *options])
 
 
+@pytest.mark.repetition(keep=["stream-vhost", "rr-kernel", "crr-vhost"])
 @pytest.mark.parametrize("path", ["vhost", "kernel",
                                   *(pytest.param(name, marks=pytest.mark.long) for name in ("memif", "vhost-offloads"))])
 @pytest.mark.parametrize("mode, loads", [
@@ -43,6 +44,7 @@ def test_the_data_arrives_unchanged(tmp_path, path, mode, loads):
             assert 0 < value["latency_us"]["raw"]["p50"] <= value["latency_us"]["raw"]["max"]
 
 
+@pytest.mark.repetition(keep=["tcp-stream-65536-1"])
 @pytest.mark.parametrize("mode, size, connections", [("tcp-stream", 65536, 1), ("tcp-stream", 16384, 2000), ("tcp-rr", 40000, 4)])
 def test_large_messages_arrive_unchanged_with_tso(tmp_path, mode, size, connections):
     listener, dialer = ends("vhost-offloads", tmp_path)

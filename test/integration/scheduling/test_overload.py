@@ -31,6 +31,7 @@ def refusals(node, count, data, headers):
     return [reply for reply in replies if isinstance(reply, str)]
 
 
+@pytest.mark.repetition(keep=["disk"])
 @on_any_storage
 def test_a_job_that_cannot_finish_is_shed(node, durability):
     node.define("q", durability=durability)

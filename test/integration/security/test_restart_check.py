@@ -89,6 +89,7 @@ def test_mistyped_address_of_a_listener(members):
             expect_fault(members[0], f"the address {address} of {option}")
 
 
+@pytest.mark.repetition
 def test_mistyped_device_of_a_port(members):
     for port, text in (({"device": "00ff:00:10.0"}, "no PCI device 00ff:00:10.0"),
                        ({"device": "net_bonding0", "members": ["00ff:00:11.0", "00ff:00:12.0"]}, "no PCI device 00ff:00:11.0"),
@@ -184,6 +185,7 @@ def test_secrets(members):
         expect_fault(node, "its configuration has errors")
 
 
+@pytest.mark.repetition
 def test_rotation(members):
     """Each step of a rotation is safe before and after its reload, but a step that is left out is not."""
     def set_secrets(n, current, previous):

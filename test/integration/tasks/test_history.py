@@ -108,6 +108,7 @@ def test_a_failover_and_a_backup_keep_the_history(raft_cluster, start, tmp_path)
     assert status(Shell(restored), "a")["history"] == before
 
 
+@pytest.mark.repetition(keep=["True"])
 @pytest.mark.parametrize("in_memory", [False, True])
 def test_the_history_of_a_running_task_moves_with_its_queue(start, in_memory):
     c = start(nats_wire.make_cluster(2, in_memory=True) if in_memory else RaftCluster())
@@ -122,6 +123,7 @@ def test_the_history_of_a_running_task_moves_with_its_queue(start, in_memory):
     assert (after["history"]["attempts"], after["history"]["incomplete"]) == (before["history"]["attempts"], False)
 
 
+@pytest.mark.repetition(keep=["kill"])
 @pytest.mark.parametrize("ending", ["kill", "stop"])
 def test_a_restart_makes_the_history_of_an_unfinished_task_incomplete(node, sh, ending):
     sh.start("work", "q", "--name", "w", "--", "sh", "-c", "[ -e fixed ]")

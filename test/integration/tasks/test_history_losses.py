@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests that the history of a task tells a silent worker and a lost node from a worker that has crashed."""
+import pytest
+
 from harness import durable, faults, nats_wire
 from harness.members import RaftCluster
 from harness.shell import Shell
@@ -18,6 +20,7 @@ def finish_elsewhere(sh, cause):
     assert not task["history"]["incomplete"]
 
 
+@pytest.mark.repetition
 def test_a_worker_that_falls_silent(start):
     sh = Shell(start(nats_wire.make_cluster(keepalive={"ping_interval_s": 1, "ping_timeout_s": 1})))
     sh.ctl("task", "submit", "q", "x", "--id", "a")

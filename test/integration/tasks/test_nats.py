@@ -242,6 +242,7 @@ def test_a_failover_takes_the_tasks_that_no_worker_names(start):
     assert taken == {*connected.ids, *lost.ids}
 
 
+@pytest.mark.repetition(keep=["drain", "failover and resume"])
 @pytest.mark.parametrize("disruption", ["failover", "drain", "resume", "failover and resume"])
 def test_a_worker_keeps_what_it_runs(start, disruption):
     queues = {"policies": [{"match": "q", "durability": "disk"}], "resume_ms": LONG_RESUME_MS, "rebalance_s": 0}

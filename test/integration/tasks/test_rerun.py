@@ -170,6 +170,7 @@ def test_a_full_queue_retries_and_forgets(start):
     assert [t["state"] for t in listed(sh)] == 299 * ["waiting"]
 
 
+@pytest.mark.repetition(keep=["True"])
 @pytest.mark.parametrize("on_disk", [False, True])
 def test_the_input_moves_with_the_queue(raft_cluster, on_disk):
     c = raft_cluster

@@ -48,6 +48,7 @@ def run_until_refused(node, queue):
     pytest.fail("the queue has accepted every task")
 
 
+@pytest.mark.repetition(keep=["disk"])
 def test_outcomes_stop_first_the_tasks_and_then_the_results(node):
     client, session, stock = connect(node.nats), task_worker(node, 13), connect(node.nats)
     for id_ in [*map(str, range(13)), "stock"]:

@@ -144,6 +144,7 @@ def test_a_reply_decides_about_the_retry(node):
     assert status(client, "later")["state"] == "delayed"
 
 
+@pytest.mark.repetition(keep=["True"])
 @pytest.mark.parametrize("replies_elsewhere", [False, True])
 def test_a_drain_waits_for_a_task(start, replies_elsewhere):
     here, there = start(make_cluster(2, in_memory=True)).nodes

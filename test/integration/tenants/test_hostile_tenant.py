@@ -260,6 +260,7 @@ def test_reader_with_default_limits(enter):
     Scene(enter, sizes, has_role=True, seed=SEED, limit_ns=5 * LIMIT_NS).play(READS, faults=())
 
 
+@pytest.mark.repetition
 @pytest.mark.timeout(1800)
 @timing.has_bounds
 def test_stranger(enter):
@@ -267,6 +268,7 @@ def test_stranger(enter):
     assert not scene.missing_operations()
 
 
+@pytest.mark.repetition(keep=["untimed-invented_inboxes"])
 @pytest.mark.parametrize("attack", ["resuming_sessions", "invented_inboxes"])
 @timing.has_bounds
 def test_new_inboxes_stay_within_the_users_share(enter, attack):

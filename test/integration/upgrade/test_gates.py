@@ -19,7 +19,8 @@ from modules.nats import job_clients
 LARGE = "x" * 100_000
 TOO_NEW = f"next_setting: the setting needs cluster version 0.{next_release.NEXT}"
 
-pytestmark = pytest.mark.timeout(900)
+# The build of the next release takes minutes of CPU time.
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
 
 @pytest.fixture(params=["newer dispatcher", "older dispatcher"])

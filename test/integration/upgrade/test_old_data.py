@@ -28,7 +28,8 @@ def cluster_version(node):
     return node.ctl_json("nodes")["cluster_version"]
 
 
-@pytest.mark.parametrize("version", [VERSIONS[0], VERSIONS[-1], *(pytest.param(v, marks=pytest.mark.long) for v in VERSIONS[1:-1])])
+@pytest.mark.long
+@pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("is_restored", [False, True], ids=["directory", "backup"])
 def test_later_releases_open_every_recording(start, tmp_path, version, is_restored):
     c = SmallCluster(1)

@@ -10,13 +10,14 @@ from harness.faults import faketime_preload
 from harness.members import SmallCluster
 from integration.upgrade import content, interfaces
 
-pytestmark = pytest.mark.core
-
 # A data directory of a later version can still have the records of each of these.
 VERSIONS = sorted((path.name.removeprefix("data-").removesuffix(".tar.xz") for path in content.RECORDED.glob("data-*")),
                   key=content.numbers)
+# The fast tier opens the oldest and the newest recording.
+RECORDINGS = [pytest.param(version, marks=[] if version in VERSIONS[1:-1] else [pytest.mark.core]) for version in VERSIONS]
 
 
+@pytest.mark.core
 def test_interfaces():
     recorded = interfaces.parse(interfaces.RECORDING.read_text())
     if faults := list(interfaces.incompatibilities(recorded, interfaces.current())):
@@ -26,6 +27,7 @@ def test_interfaces():
             f"If you have only renamed something in C, rename it in {interfaces.RECORDING} too."]), pytrace=False)
 
 
+@pytest.mark.core
 def test_only_growth_is_compatible():
     recorded = {"cluster versions": "4–5", "struct a": "8 bytes or more", "struct a.x": "int32 at 0", "struct b": "8 bytes",
                 "option c": "1–9 ms"}
@@ -49,14 +51,14 @@ def unpack(version, node, folder):
     node.launcher = ["env", faketime_preload(), f"FAKETIME={offset_s:+.0f}", "FAKETIME_DONT_FAKE_MONOTONIC=1"]
 
 
-@pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.parametrize("version", RECORDINGS)
 def test_data_directory(start, version):
     c = SmallCluster(1)
     unpack(version, c.nodes[0], c.nodes[0].dir)
     content.check(start(c), version)
 
 
-@pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.parametrize("version", RECORDINGS)
 def test_backup(start, tmp_path, version):
     c = SmallCluster(1)
     unpack(version, c.nodes[0], tmp_path)

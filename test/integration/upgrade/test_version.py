@@ -59,6 +59,7 @@ def files(node):
     return {path: path.read_bytes() for path in pathlib.Path(node.data).rglob("*") if path.is_file()}
 
 
+@pytest.mark.long
 def test_members(start):
     """Mixed founders start at the old version. An old or stopped member blocks the raise, and none goes back after it."""
     c = SmallCluster(snapshot_count=2)
@@ -97,6 +98,7 @@ def test_members(start):
     wait_version(last, NEW)
 
 
+@pytest.mark.long
 def test_edge_node(start):
     """An old edge node blocks the raise only while it runs, and can neither continue nor join afterwards."""
     c = store_version(start(SmallCluster(1)))
@@ -115,6 +117,7 @@ def test_edge_node(start):
     edge.wait_log(f"the new node is {TOO_OLD}")
 
 
+@pytest.mark.long
 def test_new_cluster(start, tmp_path):
     """A cluster of the next release has its version at once. The old release refuses that cluster and all its files."""
     c = SmallCluster(1)
@@ -188,6 +191,7 @@ def test_cluster_of_a_release_before_0_6(start):
         assert files(node) == before
 
 
+@pytest.mark.long
 def test_broadcast_mode(start):
     c = Cluster(2, in_memory=True)
     new, old = c.nodes

@@ -192,6 +192,7 @@ def test_a_port_is_advertised_only_with_a_listener():
     assert refused.returncode != 0 and "nats.listen has no address of a DPDK port" in refused.stderr
 
 
+@pytest.mark.repetition(keep=["{}"])
 @pytest.mark.parametrize("stop", [DEFAULT, "{grace_ms: 0}"])
 def test_every_client_of_a_port_learns_of_a_stop(start, stop):
     """No kernel closes these connections when the node exits."""

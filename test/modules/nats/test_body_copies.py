@@ -114,6 +114,7 @@ def core_message(near, far):
     return run
 
 
+@pytest.mark.repetition(keep=["sdk_job-link", "plain_job-shard", "task-link", "queued_message-shard", "core_message-link"])
 @pytest.mark.parametrize("nodes, shards", [pytest.param(1, "0", id="shard"), pytest.param(2, "0", id="link"),
                                            pytest.param(1, "0,1,0", id="shards", marks=pytest.mark.long)])
 @pytest.mark.parametrize("connect", [sdk_job, plain_job, task, queued_message, core_message])
@@ -133,6 +134,7 @@ def test_no_body_is_copied_more_often_than_one_of_1_mb(start_counted, connect, n
     assert all(found[size] < found[MB] + 0.5 + 16 * KIB / size for size in SIZES), found
 
 
+@pytest.mark.repetition(keep=["30000-tls", "1000000-plain"])
 @pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])
 @pytest.mark.parametrize("size", [30_000, MB])
 def test_a_port_leaves_the_segments_to_the_device(start_counted, ca, has_tls, size):

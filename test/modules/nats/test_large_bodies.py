@@ -136,6 +136,7 @@ def test_a_backlog_leaves_buffers_for_ciphertext(start_on_nic):
     assert node.stat("buffer_allocations") - before > MB // (256 * KIB)
 
 
+@pytest.mark.repetition(keep=["tls"])
 @pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])
 def test_jobs_pass_frozen_readers_and_vanished_hosts(start_on_nic, has_tls):
     """Half of the subscribers do not read, and the frames for the others are lost. One of the former then reads again."""
@@ -158,6 +159,7 @@ def test_jobs_pass_frozen_readers_and_vanished_hosts(start_on_nic, has_tls):
     assert node.stat("tcp_alloc_failed") == 0
 
 
+@pytest.mark.repetition(keep=["9000-1500"])
 @pytest.mark.parametrize("node_mtu, client_mtu", [(9000, 9000), (9000, 1500), (1500, 9000)])
 def test_jumbo_frames_on_a_virtual_cable(start, node_mtu, client_mtu):
     cluster = Cluster(nodes=1, port="vhost", config={"nats": {"listen": "10.77.0.1:4222"}})
@@ -168,6 +170,7 @@ def test_jumbo_frames_on_a_virtual_cable(start, node_mtu, client_mtu):
     assert (node.stat("port_tx_bytes") / node.stat("port_tx_packets") > 1514) == (node_mtu == client_mtu)
 
 
+@pytest.mark.repetition(keep=["9000-9000-auto"])
 @pytest.mark.parametrize("tso", ["auto", pytest.param("off", marks=pytest.mark.long)])
 @pytest.mark.parametrize("node_mtu, client_mtu", [(9000, 9000), (9000, 1500), (1500, 9000)])
 def test_jumbo_frames_with_loss(start, ca, tso, node_mtu, client_mtu):

@@ -368,6 +368,7 @@ def test_requests_and_replies(twins):
     nothing_is_left(*twins)
 
 
+@pytest.mark.repetition
 def test_drains_freezes_and_restarts(twins, freeze):
     a_drain_waits_for_open_requests(*twins)
     a_frozen_redis_loses_nothing(*twins, freeze)

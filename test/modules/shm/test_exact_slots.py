@@ -8,6 +8,7 @@ from harness.libringpost import Client, api
 from harness.members import SmallCluster
 
 
+@pytest.mark.repetition(keep=["own prefetch"])
 @pytest.mark.parametrize("slots, subscription, definition", [(2, {"prefetch": 2}, {}), (2, {}, {"prefetch": 2}), (1, {}, {})],
                          ids=["own prefetch", "queue's prefetch", "one job by default"])
 def test_the_library_returns_the_surplus(start, slots, subscription, definition):

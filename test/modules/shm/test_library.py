@@ -366,6 +366,7 @@ def drain_and_exit(node):
     return command
 
 
+@pytest.mark.repetition(keep=["sigterm-worker", "drain_and_exit-requester"])
 @pytest.mark.parametrize("index", [0, 1], ids=["requester", "worker"])
 @pytest.mark.parametrize("begin_stop", [sigterm, drain_and_exit])
 def test_stop_waits_for_job(nodes, index, begin_stop):

@@ -14,6 +14,8 @@ import socket
 import struct
 import time
 
+import pytest
+
 from harness import build, nats_wire, timing
 from harness.cluster import consumer_key
 from harness.common import WAIT_S, skip, wait_until
@@ -272,6 +274,7 @@ def exceeding(operations):
     return [name for name in operations if waits[name] >= WAIT_NS_MAX]
 
 
+@pytest.mark.repetition
 @timing.has_bounds
 def test_expensive_operations():
     is_fast_build = build.option("optimization") in ("2", "3") and not build.is_sanitized()

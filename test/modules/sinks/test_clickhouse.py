@@ -121,6 +121,7 @@ class ReverseProxy(http.server.BaseHTTPRequestHandler):
         self.wfile.write(body)
 
 
+@pytest.mark.repetition(keep=["no route for inserts"])
 @pytest.mark.parametrize("fault", ["no route", "no route for inserts", "no headers"])
 def test_only_clickhouse_confirms_an_insert(ch, start, enter, fault):
     front = enter(http.server.ThreadingHTTPServer(("127.0.0.1", 0), ReverseProxy))

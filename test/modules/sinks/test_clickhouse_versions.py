@@ -147,6 +147,7 @@ def test_the_ranges_follow_a_change_of_the_table(ch, start):
     assert node.stat("clickhouse_rows_refused") == 2
 
 
+@pytest.mark.repetition(keep=["current"])
 @both
 def test_an_unclear_error_refuses_a_message_only_after_a_later_success(ch, start):
     ch.query("CREATE TABLE t (id UInt32, checked UInt8 MATERIALIZED throwIf(id < 5)) ENGINE = MergeTree ORDER BY id")

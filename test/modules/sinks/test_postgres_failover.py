@@ -97,6 +97,7 @@ def test_a_new_leader_leaves_the_transaction_of_an_application_alone(pg, enter, 
     assert pg.query("select count(*) from orders") == "1"
 
 
+@pytest.mark.repetition(keep=["commit-True"])
 @pytest.mark.parametrize("delayed, is_pooled", [
     ("begin", True), ("commit", True),
     pytest.param("begin", False, marks=pytest.mark.long), pytest.param("commit", False, marks=pytest.mark.long)])

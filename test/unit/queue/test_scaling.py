@@ -5,8 +5,6 @@ import pytest
 from harness import build, instructions
 from harness.common import need, skip
 
-pytestmark = pytest.mark.core
-
 # Maps a scan to its count.
 SCANS = {"filter": 20000, "stat": 4000, "purge": 4000, "cancel": 20000, "detach": 20000,
          "restart": 20000, "timeout": 20000, "streams": 2000, "move-jobs": 20000, "move-workers": 10000,
