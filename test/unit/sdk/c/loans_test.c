@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tests the buffers that a client of the node's process borrows, against a shard without a daemon. */
+/* Tests the buffers that a client in the node's process borrows, against a shard alone. */
 
 #include "fixture.h"
 
