@@ -18,6 +18,8 @@ pytestmark = [pytest.mark.style, pytest.mark.timeout(900)]
 
 EXEMPT = {line for line in pathlib.Path(__file__).with_name("exempt.txt").read_text().splitlines() if line[0] != "#"}
 STATICCHECK = "honnef.co/go/tools/cmd/staticcheck"
+# The analyzer gives up on a function after so many steps. Its default of 225,000 takes most of clang-tidy's time.
+FEW_STEPS = ["-Xclang", "-analyzer-config", "-Xclang", "max-nodes=20000"]
 SHELL = re.compile(rb"#!.*\b(ba)?sh\b")
 
 
@@ -42,13 +44,14 @@ def clang_tidy(path, flags):
     return result.stdout + result.stderr if result.returncode != 0 else ""
 
 
-def test_clang_tidy():
+@pytest.mark.parametrize("limit", [pytest.param(FEW_STEPS, id="shallow"), pytest.param([], id="deep", marks=pytest.mark.long)])
+def test_clang_tidy(limit):
     need("clang-tidy")
     flags = preprocessor_flags()
     # A build without a connector does not know where that connector's headers are.
     paths = [path for path in checked(tree.files("*.c")) if path in flags]
     with concurrent.futures.ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
-        faults = "".join(pool.map(lambda path: clang_tidy(path, flags[path]), paths))
+        faults = "".join(pool.map(lambda path: clang_tidy(path, flags[path] + limit), paths))
     assert paths and not faults, faults
 
 
@@ -56,6 +59,8 @@ def test_clang_tidy_finds_a_fault(tmp_path):
     need("clang-tidy")
     (tmp_path / "fault.c").write_text("int is_same(int a, int b) { return a == a; }\n")
     assert "misc-redundant-expression" in clang_tidy(tmp_path / "fault.c", [])
+    (tmp_path / "leak.c").write_text("#include <stdlib.h>\nint has_memory(void) { char *p = malloc(1); return p != NULL; }\n")
+    assert "clang-analyzer-unix.Malloc" in clang_tidy(tmp_path / "leak.c", FEW_STEPS)
 
 
 @pytest.mark.downloads

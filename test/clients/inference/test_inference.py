@@ -120,6 +120,7 @@ def start_server(enter, port, *command, **options):
     return server
 
 
+@pytest.mark.repetition
 def test_imitated_server(enter, start):
     python, port = toolchains.virtualenv("openai", "openai", third_party=True), free_port()
     server = start_server(enter, port, sys.executable, HERE / "inference/server.py", str(port))
