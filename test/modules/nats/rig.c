@@ -4,24 +4,17 @@
 
 #include <errno.h>
 
-#include <api/auth/login.h>
-#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <check/queue/check.h>
 #include <service/channel.h>
 
+#include "logins.h"
+#include "operations.h"
 #include "rig.h"
 
 #define NODE 1
 #define CLOSE_SECONDS_MAX 1000
 #define CLOSE_ITERATIONS_MAX 4096
-
-struct rp_login {
-	struct rp_list link; /* In `logins` until the login has its answer. */
-	rp_login_fn fn;
-	void *ctx;
-	struct rp_rights *rights;
-};
 
 struct rig rig;
 
@@ -30,40 +23,8 @@ static struct rp_service *service;
 static struct rp_queue_budget budget;
 static struct rp_catalog catalog, snapshots[2], *snapshot = snapshots;
 static struct rp_nats_write *open_write;
-static struct rp_list clients, logins;
-
-/* ---- Logins; these functions replace those of api/auth ---- */
-
-struct rp_login *rp_login_begin(struct rp_auth *auth, const struct rp_login_request *request,
-	const struct rp_login_home *home, rp_login_fn fn, void *ctx)
-{
-	struct rp_login *login = rp_malloc(sizeof(*login));
-
-	*login = (struct rp_login){
-		.fn = fn, .ctx = ctx, .rights = options.rights_of(request->user ?: "")};
-	rp_list_push_back(&logins, &login->link);
-	return login;
-}
-
-void rp_login_end(struct rp_login *login)
-{
-	if (login)
-		rp_list_unlink(&login->link);
-	free(login);
-}
-
-static bool answer_logins(void)
-{
-	bool any = !rp_list_empty(&logins);
-
-	while (!rp_list_empty(&logins)) {
-		struct rp_login *login = rp_list_entry(logins.next, struct rp_login, link);
-
-		rp_list_unlink(&login->link);
-		login->fn(login->ctx, RP_LOGIN_OK, login->rights, NULL);
-	}
-	return any;
-}
+static struct rp_list clients;
+static struct rp_auth auth;
 
 /* ---- Definitions ---- */
 
@@ -266,46 +227,6 @@ static void start_queues(void)
 
 /* ---- The clients ---- */
 
-static bool starts_with(struct rp_span line, const char *text)
-{
-	return rp_span_has_prefix(line, rp_span_of(text));
-}
-
-static bool is_control_line(struct rp_span line)
-{
-	return starts_with(line, "INFO {") || starts_with(line, "-ERR '") ||
-	       rp_span_equal(line, rp_span_of("PING")) || rp_span_equal(line, rp_span_of("PONG")) ||
-	       rp_span_equal(line, rp_span_of("+OK"));
-}
-
-/* Checks and removes the first operation of a client's output, unless it is incomplete. */
-static bool take_operation(struct rig_client *client)
-{
-	struct rp_span output = rp_bytebuf_span(&client->output);
-	const uint8_t *line_end = memmem(output.data, output.length, "\r\n", 2);
-	struct rp_span line, data;
-	size_t bytes;
-
-	if (!line_end)
-		return false;
-	line = (struct rp_span){output.data, (size_t)(line_end - output.data)};
-	data = (struct rp_span){line_end + 2, 0};
-	bytes = line.length + 2;
-	RP_ASSERT(!memchr(line.data, '\n', line.length) && !memchr(line.data, '\r', line.length));
-	if (starts_with(line, "MSG ") || starts_with(line, "HMSG ")) {
-		data.length = strtoul(memrchr(line.data, ' ', line.length), NULL, 10);
-		bytes += data.length + 2;
-		if (bytes > output.length)
-			return false;
-		RP_ASSERT(memcmp(data.data + data.length, "\r\n", 2) == 0);
-	} else {
-		RP_ASSERT(is_control_line(line));
-	}
-	options.on_operation(client, line, data);
-	rp_bytebuf_consume(&client->output, bytes);
-	return true;
-}
-
 static bool is_reading(const struct rig_client *client)
 {
 	return !rig.is_blocked && !client->is_deaf;
@@ -329,6 +250,7 @@ static ssize_t client_read(void *io, uint8_t *out, size_t size)
 static ssize_t client_write(void *io, const uint8_t *data, size_t length)
 {
 	struct rig_client *client = io;
+	struct operation op;
 
 	if (!is_reading(client)) {
 		client->has_refused_output = true;
@@ -336,8 +258,10 @@ static ssize_t client_write(void *io, const uint8_t *data, size_t length)
 	}
 	length = RP_MIN(length, options.write_bytes_max);
 	rp_bytebuf_append(&client->output, data, length);
-	while (take_operation(client))
-		;
+	while (operation_read(&op, rp_bytebuf_span(&client->output))) {
+		options.on_operation(client, op.line, op.data);
+		rp_bytebuf_consume(&client->output, op.bytes);
+	}
 	return (ssize_t)length;
 }
 
@@ -446,7 +370,7 @@ static bool iterate(void)
 	if (options.poll)
 		busy |= options.poll();
 	if (!rig.holds_logins)
-		busy |= answer_logins();
+		busy |= logins_answer(&auth);
 	busy |= complete_write();
 	rp_queues_assert(rig.queues, NULL, &check_pace);
 	return busy || rp_queues_has_work(rig.queues) || rig_next_deadline() <= rig.now_ns;
@@ -470,6 +394,7 @@ void rig_start(const struct rig_options *new_options)
 	struct rp_nats_config config = {.node_id = NODE,
 		.mesh = new_options->mesh,
 		.node = &rig.node,
+		.auth = &auth,
 		.write = on_write,
 		.policy = policy_of};
 
@@ -477,7 +402,8 @@ void rig_start(const struct rig_options *new_options)
 	rig.now_ns = RP_NS_PER_S;
 	rig.is_blocked = false;
 	rp_list_init(&clients);
-	rp_list_init(&logins);
+	auth.rights_of = options.rights_of;
+	rp_list_init(&auth.waiting);
 	start_queues();
 	config.service = service;
 	rig.nats = rp_nats_create(&config, rig.now_ns);
