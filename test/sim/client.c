@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The client protocol of a simulated node. This file is the simulator's only user of
- * queue/service.h, and has the duties of a listener such as that of NATS.
+ * The clients that call a shard's service (queue/service.h) with single commands, as the etcd API
+ * does for its clients.
  *
  * A call of the scenario and a callback of the service only add to a list, as if to a socket.
  * sim_clients_run() works off the lists, so the scenario and the service never call each other.
@@ -13,6 +13,7 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
+#include <model/subject.h>
 
 #include "sim_priv.h"
 
@@ -20,23 +21,14 @@
 
 #define NAME_BYTES 32
 #define RESPONSE_BYTES_MAX (256u << 10)
-/* The header that carries a job's key, because an inbox chooses the message key. */
-#define KEY_HEADER "key"
 
-enum request_kind {
-	REQUEST_COMMAND,
-	REQUEST_JOB,
-	REQUEST_RESPONSE,
-	REQUEST_TASK,
-	REQUEST_VERDICT,
-	REQUEST_SESSION
-};
+enum request_kind { REQUEST_COMMAND, REQUEST_JOB, REQUEST_RESPONSE, REQUEST_TASK, REQUEST_VERDICT };
 
 struct request {
 	struct rp_list link;
 	struct rp_operation operation;
 	struct sim_node *node;
-	uint64_t token; /* The scenario's token, or the consumer's handle for REQUEST_SESSION. */
+	uint64_t token; /* The scenario's token. */
 	enum request_kind kind;
 	struct rp_queue_request command; /* Has the queue of every kind of request. */
 	struct sim_job job;
@@ -45,7 +37,6 @@ struct request {
 	uint8_t uuid[RP_UUID_BYTES];
 	struct sim_task_request task;
 	struct rp_verdict verdict;
-	struct sim_command session_command;
 	struct sim_result result;
 	uint8_t *report_bytes; /* The memory of result.report, or NULL. */
 	char queue[NAME_BYTES];
@@ -63,12 +54,6 @@ struct unwritten {
 	struct rp_list link;
 	uint64_t due_ns;
 	struct sim_delivery delivery;
-	struct sim_job *job;  /* For an event of an inbox. */
-	enum rp_qstatus lost; /* Not RP_Q_OK if the event reports the loss of `job`. */
-	bool is_ticket;	      /* The delivery's value is the ticket of `job`, or is empty. */
-	bool is_answer;	      /* The event has only the next two fields. */
-	struct sim_command command;
-	struct sim_result result;
 	uint8_t bytes[];
 };
 
@@ -79,7 +64,7 @@ enum socket_state {
 	SOCKET_ENDED,	/* The service has ended the client, and the client does not know. */
 };
 
-/* What the connections of consumers and of requesters have in common. */
+/* The connection of a consumer. */
 struct socket {
 	struct rp_list link;
 	struct sim_node *node;
@@ -98,25 +83,6 @@ struct consumer {
 	bool reconfigured; /* The service does not have `settings` yet. */
 	enum sim_end end;
 	char queue[NAME_BYTES];
-};
-
-/* The connection of a requester. */
-struct sim_connection {
-	struct socket socket;
-	struct rp_inbox inbox;
-	struct sim_inbox *requester; /* NULL in SOCKET_CLOSING. */
-	struct rp_list jobs;
-	bool is_lost;  /* The inbox has lost its state. */
-	bool recovers; /* See struct sim_inbox. */
-};
-
-/* A job as the service of one connection knows the job. */
-struct open_job {
-	struct rp_list link;
-	struct rp_job job;
-	struct sim_connection *connection;
-	struct sim_job *owner;
-	bool submitted, cancel_sent;
 };
 
 static void *allocate(size_t bytes)
@@ -148,8 +114,7 @@ static void retry_soon(struct sim_node *n)
 	wake(n, n->sim->now_ns + (n->bytes_per_s > 0 ? RP_NS_PER_MS : RING_NS));
 }
 
-/* Returns the shard to which the clients of a queue connect. */
-static unsigned shard_of(const struct sim_node *n, const char *queue)
+unsigned sim_client_shard(const struct sim_node *n, const char *queue)
 {
 	uint32_t hash = rp_queue_hash(queue, strlen(queue));
 
@@ -478,26 +443,18 @@ static struct rp_job_request *job_request(const struct sim_job *job, const char 
 {
 	static uint8_t headers[64];
 	static struct rp_job_request request;
-	const struct rp_header key = {text(KEY_HEADER), text(job->key)};
+	const struct rp_header key = {text(SIM_KEY_HEADER), text(job->key)};
 
 	rp_header_write(headers, &key);
 	request = (struct rp_job_request){.queue = text(job->queue),
 		.key = key.value,
 		.value = job->value,
 		.message_flags = RP_MESSAGE_RAW,
-		.publish_flags = job->is_resubmitted ? RP_QUEUE_PUBLISH_RESUBMITTED : 0,
 		.fields = {.ttl_us = job->ttl_ns / RP_NS_PER_US,
 			.attributes = job->attributes,
 			.headers = {headers, rp_header_size(&key)},
 			.meta.reply_to = text(reply_to)}};
-	request.fields.meta.mode = job->mode;
-	request.fields.is_idempotent = job->is_idempotent && job->mode != RP_JOB_REJOIN;
-	if (job->mode == RP_JOB_REJOIN) {
-		request.value = request.fields.headers = (struct rp_span){0};
-		request.fields.attributes.delay_ms = 0;
-		request.fields.attributes.affinity = (struct rp_span){0};
-		request.fields.meta.rejoin = &job->rejoin;
-	}
+	request.fields.is_idempotent = job->is_idempotent;
 	return &request;
 }
 
@@ -515,8 +472,6 @@ static int ask_task(struct rp_service *service, struct request *r)
 	return rp_service_get_task(service, &r->operation, &ref, task->wait_ms, task->wants);
 }
 
-static int submit_in_session(struct rp_service *service, struct request *r);
-
 static int submit(struct rp_service *service, struct request *r)
 {
 	switch (r->kind) {
@@ -530,8 +485,6 @@ static int submit(struct rp_service *service, struct request *r)
 		return ask_task(service, r);
 	case REQUEST_VERDICT:
 		return rp_service_report(service, &r->operation, &r->verdict);
-	case REQUEST_SESSION:
-		return submit_in_session(service, r);
 	case REQUEST_COMMAND:
 		break;
 	}
@@ -544,7 +497,7 @@ static void submit_requests(struct sim_node *n)
 
 	while ((l = rp_list_pop_front(&n->clients.unsent))) {
 		struct request *r = rp_list_entry(l, struct request, link);
-		unsigned shard = shard_of(n, r->queue);
+		unsigned shard = sim_client_shard(n, r->queue);
 		struct rp_service *service = enter(n, shard);
 		uint64_t begin = sim_cycles_now(n);
 		int rc;
@@ -571,12 +524,13 @@ static void answer_requests(
 	while ((l = rp_list_pop_front(list))) {
 		struct request *r = rp_list_entry(l, struct request, link);
 
-		rp_service_abandon(n->clients.services[shard_of(n, r->queue)], &r->operation);
+		rp_service_abandon(
+			n->clients.services[sim_client_shard(n, r->queue)], &r->operation);
 		if (status != RP_Q_OK)
 			r->result = (struct sim_result){.status = status};
 		if (notify && r->kind == REQUEST_TASK)
 			hooks->task_answered(hooks->ctx, r->token, &r->result);
-		else if (notify && hooks->answered && r->kind != REQUEST_SESSION)
+		else if (notify && hooks->answered)
 			hooks->answered(hooks->ctx, n->index, r->token, &r->result);
 		free(r->report_bytes);
 		free(r);
@@ -632,7 +586,7 @@ static struct rp_span keep(uint8_t **at, struct rp_span span)
 	return (struct rp_span){*at - span.length, span.length};
 }
 
-static struct unwritten *socket_add(struct socket *s, struct sim_delivery d)
+static void socket_add(struct socket *s, struct sim_delivery d)
 {
 	struct unwritten *e = allocate(sizeof(*e) + d.key.length + d.value.length + d.code.length);
 	struct sim *sim = s->node->sim;
@@ -647,21 +601,17 @@ static struct unwritten *socket_add(struct socket *s, struct sim_delivery d)
 	if (rp_list_empty(&s->events))
 		wake(s->node, e->due_ns);
 	rp_list_push_back(&s->events, &e->link);
-	return e;
 }
 
 static void describe_job(struct sim_delivery *out, const struct rp_fields *job, uint64_t age_ns)
 {
 	out->job_id = job->job_id;
 	out->deadline_ns = out->arrived_ns + rp_job_left_us(job, age_ns) * RP_NS_PER_US;
-	out->mode = job->meta.mode;
 	out->is_idempotent = job->is_idempotent;
-	if (job->meta.rejoin)
-		out->rejoin = *job->meta.rejoin;
 }
 
-/* Adds the messages or the chunks of a delivery. `job` is the job of an inbox, or NULL. */
-static void socket_add_all(struct socket *s, const struct rp_queue_delivery *d, struct sim_job *job)
+/* Adds the messages or the chunks of a delivery. */
+static void socket_add_all(struct socket *s, const struct rp_queue_delivery *d)
 {
 	struct rp_span batch = d->batch;
 
@@ -683,15 +633,17 @@ static void socket_add_all(struct socket *s, const struct rp_queue_delivery *d, 
 			out.is_final = m.flags & RP_MESSAGE_FINAL;
 			out.number = d->number + i;
 			out.code = m.key;
-			out.key = job ? text(job->key) : d->job_key;
+			out.key = d->job_key;
 			out.is_lost = m.flags & RP_MESSAGE_LOST;
 		} else if (rp_fields_read(&fields, &m)) {
 			if (rp_headers_next(&fields.headers, &header))
 				out.key = header.value;
+			else if (m.flags & RP_MESSAGE_JOB)
+				out.key = rp_subject_cut(&out.value, '\n');
 			if (m.flags & RP_MESSAGE_JOB)
 				describe_job(&out, &fields, d->age_ns);
 		}
-		socket_add(s, out)->job = job;
+		socket_add(s, out);
 	}
 }
 
@@ -731,21 +683,6 @@ static struct consumer *consumer_of(struct rp_subscriber *sub)
 	return RP_CONTAINER_OF(sub, struct consumer, subscriber);
 }
 
-static bool has_session(const struct consumer *k)
-{
-	return k->subscriber.resends;
-}
-
-/* Lets the service send a job's chunks without a question to the job's queue. */
-static void hold_job(struct rp_subscriber *sub, const struct rp_queue_delivery *d)
-{
-	const struct rp_message m = rp_message_read(d->batch.data);
-	struct rp_fields fields;
-
-	if ((m.flags & RP_MESSAGE_JOB) && rp_fields_read(&fields, &m))
-		rp_subscriber_hold(sub, d, m.key, &fields);
-}
-
 static uint32_t on_deliver(
 	struct rp_subscriber *sub, const struct rp_queue_delivery *deliveries, uint32_t count)
 {
@@ -753,9 +690,7 @@ static uint32_t on_deliver(
 	uint32_t taken = 0;
 
 	for (uint32_t i = 0; i < count && socket_has_space(s); i++) {
-		if (has_session(consumer_of(sub)))
-			hold_job(sub, &deliveries[i]);
-		socket_add_all(s, &deliveries[i], NULL);
+		socket_add_all(s, &deliveries[i]);
 		taken += deliveries[i].count;
 	}
 	return taken;
@@ -764,15 +699,14 @@ static uint32_t on_deliver(
 static bool on_notice(struct rp_subscriber *sub, const struct rp_queue_notice *notice)
 {
 	struct socket *s = &consumer_of(sub)->socket;
-	struct sim_delivery d = {.revision = (int64_t)notice->event};
+	const struct sim_delivery d = {
+		.revision = (int64_t)notice->event, .message_id = notice->id};
 
 	if (!socket_has_space(s))
 		return false;
-	if (notice->kind == RP_NOTICE_ROLL_CALL)
-		d.called_id = notice->id;
-	else
-		d.message_id = notice->id;
-	d.is_lost = notice->kind == RP_NOTICE_LOSS;
+	/* Only a worker with a session understands these notices. A corrupt frame can forge one. */
+	RP_ASSERT(s->node->sim->hooks.tamper ||
+		  (notice->kind != RP_NOTICE_ROLL_CALL && notice->kind != RP_NOTICE_LOSS));
 	socket_add(s, d);
 	return true;
 }
@@ -808,7 +742,7 @@ int sim_consumer_resume(struct sim *s, unsigned node, const char *queue,
 	if (!accepts_clients(n) || n->limits.draining)
 		return -ENOTCONN;
 	k = allocate(sizeof(*k));
-	socket_init(&k->socket, n, shard_of(n, queue), &n->clients.consumers);
+	socket_init(&k->socket, n, sim_client_shard(n, queue), &n->clients.consumers);
 	k->handle = consumer;
 	k->settings = settings;
 	snprintf(k->queue, sizeof(k->queue), "%s", queue);
@@ -860,14 +794,8 @@ static void consumer_write(struct sim_node *n, struct consumer *k)
 			enter(n, k->socket.shard);
 			rp_subscriber_written(&k->subscriber, (uint64_t)d->revision);
 		}
-		if (e->is_answer)
-			hooks->command_answered(hooks->ctx, k->handle, &e->command, &e->result);
-		else if (d->is_lost && !d->is_chunk)
-			hooks->delivery_lost(hooks->ctx, k->handle, d->message_id, d->revision);
-		else if (d->attempt > 0 && hooks->delivered)
+		if (d->attempt > 0 && hooks->delivered)
 			hooks->delivered(hooks->ctx, n->index, k->handle, d);
-		else if (d->called_id != 0 && hooks->roll_called)
-			hooks->roll_called(hooks->ctx, k->handle, d->called_id);
 		else if (d->attempt == 0 && hooks->withdrawn)
 			hooks->withdrawn(
 				hooks->ctx, n->index, k->handle, d->message_id, d->revision);
@@ -882,12 +810,7 @@ static void consumer_free(struct consumer *k, enum sim_end reason, bool notify)
 	bool closing = k->socket.state == SOCKET_CLOSING;
 	uint64_t handle = k->handle;
 
-	if (closing)
-		rp_subscriber_close(&k->subscriber, RP_QUEUE_CLOSE_LOST);
-	else if (has_session(k) && reason == SIM_END_DRAINING)
-		rp_subscriber_close(&k->subscriber, RP_QUEUE_CLOSE_DRAINED);
-	else
-		rp_subscriber_close(&k->subscriber, RP_QUEUE_CLOSE_EVICTED);
+	rp_subscriber_close(&k->subscriber, closing ? RP_QUEUE_CLOSE_LOST : RP_QUEUE_CLOSE_EVICTED);
 	socket_fini(&k->socket);
 	free(k);
 	if (notify && !closing && hooks->ended)
@@ -911,7 +834,6 @@ static void consumer_run(struct sim_node *n, struct consumer *k)
 
 		settings_decode(&decoded, k->settings);
 		request.settings = decoded.settings;
-		k->subscriber.resends = decoded.settings.recovers;
 		s->state = SOCKET_OPEN;
 		if (rp_subscriber_open(enter(n, s->shard), &k->subscriber, &request) != 0) {
 			s->state = SOCKET_OPENING;
@@ -935,390 +857,6 @@ static void consumer_run(struct sim_node *n, struct consumer *k)
 	}
 }
 
-/* ---- The commands of a worker's session ---- */
-
-static void on_session_result(struct rp_operation *op, const struct rp_queue_result *result)
-{
-	struct request *r = RP_CONTAINER_OF(op, struct request, operation);
-	struct consumer *k = consumer_find(r->node, r->token);
-	struct unwritten *e;
-
-	on_result(op, result);
-	if (!k || k->socket.state != SOCKET_OPEN)
-		return;
-	e = socket_add(&k->socket, (struct sim_delivery){0});
-	e->is_answer = true;
-	e->command = r->session_command;
-	e->result = (struct sim_result){.status = result->status, .count = result->next_chunk};
-}
-
-void sim_consumer_send(
-	struct sim *s, unsigned node, uint64_t consumer, const struct sim_command *command)
-{
-	const struct consumer *k = consumer_find(&s->nodes[node], consumer);
-	uint8_t ticket[RP_TICKET_BATCH_BYTES];
-	struct rp_response response = {0};
-	struct request *r;
-
-	if (!k)
-		return;
-	if (command->verb == SIM_TICKET) {
-		response = rp_ticket_response(command->message_id, &command->ticket, ticket);
-	} else if (command->chunks) {
-		response = command->chunks->response;
-		response.flags = RP_RESPOND_WINDOWED;
-	}
-	r = request_new(
-		&s->nodes[node], RP_QUEUE_RESPOND, k->queue, response.batch.length, consumer);
-	if (!r)
-		return;
-	r->kind = REQUEST_SESSION;
-	r->operation.done = on_session_result;
-	r->session_command = *command;
-	r->response = response;
-	r->response.batch = r->body;
-	r->response.is_unawaited = !command->is_end && command->verb != SIM_SYNC;
-	rp_span_write(r->bytes, response.batch);
-}
-
-/* Submits a reject, a return or a drop. */
-static int give_up_delivery(struct rp_subscriber *sub, struct request *r)
-{
-	const struct sim_command *c = &r->session_command;
-	struct rp_queue_message_ref ref = {.id = c->message_id};
-	struct rp_queue_undeliver undeliver;
-	struct rp_queue_discard discard;
-	struct rp_span head;
-
-	memcpy(ref.consumer, sub->uuid, RP_UUID_BYTES);
-	if (c->verb == SIM_RETURN) {
-		undeliver =
-			(struct rp_queue_undeliver){ref, (uint64_t)c->revision, .has_event = true};
-		r->command.type = RP_QUEUE_UNDELIVER;
-		head = RP_COMMAND_SPAN(undeliver);
-	} else if (c->verb == SIM_DROP) {
-		discard = (struct rp_queue_discard){
-			ref, .is_response_lost = true, .is_rejoined = true};
-		r->command.type = RP_QUEUE_DISCARD;
-		head = RP_COMMAND_SPAN(discard);
-	} else {
-		r->command.type = RP_QUEUE_REJECT;
-		head = message_command(RP_QUEUE_REJECT, ref, 0);
-	}
-	rp_subscriber_release(sub, c->message_id, 1);
-	return rp_service_submit(
-		sub->service, &r->operation, &r->command, head, (struct rp_span){0});
-}
-
-static int submit_in_session(struct rp_service *service, struct request *r)
-{
-	struct consumer *k = consumer_find(r->node, r->token);
-	int rc;
-
-	if (!k || k->socket.state > SOCKET_OPEN) {
-		on_result(&r->operation, &(struct rp_queue_result){.status = RP_Q_STOPPING});
-		return 0;
-	}
-	/* A command must not overtake the session's start, or a report of the slots. */
-	if (k->socket.state == SOCKET_OPENING || k->reconfigured)
-		return -EAGAIN;
-	if (r->session_command.verb >= SIM_REJECT)
-		return give_up_delivery(&k->subscriber, r);
-	rc = rp_subscriber_respond(&k->subscriber, &r->operation, &r->response);
-	if (rc != -ENOENT)
-		return rc;
-	return rp_service_respond(
-		service, &r->operation, r->command.name, k->subscriber.uuid, &r->response);
-}
-
-/* ---- Requesters with an inbox ---- */
-
-static struct open_job *open_job_of(struct rp_job *job)
-{
-	return RP_CONTAINER_OF(job, struct open_job, job);
-}
-
-static uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *chunks)
-{
-	struct open_job *j = open_job_of(job);
-
-	if (!socket_has_space(&j->connection->socket))
-		return 0;
-	socket_add_all(&j->connection->socket, chunks, j->owner);
-	return chunks->count;
-}
-
-static bool on_ticket(struct rp_job *job, const struct rp_ticket *ticket, uint64_t event)
-{
-	const struct sim_delivery d = {.revision = (int64_t)event,
-		.value = {(const uint8_t *)ticket, ticket ? sizeof(*ticket) : 0}};
-	struct open_job *j = open_job_of(job);
-	struct unwritten *e;
-
-	if (!socket_has_space(&j->connection->socket))
-		return false;
-	e = socket_add(&j->connection->socket, d);
-	e->job = j->owner;
-	e->is_ticket = true;
-	return true;
-}
-
-static void on_lost(struct rp_job *job, enum rp_qstatus status)
-{
-	struct open_job *j = open_job_of(job);
-	struct unwritten *e;
-
-	/* The loss of the inbox has already ended every job. */
-	if (j->connection->is_lost)
-		return;
-	e = socket_add(&j->connection->socket, (struct sim_delivery){0});
-	e->job = j->owner;
-	e->lost = status;
-}
-
-static void on_released(struct rp_job *job)
-{
-	rp_list_remove(&open_job_of(job)->link);
-	free(open_job_of(job));
-}
-
-static void on_inbox_ended(struct rp_inbox *inbox, enum rp_queue_end reason)
-{
-	struct sim_connection *c = RP_CONTAINER_OF(inbox, struct sim_connection, inbox);
-	struct rp_list *l;
-
-	if (reason != RP_QUEUE_END_OUTPUTS_LOST) {
-		if (c->socket.state == SOCKET_OPEN)
-			socket_set_state(&c->socket, SOCKET_ENDED);
-		return;
-	}
-	rp_list_foreach (l, &c->jobs)
-		on_lost(&rp_list_entry(l, struct open_job, link)->job, RP_Q_UNREACHABLE);
-	c->is_lost = true;
-	wake(c->socket.node, 0);
-}
-
-static struct open_job *open_job_new(struct sim_connection *c, struct sim_job *owner)
-{
-	struct open_job *j = allocate(sizeof(*j));
-
-	j->connection = c;
-	j->owner = owner;
-	j->submitted = owner->has_arrived;
-	rp_list_push_back(&c->jobs, &j->link);
-	return j;
-}
-
-void sim_inbox_connect(struct sim *s, unsigned node, struct sim_inbox *inbox)
-{
-	static const struct rp_inbox_ops ops = {
-		on_chunks, on_lost, on_released, on_inbox_ended, on_ticket};
-	struct sim_connection *c = allocate(sizeof(*c));
-	struct sim_node *n = &s->nodes[node];
-	struct rp_client_info client;
-	struct rp_list *l;
-
-	socket_init(&c->socket, n, (unsigned)rp_rand_below(&s->rand, n->options.shards),
-		&n->clients.connections);
-	rp_list_init(&c->jobs);
-	/* Some requesters share a user. A requester resumes as the same user. */
-	if (!inbox->user)
-		inbox->user = node % 2 ? "odd" : "even";
-	client = rp_client_info_of(NULL, inbox->user);
-	rp_inbox_init(&c->inbox, n->clients.services[c->socket.shard], &ops, &client);
-	c->requester = inbox;
-	c->recovers = inbox->recovers;
-	inbox->connection = c;
-	rp_list_foreach (l, &inbox->jobs) {
-		struct sim_job *job = rp_list_entry(l, struct sim_job, link);
-
-		if (job->id != 0)
-			rp_inbox_adopt(
-				&c->inbox, &open_job_new(c, job)->job, job->id, job->chunk_count);
-	}
-}
-
-void sim_inbox_submit(struct sim_inbox *inbox, struct sim_job *job)
-{
-	job->id = 0;
-	job->has_arrived = false;
-	rp_list_push_back(&inbox->jobs, &job->link);
-	if (inbox->connection)
-		wake(inbox->connection->socket.node, 0);
-}
-
-void sim_inbox_cancel(struct sim_inbox *inbox, struct sim_job *job)
-{
-	job->cancelled = true;
-	if (inbox->connection)
-		wake(inbox->connection->socket.node, 0);
-}
-
-void sim_inbox_stall(struct sim_inbox *inbox, uint64_t until_ns)
-{
-	inbox->connection->socket.stalled_until_ns = until_ns;
-	wake(inbox->connection->socket.node, 0);
-}
-
-void sim_inbox_close(struct sim_inbox *inbox)
-{
-	socket_set_state(&inbox->connection->socket, SOCKET_CLOSING);
-	inbox->connection->requester = NULL;
-	inbox->connection = NULL;
-}
-
-/* Resends the jobs without chunks, submits the new jobs, and sends one cancel. */
-static void connection_send(struct sim_node *n, struct sim_connection *c)
-{
-	struct sim_inbox *requester = c->requester;
-	struct rp_list *l;
-
-	rp_list_foreach (l, &c->jobs) {
-		struct open_job *j = rp_list_entry(l, struct open_job, link);
-
-		if (j->submitted)
-			continue;
-		j->submitted = true;
-		enter(n, c->socket.shard);
-		if (rp_inbox_resubmit(&j->job, job_request(j->owner, "")) != 0)
-			j->submitted = false;
-		/* The call may have released any job. */
-		retry_soon(n);
-		return;
-	}
-	rp_list_foreach (l, &requester->jobs) {
-		struct sim_job *job = rp_list_entry(l, struct sim_job, link);
-		uint8_t key[RP_INBOX_KEY_BYTES];
-		struct open_job *j;
-
-		if (job->id != 0 || c->socket.state != SOCKET_OPEN || c->is_lost)
-			continue;
-		j = open_job_new(c, job);
-		j->submitted = true;
-		job->id = rp_inbox_key_read(rp_inbox_next_key(enter(n, c->socket.shard), key));
-		if (rp_inbox_submit(&c->inbox, &j->job, job_request(job, "")) != 0) {
-			job->id = 0;
-			on_released(&j->job);
-			retry_soon(n);
-			return;
-		}
-	}
-	rp_list_foreach (l, &c->jobs) {
-		struct open_job *j = rp_list_entry(l, struct open_job, link);
-
-		if (!j->owner->cancelled || j->cancel_sent)
-			continue;
-		/* A cancellation needs a rejoin that has reached the handler. */
-		if (j->owner->mode == RP_JOB_REJOIN && !j->owner->has_arrived)
-			continue;
-		j->cancel_sent = true;
-		enter(n, c->socket.shard);
-		rp_job_cancel(&j->job);
-		wake(n, 0);
-		return;
-	}
-}
-
-/* Writes the events that are due. A requester confirms only the chunks that it has received. */
-static void connection_write(struct sim_node *n, struct sim_connection *c)
-{
-	const struct sim_hooks *hooks = &n->sim->hooks;
-	struct unwritten *e;
-
-	for (; (e = socket_next(&c->socket)); free(e)) {
-		if (c->requester->deaf)
-			continue;
-		if (e->lost != RP_Q_OK || e->delivery.is_final)
-			rp_list_unlink(&e->job->link);
-		if (e->lost != RP_Q_OK) {
-			hooks->job_lost(hooks->ctx, e->job, e->lost);
-			continue;
-		}
-		e->job->has_arrived = true;
-		if (e->job->cancelled)
-			wake(n, 0);
-		if (c->socket.state == SOCKET_OPEN) {
-			enter(n, c->socket.shard);
-			rp_subscriber_written(&c->inbox.subscriber, (uint64_t)e->delivery.revision);
-		}
-		if (e->is_ticket) {
-			const struct rp_span ticket = e->delivery.value;
-
-			hooks->ticket(hooks->ctx, e->job,
-				ticket.length > 0 ? (const void *)ticket.data : NULL);
-			continue;
-		}
-		if (!e->delivery.is_final)
-			e->job->chunk_count++;
-		hooks->chunk(hooks->ctx, e->job, &e->delivery);
-	}
-}
-
-static enum rp_queue_close way_of_closing(const struct sim_connection *c)
-{
-	if (c->is_lost)
-		return c->recovers ? RP_QUEUE_CLOSE_REJOINING : RP_QUEUE_CLOSE_LEFT;
-	if (!c->requester)
-		return RP_QUEUE_CLOSE_LOST;
-	if (c->recovers && c->socket.node->stop_phase != RP_RING_STOP_NONE)
-		return RP_QUEUE_CLOSE_DRAINED;
-	return RP_QUEUE_CLOSE_EVICTED;
-}
-
-static void connection_free(struct sim_connection *c, bool notify)
-{
-	const struct sim_hooks *hooks = &c->socket.node->sim->hooks;
-	struct sim_inbox *requester = c->requester;
-
-	rp_inbox_close(&c->inbox, way_of_closing(c));
-	socket_fini(&c->socket);
-	free(c);
-	if (!requester)
-		return;
-	requester->connection = NULL;
-	if (notify)
-		hooks->inbox_ended(hooks->ctx, requester);
-}
-
-static void connection_run(struct sim_node *n, struct sim_connection *c)
-{
-	struct socket *s = &c->socket;
-
-	if (s->state == SOCKET_OPENING) {
-		struct sim_inbox *r = c->requester;
-		bool resumes = !rp_list_empty(&c->jobs) || r->is_late;
-
-		for (unsigned i = 0; i < RP_UUID_BYTES && !resumes; i++)
-			r->uuid[i] = (uint8_t)rp_rand_u64(&n->sim->rand);
-		enter(n, s->shard);
-		s->state = SOCKET_OPEN;
-		if (rp_inbox_open(&c->inbox,
-			    (struct rp_span){r->name, resumes ? sizeof(r->name) : 0},
-			    r->uuid) == 0) {
-			memcpy(r->name, c->inbox.name, sizeof(r->name));
-			/* The NATS listener confirms nothing before the client answers a mark. */
-			if (r->is_late)
-				c->inbox.subscriber.awaited_event = 1;
-		} else {
-			s->state = SOCKET_OPENING;
-			retry_soon(n);
-		}
-	}
-	if (s->state == SOCKET_OPEN && !c->is_lost && socket_drained(s)) {
-		enter(n, s->shard);
-		rp_subscriber_writable(&c->inbox.subscriber);
-	}
-	if (s->state == SOCKET_OPEN && !c->is_lost)
-		connection_send(n, c);
-	connection_write(n, c);
-	if (s->state == SOCKET_OPEN && c->is_lost && rp_list_empty(&s->events))
-		s->state = SOCKET_ENDED;
-	if (s->state > SOCKET_OPEN) {
-		enter(n, s->shard);
-		connection_free(c, true);
-	}
-}
-
 /* ---- The node ---- */
 
 void sim_clients_start(struct sim_node *n)
@@ -1330,7 +868,6 @@ void sim_clients_start(struct sim_node *n)
 	rp_list_init(&c->open);
 	rp_list_init(&c->answered);
 	rp_list_init(&c->consumers);
-	rp_list_init(&c->connections);
 	for (unsigned i = 0; i < n->options.shards; i++)
 		c->services[i] = rp_datapath_service(n->shards[i].datapath);
 }
@@ -1341,8 +878,6 @@ void sim_clients_run(struct sim_node *n)
 
 	rp_list_foreach_safe (l, next, &n->clients.consumers)
 		consumer_run(n, rp_list_entry(l, struct consumer, socket.link));
-	rp_list_foreach_safe (l, next, &n->clients.connections)
-		connection_run(n, rp_list_entry(l, struct sim_connection, socket.link));
 	answer_requests(n, &n->clients.answered, RP_Q_OK, true);
 	submit_requests(n);
 }
@@ -1357,12 +892,6 @@ void sim_clients_evict(struct sim_node *n)
 		k->end = k->socket.state <= SOCKET_OPEN ? SIM_END_DRAINING : k->end;
 		if (k->socket.state <= SOCKET_OPEN)
 			socket_set_state(&k->socket, SOCKET_ENDED);
-	}
-	rp_list_foreach (l, &n->clients.connections) {
-		struct socket *s = rp_list_entry(l, struct socket, link);
-
-		if (s->state <= SOCKET_OPEN)
-			socket_set_state(s, SOCKET_ENDED);
 	}
 	answer_requests(n, &n->clients.unsent, RP_Q_STOPPING, true);
 }
@@ -1380,8 +909,4 @@ void sim_clients_drop(struct sim_node *n, bool notify)
 	while (!rp_list_empty(&c->consumers))
 		consumer_free(rp_list_entry(c->consumers.next, struct consumer, socket.link),
 			SIM_END_CRASHED, notify);
-	while (!rp_list_empty(&c->connections))
-		connection_free(
-			rp_list_entry(c->connections.next, struct sim_connection, socket.link),
-			notify);
 }

@@ -92,13 +92,19 @@ static int shard_post(void *ctx, unsigned to, const struct rp_ring_msg *m)
 	return 0;
 }
 
-static void shard_random(void *ctx, void *out, size_t length)
+void sim_random_bytes(struct sim *s, void *out, size_t length)
 {
-	struct shard_ctx *c = ctx;
 	uint8_t *p = out;
 
 	for (size_t i = 0; i < length; i++)
-		p[i] = (uint8_t)rp_rand_u64(&c->node->sim->rand);
+		p[i] = (uint8_t)rp_rand_u64(&s->rand);
+}
+
+static void shard_random(void *ctx, void *out, size_t length)
+{
+	struct shard_ctx *c = ctx;
+
+	sim_random_bytes(c->node->sim, out, length);
 }
 
 static const struct rp_datapath_ops datapath_ops = {.post = shard_post, .random = shard_random};

@@ -23,7 +23,7 @@
 #include <base/util/mbuf.h>
 #include <check/queue/check.h>
 
-#include "sim_priv.h"
+#include "listener.h"
 #include "../eal.h"
 
 #define BURST 32
@@ -55,6 +55,7 @@ struct sim *sim_create(const struct sim_options *options, const struct sim_hooks
 	s->check_pace.conditions_per_call = CONDITIONS_PER_ITERATION;
 	s->rand = (struct rp_rand){options->seed};
 	s->now_ns = RP_NS_PER_S;
+	rp_list_init(&s->connections);
 	for (unsigned i = 0; i < options->nodes; i++)
 		s->nodes[i] = (struct sim_node){
 			.sim = s, .index = i, .id = i < present ? sim_node_id(i) : 0, .down = true};
@@ -198,10 +199,11 @@ static void check_invariants(struct sim_node *n, unsigned shard)
 static void run_shard(struct sim_node *n, unsigned shard)
 {
 	struct rp_datapath *dp = n->shards[shard].datapath;
+	struct sim_listener *listener = n->shards[shard].listener;
 	struct rte_mbuf *out[BURST];
 	uint64_t begin = sim_cycles_now(n);
 	unsigned got;
-	bool busy = rp_datapath_poll(dp, n->sim->now_ns);
+	bool busy = listener ? sim_listener_poll(listener) : rp_datapath_poll(dp, n->sim->now_ns);
 	uint64_t due_ns =
 		n->sim->hooks.shard_polled ? n->sim->hooks.shard_polled(n->index, shard) : RP_NEVER;
 
@@ -218,6 +220,8 @@ static void run_shard(struct sim_node *n, unsigned shard)
 				transmit(n, port, out[i]);
 		}
 	}
+	if (listener)
+		due_ns = RP_MIN(due_ns, sim_listener_deadline(listener));
 	/* An iteration takes at least a microsecond, so time advances even for a busy shard. */
 	due_ns = busy ? 0 : RP_MIN(due_ns, rp_datapath_next_deadline(dp));
 	sim_wake_shard(n, shard, RP_MAX(due_ns, n->sim->now_ns + 1000 + n->slow_ns));
@@ -419,6 +423,7 @@ static void dispatch(struct sim *s, struct event *e)
 	if (drop_if_node_crashed(s, e) || postpone_if_frozen(s, e))
 		return;
 
+	sim_listeners_set_time(n);
 	switch (e->type) {
 	case EVENT_WAKE_SHARD:
 		if (n->shards[e->shard].wake_ns == e->at_ns) {
@@ -536,6 +541,7 @@ void sim_crash(struct sim *s, unsigned node)
 	RP_ASSERT(!n->down);
 	n->down = true;
 	sim_clients_drop(n, true);
+	sim_listeners_free(n);
 	sim_node_free(n);
 	n->incarnation++;
 	for (unsigned i = 0; i < s->options.nodes; i++) {
@@ -555,6 +561,7 @@ void sim_stop(struct sim *s, unsigned node)
 	struct sim_node *n = &s->nodes[node];
 
 	RP_ASSERT(!n->down && n->stop_phase == RP_RING_STOP_NONE);
+	sim_dismiss_clients(s, node);
 	sim_clients_evict(n);
 	stop_phase_begin(n, RP_RING_STOP_QUEUES);
 }
@@ -707,8 +714,10 @@ void sim_drain(struct sim *s, unsigned node, bool on)
 
 	n->limits.draining = on;
 	apply_limits(n);
-	if (!n->down)
-		rp_queue_proxy_set_draining(n->control, on, sim_now_of(n));
+	if (n->down)
+		return;
+	rp_queue_proxy_set_draining(n->control, on, sim_now_of(n));
+	sim_listeners_update(n);
 }
 
 void sim_set_zone_isolated(struct sim *s, unsigned node, unsigned other, bool isolated)
@@ -942,8 +951,10 @@ const char *sim_destroy(struct sim *s)
 		if (s->nodes[i].down)
 			continue;
 		sim_clients_drop(&s->nodes[i], false);
+		sim_listeners_free(&s->nodes[i]);
 		sim_node_free(&s->nodes[i]);
 	}
+	sim_sessions_free(s);
 	sim_events_free(s);
 	/*
 	 * An mbuf may refer to another node's pool, so check the pools only after all nodes are

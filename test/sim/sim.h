@@ -5,9 +5,9 @@
  * A deterministic simulator that runs a whole cluster in one thread.
  *
  * Each simulated node consists of the real queue proxy and the real datapaths, including TCP,
- * links, streams, queues and replication. The simulator replaces the clock, the rings, the network
- * between the ports, and the gRPC calls between the control threads. All randomness derives from
- * one seed, so a failing seed can be replayed exactly.
+ * links, streams, queues and replication, and of the real NATS listeners (session.h). The simulator
+ * replaces the clock, the rings, the network between the ports, and the gRPC calls between the
+ * control threads. All randomness derives from one seed, so a failing seed can be replayed exactly.
  *
  * A scenario calls sim_eal_start() and sim_create(), acts as the clients through sim_put(),
  * sim_consumer_open() and struct sim_hooks, and advances time with sim_run_until(). Finally,
@@ -29,6 +29,8 @@
 #include <check/queue/pace.h>
 #include <queue/service.h>
 #include <queue/task.h>
+
+#include "../modules/nats/job_texts.h"
 
 #define SIM_NODES_MAX 9
 #define SIM_SHARDS_MAX 4
@@ -103,13 +105,11 @@ struct sim_delivery {
 	uint32_t attempt;    /**< The delivery count. */
 	uint64_t arrived_ns; /**< When the message reached the consumer's node. */
 	struct rp_span key, value;
-	uint64_t called_id; /**< The message of a roll call, and otherwise 0. */
-	bool is_lost;	    /**< A node has lost the job of this final chunk or revocation. */
+	bool is_lost; /**< A node has lost the job of this final chunk. */
 
 	uint64_t job_id, deadline_ns;
-	bool is_idempotent;
-	enum rp_job_mode mode;
-	struct rp_rejoin rejoin; /**< For RP_JOB_REJOIN. */
+	bool is_idempotent, wants_ticket;
+	struct rp_rejoin rejoin; /**< For a rejoin. Lacks the age and the worker. */
 
 	bool is_chunk, is_final;
 	uint32_t number;     /**< The chunk's number within its job. */
@@ -123,40 +123,48 @@ struct sim_job {
 	struct rp_span value;
 	uint64_t ttl_ns;
 	struct rp_attributes attributes; /**< The spans must outlive the job. */
-	enum rp_job_mode mode;
-	struct rp_rejoin rejoin; /**< For RP_JOB_REJOIN. */
 	bool is_idempotent, is_resubmitted;
+	bool is_rejoin; /**< The next leg uses the ticket. */
 
 	/* The simulator maintains the fields below. */
 	struct rp_list link;
-	uint64_t id; /**< 0 until a node has taken the job. */
-	uint32_t chunk_count;
+	uint64_t number; /**< The number of the present leg, or 0 if no node can have that leg. */
+	uint64_t submitted_ns;
+	uint32_t chunk_count, leg;
 	bool cancelled;
-	bool has_arrived; /**< The present leg has had a ticket or a chunk. */
+	bool has_arrived;			/**< The present leg has had a ticket or a chunk. */
+	char ticket[3 * JOB_TEXTS_TOKEN_BYTES]; /**< The payload of a rejoin, or empty. */
+	uint64_t ticket_number;			/**< The leg that has got the ticket. */
+};
+
+/** Returns true if the requester can rejoin a job. */
+static inline bool sim_job_has_ticket(const struct sim_job *job)
+{
+	return job->ticket[0] != '\0';
+}
+
+/** The client's end of a session; see session.h. A zeroed struct is closed. */
+struct sim_session {
+	struct sim_connection *connection; /**< NULL while the session is closed. */
+	bool is_open;			   /**< The event `open` has arrived. */
+	/** The client sets this field if the connection is breaking, and then misses its events. */
+	bool is_deaf;
 };
 
 /** What a requester remembers, so that the requester can resume its jobs at any node. */
 struct sim_inbox {
 	/** The jobs that have not ended. The scenario initializes the list. */
 	struct rp_list jobs;
-	bool deaf;     /**< The connection is breaking, so the requester misses its events. */
 	bool recovers; /**< The requester may rejoin its jobs from a new inbox. */
-	bool is_late;  /**< The connection carries a resume that the requester has given up. */
+	struct sim_session session;
 
 	/* The simulator maintains the fields below. */
-	struct sim_connection *connection; /**< NULL while the requester is disconnected. */
+	struct sim *sim;
 	const char *user;
-	uint8_t name[RP_INBOX_NAME_BYTES], uuid[RP_UUID_BYTES];
-};
-
-/** A command in the session of a worker with the setting `recovers`, as in the job protocol. */
-struct sim_command {
-	enum { SIM_CHUNKS, SIM_SYNC, SIM_TICKET, SIM_REJECT, SIM_RETURN, SIM_DROP } verb;
-	uint64_t message_id;
-	bool is_end;			   /**< The command ends the delivery. */
-	const struct sim_response *chunks; /**< For SIM_CHUNKS and SIM_SYNC. Copied. */
-	struct rp_ticket ticket;	   /**< For SIM_TICKET. */
-	int64_t revision;		   /**< For SIM_RETURN. */
+	char token[JOB_TEXTS_TOKEN_BYTES];
+	char name[RP_INBOX_NAME_BYTES + 1]; /**< Empty until the token's first session is open. */
+	uint64_t last_number;
+	uint64_t resumed_number; /**< The value of `last_number` when the session began. */
 };
 
 /** The reasons for which a consumer loses its connection. */
@@ -182,13 +190,6 @@ struct sim_hooks {
 	/** A delivery was revoked. A `message_id` of 0 only advances the revision. */
 	void (*withdrawn)(
 		void *ctx, unsigned node, uint64_t consumer, uint64_t message_id, int64_t revision);
-	/** Takes the place of withdrawn() for RP_NOTICE_LOSS. */
-	void (*delivery_lost)(void *ctx, uint64_t consumer, uint64_t message_id, int64_t revision);
-	/** A command of sim_consumer_send() has its result, in order with the consumer's events. */
-	void (*command_answered)(void *ctx, uint64_t consumer, const struct sim_command *command,
-		const struct sim_result *result);
-	/** The dispatcher asks `consumer` to name a delivery; see rp_queue_ops.notify(). */
-	void (*roll_called)(void *ctx, uint64_t consumer, uint64_t message_id);
 	void (*ended)(void *ctx, unsigned node, uint64_t consumer, enum sim_end reason);
 	/** A chunk has reached the requester of an inbox. A final chunk ends the job. */
 	void (*chunk)(void *ctx, struct sim_job *job, const struct sim_delivery *d);
@@ -197,7 +198,7 @@ struct sim_hooks {
 	/** A job of an inbox has been refused, or its response is lost. */
 	void (*job_lost)(void *ctx, struct sim_job *job, enum rp_qstatus status);
 	/** The requester of an inbox has lost its connection, and may resume its jobs. */
-	void (*inbox_ended)(void *ctx, struct sim_inbox *inbox);
+	void (*inbox_ended)(void *ctx, struct sim_inbox *inbox, enum sim_end reason);
 	/** A node has begun to serve. `alone` is true if the node has not reached its peers. */
 	void (*ready)(void *ctx, unsigned node, bool alone);
 	/** Returns true if a stopping node may close its links. Otherwise the call is repeated. */
@@ -403,9 +404,7 @@ void sim_consumer_stall(struct sim *s, unsigned node, uint64_t consumer, uint64_
 /** Replaces the fixed settings of a consumer. The string must outlive the consumer. */
 void sim_consumer_configure(struct sim *s, unsigned node, uint64_t consumer, const char *settings);
 
-/** Sends a command on a consumer's connection. The end of that connection loses the command. */
-void sim_consumer_send(
-	struct sim *s, unsigned node, uint64_t consumer, const struct sim_command *command);
+/* ---- requesters with a session (inbox.c) ---- */
 
 /** Connects a requester to a node that serves, and resumes the requester's jobs. */
 void sim_inbox_connect(struct sim *s, unsigned node, struct sim_inbox *inbox);
@@ -416,11 +415,11 @@ void sim_inbox_submit(struct sim_inbox *inbox, struct sim_job *job);
 /** Cancels a job as soon as the requester is connected, unless the job has ended. */
 void sim_inbox_cancel(struct sim_inbox *inbox, struct sim_job *job);
 
-/** Keeps a connected requester from reading until `until_ns`. */
-void sim_inbox_stall(struct sim_inbox *inbox, uint64_t until_ns);
+/** Removes and returns the first job, as a crash of the requester does. Returns NULL if none. */
+struct sim_job *sim_inbox_forget(struct sim_inbox *inbox);
 
-/** Disconnects a connected requester, which may still resume. */
-void sim_inbox_close(struct sim_inbox *inbox);
+/** Lets a resume without jobs reach a node, on a connection that ends after `for_ns`. */
+void sim_inbox_resume_late(struct sim_inbox *inbox, unsigned node, uint64_t for_ns);
 
 /* ---- faults ---- */
 
@@ -444,6 +443,12 @@ void sim_port_loss(struct sim *s, unsigned node, unsigned port, double sent, dou
  * reset.
  */
 void sim_crash(struct sim *s, unsigned node);
+
+/** Puts the NATS listeners of a running node into lame-duck mode, as SIGTERM does at once. */
+void sim_dismiss_clients(struct sim *s, unsigned node);
+
+/** Returns true while a client is logged in at the NATS listeners of a node. */
+bool sim_has_sessions(const struct sim *s, unsigned node);
 
 /** Stops a running node as SIGTERM does. The node ends its consumers and transfers its queues. */
 void sim_stop(struct sim *s, unsigned node);

@@ -25,6 +25,8 @@
 #define REQUESTERS 30
 #define ITEMS_MAX 100000
 #define WORKER 1
+/* The token of a response. */
+#define RESPONSE (ITEMS_MAX + 2)
 
 /*
  * The traffic that fills the link, which always leads away from node 0. PUT_CHUNKS are the chunks
@@ -107,6 +109,8 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct s
 		/* A message without a lifetime is never refused. */
 		RP_ASSERT(result->status == RP_Q_OK);
 		tally.bulk_open--;
+	} else if (token == RESPONSE) {
+		RP_ASSERT(result->status != RP_Q_LINK_FULL);
 	} else if (token < ITEMS_MAX) {
 		end_item(
 			&items[token], result->status == RP_Q_OK, result->status == RP_Q_LINK_FULL);
@@ -117,6 +121,7 @@ static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const stru
 {
 	const uint8_t uuid[RP_UUID_BYTES] = {(uint8_t)consumer};
 	bool is_bulk = consumer == WORKER + scene.queues;
+	const char *queue = is_bulk ? "bulk" : queue_names[consumer - WORKER];
 	char key[16] = "";
 	struct item *item;
 
@@ -124,15 +129,13 @@ static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const stru
 		return;
 	memcpy(key, d->key.data, RP_MIN(d->key.length, sizeof(key) - 1));
 	if (d->job_id == 0) {
-		sim_ack(sim, node, is_bulk ? "bulk" : queue_names[consumer - WORKER], d->message_id,
-			uuid, ITEMS_MAX);
+		sim_ack(sim, node, queue, d->message_id, uuid, ITEMS_MAX);
 	} else {
 		struct sim_response *response = sim_response_begin(d->message_id, 0);
 		const struct rp_span body = {zeros, scene.traffic == RESPONSES ? scene.bytes : 2};
 
 		sim_response_add(response, body, /* final= */ true, NULL);
-		sim_consumer_send(sim, node, consumer,
-			&(struct sim_command){SIM_CHUNKS, d->message_id, true, response});
+		sim_respond(sim, node, queue, uuid, response, RESPONSE);
 	}
 	if (is_bulk)
 		return;
@@ -141,12 +144,6 @@ static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const stru
 	item->deliveries++;
 	if (d->job_id == 0 && sim_now(sim) - item->submitted_ns < scene.lifetime_ns)
 		count_success();
-}
-
-static void on_responded(void *ctx, uint64_t consumer, const struct sim_command *command,
-	const struct sim_result *result)
-{
-	RP_ASSERT(result->status != RP_Q_LINK_FULL);
 }
 
 static void on_chunk(void *ctx, struct sim_job *job, const struct sim_delivery *d)
@@ -221,7 +218,6 @@ static void start_cluster(uint64_t seed)
 	static struct rp_queue_policy policy;
 	const struct sim_hooks hooks = {.answered = on_answered,
 		.delivered = on_delivered,
-		.command_answered = on_responded,
 		.chunk = on_chunk,
 		.job_lost = on_job_lost};
 	const struct sim_options options = {.nodes = 2,
@@ -230,7 +226,8 @@ static void start_cluster(uint64_t seed)
 		.network = {.delay_ns = 100 * RP_NS_PER_US},
 		.call_delay_ns = 100 * RP_NS_PER_US,
 		.grpc_fallback = true,
-		.message_bytes_max = LARGE_BYTES,
+		/* The payload of a job also has the job's key. */
+		.message_bytes_max = LARGE_BYTES + sizeof(long_job.key),
 		.policies = &policy,
 		.policy_count = 1};
 

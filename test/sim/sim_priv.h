@@ -6,7 +6,9 @@
  *
  * events.c has the clock and the event queue. node.c builds a node and implements the callbacks of
  * its queue proxy and datapaths, mostly by scheduling events. sim.c executes the events and
- * implements the functions of sim.h, except for those of the clients, which are in client.c.
+ * implements the functions of sim.h, except for those of the clients. client.c has the clients that
+ * call a shard's service. The other clients (inbox.c) have sessions (session.c) with the NATS
+ * listeners (listener.c).
  */
 
 #include <base/util/list.h>
@@ -20,6 +22,13 @@
 #define RING_NS 2000
 /* A gRPC call over a cut path fails after this time. */
 #define CALL_TIMEOUT_NS RP_NS_PER_S
+/**
+ * The header that carries a job's key, because an inbox chooses the message key. A job without
+ * headers has the key in the first line of its payload.
+ */
+#define SIM_KEY_HEADER "key"
+/** The largest header block of a job. */
+#define SIM_HEADERS_BYTES 256
 
 enum event_type {
 	EVENT_WAKE_SHARD,
@@ -74,6 +83,7 @@ struct heap {
  */
 struct sim_shard {
 	struct rp_datapath *datapath;
+	struct sim_listener *listener; /* NULL until the first NATS connection. */
 	uint64_t wake_ns;
 	uint64_t cycles;
 };
@@ -89,7 +99,7 @@ struct fallback_call {
 struct sim_clients {
 	struct rp_service *services[SIM_SHARDS_MAX];
 	struct rp_list unsent, open, answered; /* The requests, in the order of their states. */
-	struct rp_list consumers, connections;
+	struct rp_list consumers;
 	uint64_t wake_ns;
 };
 
@@ -131,6 +141,8 @@ struct sim_node {
 	bool isolated[SIM_NODES_MAX]; /* The nodes that the zone rules exclude. */
 	struct rp_queue_proxy_limits limits;
 	struct sim_clients clients;
+	struct rp_nats_node *nats; /* What the listeners share, or NULL without any. */
+	bool dismisses_clients;	   /* See sim_dismiss_clients(). */
 	struct rp_list fallback_calls;
 	uint64_t fallback_call_id_last;
 };
@@ -153,6 +165,7 @@ struct sim {
 	struct shard_ctx shard_ctx[SIM_NODES_MAX][SIM_SHARDS_MAX];
 	/* The paths that are cut, indexed by source and destination. */
 	bool frames_cut[SIM_NODES_MAX][SIM_NODES_MAX], calls_cut_from[SIM_NODES_MAX][SIM_NODES_MAX];
+	struct rp_list connections; /* Those of the sessions with all nodes. */
 	char fault[256];
 	struct check_pace check_pace;
 	bool has_violated_invariant;
@@ -220,6 +233,15 @@ void sim_add_cycles(uint64_t *cycles, uint64_t begin);
 
 /** Returns the cycle counter, or 0 if the scenario does not count cycles. */
 uint64_t sim_cycles_now(const struct sim_node *n);
+
+/** Fills `out` from the simulator's random generator. */
+void sim_random_bytes(struct sim *s, void *out, size_t length);
+
+/** Returns the shard to which the clients of a queue connect. */
+unsigned sim_client_shard(const struct sim_node *n, const char *queue);
+
+/** Frees the connections of all sessions, after the nodes have exited. */
+void sim_sessions_free(struct sim *s);
 
 /** Connects the client protocol to the new datapaths of a node. */
 void sim_clients_start(struct sim_node *n);

@@ -41,6 +41,7 @@ struct job_history {
 	bool worker_failed;  /**< A worker has sent a chunk that fails the job. */
 	uint32_t received;   /**< The number of chunks that the requester has. */
 	uint8_t author;	     /**< The delivery count of the worker that has sent those chunks. */
+	bool may_mix_runs;   /**< See checker_on_chunks_orphaned(). */
 	bool is_recoverable; /**< The requester asks for a ticket. */
 	bool is_endless; /**< Under load, the handler of an SDK is silent until it is cancelled. */
 	uint8_t ticket_author; /**< The delivery count in the requester's ticket, or 0. */
@@ -223,6 +224,9 @@ const uint8_t *checker_value(const struct message *m);
 void checker_on_put(struct message *m, unsigned node);
 void checker_on_put_result(struct message *m, const struct sim_result *result);
 
+/** Checks the revision of an event for a consumer that would resume from the revision `next`. */
+void checker_check_revision(unsigned consumer, int64_t revision, int64_t next);
+
 /** Reports a delivery to a consumer at `node`. Returns NULL if the message was never put. */
 struct message *checker_on_delivery(
 	const struct queue *q, unsigned consumer, unsigned node, const struct sim_delivery *d);
@@ -307,6 +311,12 @@ void checker_on_worker_error(struct message *m);
 
 /** Reports the result of chunks, which the worker has sent after a gap if `gap`. */
 void checker_on_chunks_result(struct message *m, const struct sim_result *result, bool gap);
+
+/**
+ * Reports that a worker without a session has crashed with chunks on their way. Its successor has
+ * the same uuid, so a node can take those chunks for a part of the job's next run.
+ */
+void checker_on_chunks_orphaned(struct message *m);
 
 /** Reports a chunk that has reached its requester. */
 void checker_on_chunk(const struct sim_delivery *d);

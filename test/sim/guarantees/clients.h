@@ -45,9 +45,6 @@ void clients_disturb(enum client_fault fault);
 /** Makes a random worker set its prefetch to 0. Returns false if no worker has done so. */
 bool clients_stop_worker(void);
 
-/** Checks that no worker with a session holds a task that it has not received. */
-void clients_check_holdings(void);
-
 /** Makes all workers take jobs again. */
 void clients_restart_workers(void);
 

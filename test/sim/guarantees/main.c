@@ -22,7 +22,9 @@
  *   neighbours.c  puts tasks between the jobs of an automatic queue
  *   definitions.c changes the definitions, and passes them to the nodes
  *   holdings.c    reads what a dispatcher has assigned to a worker
- *   sdk_workers.c plays the workers that issue tickets
+ *   sdk_session.c has the NATS session of an SDK's worker
+ *   sdk_workers.c plays such workers for jobs, which issue tickets
+ *   sdk_tasks.c   plays such workers for tasks
  *   requesters.c  plays the requesters that have an inbox
  *   workers.c     keeps the slots and the sicknesses of workers
  *   clients.c     plays the producers, the consumers, the workers and the other requesters
@@ -53,6 +55,7 @@
 #include "node_loss.h"
 #include "outcomes.h"
 #include "poison.h"
+#include "sdk_tasks.h"
 #include "sdk_workers.h"
 #include "tasks.h"
 #include "workers.h"
@@ -134,7 +137,7 @@ static bool await_health(void)
 	NOTE("the cluster is healthy");
 	clients_set_divided(false);
 	checker_on_health();
-	clients_check_holdings();
+	sdk_tasks_check_holdings();
 	outcomes_check_copies();
 	return true;
 }
@@ -148,7 +151,7 @@ static bool await_quiet(void)
 		uint64_t left;
 
 		definitions_lift_limits();
-		clients_check_holdings();
+		sdk_tasks_check_holdings();
 		clients_unpark_all();
 		tasks_wind_down();
 		run_for(POLL_NS);

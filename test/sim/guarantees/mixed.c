@@ -4,6 +4,7 @@
 
 #include <stdio.h>
 
+#include "../session.h"
 #include "checker.h"
 #include "clients.h"
 #include "definitions.h"
@@ -238,7 +239,7 @@ static void connect_inbox(void *unused)
 {
 	int node = world_serving_node(world_random_node());
 
-	if (mixed.stopped || mixed.inbox.connection)
+	if (mixed.stopped || mixed.inbox.session.connection)
 		return;
 	if (node < 0)
 		after(RECONNECT_NS, connect_inbox, NULL);
@@ -246,7 +247,7 @@ static void connect_inbox(void *unused)
 		sim_inbox_connect(scenario.sim, (unsigned)node, &mixed.inbox);
 }
 
-static void on_inbox_ended(void *ctx, struct sim_inbox *inbox)
+static void on_inbox_ended(void *ctx, struct sim_inbox *inbox, enum sim_end reason)
 {
 	after(RECONNECT_NS, connect_inbox, NULL);
 }
@@ -291,7 +292,7 @@ static void submit_job(unsigned node, const struct queue *q)
 	snprintf(job->key, sizeof(job->key), "%u", mixed.job_count);
 	mixed.job_count++;
 	NOTE("job %s goes to %s", job->key, q->name);
-	if (mixed.inbox.connection && !one_in(5))
+	if (mixed.inbox.session.connection && !one_in(5))
 		sim_inbox_submit(&mixed.inbox, job);
 	else
 		sim_put_job(scenario.sim, node, job, draw_queue()->name, 0);
@@ -366,10 +367,10 @@ static void change_worker(unsigned node, const struct queue *q)
 
 static void reconnect_inbox(unsigned node, const struct queue *q)
 {
-	if (!mixed.inbox.connection)
+	if (!mixed.inbox.session.connection)
 		return;
 	NOTE("the requester disconnects");
-	sim_inbox_close(&mixed.inbox);
+	sim_session_close(&mixed.inbox.session);
 	after(RECONNECT_NS, connect_inbox, NULL);
 }
 
@@ -472,6 +473,5 @@ void mixed_stop(void)
 	mixed.stopped = true;
 	for (unsigned i = 0; i < WORKERS; i++)
 		disconnect_worker(&mixed.workers[i]);
-	if (mixed.inbox.connection)
-		sim_inbox_close(&mixed.inbox);
+	sim_session_close(&mixed.inbox.session);
 }

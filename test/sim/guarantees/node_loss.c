@@ -4,6 +4,7 @@
 
 #include "clients.h"
 #include "node_loss.h"
+#include "sdk_tasks.h"
 #include "sdk_workers.h"
 #include "world.h"
 
@@ -213,7 +214,13 @@ void node_loss_run_backlog(void)
 	counts.backlogs_interrupted++;
 	checker_on_failure();
 	set_cut_off(node, true);
+	/*
+	 * The next dispatcher does not know the last deliveries. It refuses their retries and
+	 * rejections, and its own deliveries can overtake those refusals.
+	 */
+	sdk_tasks_set_failing(true);
 	run_for(random_below(SEC));
+	sdk_tasks_set_failing(false);
 	if (one_in(2))
 		world_crash(node);
 	run_for(random_below(DEFENDED_NS));

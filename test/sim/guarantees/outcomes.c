@@ -241,6 +241,24 @@ void outcomes_on_offer_result(
 		note_outcome(t, outcome_of_offer(m, offer));
 }
 
+/* Returns true if only a worker's result or failure can have ended a task. */
+static bool ends_only_by_offer(const struct task *t)
+{
+	const struct queue *q = t->message->queue;
+
+	if (t->cancel_sent || t->rejection_sent || t->oversize_sent)
+		return false;
+	return t->fields.attempts == MANY_ATTEMPTS && !q->changing && !q->sheds_tasks;
+}
+
+void outcomes_on_offer_confirmed(struct message *m, struct offer offer)
+{
+	const struct task *t = task_of(m);
+
+	if (t && t->offer_count == 1 && ends_only_by_offer(t) && checker_is_remembered(m))
+		outcomes_on_offer_result(m, offer, &(struct sim_result){RP_Q_OK, .deleted = 1});
+}
+
 void outcomes_on_rejection(struct message *m)
 {
 	struct task *t = task_of(m);

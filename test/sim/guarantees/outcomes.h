@@ -63,6 +63,9 @@ void outcomes_on_offer(struct message *m, struct offer offer);
 void outcomes_on_offer_result(
 	struct message *m, struct offer offer, const struct sim_result *result);
 
+/** Reports that a session has confirmed an offer, which only proves that the task has ended. */
+void outcomes_on_offer_confirmed(struct message *m, struct offer offer);
+
 /** Reports that a consumer is about to discard or park a message. */
 void outcomes_on_rejection(struct message *m);
 

@@ -4,6 +4,7 @@
 
 #include <stdio.h>
 
+#include "../session.h"
 #include "faults.h"
 #include "requesters.h"
 #include "sdk_workers.h"
@@ -20,7 +21,6 @@
 
 static struct requester {
 	struct sim_inbox inbox;
-	struct sim_inbox late; /* The connection of a late resume. */
 	unsigned node;
 	bool crashing;
 	unsigned crashes;
@@ -34,7 +34,6 @@ static struct job {
 	unsigned crashes; /* The requester's crashes before the submission. */
 	uint64_t deadline_ns;
 	unsigned resubmissions_left; /* 0 unless the job is idempotent. */
-	bool has_ticket;
 	/* Since when no leg has arrived, or 0; and the longest pause before the next leg. */
 	uint64_t retried_since_ns, pause_ns;
 } jobs[MESSAGES_MAX];
@@ -48,13 +47,13 @@ static struct job *job_of(struct sim_job *job)
 
 static bool is_connected(const struct requester *r)
 {
-	return r->inbox.connection && !r->inbox.deaf;
+	return r->inbox.session.connection && !r->inbox.session.is_deaf;
 }
 
 static void connect_requester(void *ctx)
 {
 	struct requester *r = ctx;
-	int node = world_serving_node(one_in(3) ? r->node : world_random_node());
+	int node = world_client_node(one_in(3) ? r->node : world_random_node());
 	struct rp_list *l;
 
 	if (stopped)
@@ -67,7 +66,7 @@ static void connect_requester(void *ctx)
 	r->node = (unsigned)node;
 	rp_list_foreach (l, &r->inbox.jobs) {
 		struct sim_job *job = rp_list_entry(l, struct sim_job, link);
-		bool was_sent = job->id != 0 || job->mode == RP_JOB_REJOIN;
+		bool was_sent = job->number != 0 || job->is_rejoin;
 
 		checker_on_job_resumed(job_of(job)->message, r->node, was_sent);
 	}
@@ -76,12 +75,12 @@ static void connect_requester(void *ctx)
 
 static void reconnect_soon(struct requester *r)
 {
-	struct rp_list *l;
+	struct sim_job *job;
 
-	while (r->crashing && (l = rp_list_pop_front(&r->inbox.jobs)))
-		checker_on_job_abandoned(job_of(rp_list_entry(l, struct sim_job, link))->message);
+	while (r->crashing && (job = sim_inbox_forget(&r->inbox)))
+		checker_on_job_abandoned(job_of(job)->message);
 	r->crashes += r->crashing;
-	r->crashing = r->inbox.deaf = false;
+	r->crashing = false;
 	after(50 * MS + random_below(200 * MS), connect_requester, r);
 }
 
@@ -89,21 +88,19 @@ static void disconnect(void *ctx)
 {
 	struct requester *r = ctx;
 
-	if (!r->inbox.deaf)
+	if (!r->inbox.session.is_deaf)
 		return;
 	NOTE("requester %td %s", r - requesters, r->crashing ? "crashes" : "disconnects");
-	sim_inbox_close(&r->inbox);
+	sim_session_close(&r->inbox.session);
 	reconnect_soon(r);
 }
 
-static void on_inbox_ended(void *ctx, struct sim_inbox *inbox)
+static void on_inbox_ended(void *ctx, struct sim_inbox *inbox, enum sim_end reason)
 {
 	struct requester *r = RP_CONTAINER_OF(inbox, struct requester, inbox);
 
-	if (inbox->is_late)
-		return;
 	NOTE("requester %td is disconnected", r - requesters);
-	if (world_is_draining(r->node) || sim_is_stopping(scenario.sim, r->node))
+	if (reason == SIM_END_DRAINING)
 		checker_on_requester_drained();
 	reconnect_soon(r);
 }
@@ -114,7 +111,6 @@ static struct job *submit(struct requester *r, struct message *m, const struct s
 	struct job *j = &jobs[m->number];
 
 	*j = (struct job){*job, m, r, r->crashes, .deadline_ns = now_ns() + job->ttl_ns};
-	j->job.mode = r->inbox.recovers ? RP_JOB_RECOVERABLE : RP_JOB_PLAIN;
 	j->job.is_idempotent = history.is_idempotent;
 	history.is_recoverable = r->inbox.recovers;
 	checker_on_job(m, r->node, &history);
@@ -171,10 +167,7 @@ static void rejoin(void *ctx)
 		give_up(j);
 		return;
 	}
-	j->job.mode = RP_JOB_REJOIN;
-	j->job.ttl_ns = j->deadline_ns - now_ns();
-	j->job.rejoin.leg++;
-	j->job.rejoin.chunk_count = j->job.chunk_count;
+	j->job.is_rejoin = true;
 	sim_inbox_submit(&j->requester->inbox, &j->job);
 }
 
@@ -192,7 +185,7 @@ static void retry(struct job *j, enum rp_qstatus status)
 {
 	bool lacks_worker = status == RP_Q_NO_CONSUMER;
 
-	NOTE("message %u: leg %u ends with %s", j->message->number, j->job.rejoin.leg,
+	NOTE("message %u: leg %u ends with %s", j->message->number, j->job.leg,
 		sim_status_name(status));
 	if (j->retried_since_ns == 0) {
 		j->retried_since_ns = now_ns();
@@ -213,13 +206,10 @@ static void on_ticket(void *ctx, struct sim_job *job, const struct rp_ticket *ti
 	struct job *j = job_of(job);
 
 	j->retried_since_ns = 0;
-	if (job->mode == RP_JOB_REJOIN) {
+	if (job->is_rejoin) {
 		counts.rejoins_cancelled += job->cancelled;
 		return;
 	}
-	j->has_ticket = ticket != NULL;
-	if (ticket)
-		job->rejoin = (struct rp_rejoin){*ticket, job->id};
 	checker_on_ticket(j->message, ticket ? sdk_workers_attempt_of(ticket) : 0);
 }
 
@@ -228,7 +218,7 @@ static void on_chunk(void *ctx, struct sim_job *job, const struct sim_delivery *
 	struct job *j = job_of(job);
 	bool is_unknown_ticket = j->retried_since_ns && rp_span_is(d->code, "WORKER_LOST");
 
-	if (d->is_lost && j->has_ticket) {
+	if (d->is_lost && sim_job_has_ticket(job)) {
 		retry(j, RP_Q_UNREACHABLE);
 		return;
 	}
@@ -244,9 +234,9 @@ static void on_job_lost(void *ctx, struct sim_job *job, enum rp_qstatus status)
 {
 	struct job *j = job_of(job);
 
-	if (job->mode != RP_JOB_REJOIN && status != RP_Q_UNREACHABLE)
+	if (!job->is_rejoin && status != RP_Q_UNREACHABLE)
 		checker_on_job_lost(j->message, status);
-	else if (j->has_ticket)
+	else if (sim_job_has_ticket(job))
 		retry(j, status);
 	else
 		give_up(j);
@@ -312,28 +302,17 @@ void requesters_cancel_endless(uint64_t within_ns)
 	}
 }
 
-static void close_late_resume(void *ctx)
-{
-	struct sim_inbox *late = ctx;
-
-	if (late->connection)
-		sim_inbox_close(late);
-}
-
 /* The jobs that this resume has listed have ended, and the present ones are newer. */
 static void resume_late(struct requester *r)
 {
 	int node = world_serving_node(world_random_node());
 
-	if (node < 0 || r->late.connection || r->inbox.name[0] == '\0')
+	if (node < 0 || r->inbox.name[0] == '\0')
 		return;
 	NOTE("a late resume of requester %td reaches node %d", r - requesters, node);
-	r->late = r->inbox;
-	r->late.is_late = true;
-	r->late.deaf = true;
-	rp_list_init(&r->late.jobs);
-	sim_inbox_connect(scenario.sim, (unsigned)node, &r->late);
-	after(random_below(20 * MS), close_late_resume, &r->late);
+	/* A client that learned of its replacement too late to resume would count as a failure. */
+	sim_session_stall(&r->inbox.session, 0);
+	sim_inbox_resume_late(&r->inbox, (unsigned)node, random_below(20 * MS));
 }
 
 void requesters_disturb(enum client_fault fault)
@@ -348,11 +327,11 @@ void requesters_disturb(enum client_fault fault)
 	}
 	if (fault == CLIENT_STALLS) {
 		NOTE("requester %td stops reading", r - requesters);
-		sim_inbox_stall(&r->inbox, now_ns() + random_below(8 * SEC));
+		sim_session_stall(&r->inbox.session, now_ns() + random_below(8 * SEC));
 		return;
 	}
 	r->crashing = fault == CLIENT_CRASHES;
-	r->inbox.deaf = true;
+	r->inbox.session.is_deaf = true;
 	after(random_below(10 * MS), disconnect, r);
 }
 
@@ -364,9 +343,9 @@ unsigned requesters_random_node(void)
 void requesters_leave_node(unsigned node)
 {
 	for (struct requester *r = requesters; r < requesters + REQUESTERS; r++) {
-		if (!r->inbox.connection || r->node != node)
+		if (!r->inbox.session.connection || r->node != node)
 			continue;
-		r->inbox.deaf = true;
+		r->inbox.session.is_deaf = true;
 		disconnect(r);
 	}
 }

@@ -2,9 +2,10 @@
 #pragma once
 
 /*
- * The requesters that have an inbox, to which G9 applies. A requester keeps the state of its jobs,
- * and resumes the jobs at any node. In a scenario with `has_recovery`, most requesters also rejoin
- * and resubmit their jobs, as lib/sdk/python/ringpost/_requester.py does.
+ * The requesters that have an inbox, to which G9 applies. A requester has a session with a node's
+ * NATS listener, keeps the state of its jobs, and resumes the jobs at any node. In a scenario with
+ * `has_recovery`, most requesters also rejoin and resubmit their jobs, as
+ * lib/sdk/python/ringpost/_requester.py does.
  */
 
 #include "checker.h"

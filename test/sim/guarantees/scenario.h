@@ -127,7 +127,8 @@ static inline bool reruns_jobs(unsigned consumer)
 	X(retries_kept, "retries whose time outlasted a failover")              \
 	X(last_deliveries, "last permitted deliveries of durable queues")       \
 	X(progress_reports, "progress reports")                                 \
-	X(named_deliveries, "deliveries named after a roll call")               \
+	X(named_deliveries, "deliveries named after a resume or a roll call")   \
+	X(repetitions, "deliveries that a worker took for repetitions")         \
 	X(ack_timeouts, "ack timeouts")                                         \
 	X(tasks_succeeded, "tasks that succeeded")                              \
 	X(tasks_failed, "tasks that their worker failed")                       \

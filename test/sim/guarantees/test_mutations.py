@@ -51,12 +51,14 @@ WAITS_CASES = {
 CASES = {fault: (program, case)
          for program, cases in ((UNIT_TEST, UNIT_CASES), (OUTCOME_TEST, OUTCOME_CASES), (WAITS_TEST, WAITS_CASES))
          for fault, case in cases.items()}
+# Few jobs of the other scenarios qualify for the direct calls.
+OPTIONS = {"queue/direct.c": ["--short-jobs"]}
 # The seeds that last exposed the rare faults are tried first. An outdated seed only costs time.
 LIKELY_SEEDS = {
     "a command with an unknown outcome is reported as refused": 37,
     "a new dispatcher delivers the parked messages": 35,
     "a resent command is executed again": 49,
-    "a worker adopts the deliveries that it has not named": 71,
+    "a worker adopts the deliveries that it has not named": 97,
     "a subscription does not attach again after a reset, so messages never arrive": 40,
     "a commit does not wait for the dispatcher's own disk": 34,
     "a follower reports changes before their sync": 675,
@@ -82,7 +84,7 @@ LIKELY_SEEDS = {
     "a late retry after a failover is pending for no consumer group": 167,
     "a new dispatcher ignores the attributes of plain messages": 41,
     "a refill sends its removals at once, and its additions later": 991,
-    "a failover forgets the time of a retry": 118,
+    "a failover forgets the time of a retry": 30,
     "a last permitted delivery is sent before it is recorded": 313,
     "a swap does not compare the version": 27,
     "the Raft adapter does not pass on the deletion of a record": 48,
@@ -93,17 +95,18 @@ LIKELY_SEEDS = {
     "the pauses of a poison message do not grow": 34,
     "a culprit is parked": 34,
     "the jobs of a silent worker go to another worker": 34,
-    "a rejoin expects the first chunk again": 103,
-    "the loss of an inbox cancels its handlers": 173,
-    "an inbox confirms a cancellation without the job's queue": 269,
-    "a job with a ticket is sought only while a node is missing": 1407,
-    "a lost leg keeps its slot": 215,
-    "the waiting jobs of a lost inbox stay in the queue": 177,
+    "a rejoin expects the first chunk again": 173,
+    "the loss of an inbox cancels its handlers": 439,
+    "an inbox confirms a cancellation without the job's queue": 369,
+    "a job with a ticket is sought only while a node is missing": 3447,
+    "a lost leg keeps its slot": 141,
+    "the waiting jobs of a lost inbox stay in the queue": 243,
     "a handover forgets the jobs that are yet to be doubted": 2531,
-    "a doubted job that is confirmed stays away from the workers": 29,
+    "a doubted job that is confirmed stays away from the workers": 297,
     "a dispatcher does not outbid a missing member": 1495,
-    "a drain leaves a busy worker only the usual time": 113,
+    "a drain leaves a busy worker only the usual time": 11,
     "a full disk refuses a transient job": 538,
+    "a refusal revokes the delivery that has overtaken it": 97,
 }
 
 # (the guarantee or a word of the report, or None for any violation; the fault; the file below lib/;
@@ -383,6 +386,14 @@ MUTATIONS = [
      "is_transient = state_has_transient_jobs(s) &&", "is_transient = s->journal && state_has_transient_jobs(s) &&"),
     ("a disk has refused", "a full disk refuses a transient job", "queue/dispatch/publish.c",
      "if (s->asks_journal && !is_transient) {", "if (s->journal || (s->asks_journal && !is_transient)) {"),
+    ("G8|presence", "a refusal revokes the delivery that has overtaken it", "modules/nats/jobs/worker_command.c",
+     "if (result->status != RP_Q_NOT_FOUND && result->status != RP_Q_NOT_HOLDER) {", "if (true) {"),
+    ("G6", "a job that has started directly is published too", "queue/direct.c",
+     "work_count_command(qs, q->roles, balance);\n\treturn true;", "return false;"),
+    ("G8", "a direct response is dropped if its inbox has left the fast path", "queue/direct.c",
+     "if (!reply)\n\t\treturn RP_JOB_HELD;", "if (!reply) return RP_JOB_DONE;"),
+    ("G8", "a direct response for another node is dropped", "queue/direct.c",
+     "return end_elsewhere(qs, job, inbox, &head, end);", "return RP_JOB_DONE;"),
     # One mutation for each group of the invariants in test/check/queue.
     ("in exactly one place", "a requeued message stays in its run", "queue/consumer/release.c",
      "entry_set_run(e, NULL);", ""),
@@ -409,15 +420,15 @@ MIXED_LEAK = (None, "an ended queue keeps its idle accounts", "queue/order/share
               " account_free(s, account_first(&shares->busy)); continue;")
 
 
-def first_violation(mutant, guarantee, first, count):
+def first_violation(mutant, guarantee, first, count, options):
     """Returns the mutant's first report about a guarantee in a seed that the simulator passes, or None."""
-    with subprocess.Popen([mutant, str(first), str(count)], stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+    with subprocess.Popen([mutant, str(first), str(count), *options], stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                           text=True) as process:
         try:
             for line in process.stdout:
-                found = re.match(rf"seed (\d+), .*{guarantee or ''}.*", line)
+                found = re.match(rf"seed (\d+), .*(?:{guarantee or ''}).*", line)
                 # A run of a single seed would check the state after every step, which can take minutes.
-                if found and run(build.built(SIMULATOR), found[1], 2, status=None, timeout=None).returncode == 0:
+                if found and run(build.built(SIMULATOR), found[1], 2, *options, status=None, timeout=None).returncode == 0:
                     return found[0]
             return None
         finally:
@@ -434,8 +445,10 @@ def test_mutation(tmp_path, guarantee, fault, name, original, replacement):
     if case:
         assert f"[  FAILED  ] {case}" in run(mutant, case, status=1).stdout
         return
+    options = OPTIONS.get(name, [])
     # A run of a single seed would print that seed's history.
-    report = first_violation(mutant, guarantee, LIKELY_SEEDS.get(fault, 0), 2) or first_violation(mutant, guarantee, 0, SEEDS)
+    report = (first_violation(mutant, guarantee, LIKELY_SEEDS.get(fault, 0), 2, options)
+              or first_violation(mutant, guarantee, 0, SEEDS, options))
     assert report
     # `pytest -rP` shows the seed for LIKELY_SEEDS.
     print(report)

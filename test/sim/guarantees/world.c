@@ -238,6 +238,13 @@ int world_serving_node(unsigned preferred)
 	return -1;
 }
 
+int world_client_node(unsigned preferred)
+{
+	bool gathers = scenario.has_short_jobs && !one_in(3);
+
+	return world_serving_node(gathers ? 0 : preferred);
+}
+
 struct rp_queues *world_engine(unsigned node, const struct queue *q)
 {
 	uint32_t hash = rp_queue_hash(q->name, strlen(q->name));
@@ -416,6 +423,8 @@ static bool delays_stop(const struct process *p)
 		return true;
 	if (now_ns() >= p->stop_by_ns)
 		return false;
+	if (sim_has_sessions(scenario.sim, node_of(p)))
+		return true;
 	return rp_stop_should_wait(report) || (p->is_handing_over && report->has_majority);
 }
 
@@ -452,6 +461,7 @@ void world_stop(unsigned node)
 
 	p->stop_by_ns = now_ns() + STOP_GRACE_NS;
 	stops_intend(node, RP_STOP_EXIT, true);
+	sim_dismiss_clients(scenario.sim, node);
 	if (n->raft && rp_raft_status(n->raft)->leader == n->id) {
 		p->is_handing_over = true;
 		rp_raft_move_leader(n->raft, 0, on_handed_over, p);

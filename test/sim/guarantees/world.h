@@ -40,6 +40,12 @@ unsigned world_random_node(void);
 /** Returns `preferred` if that node serves clients, otherwise another such node, or -1. */
 int world_serving_node(unsigned preferred);
 
+/**
+ * Works as world_serving_node() for a new connection. The clients of short jobs mostly share one
+ * node, where a job can start and end with direct calls (queue/direct.h).
+ */
+int world_client_node(unsigned preferred);
+
 /** Makes the clients choose other nodes, as they do if a node has no Raft leader; or ends that. */
 void world_set_avoided(unsigned node, bool is_avoided);
 
