@@ -161,8 +161,8 @@ ENTRIES = [entry for section in SECTIONS for entry in section.entries]
 # The README's list. [TEXT] stands for Ringpost's figure in the row with that text, and [ratio: TEXT] for the row's ratio.
 HEADLINES = """\
 * One core dispatches [ratio: small jobs a second on kernel sockets] times the jobs a second of the message broker nats-server, \
-and DPDK multiplies that by [ratio: small jobs a second on a DPDK port].
+and [small jobs a second on a DPDK port] jobs a second with DPDK.
 * One core moves [in memory without TSO and LRO, Gbit/s] Gbit/s through a queue in memory, \
 and the default queue with three copies on disk carries [the default queue with three copies on disk, Gbit/s] Gbit/s.
-* A stored task in Python takes [ratio: CPU time for a Python function's task, µs] of the CPU time that the task queue Celery takes.
+* A background task in Python takes [ratio: CPU time for a Python function's task, µs] of the CPU time that the task queue Celery takes.
 """
