@@ -585,6 +585,9 @@ static int worker_run(struct worker *w)
 		struct rp_list *node, *next;
 		bool giving_up, needs_timeout;
 
+		if (x->signal_count == 1 && !w->is_stopping && !rp_list_empty(&w->deliveries))
+			fputs("ringpostctl: stopping when the running commands have finished; a second signal kills them, and fails a task in its last attempt\n",
+				stderr);
 		w->is_stopping = x->signal_count > 0;
 		readiness_step(&w->readiness);
 		if (x->forgotten || x->state != CONSUMER_WATCHING)

@@ -18,8 +18,8 @@ class Shell:
         return subprocess.Popen([build.program("ringpostctl"), *self.options, *words], cwd=self.folder,
                                 **{"stdout": subprocess.PIPE, "stdin": subprocess.DEVNULL, **more})
 
-    def work(self, queue, *words):
-        p = self.start("work", queue, *words)
+    def work(self, queue, *words, **more):
+        p = self.start("work", queue, *words, **more)
         wait_until(f"{queue} has a worker", lambda: self.consumers(queue))
         return p
 

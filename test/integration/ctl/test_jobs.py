@@ -107,9 +107,10 @@ def test_failures(sh):
     sh.release("go", held)
     assert worker.wait(WAIT_S) == 0
 
-    worker = sh.work("sh", "--", "sh")
+    worker = sh.work("sh", "--", "sh", stderr=subprocess.PIPE)
     held = sh.hold("sh", "never")
     worker.send_signal(signal.SIGINT)
+    assert b"a second signal kills them" in worker.stderr.readline()
     worker.terminate()
     assert (worker.wait(WAIT_S), held.wait(WAIT_S)) == (1, 1)
 
