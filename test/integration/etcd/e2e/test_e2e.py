@@ -105,6 +105,15 @@ def passing(*files):
     return [name for name, outcome in outcomes.items() if outcome == "pass"]
 
 
+def working_folder(parent):
+    """Returns a folder of a test's own, because the suite writes files with fixed names, and reads others through ../.."""
+    folder = parent / "etcd/tests/e2e"
+    folder.mkdir(parents=True)
+    for name in ("integration", "etcd.conf.yml.sample"):
+        (folder.parents[1] / name).symlink_to(SUITE.parents[1] / name)
+    return folder
+
+
 @pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("mode, name", [("single", name) for name in passing("expected.txt")] +
@@ -125,5 +134,5 @@ def test_suite(netns, tmp_path, mode, name):
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     result = run(program, f"-test.run=^{name}$", "-test.v", f"-test.timeout={TEST_S}s", "-bin-dir", programs,
                  "-cert-dir", GOPATH / "src/go.etcd.io/etcd/integration/fixtures",
-                 cwd=SUITE, timeout=TEST_S + 15, errors="replace")
+                 cwd=working_folder(tmp_path), timeout=TEST_S + 15, errors="replace")
     assert f"--- PASS: {name}" in result.stdout
