@@ -21,7 +21,7 @@ from harness.common import is_ci, need, run, skip
 FETCH_S, BUILD_S = 600, 1800
 # The pause before each attempt of a download.
 DOWNLOAD_PAUSES_S = (0, 1, 5)
-PYPI_PROBE_S = 20
+PYPI_PROBE_S = 90
 # How pip, Go, npm and cargo report a fault of the network or of the registry, as opposed to a wrong name or version.
 UNREACHABLE = re.compile(r"connection (broken|refused|reset)|timed out|i/o timeout|handshake timeout|dial tcp|"
                          r"spurious network error|ECONN|ETIMEDOUT|ENOTFOUND|EAI_AGAIN|ENETUNREACH|too many 5\d\d error|"
