@@ -85,6 +85,11 @@ void rp_control_drain(struct rp_control *ctl, bool on)
 		control_drain_cancel(ctl->env.drain);
 }
 
+void rp_control_await_shards(struct rp_control *ctl, void (*fn)(void *ctx), void *ctx)
+{
+	rp_snapshots_wait(ctl->env.snapshots, fn, ctx);
+}
+
 /* ---- metrics ---- */
 
 struct metrics_wait {

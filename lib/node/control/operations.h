@@ -59,6 +59,9 @@ void rp_control_drain(struct rp_control *ctl, bool on);
 void rp_control_metrics(
 	struct rp_control *ctl, void (*fn)(void *ctx, const struct rp_metrics *m), void *ctx);
 
+/** Calls `fn` when the shards have learned what the control thread has told them so far. */
+void rp_control_await_shards(struct rp_control *ctl, void (*fn)(void *ctx), void *ctx);
+
 /** Returns the client for keys and watches; see clients/local_client.h. */
 struct control_local_client *rp_control_client(struct rp_control *ctl);
 

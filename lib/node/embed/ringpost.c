@@ -54,6 +54,7 @@ struct rp_ringpost {
 	/* The result of the last rp_ringpost_get(), kept alive for the caller. */
 	struct rp_kv_version *last_get;
 	struct rp_list watches, clients, hooks;
+	bool was_alone, is_stopping;
 	/* Any thread may access the next two fields. */
 	pthread_mutex_t mutex;
 	struct rp_list posted; /**< struct posted, from rp_ringpost_post(); protected by `mutex` */
@@ -152,12 +153,21 @@ static void log_close(void)
 
 /* ---- creation and destruction ---- */
 
+static void on_shards_ready(void *ctx)
+{
+	struct rp_ringpost *rp = ctx;
+
+	if (rp->config.events.ready && !rp->is_stopping)
+		rp->config.events.ready(rp->config.ctx, rp->was_alone);
+}
+
+/* The program's clients write directly to the shards, and could overtake the node's new state. */
 static void on_ready(void *ctx, bool alone)
 {
 	struct rp_ringpost *rp = ctx;
 
-	if (rp->config.events.ready)
-		rp->config.events.ready(rp->config.ctx, alone);
+	rp->was_alone = alone;
+	rp_control_await_shards(rp->ctl, on_shards_ready, rp);
 }
 
 static void on_node_state(void *ctx, uint64_t node, enum rp_node_state state)
@@ -186,6 +196,7 @@ static void on_stopping(void *ctx)
 {
 	struct rp_ringpost *rp = ctx;
 
+	rp->is_stopping = true;
 	if (rp->config.events.stopping)
 		rp->config.events.stopping(rp->config.ctx);
 }
