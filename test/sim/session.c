@@ -22,7 +22,7 @@
 struct unread {
 	struct unread *next;
 	uint64_t arrived_ns, due_ns;
-	struct operation op; /* Points into `bytes`. */
+	struct operation op; /* The text lies in `bytes`. */
 	uint8_t bytes[];
 };
 
@@ -31,7 +31,7 @@ struct sim_connection {
 	struct rp_list link;	     /* A place on sim.connections. */
 	struct sim_session *session; /* NULL once the client has hung up. */
 	const struct sim_session_ops *ops;
-	uint32_t incarnation;	     /* That of the node when the client connected. */
+	uint32_t incarnation;	     /* The node's incarnation at the time of connecting. */
 	struct unread *first, *last; /* `last` is valid only if `first` is not NULL. */
 	bool is_scheduled;	     /* A call of read_operations() is due. */
 };
@@ -286,7 +286,7 @@ void sim_session_stall(struct sim_session *session, uint64_t until_ns)
 
 	if (!c || c->socket.is_dismissed)
 		return;
-	/* A listener closes a connection after 10 s, which one stall after another could reach. */
+	/* A listener closes a connection that stalls for 10 s, so stalls must not add up. */
 	if (c->socket.stalled_until_ns > sim_of(c)->now_ns)
 		until_ns = RP_MIN(until_ns, c->socket.stalled_until_ns);
 	sim_socket_stall(&c->socket, until_ns);

@@ -38,7 +38,7 @@ static void acceptors_pause(struct nats_module *n)
 	rp_loop_timer_in(n->env->loop, &n->accept_timer, ACCEPT_PAUSE_NS);
 }
 
-/* The shards take turns. One that greets nobody must not use up the sockets that may be dealt. */
+/* The shards take turns. A shard that greets nobody must not use up the allowed sockets. */
 static struct nats_shard *choose_shard(struct nats_module *n)
 {
 	struct nats_shard *s = NULL;

@@ -159,7 +159,7 @@ static void find_uncertified(struct nats_module *n, const struct rp_tls_config *
 	}
 }
 
-/* Gives each shard its own TLS configuration, because two shards must not share one. */
+/* Gives each shard its own TLS configuration, because shards must not share TLS state. */
 static int send_tls(struct nats_module *n, char *error, size_t error_size)
 {
 	n->tls_stamp = control_tls_current(n->env->tls)->stamp;
@@ -198,7 +198,7 @@ static void describe_node(const struct nats_module *n, struct rp_nats_settings *
 	s->verifies_certificates = conf->tls.client_cert_auth || conf->tls.ca_file[0] != '\0';
 }
 
-/* Records whether the leader is missing, and returns for how long it has been. */
+/* Records whether the leader is missing, and returns the duration of the absence. */
 static uint64_t time_without_leader_ns(struct nats_module *n, enum rp_nats_leader leader)
 {
 	uint64_t now_ns = rp_loop_now_ns(n->env->loop);

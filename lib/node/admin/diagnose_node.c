@@ -176,7 +176,7 @@ static const char *write_precondition(struct rp_admin *admin)
 	return raft && raft->leader == 0 ? "resolve no_leader first; then " : "";
 }
 
-/* The alarm NOSPACE outlasts the shortage that has raised it. */
+/* The alarm NOSPACE stays after the shortage has ended. */
 static void check_store_usage(struct rp_admin *admin, struct findings *all)
 {
 	const struct rp_kv *store = store_of(admin);
@@ -420,7 +420,7 @@ static void check_receive_ring(
 		port);
 }
 
-/* A storm of real clients gets cookies too, but returns them. */
+/* A storm of real clients also causes SYN cookies, but those clients answer. */
 static void check_syns(struct findings *all, const struct admin_network_faults *faults)
 {
 	uint64_t unanswered =

@@ -158,7 +158,7 @@ static void job_unindex(struct entry *e)
 	rp_hmap_delete(&e->owner->backlog.jobs_by_key, &e->by_key);
 }
 
-/* Adds a job behind the other jobs with its key. */
+/* Adds a job behind the other jobs that have the same key. */
 static void job_link(struct entry *e, struct rp_span key)
 {
 	uint64_t hash = state_hash(e->owner, key);
@@ -182,7 +182,7 @@ static void job_unlink(struct entry *e)
 	rp_list_remove(&e->same_key);
 }
 
-/* Returns true if a job is the one that backlog_find_job() looks for. */
+/* Returns true if a job matches the search of backlog_find_job(). */
 static bool job_is_sought(const struct entry *e, uint64_t job_id)
 {
 	if (job_id != 0)
@@ -427,7 +427,7 @@ static void entry_change_state(struct entry *e, enum entry_state state, const un
 
 	RP_ASSERT(successors[e->state] & (1u << state));
 	entry_leave_state(e);
-	/* A consumer group counts an entry as returned only while it waits for a redelivery. */
+	/* A consumer group counts an entry as returned only while a redelivery is due. */
 	if (state != ENTRY_READY && state != ENTRY_DELAYED)
 		entry_leave_group(e);
 	e->state = (uint8_t)state;

@@ -249,7 +249,7 @@ bool backlog_retry_task(struct state *s, const struct log_ref *r)
 	return true;
 }
 
-/* Ends the outcomes whose time has come, or their first day. */
+/* Handles the outcomes that have expired, or whose first day has ended. */
 static void run_expiries(struct state *s)
 {
 	struct backlog *b = &s->backlog;
@@ -373,7 +373,7 @@ void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_out
 	}
 	e = backlog_entry(s, r);
 	e->outcome = (uint8_t)outcome;
-	/* The reply queue may be gone for good. If it returns, it seeks the job by itself. */
+	/* The reply queue may be gone for good. A reply queue that returns seeks the job. */
 	if (outcome == RP_QUEUE_INTERRUPTED)
 		entry_end_deadline(e);
 	/* A job that has ended must not run after a failover. */
@@ -388,7 +388,7 @@ void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_out
 	entry_set_state(e, ENTRY_DISCARDING);
 }
 
-/* Makes space in a full queue. A parked message goes first, because no consumer would get it. */
+/* Makes space in a full queue. Parked messages go first, because no consumer gets those. */
 uint64_t backlog_drop_oldest(struct state *s, bool needs_memory)
 {
 	uint64_t id = oldest_ready(s);

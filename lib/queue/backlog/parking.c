@@ -14,7 +14,7 @@
 #include <queue/journal.h>
 #include <queue/state.h>
 
-/* Memory is plentiful while this many quarters of it are free. */
+/* Memory is plentiful while this many quarters are free. */
 #define PLENTIFUL_FREE_QUARTERS 3
 
 void desc_park(struct state *s, struct log_desc *desc)
@@ -99,7 +99,7 @@ void entry_park(struct entry *e)
 	STATE_COUNT(s, parkings, 1);
 	TRACE(s, e->id, 1, .step = "parked", .deliveries = e->deliveries);
 	entry_set_state(e, ENTRY_PARKED);
-	/* A durable queue records the parking, so that it survives a failover. */
+	/* A durable queue records the parking, which must survive a failover. */
 	if (s->journal)
 		s->qs->journal->mark(s, &r, desc_mark(log_desc(&r)));
 	entry_fold(e);

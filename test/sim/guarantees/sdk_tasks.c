@@ -23,7 +23,7 @@ enum ending {
 
 enum handler_state { HANDLER_ENDED, HANDLER_AWAITS_LIMIT, HANDLER_RUNS };
 
-/* One delivery, and the handler that it has started. */
+/* A delivery, and the handler that runs for the delivery. */
 struct run {
 	struct rp_list link; /* A place on worker.deliveries, while `is_held`. */
 	struct worker *worker;
@@ -33,16 +33,16 @@ struct run {
 	uint32_t attempt;
 
 	bool is_held;	     /* The worker still has the delivery. */
-	uint64_t dropped_ns; /* When `is_held` ended. */
+	uint64_t dropped_ns; /* The time at which `is_held` became false. */
 	bool sends_limit;
 	bool is_resend_due;
 
 	enum handler_state handler;
-	uint64_t due_ns; /* When the handler returns under load. */
+	uint64_t due_ns; /* The time at which the handler returns under load. */
 	bool hangs;	 /* The handler reports no progress. */
 
 	enum ending ending;
-	unsigned sent_count; /* How often the worker has sent the ending. */
+	unsigned sent_count; /* The number of times that the ending was sent. */
 	/*
 	 * The worker gives the message up without a delay, and repeats that command at once. The
 	 * node's check of the copy's refusal then meets the next delivery.
@@ -64,7 +64,7 @@ static struct sdk_tasks {
 	struct worker all[CONSUMERS_MAX];
 	unsigned run_count;
 	bool is_loaded, is_failing;
-	uint64_t work_ns; /* The time of every handler, or 0 for random times. */
+	uint64_t work_ns; /* The duration of every handler, or 0 for random times. */
 } workers;
 
 static struct run runs[RUNS_MAX];
@@ -138,7 +138,7 @@ static void send_ending(struct run *r)
 	r->sent_count++;
 }
 
-/* The limit is the task's own, and so changes nothing. */
+/* The limit equals the task's own limit, and so changes nothing. */
 static void send_limit(const struct run *r)
 {
 	if (r->sends_limit)

@@ -74,7 +74,7 @@ static bool check_deliver_subject(struct nats_call *call, const struct nats_defi
 		route->owner->key);
 }
 
-/* Checks that an update leaves the way in which a consumer reaches its clients alone. */
+/* Checks that an update does not change how a consumer reaches its clients. */
 static bool check_consumer_update(
 	struct nats_call *call, const struct nats_definition *old, const json_t *config)
 {
@@ -94,7 +94,7 @@ static bool check_consumer_update(
 	if (nats_is_push(old) != is_push)
 		return nats_fail(&call->error, ERROR_CONSUMER, "can not update %s based",
 			is_push ? "pull consumer to push" : "push consumer to pull");
-	/* The deliver subject may change only while nobody subscribes to the old one. */
+	/* The deliver subject may change only while the old subject has no subscriber. */
 	if (!rp_span_equal(old->presence.deliver_subject, subject) &&
 		nats_is_present(call->nats, old))
 		return nats_fail(&call->error, 400, 10013, "consumer name already in use");
@@ -171,7 +171,7 @@ static void name_consumer(struct nats_call *call, json_t *requested)
 	const char *durable_name = nats_string(requested, "durable_name");
 	json_t *name;
 
-	/* nats.go may send both names, and expects the one in the subject to win. */
+	/* nats.go may send both names, and expects the name in the subject to win. */
 	if (durable_name[0] && strcmp(durable_name, call->consumer) == 0)
 		json_object_del(requested, "name");
 	if (durable_name[0] || nats_has_string(requested, "name"))
@@ -191,7 +191,7 @@ static bool is_workqueue_rule(int err_code)
 		       err_code <= ERR_CODE_WORKQUEUE_DELIVER_ALL);
 }
 
-/* Tells a client that did not ask for a work queue why the stream has the rules of one. */
+/* Tells a client that did not ask for a work queue why the stream has a work queue's rules. */
 static void explain_conversion(struct nats_call *call)
 {
 	const struct nats_error plain = call->error;

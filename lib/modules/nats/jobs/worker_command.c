@@ -197,7 +197,7 @@ void command_on_result(struct rp_operation *op, const struct rp_queue_result *re
 	struct command *c = RP_CONTAINER_OF(op, struct command, op);
 	struct worker *w = c->worker;
 
-	/* A basic worker gets no results, but its end may have waited for this one. */
+	/* A basic worker gets no results, but may have waited for this result to stop. */
 	if (!job_session_is_basic(&w->session))
 		report_result(c, result);
 	else if (w->unsubscribed)
@@ -214,7 +214,7 @@ void command_on_returned(struct rp_operation *op, const struct rp_queue_result *
 		confirm(c, COUNT_END);
 		confirmations_flush(c->worker);
 	} else if (result->status != RP_Q_EXISTS) {
-		/* RP_Q_EXISTS needs no answer, because a later delivery replaces this one. */
+		/* RP_Q_EXISTS needs no answer, because a later delivery replaces this delivery. */
 		report_result(c, result);
 	}
 	worker_command_free(c);
